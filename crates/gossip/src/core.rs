@@ -1,6 +1,7 @@
 //! The state that all parts of a node's gossip share: the store with its subscribers, own records that wait for a
 //! signature, and changes that are not on disk yet. No I/O here.
 
+mod certificates;
 mod publish;
 
 use crate::authority::Rejection;
@@ -9,11 +10,12 @@ use crate::exchange;
 use crate::hub::{Hub, Subscription};
 use crate::records::{Applied, DENIALS, Delta, Limits, LogId, Store, Verified, Watermark};
 use crate::scope::{Entry, Owner, Scope};
-use crate::signers::{self, CertificateCheck, KnownSigner, Signers};
+use crate::signers::{self, CertificateCheck, KnownSigner, RecordSigner, Signers};
 use crate::stats::Stats;
 use atoll_model::{Kind, NodeName};
 use atoll_wire::gossip;
 use atoll_wire::record::{Denial, Record, RecordCertificate, SignedRecord};
+use certificates::Own;
 use publish::Outbox;
 use std::collections::hash_map::Entry as Slot;
 use std::collections::{HashMap, HashSet};
@@ -92,8 +94,9 @@ pub(crate) enum News {
 pub(crate) struct Core {
     pub(crate) name: NodeName,
     pub(crate) scopes: Vec<Scope>,
-    signer: BatchSigner,
-    own: KnownSigner,
+    /// This node, as its record certificate at the start describes it.
+    signer: Arc<RecordSigner>,
+    own: Mutex<Arc<Own>>,
     // Locked for lookups and merges, never across an await. Signatures are verified outside of the lock.
     state: Mutex<State>,
     outbox: Mutex<Outbox>,
@@ -138,8 +141,8 @@ impl Core {
         Ok(Self {
             name,
             scopes,
-            signer,
-            own,
+            signer: Arc::clone(&own.signer),
+            own: Mutex::new(Arc::new(Own { key: signer, known: own })),
             state: Mutex::new(state),
             outbox: Mutex::new(Outbox::new(next_version)),
             silent: AtomicBool::new(false),
@@ -370,10 +373,11 @@ impl Core {
             verified.into_iter().for_each(|record| state.store.restore_record(record, now_ms));
         });
         let own = Owner::Node(self.name.clone());
-        let ours = |(id, mark): &&(LogId, Watermark)| id.owner == own && mark.epoch == self.own.signer.epoch;
+        let ours = |(id, mark): &&(LogId, Watermark)| id.owner == own && mark.epoch == self.signer.epoch;
         if let Some(newest) = kept.logs.iter().filter(ours).map(|(_, mark)| mark.version).max() {
             self.outbox().rise_to(newest);
         }
+        self.sign_again();
         let mut state = self.state();
         for (id, mark) in &kept.logs {
             state.store.end_restore(id, *mark, whole);
@@ -411,21 +415,14 @@ impl Core {
     /// Removes old deletions and unused certificates. Runs periodically.
     pub(crate) fn collect(&self, now_ms: u64) {
         let mut state = self.state();
+        let used = certificates::in_use(&state);
         let State { store, signers, dirty, .. } = &mut *state;
         let collected = store.collect(now_ms);
         dirty.forget(&collected);
         for entry in &collected {
             dirty.logs.insert(disk_id(entry).0);
         }
-        let own = signers::fingerprint(&self.own.certificate);
-        let mut used: HashSet<Hash> = HashSet::new();
-        let mut last = None;
-        for record in store.records() {
-            // Consecutive records often share a batch: compare pointers first, which is cheaper than hashing.
-            if last.replace(Arc::as_ptr(&record.proof.batch)) != Some(Arc::as_ptr(&record.proof.batch)) {
-                used.insert(record.proof.batch.signer);
-            }
-        }
+        let own = signers::fingerprint(&self.own().known.certificate);
         let gone = signers.retain(|hash| *hash == own || used.contains(hash));
         for hash in gone {
             dirty.certificates.insert(hash, None);

@@ -13,7 +13,7 @@ use crate::scope::{Entry, Scope};
 use crate::standing::Standing;
 use crate::stats::Stats;
 use crate::transport::{self, Transport};
-use atoll_identity::{Identity, RecordIdentity, SpiffeKind};
+use atoll_identity::{Identity, RecordIdentity, RecordSigner, SpiffeKind};
 use atoll_model::{Kind, NodeName, Role};
 use atoll_process::ListenError;
 use atoll_process::clock::unix_ms;
@@ -21,6 +21,7 @@ use atoll_process::drain::Drain;
 use atoll_process::metrics::Metrics;
 use atoll_process::tasks::Tasks;
 use atoll_wire::Message;
+use atoll_wire::record::RecordCertificate;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -275,6 +276,24 @@ impl Gossip {
             Ok(result) => result,
             Err(panicked) => std::panic::resume_unwind(panicked.into_panic()),
         }
+    }
+
+    /// Signs with another record certificate of the same node and epoch from now on, and signs the node's own records
+    /// again. Desired state is signed again by publishing it under a new epoch.
+    pub fn renew_record_identity(&self, record: RecordIdentity) -> Result<(), Rejection> {
+        self.0.core.renew(record.into())
+    }
+
+    /// The certificates by which the held records are signed. Reads all records.
+    #[must_use]
+    pub fn record_chains(&self) -> Vec<(Arc<RecordSigner>, Arc<RecordCertificate>)> {
+        self.0.core.signers_in_use().into_iter().map(|known| (known.signer, known.certificate)).collect()
+    }
+
+    /// Verifies all known record certificates again, after a root has lost its trust. Those that fail sign nothing new,
+    /// and the records of their nodes are dropped. Blocks for a signature check or two per node.
+    pub fn recheck_signers(&self) {
+        self.0.core.recheck_signers();
     }
 
     /// The live entries of a kind, sorted by scope and key.

@@ -53,7 +53,8 @@ impl Outbox {
         self.last_version = self.last_version.max(version);
     }
 
-    fn put(&mut self, id: OwnId, waiting: Waiting) {
+    fn put(&mut self, id: OwnId, mut waiting: Waiting) {
+        waiting.again |= self.waiting.get(&id).is_some_and(|before| before.again);
         if self.waiting.insert(id.clone(), waiting).is_none() {
             self.order.push_back(id);
         }
@@ -182,15 +183,16 @@ impl Core {
             return more;
         }
         let own = Owner::Node(self.name.clone());
-        let proofs = self.signer.prove(&records);
+        let by = self.own();
+        let proofs = by.key.prove(&records);
         let mut scopes: BTreeMap<Scope, Vec<Verified>> = BTreeMap::new();
         for (record, proof) in records.into_iter().zip(proofs) {
             let Ok(scope) = Scope::parse(&record.scope) else { continue };
             let id = LogId { owner: own.clone(), scope: scope.clone() };
-            scopes.entry(scope).or_default().push(exchange::verified(id, record, proof, &self.own));
+            scopes.entry(scope).or_default().push(exchange::verified(id, record, proof, &by.known));
         }
         for (scope, records) in scopes {
-            self.write(LogId { owner: own.clone(), scope }, self.own.signer.epoch, records, now_ms);
+            self.write(LogId { owner: own.clone(), scope }, self.signer.epoch, records, now_ms);
         }
         more
     }
@@ -203,7 +205,7 @@ impl Core {
             let Some(((kind, scope, key), waiting)) = outbox.pop() else { break };
             let id = LogId { owner: Owner::Node(self.name.clone()), scope: scope.clone() };
             let held = state.store.held(&id, kind, &key).map(|record| &record.entry);
-            let held = held.filter(|entry| !entry.deleted && entry.epoch == self.own.signer.epoch);
+            let held = held.filter(|entry| !entry.deleted && entry.epoch == self.signer.epoch);
             let same = held.map(|entry| &entry.body) == waiting.body.as_ref();
             if same && !waiting.again {
                 continue;
@@ -213,13 +215,13 @@ impl Core {
                 kind: kind.0,
                 scope: scope.as_str().to_owned(),
                 key: key.to_string(),
-                epoch: self.own.signer.epoch,
+                epoch: self.signer.epoch,
                 version: outbox.last_version.saturating_add(1),
                 deleted: waiting.body.is_none(),
                 body: waiting.body.unwrap_or_default(),
                 written_ms: now_ms,
             };
-            if let Err(refusal) = crate::authority::check(&self.own.signer, &record) {
+            if let Err(refusal) = crate::authority::check(&self.signer, &record) {
                 self.drop_publication(kind, &key, &refusal.to_string());
                 continue;
             }
@@ -251,7 +253,7 @@ impl Core {
         changes: Vec<DesiredChange>,
         now_ms: u64,
     ) -> Result<(), PublishError> {
-        if !self.own.signer.roles.has(Role::Control) {
+        if !self.signer.roles.has(Role::Control) {
             return Err(PublishError::NotControl(self.name.clone()));
         }
         let mut scopes: BTreeMap<Scope, Vec<Record>> = BTreeMap::new();
@@ -267,9 +269,10 @@ impl Core {
             if records.is_empty() {
                 continue;
             }
-            let pairs = self.signer.prove(&records).into_iter().zip(records);
+            let by = self.own();
+            let pairs = by.key.prove(&records).into_iter().zip(records);
             let verified =
-                pairs.map(|(proof, record)| exchange::verified(log.clone(), record, proof, &self.own));
+                pairs.map(|(proof, record)| exchange::verified(log.clone(), record, proof, &by.known));
             self.write(log.clone(), epoch, verified.collect(), now_ms);
         }
         Ok(())
@@ -292,7 +295,7 @@ impl Core {
             body: change.body.clone().unwrap_or_default(),
             written_ms: now_ms,
         };
-        crate::authority::check(&self.own.signer, &record)
+        crate::authority::check(&self.signer, &record)
             .map_err(|refusal| PublishError::Refused { key: change.key.clone(), refusal })?;
         Ok(record)
     }
@@ -316,7 +319,7 @@ impl Core {
     /// Handles records of this node that a peer knows and the node does not, because its disk was lost. The version
     /// counter continues after them, and all current records are published again.
     pub(super) fn hear_of_myself(&self, kept: &[Verified]) {
-        let epoch = self.own.signer.epoch;
+        let epoch = self.signer.epoch;
         let ours = kept.iter().filter(|record| record.entry.epoch == epoch);
         let Some(newest) = ours.clone().map(|record| record.entry.version).max() else { return };
         let mut outbox = self.outbox();
@@ -341,6 +344,25 @@ impl Core {
             version = newest,
             "peers knew newer records of this node than its disk did; saying all again"
         );
+        self.unsigned.notify_one();
+    }
+
+    /// Signs those own records again, deletions included, that an earlier certificate has signed.
+    pub(super) fn sign_again(&self) {
+        let current = crate::signers::fingerprint(self.own().key.certificate());
+        let mut outbox = self.outbox();
+        let state = self.state();
+        let logs = state.store.logs().filter(|(id, _)| id.owner.as_str() == self.name.as_str());
+        for record in logs.flat_map(|(_, log)| log.records()) {
+            let entry = &record.entry;
+            if record.proof.batch.signer == current || entry.epoch != self.signer.epoch {
+                continue;
+            }
+            let id: OwnId = (entry.kind, entry.scope.clone(), Arc::clone(&entry.key));
+            let held = || (!entry.deleted).then(|| entry.body.clone());
+            let body = outbox.waiting.get(&id).map_or_else(held, |waiting| waiting.body.clone());
+            outbox.put(id, Waiting { body, again: true });
+        }
         self.unsigned.notify_one();
     }
 
