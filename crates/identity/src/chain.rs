@@ -10,7 +10,8 @@ use webpki::{EndEntityCert, ExtendedKeyUsageValidator};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 
-/// Maximum certificates after the leaf. The CA sends one, and also its root to joining nodes.
+/// Maximum certificates after the leaf. The CA sends an intermediate, a cross certificate once its root was rotated,
+/// and up to two roots to joining nodes.
 const INTERMEDIATES_MAX: usize = 4;
 /// Maximum size of a certificate. The CA's have under 1 KiB.
 const CERTIFICATE_BYTES_MAX: usize = 8 * 1024;

@@ -75,7 +75,7 @@ impl LiveConnections {
             if live.len() >= self.shared.limit {
                 return Err(Denied::Full(self.shared.limit));
             }
-            let epoch = peer.epoch.unwrap_or(0);
+            let epoch = epoch_of(peer);
             live.insert(key, Live { id: peer.id.clone(), epoch, cut: Arc::clone(&cut) });
             ConnectionGuard { connections: self.clone(), key, cut }
         };
@@ -92,7 +92,8 @@ impl LiveConnections {
     }
 
     /// Works like [`set_denied`](Self::set_denied), but only denies certificates with an epoch below the given one:
-    /// those from before a removed node joined again. A certificate without an epoch counts as 0.
+    /// those from before a removed node joined again. For a workload, the start of its certificate's validity counts as
+    /// its epoch, in seconds since 1970.
     pub fn set_denied_before(&self, ids: impl IntoIterator<Item = (SpiffeId, u64)>) {
         let denied: Arc<HashMap<SpiffeId, u64>> = Arc::new(ids.into_iter().collect());
         self.shared.denied.store(Arc::clone(&denied));
@@ -107,7 +108,7 @@ impl LiveConnections {
     /// Whether the peer is on the deny-list.
     #[must_use]
     pub fn denies(&self, peer: &PeerIdentity) -> bool {
-        self.denies_epoch(&peer.id, peer.epoch.unwrap_or(0))
+        self.denies_epoch(&peer.id, epoch_of(peer))
     }
 
     /// Whether the deny-list contains the id for this epoch.
@@ -131,6 +132,10 @@ impl LiveConnections {
         // A poisoned lock is safe to use: no update can panic halfway.
         self.shared.live.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn epoch_of(peer: &PeerIdentity) -> u64 {
+    peer.epoch.unwrap_or(peer.not_before_ms / 1000)
 }
 
 /// Keeps a connection registered until it is dropped.

@@ -112,6 +112,12 @@ impl RecordKey {
     }
 }
 
+impl Clone for RecordKey {
+    fn clone(&self) -> Self {
+        Self::from_pkcs8(&self.pkcs8).expect("the key was read from these bytes")
+    }
+}
+
 impl fmt::Debug for RecordKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RecordKey").field("public_key", &self.public_key()).finish_non_exhaustive()

@@ -7,6 +7,7 @@
 //! * [`Material`], [`RecordIdentity`]: the keys and certificates of a node or workload, in memory and on disk.
 //! * [`Identity`]: rotating material, and TLS configurations that follow it.
 //! * [`TrustStore`]: the roots; verifies the certificates of peers and record signers.
+//! * [`trial`]: tries a certificate before traffic depends on it.
 //! * [`LiveConnections`]: all mesh connections, so that those of a denied peer can be closed.
 //!
 //! This crate issues no certificates (`atoll-mesh-ca` does) and opens no sockets. Invariant: a peer is accepted only
@@ -24,6 +25,7 @@ pub mod keys;
 pub mod material;
 mod outside;
 pub mod spiffe;
+pub mod trial;
 pub mod trust;
 pub mod verify;
 
@@ -48,5 +50,5 @@ pub use material::{
 pub use outside::{OutsideClient, outside_client_config};
 pub use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 pub use spiffe::{SpiffeId, SpiffeIdError, SpiffeKind, TrustDomain};
-pub use trust::{RecordSigner, TrustError, TrustStore, fingerprint, fingerprint_hex};
+pub use trust::{RecordSigner, TrustError, TrustStore, fingerprint, fingerprint_hex, is_issued_by};
 pub use verify::{PeerPolicy, PeerRefusal};

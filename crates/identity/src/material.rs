@@ -138,7 +138,7 @@ impl fmt::Debug for Material {
 }
 
 /// A record key with the certificate that identifies its owner.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct RecordIdentity {
     /// The private key (Ed25519).
     pub key: RecordKey,
@@ -165,6 +165,12 @@ impl RecordIdentity {
         &self.chain[0]
     }
 
+    /// The intermediate that issued the record certificate.
+    #[must_use]
+    pub fn issuer(&self) -> &[u8] {
+        self.chain.get(1).map_or(&[], |issuer| issuer)
+    }
+
     /// SHA-256 of the record certificate. Signed records identify their signer by it.
     #[must_use]
     pub fn fingerprint(&self) -> [u8; 32] {
@@ -172,13 +178,19 @@ impl RecordIdentity {
     }
 }
 
-/// Saves a TLS identity in `dir`, which is created with mode 0700 if necessary. Writes the roots first: if a crash
-/// follows, the old identity still links to one of them, since a rotation includes both.
+/// Saves a TLS identity in `dir`, which is created with mode 0700 if necessary. Old roots go last, so that whichever
+/// certificate a crash leaves behind links to the roots beside it.
 pub fn save_material(dir: &Path, material: &Material) -> Result<(), MaterialError> {
     let make = |source| MaterialError::File { path: dir.to_owned(), source };
     private_dir(dir).map_err(make)?;
-    write(&dir.join(ROOTS_FILE), &pem_certificates(&material.roots))?;
-    write(&dir.join(IDENTITY_FILE), &pem_identity(&material.key, &material.chain))
+    let roots_path = dir.join(ROOTS_FILE);
+    let mut old =
+        read(&roots_path)?.and_then(|pem| parse_certificates(&roots_path, &pem).ok()).unwrap_or_default();
+    old.retain(|root| !material.roots.contains(root));
+    let roots = pem_certificates(&material.roots);
+    write(&roots_path, &(roots.clone() + &pem_certificates(&old)))?;
+    write(&dir.join(IDENTITY_FILE), &pem_identity(&material.key, &material.chain))?;
+    if old.is_empty() { Ok(()) } else { write(&roots_path, &roots) }
 }
 
 /// Loads the TLS identity in `dir`, even if its certificate has expired; `None` if there is none.

@@ -8,7 +8,9 @@ use atoll_model::{NodeName, RegionName, Roles, SiteName};
 use data_encoding::HEXLOWER;
 use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use std::sync::Arc;
+use tokio::sync::watch;
 use webpki::{ExtendedKeyUsageValidator, KeyPurposeIdIter, KeyUsage};
+use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// SHA-256 of a certificate.
 #[must_use]
@@ -21,6 +23,16 @@ pub fn fingerprint(certificate: &[u8]) -> [u8; 32] {
 #[must_use]
 pub fn fingerprint_hex(certificate: &[u8]) -> String {
     HEXLOWER.encode(&fingerprint(certificate))
+}
+
+/// Whether `certificate` names `issuer` as its issuer. Each root and intermediate of the mesh has a name of its own, so
+/// this tells their generations apart. It verifies no signature.
+#[must_use]
+pub fn is_issued_by(certificate: &[u8], issuer: &[u8]) -> bool {
+    match (X509Certificate::from_der(certificate), X509Certificate::from_der(issuer)) {
+        (Ok((_, certificate)), Ok((_, issuer))) => certificate.issuer().as_raw() == issuer.subject().as_raw(),
+        _ => false,
+    }
 }
 
 /// Why a certificate is not trusted.
@@ -87,19 +99,37 @@ pub struct TrustStore {
     trust_domain: TrustDomain,
     // Read at each handshake and for each unknown record signer; replaced when roots rotate.
     roots: Arc<ArcSwap<Vec<TrustAnchor<'static>>>>,
+    changes: watch::Sender<()>,
 }
 
 impl TrustStore {
     /// Creates a store that trusts `roots` (DER) for `trust_domain`.
     pub fn new(trust_domain: TrustDomain, roots: &[CertificateDer<'static>]) -> Result<Self, TrustError> {
         let roots = Arc::new(ArcSwap::from_pointee(anchors(roots)?));
-        Ok(Self { trust_domain, roots })
+        Ok(Self { trust_domain, roots, changes: watch::Sender::new(()) })
     }
 
     /// Replaces the trusted roots.
     pub fn replace(&self, roots: &[CertificateDer<'static>]) -> Result<(), TrustError> {
-        self.roots.store(Arc::new(anchors(roots)?));
+        let anchors = Arc::new(anchors(roots)?);
+        if self.roots.swap(Arc::clone(&anchors)) != anchors {
+            self.changes.send_replace(());
+        }
         Ok(())
+    }
+
+    /// Whether a chain, leaf first, links to a trusted root, regardless of the time.
+    #[must_use]
+    pub fn links(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let Some((leaf, rest)) = chain.split_first() else { return false };
+        Leaf::read(leaf)
+            .is_ok_and(|read| verify_links(&self.roots.load(), leaf, rest, read.not_before).is_ok())
+    }
+
+    /// Resolves once the root of a chain is no longer trusted.
+    pub async fn distrusts(&self, chain: &[CertificateDer<'_>]) {
+        let mut changes = self.changes.subscribe();
+        while self.links(chain) && changes.changed().await.is_ok() {}
     }
 
     /// The trust domain whose members are accepted.
@@ -153,8 +183,7 @@ impl TrustStore {
         let at = Leaf::read(leaf)?.not_before;
         let roots = self.roots.load();
         let mut refusal = TrustError::Chain(webpki::Error::UnknownIssuer);
-        // All intermediates have the same name, so each one is tried separately.
-        for issuer in issuers {
+        for issuer in issuers.iter().filter(|issuer| is_issued_by(leaf, issuer)) {
             match verify_tls_chain(&roots, leaf, std::slice::from_ref(issuer), at, TlsUse::Client) {
                 Ok(read) => {
                     self.check_trust_domain(&read.peer.id)?;
