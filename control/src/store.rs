@@ -18,7 +18,7 @@ mod writer;
 pub(crate) use change::{Change, DesiredRecord};
 pub(crate) use disk::{Backing, FileBacking};
 pub use etcd::EtcdConfig;
-pub(crate) use etcd::Leader;
+pub(crate) use etcd::{CaReader, Leader};
 
 use atoll_model::Kind;
 use engine::{Counters, Engine};
@@ -94,7 +94,8 @@ pub enum StoreError {
     Led(String),
     /// Another platform's store is there.
     #[error(
-        "{0} in etcd has the store of another platform: its mesh CA is not this one. Set `control.etcd.prefix`"
+        "{0} in etcd has the store of another platform: its mesh CA is not this one. Set `control.etcd.prefix`, or \
+         join that platform with an empty data folder and `join.token_file`"
     )]
     OtherPlatform(String),
     /// The disk failed. Whether the change was saved is known after the store has been read again.
@@ -216,10 +217,11 @@ impl Store {
         Ok((Self { shared: shared.clone(), jobs: Arc::new(jobs) }, DesiredFeed { batches, shared }))
     }
 
-    /// The store's epoch. A store that is created later has a greater one.
+    /// The store's epoch. A store that is created later has a greater one. It also rises when the root changes.
     #[must_use]
     pub(crate) fn epoch(&self) -> u64 {
-        self.shared.epoch
+        let raised = self.get::<objects::Signing>(objects::Signing::TAIL);
+        self.shared.epoch.max(raised.map_or(0, |signing| signing.epoch))
     }
 
     /// Follows the newest committed revision.

@@ -8,11 +8,13 @@
 //! Who writes holds `leader`, which belongs to a lease, and every transaction asks for that. A control node that was
 //! paused, and has lost its lease, can't write any more.
 
+mod ca;
 mod client;
 mod engine;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use ca::CaReader;
 pub use client::EtcdConfig;
 pub(super) use engine::EtcdEngine;
 pub(crate) use engine::Leader;

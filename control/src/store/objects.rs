@@ -1,6 +1,7 @@
 //! The objects that the store keeps.
 
 mod backup;
+mod ca;
 mod certificates;
 mod deploy;
 mod job;
@@ -10,6 +11,7 @@ mod secret;
 mod volume;
 
 pub(crate) use backup::{Backup, Backups};
+pub(crate) use ca::{NodeKeys, Revocation, SealedCa, Signing};
 pub(crate) use certificates::{
     AcmeAccount, CertificateOrder, CertificateWish, DomainKey, KeyKind, StoredCertificate, ZoneCertificate,
 };

@@ -5,7 +5,8 @@ use super::disk::{Disk, FileBacking};
 use super::engine::{Counters, Engine};
 use super::etcd::{EtcdEngine, Leader};
 use super::image::Image;
-use super::{EtcdConfig, SCHEMA_VERSION, Store, StoreError, Value};
+use super::objects::{SealedCa, Signing};
+use super::{EtcdConfig, SCHEMA_VERSION, Store, StoreError, Stored, Value};
 use atoll_process::clock::unix_ms;
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
@@ -19,8 +20,19 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// Kinds that change by themselves, or say what was done: nobody decides by them.
-const SILENT: [&str; 8] =
-    ["desired", "idempotency", "audit", "audit-head", "placement", "job", "job-output", "ticket-key"];
+const SILENT: [&str; 11] = [
+    "desired",
+    "idempotency",
+    "audit",
+    "audit-head",
+    "placement",
+    "job",
+    "job-output",
+    "ticket-key",
+    "node-keys",
+    "signing",
+    "mesh-ca",
+];
 
 /// How long the lease of a control node that was stopped may last, and an answer of etcd take.
 const STOPPED_WITHIN: Duration = Duration::from_secs(15);
@@ -169,6 +181,23 @@ impl Snapshot {
         let all: Writes =
             self.objects.iter().map(|(key, value)| (key.clone(), Some(Arc::clone(value)))).collect();
         disk.commit(&all, self.revision)
+    }
+
+    /// Prepares it to replace a store, if there is one. Keeps what can't go back: nodes trust only the latest keys of the
+    /// CA, and take only records of a later epoch than any before.
+    pub(crate) fn succeed(&mut self, present: Option<&Self>) {
+        self.epoch = self.last_epoch().max(present.map_or(0, Self::last_epoch));
+        let own = self.objects.get(SealedCa::KEY).and_then(|json| SealedCa::generation_of(json));
+        let theirs = present.and_then(|present| present.objects.get(SealedCa::KEY));
+        if let Some(later) = theirs.filter(|json| SealedCa::generation_of(json) > own) {
+            self.objects.insert(SealedCa::KEY.to_owned(), Arc::clone(later));
+        }
+    }
+
+    fn last_epoch(&self) -> u64 {
+        let raised = self.objects.get(&format!("{}/{}", Signing::KIND, Signing::TAIL));
+        self.epoch
+            .max(raised.and_then(|json| super::decode::<Signing>(json)).map_or(0, |signing| signing.epoch))
     }
 
     /// Compares it with the store that it is to replace.

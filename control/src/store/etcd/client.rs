@@ -15,6 +15,8 @@ use serde::{Deserialize, Serialize};
 use std::error::Error;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -23,9 +25,11 @@ use tonic::{Code, Request, Response, Status};
 
 /// How long one attempt may take.
 const CALL_WITHIN: Duration = Duration::from_secs(3);
+const LEASE_CALL_WITHIN: Duration = Duration::from_secs(1);
 /// How long to try: an election takes a second or two.
 const TRY_FOR: Duration = Duration::from_secs(10);
 const TRY_AGAIN_AFTER: Duration = Duration::from_millis(200);
+const DEFAULT_PREFIX: &str = "/atoll/control";
 const SECRET_BYTES_MAX: u64 = 64 * 1024;
 /// etcd gives 1.5 MiB for a value, and a page has several.
 const ANSWER_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -49,6 +53,10 @@ pub struct EtcdConfig {
 }
 
 impl EtcdConfig {
+    pub(super) fn key_prefix(&self) -> &str {
+        if self.prefix.is_empty() { DEFAULT_PREFIX } else { self.prefix.trim_end_matches('/') }
+    }
+
     pub(crate) fn is_default(&self) -> bool {
         *self == Self::default()
     }
@@ -57,7 +65,10 @@ impl EtcdConfig {
 /// A connection to etcd. Clones share it.
 #[derive(Debug, Clone)]
 pub(super) struct Etcd {
-    channel: Channel,
+    servers: Arc<[Channel]>,
+    /// Calls stay with one server until it fails. Spread over all, every third would wait for one that hangs.
+    turn: Arc<AtomicUsize>,
+    call_within: Duration,
     login: Option<(String, String)>,
     token: Option<MetadataValue<Ascii>>,
 }
@@ -67,8 +78,9 @@ fn prepare(what: impl std::fmt::Display, error: &dyn std::fmt::Display) -> Store
 }
 
 impl Etcd {
-    /// Prepares connections to all servers. `servers` has a host and a port for each.
-    pub(super) fn new(servers: &[&str], config: &EtcdConfig) -> Result<Self, StoreError> {
+    /// Prepares connections to all servers. `store` has a host and a port for each.
+    pub(super) fn new(store: &str, config: &EtcdConfig) -> Result<Self, StoreError> {
+        let servers: Vec<&str> = store.trim_start_matches("etcd://").split(',').map(str::trim).collect();
         let read = |path: &PathBuf| -> Result<String, StoreError> {
             text::read_file(path, SECRET_BYTES_MAX)
                 .map_err(|error: io::Error| prepare(format!("cannot read {}", path.display()), &error))
@@ -98,21 +110,48 @@ impl Etcd {
         let password = config.password_file.as_ref().map(read).transpose()?.unwrap_or_default();
         let login =
             config.user.clone().map(|user| (user, password.trim_end_matches(['\r', '\n']).to_owned()));
-        Ok(Self { channel: Channel::balance_list(endpoints.into_iter()), login, token: None })
+        let servers = endpoints.iter().map(Endpoint::connect_lazy).collect();
+        Ok(Self { servers, turn: Arc::default(), login, token: None, call_within: CALL_WITHIN })
+    }
+
+    /// Calls the present server, and turns to the next one if it gives no answer.
+    async fn attempt<T, F: Future<Output = Result<T, Status>>>(
+        &self,
+        call: impl FnOnce(Channel) -> F,
+    ) -> Result<T, Status> {
+        let turn = self.turn.load(Ordering::Relaxed);
+        let answer = tokio::time::timeout(self.call_within, call(self.servers[turn].clone())).await;
+        let answer =
+            answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time; has it a quorum?")));
+        if answer.as_ref().is_err_and(is_passing) {
+            let next = (turn + 1) % self.servers.len();
+            let _another_call_has_turned =
+                self.turn.compare_exchange(turn, next, Ordering::Relaxed, Ordering::Relaxed);
+        }
+        answer
+    }
+
+    /// The same connection for the lease, which would end while a call waits as long as others may.
+    pub(super) fn impatient(&self) -> Self {
+        Self {
+            call_within: if self.servers.len() > 1 { LEASE_CALL_WITHIN } else { CALL_WITHIN },
+            ..self.clone()
+        }
     }
 
     /// Asks until there is an answer, or for ten seconds. Every request here can be repeated.
     async fn ask<T>(
         &mut self,
         what: &str,
-        call: impl Fn(Channel, Option<MetadataValue<Ascii>>) -> BoxFuture<'static, Result<Response<T>, Status>>,
+        call: impl Fn(Channel, Option<MetadataValue<Ascii>>) -> BoxFuture<'static, Result<Response<T>, Status>>
+        + Sync,
     ) -> Result<T, StoreError> {
         let begun = Instant::now();
         loop {
             if self.token.is_none() {
                 self.log_in().await?;
             }
-            let status = match call(self.channel.clone(), self.token.clone()).await {
+            let status = match self.attempt(|channel| call(channel, self.token.clone())).await {
                 Ok(answer) => return Ok(answer.into_inner()),
                 Err(status) => status,
             };
@@ -177,11 +216,13 @@ impl Etcd {
 
     async fn log_in(&mut self) -> Result<(), StoreError> {
         let Some((name, password)) = self.login.clone() else { return Ok(()) };
-        let mut client = AuthClient::new(self.channel.clone());
         let begun = Instant::now();
         loop {
             let request = AuthenticateRequest { name: name.clone(), password: password.clone() };
-            match client.authenticate(request).await {
+            match self
+                .attempt(|channel| async move { AuthClient::new(channel).authenticate(request).await })
+                .await
+            {
                 Ok(answer) => {
                     self.token = answer.into_inner().token.parse().ok();
                     return Ok(());

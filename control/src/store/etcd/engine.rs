@@ -1,11 +1,13 @@
 //! Reads and writes the store in etcd.
 
+use super::ca::CA_COPY;
 use super::client::{Etcd, EtcdConfig};
 use crate::store::change::Writes;
 use crate::store::engine::{Counters, Engine};
 use crate::store::image::Image;
+use crate::store::objects::SealedCa;
 use crate::store::snapshot::{Snapshot, read_writes, write_lines};
-use crate::store::{SCHEMA_VERSION, StoreError};
+use crate::store::{SCHEMA_VERSION, StoreError, Value};
 use atoll_wire::etcd::{
     Compare, DeleteRangeRequest, KeyValue, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
     compare, request_op, response_op,
@@ -33,14 +35,13 @@ const PAGE: i64 = 8;
 /// A log of this many commits, or one that is longer than the whole store, is replaced by a snapshot.
 const LOG_MAX: u64 = 1_000;
 const LOG_BYTES_MIN: usize = 4 * 1024 * 1024;
-const DEFAULT_PREFIX: &str = "/atoll/control";
 
 /// Says which platform has the store. Written once.
 #[derive(Debug, Serialize, Deserialize)]
 struct About {
     schema: u64,
     epoch: u64,
-    /// Of the mesh CA's root.
+    /// Of the mesh CA's first root.
     platform: String,
 }
 
@@ -53,11 +54,14 @@ pub(crate) struct Leader {
 }
 
 /// Says what counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Head {
     revision: u64,
     /// The snapshot from which to begin; 0: an empty store.
     snapshot: u64,
+    /// Random: tells two commits apart that were to have the same revision.
+    #[serde(default)]
+    mark: u64,
 }
 
 /// The leader's place, as this node has it.
@@ -82,6 +86,8 @@ pub(in crate::store) struct EtcdEngine {
     /// The place in which the store was read.
     elected: i64,
     head: Head,
+    /// When etcd wrote `head`; 0: never.
+    head_written: i64,
     log_bytes: usize,
     snapshot_bytes: usize,
     is_broken: bool,
@@ -102,16 +108,15 @@ impl EtcdEngine {
         now_ms: u64,
         leader: &watch::Sender<Option<Leader>>,
     ) -> Result<Opened, StoreError> {
-        let servers: Vec<&str> = store.trim_start_matches("etcd://").split(',').map(str::trim).collect();
-        let mut etcd = Etcd::new(&servers, config)?;
-        let prefix =
-            if config.prefix.is_empty() { DEFAULT_PREFIX } else { config.prefix.trim_end_matches('/') };
+        let (mut etcd, prefix) = (Etcd::new(store, config)?, config.key_prefix());
+        // Before the election: a node of another platform must neither take the place, nor pass requests on.
+        read_about(&mut etcd, prefix, platform).await?;
         let key = format!("{prefix}/leader");
         let own = serde_json::to_string(own).map_err(damaged)?;
         let (elected, lease) = elect(&mut etcd, &key, &own, leader).await?;
         let place = Arc::new(Mutex::new(Place { elected, lease, is_taken: true, is_new: false }));
         let (lost, is_lost) = watch::channel(false);
-        let keeper = keep(etcd.clone(), key, own, Arc::clone(&place), lost);
+        let keeper = keep(etcd.impatient(), key, own, Arc::clone(&place), lost);
         let keeper = AbortOnDropHandle::new(tokio::spawn(keeper));
         let mut engine = Self {
             etcd,
@@ -119,14 +124,15 @@ impl EtcdEngine {
             runtime: Handle::current(),
             place,
             elected,
-            head: Head { revision: 0, snapshot: 0 },
+            head: Head::default(),
+            head_written: 0,
             log_bytes: 0,
             snapshot_bytes: 0,
             is_broken: false,
             _keeper: keeper,
         };
-        let about = engine.about(platform, now_ms).await?;
         let image = engine.load().await?;
+        let about = engine.about(platform, now_ms).await?;
         engine.clean().await?;
         let counters = Counters { epoch: about.epoch, revision: engine.head.revision };
         Ok((engine, image, counters, is_lost))
@@ -143,14 +149,7 @@ impl EtcdEngine {
     /// Reads whose store it is, or makes it this platform's.
     async fn about(&mut self, platform: &str, now_ms: u64) -> Result<About, StoreError> {
         let key = self.key("about");
-        if let Some(found) = get(&mut self.etcd, key.clone()).await? {
-            let about: About = serde_json::from_slice(&found.value).map_err(damaged)?;
-            if about.schema > SCHEMA_VERSION {
-                return Err(StoreError::Newer { path: self.prefix.clone().into(), found: about.schema });
-            }
-            if about.platform != platform {
-                return Err(StoreError::OtherPlatform(self.prefix.clone()));
-            }
+        if let Some(about) = read_about(&mut self.etcd, &self.prefix, platform).await? {
             return Ok(about);
         }
         // Seconds since 1970, so that a newer store takes precedence over a lost one.
@@ -163,11 +162,12 @@ impl EtcdEngine {
     async fn load(&mut self) -> Result<Image, StoreError> {
         let key = self.key("head");
         let head = get(&mut self.etcd, key).await?;
+        self.head_written = head.as_ref().map_or(0, |head| head.mod_revision);
         self.head = match head {
             Some(head) => serde_json::from_slice(&head.value).map_err(damaged)?,
-            None => Head { revision: 0, snapshot: 0 },
+            None => Head::default(),
         };
-        let Head { revision, snapshot } = self.head;
+        let Head { revision, snapshot, .. } = self.head;
         let mut objects = BTreeMap::new();
         let all =
             self.parts(&format!("snapshot/{snapshot:016x}/"), &format!("snapshot/{snapshot:016x}0")).await?;
@@ -189,7 +189,7 @@ impl EtcdEngine {
 
     /// Removes what a commit has left that did not come to its end: the next one may have fewer parts.
     async fn clean(&mut self) -> Result<(), StoreError> {
-        let Head { revision, snapshot } = self.head;
+        let Head { revision, snapshot, .. } = self.head;
         self.remove(&[
             (format!("log/{:016x}/", revision + 1), "log0".to_owned()),
             (format!("snapshot/{:016x}/", snapshot + 1), "snapshot0".to_owned()),
@@ -225,8 +225,15 @@ impl EtcdEngine {
         }
     }
 
-    /// Writes an entry, aside if it needs more than one transaction, and then what makes it count.
-    async fn append(&mut self, name: &str, bytes: &[u8], head: Head) -> Result<(), StoreError> {
+    /// Writes an entry, aside if it needs more than one transaction, and then what makes it count. `ca` is the CA's
+    /// keys, if the entry changes them.
+    async fn append(
+        &mut self,
+        name: &str,
+        bytes: &[u8],
+        head: Head,
+        ca: Option<&Value>,
+    ) -> Result<(), StoreError> {
         let key = |n: usize| self.key(&format!("{name}/{n:04x}"));
         let mut parts: Vec<RequestOp> =
             bytes.chunks(PART_BYTES).enumerate().map(|(n, part)| put(key(n), part.to_vec())).collect();
@@ -234,11 +241,8 @@ impl EtcdEngine {
         for part in parts {
             self.write(vec![part]).await?;
         }
-        let head_text = serde_json::to_vec(&head).map_err(damaged)?;
-        let head_key = self.key("head");
-        self.write(last.into_iter().chain([put(head_key, head_text)]).collect()).await?;
-        self.head = head;
-        Ok(())
+        let ca = ca.map(|ca| put(self.key(CA_COPY), ca.to_vec()));
+        self.transact(last.into_iter().chain(ca).collect(), Some(Head { mark: rand::random(), ..head })).await
     }
 
     /// Replaces the whole store, and begins a new epoch.
@@ -254,13 +258,25 @@ impl EtcdEngine {
         self.write(vec![about]).await?;
         // Nothing that counts has this number.
         let revision = self.head.revision.max(snapshot.revision) + 1;
-        self.replace_log(revision, &encode(snapshot.objects().map(|(key, value)| (key, Some(value))))?).await
+        let ca = snapshot.objects().find(|(key, _)| *key == SealedCa::KEY).map(|(_, value)| value);
+        self.replace_log(revision, &encode(snapshot.objects().map(|(key, value)| (key, Some(value))))?, ca)
+            .await
     }
 
     /// Makes a snapshot the store, and removes what was before it.
-    async fn replace_log(&mut self, revision: u64, bytes: &[u8]) -> Result<(), StoreError> {
-        self.append(&format!("snapshot/{revision:016x}"), bytes, Head { revision, snapshot: revision })
-            .await?;
+    async fn replace_log(
+        &mut self,
+        revision: u64,
+        bytes: &[u8],
+        ca: Option<&Value>,
+    ) -> Result<(), StoreError> {
+        self.append(
+            &format!("snapshot/{revision:016x}"),
+            bytes,
+            Head { revision, snapshot: revision, ..self.head },
+            ca,
+        )
+        .await?;
         (self.snapshot_bytes, self.log_bytes) = (bytes.len(), 0);
         self.remove(&[
             ("log/".to_owned(), format!("log/{revision:016x}0")),
@@ -277,15 +293,38 @@ impl EtcdEngine {
 
     /// Writes, if this node still leads.
     async fn write(&mut self, success: Vec<RequestOp>) -> Result<(), StoreError> {
-        let leader = self.key("leader");
-        let compare = vec![was_made(&leader, self.elected)];
-        let failure = vec![look(leader)];
+        self.transact(success, None).await
+    }
+
+    /// Writes, with a new head if there is one. The head must still be the one that this node knows: a server that was
+    /// paused may get to a request long after another one has answered it, and would set the head back.
+    async fn transact(&mut self, mut success: Vec<RequestOp>, head: Option<Head>) -> Result<(), StoreError> {
+        let (leader, head_key) = (self.key("leader"), self.key("head"));
+        let text = head.map(|head| serde_json::to_vec(&head)).transpose().map_err(damaged)?;
+        success.extend(text.clone().map(|text| put(head_key.clone(), text)));
+        let compare = vec![was_made(&leader, self.elected), was_written(&head_key, self.head_written)];
+        let failure = vec![look(leader.clone()), look(head_key.clone())];
         let done = self.etcd.txn(TxnRequest { compare, success, failure }).await?;
-        if done.succeeded {
+        let written = match done.succeeded {
+            true => Some(done.header.unwrap_or_default().revision),
+            // An earlier attempt may have done it, whose answer was lost.
+            false => found(&done, &head_key)
+                .filter(|found| Some(&found.value) == text.as_ref())
+                .map(|found| found.mod_revision),
+        };
+        if let Some(written) = written {
+            if let Some(head) = head {
+                (self.head, self.head_written) = (head, written);
+            }
             return Ok(());
         }
+        if found(&done, &leader).is_some_and(|found| found.create_revision == self.elected) {
+            return Err(StoreError::Broken(
+                "etcd has made an earlier change after all; try again".to_owned(),
+            ));
+        }
         let mut place = self.place();
-        if found(&done).is_some_and(|found| found.lease != place.lease) {
+        if found(&done, &leader).is_some_and(|found| found.lease != place.lease) {
             return Err(StoreError::Replaced);
         }
         // Nobody has the place, or this node has taken it anew a moment ago.
@@ -295,13 +334,13 @@ impl EtcdEngine {
 
     /// Replaces the log by a snapshot, once it is long.
     async fn shorten(&mut self) -> Result<(), StoreError> {
-        let Head { revision, snapshot } = self.head;
+        let Head { revision, snapshot, .. } = self.head;
         if revision - snapshot < LOG_MAX && self.log_bytes < self.snapshot_bytes.max(LOG_BYTES_MIN) {
             return Ok(());
         }
         let image = self.load().await?;
         let bytes = encode(image.range("", None).map(|(key, value)| (key, Some(value))))?;
-        self.replace_log(revision, &bytes).await
+        self.replace_log(revision, &bytes, None).await
     }
 }
 
@@ -312,6 +351,8 @@ impl Engine for EtcdEngine {
 
     fn reopen(&mut self) -> Result<(Image, u64), StoreError> {
         let runtime = self.runtime.clone();
+        // Stays so if reading fails halfway.
+        self.is_broken = true;
         self.elected = {
             let mut place = self.place();
             place.is_new = false;
@@ -330,7 +371,8 @@ impl Engine for EtcdEngine {
         let bytes = encode(writes.iter().map(|(key, value)| (key, value.as_ref())))?;
         let runtime = self.runtime.clone();
         let head = Head { revision, ..self.head };
-        let done = runtime.block_on(self.append(&format!("log/{revision:016x}"), &bytes, head));
+        let ca = writes.get(SealedCa::KEY).and_then(Option::as_ref);
+        let done = runtime.block_on(self.append(&format!("log/{revision:016x}"), &bytes, head, ca));
         // What has happened is known after the store has been read again.
         self.is_broken = matches!(done, Err(StoreError::Broken(_)));
         done?;
@@ -352,9 +394,7 @@ impl Drop for EtcdEngine {
     }
 }
 
-fn encode<'a>(
-    writes: impl Iterator<Item = (&'a String, Option<&'a crate::store::Value>)>,
-) -> Result<Vec<u8>, StoreError> {
+fn encode<'a>(writes: impl Iterator<Item = (&'a String, Option<&'a Value>)>) -> Result<Vec<u8>, StoreError> {
     let mut text = zstd::Encoder::new(Vec::new(), 0).map_err(damaged)?;
     write_lines(writes, &mut text).map_err(damaged)?;
     text.finish().map_err(damaged)
@@ -368,7 +408,20 @@ fn put(key: Vec<u8>, value: Vec<u8>) -> RequestOp {
     RequestOp { request: Some(request_op::Request::RequestPut(PutRequest { key, value, lease: 0 })) }
 }
 
-async fn get(etcd: &mut Etcd, key: Vec<u8>) -> Result<Option<KeyValue>, StoreError> {
+/// Reads whose store it is, and refuses one that this node can't use.
+async fn read_about(etcd: &mut Etcd, prefix: &str, platform: &str) -> Result<Option<About>, StoreError> {
+    let Some(found) = get(etcd, format!("{prefix}/about").into_bytes()).await? else { return Ok(None) };
+    let about: About = serde_json::from_slice(&found.value).map_err(damaged)?;
+    if about.schema > SCHEMA_VERSION {
+        return Err(StoreError::Newer { path: prefix.into(), found: about.schema });
+    }
+    if about.platform != platform {
+        return Err(StoreError::OtherPlatform(prefix.to_owned()));
+    }
+    Ok(Some(about))
+}
+
+pub(super) async fn get(etcd: &mut Etcd, key: Vec<u8>) -> Result<Option<KeyValue>, StoreError> {
     let answer = etcd.range(RangeRequest { key, range_end: Vec::new(), limit: 1 }).await?;
     Ok(answer.kvs.into_iter().next())
 }
@@ -383,15 +436,25 @@ fn was_made(key: &[u8], revision: i64) -> Compare {
     }
 }
 
+/// Whether a key was last written at this revision; 0: it does not exist.
+fn was_written(key: &[u8], revision: i64) -> Compare {
+    Compare {
+        target: compare::CompareTarget::Mod.into(),
+        key: key.to_vec(),
+        target_union: Some(compare::TargetUnion::ModRevision(revision)),
+        ..Compare::default()
+    }
+}
+
 fn look(key: Vec<u8>) -> RequestOp {
     let range = RangeRequest { key, range_end: Vec::new(), limit: 1 };
     RequestOp { request: Some(request_op::Request::RequestRange(range)) }
 }
 
 /// What [`look`] has found.
-fn found(answer: &TxnResponse) -> Option<&KeyValue> {
+fn found<'a>(answer: &'a TxnResponse, key: &[u8]) -> Option<&'a KeyValue> {
     answer.responses.iter().find_map(|response| match &response.response {
-        Some(response_op::Response::ResponseRange(range)) => range.kvs.first(),
+        Some(response_op::Response::ResponseRange(range)) => range.kvs.iter().find(|found| found.key == key),
         _ => None,
     })
 }
@@ -414,7 +477,7 @@ async fn take(
     if answer.succeeded {
         return Ok(Ok(answer.header.unwrap_or_default().revision));
     }
-    Ok(match found(&answer) {
+    Ok(match found(&answer, leader.as_bytes()) {
         // An answer was lost, and this node leads already.
         Some(found) if found.lease == lease => Ok(found.create_revision),
         Some(found) => Err(String::from_utf8_lossy(&found.value).into_owned()),

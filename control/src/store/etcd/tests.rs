@@ -110,6 +110,9 @@ async fn another_node_goes_on_and_the_first_can_write_no_more() {
     tokio::pin!(waiting);
     assert!(tokio::time::timeout(Duration::from_millis(600), &mut waiting).await.is_err(), "one has it");
 
+    let other = cluster.open("three", "another platform").await.map(|_| ()).unwrap_err();
+    assert!(matches!(other, StoreError::OtherPlatform(_)), "it does not wait for the place: {other}");
+
     // What a long pause does: etcd gives up the lease.
     if cluster.etcdctl(&["del", "/atoll/control/leader"]).is_none() {
         return eprintln!("skipped: there is no `etcdctl`");
@@ -225,6 +228,31 @@ async fn nothing_is_lost_with_a_server_and_nothing_is_half_done_without_a_quorum
     for name in kept.iter().map(String::as_str).chain(["after"]) {
         assert!(store.get::<Node>(&format!("default/{name}")).is_some(), "{name}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_needs_a_quorum_but_not_every_server() {
+    let Some(cluster) = Cluster::start(3) else { return eprintln!("skipped: there is no `etcd`") };
+    cluster.signal(0, Signal::STOP);
+    cluster.signal(1, Signal::STOP);
+    let refused = cluster.open("one", "another platform").await.map(|_| ()).unwrap_err().to_string();
+    assert!(refused.contains("etcd does not let control read"), "{refused}");
+    cluster.signal(1, Signal::CONT);
+    // Had the refused start written anything, the store would be its platform's.
+    let (store, _feed, _) = in_the_end(|| cluster.open("one", "p")).await.unwrap();
+    put_in_the_end(&store, "a").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_change_is_made_on_a_head_that_has_moved() {
+    let Some(cluster) = Cluster::start(1) else { return eprintln!("skipped: there is no `etcd`") };
+    let (store, _feed, _) = cluster.open("one", "p").await.unwrap();
+    put_in_the_end(&store, "a").await;
+    let Some(head) = cluster.etcdctl(&["get", "--print-value-only", "/atoll/control/head"]) else { return };
+    cluster.etcdctl(&["put", "/atoll/control/head", head.trim()]);
+    assert!(matches!(put(&store, "late").await, Err(StoreError::Broken(_))));
+    put_in_the_end(&store, "b").await;
+    assert_eq!(store.tails::<Node>(""), ["default/a", "default/b"]);
 }
 
 /// A CA, and certificates by it for 127.0.0.1 and for control.

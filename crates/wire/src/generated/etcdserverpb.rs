@@ -10,6 +10,8 @@ pub struct KeyValue {
     pub key: ::prost::alloc::vec::Vec<u8>,
     #[prost(int64, tag = "2")]
     pub create_revision: i64,
+    #[prost(int64, tag = "3")]
+    pub mod_revision: i64,
     #[prost(bytes = "vec", tag = "5")]
     pub value: ::prost::alloc::vec::Vec<u8>,
     #[prost(int64, tag = "6")]
@@ -94,7 +96,7 @@ pub struct Compare {
     pub target: i32,
     #[prost(bytes = "vec", tag = "3")]
     pub key: ::prost::alloc::vec::Vec<u8>,
-    #[prost(oneof = "compare::TargetUnion", tags = "5")]
+    #[prost(oneof = "compare::TargetUnion", tags = "5, 6")]
     pub target_union: ::core::option::Option<compare::TargetUnion>,
 }
 /// Nested message and enum types in `Compare`.
@@ -147,6 +149,7 @@ pub mod compare {
     pub enum CompareTarget {
         Version = 0,
         Create = 1,
+        Mod = 2,
     }
     impl CompareTarget {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -157,6 +160,7 @@ pub mod compare {
             match self {
                 Self::Version => "VERSION",
                 Self::Create => "CREATE",
+                Self::Mod => "MOD",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -164,6 +168,7 @@ pub mod compare {
             match value {
                 "VERSION" => Some(Self::Version),
                 "CREATE" => Some(Self::Create),
+                "MOD" => Some(Self::Mod),
                 _ => None,
             }
         }
@@ -172,6 +177,8 @@ pub mod compare {
     pub enum TargetUnion {
         #[prost(int64, tag = "5")]
         CreateRevision(i64),
+        #[prost(int64, tag = "6")]
+        ModRevision(i64),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
