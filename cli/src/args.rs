@@ -2,6 +2,7 @@
 
 mod access;
 mod apps;
+mod ca;
 mod examples;
 mod instances;
 mod observe;
@@ -10,6 +11,7 @@ mod platform;
 
 pub(crate) use access::*;
 pub(crate) use apps::*;
+pub(crate) use ca::*;
 pub(crate) use instances::*;
 pub(crate) use observe::*;
 pub(crate) use operate::*;
@@ -165,8 +167,8 @@ pub(crate) enum Command {
     /// Back up and restore control, on its machine
     #[command(subcommand, after_help = examples::CONTROL)]
     Control(ControlCommand),
-    /// Inspect the mesh's certificate authority
-    #[command(subcommand)]
+    /// Inspect the mesh's certificate authority, rotate its keys, and revoke certificates
+    #[command(subcommand, after_help = examples::CA)]
     Ca(CaCommand),
     /// Run a command once, with the files and environment of a service
     #[command(after_help = examples::RUN)]

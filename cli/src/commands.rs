@@ -3,6 +3,7 @@
 mod access;
 mod backups;
 mod build;
+mod ca;
 mod cache;
 mod ci;
 mod completions;
@@ -47,7 +48,7 @@ pub(crate) mod watch;
 pub(crate) use completions::complete;
 
 use crate::api::Api;
-use crate::args::{CaCommand, Cli, Command, Global};
+use crate::args::{Cli, Command, Global};
 use crate::contexts::{Choice, Chosen, Contexts, ContextsFile};
 use crate::failure::{Exit, Failure, Outcome};
 use crate::{dev, node, out};
@@ -136,7 +137,7 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
         Command::ManualPages { folder } => manual::write(&folder).map(done),
-        Command::Ca(CaCommand::Status) => block_on(mesh::ca_status(global)).map(done),
+        Command::Ca(command) => block_on(ca::run(command, global)).map(done),
         Command::Tokens(command) => block_on(mesh::tokens(command, global)).map(done),
         Command::Run(args) => block_on(jobs::run(args, global)),
         Command::Exec(args) => block_on(exec::run(args, global)),

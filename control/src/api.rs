@@ -10,6 +10,7 @@ mod audit;
 mod auth;
 mod backups;
 mod bundles;
+mod ca;
 mod cache;
 mod changes;
 mod ci;
@@ -47,12 +48,13 @@ pub(crate) use audit::{Deed, record as record_deed};
 pub use auth::ADMIN_TOKEN_FILE;
 pub(crate) use auth::admin_token;
 pub(crate) use problem::Problem;
-pub(crate) use server::{ServerTls, serve};
+pub(crate) use server::{ServerTls, serve, try_certificate};
 
 use crate::acme::Nudges;
 use crate::apps::Context;
 use crate::attach::Attached;
 use crate::bundles::Bundles;
+use crate::ca::LeadingCa;
 use crate::ci::Providers;
 use crate::config::Config;
 use crate::domain_dns::DomainDns;
@@ -107,6 +109,8 @@ pub(crate) struct Parts {
     /// Encrypts the answers that are kept for idempotency keys.
     pub sealer: Sealer,
     pub ca: Arc<MeshCa>,
+    /// Changes the CA's keys, and knows which nodes have followed.
+    pub leading_ca: LeadingCa,
     /// Removals that wait for a confirmation.
     pub held: Held,
     /// Uploaded bundles.

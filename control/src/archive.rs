@@ -1,7 +1,9 @@
 //! Backups of control in one file: the store at one moment, and the files that belong to it. A tar archive, compressed
 //! by zstd; whoever writes the file seals it.
 
+use crate::ca::{CA_FOLDER, SEAL_KEY_FILE, STATE_FILE};
 use crate::config::Config;
+use crate::store::objects::SealedCa;
 use crate::store::snapshot::{Difference, EtcdPlace, Snapshot};
 use crate::store::{Store, StoreError};
 use atoll_identity::fingerprint_hex;
@@ -17,7 +19,7 @@ use std::path::{Path, PathBuf};
 /// Files and folders in control's data folder that belong to the platform. The node's own identity, and what other
 /// nodes know as well, are not among them.
 const KEPT: [&str; 7] =
-    ["mesh-ca", "seal.key", "public-ca", "public-ca.pem", "admin-token", "backups.key", "git"];
+    [CA_FOLDER, SEAL_KEY_FILE, "public-ca", "public-ca.pem", "admin-token", "backups.key", "git"];
 /// The contents of bundles.
 const UPLOADS: &str = "uploads";
 const ABOUT: &str = "backup.json";
@@ -142,9 +144,9 @@ const fn place<'a>(config: &'a Config, platform: &'a str) -> EtcdPlace<'a> {
     EtcdPlace { store: config.store.as_str(), config: &config.etcd, platform }
 }
 
-/// The fingerprint of the mesh CA's root.
+/// The fingerprint of the mesh CA's first root.
 fn platform_of(folder: &Path) -> Result<String, ArchiveError> {
-    let path = folder.join("mesh-ca").join("root.pem");
+    let path = folder.join(CA_FOLDER).join("root.pem");
     let root = CertificateDer::from_pem_file(&path);
     let root =
         root.map_err(|error| file(format!("cannot read {}", path.display()))(io::Error::other(error)))?;
@@ -216,17 +218,16 @@ async fn unpack(
         }
     }
     let about = about.ok_or(ArchiveError::Format("it is empty"))?;
-    let root = |folder: &Path| std::fs::read(folder.join("mesh-ca").join("root.pem")).ok();
-    let (own, theirs) = (root(data_dir), root(&new.join(FILES)));
+    let (own, theirs) = (platform_of(data_dir).ok(), platform_of(&new.join(FILES)).ok());
     if own.is_some() && own != theirs {
         return Err(ArchiveError::OtherPlatform(data_dir.to_owned()));
     }
+    keep_later_ca(data_dir, &new.join(FILES)).map_err(failed)?;
     let store = File::open(new.join(STORE)).map_err(|_| ArchiveError::Format("it has no store"))?;
     let mut snapshot = Snapshot::read(BufReader::new(store))?;
     let now = if keys_only { None } else { present(config, data_dir, &new.join(FILES)).await? };
     let differences = now.as_ref().map(|now| snapshot.compared_with(now));
-    // Later than both, so that nodes take the restored records.
-    snapshot.epoch = now.map_or(snapshot.epoch, |now| now.epoch.max(snapshot.epoch));
+    snapshot.succeed(now.as_ref());
     Ok(Restoration {
         config: config.clone(),
         data_dir: data_dir.to_owned(),
@@ -234,6 +235,16 @@ async fn unpack(
         about,
         differences,
     })
+}
+
+/// Keeps the CA's keys if they have changed since the backup: nodes may no longer trust those that it has.
+fn keep_later_ca(data_dir: &Path, unpacked: &Path) -> io::Result<()> {
+    let (own, theirs) = (data_dir.join(STATE_FILE), unpacked.join(STATE_FILE));
+    let generation = |path| std::fs::read(path).ok().and_then(|json| SealedCa::generation_of(&json));
+    if generation(&own) > generation(&theirs) {
+        std::fs::copy(&own, &theirs)?;
+    }
+    Ok(())
 }
 
 impl Restoration {
@@ -276,3 +287,6 @@ impl Restoration {
         let _left = std::fs::remove_dir_all(self.data_dir.join(NEW));
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -6,8 +6,9 @@ pub(crate) use streams::Link;
 
 use atoll_model::{NodeName, ObjectId, OrgName};
 use atoll_wire::node::{
-    AskCache, BackUpVolumes, CanServe, Cancel, ControlMessage, KeptBackup, More, NodeMessage, PurgeApplied,
-    ReadLogs, ReadStats, RemoveVolumes, RestoreVolumes, Stats, control_message::Ask, node_message::Answer,
+    AskCache, BackUpVolumes, CanServe, Cancel, CertificatesAnswer, CheckCertificates, ControlMessage,
+    KeptBackup, More, NodeMessage, PurgeApplied, ReadLogs, ReadStats, RemoveVolumes, RestoreVolumes, Stats,
+    control_message::Ask, node_message::Answer,
 };
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -165,6 +166,12 @@ impl Attached {
         lock(&self.0).lines.len()
     }
 
+    /// The connected nodes.
+    #[must_use]
+    pub(crate) fn names(&self) -> Vec<NodeName> {
+        lock(&self.0).lines.keys().cloned().collect()
+    }
+
     /// Closes a node's connection.
     pub(crate) fn detach(&self, node: &NodeName) {
         if let Some(line) = lock(&self.0).lines.remove(node) {
@@ -290,6 +297,22 @@ impl Attached {
             }
             Some(Answer::Cache(answer)) => Ok(answer.json),
             Some(Answer::Error(error)) => Err(AskError::Node(error)),
+            _ => Err(AskError::Gone),
+        }
+    }
+
+    /// Has a node bring its mesh certificates up to date, and try them.
+    pub(crate) async fn check_certificates(
+        &self,
+        node: &NodeName,
+        question: CheckCertificates,
+        within: Duration,
+    ) -> Result<CertificatesAnswer, AskError> {
+        let mut answers = self.ask(node, Ask::CheckCertificates(question))?;
+        let message = tokio::time::timeout(within, answers.next()).await.map_err(|_| AskError::Timeout)?;
+        match message.and_then(|message| message.answer) {
+            Some(Answer::Certificates(answer)) => Ok(answer),
+            Some(Answer::Error(error)) => Err(AskError::said(node, error)),
             _ => Err(AskError::Gone),
         }
     }

@@ -6,6 +6,7 @@ use crate::apps::{Context, records};
 use crate::attach::Attached;
 use crate::backups::{BackupLoop, Repositories};
 use crate::bundles::Bundles;
+use crate::ca::{CaKeys, CaUpkeep, LeadingCa, SEAL_KEY_FILE};
 use crate::certificates::{Certificates, renew_due, warn_of_expiry};
 use crate::ci::Providers;
 use crate::config::Config;
@@ -14,17 +15,17 @@ use crate::domain_dns::DomainDns;
 use crate::git;
 use crate::images::Images;
 use crate::jobs::Jobs;
-use crate::metrics::{AcmeMetrics, BackupMetrics, ControlMetrics, NodePlaneMetrics};
+use crate::metrics::{AcmeMetrics, BackupMetrics, CaMetrics, ControlMetrics, NodePlaneMetrics};
 use crate::node_plane::{self, NodePlaneService};
 use crate::observer;
 use crate::publish::Publication;
 use crate::publisher::{Held, Publisher};
 use crate::reconciler::Reconciler;
 use crate::reconciler::progress::Progresses;
-use crate::standby::{copy_bundles, pass_on};
-use crate::store::objects::{App, Deploy, JoinToken, Node};
+use crate::standby::{copy_bundles, follow_ca, pass_on};
+use crate::store::objects::{App, Deploy, JoinToken, Node, SealedCa};
 use crate::store::seal::Sealer;
-use crate::store::{DesiredFeed, Leader, Store, StoreError};
+use crate::store::{CaReader, DesiredFeed, Leader, Store, StoreError};
 use crate::ticket_keys;
 use crate::volumes::Removals;
 use crate::world::World;
@@ -44,7 +45,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tonic::transport::Channel;
 
 /// Time between two removals of expired objects.
@@ -109,6 +110,9 @@ pub enum BindError {
         /// Where it listens.
         address: SocketAddr,
     },
+    /// All nodes refuse this one, so it must not lead.
+    #[error("this control node was revoked: empty its data folder, and join it again with a new token")]
+    Revoked,
     /// A file in the data folder or a certificate could not be prepared.
     #[error("control cannot prepare {what}: {source}")]
     Prepare {
@@ -147,6 +151,7 @@ struct BoundParts {
     feed: DesiredFeed,
     bundles: Bundles,
     sealer: Sealer,
+    keys: CaKeys,
     certificates: Certificates,
     tls: Option<Arc<ServerTls>>,
     /// Where the platform's names are published as well.
@@ -170,6 +175,8 @@ impl Control {
         let api_addr = local_addr("the API", &api_listener, config.api_listen)?;
         let node_plane_addr = local_addr("the node plane", &node_plane_listener, config.node_plane_listen)?;
         let bundles = Bundles::new(dir, config.bundles, &handles.metrics);
+        let sealer = Sealer::open_or_create(&dir.join(SEAL_KEY_FILE)).map_err(prepare("its sealing key"))?;
+        let keys = CaKeys::new(Arc::clone(&handles.mesh_ca), sealer.clone(), dir);
         let (store, feed, replaced) = if let Some((store, feed)) = here {
             (store, feed, None)
         } else {
@@ -179,7 +186,8 @@ impl Control {
                 api: reachable("control.api_listen", api_addr, ip)?,
                 node_plane: reachable("control.node_plane_listen", node_plane_addr, ip)?,
             };
-            let platform = handles.mesh_ca.fingerprint();
+            let platform = handles.mesh_ca.state().platform();
+            let reader = CaReader::new(&config.store, &config.etcd)?;
             let leader = watch::Sender::new(None);
             let opened = Store::open_in_etcd(&config.store, &config.etcd, &own, &platform, now_ms, &leader);
             let reach = |address| (handles.reach)(vec![address], &handles.identity);
@@ -188,10 +196,13 @@ impl Control {
                 never = pass_on(&api_listener, leader.subscribe(), |leader| leader.api) => match never {},
                 never = pass_on(&node_plane_listener, leader.subscribe(), |leader| leader.node_plane) => match never {},
                 never = copy_bundles(&bundles, leader.subscribe(), reach) => match never {},
+                never = follow_ca(reader, &keys, leader.subscribe()) => match never {},
                 never = tell_standby(leader.subscribe(), &handles.standby, node_plane_addr) => match never {},
             }
         };
-        let sealer = Sealer::open_or_create(&dir.join("seal.key")).map_err(prepare("its sealing key"))?;
+        if let Some(stored) = store.get(SealedCa::TAIL) {
+            keys.follow(stored).await;
+        }
         let certificates =
             Certificates::open(&config, dir, sealer.clone(), now_ms).map_err(prepare("the public CA"))?;
         let admin_token = api::admin_token(&store, dir, now_ms).await.map_err(prepare("the admin token"))?;
@@ -226,6 +237,7 @@ impl Control {
             feed,
             bundles,
             sealer,
+            keys,
             certificates,
             tls,
             dns_server,
@@ -245,7 +257,7 @@ impl Bound {
 
     /// Serves until `drain` starts, then ends open connections.
     pub async fn run(self, drain: Drain) {
-        let Self { api_listener, node_plane_listener, parts, .. } = self;
+        let Self { api_addr, api_listener, node_plane_listener, parts, .. } = self;
         let BoundParts {
             config,
             repositories,
@@ -255,6 +267,7 @@ impl Bound {
             feed,
             bundles,
             sealer,
+            keys,
             certificates,
             tls,
             dns_server,
@@ -280,8 +293,29 @@ impl Bound {
             "control observer",
             observer::run(gossip.clone(), handles.name.clone(), world_in, drain.clone()),
         );
-        let publisher =
-            Publisher { store: store.clone(), feed, gossip, held: held.clone(), metrics: metrics.clone() };
+        let (sign_again, wishes) = mpsc::channel(1);
+        let clock = handles.identity.clock().clone();
+        let leading_ca =
+            LeadingCa::new(keys.clone(), handles.name.clone(), clock, store.clone(), attached.clone());
+        let ca_upkeep = CaUpkeep {
+            ca: leading_ca.clone(),
+            gossip: gossip.clone(),
+            regions: context.regions.clone(),
+            sign_again,
+            api_tls: tls.as_ref().map(|_| api_addr),
+            git: git.clone(),
+            metrics: CaMetrics::new(&handles.metrics),
+        };
+        tasks.spawn_vital("mesh CA", ca_upkeep.run(drain.clone()));
+        let publisher = Publisher {
+            sign_again: wishes,
+            epoch: store.epoch(),
+            store: store.clone(),
+            feed,
+            gossip,
+            held: held.clone(),
+            metrics: metrics.clone(),
+        };
         tasks.spawn_vital("control publisher", publisher.run(drain.clone()));
         let reconciler = Reconciler {
             store: store.clone(),
@@ -366,7 +400,10 @@ impl Bound {
         ) {
             Ok(service) => {
                 let identity = handles.identity.clone();
-                let service = service.by_clock(identity.clock().clone()).with_repositories(repositories);
+                let service = service
+                    .by_clock(identity.clock().clone())
+                    .with_repositories(repositories)
+                    .handing_over((!config.store.is_empty()).then_some(keys));
                 tasks.spawn_vital(
                     "node plane",
                     node_plane::serve(node_plane_listener, identity, service, drain.clone()),
@@ -388,6 +425,7 @@ impl Bound {
             progresses,
             sealer,
             ca,
+            leading_ca,
             held,
             bundles,
             metrics,
@@ -436,11 +474,14 @@ async fn bring_up_to_date(store: &Store, context: &Context) {
     }
 }
 
-/// Lists the control node among the nodes, although it never joins with a token.
-async fn register_self(store: &Store, handles: &Handles, now_ms: u64) -> Result<(), StoreError> {
+/// Lists the control node among the nodes, since it need not have joined with a token.
+async fn register_self(store: &Store, handles: &Handles, now_ms: u64) -> Result<(), BindError> {
     let own = handles.identity.own();
     let org = OrgName::default_org();
     let before = store.get::<Node>(&format!("{org}/{}", handles.name));
+    if before.as_ref().is_some_and(|before| before.removed) {
+        return Err(BindError::Revoked);
+    }
     let node = Node {
         org,
         name: handles.name.clone(),
@@ -454,7 +495,7 @@ async fn register_self(store: &Store, handles: &Handles, now_ms: u64) -> Result<
     if before.as_ref() == Some(&node) {
         return Ok(());
     }
-    store.change(move |change| change.put(&node)).await.map(|_| ())
+    Ok(store.change(move |change| change.put(&node)).await.map(|_| ())?)
 }
 
 /// Renews public certificates and removes expired objects.

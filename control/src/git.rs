@@ -89,6 +89,11 @@ impl Repositories {
         Ok(Self { folder, api, ca, places: Arc::new(Semaphore::new(PUSHES_MAX)) })
     }
 
+    /// Replaces the roots by which the hook verifies the API.
+    pub(crate) fn trust(&self, roots_pem: &str) -> io::Result<()> {
+        self.ca.as_ref().map_or(Ok(()), |path| atoll_process::files::keep(path, roots_pem.as_bytes(), 0o600))
+    }
+
     /// A place for one more request; `None` if there are too many.
     pub(crate) fn place(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.places).try_acquire_owned().ok()

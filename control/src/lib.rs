@@ -12,6 +12,7 @@ pub mod archive;
 mod attach;
 mod backups;
 mod bundles;
+mod ca;
 mod caller;
 mod certificates;
 mod ci;
@@ -38,6 +39,7 @@ mod zones;
 
 pub use api::ADMIN_TOKEN_FILE;
 pub use bundles::BundlesConfig;
+pub use ca::{KeysError, has_ca, open_ca, stale_signers, take_over_keys};
 pub use certificates::PUBLIC_CA_FILE;
 pub use config::{
     AcmeConfig, BackupsConfig, CiIssuer, CiKind, Config, DnsUpdateConfig, PublicCa, S3Config, Timing,

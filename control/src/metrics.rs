@@ -29,6 +29,29 @@ impl NodePlaneMetrics {
     }
 }
 
+/// Metrics of the mesh CA.
+#[derive(Debug, Clone)]
+pub(crate) struct CaMetrics {
+    pub failing: Gauge,
+    pub root_not_after: Gauge,
+}
+
+impl CaMetrics {
+    #[must_use]
+    pub(crate) fn new(metrics: &Metrics) -> Self {
+        Self {
+            failing: metrics.gauge(
+                "atoll_control_ca_nodes_failing",
+                "Nodes with a mesh certificate that fails, or will within a day",
+            ),
+            root_not_after: metrics.gauge(
+                "atoll_control_ca_root_not_after_seconds",
+                "When the mesh CA's root expires, since 1970",
+            ),
+        }
+    }
+}
+
 /// Metrics of orders at the ACME CA.
 #[derive(Debug, Clone)]
 pub(crate) struct AcmeMetrics {

@@ -5,6 +5,7 @@ mod challenge;
 mod join;
 mod news;
 mod placed;
+mod renewal;
 mod repository;
 mod secrets;
 mod service;

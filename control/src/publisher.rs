@@ -2,6 +2,7 @@
 
 use crate::metrics::ControlMetrics;
 use crate::reconciler::guard::must_confirm;
+use crate::store::objects::Signing;
 use crate::store::{DesiredFeed, DesiredRecord, Feed, Store, StoreError};
 use atoll_gossip::{DesiredChange, Entry, Gossip, Owner, PublishError, Scope};
 use atoll_model::{Kind, Writer};
@@ -9,7 +10,7 @@ use atoll_process::Drain;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc, oneshot};
 
 /// Wait after a comparison that failed.
 const RETRY: Duration = Duration::from_secs(1);
@@ -17,7 +18,7 @@ const RETRY: Duration = Duration::from_secs(1);
 const EXTRA_AFTER: Duration = Duration::from_secs(5);
 
 /// The kinds of desired state.
-fn desired_kinds() -> impl Iterator<Item = Kind> {
+pub(crate) fn desired_kinds() -> impl Iterator<Item = Kind> {
     Kind::KNOWN.into_iter().filter(|kind| kind.writer() == Some(Writer::Control))
 }
 
@@ -54,6 +55,15 @@ impl Held {
     }
 }
 
+/// Asks for all desired state to be signed again, since this node's record certificate is under another root by now.
+#[derive(Debug)]
+pub(crate) struct SignAgain {
+    /// That root's fingerprint.
+    pub root: String,
+    /// Dropped if it could not be done.
+    pub done: oneshot::Sender<()>,
+}
+
 /// Publishes desired state until the drain starts or the store closes.
 #[derive(Debug)]
 pub(crate) struct Publisher {
@@ -64,6 +74,10 @@ pub(crate) struct Publisher {
     /// Removals that wait for a confirmation.
     pub held: Held,
     pub metrics: ControlMetrics,
+    pub sign_again: mpsc::Receiver<SignAgain>,
+    /// The epoch of what is published. It follows the store's only when everything is published, since the first records
+    /// of an epoch replace all others.
+    pub epoch: u64,
 }
 
 impl Publisher {
@@ -89,6 +103,9 @@ impl Publisher {
                     }
                     self.remove_extra(true).await;
                 }
+                Some(wish) = self.sign_again.recv() => if !blocked {
+                    self.begin_epoch(wish).await;
+                },
                 fed = self.feed.next() => match fed {
                     None => return,
                     // Everything is published after the confirmation.
@@ -102,6 +119,33 @@ impl Publisher {
                     }
                 },
             }
+        }
+    }
+
+    /// Publishes everything in a new epoch: nodes take no second signature for a record that they have.
+    async fn begin_epoch(&mut self, SignAgain { root, done }: SignAgain) {
+        // It would remove what waits for a confirmation.
+        if self.held.count() == 0 {
+            self.remove_extra(false).await;
+        }
+        if self.held.count() > 0 {
+            return;
+        }
+        let (epoch, scopes) = (self.store.epoch() + 1, self.gossip.scopes().to_vec());
+        let begun = self.store.change(move |change| {
+            // Only a record brings a scope into the epoch, and a scope may have nothing but old deletions.
+            for scope in &scopes {
+                let kind = if *scope == Scope::Global { Kind::DRAIN } else { Kind::REGION_DRAIN };
+                change.bury(kind, scope.as_str(), "epoch");
+            }
+            change.put(&Signing { root, epoch })
+        });
+        match begun.await {
+            Ok(_) => {
+                self.publish_all().await;
+                let _nobody_waits = done.send(());
+            }
+            Err(error) => tracing::warn!(%error, "desired state could not be signed again"),
         }
     }
 
@@ -131,14 +175,18 @@ impl Publisher {
         }
     }
 
-    /// Whether this store's first record would replace many records of an earlier store. That needs a confirmation: the
+    /// Whether this store's first record would remove many records of an earlier store. That needs a confirmation: the
     /// earlier store may have been lost instead of emptied.
     fn would_replace_much(&self) -> bool {
         let epoch = self.store.epoch();
         let old = |entry: &Arc<Entry>| entry.owner == Owner::Control && entry.epoch < epoch;
-        let entries: Vec<Arc<Entry>> =
+        let mut entries: Vec<Arc<Entry>> =
             desired_kinds().flat_map(|kind| self.gossip.entries(kind)).filter(old).collect();
-        let blocked = must_confirm(entries.len(), entries.len(), false);
+        let total = entries.len();
+        entries.retain(|entry| {
+            self.store.desired_revision(entry.kind, entry.scope.as_str(), &entry.key).is_none()
+        });
+        let blocked = must_confirm(entries.len(), total, false);
         if blocked {
             tracing::error!(
                 count = entries.len(),
@@ -154,7 +202,7 @@ impl Publisher {
 
     /// Compares everything, after changes that the feed missed: publishes all records and removes surplus ones. The
     /// latter waits for the first regular search for surplus records (`looked`).
-    async fn compare_all(&self, looked: bool) {
+    async fn compare_all(&mut self, looked: bool) {
         self.publish_all().await;
         if looked {
             self.remove_extra(false).await;
@@ -162,10 +210,11 @@ impl Publisher {
     }
 
     /// Publishes every record of the store. Gossip skips those that it has already.
-    async fn publish_all(&self) {
+    async fn publish_all(&mut self) {
+        self.epoch = self.store.epoch();
         let mut all = self.store.desired();
         all.sort_by_key(|record| record.revision);
-        tracing::info!(records = all.len(), epoch = self.store.epoch(), "publishing desired state");
+        tracing::info!(records = all.len(), epoch = self.epoch, "publishing desired state");
         self.publish(all).await;
     }
 
@@ -173,7 +222,7 @@ impl Publisher {
     async fn publish(&self, records: Vec<DesiredRecord>) -> bool {
         let mut changes: Vec<DesiredChange> = records.into_iter().filter_map(to_change).collect();
         while !changes.is_empty() {
-            let Err(error) = self.gossip.publish_desired(self.store.epoch(), changes.clone()).await else {
+            let Err(error) = self.gossip.publish_desired(self.epoch, changes.clone()).await else {
                 return true;
             };
             tracing::error!(%error, "desired state could not be published as it is");

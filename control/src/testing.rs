@@ -5,6 +5,7 @@ use crate::api::{Api, Parts, admin_token};
 use crate::apps::Context;
 use crate::attach::Attached;
 use crate::bundles::{Bundles, BundlesConfig};
+use crate::ca::{CaKeys, LeadingCa};
 use crate::certificates::Certificates;
 use crate::config::{Config, Timing};
 use crate::domain_dns::DomainDns;
@@ -91,10 +92,14 @@ impl Platform {
         let (world, world_out) = watch::channel(Arc::new(World::default()));
         let dns = DomainDns::new(&config, world_out.clone());
         let config = Arc::new(config);
+        let (ca, attached) = (mesh_ca(folder.path()), Attached::default());
+        let keys = CaKeys::new(Arc::clone(&ca), sealer.clone(), folder.path());
+        let (own, clock) = ("fra1-control".parse().unwrap(), atoll_identity::Clock::default());
         let parts = Api::new(Parts {
             store: store.clone(),
             world: world_out,
-            attached: Attached::default(),
+            leading_ca: LeadingCa::new(keys, own, clock, store.clone(), attached.clone()),
+            attached,
             context,
             dns,
             nudges: Nudges::default(),
@@ -102,7 +107,7 @@ impl Platform {
             config,
             progresses: Progresses::default(),
             sealer,
-            ca: mesh_ca(folder.path()),
+            ca,
             held: Held::default(),
             bundles: Bundles::new(
                 folder.path(),

@@ -1,6 +1,7 @@
 //! The host role of a node: receives placements through gossip, and reports instances the same way.
 
 mod backups;
+mod certificates;
 mod denials;
 mod node_plane;
 mod placements;
@@ -156,7 +157,7 @@ impl Host {
             launcher: handles.launcher,
             sidecar_command: handles.sidecar_command,
             sidecars,
-            workloads: Workloads::new(workloads, issue, metrics.clone(), clock),
+            workloads: Arc::new(Workloads::new(workloads, issue, metrics.clone(), clock)),
             ports: Ports::default(),
             janitor: Janitor::start(metrics.clone()).map_err(BindError::Thread)?,
             reporter: reporter(handles.gossip.clone(), handles.name.clone(), Scope::Region(handles.region)),
@@ -169,7 +170,8 @@ impl Host {
             neighbourhood: Arc::<Region>::default(),
         };
         let (board, socket) = (Arc::clone(&ground.board), ground.sidecars.path().to_owned());
-        let view = HostView { board, socket, volumes, streams, backups, sandboxes };
+        let workloads = Arc::clone(&ground.workloads);
+        let view = HostView { board, socket, volumes, streams, backups, sandboxes, workloads };
         Ok(Bound {
             ground: Arc::new(ground),
             name: handles.name,
@@ -280,6 +282,7 @@ pub struct HostView {
     streams: Streams,
     backups: Backups,
     sandboxes: Arc<Sandboxes>,
+    workloads: Arc<Workloads>,
 }
 
 impl HostView {

@@ -86,7 +86,7 @@ pub(crate) struct HostContext {
     pub(crate) launcher: PathBuf,
     pub(crate) sidecar_command: Vec<String>,
     pub(crate) sidecars: Arc<Sidecars>,
-    pub(crate) workloads: Workloads,
+    pub(crate) workloads: Arc<Workloads>,
     pub(crate) ports: Ports,
     pub(crate) janitor: Janitor,
     pub(crate) reporter: Reporter,

@@ -1,5 +1,5 @@
 //! Workload certificates: one for each service, shared by its instances, kept on disk, and renewed after half their
-//! lifetime.
+//! lifetime, or when control asks for it.
 
 mod schedule;
 mod store;
@@ -10,7 +10,7 @@ pub(crate) use store::Workload;
 use crate::metrics::HostMetrics;
 use atoll_identity::Clock;
 use atoll_model::ClusterName;
-use atoll_wire::node::IdentityReply;
+use atoll_wire::node::{CheckCertificates, IdentityReply};
 use futures_util::future::BoxFuture;
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 use std::collections::HashMap;
@@ -33,6 +33,8 @@ pub(crate) struct Workloads {
     issue: Issue,
     metrics: HostMetrics,
     clock: Clock,
+    /// What control has last said that certificates should be.
+    wanted: watch::Sender<Option<CheckCertificates>>,
     services: Mutex<HashMap<ClusterName, watch::Sender<Option<Arc<Workload>>>>>,
 }
 
@@ -46,7 +48,12 @@ impl Workloads {
     /// Keeps certificates in `folder`, which must exist and be private. `clock` decides when to renew them.
     #[must_use]
     pub(crate) fn new(folder: PathBuf, issue: Issue, metrics: HostMetrics, clock: Clock) -> Self {
-        Self { folder, issue, metrics, clock, services: Mutex::default() }
+        Self { folder, issue, metrics, clock, wanted: watch::Sender::new(None), services: Mutex::default() }
+    }
+
+    /// Renews the certificates that are not as wanted.
+    pub(crate) fn renew_for(&self, wanted: CheckCertificates) {
+        self.wanted.send_replace(Some(wanted));
     }
 
     /// Follows the correction of the machine's clock, in ms. It applies when certificates are validated.
@@ -62,7 +69,12 @@ impl Workloads {
         if let Some(sender) = services.get(cluster) {
             return sender.subscribe();
         }
-        let kept = store::load(&self.folder, cluster).map(Arc::new);
+        let mut wanted = self.wanted.subscribe();
+        // The CA may have changed while the service had no instance here.
+        let is_usable = |kept: &Workload| {
+            wanted.borrow_and_update().as_ref().is_none_or(|wanted| kept.meets(wanted, cluster))
+        };
+        let kept = store::load(&self.folder, cluster).filter(is_usable).map(Arc::new);
         let (sender, receiver) = watch::channel(kept);
         services.insert(cluster.clone(), sender.clone());
         let keeper = Keeper {
@@ -73,7 +85,7 @@ impl Workloads {
             clock: self.clock.clone(),
             sender,
         };
-        tokio::spawn(keeper.run());
+        tokio::spawn(keeper.run(wanted));
         receiver
     }
 }
@@ -89,7 +101,7 @@ struct Keeper {
 }
 
 impl Keeper {
-    async fn run(self) {
+    async fn run(self, mut wanted: watch::Receiver<Option<CheckCertificates>>) {
         let mut failures = 0;
         let mut jitter = rand::random::<f64>();
         let mut renewed: Option<Instant> = None;
@@ -97,11 +109,11 @@ impl Keeper {
             let wait = self.wait(failures, jitter).max(self.rest(renewed));
             if !wait.is_zero() {
                 tokio::select! {
-                    () = tokio::time::sleep(wait.min(WAIT_MAX)) => {}
+                    () = tokio::time::sleep(wait.min(WAIT_MAX)) => if wait > WAIT_MAX {
+                        continue;
+                    },
+                    () = self.outdated(&mut wanted) => {}
                     () = self.sender.closed() => return,
-                }
-                if wait > WAIT_MAX {
-                    continue;
                 }
             }
             let outcome = tokio::select! {
@@ -118,6 +130,19 @@ impl Keeper {
                 }
             }
         }
+    }
+
+    /// Resolves when control asks for another certificate than the present one. Once for each time that it asks, since
+    /// the CA may have gone further meanwhile.
+    async fn outdated(&self, wanted: &mut watch::Receiver<Option<CheckCertificates>>) {
+        while wanted.changed().await.is_ok() {
+            if let (Some(wanted), Some(own)) = (&*wanted.borrow_and_update(), &*self.sender.borrow())
+                && !own.meets(wanted, &self.cluster)
+            {
+                return;
+            }
+        }
+        std::future::pending().await
     }
 
     /// Limits renewals to ten in a certificate's lifetime. With a clock that is days ahead, every new certificate would

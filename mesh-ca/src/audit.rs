@@ -18,8 +18,8 @@ const AUDIT_FILE: &str = "issued.log";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Issued {
     time_ms: u64,
-    /// The kind of certificate: `root`, `intermediate`, `node`, `record`, `workload`, `server`, `public-root` or
-    /// `public`.
+    /// The kind of certificate: `root`, `cross`, `intermediate`, `node`, `record`, `workload`, `server`,
+    /// `public-root` or `public`.
     kind: String,
     subject: String,
     /// In hex.

@@ -74,10 +74,27 @@ impl Authority {
 
     /// Saves the authority at `path` with mode 0600.
     pub(crate) fn save(&self, path: &Path) -> Result<(), CaError> {
-        let key = self.issuer.key().serialize_der();
-        let pem = atoll_identity::material::pem("PRIVATE KEY", &key)
-            + &pem_certificates(std::slice::from_ref(&self.certificate));
-        write_atomic(path, pem.as_bytes(), 0o600).map_err(|source| CaError::file(path, source))
+        write_atomic(path, self.to_pem().as_bytes(), 0o600).map_err(|source| CaError::file(path, source))
+    }
+
+    fn to_pem(&self) -> String {
+        atoll_identity::material::pem("PRIVATE KEY", &self.issuer.key().serialize_der())
+            + &pem_certificates(std::slice::from_ref(&self.certificate))
+    }
+}
+
+/// An authority as PEM, for serde.
+pub(crate) mod as_pem {
+    use super::Authority;
+    use serde::{Deserialize, Deserializer, Serializer, de::Error};
+    use std::sync::Arc;
+
+    pub(crate) fn serialize<S: Serializer>(authority: &Authority, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(&authority.to_pem())
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<Authority>, D::Error> {
+        Authority::from_pem(String::deserialize(from)?.as_bytes()).map(Arc::new).map_err(D::Error::custom)
     }
 }
 

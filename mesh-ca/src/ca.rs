@@ -1,11 +1,12 @@
 //! The mesh CA: its root, its intermediate, and the certificates that it issues.
 
-use crate::authority::Authority;
-use crate::csr::{KeyKind, public_key};
+use crate::csr::{KeyKind, certified_key, public_key};
 use crate::error::CaError;
 use crate::folder::Folder;
 use crate::issue::{self, Validity, random_serial, uri};
-use crate::recovery::may_recover;
+use crate::recovery::{RecoveryRefusal, may_recover};
+use crate::rotation::Step;
+use crate::state::CaState;
 use atoll_identity::{
     ATOLL_EXTENSION, AtollExtension, PeerIdentity, RECORD_SIGNING, SpiffeId, TrustDomain, TrustStore,
     fingerprint_hex, verify_recovery,
@@ -102,15 +103,8 @@ pub struct CaStatus {
 #[derive(Debug)]
 pub struct MeshCa {
     folder: Folder,
-    root: Authority,
-    // Replaced after half of its lifetime. The lock ensures that only one thread creates the new one.
-    intermediates: Mutex<Intermediates>,
-}
-
-#[derive(Debug)]
-struct Intermediates {
-    current: Arc<Authority>,
-    retired: Vec<CertificateDer<'static>>,
+    // Replaced as a whole, so that a chain never mixes two generations.
+    state: Mutex<Arc<CaState>>,
 }
 
 /// The differences between leaf certificates.
@@ -136,15 +130,52 @@ impl MeshCa {
         lifetimes.check()?;
         let folder = Folder::open(dir, trust_domain, lifetimes)?;
         let (root, current) = folder.authorities(now_ms)?;
-        let retired = folder.retired()?;
-        let intermediates = Mutex::new(Intermediates { current: Arc::new(current), retired });
-        Ok(Self { folder, root, intermediates })
+        let state = CaState::first(root, current, folder.retired()?);
+        Ok(Self { folder, state: Mutex::new(Arc::new(state)) })
     }
 
-    /// The roots that members of the mesh must trust.
+    /// Opens a CA whose keys are kept elsewhere. `dir` has its log.
+    pub fn with_state(
+        dir: &Path,
+        trust_domain: TrustDomain,
+        lifetimes: Lifetimes,
+        state: CaState,
+    ) -> Result<Self, CaError> {
+        lifetimes.check()?;
+        let folder = Folder::open(dir, trust_domain, lifetimes)?;
+        folder.check_trust_domain(&state.issuing.root)?;
+        Ok(Self { folder, state: Mutex::new(Arc::new(state)) })
+    }
+
+    /// The keys and certificates in use.
+    #[must_use]
+    pub fn state(&self) -> Arc<CaState> {
+        Arc::clone(&self.state.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns the state after a step. It takes effect by [`Self::adopt`], once the caller has stored it.
+    pub fn after(&self, state: &CaState, step: Step, now_ms: u64) -> Result<CaState, CaError> {
+        state.after(step, &self.folder, now_ms)
+    }
+
+    /// Issues by another state of the same CA from now on.
+    pub fn adopt(&self, state: CaState) -> Result<(), CaError> {
+        if state.platform() != self.state().platform() {
+            return Err(CaError::State("it is that of another platform".to_owned()));
+        }
+        *self.state.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(state);
+        Ok(())
+    }
+
+    /// Removes the first keys from the folder, once the caller keeps the state.
+    pub fn forget_first_keys(&self) -> Result<(), CaError> {
+        self.folder.forget_keys(&self.state().first_root.0)
+    }
+
+    /// The roots that members of the mesh must trust. The first one issues.
     #[must_use]
     pub fn roots(&self) -> Vec<CertificateDer<'static>> {
-        vec![self.root.certificate.clone()]
+        self.state().roots()
     }
 
     /// The trust domain under which identities are issued.
@@ -153,10 +184,10 @@ impl MeshCa {
         &self.folder.trust_domain
     }
 
-    /// SHA-256 of the root certificate in hex, as in join tokens.
+    /// SHA-256 of the root that issues in hex, as in join tokens.
     #[must_use]
     pub fn fingerprint(&self) -> String {
-        fingerprint_hex(&self.root.certificate)
+        fingerprint_hex(self.state().root())
     }
 
     /// The lifetimes of issued certificates.
@@ -190,17 +221,24 @@ impl MeshCa {
         self.issue(request, csr, KeyKind::Record, now_ms)
     }
 
+    /// The fingerprints of the keys in the two requests of a joining node.
+    pub fn requested_keys(csr: &[u8], record_csr: &[u8]) -> Result<[String; 2], CaError> {
+        let keys = [public_key(csr, KeyKind::Tls)?, public_key(record_csr, KeyKind::Record)?];
+        Ok(keys.map(|key| fingerprint_hex(&key.subject_public_key_info())))
+    }
+
     /// Returns the SPIFFE id for which one of these keys was certified before. Nodes create new keys to join, so a
     /// known key belongs to a removed node or was stolen.
     pub fn known_key(&self, csr: &[u8], record_csr: &[u8]) -> Result<Option<String>, CaError> {
-        for (csr, kind) in [(csr, KeyKind::Tls), (record_csr, KeyKind::Record)] {
-            let key = public_key(csr, kind)?;
-            let owner = self.folder.audit.owner_of(&fingerprint_hex(&key.subject_public_key_info()));
-            if let Some(owner) = owner {
-                return Ok(Some(owner.to_string()));
-            }
-        }
-        Ok(None)
+        let keys = Self::requested_keys(csr, record_csr)?;
+        Ok(keys.iter().find_map(|key| self.folder.audit.owner_of(key)).map(|owner| owner.to_string()))
+    }
+
+    /// The time before which all workload certificates so far became valid, and none that is issued a second later;
+    /// seconds since 1970.
+    #[must_use]
+    pub fn workloads_valid_before_s(&self, now_ms: u64) -> u64 {
+        Validity::of(now_ms, self.folder.lifetimes.workload).not_before_ms / 1000 + 1
     }
 
     /// Issues a service's TLS certificate. The caller must have checked that the requesting host runs the service.
@@ -247,36 +285,53 @@ impl MeshCa {
     /// node was not removed, and the requester holds its key. The caller must have checked that it gave out the nonce,
     /// and only once. Returns the certified identity; issue the new certificate from what the store knows about that
     /// node.
+    ///
+    /// `keys_of` gives the fingerprints of the keys that were certified for a node, or `None` if it was removed.
     pub fn check_recovery(
         &self,
         expired: &[u8],
         nonce: &[u8],
         csr: &[u8],
         proof: &[u8],
-        removed: impl FnOnce(&PeerIdentity) -> bool,
+        keys_of: impl FnOnce(&PeerIdentity) -> Option<Vec<String>>,
         now_ms: u64,
     ) -> Result<PeerIdentity, CaError> {
-        let leaf = CertificateDer::from(expired);
-        let trust =
-            TrustStore::new(self.folder.trust_domain.clone(), &self.roots()).map_err(CaError::NotOurs)?;
-        let issuers = self.issuers();
-        let peer = trust.verify_expired(&leaf, &issuers).map_err(CaError::NotOurs)?;
+        let (leaf, state) = (CertificateDer::from(expired), self.state());
+        let under = |roots: Vec<CertificateDer<'static>>| {
+            TrustStore::new(self.trust_domain().clone(), &roots)?
+                .verify_expired(&leaf, &state.all_intermediates())
+        };
+        let (peer, is_trusted) = match under(state.roots()) {
+            Ok(peer) => (peer, true),
+            Err(why) => (under(state.former_roots()).map_err(|_| CaError::NotOurs(why))?, false),
+        };
         if peer.id.node_name().is_none() {
             return Err(CaError::NotNode(peer.id));
         }
         verify_recovery(&leaf, nonce, csr, proof)?;
-        may_recover(peer.not_after_ms, now_ms, removed(&peer))?;
+        let keys = keys_of(&peer);
+        may_recover(peer.not_after_ms, now_ms, keys.is_none())?;
+        // A former root may have been replaced because it was stolen, so its signature proves nothing.
+        let is_on_record = |key: String| match keys.unwrap_or_default().as_slice() {
+            // Earlier versions noted keys only in the log.
+            [] => self.folder.audit.owner_of(&key).is_some_and(|owner| *owner == *peer.id.as_str()),
+            keys => keys.contains(&key),
+        };
+        if !is_trusted && !certified_key(expired).is_some_and(is_on_record) {
+            return Err(RecoveryRefusal::UnknownKey.into());
+        }
         Ok(peer)
     }
 
     /// The CA's certificates and the number of issued ones.
     #[must_use]
     pub fn status(&self) -> CaStatus {
-        let current = Arc::clone(&self.intermediates().current);
+        let state = self.state();
+        let current = &state.issuing.intermediate;
         CaStatus {
             trust_domain: self.folder.trust_domain.to_string(),
-            root_fingerprint: self.fingerprint(),
-            root_not_after_ms: self.root.not_after_ms,
+            root_fingerprint: fingerprint_hex(state.root()),
+            root_not_after_ms: state.issuing.root.not_after_ms,
             intermediate_fingerprint: fingerprint_hex(&current.certificate),
             intermediate_not_after_ms: current.not_after_ms,
             issued: self.folder.audit.counts(),
@@ -314,7 +369,12 @@ impl MeshCa {
         now_ms: u64,
     ) -> Result<Vec<CertificateDer<'static>>, CaError> {
         let key = public_key(csr, key_kind)?;
-        let issuer = self.issuer(now_ms)?;
+        let mut state = self.state();
+        if now_ms >= state.issuing.intermediate.not_after_ms {
+            // Control was off for years, and needs a certificate itself before it can store a new intermediate.
+            state = Arc::new(self.after(&state, Step::Intermediate, now_ms)?);
+        }
+        let issuer = &state.issuing.intermediate;
         // A record certificate outlives its issuer: its chain is verified as of the time of issue.
         let latest_ms = if key_kind == KeyKind::Record { u64::MAX } else { issuer.not_after_ms };
         let validity = request.validity.not_before(issuer.not_before_ms).not_after(latest_ms);
@@ -327,35 +387,7 @@ impl MeshCa {
         let leaf = params.signed_by(&key, &issuer.issuer).map_err(CaError::Sign)?;
         let fingerprint = fingerprint_hex(&key.subject_public_key_info());
         self.folder.audit.append(request.kind, request.subject, &serial, &fingerprint, validity, now_ms)?;
-        Ok(vec![leaf.der().clone(), issuer.certificate.clone()])
-    }
-
-    /// Returns the intermediate for signing. Creates a new one after half of its lifetime.
-    fn issuer(&self, now_ms: u64) -> Result<Arc<Authority>, CaError> {
-        let mut intermediates = self.intermediates();
-        let current = &intermediates.current;
-        let half = (current.not_after_ms - current.not_before_ms) / 2;
-        // If the intermediate expires with the root, a successor would not last longer.
-        let is_last = current.not_after_ms >= self.root.not_after_ms;
-        if now_ms < current.not_before_ms + half || (is_last && now_ms < current.not_after_ms) {
-            return Ok(Arc::clone(current));
-        }
-        let retired = self.folder.retire(&current.certificate, &intermediates.retired)?;
-        let next = self.folder.make_intermediate(&self.root, now_ms)?;
-        tracing::info!(not_after_ms = next.not_after_ms, "the mesh CA has a new intermediate");
-        *intermediates = Intermediates { current: Arc::new(next), retired };
-        Ok(Arc::clone(&intermediates.current))
-    }
-
-    fn issuers(&self) -> Vec<CertificateDer<'static>> {
-        let intermediates = self.intermediates();
-        let current = intermediates.current.certificate.clone();
-        std::iter::once(current).chain(intermediates.retired.iter().cloned()).collect()
-    }
-
-    fn intermediates(&self) -> std::sync::MutexGuard<'_, Intermediates> {
-        // Updated by a single assignment, so it is consistent even if a holder of the lock panicked.
-        self.intermediates.lock().unwrap_or_else(PoisonError::into_inner)
+        Ok(std::iter::once(leaf.der().clone()).chain(state.issuers()).collect())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use rcgen::{PKCS_ECDSA_P256_SHA256, PKCS_ED25519, PublicKeyData, SubjectPublicKeyInfo};
 use x509_parser::certification_request::X509CertificationRequest;
-use x509_parser::prelude::FromDer;
+use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// Maximum length of a request, in bytes. Atoll's own have under 300.
 pub(crate) const CSR_BYTES_MAX: usize = 8 * 1024;
@@ -53,4 +53,11 @@ pub(crate) fn public_key(der: &[u8], kind: KeyKind) -> Result<SubjectPublicKeyIn
     }
     request.verify_signature().map_err(|_| CsrError::Signature)?;
     Ok(key)
+}
+
+/// SHA-256 of the public key in a certificate, in hex, as the CA's log has it.
+#[must_use]
+pub fn certified_key(certificate: &[u8]) -> Option<String> {
+    let (_, read) = X509Certificate::from_der(certificate).ok()?;
+    Some(atoll_identity::fingerprint_hex(read.public_key().raw))
 }

@@ -2,6 +2,7 @@
 
 use crate::csr::CsrError;
 use crate::recovery::RecoveryRefusal;
+use crate::rotation::StepRefusal;
 use atoll_identity::{RecoveryError, SpiffeId, TrustError};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -39,6 +40,12 @@ pub enum CaError {
     /// The root certificate has expired.
     #[error("the CA's root certificate has expired; the mesh needs a new root")]
     RootExpired,
+    /// The step does not fit the phase of the rotation.
+    #[error(transparent)]
+    Step(#[from] StepRefusal),
+    /// The shared state can't be used.
+    #[error("the CA's state can't be used: {0}")]
+    State(String),
     /// The configured lifetimes contradict each other.
     #[error("certificate lifetimes: {0}")]
     Lifetimes(&'static str),

@@ -1,4 +1,4 @@
-//! The CA's folder: root, intermediate, retired intermediates and audit log. Created at the first start; what a crash
+//! The CA's folder: the first root and intermediate, and the audit log. Created at the first start; what a crash
 //! left incomplete is repaired.
 //!
 //! The root is written before the intermediate. So a root alone means an interrupted first start, and an intermediate
@@ -9,9 +9,10 @@ use crate::authority::Authority;
 use crate::ca::Lifetimes;
 use crate::error::CaError;
 use crate::issue::{self, Validity, random_serial, uri};
+use crate::state::RETIRED_MAX;
 use atoll_identity::TrustDomain;
 use atoll_identity::material::pem_certificates;
-use atoll_process::files::{private_dir, write_atomic};
+use atoll_process::files::{keep, private_dir};
 use data_encoding::HEXLOWER;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls::pki_types::CertificateDer;
@@ -20,12 +21,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+const INTERMEDIATE: &str = "intermediate";
 const ROOT_FILE: &str = "root.pem";
 const INTERMEDIATE_FILE: &str = "intermediate.pem";
 const RETIRED_FILE: &str = "retired-intermediates.pem";
-/// Maximum retired intermediates to keep, which verify the certificates that they issued. One retires after half of its
-/// lifetime.
-const RETIRED_MAX: usize = 8;
 
 /// The open folder.
 #[derive(Debug)]
@@ -52,12 +51,12 @@ impl Folder {
                 let why = "it is missing, but the intermediate is there";
                 return Err(CaError::damaged(&self.path(ROOT_FILE), why));
             }
-            None => self.make_root(now_ms)?,
+            None => self.saved(ROOT_FILE, self.make_root(None, now_ms)?.0)?,
         };
         self.check_trust_domain(&root)?;
         let intermediate = match intermediate {
             Some(intermediate) => intermediate,
-            None => self.make_intermediate(&root, now_ms)?,
+            None => self.saved(INTERMEDIATE_FILE, self.make_intermediate(&root, now_ms)?)?,
         };
         if !is_signed_by(&intermediate, &root) {
             let why = "it was not signed by the root";
@@ -66,11 +65,25 @@ impl Folder {
         Ok((root, intermediate))
     }
 
-    fn make_root(&self, now_ms: u64) -> Result<Authority, CaError> {
-        self.make(ROOT_FILE, None, Validity::of(now_ms, self.lifetimes.root), now_ms)
+    fn saved(&self, file: &str, authority: Authority) -> Result<Authority, CaError> {
+        authority.save(&self.path(file))?;
+        Ok(authority)
     }
 
-    /// Creates a new intermediate, which replaces the current one.
+    /// Creates a root. With a `predecessor`, also returns the same name and key as certified by that one.
+    pub(crate) fn make_root(
+        &self,
+        predecessor: Option<&Authority>,
+        now_ms: u64,
+    ) -> Result<(Authority, Option<CertificateDer<'static>>), CaError> {
+        let validity = Validity::of(now_ms, self.lifetimes.root);
+        let (key, name) = self.key_and_name("root")?;
+        let cross = predecessor.map(|old| self.certify("cross", &name, &key, Some(old), validity, now_ms));
+        let cross = cross.transpose()?;
+        let certificate = self.certify("root", &name, &key, None, validity, now_ms)?;
+        Ok((Authority::new(certificate, key).map_err(CaError::State)?, cross))
+    }
+
     pub(crate) fn make_intermediate(&self, root: &Authority, now_ms: u64) -> Result<Authority, CaError> {
         if now_ms >= root.not_after_ms {
             return Err(CaError::RootExpired);
@@ -78,40 +91,41 @@ impl Folder {
         let validity = Validity::of(now_ms, self.lifetimes.intermediate)
             .not_before(root.not_before_ms)
             .not_after(root.not_after_ms);
-        self.make(INTERMEDIATE_FILE, Some(root), validity, now_ms)
+        let (key, name) = self.key_and_name(INTERMEDIATE)?;
+        let certificate = self.certify(INTERMEDIATE, &name, &key, Some(root), validity, now_ms)?;
+        Authority::new(certificate, key).map_err(CaError::State)
     }
 
-    fn make(
+    fn key_and_name(&self, kind: &str) -> Result<(KeyPair, String), CaError> {
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(CaError::Sign)?;
+        // Distinguishes the generations, both for people and when chains are built.
+        let tail = HEXLOWER.encode(&issue::random::<4>()?);
+        Ok((key, format!("mesh {kind} {tail} of {}", self.trust_domain)))
+    }
+
+    fn certify(
         &self,
-        file: &str,
+        kind: &str,
+        name: &str,
+        key: &KeyPair,
         signer: Option<&Authority>,
         validity: Validity,
         now_ms: u64,
-    ) -> Result<Authority, CaError> {
-        let (kind, below) = if signer.is_none() { ("root", 1) } else { ("intermediate", 0) };
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(CaError::Sign)?;
-        let serial = random_serial()?;
-        // A part of the serial number distinguishes the generations, both for people and when chains are built.
-        let tail = HEXLOWER.encode(&serial[12..]);
-        let name = format!("mesh {kind} {tail} of {}", self.trust_domain);
+    ) -> Result<CertificateDer<'static>, CaError> {
+        let (serial, below) = (random_serial()?, u8::from(kind != INTERMEDIATE));
         let id = format!("spiffe://{}", self.trust_domain);
-        let mut params = issue::authority(&name, vec![uri(&id)?], below, validity, &serial)?;
+        let mut params = issue::authority(name, vec![uri(&id)?], below, validity, &serial)?;
+        params.use_authority_key_identifier_extension = signer.is_some();
         let certificate = match signer {
-            None => params.self_signed(&key),
-            Some(signer) => {
-                params.use_authority_key_identifier_extension = true;
-                params.signed_by(&key, &signer.issuer)
-            }
+            None => params.self_signed(key),
+            Some(signer) => params.signed_by(key, &signer.issuer),
         };
         let certificate = certificate.map_err(CaError::Sign)?.der().clone();
-        let path = self.path(file);
-        let authority = Authority::new(certificate, key).map_err(|why| CaError::damaged(&path, why))?;
         self.audit.append(kind, id, &serial, "", validity, now_ms)?;
-        authority.save(&path)?;
-        Ok(authority)
+        Ok(certificate)
     }
 
-    /// The previous intermediates, newest first.
+    /// The intermediates that an earlier version has replaced, newest first.
     pub(crate) fn retired(&self) -> Result<Vec<CertificateDer<'static>>, CaError> {
         let path = self.path(RETIRED_FILE);
         let pem = match std::fs::read(&path) {
@@ -124,20 +138,23 @@ impl Folder {
         certificates.map_err(|error| CaError::damaged(&path, error.to_string()))
     }
 
-    /// Adds `next` to the retired intermediates and saves them, before its successor is created.
-    pub(crate) fn retire(
-        &self,
-        next: &CertificateDer<'static>,
-        retired: &[CertificateDer<'static>],
-    ) -> Result<Vec<CertificateDer<'static>>, CaError> {
-        let retired: Vec<_> = std::iter::once(next).chain(retired).take(RETIRED_MAX).cloned().collect();
-        let path = self.path(RETIRED_FILE);
-        write_atomic(&path, pem_certificates(&retired).as_bytes(), 0o600)
-            .map_err(|source| CaError::file(&path, source))?;
-        Ok(retired)
+    /// Removes the keys. The first root's certificate stays: it names the platform, and keeps a start without the keys
+    /// from making a new CA.
+    pub(crate) fn forget_keys(&self, first_root: &CertificateDer<'_>) -> Result<(), CaError> {
+        let (path, pem) = (self.path(ROOT_FILE), pem_certificates(std::slice::from_ref(first_root)));
+        keep(&path, pem.as_bytes(), 0o600).map_err(|source| CaError::file(&path, source))?;
+        for path in [INTERMEDIATE_FILE, RETIRED_FILE].map(|file| self.path(file)) {
+            match std::fs::remove_file(&path) {
+                Err(source) if source.kind() != io::ErrorKind::NotFound => {
+                    return Err(CaError::file(&path, source));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
-    fn check_trust_domain(&self, root: &Authority) -> Result<(), CaError> {
+    pub(crate) fn check_trust_domain(&self, root: &Authority) -> Result<(), CaError> {
         let wanted = format!("spiffe://{}", self.trust_domain);
         let found = root.uri.clone().unwrap_or_else(|| "no trust domain".into());
         if found == wanted {

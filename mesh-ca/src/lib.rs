@@ -3,6 +3,7 @@
 //!
 //! * [`MeshCa`] issues certificates. It uses only the public key of a request.
 //! * [`PublicTestCa`] issues public certificates for `atoll dev`, from a root of its own.
+//! * [`CaState`]: its keys and certificates, which control nodes share. [`rotation`]: the steps that change them.
 //! * [`token`]: join tokens, and a pure function that checks them.
 //! * [`recovery`]: when an expired certificate can be replaced.
 //! * [`client`]: when to renew, and how long to wait between attempts.
@@ -20,11 +21,15 @@ mod folder;
 mod issue;
 pub mod public_test;
 pub mod recovery;
+pub mod rotation;
+mod state;
 pub mod token;
 
 pub use ca::{CaStatus, Lifetimes, MeshCa, NodeSubject};
-pub use csr::CsrError;
+pub use csr::{CsrError, certified_key};
 pub use error::CaError;
 pub use public_test::{PublicCertificate, PublicTestCa};
 pub use recovery::{RecoveryRefusal, may_recover};
+pub use rotation::{Phase, Step, StepRefusal};
+pub use state::{CaState, RootView};
 pub use token::{JoinToken, TokenRecord, TokenRefusal};

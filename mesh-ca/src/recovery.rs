@@ -14,6 +14,9 @@ pub enum RecoveryRefusal {
     /// The certificate expired more than [`RECOVERY_WINDOW`] ago.
     #[error("the certificate ran out more than 30 days ago; join the node again with a new token")]
     TooLate,
+    /// The certificate is under a former root, and nothing else shows that its key is the node's.
+    #[error("its root was replaced, and its key is not on record; join the node again with a new token")]
+    UnknownKey,
 }
 
 /// Checks whether a certificate that expires at `not_after_ms` can be replaced at `now_ms`. It need not have expired

@@ -6,7 +6,8 @@ use atoll_identity::{
     TrustStore, fingerprint, join_client_config, mesh_server_name, sign_recovery,
 };
 use atoll_mesh_ca::{
-    CaError, CsrError, JoinToken, Lifetimes, MeshCa, NodeSubject, PublicTestCa, RecoveryRefusal, token,
+    CaError, CaState, CsrError, JoinToken, Lifetimes, MeshCa, NodeSubject, PublicTestCa, RecoveryRefusal,
+    Step, certified_key, token,
 };
 use atoll_model::{Role, Roles};
 use rcgen::{
@@ -242,18 +243,21 @@ fn the_intermediate_is_replaced_in_time_and_what_it_issued_still_recovers() {
     let same = ca.issue_node(&edge, &csr, start + 30 * SECOND_MS).unwrap();
     assert_eq!(old[1], same[1]);
     let later = start + 60 * SECOND_MS;
+    assert!(!ca.state().is_intermediate_due(start + 30 * SECOND_MS) && ca.state().is_intermediate_due(later));
+    take(&ca, Step::Intermediate, later);
     let new = ca.issue_node(&edge, &csr, later).unwrap();
     assert_ne!(old[1], new[1]);
     assert_eq!(ca.issue_node(&edge, &csr, later).unwrap()[1], new[1]);
-    drop(ca);
 
-    let ca = open(dir.path(), seconds(10, 100), later).unwrap();
+    // Another control node has the state, and nothing else.
+    let (elsewhere, state) = (tempfile::tempdir().unwrap(), CaState::decode(&ca.state().encode()).unwrap());
+    let ca = MeshCa::with_state(elsewhere.path(), domain(), seconds(10, 100), state).unwrap();
     assert_eq!(ca.issue_node(&edge, &csr, later).unwrap()[1], new[1]);
     let ended = PeerIdentity::from_certificate(&old[0]).unwrap().not_after_ms;
     let next = TlsKey::generate().unwrap().csr().unwrap();
     let proof = sign_recovery(&key, b"nonce", &next).unwrap();
     let recover = |leaf: &[u8], proof: &[u8], removed: bool, now: u64| {
-        ca.check_recovery(leaf, b"nonce", &next, proof, |_| removed, now)
+        ca.check_recovery(leaf, b"nonce", &next, proof, |_| (!removed).then(Vec::new), now)
     };
     assert_eq!(
         recover(&old[0], &proof, false, ended + 30 * DAY_MS).unwrap().id.node_name().unwrap(),
@@ -362,4 +366,65 @@ async fn public_test_certificates_satisfy_an_ordinary_client() {
     {
         assert!(ca.issue(bad, now).is_err(), "{bad:?}");
     }
+}
+
+fn take(ca: &MeshCa, step: Step, now_ms: u64) {
+    ca.adopt(ca.after(&ca.state(), step, now_ms).unwrap()).unwrap();
+}
+
+#[test]
+fn nodes_in_any_two_phases_accept_each_other_until_the_old_root_goes() {
+    let accepts = |own: &Identity, peer: &Identity| own.trust().links(&peer.current().chain);
+    let dir = tempfile::tempdir().unwrap();
+    let ca = open(dir.path(), Lifetimes::default(), now_ms()).unwrap();
+    let after = |step| {
+        take(&ca, step, now_ms());
+        identity(&ca, "fra1-edge", Role::Edge, now_ms())
+    };
+    let platform = ca.fingerprint();
+    // The second time, the old root has a cross certificate of its own.
+    for _ in 0..2 {
+        let steps = [Step::Intermediate, Step::Start, Step::Switch, Step::Abort, Step::Start, Step::Switch];
+        let nodes = steps.map(after);
+        assert!(nodes.iter().all(|own| nodes.iter().all(|peer| accepts(own, peer))));
+        let last = after(Step::Finish);
+        assert!(nodes.iter().all(|late| accepts(late, &last)), "a late node can tell who control is");
+        assert_eq!(
+            nodes.each_ref().map(|peer| accepts(&last, peer)),
+            [false, false, false, false, false, true]
+        );
+    }
+    assert_eq!(ca.state().platform(), platform);
+    let foreign = open(&dir.path().join("other"), Lifetimes::default(), now_ms()).unwrap();
+    assert!(ca.adopt(CaState::clone(&foreign.state())).is_err());
+}
+
+#[test]
+fn a_former_root_recovers_only_keys_on_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let ca = open(&dir.path().join("a"), Lifetimes::default(), now_ms()).unwrap();
+    let state = CaState::clone(&ca.state());
+    let copy = MeshCa::with_state(&dir.path().join("b"), domain(), Lifetimes::default(), state).unwrap();
+    let [own, of_copy] = [&ca, &copy].map(|ca| identity(ca, "fra1-edge", Role::Edge, now_ms()).current());
+    [Step::Start, Step::Switch, Step::Finish].into_iter().for_each(|step| take(&ca, step, now_ms()));
+    let csr = TlsKey::generate().unwrap().csr().unwrap();
+    let recover = |old: &Material, keys: Option<String>| {
+        let proof = sign_recovery(&TlsKey::from_pkcs8(&old.key).unwrap(), b"nonce", &csr).unwrap();
+        ca.check_recovery(&old.chain[0], b"nonce", &csr, &proof, |_| Some(Vec::from_iter(keys)), now_ms())
+    };
+    assert!(recover(&own, None).is_ok());
+    assert!(recover(&of_copy, certified_key(&of_copy.chain[0])).is_ok());
+    for keys in [None, certified_key(&own.chain[0])] {
+        assert!(matches!(recover(&of_copy, keys), Err(CaError::Recovery(RecoveryRefusal::UnknownKey))));
+    }
+}
+
+#[test]
+fn a_certificate_that_fails_tomorrow_is_known_today() {
+    let dir = tempfile::tempdir().unwrap();
+    let ca = open(dir.path(), Lifetimes::default(), now_ms()).unwrap();
+    let node = identity(&ca, "fra1-edge", Role::Edge, now_ms());
+    let before_its_end = |ms: u64| atoll_identity::trial::lasts(&node, node.not_after_ms() - ms);
+    assert!(before_its_end(DAY_MS + SECOND_MS).is_ok());
+    assert!(before_its_end(DAY_MS - SECOND_MS).unwrap_err().to_string().contains("not renewed in time"));
 }

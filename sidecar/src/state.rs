@@ -175,7 +175,7 @@ pub(crate) fn apply_material(
 pub(crate) fn apply_denied(identity: &Identity, state: &SidecarState) {
     let denied = state.denied.iter().filter_map(|denied| {
         let before = if denied.before_epoch == 0 { u64::MAX } else { denied.before_epoch };
-        SpiffeId::parse(&denied.spiffe_id).ok().map(|id| (id, before))
+        SpiffeId::parse(denied.id()).ok().map(|id| (id, before))
     });
     identity.connections().set_denied_before(denied);
 }

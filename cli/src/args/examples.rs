@@ -438,3 +438,29 @@ Examples:
   git push atoll new-cart              deploys the branch as a preview
 
 The platform's operator has to turn this on.";
+
+pub(super) const CA: &str = "\
+Examples:
+  atoll ca status
+  atoll ca check                       tries every certificate by a new handshake
+  atoll ca rotate-intermediate
+  atoll ca rotate-root start
+  atoll ca roots --pin                 after a rotation, for each context
+  atoll ca revoke --service shop/web";
+
+pub(super) const CA_ROTATE_ROOT: &str = "\
+Examples:
+  atoll ca rotate-root start
+  atoll ca rotate-root switch
+  atoll ca rotate-root abort                      at any time before `finish`
+  atoll ca rotate-root finish --without fra1-b    this node catches up when it is back
+
+`switch` and `finish` are refused until all nodes have followed the step before; `atoll ca status` shows who has not.";
+
+pub(super) const CA_REVOKE: &str = "\
+Examples:
+  atoll ca revoke --service shop/web           its hosts get new certificates first
+  atoll ca revoke --service acme/shop/web      of another organization
+  atoll ca revoke --node fra1-b                a stolen machine, and the services on it
+
+Connections that were opened with a revoked certificate are cut, with the requests on them.";

@@ -183,12 +183,6 @@ pub(crate) struct ControlRestoreArgs {
 }
 
 #[derive(Debug, Clone, Subcommand)]
-pub(crate) enum CaCommand {
-    /// Show the root and intermediate certificates, lifetimes and issued certificates
-    Status,
-}
-
-#[derive(Debug, Clone, Subcommand)]
 pub(crate) enum ContextCommand {
     /// List contexts; the current one is marked
     List,

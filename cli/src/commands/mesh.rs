@@ -1,4 +1,4 @@
-//! `atoll ca status`, `atoll tokens …`
+//! `atoll tokens …`
 
 use super::{api, api_to_change, ids, lists};
 use crate::api::encode;
@@ -9,31 +9,6 @@ use atoll_model::manifest::parse_duration_ms;
 use atoll_model::{RegionName, SiteName};
 use http::Method;
 use serde_json::{Value, json};
-
-pub(super) async fn ca_status(global: &Global) -> Outcome {
-    let status = api(global)?.get("/v1/ca").await?;
-    match (global.output, &status) {
-        (Format::Table, Value::Object(fields)) => {
-            let shown = fields.iter().filter(|(key, _)| !key.ends_with("_pem")).map(shown);
-            let rows: Vec<(String, String)> = shown.collect();
-            let width = rows.iter().map(|(key, _)| key.len()).max().unwrap_or(0);
-            for (key, value) in rows {
-                out::data(&format!("{key:width$}  {value}"));
-            }
-        }
-        _ => out::json(&status),
-    }
-    Ok(())
-}
-
-/// Formats one line of the table: times as dates, lifetimes with their unit.
-fn shown((key, value): (&String, &Value)) -> (String, String) {
-    match (key.strip_suffix("_ms"), key.strip_suffix("_s"), value.as_u64()) {
-        (Some(name), _, Some(ms)) => (name.replace('_', " "), out::date(ms)),
-        (_, Some(name), Some(seconds)) => (name.replace('_', " "), out::span(seconds)),
-        _ => (key.replace('_', " "), out::cell(value)),
-    }
-}
 
 pub(super) async fn tokens(command: TokensCommand, global: &Global) -> Outcome {
     match command {

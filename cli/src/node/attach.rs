@@ -3,6 +3,7 @@
 //! A lost connection affects no request. The node reconnects with growing pauses for as long as it
 //! runs. Questions in progress are dropped.
 
+use super::certificates::Certificates;
 use atoll_process::Drain;
 use atoll_wire::node::node_message::Answer;
 use atoll_wire::node::node_plane_client::NodePlaneClient;
@@ -17,7 +18,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use tonic::transport::Channel;
 use tracing::{debug, info};
@@ -68,6 +69,8 @@ pub(super) struct Answers {
     pub counts: Option<Arc<ReadCounts>>,
     /// Streams to instances of the role host.
     pub open_stream: Option<Arc<Open>>,
+    /// Mesh certificates, of any node.
+    pub certificates: Option<Arc<Certificates>>,
 }
 
 impl fmt::Debug for Answers {
@@ -81,12 +84,13 @@ impl fmt::Debug for Answers {
             .field("cache", &self.cache.is_some())
             .field("counts", &self.counts.is_some())
             .field("open_stream", &self.open_stream.is_some())
+            .field("certificates", &self.certificates.is_some())
             .finish()
     }
 }
 
-/// Keeps the connection open until the node drains.
-pub(super) async fn run(channel: Channel, answers: Answers, drain: Drain) {
+/// Keeps the connection open until the node drains. Tells `failed` of each failure.
+pub(super) async fn run(channel: Channel, answers: Answers, failed: Arc<Notify>, drain: Drain) {
     let mut pause = PAUSE_MIN;
     loop {
         let ended = tokio::select! {
@@ -97,6 +101,7 @@ pub(super) async fn run(channel: Channel, answers: Answers, drain: Drain) {
             Ok(()) => pause = PAUSE_MIN,
             Err(cause) => {
                 debug!(%cause, "not connected to control");
+                failed.notify_waiters();
                 pause = (pause * 2).min(PAUSE_MAX);
             }
         }
@@ -227,6 +232,10 @@ impl Question {
                 let why_not = open(question).await.err();
                 let answer = ServeAnswer { serves: why_not.is_none(), why_not: why_not.unwrap_or_default() };
                 tell(&send, id, Answer::Serve(answer), true).await;
+            }
+            (Ask::CheckCertificates(wanted), ..) if answers.certificates.is_some() => {
+                let Some(certificates) = &answers.certificates else { return };
+                tell(&send, id, Answer::Certificates(certificates.check(&wanted).await), true).await;
             }
             (Ask::ReadLogs(question), Some(read_log), _, _) => {
                 let mut lines = read_log(question);

@@ -1,4 +1,4 @@
-//! Removed nodes: control names them in gossip, and every mesh connection refuses them.
+//! Removed nodes and revoked certificates: control names them in gossip, and every mesh connection refuses them.
 
 use atoll_gossip::{Gossip, Scope};
 use atoll_identity::{Identity, SpiffeId};
@@ -20,7 +20,7 @@ pub(super) async fn follow(gossip: Gossip, identity: Identity, drain: Drain) {
         };
         for entry in entries {
             let denial = entry.decode::<Denial>().ok();
-            let denial = denial.and_then(|d| Some((SpiffeId::parse(&d.spiffe_id).ok()?, d.before_epoch)));
+            let denial = denial.and_then(|d| Some((SpiffeId::parse(d.id()).ok()?, d.before_epoch)));
             let place = (entry.kind, entry.scope.clone(), entry.key.to_string());
             match (entry.deleted, denial) {
                 (true, _) => drop(denied.remove(&place)),
@@ -97,7 +97,7 @@ mod tests {
 
     fn denial(scope: &Scope, before_epoch: u64, revision: u64) -> DesiredChange {
         let spiffe_id = "spiffe://atoll.test/node/fra1/fra1-gw".to_owned();
-        let body = Denial { spiffe_id, why: String::new(), before_epoch }.encode_to_vec();
+        let body = Denial { spiffe_id, before_epoch, ..Denial::default() }.encode_to_vec();
         let (kind, key) = (Kind::REGION_DENIAL, "fra1-gw".to_owned());
         DesiredChange { kind, scope: scope.clone(), key, revision, body: Some(body.into()) }
     }

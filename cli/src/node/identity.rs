@@ -4,8 +4,9 @@
 use super::config::NodeConfig;
 use super::node_plane::anonymous_channel;
 use anyhow::{Context, bail};
+use atoll_control::{issue_record_locally, renew_locally, take_over_keys};
 use atoll_identity::{
-    Identity, Material, PeerPolicy, RecordIdentity, RecordKey, SpiffeId, TlsKey, TrustDomain,
+    Identity, Material, PeerPolicy, RecordIdentity, SpiffeId, TlsKey, TrustDomain, TrustStore,
     anonymous_client_config, join_client_config, load_material, load_record, save_material, save_record,
     sign_recovery,
 };
@@ -16,7 +17,9 @@ use atoll_model::{Role, Roles};
 use atoll_process::clock::unix_ms;
 use atoll_process::text;
 use atoll_wire::node::node_plane_client::NodePlaneClient;
-use atoll_wire::node::{ChallengeRequest, IdentityReply, JoinRequest, RecoverRequest, RenewRequest};
+use atoll_wire::node::{
+    ChallengeRequest, IdentityReply, JoinRequest, RecordRenewal, RecoverRequest, RenewRequest,
+};
 use rustls::pki_types::CertificateDer;
 use std::path::Path;
 use std::time::Duration;
@@ -37,38 +40,58 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Maximum size of a file with a join token.
 const TOKEN_BYTES_MAX: u64 = 64 * 1024;
 
+/// A node's new certificates.
+pub(super) struct Renewed {
+    pub material: Material,
+    /// Only if the present one is under another root.
+    pub record: Option<RecordIdentity>,
+}
+
+impl Renewed {
+    /// Saves them at a start, when nothing uses the old ones yet.
+    fn into_membership(self, dir: &Path, present: RecordIdentity) -> anyhow::Result<Membership> {
+        keep(dir, &self.material, self.record.as_ref());
+        Ok(Membership { identity: Identity::new(self.material)?, record: self.record.unwrap_or(present) })
+    }
+}
+
 /// Loads the identity of a control node that holds the CA. Issues a new certificate if the old one
-/// is past half of its lifetime.
+/// is past half of its lifetime, or the roots have changed.
 pub(super) fn from_own_ca(config: &NodeConfig, ca: &MeshCa) -> anyhow::Result<Membership> {
     let dir = config.data_dir.join("identity");
     let kept = load_material(&dir)?;
-    let material = match kept {
-        Some(material) if !past_half(&material)? => material,
-        _ => {
-            let material = issue_locally(config, ca, unix_ms())?;
-            keep(&dir, &material);
-            material
-        }
-    };
     let record = match load_record(&dir)? {
         Some(record) => record,
         None => {
-            let key = RecordKey::generate()?;
             // This epoch is later than any that the node had before it lost its folder.
-            let chain = ca.issue_record(&subject(config, unix_ms()), &key.csr()?, unix_ms())?;
-            let record = RecordIdentity::new(key, chain)?;
+            let record = issue_record_locally(ca, &subject(config, unix_ms()), unix_ms())?;
             save_record(&dir, &record)?;
             record
         }
     };
-    Ok(Membership { identity: Identity::new(material)?, record })
+    let epoch = kept.as_ref().map(Material::check).transpose()?.and_then(|own| own.epoch);
+    match kept {
+        Some(material) if !past_half(&material)? && material.roots == ca.roots() => {
+            Ok(Membership { identity: Identity::new(material)?, record })
+        }
+        _ => issue_locally(config, ca, epoch, &record, unix_ms())?.into_membership(&dir, record),
+    }
 }
 
-/// Issues a certificate with a new key for the control node itself.
-pub(super) fn issue_locally(config: &NodeConfig, ca: &MeshCa, now_ms: u64) -> anyhow::Result<Material> {
-    let key = TlsKey::generate()?;
-    let chain = ca.issue_node(&subject(config, 1), &key.csr()?, now_ms)?;
-    Ok(Material { chain, key: key.to_pkcs8(), roots: ca.roots(), trust_domain: ca.trust_domain().clone() })
+/// Issues certificates with new keys for the control node itself. `epoch` is that of its TLS certificate, if it has one.
+pub(super) fn issue_locally(
+    config: &NodeConfig,
+    ca: &MeshCa,
+    epoch: Option<u64>,
+    record: &RecordIdentity,
+    now_ms: u64,
+) -> anyhow::Result<Renewed> {
+    let material = renew_locally(ca, &subject(config, epoch.unwrap_or(1)), now_ms)?;
+    if ca.state().is_under_root(record.issuer()) {
+        return Ok(Renewed { material, record: None });
+    }
+    let epoch = Identity::peer_of(&record.chain)?.epoch.context("the record certificate has no epoch")?;
+    Ok(Renewed { material, record: Some(issue_record_locally(ca, &subject(config, epoch), now_ms)?) })
 }
 
 fn past_half(material: &Material) -> anyhow::Result<bool> {
@@ -93,11 +116,12 @@ pub(super) async fn from_control(config: &NodeConfig) -> anyhow::Result<Membersh
     match (load_material(&dir)?, load_record(&dir)?) {
         (Some(material), Some(record)) => {
             check_is_ours(config, &material)?;
-            let expired = material.check()?.not_after_ms <= unix_ms();
-            let material = if expired { recover(config, &dir, material).await? } else { material };
+            if material.check()?.not_after_ms <= unix_ms() {
+                return recover(config, &material, &record).await?.into_membership(&dir, record);
+            }
             Ok(Membership { identity: Identity::new(material)?, record })
         }
-        _ => join(config, &dir).await,
+        _ => join(config).await,
     }
 }
 
@@ -120,7 +144,9 @@ fn check_is_ours(config: &NodeConfig, material: &Material) -> anyhow::Result<()>
     Ok(())
 }
 
-async fn join(config: &NodeConfig, dir: &Path) -> anyhow::Result<Membership> {
+/// Joins with a token. A control node also gets the platform's keys.
+pub(super) async fn join(config: &NodeConfig) -> anyhow::Result<Membership> {
+    let dir = &config.data_dir.join("identity");
     let Some(token_file) = &config.join.token_file else {
         bail!(
             "{} has no identity yet and `join.token_file` is not set: create a token with `atoll tokens create \
@@ -147,55 +173,87 @@ async fn join(config: &NodeConfig, dir: &Path) -> anyhow::Result<Membership> {
         region: config.region.to_string(),
         roles: config.roles.iter().map(|role| role.to_string()).collect(),
     };
-    let reply = until_reached("join", || {
+    let mut reply = until_reached("join", || {
         let (channel, request) = (channel.clone(), request.clone());
         async move { NodePlaneClient::new(channel).join(timed(request)).await }
     })
     .await?;
+    let files = std::mem::take(&mut reply.control_files);
+    if config.roles.has(Role::Control) && files.is_empty() {
+        bail!(
+            "control has not handed over its keys: its store is not in etcd, or its version is too old. Change that, \
+             and join with a new token that names this node"
+        );
+    }
     let record_chain = reply.record_chain.iter().cloned().map(CertificateDer::from).collect();
     let record = RecordIdentity::new(record_key, record_chain)?;
     let material = material(reply, &key)?;
     check_is_ours(config, &material)?;
     save_record(dir, &record)?;
     save_material(dir, &material)?;
+    take_over_keys(&config.data_dir, &files)?;
     info!(node = %config.name, id = %material.check()?.id, "joined the mesh");
     Ok(Membership { identity: Identity::new(material)?, record })
 }
 
-/// Replaces an expired certificate by proving that the node still has its key.
-pub(super) async fn recover(config: &NodeConfig, dir: &Path, expired: Material) -> anyhow::Result<Material> {
-    warn!("the node's certificate has expired; asking control for a new one");
-    let old_key = TlsKey::from_pkcs8(&expired.key)?;
-    let old_leaf = expired.chain.first().map(|leaf| leaf.to_vec()).unwrap_or_default();
-    let trust = atoll_identity::TrustStore::new(expired.trust_domain.clone(), &expired.roots)?;
+/// A connection to control that needs no valid certificate of this node.
+fn without_certificate(config: &NodeConfig, own: &Material) -> anyhow::Result<NodePlaneClient<Channel>> {
+    let trust = TrustStore::new(own.trust_domain.clone(), &own.roots)?;
     let policy = PeerPolicy::NodeWithAny(Roles::NONE.with(Role::Control));
-    let channel =
-        anonymous_channel(config.join.control.clone(), anonymous_client_config(trust, &[b"h2"], policy));
-    let key = TlsKey::generate()?;
-    let csr = key.csr()?;
+    let tls = anonymous_client_config(trust, &[b"h2"], policy);
+    Ok(NodePlaneClient::new(anonymous_channel(config.join.control.clone(), tls)))
+}
+
+/// Asks control which roots it trusts. Empty if it can't be reached, or its version does not say.
+pub(super) async fn roots_of_control(config: &NodeConfig, own: &Material) -> Vec<CertificateDer<'static>> {
+    let Ok(mut client) = without_certificate(config, own) else { return Vec::new() };
+    // Each attempt goes to the next address.
+    for _ in &config.join.control {
+        if let Ok(reply) = client.challenge(timed(ChallengeRequest {})).await {
+            return reply.into_inner().roots.into_iter().map(CertificateDer::from).collect();
+        }
+    }
+    Vec::new()
+}
+
+/// Replaces a certificate that has expired, or whose root was dropped, by proving that the node still has its key.
+pub(super) async fn recover(
+    config: &NodeConfig,
+    old: &Material,
+    record: &RecordIdentity,
+) -> anyhow::Result<Renewed> {
+    warn!("the node's certificate has expired, or its root was replaced; asking control for a new one");
+    let old_key = TlsKey::from_pkcs8(&old.key)?;
+    let client = without_certificate(config, old)?;
+    let keys = JoinKeys::generate()?;
+    let request = RecoverRequest {
+        expired_certificate: old.chain.first().map(|leaf| leaf.to_vec()).unwrap_or_default(),
+        csr: keys.tls.csr()?,
+        record: Some(record_renewal(record, &keys)?),
+        ..RecoverRequest::default()
+    };
     let reply = until_reached("recovery", || {
-        let (channel, csr, old_leaf, old_key) = (channel.clone(), csr.clone(), old_leaf.clone(), &old_key);
+        let (mut client, request, old_key) = (client.clone(), request.clone(), &old_key);
         async move {
-            let mut client = NodePlaneClient::new(channel);
             let nonce = client.challenge(timed(ChallengeRequest {})).await?.into_inner().nonce;
-            let proof = sign_recovery(old_key, &nonce, &csr)
+            let proof = sign_recovery(old_key, &nonce, &request.csr)
                 .map_err(|cause| tonic::Status::invalid_argument(cause.to_string()))?;
-            client.recover(timed(RecoverRequest { expired_certificate: old_leaf, csr, nonce, proof })).await
+            client.recover(timed(RecoverRequest { nonce, proof, ..request })).await
         }
     })
     .await?;
-    let material = material(reply, &key)?;
-    check_is_ours(config, &material)?;
-    keep(dir, &material);
+    let renewed = renewed(reply, keys)?;
+    check_is_ours(config, &renewed.material)?;
     info!("renewed the expired certificate");
-    Ok(material)
+    Ok(renewed)
 }
 
-/// Saves a certificate for the next start. If the disk is full, the node continues with the
-/// certificate in memory, and the next start uses or recovers the old one. Returns whether it was
-/// saved.
-pub(super) fn keep(dir: &Path, material: &Material) -> bool {
-    let kept = save_material(dir, material);
+/// Saves certificates for the next start. If the disk is full, the node continues with them in
+/// memory, and the next start uses or recovers the old ones. Returns whether they were saved.
+pub(super) fn keep(dir: &Path, material: &Material, record: Option<&RecordIdentity>) -> bool {
+    // The record certificate first: a new one links to the old root too, but an old one not to the new root.
+    let kept =
+        record.map_or(Ok(()), |record| save_record(dir, record)).and_then(|()| save_material(dir, material));
     if let Err(cause) = &kept {
         error!(
             dir = %dir.display(), %cause,
@@ -206,14 +264,24 @@ pub(super) fn keep(dir: &Path, material: &Material) -> bool {
 }
 
 /// Gets a new certificate and key from control while the current certificate is valid.
-pub(super) async fn renew(channel: Channel) -> anyhow::Result<Material> {
-    let key = TlsKey::generate()?;
-    let request = timed(RenewRequest { csr: key.csr()? });
+pub(super) async fn renew(channel: Channel, record: &RecordIdentity) -> anyhow::Result<Renewed> {
+    let keys = JoinKeys::generate()?;
+    let request = timed(RenewRequest { csr: keys.tls.csr()?, record: Some(record_renewal(record, &keys)?) });
     let reply = NodePlaneClient::new(channel)
         .renew(request)
         .await
         .context("control did not renew the certificate")?;
-    material(reply.into_inner(), &key)
+    renewed(reply.into_inner(), keys)
+}
+
+fn record_renewal(present: &RecordIdentity, keys: &JoinKeys) -> anyhow::Result<RecordRenewal> {
+    Ok(RecordRenewal { issuer: present.issuer().to_vec(), csr: keys.record.csr()? })
+}
+
+fn renewed(reply: IdentityReply, keys: JoinKeys) -> anyhow::Result<Renewed> {
+    let chain: Vec<_> = reply.record_chain.iter().cloned().map(CertificateDer::from).collect();
+    let record = (!chain.is_empty()).then(|| RecordIdentity::new(keys.record, chain)).transpose()?;
+    Ok(Renewed { material: material(reply, &keys.tls)?, record })
 }
 
 fn material(reply: IdentityReply, key: &TlsKey) -> anyhow::Result<Material> {

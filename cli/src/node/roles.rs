@@ -22,6 +22,7 @@ use atoll_wire::node::control_message::Ask;
 use atoll_wire::node::node_message::Answer;
 use atoll_wire::node::{AskCache, BackupAnswer, CacheField, CanServe, ProcessStats, ServeAnswer, Stats};
 use futures_util::{FutureExt, StreamExt};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
@@ -37,6 +38,8 @@ pub(super) struct Roles {
     pub addresses: Addresses,
     /// The channel to control's node plane.
     pub node_plane: Channel,
+    /// Where that channel leads.
+    pub control_addresses: Vec<SocketAddr>,
     /// Answers to control's questions.
     pub answers: Answers,
     drain: Drain,
@@ -61,10 +64,9 @@ pub(super) async fn bind(
         Some(ca) => Some(ControlRole::bind(context, ca).await?),
         None => None,
     };
-    let node_plane = match &control {
-        Some(control) => node_plane::channel(vec![control.node_plane], &context.identity),
-        None => node_plane::channel(config.join.control.clone(), &context.identity),
-    };
+    let control_addresses =
+        control.as_ref().map_or_else(|| config.join.control.clone(), |control| vec![control.node_plane]);
+    let node_plane = node_plane::channel(control_addresses.clone(), &context.identity);
     let gateway = if config.roles.has(Role::Gateway) {
         Some(bind_gateway(context, ports, node_plane.clone())?)
     } else {
@@ -86,13 +88,14 @@ pub(super) async fn bind(
         dns: dns.as_ref().map(|dns| dns::advertised(config, dns.addresses())).unwrap_or_default(),
         dns_port: dns
             .as_ref()
-            .and_then(|dns| dns.addresses().first().map(std::net::SocketAddr::port))
+            .and_then(|dns| dns.addresses().first().map(SocketAddr::port))
             .unwrap_or_default(),
         admin: None,
     };
     Ok(Roles {
         addresses,
         node_plane,
+        control_addresses,
         answers: answers(
             edge_inspector.as_ref(),
             host_view.as_ref(),
@@ -188,7 +191,7 @@ fn answers(
 ) -> Answers {
     let mut answers = Answers::default();
     if edge_inspector.is_none() && host.is_none() && gateway.is_none() {
-        // Control asks nothing of a node that has only the role control.
+        // Of a node that has only the role control, only the certificates are of interest.
         return answers;
     }
     let of_host = host.cloned();
@@ -279,6 +282,11 @@ impl Roles {
     /// Gives control's store as text, if the node has that role.
     pub(super) fn store_text(&self) -> Option<impl Fn() -> Vec<u8> + Send + Sync + 'static> {
         self.control.as_ref().map(ControlRole::store_text)
+    }
+
+    /// The host, if the node has one.
+    pub(super) fn host(&self) -> Option<&HostView> {
+        self.host_view.as_ref()
     }
 
     /// The edge, if the node has one.

@@ -4,6 +4,7 @@ use super::NodeArgs;
 use super::admin::admin;
 use super::anycast;
 use super::attach;
+use super::certificates::{self, Certificates};
 use super::config::NodeConfig;
 use super::context::{DataPath, NodeContext};
 use super::denials;
@@ -12,7 +13,7 @@ use super::facts::{self, Addresses};
 use super::identity::{self, Membership};
 use super::ports::{Ports, Transport};
 use super::reload::{self, Live};
-use super::renewal::{self, Issuer};
+use super::renewal::{self, Issuer, Renewal};
 use super::roles::{self, Roles, Running};
 use anyhow::Context;
 use atoll_gossip::{Gossip, Scope};
@@ -64,9 +65,10 @@ pub(super) async fn start(
     let data_path_trigger = Arc::new(data_path_trigger);
     let (leaving_trigger, leaving) = drain::channel();
     let mut ports = Ports::load(&config.data_dir, sockets.clone());
-    let ca = if config.roles.has(Role::Control) { Some(open_ca(&config)?) } else { None };
+    let ca = if config.roles.has(Role::Control) { Some(open_ca(&config).await?) } else { None };
     let data_path = DataPath { drain: data_path_drain, tasks: Tasks::new(Handle::current()) };
-    let context = join(config, ca.as_deref(), &mut ports, drain.clone(), data_path, sockets.clone()).await?;
+    let (context, record) =
+        join(config, ca.as_deref(), &mut ports, drain.clone(), data_path, sockets.clone()).await?;
     let NodeContext { config, gossip, tasks, .. } = &context;
 
     tasks.spawn_vital("denials", denials::follow(gossip.clone(), context.identity.clone(), drain.clone()));
@@ -81,7 +83,7 @@ pub(super) async fn start(
     let live = Live::new(config.clone());
     let reload = reload::run(args.config, live.clone(), hangups, context.metrics.clone(), drain.clone());
     tasks.spawn_vital("reload", reload);
-    spawn_renewal(&context, ca, &roles);
+    let renewal = spawn_renewal(&context, ca, record, &roles);
     let stops = anycast::Phases {
         data_path: Arc::clone(&data_path_trigger),
         leaving: leaving.clone(),
@@ -97,10 +99,7 @@ pub(super) async fn start(
     let (known, identity) = (gossip.clone(), context.identity.clone());
     let facts = facts::run(live.clone(), addresses, known, identity, roles.apply_errors(), phases);
     tasks.spawn_vital("facts", facts);
-    if roles.answers.counts.is_some() {
-        let attach = attach::run(roles.node_plane.clone(), roles.answers.clone(), drain.clone());
-        tasks.spawn_vital("attach", attach);
-    }
+    spawn_attach(&context, renewal, &roles);
     let started = context.metrics.gauge("atoll_node_started_ms", "When this process started, ms since 1970");
     started.set(i64::try_from(unix_ms()).unwrap_or(i64::MAX));
     let alone = Arc::new(AtomicBool::new(false));
@@ -148,15 +147,15 @@ async fn join(
     drain: Drain,
     data_path: DataPath,
     sockets: Sockets,
-) -> anyhow::Result<NodeContext> {
+) -> anyhow::Result<(NodeContext, RecordIdentity)> {
     let metrics = Metrics::new();
     let Membership { identity, record } = match ca {
         Some(ca) => identity::from_own_ca(&config, ca)?,
         None => identity::from_control(&config).await?,
     };
-    let gossip = start_gossip(&config, ports, record, &identity, &metrics, &drain).await?;
+    let gossip = start_gossip(&config, ports, record.clone(), &identity, &metrics, &drain).await?;
     let tasks = Tasks::new(Handle::current());
-    Ok(NodeContext { config, identity, gossip, metrics, drain, tasks, data_path, sockets })
+    Ok((NodeContext { config, identity, gossip, metrics, drain, tasks, data_path, sockets }, record))
 }
 
 fn listen_admin(config: &NodeConfig, ports: &Ports, sockets: &Sockets) -> anyhow::Result<TcpListener> {
@@ -179,7 +178,12 @@ fn remember_ports(ports: &mut Ports, gossip: SocketAddr, addresses: &Addresses) 
 }
 
 /// Starts the renewal of the node's certificate.
-fn spawn_renewal(context: &NodeContext, ca: Option<Arc<MeshCa>>, roles: &Roles) {
+fn spawn_renewal(
+    context: &NodeContext,
+    ca: Option<Arc<MeshCa>>,
+    record: RecordIdentity,
+    roles: &Roles,
+) -> Arc<Renewal> {
     let NodeContext { config, identity, metrics, drain, tasks, .. } = context;
     let issuer = match ca {
         Some(ca) => Issuer::Own(ca),
@@ -196,13 +200,36 @@ fn spawn_renewal(context: &NodeContext, ca: Option<Arc<MeshCa>>, roles: &Roles) 
             "Failures to save the node's certificate to disk; the node uses it anyway",
         ),
     };
-    tasks.spawn_vital(
-        "renewal",
-        renewal::run(config.clone(), identity.clone(), issuer, counters, drain.clone()),
-    );
+    let (config, own, gossip) = (config.clone(), identity.clone(), context.gossip.clone());
+    let renewal = Arc::new(Renewal { config, own, gossip, issuer, counters, record: record.into() });
+    tasks.spawn_vital("renewal", Arc::clone(&renewal).run(drain.clone()));
+    renewal
 }
 
-fn open_ca(config: &NodeConfig) -> anyhow::Result<Arc<MeshCa>> {
+/// Starts the connection on which control asks.
+fn spawn_attach(context: &NodeContext, renewal: Arc<Renewal>, roles: &Roles) {
+    let NodeContext { drain, tasks, .. } = context;
+    let failed = Arc::default();
+    tasks.spawn_vital(
+        "missed rotations",
+        certificates::catch_up(Arc::clone(&renewal), Arc::clone(&failed), drain.clone()),
+    );
+    let certificates =
+        Certificates { renewal, control: roles.control_addresses.clone(), host: roles.host().cloned() };
+    let answers = attach::Answers { certificates: Some(Arc::new(certificates)), ..roles.answers.clone() };
+    tasks.spawn_vital("attach", attach::run(roles.node_plane.clone(), answers, failed, drain.clone()));
+}
+
+/// Opens a control node's CA. A new node gets that of the platform if it has a join token, and else makes one.
+async fn open_ca(config: &NodeConfig) -> anyhow::Result<Arc<MeshCa>> {
+    let may_join = !config.control.store.is_empty() && config.join.token_file.is_some();
+    if may_join && !atoll_control::has_ca(&config.data_dir) {
+        anyhow::ensure!(
+            !config.join.control.is_empty(),
+            "`join.control` is empty: name the node-plane address of a control node"
+        );
+        identity::join(config).await?;
+    }
     let trust_domain = TrustDomain::new(&config.ca.trust_domain)
         .with_context(|| format!("`ca.trust_domain` = {:?}", config.ca.trust_domain))?;
     let lifetimes = Lifetimes {
@@ -210,8 +237,7 @@ fn open_ca(config: &NodeConfig) -> anyhow::Result<Arc<MeshCa>> {
         workload: Duration::from_secs(config.ca.workload_certificate_s),
         ..Lifetimes::default()
     };
-    let dir = config.data_dir.join("mesh-ca");
-    Ok(Arc::new(MeshCa::open_or_create(&dir, trust_domain, lifetimes, unix_ms())?))
+    Ok(Arc::new(atoll_control::open_ca(&config.data_dir, trust_domain, lifetimes, unix_ms())?))
 }
 
 async fn start_gossip(

@@ -4,8 +4,9 @@ use super::changes::{ChangeRequest, change};
 use super::{Api, Problem};
 use crate::apps::{Caller, drains, records};
 use crate::store::objects::{Drained, Node};
-use atoll_identity::SpiffeId;
-use atoll_model::{NodeName, Role, Roles};
+use crate::store::{Change, StoreError};
+use atoll_identity::{SpiffeId, TrustDomain};
+use atoll_model::{NodeName, RegionName, Role, Roles};
 use atoll_wire::record::anycast_address::Announcement;
 use atoll_wire::record::{AnycastAddress, Denial, NodeFacts};
 use axum::extract::{Path, State};
@@ -234,23 +235,33 @@ pub(super) async fn remove(
     let removed = name.clone();
     let response = change(&api, request, move |change| {
         let stored = change.get::<Node>(&format!("{org}/{name}"));
-        let mut node = stored.ok_or_else(|| Problem::not_found(format!("no node `{name}` has joined")))?;
+        let node = stored.ok_or_else(|| Problem::not_found(format!("no node `{name}` has joined")))?;
         if node.roles.has(Role::Control) {
-            let detail = "this is the control node: it cannot remove itself";
+            let detail = "this is a control node: `atoll ca revoke --node` removes one that does not lead";
             return Err(Problem::new(StatusCode::CONFLICT, "control-node", "Not removable", detail));
         }
-        node.removed = true;
-        change.put(&node)?;
-        drains::end(change, &Drained::Node(name.clone()), &node.region);
-        let spiffe_id = SpiffeId::node(&trust_domain, &node.site, &name).to_string();
-        let denial = Denial { spiffe_id, why: format!("removed by {by}"), before_epoch: 0 };
-        records::deny(change, &regions, &name, &denial);
-        tracing::warn!(node = %name, by, "node removed");
+        expel(change, node, &trust_domain, &regions, &by)?;
         Ok((StatusCode::OK, serde_json::json!({ "name": name, "removed": true })))
     })
     .await?;
     api.attached.detach(&removed);
     Ok(response)
+}
+
+/// Removes a node, and has all others refuse it.
+pub(super) fn expel(
+    change: &mut Change<'_>,
+    node: Node,
+    trust_domain: &TrustDomain,
+    regions: &[RegionName],
+    by: &str,
+) -> Result<(), StoreError> {
+    drains::end(change, &Drained::Node(node.name.clone()), &node.region);
+    let spiffe_id = SpiffeId::node(trust_domain, &node.site, &node.name).to_string();
+    let denial = Denial { spiffe_id, why: format!("removed by {by}"), ..Denial::default() };
+    records::deny(change, regions, &node.name, &denial);
+    tracing::warn!(node = %node.name, by, "node removed");
+    change.put(&Node { removed: true, ..node })
 }
 
 #[cfg(test)]

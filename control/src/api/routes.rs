@@ -69,7 +69,7 @@ table! {
         ci::exchange,
     }
     Read {
-        orgs::whoami,
+        orgs::whoami, ca::roots,
         apps::list, apps::show,
         deploys::show, deploys::events,
         status::app, status::ready,
@@ -104,7 +104,8 @@ table! {
         nodes::list, nodes::remove, sites::list,
         drains::list, drains::node_on, drains::node_off, drains::region_on, drains::region_off,
         tokens::list, tokens::create, tokens::remove,
-        status::ca, status::held, status::confirm_held,
+        ca::status, ca::check, ca::rotate_intermediate, ca::rotate_root, ca::revoke,
+        status::held, status::confirm_held,
     }
 }
 

@@ -5,8 +5,9 @@ use crate::caller::Caller;
 use crate::store::Store;
 use crate::store::objects::{Deploy, Job};
 
-/// What concerns no app in particular, and reveals none: the caller, and uploads that only their hash leads to.
-const NO_APP: [&str; 4] = ["/v1/whoami", "/v1/ready", "/v1/bundles", "/v1/blobs/{sha256}"];
+/// What concerns no app in particular, and reveals none: the caller, the roots, and uploads that only their hash leads
+/// to.
+const NO_APP: [&str; 5] = ["/v1/whoami", "/v1/ca/roots", "/v1/ready", "/v1/bundles", "/v1/blobs/{sha256}"];
 
 /// Whether the caller may use an operation with this query.
 pub(super) fn allows(store: &Store, caller: &Caller, operation: &Operation, query: &str) -> bool {

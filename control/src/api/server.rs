@@ -7,16 +7,17 @@ use axum::Router;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 const CONNECTIONS_MAX: usize = 1024;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,7 +25,7 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long open requests may continue after the drain has started. Streams end then.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The API's certificate, issued by the mesh CA and renewed after half its lifetime.
+/// The API's certificate, issued by the mesh CA and renewed after half its lifetime, or when the CA has changed.
 #[derive(Debug)]
 pub(crate) struct ServerTls {
     ca: Arc<MeshCa>,
@@ -75,7 +76,11 @@ impl ResolvesServerCert for ServerTls {
         let now_ms = atoll_process::clock::unix_ms();
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner).clone();
         match current {
-            Some((certified, renew_ms)) if now_ms < renew_ms => Some(certified),
+            Some((certified, renew_ms))
+                if now_ms < renew_ms && certified.cert.get(1) == Some(self.ca.state().intermediate()) =>
+            {
+                Some(certified)
+            }
             current => match self.issue(now_ms) {
                 Ok(certified) => Some(certified),
                 Err(error) => {
@@ -85,6 +90,21 @@ impl ResolvesServerCert for ServerTls {
             },
         }
     }
+}
+
+/// Shakes hands with the API, as a client that pins these roots.
+pub(crate) async fn try_certificate(api: SocketAddr, roots: Vec<CertificateDer<'static>>) -> io::Result<()> {
+    let mut pinned = rustls::RootCertStore::empty();
+    pinned.add_parsable_certificates(roots);
+    let config = rustls::ClientConfig::builder_with_provider(crypto_provider())
+        .with_safe_default_protocol_versions()
+        .map_err(io::Error::other)?
+        .with_root_certificates(pinned)
+        .with_no_client_auth();
+    let name = ServerName::try_from("localhost").map_err(io::Error::other)?;
+    let handshake =
+        async { TlsConnector::from(Arc::new(config)).connect(name, TcpStream::connect(api).await?).await };
+    tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await?.map(drop)
 }
 
 /// Serves until the drain starts, then gives open requests [`DRAIN_TIMEOUT`] to finish.

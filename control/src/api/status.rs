@@ -92,16 +92,6 @@ pub(super) async fn app(
     }))
 }
 
-#[utoipa::path(get, path = "/v1/ca", responses((status = 200, description = "the mesh CA's state", body = Object)))]
-pub(super) async fn ca(State(api): State<Api>) -> Json<serde_json::Value> {
-    let mut status = serde_json::to_value(api.ca.status()).unwrap_or_default();
-    let lifetimes = api.ca.lifetimes();
-    status["node_lifetime_s"] = lifetimes.node.as_secs().into();
-    status["workload_lifetime_s"] = lifetimes.workload.as_secs().into();
-    status["roots_pem"] = atoll_identity::material::pem_certificates(&api.ca.roots()).into();
-    Json(status)
-}
-
 #[utoipa::path(get, path = "/v1/ready",
     responses((status = 200, body = Ready), (status = 503, body = Ready)))]
 pub(super) async fn ready(State(api): State<Api>) -> Response {

@@ -168,3 +168,35 @@ fn other_control_nodes_are_told_an_address_that_leads_here() {
     let refused = told("127.0.0.1:7400", node).unwrap_err().to_string();
     assert!(refused.starts_with("`control.api_listen` is 127.0.0.1:7400"), "{refused}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_epoch_that_removes_nothing_needs_no_confirmation() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path().join("control");
+    std::fs::create_dir(&dir).unwrap();
+    // As when a leader ends between the commit of a new epoch and its publication.
+    for _ in 0..2 {
+        let (store, _feed) = Store::open(&dir, unix_ms()).unwrap();
+        let epoch = store.epoch() + 1;
+        let raised = store.change(move |change| {
+            for n in 0..30 {
+                change.desire(
+                    Kind::DRAIN,
+                    "",
+                    &format!("node/n{n}"),
+                    &atoll_wire::record::DrainWish::default(),
+                );
+            }
+            change.put(&crate::store::objects::Signing { root: String::new(), epoch })
+        });
+        raised.await.unwrap();
+        store.close().await;
+        let running = start(folder.path()).await;
+        let has_all = |gossip: &Gossip| {
+            gossip.entries(Kind::DRAIN).iter().filter(|entry| entry.epoch == epoch).count() == 30
+        };
+        running.until("published in the epoch", has_all).await;
+        running.stop().await;
+        closed(&dir.join("control.redb")).await;
+    }
+}

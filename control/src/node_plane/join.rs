@@ -1,8 +1,9 @@
 //! Joins nodes: burns the token and records the node, both or neither.
 
+use super::renewal::note_keys;
 use crate::api::{Deed, record_deed};
 use crate::apps::records;
-use crate::store::objects::{JoinToken, Node};
+use crate::store::objects::{JoinToken, Node, NodeKeys};
 use crate::store::{Change, StoreError};
 use atoll_identity::SpiffeId;
 use atoll_mesh_ca::token::{JoinWish, TokenUse, check};
@@ -14,7 +15,7 @@ use std::sync::Mutex;
 use std::sync::PoisonError;
 
 /// The certificates that a node receives when it joins: its TLS chain and its record chain, in DER.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Issued {
     pub(super) chain: Vec<Vec<u8>>,
     pub(super) record_chain: Vec<Vec<u8>>,
@@ -37,6 +38,8 @@ pub(super) enum JoinError {
     Ca(#[from] CaError),
     #[error("{0}")]
     Store(#[from] StoreError),
+    #[error("{0}")]
+    Handover(#[from] crate::ca::KeysError),
 }
 
 /// The identity that a joining node claims.
@@ -112,6 +115,12 @@ pub(super) fn join(
             return Err(JoinError::KnownKey(owner));
         }
     }
+    // The log has only what this control node has issued.
+    let keys = MeshCa::requested_keys(csr, record_csr)?;
+    let has_one = |known: &NodeKeys| known.tls.iter().chain(&known.record).any(|key| keys.contains(key));
+    if let Some(known) = change.list::<NodeKeys>("").into_iter().find(has_one) {
+        return Err(JoinError::KnownKey(known.node.to_string()));
+    }
     // Must exceed every earlier epoch, even if the store was lost meanwhile.
     let epoch = before.as_ref().map_or(0, |before| before.epoch + 1).max(now_ms / 1000);
     let joined = Node {
@@ -133,13 +142,21 @@ pub(super) fn join(
     stored.record.used_by = Some(TokenUse { node: node.clone(), at_ms: now_ms });
     change.put(&stored)?;
     change.put(&joined)?;
+    // Keys from before must not recover the new identity.
+    change.remove::<NodeKeys>(node.as_str());
+    note_keys(change, node, &issued)?;
     let detail = format!("roles {roles}, site {}, region {}", joined.site, joined.region);
     record_deed(change, Deed { node: node.as_str(), call: "join", token: &presented.id, detail }, now_ms)?;
     if let Some(before) = before {
         // Denies the node's earlier keys, as while it was removed.
         let spiffe_id = SpiffeId::node(ca.trust_domain(), &before.site, node).to_string();
         let why = "it has joined again since".to_owned();
-        records::deny(change, regions, node, &Denial { spiffe_id, why, before_epoch: epoch });
+        records::deny(
+            change,
+            regions,
+            node,
+            &Denial { spiffe_id, why, before_epoch: epoch, ..Denial::default() },
+        );
     }
     Ok(issued)
 }

@@ -2,9 +2,10 @@
 
 use super::bundle::Sending;
 use super::challenge::Challenges;
-use super::join::{JoinError, NodeClaim, RateLimit, der, join, subject_of};
+use super::join::{Issued, JoinError, NodeClaim, RateLimit, der, join};
 use super::news;
 use super::placed::placed_on;
+use super::renewal;
 use super::repository::{self, Replies};
 use super::secrets;
 use super::tls::Peer;
@@ -13,9 +14,10 @@ use crate::apps::domains::is_claimed;
 use crate::attach::Attached;
 use crate::backups::Repositories;
 use crate::bundles::Bundles;
+use crate::ca::CaKeys;
 use crate::certificates::Certificates;
 use crate::metrics::NodePlaneMetrics;
-use crate::store::objects::{Domain, KeyKind, Node, Org};
+use crate::store::objects::{Domain, KeyKind, Node, NodeKeys, Org};
 use crate::store::{Store, StoreError};
 use crate::ticket_keys;
 use crate::zones;
@@ -48,6 +50,8 @@ const JOIN_BURST: u64 = 100;
 const JOINS_PER_SECOND: u64 = 20;
 /// How long a host may take to name the ticket of a stream.
 const TICKET_WAIT: Duration = Duration::from_secs(10);
+/// How long a renewal waits for the store.
+const NOTE_WAIT: Duration = Duration::from_millis(500);
 /// Messages of a stream that may wait for the connection.
 const PIECES_MAX: usize = 2;
 
@@ -68,6 +72,8 @@ pub(crate) struct NodePlaneService {
     sending: Sending,
     /// Where backups are, if the platform keeps any.
     repositories: Option<Repositories>,
+    /// For control nodes that join, if there can be several.
+    handover: Option<CaKeys>,
     metrics: NodePlaneMetrics,
 }
 
@@ -94,6 +100,7 @@ impl NodePlaneService {
             sending: Sending::new(bundles.clone()),
             bundles,
             repositories: None,
+            handover: None,
             metrics,
         })
     }
@@ -110,12 +117,28 @@ impl NodePlaneService {
         Self { repositories, ..self }
     }
 
+    /// Lets control nodes join.
+    #[must_use]
+    pub(crate) fn handing_over(self, handover: Option<CaKeys>) -> Self {
+        Self { handover, ..self }
+    }
+
+    /// Stores a node's new keys. It gets its certificates anyway: renewals must not depend on the store.
+    async fn note_keys(&self, node: &NodeName, issued: &Issued) {
+        let (name, issued) = (node.clone(), issued.clone());
+        let noted = self.store.change(move |change| renewal::note_keys(change, &name, &issued));
+        if let Ok(Err(error)) = tokio::time::timeout(NOTE_WAIT, noted).await {
+            tracing::warn!(%node, %error, "could not store the fingerprint of a node's new key");
+        }
+    }
+
     fn reply(&self, chain: Vec<Vec<u8>>, record_chain: Vec<Vec<u8>>) -> Response<IdentityReply> {
         Response::new(IdentityReply {
             chain,
             roots: der(self.ca.roots()),
             record_chain,
             trust_domain: self.trust_domain.to_string(),
+            ..IdentityReply::default()
         })
     }
 
@@ -232,15 +255,20 @@ impl NodePlane for NodePlaneService {
         };
         let (ca, name, id) = (self.ca.clone(), wish.node.clone(), presented.id.clone());
         let regions = self.regions.clone();
+        let handover = self.handover.clone().filter(|_| wish.roles.has(Role::Control));
         let joined = self.store.change(move |change| {
             let (csr, record_csr) = (&request.csr, &request.record_csr);
-            join(change, &ca, &presented, &wish, csr, record_csr, &regions, unix_ms())
+            let issued = join(change, &ca, &presented, &wish, csr, record_csr, &regions, unix_ms())?;
+            // Within the change, so that the token stays valid if the files can't be read.
+            Ok((issued, handover.map(|keys| keys.hand_over()).transpose()?))
         });
         match joined.await {
-            Ok((issued, _)) => {
+            Ok(((issued, files), _)) => {
                 self.metrics.joined.inc();
                 tracing::info!(node = %name, token = id, peer, "node joined");
-                Ok(self.reply(issued.chain, issued.record_chain))
+                let mut reply = self.reply(issued.chain, issued.record_chain);
+                reply.get_mut().control_files = files.unwrap_or_default();
+                Ok(reply)
             }
             Err(JoinError::Store(error)) => Err(unavailable(&error)),
             Err(error) => {
@@ -257,7 +285,7 @@ impl NodePlane for NodePlaneService {
     ) -> Result<Response<ChallengeReply>, Status> {
         self.limit()?;
         let nonce = self.challenges.make(unix_ms()).map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Response::new(ChallengeReply { nonce }))
+        Ok(Response::new(ChallengeReply { nonce, roots: der(self.ca.roots()) }))
     }
 
     async fn recover(&self, request: Request<RecoverRequest>) -> Result<Response<IdentityReply>, Status> {
@@ -271,21 +299,22 @@ impl NodePlane for NodePlaneService {
         let store = self.store.clone();
         let recovered = self.with_ca(move |ca| {
             let mut node = None;
-            let removed = |identity: &PeerIdentity| {
+            let keys_of = |identity: &PeerIdentity| {
                 node = known(&store, identity);
-                node.is_none()
+                let keys = store.get::<NodeKeys>(node.as_ref()?.name.as_str());
+                Some(keys.map(|keys| keys.tls).unwrap_or_default())
             };
             let (expired, csr) = (&request.expired_certificate, &request.csr);
-            ca.check_recovery(expired, &request.nonce, csr, &request.proof, removed, now_ms)?;
-            let chain =
-                node.as_ref().map(|node| ca.issue_node(&subject_of(node), csr, now_ms)).transpose()?;
-            Ok(node.zip(chain))
+            ca.check_recovery(expired, &request.nonce, csr, &request.proof, keys_of, now_ms)?;
+            let issue = |node| renewal::issue(ca, node, csr, request.record.as_ref(), now_ms);
+            let issued = node.as_ref().map(issue).transpose()?;
+            Ok(node.zip(issued))
         });
         let recovered = recovered.await?.map_err(|error| {
             self.metrics.refused.inc();
             refused("recovery", &peer, &error)
         })?;
-        let (node, chain) = recovered.ok_or_else(|| Status::permission_denied("this node was removed"))?;
+        let (node, issued) = recovered.ok_or_else(|| Status::permission_denied("this node was removed"))?;
         let deed = format!("from {peer}");
         let name = node.name.clone();
         let written = self.store.change(move |change| {
@@ -301,17 +330,19 @@ impl NodePlane for NodePlaneService {
         }
         self.metrics.recovered.inc();
         tracing::info!(node = %node.name, peer, "renewed an expired certificate");
-        Ok(self.reply(der(chain), Vec::new()))
+        self.note_keys(&node.name, &issued).await;
+        Ok(self.reply(issued.chain, issued.record_chain))
     }
 
     async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<IdentityReply>, Status> {
         let (identity, node) = self.node(&request)?;
-        let (subject, csr) = (subject_of(&node), request.into_inner().csr);
+        let (name, RenewRequest { csr, record }) = (node.name.clone(), request.into_inner());
         let now_ms = self.clock.now_ms();
-        let issued = self.with_ca(move |ca| ca.issue_node(&subject, &csr, now_ms)).await?;
-        let chain = issued.map_err(|error| refused("renewal", &identity.id, &error))?;
+        let issued = self.with_ca(move |ca| renewal::issue(ca, &node, &csr, record.as_ref(), now_ms)).await?;
+        let issued = issued.map_err(|error| refused("renewal", &identity.id, &error))?;
         self.metrics.renewed.inc();
-        Ok(self.reply(der(chain), Vec::new()))
+        self.note_keys(&name, &issued).await;
+        Ok(self.reply(issued.chain, issued.record_chain))
     }
 
     async fn issue_workload(

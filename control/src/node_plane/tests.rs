@@ -410,7 +410,7 @@ async fn renewal_and_recovery_end_with_removal() {
     let edge = plane.join("edge", Role::Edge).await;
     let mut client = plane.as_node(&edge).await;
     let key = TlsKey::generate().unwrap();
-    let renew = RenewRequest { csr: key.csr().unwrap() };
+    let renew = RenewRequest { csr: key.csr().unwrap(), record: None };
     let renewed = client.renew(renew.clone()).await.unwrap().into_inner();
     edge.replace(material(renewed, key.to_pkcs8())).unwrap();
 
@@ -422,6 +422,7 @@ async fn renewal_and_recovery_end_with_removal() {
     let new_csr = TlsKey::generate().unwrap().csr().unwrap();
     let nonce = nobody.challenge(ChallengeRequest {}).await.unwrap().into_inner().nonce;
     let request = RecoverRequest {
+        record: None,
         expired_certificate: current.chain[0].to_vec(),
         csr: new_csr.clone(),
         proof: sign_recovery(&old_key, &nonce, &new_csr).unwrap(),
@@ -466,7 +467,7 @@ async fn renewal_and_recovery_end_with_removal() {
 }
 
 fn renew_request() -> RenewRequest {
-    RenewRequest { csr: key_of_nobody().csr().unwrap() }
+    RenewRequest { csr: key_of_nobody().csr().unwrap(), record: None }
 }
 
 fn key_of_nobody() -> TlsKey {
@@ -481,7 +482,7 @@ async fn the_key_of_a_removed_node_stays_out() {
     let (joined, keys) = try_join(&mut client, &first, "edge", EDGE).await;
     let identity = Identity::new(material(joined.unwrap(), keys.tls.to_pkcs8())).unwrap();
     let renewed = TlsKey::generate().unwrap();
-    let request = RenewRequest { csr: renewed.csr().unwrap() };
+    let request = RenewRequest { csr: renewed.csr().unwrap(), record: None };
     plane.as_node(&identity).await.renew(request).await.unwrap();
     let removed = plane.store.change(|change| {
         let mut node = change.get::<Node>("default/edge").unwrap();

@@ -30,7 +30,7 @@ pub(super) struct Peer {
     pub(super) address: SocketAddr,
 }
 
-/// A TLS connection that is cut when its peer is denied.
+/// A TLS connection that is cut when its peer is denied, or its peer's root is dropped.
 pub(super) struct MeshStream {
     stream: CutStream<TlsStream<TcpStream>>,
     peer: Peer,
@@ -103,7 +103,15 @@ async fn handshake(
     };
     let peer = Identity::peer_of(certificates).map_err(io::Error::other)?;
     let guard: ConnectionGuard = identity.connections().admit(&peer).map_err(io::Error::other)?;
-    Ok((CutStream::guarded(tls, guard), Peer { identity: Some(Arc::new(peer)), address }))
+    let chain = certificates.to_vec();
+    // Else whoever has a former root's key could go on asking for certificates under the new one.
+    let cut = async move {
+        tokio::select! {
+            () = guard.cut() => {}
+            () = identity.trust().distrusts(&chain) => {}
+        }
+    };
+    Ok((CutStream::new(tls, cut), Peer { identity: Some(Arc::new(peer)), address }))
 }
 
 impl Connected for MeshStream {

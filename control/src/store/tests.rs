@@ -87,6 +87,7 @@ async fn desired_records_have_revisions_of_their_own() {
     let folder = tempfile::tempdir().unwrap();
     let (store, mut feed) = Store::open(folder.path(), 0).unwrap();
     let denial = |why: &str| atoll_wire::record::Denial {
+        workload_id: String::new(),
         spiffe_id: "spiffe://x/y".into(),
         why: why.into(),
         ..Default::default()

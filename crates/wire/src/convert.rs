@@ -2,6 +2,7 @@
 
 mod balance;
 mod cache;
+mod certificates;
 mod cluster;
 mod limits;
 mod listener;

@@ -19,14 +19,14 @@ pub(super) async fn follow(mut subscription: Subscription, denied: watch::Sender
             let place = (entry.kind, entry.scope.clone(), entry.key.to_string());
             match entry.decode::<Denial>() {
                 _ if entry.deleted => drop(known.remove(&place)),
-                Ok(Denial { spiffe_id, before_epoch, .. }) => {
-                    known.insert(place, Denied { spiffe_id, before_epoch });
+                Ok(Denial { spiffe_id, before_epoch, workload_id, .. }) => {
+                    known.insert(place, Denied { spiffe_id, before_epoch, workload_id });
                 }
                 Err(cause) => warn!(key = %entry.key, %cause, "a denial that cannot be read"),
             }
         }
         let mut list: Vec<Denied> = known.values().cloned().collect();
-        list.sort_by(|a, b| (&a.spiffe_id, a.before_epoch).cmp(&(&b.spiffe_id, b.before_epoch)));
+        list.sort_by(|a, b| (a.id(), a.before_epoch).cmp(&(b.id(), b.before_epoch)));
         list.dedup();
         denied.send_if_modified(|before| {
             let changed = *before != list;

@@ -3,7 +3,7 @@
 pub(super) use super::schedule::Validity;
 use atoll_model::ClusterName;
 use atoll_process::files::write_atomic;
-use atoll_wire::node::IdentityReply;
+use atoll_wire::node::{CheckCertificates, IdentityReply};
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -37,6 +37,12 @@ impl fmt::Debug for Workload {
 }
 
 impl Workload {
+    /// Whether it is as the CA would issue it now, and not revoked.
+    pub(crate) fn meets(&self, wanted: &CheckCertificates, cluster: &ClusterName) -> bool {
+        let revoked_before_s = wanted.revoked.get(&cluster.to_string()).copied().unwrap_or(0);
+        wanted.is_met_by(&self.chain, &self.roots) && self.validity.not_before_ms / 1_000 >= revoked_before_s
+    }
+
     pub(super) fn new(reply: IdentityReply, key: Vec<u8>) -> Result<Self, String> {
         let validity =
             reply.chain.first().and_then(|leaf| validity_of(leaf)).ok_or("the answer has no certificate")?;

@@ -83,6 +83,7 @@ fn a_removed_gateway_is_cut_and_not_let_in_again() {
         let gateway = world.peer(Role::Gateway);
         assert_eq!(ask(&gateway, get("/")).await.status(), 200);
         let denied = |before_epoch| Denied {
+            workload_id: String::new(),
             spiffe_id: "spiffe://atoll.test/node/fra1/fra1-gateway".to_owned(),
             before_epoch,
         };

@@ -20,7 +20,7 @@ pub struct JoinRequest {
     #[prost(string, repeated, tag = "7")]
     pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct IdentityReply {
     /// Leaf first, DER, without the root.
     #[prost(bytes = "vec", repeated, tag = "1")]
@@ -28,11 +28,26 @@ pub struct IdentityReply {
     /// Roots to trust, DER.
     #[prost(bytes = "vec", repeated, tag = "2")]
     pub roots: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
-    /// At join: the record certificate (leaf, then intermediates).
+    /// At join, and after the root has changed: the record certificate (leaf, then intermediates).
     #[prost(bytes = "vec", repeated, tag = "3")]
     pub record_chain: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     #[prost(string, tag = "4")]
     pub trust_domain: ::prost::alloc::string::String,
+    /// At the join of a control node: the files that all control nodes share, by their path in the data folder.
+    #[prost(btree_map = "string, bytes", tag = "5")]
+    pub control_files: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::vec::Vec<u8>,
+    >,
+}
+/// Asks for a new record certificate, in case the present one is not under the root that issues.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordRenewal {
+    /// The intermediate that issued the present one, DER.
+    #[prost(bytes = "vec", tag = "1")]
+    pub issuer: ::prost::alloc::vec::Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub csr: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChallengeRequest {}
@@ -40,6 +55,9 @@ pub struct ChallengeRequest {}
 pub struct ChallengeReply {
     #[prost(bytes = "vec", tag = "1")]
     pub nonce: ::prost::alloc::vec::Vec<u8>,
+    /// The trusted roots, DER. A node that has missed a rotation sees by them why it is refused.
+    #[prost(bytes = "vec", repeated, tag = "2")]
+    pub roots: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecoverRequest {
@@ -52,11 +70,15 @@ pub struct RecoverRequest {
     /// Signature by the expired certificate's key over "atoll recover v1\0" || nonce || SHA-256(csr).
     #[prost(bytes = "vec", tag = "4")]
     pub proof: ::prost::alloc::vec::Vec<u8>,
+    #[prost(message, optional, tag = "5")]
+    pub record: ::core::option::Option<RecordRenewal>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RenewRequest {
     #[prost(bytes = "vec", tag = "1")]
     pub csr: ::prost::alloc::vec::Vec<u8>,
+    #[prost(message, optional, tag = "2")]
+    pub record: ::core::option::Option<RecordRenewal>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IssueWorkloadRequest {
@@ -205,7 +227,10 @@ pub struct FetchSecretsReply {
 pub struct ControlMessage {
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    #[prost(oneof = "control_message::Ask", tags = "2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22")]
+    #[prost(
+        oneof = "control_message::Ask",
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23"
+    )]
     pub ask: ::core::option::Option<control_message::Ask>,
 }
 /// Nested message and enum types in `ControlMessage`.
@@ -234,7 +259,38 @@ pub mod control_message {
         BackUpVolumes(super::BackUpVolumes),
         #[prost(message, tag = "22")]
         RestoreVolumes(super::RestoreVolumes),
+        #[prost(message, tag = "23")]
+        CheckCertificates(super::CheckCertificates),
     }
+}
+/// Tells the node to renew those of its certificates that are not as described, and to try each by a new handshake. The
+/// answer is a CertificatesAnswer.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CheckCertificates {
+    /// The roots to trust, DER. The first one issues.
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    pub roots: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// The intermediate that issues, DER.
+    #[prost(bytes = "vec", tag = "2")]
+    pub issuer: ::prost::alloc::vec::Vec<u8>,
+    /// By org/app/service: certificates that became valid before this time are revoked, seconds since 1970.
+    #[prost(btree_map = "string, uint64", tag = "3")]
+    pub revoked: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CertificatesAnswer {
+    /// What fails, or will fail soon; at most 16.
+    #[prost(string, repeated, tag = "1")]
+    pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The owners of held records that are not signed under the root that issues; at most 64.
+    #[prost(string, repeated, tag = "2")]
+    pub stale_signers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The number of handshakes that were tried.
+    #[prost(uint32, tag = "3")]
+    pub handshakes: u32,
 }
 /// Asks the host to open a stream to an instance, and to call Carry for it. The answer is a ServeAnswer, once the other
 /// end of the stream is there.
@@ -609,7 +665,7 @@ pub struct NodeMessage {
     /// This is the last answer to the ask.
     #[prost(bool, tag = "5")]
     pub last: bool,
-    #[prost(oneof = "node_message::Answer", tags = "3, 4, 6, 7, 8, 9")]
+    #[prost(oneof = "node_message::Answer", tags = "3, 4, 6, 7, 8, 9, 10")]
     pub answer: ::core::option::Option<node_message::Answer>,
 }
 /// Nested message and enum types in `NodeMessage`.
@@ -628,6 +684,8 @@ pub mod node_message {
         Cache(super::CacheAnswer),
         #[prost(message, tag = "9")]
         Backup(super::BackupAnswer),
+        #[prost(message, tag = "10")]
+        Certificates(super::CertificatesAnswer),
     }
 }
 /// The backups of an instance's volumes that are kept, oldest first.

@@ -813,6 +813,10 @@ pub struct Denial {
     /// Denies only certificates and records of epochs below this one, since the node has joined again. 0: all.
     #[prost(uint64, tag = "3")]
     pub before_epoch: u64,
+    /// A service's id, in place of `spiffe_id`. The epoch of its certificates is the start of their validity, in seconds
+    /// since 1970. It has a field of its own because earlier versions would deny the service's new certificates too.
+    #[prost(string, tag = "4")]
+    pub workload_id: ::prost::alloc::string::String,
 }
 /// An operator's request to drain a node, or all nodes of a region. Deleting the record ends the drain.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

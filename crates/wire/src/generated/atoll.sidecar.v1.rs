@@ -212,6 +212,9 @@ pub struct Denied {
     /// Denies only certificates of epochs below this one. 0: all.
     #[prost(uint64, tag = "2")]
     pub before_epoch: u64,
+    /// As in `Denial`.
+    #[prost(string, tag = "3")]
+    pub workload_id: ::prost::alloc::string::String,
 }
 /// Sent by the sidecar.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -165,12 +165,12 @@ impl Bench {
             launcher: python().into(),
             sidecar_command: vec![python(), "-c".to_owned(), SIDECAR.to_owned()],
             sidecars: Arc::clone(&sidecars),
-            workloads: Workloads::new(
+            workloads: Arc::new(Workloads::new(
                 folder,
                 self.issue(),
                 metrics.clone(),
                 atoll_identity::Clock::default(),
-            ),
+            )),
             ports: Ports::default(),
             janitor: Janitor::start(metrics.clone()).unwrap(),
             reporter: self.reporter(),

@@ -1,0 +1,89 @@
+//! Reads and prints the state of the mesh CA.
+
+use crate::out::{self, Column, Format};
+use serde_json::Value;
+
+pub(super) fn print(status: &Value, format: Format) {
+    let (Format::Table, Value::Object(fields)) = (format, status) else { return out::json(status) };
+    let is_line =
+        |(key, value): &(&String, &Value)| !(key.ends_with("_pem") || value.is_array() || value.is_null());
+    let mut rows: Vec<(String, String)> = fields.iter().filter(is_line).map(shown).collect();
+    for revoked in list(status, "revoked") {
+        let [service, by] = ["service", "by"].map(|key| out::cell(&revoked[key]));
+        let at = out::date(revoked["at_ms"].as_u64().unwrap_or(0));
+        rows.push(("revoked".to_owned(), format!("{service}, by {by}, {at}")));
+    }
+    let width = rows.iter().map(|(key, _)| key.len()).max().unwrap_or(0);
+    for (key, value) in rows {
+        out::data(&format!("{key:width$}  {value}"));
+    }
+    out::data("");
+    print_nodes(status);
+}
+
+/// Formats one line of the table: times as dates, lifetimes with their unit.
+fn shown((key, value): (&String, &Value)) -> (String, String) {
+    match (key.strip_suffix("_ms"), key.strip_suffix("_s"), value.as_u64()) {
+        (Some(name), _, Some(ms)) => (name.replace('_', " "), out::date(ms)),
+        (_, Some(name), Some(seconds)) => (name.replace('_', " "), out::span(seconds)),
+        _ => (key.replace('_', " "), out::cell(value)),
+    }
+}
+
+/// Names the nodes that need attention, and the next step.
+pub(super) fn print_nodes(status: &Value) {
+    // Control of an earlier version checks no nodes.
+    let Some(nodes) = status["nodes"].as_array() else { return };
+    let others: Vec<Value> = nodes.iter().filter(|node| node["state"] != "ok").cloned().collect();
+    out::data(&format!(
+        "{} of {} nodes are up to date, and their certificates pass",
+        nodes.len() - others.len(),
+        nodes.len()
+    ));
+    if !others.is_empty() {
+        out::table(
+            &[Column("NODE", "name"), Column("STATE", "state"), Column("REASON", "reason")],
+            &others,
+            "",
+        );
+    }
+    match status["phase"].as_str() {
+        Some("trusting") => {
+            out::note("both roots are trusted; next: `atoll ca rotate-root switch`, or `abort`")
+        }
+        Some("issuing") => out::note("the new root issues; next: `atoll ca rotate-root finish`, or `abort`"),
+        _ => {}
+    }
+}
+
+pub(super) fn list<'a>(value: &'a Value, key: &str) -> &'a [Value] {
+    value[key].as_array().map_or(&[], Vec::as_slice)
+}
+
+/// The number of nodes that have yet to follow, not counting those that are `left` behind, nor their records.
+pub(super) fn awaited(status: &Value, left: &[Value]) -> usize {
+    let is_awaited = |node: &&Value| match node["state"].as_str() {
+        _ if left.contains(&node["name"]) => false,
+        Some("ok" | "outdated") => false,
+        Some("waiting") => list(node, "waits_for").iter().any(|owner| !left.contains(owner)),
+        _ => true,
+    };
+    list(status, "nodes").iter().filter(is_awaited).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn nobody_waits_for_a_node_that_is_left_behind() {
+        let status = json!({ "nodes": [
+            { "name": "off", "state": "unreachable" },
+            { "name": "old", "state": "outdated" },
+            { "name": "a", "state": "waiting", "waits_for": ["off"] },
+            { "name": "b", "state": "waiting", "waits_for": ["control", "off"] },
+        ] });
+        assert_eq!((awaited(&status, &[]), awaited(&status, &[json!("off")])), (3, 1));
+    }
+}
