@@ -1,7 +1,9 @@
 //! Machines of a test's own: network namespaces that wires join. They need root.
 
 use crate::processes;
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::ffi::OsStr;
+use std::os::fd::AsFd;
 use std::process::Command;
 use std::time::Duration;
 
@@ -55,6 +57,19 @@ impl Machine {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.namespace]).arg(program);
         command
+    }
+
+    /// Runs `work` on a thread in the machine's network. Threads that it starts stay there.
+    ///
+    /// # Panics
+    /// When the network can't be entered.
+    pub fn within<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        let network = std::fs::File::open(format!("/run/netns/{}", self.namespace)).unwrap();
+        let entered = || {
+            move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+            work()
+        };
+        std::thread::scope(|scope| scope.spawn(entered).join().unwrap())
     }
 
     /// Kills whatever runs on the machine: all of it is the test's.

@@ -224,6 +224,8 @@ fn known_calls(platform: &Platform) -> Value {
         "DELETE /v1/tokens/api/{id}": api_tokens,
         "DELETE /v1/tokens/join/{id}": join_tokens,
         "POST /v1/tokens/join": [{ "json": { "roles": ["gateway"], "site": "fra1" } }],
+        "POST /v1/ca/rotate-root": [{ "json": { "step": "start" } }, { "json": { "step": "abort" } }],
+        "POST /v1/ca/revoke": [{ "json": { "service": "default/known/web" } }],
         "DELETE /v1/orgs/{org}": orgs,
         "POST /v1/orgs": several(|n| json!({ "json": { "name": format!("made-{n}") } })),
         "POST /v1/tokens/api": several(|n| json!({ "json": { "name": format!("made-{n}"), "role": "deploy" } })),

@@ -1,6 +1,8 @@
 //! Two control nodes over etcd: each answers, and when the one that leads is killed, the other one goes on, with the
 //! files of all apps. Needs root and etcd; without them the test says so and does nothing.
 
+mod three;
+
 use atoll_testkit::{Machine, atoll_binary, wait_until};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -17,6 +19,15 @@ struct Platform {
 }
 
 impl Platform {
+    /// `None`, with the reason in the output, if the test can't run here.
+    fn new(name: &str) -> Option<Self> {
+        let etcd = Command::new("etcd").arg("--version").output();
+        let etcd = etcd.map_err(|_| "there is no `etcd` (Debian: etcd-server)".to_owned());
+        let machine =
+            etcd.and_then(|_| Machine::new(name)).inspect_err(|why| eprintln!("skipped: {why}")).ok()?;
+        Some(Self { machine, folder: tempfile::tempdir().unwrap(), processes: Vec::new() })
+    }
+
     fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
@@ -87,7 +98,7 @@ impl Platform {
             roles = ["{}"]
             data_dir = "{folder}/{name}"
             [join]
-            control = ["127.0.0.1:7401", "127.0.0.1:7411"]
+            control = ["127.0.0.1:7401", "127.0.0.1:7411", "127.0.0.1:7441"]
             token_file = "{folder}/{name}.token"
             [gossip]
             listen = "127.0.0.1:{port}"
@@ -118,7 +129,7 @@ impl Platform {
 impl Drop for Platform {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            for name in ["one", "two", "worker", "spare"] {
+            for name in ["one", "two", "three", "worker", "spare"] {
                 let log = std::fs::read_to_string(self.path(&format!("{name}.log"))).unwrap_or_default();
                 let tail: Vec<&str> = log.lines().rev().take(15).collect();
                 eprintln!("--- the last of {name}, newest first\n{}", tail.join("\n"));
@@ -157,12 +168,7 @@ fn control_config(name: &str, roles: &str, folder: &Path, port: u16) -> String {
 
 #[test]
 fn another_control_node_goes_on() {
-    let machine = match Machine::new("failover") {
-        Ok(machine) if Command::new("etcd").arg("--version").output().is_ok() => machine,
-        Ok(_) => return eprintln!("skipped: there is no `etcd` (Debian: etcd-server)"),
-        Err(why) => return eprintln!("skipped: {why}"),
-    };
-    let mut platform = Platform { machine, folder: tempfile::tempdir().unwrap(), processes: Vec::new() };
+    let Some(mut platform) = Platform::new("failover") else { return };
     let folder = platform.folder.path().to_owned();
     let mut etcd = platform.machine.command("etcd");
     etcd.arg("--data-dir").arg(folder.join("etcd"));

@@ -1,5 +1,6 @@
 //! What runs in pairs: regions are chosen by distance here, nodes fail under load, and clocks differ.
 
+mod ca;
 mod cache_memory;
 mod cache_tiers;
 mod clocks;

@@ -120,7 +120,27 @@ fn the_operators_page_makes_a_platform_of_two_machines() {
     std::os::unix::fs::symlink(atoll_binary(), bin.join("atoll")).unwrap();
     the_first_machine(&mut machines);
     the_second_machine(&mut machines);
+    clients_of_the_api_follow_a_new_root(&machines);
     an_app_runs_on_both(&machines);
+}
+
+/// Not on that page, but here the API has a certificate.
+fn clients_of_the_api_follow_a_new_root(machines: &Machines) {
+    for name in ["careful", "careless"] {
+        machines.run(0, &command("atoll context add first").replace("first", name));
+    }
+    let rotate = || {
+        for step in ["start", "switch", "finish --yes"] {
+            machines.run(0, &format!("atoll ca rotate-root {step} --timeout 60s"));
+        }
+    };
+    let works =
+        |name| machines.shell(0, &format!("atoll --context {name} nodes")).output().unwrap().status.success();
+    rotate();
+    assert!(works("careless"));
+    machines.run(0, "atoll --context careful ca roots --pin");
+    rotate();
+    assert!(works("first") && works("careful") && !works("careless"));
 }
 
 /// The machines are as far from each other as a region allows.
