@@ -16,6 +16,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} can't renew its mesh certificate"
           description: "Without one, other nodes refuse it. Its log says why; `atoll nodes` shows how long the certificate lives."
+      - alert: AtollMeshCertificateFails
+        expr: atoll_control_ca_nodes_failing > 0
+        for: 15m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $value }} nodes have a mesh certificate that fails, or will within a day"
+          description: "`atoll ca status` shows which, and why."
+      - alert: AtollMeshRootExpires
+        expr: atoll_control_ca_root_not_after_seconds - time() < 90 * 86400
+        for: 1h
+        labels: { severity: page }
+        annotations:
+          summary: "the mesh CA's root expires within 90 days"
+          description: "Replace it with `atoll ca rotate-root`."
       - alert: AtollStoreFails
         expr: increase(atoll_control_store_errors_total[10m]) > 0
         labels: { severity: page }
