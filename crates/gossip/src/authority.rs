@@ -54,6 +54,9 @@ pub enum Rejection {
     /// records.
     #[error("its version is far beyond what is known of its owner")]
     Jump,
+    /// The records that came with it are not those that the owner had when it signed.
+    #[error("the peer's copy of its log lacks records, or has outdated ones")]
+    Seal,
     /// The owner was removed from the platform.
     #[error("its owner was removed")]
     Denied,
@@ -80,6 +83,7 @@ impl Rejection {
             Self::Size => "size",
             Self::Outdated => "outdated",
             Self::Jump => "jump",
+            Self::Seal => "seal",
             Self::Denied => "denied",
             Self::Quota => "quota",
         }
@@ -140,7 +144,9 @@ fn check_key(signer: &RecordSigner, record: &Record, kind: Kind) -> Result<(), R
             .is_some_and(|rest| !rest.is_empty())
     };
     let fits = match kind {
-        Kind::NODE | Kind::REGION_NODE => record.key == record.owner,
+        Kind::NODE | Kind::REGION_NODE | Kind::PRESENCE | Kind::REGION_PRESENCE | Kind::TRIAL => {
+            record.key == record.owner
+        }
         Kind::INSTANCE | Kind::JOB_STATE => prefixed(&record.owner),
         Kind::SUMMARY => prefixed(signer.region.as_str()),
         _ => true,

@@ -4,13 +4,13 @@
 mod tree;
 
 use crate::authority::Rejection;
-use crate::records::proof::{Batch, Proof};
+use crate::records::proof::Batch;
+use crate::records::seal::{Seal, Sealing};
 use atoll_identity::{RecordIdentity, RecordKey};
 use atoll_wire::Message;
 use atoll_wire::record::{Record, RecordCertificate, SignedRecord};
 use aws_lc_rs::digest;
 use aws_lc_rs::signature::{ED25519, UnparsedPublicKey};
-use bytes::Bytes;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
@@ -56,7 +56,7 @@ impl From<RecordIdentity> for BatchSigner {
 }
 
 impl BatchSigner {
-    #[cfg(test)]
+    #[cfg(any(test, feature = "fuzz"))]
     pub(crate) fn for_tests(key: RecordKey, certificate: Vec<u8>) -> Self {
         let fingerprint = sha256(&[&certificate]);
         Self { key, certificate: RecordCertificate { certificate, intermediates: Vec::new() }, fingerprint }
@@ -71,16 +71,30 @@ impl BatchSigner {
     /// Signs records, in batches of at most [`BATCH_MAX`].
     #[must_use]
     pub fn sign(&self, records: &[Record]) -> Vec<SignedRecord> {
-        self.prove(records).iter().map(Proof::signed).collect()
+        self.prove(records, None).map(|(signed, _)| signed).collect()
     }
 
-    /// Signs records like [`Self::sign`], but returns them in their stored form.
-    pub(crate) fn prove(&self, records: &[Record]) -> Vec<Proof> {
-        records.chunks(BATCH_MAX).flat_map(|batch| self.prove_batch(batch)).collect()
+    /// Signs the records of one write like [`Self::sign`], and returns each with its batch. Those with the last
+    /// version get the seal.
+    pub(crate) fn prove(
+        &self,
+        records: &[Record],
+        seal: Option<Seal>,
+    ) -> impl Iterator<Item = (SignedRecord, Arc<Batch>)> {
+        let last = records.last().map(|record| record.version);
+        let encode = move |record: &Record| {
+            let mut bytes = record.encode_to_vec();
+            match seal {
+                Some(seal) if last == Some(record.version) => Sealing::Sealed(seal).write(&mut bytes),
+                Some(_) => Sealing::Continued.write(&mut bytes),
+                None => {}
+            }
+            bytes
+        };
+        records.chunks(BATCH_MAX).flat_map(move |batch| self.prove_batch(batch.iter().map(encode).collect()))
     }
 
-    fn prove_batch(&self, records: &[Record]) -> Vec<Proof> {
-        let encoded: Vec<Bytes> = records.iter().map(|record| record.encode_to_vec().into()).collect();
+    fn prove_batch(&self, encoded: Vec<Vec<u8>>) -> Vec<(SignedRecord, Arc<Batch>)> {
         let tree = tree::Tree::new(encoded.iter().map(|bytes| tree::leaf(bytes)).collect());
         let leaf_count = encoded.len() as u32;
         let signature = self.key.sign(&signed_bytes(leaf_count, &tree.root()));
@@ -88,12 +102,15 @@ impl BatchSigner {
         encoded
             .into_iter()
             .enumerate()
-            .map(|(index, record)| Proof {
-                record,
-                batch: Arc::clone(&batch),
+            .map(|(index, record)| SignedRecord {
+                record: record.into(),
+                signer: self.fingerprint.to_vec(),
                 leaf_index: index as u32,
-                path: tree.path(index).concat().into(),
+                leaf_count,
+                path: tree.path(index).iter().map(|hash| hash.to_vec()).collect(),
+                signature: signature.to_vec(),
             })
+            .map(|signed| (signed, Arc::clone(&batch)))
             .collect()
     }
 }

@@ -156,7 +156,7 @@ impl Words {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::membership::tests::member;
+    use crate::membership::swim::tests::member;
 
     const fn s(seconds: u64) -> Duration {
         Duration::from_secs(seconds)

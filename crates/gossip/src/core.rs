@@ -2,31 +2,33 @@
 //! signature, and changes that are not on disk yet. No I/O here.
 
 mod certificates;
+pub(crate) mod exchanges;
 mod publish;
 
 use crate::authority::Rejection;
 use crate::batch::{BatchSigner, Hash, Verifier};
 use crate::exchange;
+use crate::gate::{Gate, GateId, STAGED};
 use crate::hub::{Hub, Subscription};
-use crate::records::{Applied, DENIALS, Delta, Limits, LogId, Store, Verified, Watermark};
+use crate::members::Members;
+use crate::records::proof::Branches;
+use crate::records::seal::Sealing;
+use crate::records::{Applied, DENIALS, Limits, LogId, Store, Verified, Watermark};
 use crate::scope::{Entry, Owner, Scope};
 use crate::signers::{self, CertificateCheck, KnownSigner, RecordSigner, Signers};
 use crate::stats::Stats;
 use atoll_model::{Kind, NodeName};
-use atoll_wire::gossip;
 use atoll_wire::record::{Denial, Record, RecordCertificate, SignedRecord};
 use certificates::Own;
 use publish::Outbox;
-use std::collections::hash_map::Entry as Slot;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tokio::sync::Notify;
 
 pub use publish::{DesiredChange, PublishError};
 
-/// More new records than this at once mean that a node is catching up, so they are not forwarded immediately.
-const NEWS_RECORDS_MAX: usize = 256;
 /// Maximum threads that verify the records on disk.
 const VERIFIERS_MAX: usize = 8;
 /// Approximate size of the records in one message.
@@ -47,47 +49,58 @@ pub(crate) struct Dirty {
     /// Changed records; `None` for those that were removed.
     pub(crate) records: HashMap<DiskId, Option<Verified>>,
     pub(crate) logs: HashSet<LogId>,
+    /// What readers see in place of withheld changes; `None` for changes that have passed.
+    pub(crate) withheld: HashMap<GateId, Option<Option<Verified>>>,
     pub(crate) certificates: HashMap<Hash, Option<Arc<RecordCertificate>>>,
 }
 
 impl Dirty {
     pub(crate) fn is_empty(&self) -> bool {
-        self.records.is_empty() && self.logs.is_empty() && self.certificates.is_empty()
+        self.records.is_empty()
+            && self.logs.is_empty()
+            && self.certificates.is_empty()
+            && self.withheld.is_empty()
     }
 
     fn note(&mut self, applied: &Applied) {
         for record in &applied.kept {
-            self.records.insert(disk_id(&record.entry), Some(record.clone()));
+            self.records.insert(disk_id(record), Some(record.clone()));
         }
         self.forget(&applied.dropped);
     }
 
-    fn forget(&mut self, entries: &[Arc<Entry>]) {
-        for entry in entries {
-            self.records.insert(disk_id(entry), None);
-        }
+    fn forget(&mut self, records: &[Verified]) {
+        self.records.extend(records.iter().map(|record| (disk_id(record), None)));
     }
 }
 
-pub(crate) fn disk_id(entry: &Entry) -> DiskId {
-    (LogId { owner: entry.owner.clone(), scope: entry.scope.clone() }, entry.kind, Arc::clone(&entry.key))
+pub(crate) fn disk_id(record: &Verified) -> DiskId {
+    (record.log(), record.kind, String::from_utf8_lossy(record.key()).into())
 }
 
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) store: Store,
     pub(crate) signers: Signers,
+    pub(crate) gate: Gate,
     hub: Hub,
     pub(crate) dirty: Dirty,
+    news: BTreeMap<LogId, News>,
 }
 
-/// The origin of new records in a scope.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum News {
-    /// This node wrote the records.
-    Own,
-    /// This peer sent the records, and they were new here.
-    From(NodeName),
+impl State {
+    /// The live records of a kind, as readers see them.
+    pub(crate) fn shown(&self, kind: Kind) -> impl Iterator<Item = &Verified> {
+        self.gate.shown(&self.store, kind)
+    }
+}
+
+/// A log has gained records that were not pushed yet.
+#[derive(Debug)]
+struct News {
+    since: Watermark,
+    /// The peer that has sent the newest ones; `None` if this node wrote them.
+    from: Option<NodeName>,
 }
 
 /// The state that all parts of a node's gossip share.
@@ -102,14 +115,15 @@ pub(crate) struct Core {
     outbox: Mutex<Outbox>,
     /// Whether another process has this node's name, so that own records wait.
     silent: AtomicBool,
-    verifier: Verifier,
+    pub(crate) verifier: Arc<Verifier>,
     check: Box<dyn CertificateCheck>,
     pub(crate) stats: Arc<Stats>,
     /// Signals that records wait for a signature.
     pub(crate) unsigned: Notify,
-    /// New records to announce to peers at once, by scope.
-    pub(crate) news: Mutex<HashMap<Scope, News>>,
+    /// Signals that there are news to push.
     pub(crate) spread: Notify,
+    /// Signals that the gate may let something pass, or that there is something to report to other gates.
+    pub(crate) review: Arc<Notify>,
 }
 
 impl std::fmt::Debug for Core {
@@ -137,20 +151,27 @@ impl Core {
         signers.insert(own.clone())?;
         let mut dirty = Dirty::default();
         dirty.certificates.insert(signers::fingerprint(&own.certificate), Some(Arc::clone(&own.certificate)));
-        let state = State { store: Store::new(limits), signers, hub: Hub::default(), dirty };
+        let state = State {
+            store: Store::new(limits),
+            signers,
+            gate: Gate::new(Arc::clone(&own.signer)),
+            hub: Hub::default(),
+            dirty,
+            news: BTreeMap::new(),
+        };
         Ok(Self {
             name,
             scopes,
             signer: Arc::clone(&own.signer),
             own: Mutex::new(Arc::new(Own { key: signer, known: own })),
+            review: Arc::clone(&state.hub.done),
             state: Mutex::new(state),
             outbox: Mutex::new(Outbox::new(next_version)),
             silent: AtomicBool::new(false),
-            verifier: Verifier::new(),
+            verifier: Arc::default(),
             check,
             stats,
             unsigned: Notify::new(),
-            news: Mutex::default(),
             spread: Notify::new(),
         })
     }
@@ -160,118 +181,53 @@ impl Core {
     }
 
     pub(crate) fn entries(&self, kind: Kind) -> Vec<Arc<Entry>> {
-        self.state().store.entries(kind).cloned().collect()
+        let records: Vec<Verified> = self.state().shown(kind).cloned().collect();
+        let mut entries: Vec<_> = records.iter().map(|record| record.entry()).collect();
+        entries.sort_by(|a, b| (&a.scope, &a.key, &a.owner).cmp(&(&b.scope, &b.key, &b.owner)));
+        entries
     }
 
     pub(crate) fn find(&self, kind: Kind, scope: &Scope, key: &str) -> Option<Arc<Entry>> {
-        self.state().store.find(kind, scope, key).cloned()
+        let state = self.state();
+        let withheld = state.gate.withheld.get(&(kind, scope.clone(), key.into()));
+        let shown = withheld.map_or_else(|| state.store.find(kind, scope, key), |held| held.shown.as_ref());
+        shown.map(|record| record.entry())
+    }
+
+    /// Lets pass what has waited for its trial. If this node's roles have applied all staged records, returns up to
+    /// where, and whether other sites wait for that.
+    pub(crate) fn review(&self, now: Duration, members: &Members) -> Option<((u64, u64), bool)> {
+        let State { gate, hub, .. } = &mut *self.state();
+        let passed = gate.review(now, members);
+        hub.send(&passed);
+        self.stats.changes.inc_by(passed.len() as u64);
+        self.stats.withheld.set(gate.withheld.len() as i64);
+        hub.has_tried_all().then(|| (gate.passed_upto(), gate.trials.is_first()))
     }
 
     pub(crate) fn desired_version(&self, scope: &Scope) -> (u64, u64) {
-        let log = LogId { owner: Owner::Control, scope: scope.clone() };
+        let log = LogId::desired(scope);
         self.state().store.watermark(&log).map_or((0, 0), |mark| (mark.epoch, mark.version))
+    }
+
+    pub(crate) fn has_news(&self) -> bool {
+        !self.state().news.is_empty()
+    }
+
+    /// Whether the newest record of a node in the scope was written by version 1 of the protocol.
+    pub(crate) fn writes_version_1(&self, node: &NodeName, scope: &Scope) -> bool {
+        let log = LogId { owner: Owner::Node(node.clone()), scope: scope.clone() };
+        self.state().store.log(&log).is_some_and(|log| log.sealing() == Sealing::Unsealed)
     }
 
     pub(crate) fn subscribe(&self, kinds: &[Kind]) -> Subscription {
         let mut state = self.state();
-        let State { store, hub, .. } = &mut *state;
-        hub.subscribe(kinds, kinds.iter().flat_map(|kind| store.entries(*kind)))
+        let State { store, hub, gate, .. } = &mut *state;
+        hub.subscribe(kinds, kinds.iter().flat_map(|kind| gate.shown(store, *kind)))
     }
 
     pub(crate) fn close(&self) {
         self.state().hub.close();
-    }
-
-    /// The first message of an exchange, with this node's watermarks.
-    pub(crate) fn request(&self, scopes: &[Scope]) -> gossip::Exchange {
-        let digest = self.state().store.digest(scopes);
-        gossip::Exchange {
-            watermarks: exchange::write_digest(&digest),
-            scopes: scopes.iter().map(|scope| scope.as_str().to_owned()).collect(),
-            ..gossip::Exchange::default()
-        }
-    }
-
-    /// The first message of an exchange that probably has nothing to transfer.
-    pub(crate) fn summary_request(&self, scopes: &[Scope]) -> gossip::Exchange {
-        gossip::Exchange {
-            summary: self.summary(scopes),
-            scopes: scopes.iter().map(|scope| scope.as_str().to_owned()).collect(),
-            ..gossip::Exchange::default()
-        }
-    }
-
-    /// A hash of this node's watermarks in the scopes.
-    pub(crate) fn summary(&self, scopes: &[Scope]) -> Vec<u8> {
-        exchange::summary(&self.state().store.digest(scopes))
-    }
-
-    /// Adds the records that the sender of `message` lacks, in the scopes that both share. Returns true if there are
-    /// more.
-    pub(crate) fn deltas_for(
-        &self,
-        message: &gossip::Exchange,
-        scopes: &[Scope],
-        into: &mut gossip::Exchange,
-    ) -> bool {
-        let digest = exchange::read_digest(&message.watermarks);
-        let state = self.state();
-        let (deltas, more) = state.store.deltas(&digest, scopes, DELTA_BYTES);
-        let mut named = HashSet::new();
-        for record in deltas.iter().flat_map(|delta| &delta.records) {
-            if named.insert(record.proof.batch.signer) {
-                let known = state.signers.find(&record.proof.batch.signer);
-                into.certificates.extend(known.map(|known| RecordCertificate::clone(&known.certificate)));
-            }
-        }
-        drop(state);
-        into.deltas = deltas.iter().map(exchange::write_delta).collect();
-        more
-    }
-
-    /// Applies a peer's records, if they can be verified and are in `scopes`.
-    pub(crate) fn take(&self, message: gossip::Exchange, scopes: &[Scope], from: &NodeName, now_ms: u64) {
-        for certificate in message.certificates {
-            self.learn(certificate, from);
-        }
-        for delta in message.deltas {
-            let Some(log) = exchange::log_id(&delta.owner, &delta.scope) else {
-                self.refuse(Rejection::Malformed, from, None);
-                continue;
-            };
-            if !scopes.contains(&log.scope) {
-                self.refuse(Rejection::Scope, from, None);
-                continue;
-            }
-            if self.is_denied(&log.owner, delta.epoch) {
-                self.refuse(Rejection::Denied, from, None);
-                continue;
-            }
-            let held = self.state().store.watermark(&log);
-            let signer_of = |fingerprint: &[u8]| self.state().signers.find(fingerprint).cloned();
-            let refuse = |refusal, record: &Record| self.refuse(refusal, from, Some(record));
-            let read = exchange::read_delta(delta, log, held, &self.verifier, signer_of, refuse);
-            self.apply(read, from, now_ms);
-        }
-    }
-
-    /// Whether a node was removed and has not joined again with at least this epoch.
-    fn is_denied(&self, owner: &Owner, epoch: u64) -> bool {
-        let state = self.state();
-        let denials = self.scopes.iter().flat_map(|scope| DENIALS.map(|kind| (kind, scope)));
-        denials
-            .filter_map(|(kind, scope)| state.store.find(kind, scope, owner.as_str()))
-            .any(|denial| denial.owner == Owner::Control && epoch < denied_before(denial))
-    }
-
-    fn learn(&self, certificate: RecordCertificate, from: &NodeName) {
-        if self.state().signers.holds(&certificate) {
-            return;
-        }
-        let admitted = signers::admit(&*self.check, certificate).and_then(|known| self.keep_signer(known));
-        if let Err(refusal) = admitted {
-            self.refuse(refusal, from, None);
-        }
     }
 
     fn keep_signer(&self, known: KnownSigner) -> Result<(), Rejection> {
@@ -282,42 +238,19 @@ impl Core {
         Ok(())
     }
 
-    fn apply(&self, delta: Delta, from: &NodeName, now_ms: u64) {
-        let log = delta.log.clone();
-        let applied = {
-            let mut state = self.state();
-            let applied = state.store.apply(delta, now_ms);
-            self.settle(&mut state, &log, &applied);
-            applied
-        };
-        for refusal in &applied.refused {
-            self.refuse(*refusal, from, None);
+    /// Runs after every change of the store, while it is still locked, so that subscribers see changes in order. `from`
+    /// is the peer that has sent it.
+    fn settle(&self, state: &mut State, log: &LogId, applied: &Applied, from: Option<&NodeName>) {
+        if let Some(since) = applied.moved_from {
+            state.news.entry(log.clone()).or_insert(News { since, from: None }).from = from.cloned();
+            self.spread.notify_one();
+            if let Some(newest) = applied.kept.last().filter(|_| log.owner == Owner::Control) {
+                tracing::debug!(scope = %log.scope, version = newest.version, "desired state has changed");
+            }
         }
-        if log.owner == Owner::Node(self.name.clone()) {
-            self.hear_of_myself(&applied.kept);
-        } else if (1..=NEWS_RECORDS_MAX).contains(&applied.kept.len()) {
-            self.tell(log.scope, News::From(from.clone()));
-        }
-    }
-
-    /// Announces new records of a scope to peers.
-    fn tell(&self, scope: Scope, news: News) {
-        let mut waiting = self.news.lock().unwrap_or_else(PoisonError::into_inner);
-        match waiting.entry(scope) {
-            Slot::Vacant(vacant) => drop(vacant.insert(news)),
-            // Records of this node or of two peers may go to any peer.
-            Slot::Occupied(mut known) if *known.get() != news => drop(known.insert(News::Own)),
-            Slot::Occupied(_) => {}
-        }
-        drop(waiting);
-        self.spread.notify_one();
-    }
-
-    /// Runs after every change of the store, while it is still locked, so that subscribers see changes in order.
-    fn settle(&self, state: &mut State, log: &LogId, applied: &Applied) {
         self.note(state, log, applied);
         let is_denial = |entry: &&Arc<Entry>| DENIALS.contains(&entry.kind) && !entry.deleted;
-        for denial in applied.changes.iter().filter(is_denial) {
+        for denial in applied.changes.iter().map(|change| &change.entry).filter(is_denial) {
             // This node keeps its own records when it is denied. Other nodes drop them.
             let owner = Owner::parse(&denial.key).ok().filter(|owner| owner.as_str() != self.name.as_str());
             let Some(owner) = owner else { continue };
@@ -330,11 +263,16 @@ impl Core {
 
     fn note(&self, state: &mut State, log: &LogId, applied: &Applied) {
         state.dirty.note(applied);
-        if applied.moved || !applied.kept.is_empty() {
+        if applied.moved_from.is_some() || !applied.kept.is_empty() {
             state.dirty.logs.insert(log.clone());
         }
-        state.hub.send(&applied.changes);
-        self.stats.changes.inc_by(applied.changes.len() as u64);
+        let shown = state.gate.admit(&state.store, log, applied);
+        let is_staging = |kind| STAGED.contains(kind) || [Kind::TRIAL, Kind::ROLLOUT].contains(kind);
+        if applied.changes.iter().any(|change| is_staging(&change.entry.kind)) {
+            self.review.notify_one();
+        }
+        state.hub.send(&shown);
+        self.stats.changes.inc_by(shown.len() as u64);
         self.stats.records.set(state.store.len() as i64);
     }
 
@@ -366,11 +304,11 @@ impl Core {
         for (id, mark) in &kept.logs {
             self.state().store.begin_restore(id, *mark);
         }
-        let verifier = Verifier::unforgetting();
+        let (verifier, branches) = (Verifier::unforgetting(), Mutex::default());
         let whole = read(&mut |some| {
-            let verified = self.verify_all(some, &verifier);
+            let verified = self.verify_all(some, &verifier, &branches);
             let mut state = self.state();
-            verified.into_iter().for_each(|record| state.store.restore_record(record, now_ms));
+            verified.iter().for_each(|record| state.store.restore_record(record, now_ms));
         });
         let own = Owner::Node(self.name.clone());
         let ours = |(id, mark): &&(LogId, Watermark)| id.owner == own && mark.epoch == self.signer.epoch;
@@ -382,16 +320,25 @@ impl Core {
         for (id, mark) in &kept.logs {
             state.store.end_restore(id, *mark, whole);
         }
-        state.store.len()
+        let State { store, gate, signers, .. } = &mut *state;
+        let verify = |signed| {
+            exchange::read_record(signed, &verifier, &branches, |hash| signers.find(hash).cloned()).ok()
+        };
+        gate.restore(store, kept.withheld.into_iter().map(|(id, shown)| (id, shown.and_then(verify))));
+        store.len()
     }
 
     /// Verifies records and returns the valid ones, in arbitrary order. Uses all processors, since a node does not
     /// serve before this is done.
-    fn verify_all(&self, records: Vec<SignedRecord>, verifier: &Verifier) -> Vec<Verified> {
-        let signers: HashMap<Hash, KnownSigner> =
-            self.state().signers.known().map(|(hash, known)| (*hash, known.clone())).collect();
-        let signer_of = |fingerprint: &[u8]| signers.get(&Hash::try_from(fingerprint).ok()?).cloned();
-        let verify = |signed| match exchange::read_record(signed, verifier, signer_of) {
+    fn verify_all(
+        &self,
+        records: Vec<SignedRecord>,
+        verifier: &Verifier,
+        branches: &Mutex<Branches>,
+    ) -> Vec<Verified> {
+        let signers = self.state().signers.clone();
+        let signer_of = |fingerprint: &[u8]| signers.find(fingerprint).cloned();
+        let verify = |signed| match exchange::read_record(signed, verifier, branches, signer_of) {
             Ok(record) => Some(record),
             Err((refusal, record)) => {
                 self.refuse(refusal, &self.name, Some(&record));
@@ -419,9 +366,7 @@ impl Core {
         let State { store, signers, dirty, .. } = &mut *state;
         let collected = store.collect(now_ms);
         dirty.forget(&collected);
-        for entry in &collected {
-            dirty.logs.insert(disk_id(entry).0);
-        }
+        dirty.logs.extend(collected.iter().map(|record| record.log()));
         let own = signers::fingerprint(&self.own().known.certificate);
         let gone = signers.retain(|hash| *hash == own || used.contains(hash));
         for hash in gone {
@@ -435,6 +380,8 @@ impl Core {
 pub(crate) struct Persisted {
     pub(crate) logs: Vec<(LogId, Watermark)>,
     pub(crate) certificates: Vec<RecordCertificate>,
+    /// The changes that readers did not see yet, each with the record that they saw.
+    pub(crate) withheld: Vec<(GateId, Option<SignedRecord>)>,
 }
 
 #[cfg(test)]

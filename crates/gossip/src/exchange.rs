@@ -3,16 +3,14 @@
 
 use crate::authority::{self, Rejection};
 use crate::batch::{RECORD_BYTES_MAX, Verifier, sha256};
-use crate::records::proof::Proof;
+use crate::records::proof::Branches;
 use crate::records::{Delta, LogId, Verified, Watermark};
-use crate::scope::{Entry, Owner, Scope};
+use crate::scope::{Owner, Scope};
 use crate::signers::KnownSigner;
-use atoll_model::Kind;
 use atoll_wire::Message;
 use atoll_wire::gossip;
 use atoll_wire::record::{Record, SignedRecord};
-use bytes::Bytes;
-use std::sync::Arc;
+use std::sync::{Mutex, PoisonError};
 
 /// Maximum watermarks that are read from one message.
 pub(crate) const WATERMARKS_MAX: usize = 100_000;
@@ -71,25 +69,25 @@ pub(crate) fn write_delta(delta: &Delta) -> gossip::Delta {
         owner: delta.log.owner.as_str().to_owned(),
         scope: delta.log.scope.as_str().to_owned(),
         epoch: delta.epoch,
-        upto: delta.records.last().map_or(delta.after, |record| record.entry.version),
+        upto: delta.records.last().map_or(delta.after, |record| record.version),
         reset: delta.reset,
         after: delta.after,
         more: delta.more,
         floor: delta.floor,
-        records: delta.records.iter().map(|record| record.proof.signed()).collect(),
+        records: delta.records.iter().map(|record| record.signed()).collect(),
     }
 }
 
-/// Reads a delta and verifies its records. Skips records that their signer may not write. Stops at the first record
-/// that can't be verified, because the rest can't be trusted to be complete.
+/// Reads a delta and verifies its records. Skips records that their signer may not write. Fails at the first record
+/// that can't be verified, because the rest is of no use without it.
 pub(crate) fn read_delta(
     delta: gossip::Delta,
     log: LogId,
-    held: Option<Watermark>,
+    known_upto: u64,
     verifier: &Verifier,
     signer_of: impl Fn(&[u8]) -> Option<KnownSigner>,
     mut refuse: impl FnMut(Rejection, &Record),
-) -> Delta {
+) -> Result<Delta, Rejection> {
     let mut read = Delta {
         log,
         epoch: delta.epoch,
@@ -99,26 +97,22 @@ pub(crate) fn read_delta(
         more: delta.more,
         records: Vec::with_capacity(delta.records.len()),
     };
-    let known_upto = held.filter(|mark| {
-        mark.epoch == delta.epoch && !(mark.version < delta.floor && mark.floor < delta.floor)
-    });
+    // A delta from the start of the log may replace it, and then needs all of its records.
+    let overlaps = (1..known_upto).contains(&delta.after);
+    let branches = Mutex::default();
     for signed in delta.records {
-        if known_upto.is_some_and(|mark| peek_version(&signed).is_some_and(|version| version <= mark.version))
-        {
+        if overlaps && peek_version(&signed).is_some_and(|version| version <= known_upto) {
             continue;
         }
-        match read_record(signed, verifier, &signer_of) {
+        match read_record(signed, verifier, &branches, &signer_of) {
             Ok(record) => read.records.push(record),
-            Err((refusal, record)) => {
-                refuse(refusal, &record);
-                if matches!(refusal, Rejection::Signature | Rejection::UnknownSigner | Rejection::Malformed) {
-                    read.more = true;
-                    break;
-                }
+            Err((refusal @ (Rejection::Signature | Rejection::UnknownSigner | Rejection::Malformed), _)) => {
+                return Err(refusal);
             }
+            Err((refusal, record)) => refuse(refusal, &record),
         }
     }
-    read
+    Ok(read)
 }
 
 /// The version that an unverified record claims, only used to skip records that are held already.
@@ -131,38 +125,16 @@ fn peek_version(signed: &SignedRecord) -> Option<u64> {
 
 /// Verifies the signature, authority and form of a record.
 pub(crate) fn read_record(
-    mut signed: SignedRecord,
+    signed: SignedRecord,
     verifier: &Verifier,
+    branches: &Mutex<Branches>,
     signer_of: impl Fn(&[u8]) -> Option<KnownSigner>,
 ) -> Result<Verified, (Rejection, Box<Record>)> {
-    // Copied, because a slice would keep the whole message in memory.
-    signed.record = Bytes::copy_from_slice(&signed.record);
     let nothing = |refusal| (refusal, Box::new(Record::default()));
     let known = signer_of(&signed.signer).ok_or_else(|| nothing(Rejection::UnknownSigner))?;
     let (record, batch) = verifier.verify(&signed, &known.signer.public_key).map_err(nothing)?;
     if let Err(refusal) = authority::check(&known.signer, &record) {
         return Err((refusal, Box::new(record)));
     }
-    let id = log_id(&record.owner, &record.scope);
-    let Some(id) = id else { return Err((Rejection::Malformed, Box::new(record))) };
-    Ok(verified(id, record, Proof::new(signed, batch), &known))
-}
-
-/// Builds the stored form of a record that was verified, or that this node has just signed.
-pub(crate) fn verified(id: LogId, record: Record, proof: Proof, by: &KnownSigner) -> Verified {
-    // The body is a slice of the signed bytes, so that it is not stored twice.
-    let body = Record::decode(proof.record.clone()).map_or(record.body, |same| same.body);
-    let entry = Entry {
-        owner: id.owner,
-        kind: Kind(record.kind),
-        scope: id.scope,
-        key: record.key.into(),
-        epoch: record.epoch,
-        version: record.version,
-        deleted: record.deleted,
-        body,
-        signer: Arc::clone(&by.signer),
-        written_ms: record.written_ms,
-    };
-    Verified { entry: Arc::new(entry), proof: Arc::new(proof) }
+    Ok(branches.lock().unwrap_or_else(PoisonError::into_inner).store(&record, &signed, batch, &known.signer))
 }

@@ -4,17 +4,21 @@ use crate::authority::Rejection;
 use crate::batch::BatchSigner;
 use crate::conflicts::IdentityConflict;
 use crate::core::{Core, DesiredChange, PublishError};
-use crate::driver::{Driver, Members, Plan, Stop};
+use crate::driver::{Driver, Findings, Stop};
+use crate::gate::Hold;
 use crate::hub::Subscription;
-use crate::membership::{Member, Pace};
+use crate::members::Members;
+use crate::membership::{Dispute, Member, Pace};
 use crate::persist::{Disk, LOST_SKIP, Writer};
+use crate::protocol::{Plan, Version};
+use crate::quarantine::Quarantine;
 use crate::records::Limits;
 use crate::scope::{Entry, Scope};
 use crate::standing::Standing;
 use crate::stats::Stats;
 use crate::transport::{self, Transport};
 use atoll_identity::{Identity, RecordIdentity, RecordSigner, SpiffeKind};
-use atoll_model::{Kind, NodeName, Role};
+use atoll_model::{Kind, NodeName, Role, SiteName};
 use atoll_process::ListenError;
 use atoll_process::clock::unix_ms;
 use atoll_process::drain::Drain;
@@ -33,7 +37,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 /// Queue capacity for the transport's events on their way to the driver.
 const EVENTS_MAX: usize = 1024;
 /// How long publications are collected into a batch.
-const GATHER: Duration = Duration::from_millis(3);
+pub(crate) const GATHER: Duration = Duration::from_millis(3);
 /// How often old deletions are removed.
 const COLLECT_EVERY: Duration = Duration::from_secs(60);
 /// Maximum time for leaving the membership.
@@ -56,7 +60,7 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// The node's record key and certificate, issued when it joined.
     pub record: RecordIdentity,
-    /// Time between exchanges with a random member of each scope.
+    /// Time between exchanges with a neighbor in each scope.
     pub interval: Duration,
     /// The timing with which lost members are detected.
     pub pace: Pace,
@@ -123,8 +127,9 @@ struct Shared {
     address: SocketAddr,
     advertised: SocketAddr,
     members: watch::Receiver<Arc<Members>>,
-    conflicts: watch::Receiver<Vec<IdentityConflict>>,
+    findings: watch::Receiver<Findings>,
     standing: Arc<Standing>,
+    quarantine: Arc<Quarantine>,
     transport: Arc<Transport>,
     stop: Arc<Stop>,
     driven: Mutex<Option<oneshot::Receiver<()>>>,
@@ -177,7 +182,10 @@ impl Gossip {
             generation,
             // Set when a message is sent.
             now_ms: 0,
+            protocol: Version::Two as u32,
         };
+        let quarantine = Quarantine::open(&config.data_dir)
+            .map_err(|source| StartError::DataDir { path: config.data_dir, source })?;
         let tasks = Tasks::new(Handle::current());
         let (events, inbox) = mpsc::channel(EVENTS_MAX);
         let transport = Transport::new(
@@ -190,19 +198,13 @@ impl Gossip {
             sender,
         );
         let (members_in, members) = watch::channel(Arc::new(Members::default()));
-        let (conflicts_in, conflicts) = watch::channel(Vec::new());
+        let (findings_in, findings) = watch::channel(Findings::default());
         let plan = Plan { own: member, seeds: config.seeds, interval: config.interval, pace: config.pace };
         // A control node publishes desired state itself, so nobody has to tell it.
         let knew = own.roles.has(Role::Control) || core.desired_version(&Scope::Global) != (0, 0);
         let standing = Arc::new(Standing::new(knew, own.roles));
-        let driver = Driver::new(
-            Arc::clone(&transport),
-            plan,
-            tasks.clone(),
-            members_in,
-            conflicts_in,
-            Arc::clone(&standing),
-        );
+        let driver =
+            Driver::new(Arc::clone(&transport), plan, members_in, findings_in, Arc::clone(&standing));
         let stop = Arc::new(Stop::default());
         tasks.spawn_vital("gossip accept", Arc::clone(&transport).accept());
         let (over, driven) = oneshot::channel();
@@ -214,13 +216,17 @@ impl Gossip {
         });
         tasks.spawn_vital("gossip sign", sign(Arc::clone(&core), drain.clone()));
         tasks.spawn_vital("gossip collect", collect(Arc::clone(&core), drain.clone()));
+        let staging =
+            crate::staging::run(Arc::clone(&core), Arc::clone(&quarantine), members.clone(), drain.clone());
+        tasks.spawn_vital("gossip staging", staging);
         let gossip = Self(Arc::new(Shared {
             core,
             address,
             advertised,
             members,
-            conflicts,
+            findings,
             standing,
+            quarantine,
             transport,
             stop,
             driven: Mutex::new(Some(driven)),
@@ -250,7 +256,13 @@ impl Gossip {
     /// Nodes whose identity is used by two processes, as far as this node has noticed.
     #[must_use]
     pub fn identity_conflicts(&self) -> Vec<IdentityConflict> {
-        self.0.conflicts.borrow().clone()
+        self.0.findings.borrow().conflicts.clone()
+    }
+
+    /// Nodes that accuse members which others reach, each with one of these.
+    #[must_use]
+    pub fn disputes(&self) -> Vec<Dispute> {
+        self.0.findings.borrow().disputes.clone()
     }
 
     /// Publishes a record of this node, which stays until it is replaced or withdrawn. Returns at once; the record is
@@ -312,7 +324,63 @@ impl Gossip {
     /// else.
     #[must_use]
     pub fn subscribe(&self, kinds: &[Kind]) -> Subscription {
-        self.0.core.subscribe(kinds)
+        let mut subscription = self.0.core.subscribe(kinds);
+        subscription.applier = self.0.quarantine.applier();
+        subscription
+    }
+
+    /// The number of live entries of a kind.
+    #[must_use]
+    pub fn count(&self, kind: Kind) -> usize {
+        self.0.core.state().shown(kind).count()
+    }
+
+    /// The live entries of a kind as they were published, whether or not this node's readers see them yet.
+    #[must_use]
+    pub fn published(&self, kind: Kind) -> Vec<Arc<Entry>> {
+        let records: Vec<_> = self.0.core.state().store.live(kind).cloned().collect();
+        records.iter().map(|record| record.entry()).collect()
+    }
+
+    /// The records (`kind/key`) that appliers have failed on or set aside, each with the reason.
+    #[must_use]
+    pub fn apply_errors(&self) -> Vec<(String, String)> {
+        let failures = self.0.quarantine.failures(&Kind::KNOWN).into_iter();
+        failures.map(|one| (format!("{}/{}", Kind(one.kind).name(), one.key), one.error)).collect()
+    }
+
+    /// Why readers don't see the newest change of a record of the global scope, if they don't.
+    #[must_use]
+    pub fn hold_on(&self, kind: Kind, key: &str) -> Option<Hold> {
+        self.0
+            .core
+            .state()
+            .gate
+            .withheld
+            .get(&(kind, Scope::Global, key.into()))
+            .map(|held| held.hold.clone())
+    }
+
+    /// The number of removals that wait for a confirmation at this node.
+    #[must_use]
+    pub fn held_removals(&self) -> usize {
+        self.0.core.state().gate.withheld.values().filter(|held| held.hold == Hold::Removal).count()
+    }
+
+    /// The site whose nodes with this role try changes first; `None` if changes are not staged, or no such node is alive.
+    #[must_use]
+    pub fn first_site(&self, role: Role) -> Option<SiteName> {
+        let members = Arc::clone(&self.0.members.borrow());
+        self.0.core.state().gate.trials.first_site(&members, role)
+    }
+
+    /// The revision up to which readers were given the scope's desired state: that of [`Self::desired_version`], unless
+    /// a change waits for its trial.
+    #[must_use]
+    pub fn applied_version(&self, scope: &Scope) -> u64 {
+        let held = self.desired_version(scope);
+        let waits_after = self.0.core.state().gate.waits_after().filter(|_| *scope == Scope::Global);
+        waits_after.map_or(held, |position| position.min(held)).1
     }
 
     /// Follows the live members, by scope.
@@ -336,8 +404,8 @@ impl Gossip {
     }
 
     /// The desired state that this node holds in the scope, as the store's (epoch, revision): everything up to there
-    /// has arrived. (0, 0) if there is none. Drops back while a node that was offline for long receives everything
-    /// again; its old records stay visible meanwhile.
+    /// has arrived. (0, 0) if there is none. The revision is 0 while a node whose disk has lost records receives
+    /// everything again; its other records stay visible meanwhile.
     #[must_use]
     pub fn desired_version(&self, scope: &Scope) -> (u64, u64) {
         self.0.core.desired_version(scope)
@@ -375,6 +443,7 @@ impl Gossip {
         shared.core.close();
         let writer = shared.writer.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(mut writer) = writer {
+            shared.quarantine.close();
             let _ended = tokio::task::spawn_blocking(move || writer.finish()).await;
         }
     }

@@ -1,11 +1,16 @@
 //! Distributes changes to subscribers. For each key, only the newest undelivered change is kept. So a slow subscriber
 //! delays nobody and costs at most one copy of the entries.
 
+use crate::gate::STAGED;
+use crate::quarantine::Applier;
+use crate::records::Verified;
 use crate::scope::{Entry, Owner, Scope};
 use atoll_model::Kind;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use tokio::sync::Notify;
+
+const KNOWN_AT_A_TIME: usize = 4096;
 
 type EntryId = (Kind, Scope, Arc<str>, Owner);
 
@@ -14,15 +19,21 @@ struct Mailbox {
     kinds: Vec<Kind>,
     waiting: Mutex<Waiting>,
     wake: Notify,
+    /// Signals that a subscriber on trial has applied all that it was given.
+    done: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
 struct Waiting {
     /// The entries at the time of the subscription, delivered first. A list is enough: each key appears only once, and
     /// there may be many.
-    first: Vec<Arc<Entry>>,
-    entries: HashMap<EntryId, Arc<Entry>>,
+    first: Vec<Verified>,
+    entries: BTreeMap<EntryId, Arc<Entry>>,
     closed: bool,
+    on_trial: bool,
+    /// Whether staged records wait for the subscriber, and whether it is applying some.
+    untried: bool,
+    trying: bool,
 }
 
 impl Mailbox {
@@ -36,6 +47,7 @@ impl Mailbox {
         for entry in entries.filter(|entry| self.kinds.contains(&entry.kind)) {
             let id = (entry.kind, entry.scope.clone(), Arc::clone(&entry.key), entry.owner.clone());
             waiting.entries.insert(id, Arc::clone(entry));
+            waiting.untried |= STAGED.contains(&entry.kind);
         }
         if waiting.entries.len() > before {
             self.wake.notify_one();
@@ -45,28 +57,66 @@ impl Mailbox {
 
 /// A stream of changes to some kinds.
 #[derive(Debug)]
-pub struct Subscription(Arc<Mailbox>);
+pub struct Subscription {
+    mailbox: Arc<Mailbox>,
+    pub(crate) applier: Applier,
+}
 
 impl Subscription {
+    /// Returns what [`Self::next`] would, without waiting.
+    pub(crate) fn take(&mut self) -> Vec<Arc<Entry>> {
+        let mut waiting = self.mailbox.waiting();
+        if !waiting.first.is_empty() {
+            drop(waiting);
+            return self.take_known(usize::MAX);
+        }
+        let trying = std::mem::take(&mut waiting.untried);
+        if std::mem::replace(&mut waiting.trying, trying) && waiting.on_trial {
+            self.mailbox.done.notify_one();
+        }
+        std::mem::take(&mut waiting.entries).into_values().collect()
+    }
+
+    /// Returns the next part of what the first call of [`Self::next`] would return, in the order of the kinds. All of it
+    /// at once takes as much memory again as the records do.
+    pub fn next_known(&mut self) -> Option<Vec<Arc<Entry>>> {
+        Some(self.take_known(KNOWN_AT_A_TIME)).filter(|entries| !entries.is_empty())
+    }
+
+    fn take_known(&mut self, most: usize) -> Vec<Arc<Entry>> {
+        let records: Vec<Verified> = {
+            let first = &mut self.mailbox.waiting().first;
+            if first.len() <= most { std::mem::take(first) } else { first.drain(..most).collect() }
+        };
+        records.iter().map(|record| record.entry()).collect()
+    }
+
+    /// What to apply the entries through, so that a bad one does not keep the node down.
+    #[must_use]
+    pub fn applier(&self) -> &Applier {
+        &self.applier
+    }
+
+    /// Makes this one of the subscribers that try staged records for other sites. Records count as tried when it asks
+    /// for the next ones; its [`Self::applier`] knows which have failed.
+    #[must_use]
+    pub fn on_trial(self) -> Self {
+        self.mailbox.waiting().on_trial = true;
+        self
+    }
+
     /// Returns the changes since the last call, with the latest state of each key; the first call returns all entries.
     /// Waits while there are none. Deletions are entries with `deleted` set. Returns `None` after gossip was closed.
     /// Cancel-safe.
     pub async fn next(&mut self) -> Option<Vec<Arc<Entry>>> {
         loop {
-            {
-                let mut waiting = self.0.waiting();
-                if !waiting.first.is_empty() {
-                    return Some(std::mem::take(&mut waiting.first));
-                }
-                if !waiting.entries.is_empty() {
-                    return Some(std::mem::take(&mut waiting.entries).into_values().collect());
-                }
-                if waiting.closed {
-                    return None;
-                }
+            let closed = self.mailbox.waiting().closed;
+            let entries = self.take();
+            if !entries.is_empty() || closed {
+                return Some(entries).filter(|entries| !entries.is_empty());
             }
             // A notification between the check and this line is not lost: it is stored for the only reader.
-            self.0.wake.notified().await;
+            self.mailbox.wake.notified().await;
         }
     }
 }
@@ -75,6 +125,7 @@ impl Subscription {
 #[derive(Debug, Default)]
 pub(crate) struct Hub {
     mailboxes: Vec<Weak<Mailbox>>,
+    pub(crate) done: Arc<Notify>,
     closed: bool,
 }
 
@@ -83,18 +134,23 @@ impl Hub {
     pub(crate) fn subscribe<'a>(
         &mut self,
         kinds: &[Kind],
-        present: impl Iterator<Item = &'a Arc<Entry>>,
+        present: impl Iterator<Item = &'a Verified>,
     ) -> Subscription {
-        let mailbox =
-            Arc::new(Mailbox { kinds: kinds.to_vec(), waiting: Mutex::default(), wake: Notify::new() });
+        let mailbox = Arc::new(Mailbox {
+            kinds: kinds.to_vec(),
+            waiting: Mutex::default(),
+            wake: Notify::new(),
+            done: Arc::clone(&self.done),
+        });
         {
             let mut waiting = mailbox.waiting();
             waiting.closed = self.closed;
+            waiting.trying = true;
             waiting.first = present.cloned().collect();
         }
         self.mailboxes.retain(|weak| weak.strong_count() > 0);
         self.mailboxes.push(Arc::downgrade(&mailbox));
-        Subscription(mailbox)
+        Subscription { mailbox, applier: Applier::default() }
     }
 
     pub(crate) fn send(&self, changes: &[Arc<Entry>]) {
@@ -104,6 +160,15 @@ impl Hub {
         for mailbox in self.mailboxes.iter().filter_map(Weak::upgrade) {
             mailbox.put(changes.iter());
         }
+    }
+
+    /// Whether there are subscribers on trial, and they have applied all staged records.
+    pub(crate) fn has_tried_all(&self) -> bool {
+        let is_done = |mailbox: Arc<Mailbox>| {
+            let waiting = mailbox.waiting();
+            waiting.on_trial.then_some(!waiting.untried && !waiting.trying)
+        };
+        self.mailboxes.iter().filter_map(Weak::upgrade).filter_map(is_done).min().unwrap_or(false)
     }
 
     pub(crate) fn close(&mut self) {

@@ -1,11 +1,13 @@
 //! Spreads information between nodes: who is alive, and signed records.
 //!
 //! * [`authority`]: who may write which records; [`batch`]: signatures over batches.
-//! * `records`: the replicated store, and [`membership`]: who is alive. Both work without I/O and without a clock.
+//! * `records`: the replicated store; [`membership`]: who is alive; `protocol`: what is said to whom, and when; `gate`:
+//!   when readers see a change. All work without I/O and without a clock, and `simulation` runs the first three.
 //! * `core`: the state that a node's tasks share; `persist`: the disk; `transport` and `driver`: QUIC.
+//! * `quarantine`: records that make the node fail.
 //! * [`Gossip`]: the handle for all other crates.
 //!
-//! Gossip does not interpret records, except for the addresses of peers. It guarantees no order between owners. The
+//! Gossip interprets only its own records, denials, and peers' addresses. It guarantees no order between owners. The
 //! records of one owner arrive in the order in which they were written, but of several versions of a key, maybe only
 //! the newest.
 
@@ -15,14 +17,23 @@ mod conflicts;
 mod core;
 mod driver;
 mod exchange;
+#[cfg(any(test, feature = "fuzz"))]
+pub mod fuzzing;
+mod gate;
 mod gossip;
 mod hub;
 mod lag;
+mod members;
 pub mod membership;
 mod persist;
+mod protocol;
+mod quarantine;
 mod records;
 mod scope;
 mod signers;
+#[cfg(test)]
+mod simulation;
+mod staging;
 mod standing;
 mod stats;
 mod transport;
@@ -30,9 +41,11 @@ mod transport;
 pub use crate::core::{DesiredChange, PublishError};
 pub use authority::Rejection;
 pub use conflicts::IdentityConflict;
-pub use driver::Members;
+pub use gate::{CONFIRMED_KEY, Hold, STAGING_KEY, is_mass_removal, rollout_kind};
 pub use gossip::{Config, Gossip, StartError};
 pub use hub::Subscription;
-pub use membership::{Member, Pace};
+pub use members::Members;
+pub use membership::{Dispute, Member, Pace};
+pub use quarantine::Applier;
 pub use scope::{CONTROL_OWNER, Entry, Owner, Scope};
 pub use signers::RecordSigner;

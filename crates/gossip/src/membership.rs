@@ -1,20 +1,29 @@
-//! Tracks who is alive in one scope: foca (SWIM) behind an interface without I/O and without a clock.
+//! Tracks who is alive in one scope, without I/O and without a clock.
 //!
-//! Adds a check that foca lacks: a packet only counts if its claimed sender matches the certificate of the connection.
+//! Each member publishes a *presence* record: its address, its generation, and the members that it accuses of not
+//! answering. These records are signed and spread like all others, so nobody can invent a member or speak for one.
+//! `detector` makes this node's accusations, `verdicts` judges by those of all, and `rings` says who watches whom.
 
-use crate::scope::Scope;
+mod detector;
+mod rings;
+pub(crate) mod swim;
+mod verdicts;
+
+use crate::scope::Entry;
 use atoll_model::{NodeName, RegionName, Roles, SiteName};
+use atoll_wire::Message;
+use atoll_wire::gossip::presence::Phase;
+use atoll_wire::gossip::probe::Type;
+use atoll_wire::gossip::{Accusation, Presence, Probe};
 use bytes::Bytes;
-use foca::{
-    AccumulatingRuntime, Codec, Foca, Header, NoCustomBroadcast, OwnedNotification, PostcardCodec, Timer,
-};
-use rand::SeedableRng;
-use rand::rngs::StdRng;
+use detector::Detector;
+use rings::{RINGS, Way};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::num::{NonZeroU8, NonZeroUsize};
+use std::sync::Arc;
 use std::time::Duration;
+use verdicts::{Judge, Verdicts};
 
 /// Maximum size of a membership packet. Together with the scope's name it fits a QUIC datagram before path MTU
 /// discovery.
@@ -22,6 +31,12 @@ pub const PACKET_BYTES_MAX: usize = 1100;
 
 /// Minimum time between two answers to peers that consider this node lost. Each answer makes such peers reply.
 const RETURN_EVERY: Duration = Duration::from_millis(500);
+/// A generation that a peer does not know after this time has not spread.
+const UNHEARD_AFTER: Duration = Duration::from_secs(2);
+/// Maximum members that one member accuses. With the longest names, they still fit into a record.
+const ACCUSATIONS_MAX: usize = 1024;
+/// Maximum members that are pinged on behalf of one peer at a time.
+const RELAYS_OF_PEER_MAX: usize = 16;
 
 /// A node as a member of a scope.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -38,22 +53,6 @@ pub struct Member {
     pub region: RegionName,
     /// The node's roles.
     pub roles: Roles,
-}
-
-impl foca::Identity for Member {
-    type Addr = NodeName;
-
-    fn renew(&self) -> Option<Self> {
-        Some(Self { generation: self.generation + 1, ..self.clone() })
-    }
-
-    fn addr(&self) -> NodeName {
-        self.name.clone()
-    }
-
-    fn win_addr_conflict(&self, adversary: &Self) -> bool {
-        self.generation > adversary.generation
-    }
 }
 
 /// The sender of a packet, according to its certificate.
@@ -97,11 +96,11 @@ pub enum PacketError {
 /// The timing with which lost members are detected.
 #[derive(Debug, Clone)]
 pub struct Pace {
-    /// Time between two probes, each of one member.
+    /// Time between two probes of a member, and how long a probe may stay unanswered.
     pub probe_period: Duration,
-    /// How long an answer may take before other members are asked to probe.
+    /// How long an answer may take before the ping is repeated, and other members are asked to ping.
     pub probe_rtt: Duration,
-    /// Time after which a suspected member counts as lost.
+    /// Time after which a member with two accusers counts as lost.
     pub suspect_to_down_after: Duration,
 }
 
@@ -115,202 +114,311 @@ impl Default for Pace {
     }
 }
 
-fn foca_config(pace: &Pace) -> foca::Config {
-    let some = |frequency, members| {
-        NonZeroUsize::new(members).map(|num_members| foca::PeriodicParams { frequency, num_members })
-    };
-    foca::Config {
-        probe_period: pace.probe_period,
-        probe_rtt: pace.probe_rtt,
-        suspect_to_down_after: pace.suspect_to_down_after,
-        num_indirect_probes: NonZeroUsize::MIN.saturating_add(2),
-        max_transmissions: NonZeroU8::MIN.saturating_add(9),
-        // A lost member's name stays reserved for a day. The node returns with a higher generation.
-        remove_down_after: Some(Duration::from_secs(24 * 3600)),
-        max_packet_size: NonZeroUsize::MIN.saturating_add(PACKET_BYTES_MAX - 1),
-        notify_down_members: true,
-        periodic_announce: some(Duration::from_secs(30), 1),
-        periodic_announce_to_down_members: some(Duration::from_secs(15), 2),
-        periodic_gossip: some(Duration::from_millis(300), 3),
-    }
+/// An accusation against a live member that none of its watchers confirms. The accuser lies, or its network is broken.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Dispute {
+    /// The node that says that the member does not answer.
+    pub accuser: NodeName,
+    /// The member that others reach.
+    pub accused: NodeName,
 }
 
 /// A change of membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Change {
+pub(crate) enum Change {
     /// The member is alive.
     Up(Member),
     /// The member is lost or has left.
     Down(Member),
+    /// The member was removed from the platform.
+    Removed(Member),
+    /// The member has a new process, which started with this generation.
+    Restarted(Member),
+    /// This node accuses the member from now on.
+    Accused(Member),
+    /// This node should exchange records with the member: it is a new neighbor, or it speaks although it is down.
+    Met(Member),
+    /// This node has begun or ceased to hear anybody, or has learned which version a member speaks.
+    Contact,
 }
+
+/// A datagram for a member's process.
+pub(crate) type Packet = (NodeName, SocketAddr, Bytes);
 
 /// The membership of one scope. All times are a [`Duration`] since a start that the caller chooses.
-pub struct Membership {
-    scope: Scope,
-    foca: Foca<Member, PostcardCodec, StdRng, NoCustomBroadcast>,
-    runtime: AccumulatingRuntime<Member>,
-    timers: BTreeMap<(Duration, u64), Timer<Member>>,
-    timers_made: u64,
-    packets: Vec<(Member, Bytes)>,
+#[derive(Debug)]
+pub(crate) struct Membership {
+    own: Member,
+    started: u64,
+    phase: Phase,
+    pace: Pace,
+    verdicts: Verdicts,
+    detector: Detector,
+    /// The next usable members on each ring: first those ahead, then those behind.
+    neighbors: Vec<Member>,
+    /// Until when each member's answer is passed on, and to whom.
+    relays: BTreeMap<(NodeName, NodeName), (SocketAddr, Duration)>,
+    in_contact: bool,
+    /// From when the generation may be raised again.
+    may_rise: Duration,
+    must_publish: bool,
+    packets: Vec<Packet>,
     changes: Vec<Change>,
-    /// When this node last returned after it was considered lost.
-    returned: Option<Duration>,
-}
-
-impl std::fmt::Debug for Membership {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Membership").field("scope", &self.scope).finish_non_exhaustive()
-    }
 }
 
 impl Membership {
-    /// Creates a membership that only knows this node.
-    #[must_use]
-    pub fn new(scope: Scope, own: Member, pace: &Pace, seed: u64) -> Self {
-        Self {
-            scope,
-            foca: Foca::new(own, foca_config(pace), StdRng::seed_from_u64(seed), PostcardCodec),
-            runtime: AccumulatingRuntime::new(),
-            timers: BTreeMap::new(),
-            timers_made: 0,
+    /// Creates a membership from the presence records that were on disk.
+    pub(crate) fn new<'a>(own: Member, pace: &Pace, kept: impl Iterator<Item = &'a Arc<Entry>>) -> Self {
+        let mut membership = Self {
+            started: own.generation,
+            own,
+            phase: Phase::Running,
+            pace: pace.clone(),
+            verdicts: Verdicts::default(),
+            detector: Detector::default(),
+            neighbors: Vec::new(),
+            relays: BTreeMap::new(),
+            in_contact: false,
+            may_rise: Duration::ZERO,
+            must_publish: true,
             packets: Vec::new(),
             changes: Vec::new(),
-            returned: None,
+        };
+        kept.for_each(|entry| membership.handle_presence(Duration::ZERO, entry));
+        // The dead would look alive for a moment if their accusers forgot them with each restart.
+        let before = membership.verdicts.seat(membership.own.name.as_str());
+        for (name, generation) in before.iter().flat_map(|seat| seat.accuses.iter()) {
+            membership.detector.accuse(Duration::ZERO, name.clone(), *generation);
+        }
+        membership
+    }
+
+    /// This node, as others know it. Its generation increases when it refutes accusations.
+    pub(crate) fn own(&self) -> &Member {
+        &self.own
+    }
+
+    /// All other members, each with whether it is alive. None is while this node hears nobody: its records say nothing
+    /// about the present then.
+    pub(crate) fn members(&self) -> impl Iterator<Item = (&Member, bool)> {
+        let others = self.verdicts.seats().filter(|seat| seat.member.name != self.own.name);
+        others.map(|seat| (&seat.member, self.in_contact && !seat.down))
+    }
+
+    /// Finds a member, and says whether it is down.
+    pub(crate) fn find(&self, name: &NodeName) -> Option<(&Member, bool)> {
+        self.verdicts.seat(name.as_str()).map(|seat| (&seat.member, seat.down))
+    }
+
+    /// Whether this node has heard a member lately.
+    pub(crate) fn is_in_contact(&self) -> bool {
+        self.in_contact
+    }
+
+    /// The members with which this node exchanges records.
+    pub(crate) fn neighbors(&self) -> &[Member] {
+        &self.neighbors
+    }
+
+    /// The neighbors to which this node passes on the news of others.
+    pub(crate) fn successors(&self) -> &[Member] {
+        &self.neighbors[..self.neighbors.len().min(RINGS)]
+    }
+
+    pub(crate) fn disputes(&self, now: Duration) -> impl Iterator<Item = Dispute> {
+        self.verdicts.disputes(now)
+    }
+
+    /// Lifeguard's score of this node's own health; 0 is best.
+    pub(crate) fn trouble(&self) -> u32 {
+        self.detector.trouble()
+    }
+
+    pub(crate) fn handle_presence(&mut self, now: Duration, entry: &Entry) {
+        self.verdicts.note(now, entry, &mut self.changes);
+    }
+
+    /// Notes any message from a node of the scope.
+    pub(crate) fn handle_contact(&mut self, now: Duration) {
+        self.detector.heard = Some(now);
+        if !std::mem::replace(&mut self.in_contact, true) {
+            // Who has heard nobody has accused everybody.
+            let verdicts = &self.verdicts;
+            self.detector.withdraw(verdicts, |seat| verdicts.accusers(&seat.member).count() >= 2);
+            self.detector.changed = true;
+            self.changes.push(Change::Contact);
         }
     }
 
-    /// This node, as others know it. Its generation increases when it was considered lost.
-    #[must_use]
-    pub fn own(&self) -> &Member {
-        self.foca.identity()
-    }
-
-    /// All other members that are alive.
-    pub fn alive(&self) -> impl Iterator<Item = &Member> {
-        self.foca.iter_members().map(foca::Member::id)
-    }
-
-    /// Adds a peer that a connection has authenticated, and asks it for other members.
-    pub fn introduce(&mut self, now: Duration, member: Member) {
-        if member.name == self.own().name || !self.scope.admits(member.roles, Some(&member.region)) {
-            return;
+    /// Handles a probe from the process of `peer` at `address`.
+    pub(crate) fn handle_probe(
+        &mut self,
+        now: Duration,
+        peer: &NodeName,
+        address: SocketAddr,
+        packet: &[u8],
+    ) -> Result<(), PacketError> {
+        let probe = Probe::decode(packet).map_err(|_| PacketError::Malformed)?;
+        let Ok(kind) = Type::try_from(probe.r#type) else { return Ok(()) };
+        if matches!(kind, Type::Ping | Type::PingAgain | Type::PingRequest) {
+            self.send(peer.clone(), address, Type::Ack, None);
         }
-        // Known already: the same process, whose generation may have increased since, or a later one.
-        let is_known =
-            self.alive().any(|other| other.name == member.name && other.generation >= member.generation);
-        if is_known {
-            return;
+        // An earlier process with the same identity does not speak for the member.
+        let seat =
+            self.verdicts.seat(peer.as_str()).filter(|seat| probe.generation >= seat.member.generation);
+        let Some(seat) = seat else { return Ok(()) };
+        if seat.down && seat.phase != Phase::Left {
+            self.changes.push(Change::Met(seat.member.clone()));
         }
-        let update = std::iter::once(foca::Member::alive(member.clone()));
-        let _ignored_error = self.foca.apply_many(update, true, &mut self.runtime);
-        let _ignored_error = self.foca.announce(member, &mut self.runtime);
-        self.settle(now);
-    }
-
-    /// Handles a packet from `peer`.
-    pub fn handle_packet(&mut self, now: Duration, peer: &Peer, packet: &[u8]) -> Result<(), PacketError> {
-        let mut codec = PostcardCodec;
-        let header: Header<Member> = codec.decode_header(packet).map_err(|_| PacketError::Malformed)?;
-        if !peer.is(&header.src) {
-            return Err(PacketError::NotThePeer(header.src.name));
-        }
-        if !self.scope.admits(peer.roles, Some(&peer.region)) {
-            return Err(PacketError::NotInScope(peer.name.clone()));
-        }
-        if header.message == foca::Message::TurnUndead && !self.may_return(now) {
-            return Ok(());
-        }
-        let taken = self.foca.handle_data(packet, &mut self.runtime);
-        self.settle(now);
-        match taken {
-            // Packets about an earlier or later identity of this node, or late ones, are not the peer's fault.
-            Err(foca::Error::Decode(_) | foca::Error::MalformedPacket | foca::Error::DataTooBig) => {
-                Err(PacketError::Malformed)
+        match kind {
+            Type::Ping => self.detector.hear(now, peer, &self.pace),
+            Type::PingAgain => {}
+            Type::Ack => {
+                self.detector.hear(now, peer, &self.pace);
+                let waiting: Vec<_> = self.relays.extract_if(.., |(subject, _), _| subject == peer).collect();
+                for ((subject, asker), (address, _)) in
+                    waiting.into_iter().filter(|(_, (_, until))| now < *until)
+                {
+                    self.send(asker, address, Type::RelayedAck, Some(subject));
+                }
             }
-            Ok(()) | Err(_) => Ok(()),
+            Type::PingRequest => self.relay(now, peer, address, &probe.subject),
+            Type::RelayedAck => self.detector.hear_through(now, peer, &probe.subject, &self.pace),
+        }
+        Ok(())
+    }
+
+    fn relay(&mut self, now: Duration, asker: &NodeName, from: SocketAddr, subject: &str) {
+        self.relays.retain(|_, (_, until)| now < *until);
+        let has_room = self.relays.keys().filter(|(_, other)| other == asker).count() < RELAYS_OF_PEER_MAX;
+        let Some(seat) = self.verdicts.seat(subject).filter(|_| has_room) else { return };
+        let Member { name, address, .. } = seat.member.clone();
+        self.relays.insert((name.clone(), asker.clone()), (from, now + self.pace.probe_period));
+        self.send(name, address, Type::PingAgain, None);
+    }
+
+    fn send(&mut self, to: NodeName, address: SocketAddr, kind: Type, subject: Option<NodeName>) {
+        let subject = subject.map(String::from).unwrap_or_default();
+        let probe = Probe { r#type: kind.into(), generation: self.own.generation, subject };
+        self.packets.push((to, address, probe.encode_to_vec().into()));
+    }
+
+    /// Takes a generation above this one, which voids all that was said about it. Returns false if it is too soon.
+    pub(crate) fn rise_above(&mut self, now: Duration, generation: u64) -> bool {
+        let rises = now >= self.may_rise && generation >= self.own.generation;
+        if rises {
+            self.may_rise = now + RETURN_EVERY;
+            self.own.generation = generation.saturating_add(1);
+            self.must_publish = true;
+        }
+        rises
+    }
+
+    /// Notes that a peer knows an earlier generation. If that lasts, the presence record has a version that this node
+    /// had used before it lost its disk, and only a new one spreads.
+    pub(crate) fn handle_outdated_peer(&mut self, now: Duration) {
+        if now >= self.may_rise + UNHEARD_AFTER {
+            self.rise_above(now, self.own.generation);
         }
     }
 
-    fn may_return(&mut self, now: Duration) -> bool {
-        let may = self.returned.is_none_or(|at| now.saturating_sub(at) >= RETURN_EVERY);
-        if may {
-            self.returned = Some(now);
+    /// Announces that this node leaves, or that its next process takes over.
+    pub(crate) fn end(&mut self, phase: Phase) {
+        self.phase = phase;
+        self.must_publish = true;
+    }
+
+    fn is_suspected(&self) -> bool {
+        #[cfg(test)]
+        if crate::simulation::Planted::NoRefutation.is_on() {
+            return false;
         }
-        may
+        self.verdicts.accusers(&self.own).nth(1).is_some()
     }
 
-    /// Claims this node's name again, after peers had assigned it to a process with this generation.
-    pub(crate) fn return_above(&mut self, now: Duration, generation: u64) {
-        if generation < self.own().generation || !self.may_return(now) {
-            return;
+    fn contact_ends(&self) -> Option<Duration> {
+        let silence = self.pace.probe_period * 2 + self.pace.suspect_to_down_after;
+        self.detector.heard.filter(|_| self.in_contact).map(|at| at + silence)
+    }
+
+    /// When to call [`Self::settle`] at the latest.
+    pub(crate) fn poll_timeout(&self) -> Option<Duration> {
+        let refutation = self.is_suspected().then_some(self.may_rise);
+        let timers =
+            [self.verdicts.poll_timeout(), self.detector.poll_timeout(), self.contact_ends(), refutation];
+        timers.into_iter().flatten().min()
+    }
+
+    /// Does what is due. Call this after every other method that takes `&mut self`.
+    pub(crate) fn settle(&mut self, now: Duration) {
+        let timeout = self.detector.stretched(self.pace.suspect_to_down_after);
+        self.verdicts.judge(Judge { name: &self.own.name, now, timeout }, &mut self.changes);
+        if self.is_suspected() && self.rise_above(now, self.own.generation) {
+            self.detector.doubt_self();
         }
-        let own = Member { generation: generation.saturating_add(1), ..self.own().clone() };
-        let _same_identity = self.foca.change_identity(own, &mut self.runtime);
-        self.settle(now);
-    }
-
-    /// When to call [`Self::handle_timeout`]; `None`: no timer is set.
-    #[must_use]
-    pub fn poll_timeout(&self) -> Option<Duration> {
-        self.timers.first_key_value().map(|((at, _), _)| *at)
-    }
-
-    /// Runs the timers that are due.
-    pub fn handle_timeout(&mut self, now: Duration) {
-        let mut due = Vec::new();
-        while let Some(entry) = self.timers.first_entry().filter(|entry| entry.key().0 <= now) {
-            due.push(entry.remove());
+        if self.contact_ends().is_some_and(|at| now >= at) {
+            self.in_contact = false;
+            self.changes.push(Change::Contact);
         }
-        // Foca expects the timer of an indirect probe before that of the next probe, even if both are late.
-        due.sort();
-        for timer in due {
-            let _ignored_error = self.foca.handle_timer(timer, &mut self.runtime);
+        let (probes, accused) =
+            self.detector.handle_timeout(now, &self.pace, &self.neighbors, &self.verdicts);
+        for (to, kind, subject) in probes {
+            self.send(to.name, to.address, kind, subject);
         }
-        self.settle(now);
+        self.changes.extend(accused.into_iter().map(Change::Accused));
+        if std::mem::take(&mut self.detector.changed) || !self.changes.is_empty() {
+            self.detector.choose(now, &self.own, &self.verdicts);
+            self.choose_neighbors();
+            self.must_publish = true;
+        }
     }
 
-    /// Announces that this node leaves.
-    pub fn leave(&mut self, now: Duration) {
-        let _ignored_error = self.foca.leave_cluster(&mut self.runtime);
-        self.settle(now);
+    fn choose_neighbors(&mut self) {
+        let before = std::mem::take(&mut self.neighbors);
+        for (way, ring) in
+            [Way::Forward, Way::Back].into_iter().flat_map(|way| (0..RINGS).map(move |ring| (way, ring)))
+        {
+            let is_taken =
+                |name: &NodeName| self.neighbors.iter().chain([&self.own]).any(|other| other.name == *name);
+            let next = self
+                .verdicts
+                .rings
+                .walk(ring, &self.own, way)
+                .filter(|name| !is_taken(name) && !self.detector.accuses(name))
+                .find_map(|name| self.verdicts.seat(name.as_str()).filter(|seat| !seat.down));
+            self.neighbors.extend(next.map(|seat| seat.member.clone()));
+        }
+        let new = self.neighbors.iter().filter(|member| !before.contains(member));
+        self.changes.extend(new.cloned().map(Change::Met));
     }
 
-    /// Returns the packets to send. Call this after every other method that takes `&mut self`.
-    pub fn poll_packets(&mut self) -> Vec<(Member, Bytes)> {
+    /// Returns this node's presence record, if it may have changed.
+    pub(crate) fn poll_presence(&mut self) -> Option<Presence> {
+        let accusation =
+            |(name, generation): (&NodeName, u64)| Accusation { node: name.to_string(), generation };
+        std::mem::take(&mut self.must_publish).then(|| Presence {
+            address: self.own.address.to_string(),
+            generation: self.own.generation,
+            started: self.started,
+            phase: self.phase.into(),
+            accusations: self.detector.accusations().map(accusation).collect(),
+        })
+    }
+
+    /// Returns the packets to send.
+    pub(crate) fn poll_packets(&mut self) -> Vec<Packet> {
         std::mem::take(&mut self.packets)
     }
 
     /// Returns the changes since the last call.
-    pub fn poll_changes(&mut self) -> Vec<Change> {
+    pub(crate) fn poll_changes(&mut self) -> Vec<Change> {
         std::mem::take(&mut self.changes)
     }
 
-    fn settle(&mut self, now: Duration) {
-        while let Some((after, timer)) = self.runtime.to_schedule() {
-            self.timers_made += 1;
-            self.timers.insert((now + after, self.timers_made), timer);
-        }
-        while let Some(packet) = self.runtime.to_send() {
-            self.packets.push(packet);
-        }
-        while let Some(notification) = self.runtime.to_notify() {
-            match notification {
-                OwnedNotification::MemberUp(member) => self.changes.push(Change::Up(member)),
-                OwnedNotification::MemberDown(member) => self.changes.push(Change::Down(member)),
-                OwnedNotification::Rename(before, after) => {
-                    if self.alive().any(|member| *member == after) {
-                        self.changes.push(Change::Down(before));
-                        self.changes.push(Change::Up(after));
-                    }
-                }
-                OwnedNotification::Active
-                | OwnedNotification::Idle
-                | OwnedNotification::Defunct
-                | OwnedNotification::Rejoin(_) => {}
-            }
-        }
+    /// Shares what another node knows, as if this one had heard it all.
+    #[cfg(test)]
+    pub(crate) fn copy_from(&mut self, other: &Self) {
+        self.verdicts = other.verdicts.clone();
+        self.handle_contact(Duration::ZERO);
     }
 }
-
-#[cfg(test)]
-pub(crate) mod tests;

@@ -136,16 +136,21 @@ impl Core {
     /// Marks everything as changed, so that it is written again.
     fn mark_all_dirty(&self) {
         let mut state = self.state();
-        let State { store, signers, dirty, .. } = &mut *state;
+        let State { store, signers, dirty, gate, .. } = &mut *state;
+        gate.dirty.extend(gate.withheld.keys().cloned());
         dirty.logs.extend(store.logs().map(|(log, _)| log.clone()));
-        dirty.records.extend(store.records().map(|record| (disk_id(&record.entry), Some(record.clone()))));
+        dirty.records.extend(store.records().map(|record| (disk_id(record), Some(record.clone()))));
         dirty.certificates.extend(signers.all().map(|(hash, known)| (hash, Some(known))));
     }
 }
 
 fn take_dirty(core: &Core) -> (Dirty, Vec<(LogId, Option<Watermark>)>) {
     let mut state = core.state();
-    let dirty = std::mem::take(&mut state.dirty);
+    let mut dirty = std::mem::take(&mut state.dirty);
+    for id in std::mem::take(&mut state.gate.dirty) {
+        let shown = state.gate.withheld.get(&id).map(|held| held.shown.clone());
+        dirty.withheld.insert(id, shown);
+    }
     let marks = dirty.logs.iter().map(|log| (log.clone(), state.store.watermark(log))).collect();
     (dirty, marks)
 }
@@ -198,4 +203,4 @@ fn run(mut disk: Disk, core: &Core, stopped: &Receiver<()>) {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -5,35 +5,91 @@
 //! in order. Several records can share a version (a revision of the store) and are then never separated.
 //!
 //! A deletion is a record too. It is collected after a while; `floor` is the newest collected one. A node that is
-//! behind the floor can't learn what was deleted, so it is *reset*: it receives all existing records again. Records
-//! that did not come again are dropped only at the end, so that readers never see an empty table. A higher epoch also
-//! causes a reset.
+//! behind the floor can't learn what was deleted, so it is *reset*: it receives all existing records again, and they
+//! replace the log in one step. A higher epoch also causes a reset.
 //!
-//! A peer can't forge a record, or raise a watermark beyond a record that its owner signed. It can only withhold
-//! records.
+//! A log only ever moves from one state that its owner has [sealed](seal) to a later one. A peer can't forge a record,
+//! leave one out, or bring an old one back. It can only keep its news to itself.
 
+pub(crate) mod buckets;
 pub(crate) mod log;
 pub(crate) mod proof;
+pub(crate) mod seal;
 pub(crate) mod store;
+mod table;
+mod transfer;
 
+use crate::authority::Rejection;
 use crate::scope::{Entry, Owner, Scope};
 use atoll_model::Kind;
-use proof::Proof;
+use proof::Proven;
 use std::sync::Arc;
 
-pub(crate) use store::{Applied, Delta, Store};
+pub(crate) use store::Store;
 
 /// A verified record, with the signed bytes to pass on.
+pub(crate) type Verified = Arc<Proven>;
+
+/// A part of a log that one store sends to another.
 #[derive(Debug, Clone)]
-pub(crate) struct Verified {
-    pub(crate) entry: Arc<Entry>,
-    pub(crate) proof: Arc<Proof>,
+pub(crate) struct Delta {
+    pub(crate) log: LogId,
+    pub(crate) epoch: u64,
+    pub(crate) after: u64,
+    pub(crate) reset: bool,
+    pub(crate) floor: u64,
+    pub(crate) more: bool,
+    pub(crate) records: Vec<Verified>,
 }
 
-impl Verified {
-    /// The approximate size on the wire.
-    pub(crate) fn bytes(&self) -> usize {
-        self.proof.record.len() + self.proof.path.len() / 32 * 34 + 110
+impl Delta {
+    /// Whether the records are of its log and epoch, and in order.
+    fn is_well_formed(&self) -> bool {
+        let fits = |record: &Verified| {
+            record.log() == self.log && record.epoch() == self.epoch && record.version > self.after
+        };
+        self.records.is_sorted_by_key(|record| record.version) && self.records.iter().all(fits)
+    }
+}
+
+/// A change that readers can see.
+#[derive(Debug, Clone)]
+pub(crate) struct Change {
+    pub(crate) entry: Arc<Entry>,
+    /// The live record that it replaces.
+    pub(crate) before: Option<Verified>,
+    /// Whether the record is gone without a deletion that names it.
+    pub(crate) vanished: bool,
+}
+
+impl Change {
+    /// Whether the record says what the one before it did.
+    pub(crate) fn is_repeat(&self) -> bool {
+        !self.entry.deleted
+            && self.before.as_ref().is_some_and(|before| before.entry().body == self.entry.body)
+    }
+}
+
+/// The result of applying a delta or own records.
+#[derive(Debug, Default)]
+pub(crate) struct Applied {
+    /// Changes for readers, in order.
+    pub(crate) changes: Vec<Change>,
+    /// Records that were added and must be written to disk.
+    pub(crate) kept: Vec<Verified>,
+    /// Records that were removed.
+    pub(crate) dropped: Vec<Verified>,
+    /// Why records were rejected.
+    pub(crate) refused: Vec<Rejection>,
+    /// The log's watermark from before, if it has changed.
+    pub(crate) moved_from: Option<Watermark>,
+    /// Whether the sender has more of the log, and should be asked for it.
+    pub(crate) lacks: bool,
+}
+
+impl Applied {
+    fn refusing(refusal: Rejection) -> Self {
+        Self { refused: vec![refusal], ..Self::default() }
     }
 }
 
@@ -44,6 +100,13 @@ pub(crate) struct LogId {
     pub(crate) scope: Scope,
 }
 
+impl LogId {
+    /// The log of a scope's desired state.
+    pub(crate) fn desired(scope: &Scope) -> Self {
+        Self { owner: Owner::Control, scope: scope.clone() }
+    }
+}
+
 /// How much of a log a node holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Watermark {
@@ -51,6 +114,13 @@ pub(crate) struct Watermark {
     pub(crate) version: u64,
     pub(crate) floor: u64,
     pub(crate) resyncing: bool,
+}
+
+impl Watermark {
+    /// Whether its holder may lack deletions that a peer with this floor has collected.
+    fn is_behind(self, floor: u64) -> bool {
+        self.version < floor && self.floor < floor
+    }
 }
 
 /// The limits of a store.
@@ -72,6 +142,16 @@ pub(crate) struct Limits {
     pub(crate) tombstone_ms: u64,
     /// Maximum deletions that are kept for one owner in one scope.
     pub(crate) tombstones: usize,
+}
+
+impl Limits {
+    /// Maximum records and bytes in one log.
+    fn of(&self, of_control: bool) -> (usize, usize) {
+        match of_control {
+            false => (self.node_records, self.node_bytes),
+            true => (self.control_records, usize::MAX),
+        }
+    }
 }
 
 impl Default for Limits {

@@ -126,6 +126,12 @@ impl Entry {
         M::decode(self.body.clone())
     }
 
+    /// The record's place in its owner's order: epoch and version.
+    #[must_use]
+    pub fn position(&self) -> (u64, u64) {
+        (self.epoch, self.version)
+    }
+
     /// Copies the entry as a deleted one. Readers see this when a record is dropped, not only when it is deleted.
     #[must_use]
     pub(crate) fn dropped(&self) -> Self {

@@ -4,7 +4,7 @@ use crate::authority::Rejection;
 use crate::batch::{Hash, sha256};
 use atoll_identity::CertificateDer;
 use atoll_wire::record::RecordCertificate;
-use std::collections::HashMap;
+use rpds::RedBlackTreeMapSync;
 use std::sync::Arc;
 
 pub use atoll_identity::RecordSigner;
@@ -28,8 +28,8 @@ pub(crate) struct KnownSigner {
 }
 
 /// All known signers.
-#[derive(Debug, Default)]
-pub(crate) struct Signers(HashMap<Hash, KnownSigner>);
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Signers(RedBlackTreeMapSync<Hash, KnownSigner>);
 
 impl Signers {
     pub(crate) fn find(&self, fingerprint: &[u8]) -> Option<&KnownSigner> {
@@ -40,20 +40,16 @@ impl Signers {
         self.0.iter().map(|(hash, known)| (*hash, Arc::clone(&known.certificate)))
     }
 
-    pub(crate) fn known(&self) -> impl Iterator<Item = (&Hash, &KnownSigner)> {
-        self.0.iter()
-    }
-
     pub(crate) fn holds(&self, certificate: &RecordCertificate) -> bool {
         self.0.contains_key(&fingerprint(certificate))
     }
 
     pub(crate) fn insert(&mut self, known: KnownSigner) -> Result<Hash, Rejection> {
-        if self.0.len() >= SIGNERS_MAX {
+        if self.0.size() >= SIGNERS_MAX {
             return Err(Rejection::Quota);
         }
         let hash = fingerprint(&known.certificate);
-        self.0.insert(hash, known);
+        self.0.insert_mut(hash, known);
         Ok(hash)
     }
 
@@ -61,7 +57,7 @@ impl Signers {
     pub(crate) fn retain(&mut self, used: impl Fn(&Hash) -> bool) -> Vec<Hash> {
         let gone: Vec<Hash> = self.0.keys().filter(|hash| !used(hash)).copied().collect();
         for hash in &gone {
-            self.0.remove(hash);
+            self.0.remove_mut(hash);
         }
         gone
     }
@@ -102,7 +98,7 @@ impl CertificateCheck for atoll_identity::Identity {
 }
 
 /// A signer as its certificate would describe it, with an empty key.
-#[cfg(test)]
+#[cfg(any(test, feature = "fuzz"))]
 pub(crate) fn test_signer(node: &str, region: &str, roles: &atoll_model::Roles) -> RecordSigner {
     RecordSigner {
         node: node.parse().expect("a name"),

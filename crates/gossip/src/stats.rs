@@ -25,12 +25,17 @@ pub(crate) struct Stats {
     refused: Family<RefusalLabel, Counter>,
     exchanges: Family<ResultLabel, Counter>,
     pub(crate) records: Gauge,
+    pub(crate) withheld: Gauge,
     pub(crate) changes: Counter,
     pub(crate) published: Counter,
     pub(crate) publish_dropped: Counter,
     pub(crate) members: Gauge,
     pub(crate) connections: Gauge,
     pub(crate) identity_conflicts: Gauge,
+    pub(crate) accusations: Counter,
+    pub(crate) disputed_accusers: Gauge,
+    pub(crate) trouble: Gauge,
+    pub(crate) pushes_dropped: Counter,
     pub(crate) dials_failed: Counter,
     pub(crate) bytes_sent: Counter,
     pub(crate) bytes_received: Counter,
@@ -51,6 +56,10 @@ impl Stats {
             exchanges: metrics
                 .counters("atoll_gossip_exchanges", "Exchanges of records with a peer, by result"),
             records: metrics.gauge("atoll_gossip_records", "Records held, deletions included"),
+            withheld: metrics.gauge(
+                "atoll_gossip_withheld",
+                "Changes of desired state that wait for a trial or a confirmation",
+            ),
             changes: metrics.counter("atoll_gossip_changes", "Changes that readers were told of"),
             published: metrics.counter("atoll_gossip_published", "Records that this node signed"),
             publish_dropped: metrics.counter(
@@ -64,6 +73,16 @@ impl Stats {
                 "atoll_gossip_identity_conflicts",
                 "Nodes whose identity two processes have, as far as this node hears",
             ),
+            accusations: metrics
+                .counter("atoll_gossip_accusations", "Members that did not answer this node's probes"),
+            disputed_accusers: metrics
+                .gauge("atoll_gossip_disputed_accusers", "Nodes that accuse members which others reach"),
+            trouble: metrics.gauge(
+                "atoll_gossip_local_trouble",
+                "Signs that this node itself is slow or cut off, from 0 to 8",
+            ),
+            pushes_dropped: metrics
+                .counter("atoll_gossip_pushes_dropped", "Pushes dropped for want of a connection or room"),
             dials_failed: metrics.counter("atoll_gossip_dials_failed", "Connections that could not be made"),
             bytes_sent: metrics
                 .counter("atoll_gossip_sent_bytes", "Bytes of UDP payload sent, all connections"),

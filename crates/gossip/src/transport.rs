@@ -1,18 +1,18 @@
 //! QUIC between nodes: one endpoint for all scopes, mutual TLS, and persistent connections.
 //!
-//! Membership packets travel as datagrams, prefixed with the scope's name. Records travel on bidirectional streams.
+//! Membership packets travel as datagrams, prefixed with the scope's name. Records travel on streams.
 
 mod frames;
 mod links;
+mod streams;
 
-use crate::conflicts::{MemberProcess, Process, Roster};
+use crate::conflicts::{Process, Roster};
 use crate::core::Core;
 use crate::membership::{PACKET_BYTES_MAX, Peer};
+use crate::protocol::{Datagram, Event, Target, Version};
 use crate::scope::Scope;
 use crate::stats::Stats;
-use atoll_identity::{
-    ClientAuth, ClockQuery, Identity, MESH_SERVER_NAME, PeerIdentity, PeerPolicy, SpiffeKind,
-};
+use atoll_identity::{ClientAuth, Identity, MESH_SERVER_NAME, PeerIdentity, PeerPolicy, SpiffeKind};
 use atoll_model::NodeName;
 use atoll_process::drain::Drain;
 use atoll_process::tasks::Tasks;
@@ -24,13 +24,17 @@ use quinn::{Connection, Endpoint, IdleTimeout, TransportConfig, VarInt};
 use rand::RngExt;
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, mpsc};
 
 const ALPN: &[u8] = b"atoll-gossip/1";
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
-const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Connections have no keep-alive of their own: neighbors use theirs more often than this, and all others are to end.
+pub(crate) const IDLE_TIMEOUT_MS: u32 = 20_000;
+/// Marks a datagram of version 2, in the byte that has the length of the scope's name.
+const VERSION_2: u8 = 0x80;
 /// Maximum wait for unsent datagrams when the endpoint closes, and how often they are checked.
 const UNSENT_MAX: Duration = Duration::from_millis(300);
 const UNSENT_LOOK: Duration = Duration::from_millis(2);
@@ -40,23 +44,12 @@ const DATAGRAMS_BYTES_MAX: usize = 256 << 10;
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Maximum addresses whose failures are remembered.
 const BACKOFFS_MAX: usize = 10_000;
-/// Maximum scopes that a peer's message may describe.
-const KNOWN_MAX: usize = 64;
+/// Maximum pushes that wait for one connection. A peer that misses one notices the gap, and asks.
+const PUSHES_MAX: usize = 32;
 /// Maximum exchanges served at a time for all peers. Each may hold a message of up to 8 MiB.
 const SERVED_MAX: usize = 16;
 /// Maximum concurrent handshakes. Beyond that, a new peer must first prove that it can receive at its address.
 const HANDSHAKES_MAX: usize = 64;
-
-/// An event for the driver.
-#[derive(Debug)]
-pub(crate) enum Event {
-    /// A membership packet arrived.
-    Packet { peer: Arc<Peer>, scope: Scope, bytes: Bytes },
-    /// A peer reported its address and generation.
-    Introduced { peer: Arc<Peer>, process: Process },
-    /// A peer reported what its membership knows about this node.
-    Known { peer: Arc<Peer>, scope: Scope, known: MemberProcess },
-}
 
 /// Why there is no connection to a peer.
 #[derive(Debug, thiserror::Error)]
@@ -69,28 +62,6 @@ pub(crate) enum DialError {
     TimedOut,
     #[error("another node is there than was meant")]
     WrongPeer,
-}
-
-/// Why an exchange failed.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ExchangeError {
-    #[error("no answer within {EXCHANGE_TIMEOUT:?}")]
-    TimedOut,
-    #[error(transparent)]
-    Frame(#[from] frames::FrameError),
-    #[error("the connection is lost: {0}")]
-    Connection(#[from] quinn::ConnectionError),
-    #[error("taking in what the peer sent failed")]
-    Panicked,
-}
-
-/// How an exchange begins.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Opening {
-    /// With a hash of the watermarks, if probably nothing is new.
-    Summary,
-    /// With all watermarks, if something is new.
-    Watermarks,
 }
 
 #[derive(Debug)]
@@ -107,7 +78,7 @@ pub(crate) struct Transport {
     stats: Arc<Stats>,
     tasks: Tasks,
     drain: Drain,
-    events: mpsc::Sender<Event>,
+    events: mpsc::Sender<(Arc<Peer>, Event)>,
     sender: gossip::Member,
     links: Links,
     /// What this node's membership knows about others.
@@ -126,14 +97,13 @@ fn transport_config() -> Arc<TransportConfig> {
     let mut config = TransportConfig::default();
     config
         .max_concurrent_bidi_streams(VarInt::from_u32(16))
-        .max_concurrent_uni_streams(VarInt::from_u32(0))
+        .max_concurrent_uni_streams(VarInt::from_u32(1))
         .stream_receive_window(VarInt::from_u32(512 << 10))
         .receive_window(VarInt::from_u32(4 << 20))
         .send_window(4 << 20)
         .datagram_receive_buffer_size(Some(DATAGRAMS_BYTES_MAX))
         .datagram_send_buffer_size(DATAGRAMS_BYTES_MAX)
-        .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(8_000))))
-        .keep_alive_interval(Some(Duration::from_millis(2_500)));
+        .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE_TIMEOUT_MS))));
     Arc::new(config)
 }
 
@@ -161,7 +131,7 @@ impl Transport {
         core: Arc<Core>,
         tasks: Tasks,
         drain: Drain,
-        events: mpsc::Sender<Event>,
+        events: mpsc::Sender<(Arc<Peer>, Event)>,
         sender: gossip::Member,
     ) -> Arc<Self> {
         let stats = Arc::clone(&core.stats);
@@ -325,12 +295,13 @@ impl Transport {
                 return None;
             }
         };
-        let link = Arc::new(Link::new(connection, peer, identity));
+        let (pushes, waiting) = mpsc::channel(PUSHES_MAX);
+        let link = Arc::new(Link::new(connection, peer, identity, pushes));
         self.links.keep(&link);
         let (transport, served) = (Arc::clone(self), Arc::clone(&link));
         self.tasks.spawn("gossip link", async move {
             transport.stats.connections.inc();
-            transport.serve(&served, guard).await;
+            transport.serve(&served, guard, waiting).await;
             transport.stats.connections.dec();
             served.count(&transport.stats);
             transport.links.forget(&served);
@@ -348,7 +319,24 @@ impl Transport {
         self.links.cut(name, &self.stats);
     }
 
-    async fn serve(self: &Arc<Self>, link: &Arc<Link>, guard: atoll_identity::ConnectionGuard) {
+    /// Closes the connections to a node's earlier processes, and lets the new one be dialed at once.
+    pub(crate) fn restarted(&self, name: &NodeName, process: Process) {
+        self.links.close_earlier(name, process);
+        self.backoffs().remove(&process.address);
+    }
+
+    pub(crate) fn is_connected(&self, target: &Target) -> bool {
+        target.name.as_ref().is_some_and(|name| self.links.to(name, target.address).is_some())
+    }
+
+    async fn serve(
+        self: &Arc<Self>,
+        link: &Arc<Link>,
+        guard: atoll_identity::ConnectionGuard,
+        pushes: mpsc::Receiver<Box<gossip::Exchange>>,
+    ) {
+        let mut sending = pin!(Self::send_pushes(link, pushes));
+        let mut receiving = pin!(self.receive_pushes(link));
         let connection = &link.connection;
         loop {
             tokio::select! {
@@ -369,242 +357,61 @@ impl Transport {
                     let (transport, link) = (Arc::clone(self), Arc::clone(link));
                     // The number of tasks is bounded by the streams that a peer may open. Permits are awaited inside of
                     // the task, because this loop must close the connection as soon as its peer is denied.
-                    self.tasks.spawn("gossip serve", async move {
-                        let answered = async {
-                            let _own = link.served.acquire().await;
-                            let _all = transport.served.acquire().await;
-                            transport.answer(&link, send, receive).await
-                        };
-                        match tokio::time::timeout(EXCHANGE_TIMEOUT, answered).await {
-                            Ok(Ok(())) => transport.stats.exchange("answered"),
-                            Ok(Err(why)) => {
-                                transport.stats.exchange("answer_failed");
-                                tracing::debug!(peer = %link.peer.name, "an exchange failed: {why}");
-                            }
-                            Err(_) => transport.stats.exchange("answer_timed_out"),
-                        }
-                    });
+                    self.tasks.spawn("gossip serve", async move { transport.serve_round(&link, send, receive).await });
                 }
+                _ = &mut sending => return connection.close(VarInt::from_u32(3), b"pushes failed"),
+                _ = &mut receiving => return connection.close(VarInt::from_u32(3), b"pushes failed"),
             }
         }
     }
 
     fn receive(&self, link: &Link, datagram: Bytes) {
-        let Some((scope, bytes)) = split_packet(datagram) else {
-            self.stats.packets_refused.inc();
-            return;
-        };
-        let event = Event::Packet { peer: Arc::clone(&link.peer), scope, bytes };
-        if self.events.try_send(event).is_err() {
+        match split_packet(datagram) {
+            Some(datagram) => self.tell(link, Event::Packet(link.address(), datagram)),
+            None => drop(self.stats.packets_refused.inc()),
+        }
+    }
+
+    /// Passes an event to the driver, if it has room. Each event comes again.
+    fn tell(&self, link: &Link, event: Event) {
+        if self.events.try_send((Arc::clone(&link.peer), event)).is_err() {
             self.stats.packets_dropped.inc();
         }
     }
 
-    /// Sends a membership packet. Opens a connection if there is none.
-    pub(crate) fn send_packet(
-        self: &Arc<Self>,
-        to: &NodeName,
-        address: SocketAddr,
-        scope: &Scope,
-        packet: &[u8],
-    ) {
-        let datagram = join_packet(scope, packet);
-        if let Some(link) = self.links.to(to, address) {
-            if link.connection.send_datagram(datagram).is_err() {
-                self.stats.packets_dropped.inc();
-            }
-            return;
-        }
-        let (transport, to) = (Arc::clone(self), to.clone());
-        self.tasks.spawn("gossip dial", async move {
-            let sent = match transport.dial(address, Some(&to)).await {
-                Ok(link) => link.connection.send_datagram(datagram).is_ok(),
-                Err(_) => false,
-            };
-            if !sent {
-                transport.stats.packets_dropped.inc();
+    /// Sends a membership packet.
+    pub(crate) fn send_packet(self: &Arc<Self>, to: NodeName, address: SocketAddr, datagram: &Datagram) {
+        let datagram = join_packet(datagram);
+        self.over_link(to, address, move |link, stats| {
+            if link.is_none_or(|link| link.connection.send_datagram(datagram).is_err()) {
+                stats.packets_dropped.inc();
             }
         });
     }
 
-    /// Introduces this node, with its machine's current time.
-    fn introduction(&self) -> gossip::Member {
-        gossip::Member { now_ms: atoll_process::clock::unix_ms(), ..self.sender.clone() }
-    }
-
-    /// Processes the machine time that an authenticated peer reports.
-    fn hear_time(&self, link: &Link, asked: ClockQuery, now_ms: u64) {
-        if now_ms == 0 || !self.identity.hear_time(&link.identity, link.since.elapsed(), asked, now_ms) {
-            return;
-        }
-        match self.identity.clock().correction_ms() / 1000 {
-            0 => tracing::info!("this machine's clock agrees with the other nodes' again"),
-            seconds => tracing::error!(
-                others_ahead_s = seconds,
-                "this machine's clock is wrong: it differs from most nodes' clocks, by which certificates are checked until it is set right"
-            ),
-        }
-    }
-
-    /// Processes a sender's introduction. Returns false if its name differs from the certificate's.
-    fn introduced(&self, link: &Link, message: &gossip::Exchange) -> bool {
-        let Some(sender) = &message.sender else { return false };
-        let Ok(address) = sender.address.parse::<SocketAddr>() else { return false };
-        if sender.name != link.peer.name.as_str() {
-            self.stats.packets_refused.inc();
-            return false;
-        }
-        let process = Process { address, generation: sender.generation };
-        let process = self.links.introduced(link, process);
-        let _full_comes_again =
-            self.events.try_send(Event::Introduced { peer: Arc::clone(&link.peer), process });
-        true
-    }
-
-    /// Processes the introduction in an answer, with the peer's time and what it knows about this node.
-    fn answered(&self, link: &Link, asked: ClockQuery, answer: &gossip::Exchange) {
-        if !self.introduced(link, answer) {
-            return;
-        }
-        self.hear_time(link, asked, answer.sender.as_ref().map_or(0, |sender| sender.now_ms));
-        for known in answer.known.iter().take(KNOWN_MAX) {
-            let (Ok(scope), Ok(address)) = (Scope::parse(&known.scope), known.address.parse()) else {
-                continue;
-            };
-            let process = Process { address, generation: known.generation };
-            let known = MemberProcess { process, gone: known.gone };
-            let _full_comes_again =
-                self.events.try_send(Event::Known { peer: Arc::clone(&link.peer), scope, known });
-        }
-    }
-
-    /// What this node's membership knows about the peer.
-    fn known(&self, link: &Link, scopes: &[Scope]) -> Vec<gossip::Known> {
-        let roster = self.roster();
-        let of = |scope: &Scope| {
-            let MemberProcess { process, gone } = roster.find(scope, &link.peer.name)?;
-            let (scope, address) = (scope.as_str().to_owned(), process.address.to_string());
-            Some(gossip::Known { scope, address, generation: process.generation, gone })
-        };
-        scopes.iter().filter_map(of).collect()
-    }
-
-    /// Runs one exchange, after which both sides have all records, except those that did not fit. Returns true if some
-    /// did not.
-    pub(crate) async fn exchange(
-        &self,
-        link: &Arc<Link>,
-        scopes: &[Scope],
-        opening: Opening,
-    ) -> Result<bool, ExchangeError> {
-        let once = async {
-            if opening == Opening::Summary && self.is_even(link, scopes).await? {
-                return Ok(None);
+    /// Sends news.
+    pub(crate) fn push(self: &Arc<Self>, to: NodeName, address: SocketAddr, news: Box<gossip::Exchange>) {
+        self.over_link(to, address, move |link, stats| {
+            if link.is_none_or(|link| link.pushes.try_send(news).is_err()) {
+                stats.pushes_dropped.inc();
             }
-            self.exchange_once(link, scopes).await.map(Some)
-        };
-        let result = tokio::time::timeout(EXCHANGE_TIMEOUT, once).await;
-        let result = result.unwrap_or(Err(ExchangeError::TimedOut));
-        match &result {
-            Ok(None) => self.stats.exchange("even"),
-            Ok(Some(_)) => self.stats.exchange("done"),
-            Err(why) => {
-                self.stats.exchange("failed");
-                tracing::debug!(peer = %link.peer.name, "an exchange failed: {why}");
-                // A restarted peer no longer knows the connection.
-                link.connection.close(VarInt::from_u32(3), b"exchange failed");
-            }
+        });
+    }
+
+    /// Calls `send` with the connection to a node, or with none if it can't be opened.
+    fn over_link(
+        self: &Arc<Self>,
+        to: NodeName,
+        address: SocketAddr,
+        send: impl FnOnce(Option<Arc<Link>>, &Stats) + Send + 'static,
+    ) {
+        if let Some(link) = self.links.to(&to, address) {
+            return send(Some(link), &self.stats);
         }
-        result.map(|more| more.unwrap_or(false))
-    }
-
-    /// Compares summaries with a peer. Returns true if both have the same records.
-    async fn is_even(&self, link: &Arc<Link>, scopes: &[Scope]) -> Result<bool, ExchangeError> {
-        let scopes = link.permitted(scopes);
-        let (mut send, mut receive) = link.connection.open_bi().await?;
-        let asked = ClockQuery::now();
-        let request =
-            gossip::Exchange { sender: Some(self.introduction()), ..self.core.summary_request(&scopes) };
-        frames::write(&mut send, &request).await?;
-        frames::finish(&mut send)?;
-        let answer = frames::read(&mut receive).await?;
-        self.answered(link, asked, &answer);
-        Ok(answer.summary == request.summary)
-    }
-
-    async fn exchange_once(&self, link: &Arc<Link>, scopes: &[Scope]) -> Result<bool, ExchangeError> {
-        let scopes = link.permitted(scopes);
-        let (mut send, mut receive) = link.connection.open_bi().await?;
-        let asked = ClockQuery::now();
-        let request = gossip::Exchange { sender: Some(self.introduction()), ..self.core.request(&scopes) };
-        frames::write(&mut send, &request).await?;
-        let answer = frames::read(&mut receive).await?;
-        self.answered(link, asked, &answer);
-        let mut last = gossip::Exchange::default();
-        let more_to_send = self.core.deltas_for(&answer, &scopes, &mut last);
-        let more_to_come = answer.deltas.iter().any(|delta| delta.more);
-        frames::write(&mut send, &last).await?;
-        frames::finish(&mut send)?;
-        self.take(link, answer, scopes).await?;
-        // The peer closes its side after it has applied everything.
-        frames::read_end(&mut receive).await?;
-        Ok(more_to_send || more_to_come)
-    }
-
-    async fn answer(
-        &self,
-        link: &Arc<Link>,
-        mut send: quinn::SendStream,
-        mut receive: quinn::RecvStream,
-    ) -> Result<(), ExchangeError> {
-        let request = frames::read(&mut receive).await?;
-        self.introduced(link, &request);
-        let theirs = crate::exchange::read_scopes(&request.scopes);
-        let common: Vec<Scope> =
-            self.core.scopes.iter().filter(|scope| theirs.contains(scope)).cloned().collect();
-        let scopes = link.permitted(&common);
-        if !request.summary.is_empty() {
-            let answer = gossip::Exchange {
-                sender: Some(self.introduction()),
-                known: self.known(link, &scopes),
-                summary: self.core.summary(&scopes),
-                ..gossip::Exchange::default()
-            };
-            frames::write(&mut send, &answer).await?;
-            frames::finish(&mut send)?;
-            return Ok(());
-        }
-        let mut answer = gossip::Exchange {
-            sender: Some(self.introduction()),
-            known: self.known(link, &scopes),
-            ..self.core.request(&scopes)
-        };
-        self.core.deltas_for(&request, &scopes, &mut answer);
-        frames::write(&mut send, &answer).await?;
-        let last = frames::read(&mut receive).await?;
-        self.take(link, last, scopes).await?;
-        frames::finish(&mut send)?;
-        Ok(())
-    }
-
-    /// Verifies and merges records on a blocking thread, because it takes processor time. A panic stays contained
-    /// there.
-    async fn take(
-        &self,
-        link: &Link,
-        message: gossip::Exchange,
-        scopes: Vec<Scope>,
-    ) -> Result<(), ExchangeError> {
-        if message.deltas.is_empty() && message.certificates.is_empty() {
-            return Ok(());
-        }
-        let (core, from) = (Arc::clone(&self.core), link.peer.name.clone());
-        let now_ms = atoll_process::clock::unix_ms();
-        let taken = tokio::task::spawn_blocking(move || core.take(message, &scopes, &from, now_ms)).await;
-        taken.map_err(|_| {
-            tracing::error!(peer = %link.peer.name, "taking in a peer's records panicked; please report this");
-            ExchangeError::Panicked
-        })
+        let transport = Arc::clone(self);
+        self.tasks.spawn("gossip dial", async move {
+            send(transport.dial(address, Some(&to)).await.ok(), &transport.stats);
+        });
     }
 }
 
@@ -613,21 +420,23 @@ fn peer_of(identity: &PeerIdentity) -> Option<Peer> {
     Some(Peer { name: node, site, region: identity.region.clone()?, roles: identity.roles })
 }
 
-fn join_packet(scope: &Scope, packet: &[u8]) -> Bytes {
+fn join_packet(Datagram { scope, version, bytes: packet }: &Datagram) -> Bytes {
     let name = scope.as_str().as_bytes();
     let mut datagram = BytesMut::with_capacity(1 + name.len() + packet.len());
-    datagram.put_u8(name.len() as u8);
+    datagram.put_u8(name.len() as u8 | if *version == Version::Two { VERSION_2 } else { 0 });
     datagram.put_slice(name);
     datagram.put_slice(packet);
     datagram.freeze()
 }
 
-fn split_packet(mut datagram: Bytes) -> Option<(Scope, Bytes)> {
-    let length = usize::from(*datagram.first()?);
+pub(crate) fn split_packet(mut datagram: Bytes) -> Option<Datagram> {
+    let first = *datagram.first()?;
+    let version = if first & VERSION_2 == 0 { Version::One } else { Version::Two };
+    let length = usize::from(first & !VERSION_2);
     if datagram.len() < 1 + length || datagram.len() > 1 + length + PACKET_BYTES_MAX {
         return None;
     }
     let packet = datagram.split_off(1 + length);
     let scope = Scope::parse(std::str::from_utf8(&datagram[1..]).ok()?).ok()?;
-    Some((scope, packet))
+    Some(Datagram { scope, version, bytes: packet })
 }

@@ -77,9 +77,20 @@ impl Kind {
     /// cluster's name. Body: `OutsideState`.
     pub const OUTSIDE: Self = Self(REGION | 2 << 8 | 1);
 
+    /// A node as a member of the global scope. Key: the node's name. Body: gossip's `Presence`.
+    pub const PRESENCE: Self = Self(GLOBAL | 2);
+    /// Like [`Self::PRESENCE`], for the scope of a region.
+    pub const REGION_PRESENCE: Self = Self(REGION | 2);
+    /// What became of staged records at a node. Key: the node's name. Body: gossip's `Trial`.
+    pub const TRIAL: Self = Self(GLOBAL | 3);
+    /// The operator's word on how desired state spreads. Key: `staging` or `confirmed`. Body: gossip's `Rollout`.
+    pub const ROLLOUT: Self = Self(GLOBAL | 4 << 8 | 9);
+    /// Like [`Self::ROLLOUT`], for the scope of a region.
+    pub const REGION_ROLLOUT: Self = Self(REGION | 4 << 8 | 6);
+
     /// Every kind that this version knows. Gossip has only a small quota for all others, so a kind that is missing here
     /// loses records when there are many.
-    pub const KNOWN: [Self; 19] = [
+    pub const KNOWN: [Self; 24] = [
         Self::NODE,
         Self::REGION_NODE,
         Self::SUMMARY,
@@ -99,6 +110,11 @@ impl Kind {
         Self::JOB,
         Self::JOB_STATE,
         Self::OUTSIDE,
+        Self::PRESENCE,
+        Self::REGION_PRESENCE,
+        Self::TRIAL,
+        Self::ROLLOUT,
+        Self::REGION_ROLLOUT,
     ];
 
     /// The name in the output and errors that operators see.
@@ -124,6 +140,11 @@ impl Kind {
             Self::JOB => "job",
             Self::JOB_STATE => "job_state",
             Self::OUTSIDE => "outside",
+            Self::PRESENCE => "presence",
+            Self::REGION_PRESENCE => "region_presence",
+            Self::TRIAL => "trial",
+            Self::ROLLOUT => "rollout",
+            Self::REGION_ROLLOUT => "region_rollout",
             _ => "unknown",
         }
     }

@@ -29,5 +29,5 @@ pub mod traffic;
 
 pub use backoff::Backoff;
 pub use hosts::HostTable;
-pub use mix::spread;
+pub use mix::{fnv, spread};
 pub use shards::ShardedMap;

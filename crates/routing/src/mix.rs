@@ -1,7 +1,8 @@
 //! Hashing that is the same on every node and in every version.
 
 /// FNV-1a, 64 bits.
-pub(crate) fn fnv(parts: &[&[u8]]) -> u64 {
+#[must_use]
+pub fn fnv(parts: &[&[u8]]) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for part in parts {
         for byte in *part {

@@ -54,8 +54,8 @@ impl Core {
         for hash in state.signers.retain(|hash| !untrusted.contains(hash)) {
             state.dirty.certificates.insert(hash, None);
         }
-        let records = state.store.records().filter(|record| untrusted.contains(&record.proof.batch.signer));
-        let owners: BTreeSet<Owner> = records.map(|record| record.entry.owner.clone()).collect();
+        let records = state.store.records().filter(|record| untrusted.contains(record.signed_by()));
+        let owners: BTreeSet<Owner> = records.map(|record| record.log().owner).collect();
         for owner in owners.iter().filter(|owner| matches!(owner, Owner::Node(name) if *name != self.name)) {
             for (log, forgotten) in state.store.forget(owner, u64::MAX) {
                 self.note(&mut state, &log, &forgotten);
@@ -68,10 +68,11 @@ impl Core {
 pub(super) fn in_use(state: &State) -> HashSet<Hash> {
     let mut used = HashSet::new();
     let mut last = None;
-    for record in state.store.records() {
+    let shown = state.gate.withheld.values().filter_map(|held| held.shown.as_ref());
+    for record in state.store.records().chain(state.store.arriving()).chain(shown) {
         // Consecutive records mostly share a signer, and comparing is cheaper than hashing.
-        if last.replace(&record.proof.batch.signer) != Some(&record.proof.batch.signer) {
-            used.insert(record.proof.batch.signer);
+        if last.replace(record.signed_by()) != Some(record.signed_by()) {
+            used.insert(*record.signed_by());
         }
     }
     used

@@ -1,9 +1,10 @@
 //! Publishes own records: queues them, signs them in batches, and writes them into the store.
 
-use super::{Core, News};
+use super::Core;
 use crate::authority::{BODY_BYTES_MAX, KEY_BYTES_MAX, Rejection};
 use crate::batch::BATCH_MAX;
-use crate::exchange;
+use crate::records::proof::Branches;
+use crate::records::seal::Item;
 use crate::records::{LogId, Verified};
 use crate::scope::{Owner, Scope};
 use atoll_model::{Kind, Role};
@@ -28,7 +29,7 @@ pub(crate) struct Outbox {
     waiting: HashMap<OwnId, Waiting>,
     order: VecDeque<OwnId>,
     /// What this process has published, in case it must be published again.
-    published: HashMap<OwnId, Bytes>,
+    published: BTreeMap<OwnId, Bytes>,
     last_version: u64,
 }
 
@@ -44,7 +45,7 @@ impl Outbox {
         Self {
             waiting: HashMap::new(),
             order: VecDeque::new(),
-            published: HashMap::new(),
+            published: BTreeMap::new(),
             last_version: next_version.saturating_sub(1),
         }
     }
@@ -178,18 +179,17 @@ impl Core {
         if self.silent.load(Ordering::Acquire) {
             return false;
         }
-        let (records, more) = self.next_batch(now_ms);
+        // Held until the records are written: a later batch that overtook this one would outdate it.
+        let mut outbox = self.outbox();
+        let (records, more) = self.next_batch(&mut outbox, now_ms);
         if records.is_empty() {
             return more;
         }
         let own = Owner::Node(self.name.clone());
-        let by = self.own();
-        let proofs = by.key.prove(&records);
-        let mut scopes: BTreeMap<Scope, Vec<Verified>> = BTreeMap::new();
-        for (record, proof) in records.into_iter().zip(proofs) {
+        let mut scopes: BTreeMap<Scope, Vec<Record>> = BTreeMap::new();
+        for record in records {
             let Ok(scope) = Scope::parse(&record.scope) else { continue };
-            let id = LogId { owner: own.clone(), scope: scope.clone() };
-            scopes.entry(scope).or_default().push(exchange::verified(id, record, proof, &by.known));
+            scopes.entry(scope).or_default().push(record);
         }
         for (scope, records) in scopes {
             self.write(LogId { owner: own.clone(), scope }, self.signer.epoch, records, now_ms);
@@ -197,16 +197,15 @@ impl Core {
         more
     }
 
-    fn next_batch(&self, now_ms: u64) -> (Vec<Record>, bool) {
-        let mut outbox = self.outbox();
+    fn next_batch(&self, outbox: &mut Outbox, now_ms: u64) -> (Vec<Record>, bool) {
         let state = self.state();
         let mut records = Vec::new();
         while records.len() < BATCH_MAX {
             let Some(((kind, scope, key), waiting)) = outbox.pop() else { break };
             let id = LogId { owner: Owner::Node(self.name.clone()), scope: scope.clone() };
-            let held = state.store.held(&id, kind, &key).map(|record| &record.entry);
+            let held = state.store.held(&id, kind, &key).map(|record| record.entry());
             let held = held.filter(|entry| !entry.deleted && entry.epoch == self.signer.epoch);
-            let same = held.map(|entry| &entry.body) == waiting.body.as_ref();
+            let same = held.as_ref().map(|entry| &entry.body) == waiting.body.as_ref();
             if same && !waiting.again {
                 continue;
             }
@@ -232,18 +231,24 @@ impl Core {
         (records, more)
     }
 
-    fn write(&self, log: LogId, epoch: u64, records: Vec<Verified>, now_ms: u64) {
+    /// Seals and signs records, and adds them to their log. The log must not change in between.
+    fn write(&self, log: LogId, epoch: u64, records: Vec<Record>, now_ms: u64) {
         self.stats.published.inc_by(records.len() as u64);
         let refused = {
             let mut state = self.state();
-            let applied = state.store.write(&log, epoch, records, now_ms);
-            self.settle(&mut state, &log, &applied);
+            let by = self.own();
+            let seal = state.store.seal_after(&log, epoch, records.iter().map(Item::unsigned));
+            let pairs = by.key.prove(&records, Some(seal)).zip(&records);
+            let mut branches = Branches::default();
+            let signed = pairs
+                .map(|((signed, batch), record)| branches.store(record, &signed, batch, &by.known.signer));
+            let applied = state.store.write(&log, epoch, signed.collect(), now_ms);
+            self.settle(&mut state, &log, &applied, None);
             applied.refused
         };
         for refusal in refused {
             self.refuse(refusal, &self.name, None);
         }
-        self.tell(log.scope, News::Own);
     }
 
     /// Publishes changes from the store. Skips records that are held already, or newer.
@@ -269,11 +274,7 @@ impl Core {
             if records.is_empty() {
                 continue;
             }
-            let by = self.own();
-            let pairs = by.key.prove(&records).into_iter().zip(records);
-            let verified =
-                pairs.map(|(proof, record)| exchange::verified(log.clone(), record, proof, &by.known));
-            self.write(log.clone(), epoch, verified.collect(), now_ms);
+            self.write(log, epoch, records, now_ms);
         }
         Ok(())
     }
@@ -304,10 +305,9 @@ impl Core {
         let state = self.state();
         let upto = state.store.watermark(log).filter(|mark| mark.version > 0);
         records.retain(|record| {
-            let key: Arc<str> = record.key.as_str().into();
-            let held = state.store.held(log, Kind(record.kind), &key).map(|held| &held.entry);
+            let held = state.store.held(log, Kind(record.kind), &record.key);
             let place = (record.epoch, record.version);
-            if held.is_some_and(|entry| (entry.epoch, entry.version) >= place) {
+            if held.is_some_and(|held| (held.epoch(), held.version) >= place) {
                 return false;
             }
             let gone = record.deleted && held.is_none();
@@ -319,16 +319,18 @@ impl Core {
     /// Handles records of this node that a peer knows and the node does not, because its disk was lost. The version
     /// counter continues after them, and all current records are published again.
     pub(super) fn hear_of_myself(&self, kept: &[Verified]) {
-        let epoch = self.signer.epoch;
-        let ours = kept.iter().filter(|record| record.entry.epoch == epoch);
-        let Some(newest) = ours.clone().map(|record| record.entry.version).max() else { return };
-        let mut outbox = self.outbox();
-        if newest <= outbox.last_version {
+        #[cfg(test)]
+        if crate::simulation::Planted::OwnPastIgnored.is_on() {
             return;
         }
-        outbox.last_version = newest;
-        for record in ours {
-            let entry = &record.entry;
+        let epoch = self.signer.epoch;
+        let ours = kept.iter().filter(|record| record.epoch() == epoch);
+        let Some(newest) = ours.clone().map(|record| record.version).max() else { return };
+        let mut outbox = self.outbox();
+        let lost_its_counter = newest > outbox.last_version;
+        outbox.rise_to(newest);
+        for record in ours.filter(|_| lost_its_counter) {
+            let entry = record.entry();
             let id: OwnId = (entry.kind, entry.scope.clone(), Arc::clone(&entry.key));
             if !entry.deleted && !outbox.published.contains_key(&id) {
                 outbox.put(id, Waiting { body: None, again: false });
@@ -354,8 +356,8 @@ impl Core {
         let state = self.state();
         let logs = state.store.logs().filter(|(id, _)| id.owner.as_str() == self.name.as_str());
         for record in logs.flat_map(|(_, log)| log.records()) {
-            let entry = &record.entry;
-            if record.proof.batch.signer == current || entry.epoch != self.signer.epoch {
+            let entry = record.entry();
+            if *record.signed_by() == current || entry.epoch != self.signer.epoch {
                 continue;
             }
             let id: OwnId = (entry.kind, entry.scope.clone(), Arc::clone(&entry.key));

@@ -1,9 +1,11 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
+use super::exchanges::{Opening, With};
 use super::*;
 use crate::signers::{RecordSigner, test_signer};
 use atoll_identity::RecordKey;
 use atoll_model::{Role, Roles};
 use atoll_process::metrics::Metrics;
+use atoll_wire::gossip;
 use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -63,23 +65,26 @@ pub(crate) fn desired(key: &str, revision: u64, body: Option<&'static [u8]>) -> 
     DesiredChange { kind: Kind::CLUSTER, scope: Scope::Global, key: key.into(), revision, body }
 }
 
+fn with<'a>(peer: &'a Core, scopes: &'a [Scope], now_ms: u64) -> With<'a> {
+    With { peer: &peer.name, scopes, now_ms }
+}
+
 /// One exchange as the transport makes it; each of its messages may be lost.
-fn exchange(a: &Core, b: &Core, now: u64, mut lost: impl FnMut() -> bool) {
+pub(crate) fn exchange(a: &Core, b: &Core, now: u64, mut lost: impl FnMut() -> bool) {
     let common: Vec<Scope> = a.scopes.iter().filter(|scope| b.scopes.contains(scope)).cloned().collect();
-    let request = a.request(&common);
+    let (with_a, with_b) = (with(a, &common, now), with(b, &common, now));
+    let request = a.request(with_b, &Opening::Watermarks(Vec::new()));
     if lost() {
         return;
     }
-    let mut answer = b.request(&common);
-    b.deltas_for(&request, &common, &mut answer);
+    let answer = b.answer(with_a, &request);
     if lost() {
         return;
     }
-    let mut last = gossip::Exchange::default();
-    a.deltas_for(&answer, &common, &mut last);
-    a.take(answer, &common, &b.name, now);
+    let last = a.lacking(with_b, &answer);
+    a.take(with_b, answer);
     if !lost() {
-        b.take(last, &common, &a.name, now);
+        b.take(with_a, last);
     }
 }
 
@@ -118,7 +123,7 @@ fn a_host_can_not_speak_of_another_hosts_instance() {
         };
         let certificates = vec![signer.certificate().clone()];
         let message = gossip::Exchange { deltas: vec![delta], certificates, ..gossip::Exchange::default() };
-        gateway.take(message, std::slice::from_ref(&fra), &evil.name, 0);
+        gateway.take(with(&evil, std::slice::from_ref(&fra), 0), message);
         assert_eq!(gateway.stats.refused(refusal), 1);
     }
     let entry = gateway.find(Kind::INSTANCE, &fra, "host-a/i-1").unwrap();
@@ -130,14 +135,13 @@ fn a_replayed_message_brings_nothing_back() {
     let control = core_for(&TestNode::new("ctl", "fra", &[Role::Control]), Limits::default(), 1);
     let edge = core_for(&TestNode::new("fra1-edge", "fra", &[Role::Edge]), Limits::default(), 1);
     control.publish_desired(1, vec![desired("a", 1, Some(b"old"))], 0).unwrap();
-    let mut old = gossip::Exchange::default();
-    control.deltas_for(&gossip::Exchange::default(), &[Scope::Global], &mut old);
-    edge.take(old.clone(), &[Scope::Global], &control.name, 0);
+    let old = control.lacking(with(&edge, &edge.scopes, 0), &gossip::Exchange::default());
+    edge.take(with(&control, &edge.scopes, 0), old.clone());
     assert!(edge.find(Kind::CLUSTER, &Scope::Global, "a").is_some());
     control.publish_desired(1, vec![desired("a", 2, None)], 0).unwrap();
     exchange(&edge, &control, 0, || false);
     assert!(edge.find(Kind::CLUSTER, &Scope::Global, "a").is_none());
-    edge.take(old, &[Scope::Global], &control.name, 0);
+    edge.take(with(&control, &edge.scopes, 0), old);
     assert!(edge.find(Kind::CLUSTER, &Scope::Global, "a").is_none());
     assert_eq!(edge.desired_version(&Scope::Global), (1, 2));
 }

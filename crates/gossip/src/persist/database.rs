@@ -1,8 +1,10 @@
-//! The database file: three redb tables.
+//! The database file: four redb tables.
 
 use crate::core::{Dirty, DiskId, Persisted};
 use crate::exchange::log_id;
 use crate::records::{LogId, Watermark};
+use crate::scope::Scope;
+use atoll_model::Kind;
 use atoll_wire::Message;
 use atoll_wire::record::{RecordCertificate, SignedRecord};
 use redb::{ReadableDatabase, ReadableTable, TableDefinition, TableError};
@@ -12,6 +14,9 @@ use std::path::Path;
 const RECORDS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("records 1");
 const LOGS: TableDefinition<'_, &[u8], (u64, u64, u64, bool)> = TableDefinition::new("logs 1");
 const CERTIFICATES: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("certificates 1");
+/// By kind, scope and key: the record that readers see in place of a withheld change. Version 1 has no such table.
+const WITHHELD: TableDefinition<'_, WithheldKey, Option<&[u8]>> = TableDefinition::new("withheld 1");
+type WithheldKey = (u32, &'static str, &'static str);
 /// The page cache is small, since the file is read once at the start and rarely written.
 const CACHE_BYTES: usize = 2 << 20;
 /// How many records are read before they are passed on.
@@ -64,6 +69,14 @@ impl Database {
         for row in table.iter().map_err(damaged)? {
             let (_, value) = row.map_err(damaged)?;
             kept.certificates.extend(RecordCertificate::decode(value.value()).ok());
+        }
+        if let Ok(table) = transaction.open_table(WITHHELD) {
+            for row in table.iter().map_err(damaged)? {
+                let (id, shown) = row.map_err(damaged)?;
+                let (kind, scope, key) = id.value();
+                let id = (Kind(kind), Scope::parse(scope).map_err(damaged)?, key.into());
+                kept.withheld.push((id, shown.value().and_then(|bytes| SignedRecord::decode(bytes).ok())));
+            }
         }
         // Only checks that the records can be read. Keeping them would take more memory than their final form.
         let table = transaction.open_table(RECORDS).map_err(damaged)?;
@@ -120,6 +133,7 @@ impl Database {
         if anew {
             transaction.delete_table(RECORDS)?;
             transaction.delete_table(LOGS)?;
+            transaction.delete_table(WITHHELD)?;
             transaction.delete_table(CERTIFICATES)?;
         }
         {
@@ -128,7 +142,7 @@ impl Database {
                 let key = record_key(id);
                 match record {
                     Some(record) => {
-                        drop(table.insert(key.as_slice(), record.proof.signed().encode_to_vec().as_slice())?)
+                        drop(table.insert(key.as_slice(), record.signed().encode_to_vec().as_slice())?)
                     }
                     None => drop(table.remove(key.as_slice())?),
                 }
@@ -154,9 +168,24 @@ impl Database {
                 }
             }
         }
+        write_withheld(&transaction, dirty)?;
         transaction.commit()?;
         Ok(())
     }
+}
+
+fn write_withheld(transaction: &redb::WriteTransaction, dirty: &Dirty) -> Result<(), redb::Error> {
+    let mut table = transaction.open_table(WITHHELD)?;
+    for ((kind, scope, key), withheld) in &dirty.withheld {
+        let key = (kind.0, scope.as_str(), &**key);
+        match withheld {
+            Some(shown) => {
+                drop(table.insert(key, shown.as_ref().map(|one| one.signed().encode_to_vec()).as_deref())?)
+            }
+            None => drop(table.remove(key)?),
+        }
+    }
+    Ok(())
 }
 
 fn opening(why: redb::DatabaseError) -> Error {

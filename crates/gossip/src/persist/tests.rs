@@ -18,6 +18,15 @@ fn count(disk: &Disk) -> usize {
     count
 }
 
+/// The node after it has written all to disk, and has started again.
+pub(crate) fn restarted(node: &TestNode, core: &Core) -> Core {
+    let dir = TempDir::new().unwrap();
+    assert!(Disk::open(dir.path(), stats(), 0).0.write(core));
+    let ((disk, kept), again) = (Disk::open(dir.path(), stats(), 0), core_for(node, Limits::default(), 1));
+    again.restore(kept, |each| disk.read_records(each), 0);
+    again
+}
+
 fn filled(node: &TestNode) -> Core {
     let core = core_for(node, Limits::default(), 1);
     core.publish(Kind::NODE, &Scope::Global, "ctl", Bytes::from_static(b"facts"));

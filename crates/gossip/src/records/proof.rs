@@ -1,10 +1,18 @@
-//! The proof that a record comes from its owner. It is stored compactly, since an edge holds some hundred thousand of
-//! them.
+//! A record with the proof that it comes from its owner. It is stored as the signed bytes and little else, since an
+//! edge holds some hundred thousand of them.
 
+use super::LogId;
+use super::seal::Sealing;
 use crate::batch::Hash;
-use atoll_wire::record::SignedRecord;
-use bytes::Bytes;
+use crate::scope::{CONTROL_OWNER, Entry, Owner, Scope};
+use crate::signers::RecordSigner;
+use atoll_model::Kind;
+use atoll_wire::Message;
+use atoll_wire::record::{Record, SignedRecord};
 use std::sync::Arc;
+
+/// The hashes at the start of a path that each record stores itself. Four neighboring leaves share the rest.
+const OWN_HASHES: usize = 2;
 
 /// What all records under one signature share.
 #[derive(Debug, PartialEq, Eq)]
@@ -12,16 +20,6 @@ pub(crate) struct Batch {
     pub(crate) signer: Hash,
     pub(crate) leaf_count: u32,
     pub(crate) signature: [u8; 64],
-}
-
-/// The signed bytes of a record, with the hash path to the batch's signature.
-#[derive(Debug)]
-pub(crate) struct Proof {
-    pub(crate) record: Bytes,
-    pub(crate) batch: Arc<Batch>,
-    pub(crate) leaf_index: u32,
-    /// Hashes of 32 bytes each, from the leaf's sibling up.
-    pub(crate) path: Box<[u8]>,
 }
 
 impl Batch {
@@ -35,22 +33,150 @@ impl Batch {
     }
 }
 
-impl Proof {
-    /// Creates the proof of a record in this batch.
-    pub(crate) fn new(signed: SignedRecord, batch: Arc<Batch>) -> Self {
-        let SignedRecord { record, leaf_index, path, .. } = signed;
-        Self { record, batch, leaf_index, path: path.concat().into() }
+/// What neighboring records of a batch share.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Branch {
+    batch: Arc<Batch>,
+    signer: Arc<RecordSigner>,
+    epoch: u64,
+    written_ms: u64,
+    /// The upper part of their paths.
+    path: Box<[u8]>,
+}
+
+/// Finds the branches that records have in common, among those that are read together.
+#[derive(Debug, Default)]
+pub(crate) struct Branches(std::collections::HashMap<(usize, u32), Arc<Branch>>);
+
+/// A record that was verified, or that this node has signed.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Proven {
+    /// The signed bytes, then the lower part of the path: hashes of 32 bytes each, from the leaf's sibling up.
+    bytes: Box<[u8]>,
+    branch: Arc<Branch>,
+    pub(crate) version: u64,
+    pub(crate) kind: Kind,
+    record_len: u32,
+    key_at: u32,
+    key_len: u16,
+    leaf_index: u8,
+    pub(crate) deleted: bool,
+}
+
+impl Branches {
+    /// Stores a record that `signed` encodes, and whose size, authority and place in `batch` were checked.
+    pub(crate) fn store(
+        &mut self,
+        record: &Record,
+        signed: &SignedRecord,
+        batch: Arc<Batch>,
+        signer: &Arc<RecordSigner>,
+    ) -> Arc<Proven> {
+        let (lower, upper) = signed.path.split_at(signed.path.len().min(OWN_HASHES));
+        let place = (Arc::as_ptr(&batch).addr(), signed.leaf_index >> OWN_HASHES);
+        let Record { epoch, written_ms, version, deleted, .. } = *record;
+        let branch =
+            Branch { batch, signer: Arc::clone(signer), epoch, written_ms, path: upper.concat().into() };
+        let branch = match self.0.get(&place).filter(|known| ***known == branch) {
+            Some(known) => Arc::clone(known),
+            None => Arc::clone(self.0.entry(place).insert_entry(Arc::new(branch)).get()),
+        };
+        let key = record.key.as_bytes();
+        let key_at = signed.record.windows(key.len().max(1)).position(|bytes| bytes == key);
+        Arc::new(Proven {
+            bytes: [&signed.record[..], &lower.concat()].concat().into(),
+            branch,
+            version,
+            kind: Kind(record.kind),
+            record_len: signed.record.len() as u32,
+            key_at: key_at.unwrap_or(0) as u32,
+            key_len: key.len() as u16,
+            leaf_index: signed.leaf_index as u8,
+            deleted,
+        })
+    }
+}
+
+impl Proven {
+    fn record(&self) -> &[u8] {
+        &self.bytes[..self.record_len as usize]
+    }
+
+    pub(crate) fn key(&self) -> &[u8] {
+        &self.bytes[self.key_at as usize..][..self.key_len.into()]
+    }
+
+    pub(crate) fn epoch(&self) -> u64 {
+        self.branch.epoch
+    }
+
+    pub(crate) fn written_ms(&self) -> u64 {
+        self.branch.written_ms
+    }
+
+    /// The fingerprint of the signer's certificate.
+    pub(crate) fn signed_by(&self) -> &Hash {
+        &self.branch.batch.signer
+    }
+
+    pub(crate) fn sealing(&self) -> Sealing {
+        Sealing::read(self.record())
+    }
+
+    /// The approximate size on the wire.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.len() + self.branch.path.len() + 120
+    }
+
+    fn decode(&self) -> (LogId, Record) {
+        let record = Record::decode(self.record()).expect("it was decoded before it was stored");
+        let scope = Scope::parse(&record.scope).expect("its authority was checked");
+        let owner = if record.owner == CONTROL_OWNER {
+            Owner::Control
+        } else {
+            Owner::Node(self.branch.signer.node.clone())
+        };
+        (LogId { owner, scope }, record)
+    }
+
+    pub(crate) fn log(&self) -> LogId {
+        self.decode().0
+    }
+
+    /// The form for readers.
+    pub(crate) fn entry(&self) -> Arc<Entry> {
+        let (LogId { owner, scope }, Record { key, epoch, version, deleted, body, written_ms, .. }) =
+            self.decode();
+        let (kind, signer) = (self.kind, Arc::clone(&self.branch.signer));
+        Arc::new(Entry {
+            owner,
+            kind,
+            scope,
+            key: key.into(),
+            epoch,
+            version,
+            deleted,
+            body,
+            signer,
+            written_ms,
+        })
     }
 
     /// The form for the wire and the disk.
     pub(crate) fn signed(&self) -> SignedRecord {
+        let Branch { batch, path: upper, .. } = &*self.branch;
+        let (record, lower) = self.bytes.split_at(self.record_len as usize);
         SignedRecord {
-            record: self.record.clone(),
-            signer: self.batch.signer.to_vec(),
-            leaf_index: self.leaf_index,
-            leaf_count: self.batch.leaf_count,
-            path: self.path.chunks(size_of::<Hash>()).map(<[u8]>::to_vec).collect(),
-            signature: self.batch.signature.to_vec(),
+            record: record.to_vec().into(),
+            signer: batch.signer.to_vec(),
+            leaf_index: self.leaf_index.into(),
+            leaf_count: batch.leaf_count,
+            path: [lower, upper]
+                .iter()
+                .flat_map(|part| part.chunks(size_of::<Hash>()))
+                .map(<[u8]>::to_vec)
+                .collect(),
+            signature: batch.signature.to_vec(),
         }
     }
 }

@@ -1,52 +1,49 @@
-//! All logs of a node, the view of their readers, and the exchange between two stores.
+//! All logs of a node, and the exchange between two stores.
 
-use super::log::{Insertion, Log};
-use super::{Limits, LogId, Verified, Watermark};
+use super::buckets::{Buckets, bucket_of};
+use super::log::Log;
+use super::seal::{Item, Seal};
+use super::transfer::{Parts, Transfer};
+use super::{Applied, Delta, Limits, LogId, Verified, Watermark};
 use crate::authority::Rejection;
-use crate::scope::{Entry, Owner, Scope};
-use atoll_model::Kind;
+use crate::scope::{Owner, Scope};
+use atoll_model::{Kind, NodeName, Writer};
+use rpds::RedBlackTreeMapSync;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
 
 /// The highest valid version, and the maximum by which one may be ahead of the held ones: decades of writing.
 const VERSION_MAX: u64 = 1 << 62;
 const VERSION_JUMP_MAX: u64 = 1 << 40;
 
-/// A part of a log that one store sends to another.
-#[derive(Debug, Clone)]
-pub(crate) struct Delta {
-    pub(crate) log: LogId,
-    pub(crate) epoch: u64,
-    pub(crate) after: u64,
-    pub(crate) reset: bool,
-    pub(crate) floor: u64,
-    pub(crate) more: bool,
-    pub(crate) records: Vec<Verified>,
+/// The logs that an exchange is about.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Selection<'a> {
+    pub(crate) scopes: &'a [Scope],
+    /// Empty: all of them.
+    pub(crate) buckets: &'a [u8],
 }
 
-/// The result of applying a delta or own records.
-#[derive(Debug, Default)]
-pub(crate) struct Applied {
-    /// Changes for readers, in order.
-    pub(crate) changes: Vec<Arc<Entry>>,
-    /// Records that were added and must be written to disk.
-    pub(crate) kept: Vec<Verified>,
-    /// Entries that were removed.
-    pub(crate) dropped: Vec<Arc<Entry>>,
-    /// Why records were rejected.
-    pub(crate) refused: Vec<Rejection>,
-    /// Whether a log's position (epoch, watermark, floor) has changed.
-    pub(crate) moved: bool,
+impl Selection<'_> {
+    fn has_bucket(&self, bucket: u8) -> bool {
+        self.buckets.is_empty() || self.buckets.contains(&bucket)
+    }
 }
 
-type EntryId = (Scope, Arc<str>, Owner);
+/// The logs of one scope.
+#[derive(Debug, Clone, Default)]
+struct Logs {
+    /// Copies of a persistent map share what they have in common: thousands of nodes fit into one simulation.
+    by_bucket: BTreeMap<u8, RedBlackTreeMapSync<LogId, Log>>,
+    buckets: Buckets,
+    len: usize,
+}
 
 /// All records that a node holds.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Store {
-    logs: BTreeMap<LogId, Log>,
-    /// The view of readers: live entries only.
-    live: HashMap<Kind, BTreeMap<EntryId, Arc<Entry>>>,
+    scopes: BTreeMap<Scope, Logs>,
+    transfers: BTreeMap<LogId, Transfer>,
+    records: usize,
     limits: Limits,
 }
 
@@ -55,203 +52,323 @@ impl Store {
         Self { limits, ..Self::default() }
     }
 
-    pub(crate) fn entries(&self, kind: Kind) -> impl Iterator<Item = &Arc<Entry>> {
-        self.live.get(&kind).into_iter().flat_map(BTreeMap::values)
+    pub(crate) fn log(&self, id: &LogId) -> Option<&Log> {
+        self.scopes.get(&id.scope)?.by_bucket.get(&bucket_of(&id.owner))?.get(id)
     }
 
-    pub(crate) fn find(&self, kind: Kind, scope: &Scope, key: &str) -> Option<&Arc<Entry>> {
-        let of_kind = self.live.get(&kind)?;
-        // `Control` is the greatest owner, so the last entry up to here has this key, if any entry does.
-        let from: EntryId = (scope.clone(), Arc::from(key), Owner::Control);
-        let last = of_kind.range(..=from).next_back().map(|(_, entry)| entry);
-        last.filter(|entry| entry.scope == *scope && &*entry.key == key)
+    pub(crate) fn logs(&self) -> impl Iterator<Item = (&LogId, &Log)> {
+        self.scopes.values().flat_map(|logs| logs.by_bucket.values()).flatten()
+    }
+
+    fn selected<'a>(&'a self, selection: Selection<'a>) -> impl Iterator<Item = (&'a LogId, &'a Log)> {
+        let scopes = selection.scopes.iter().filter_map(|scope| self.scopes.get(scope));
+        let buckets = scopes.flat_map(|logs| &logs.by_bucket);
+        buckets.filter(move |(bucket, _)| selection.has_bucket(**bucket)).flat_map(|(_, logs)| logs)
+    }
+
+    /// The live records of a kind, log by log.
+    pub(crate) fn live(&self, kind: Kind) -> impl Iterator<Item = &Verified> {
+        self.logs().flat_map(move |(_, log)| log.live(kind))
+    }
+
+    /// Finds a live record. For kinds that nodes write, this looks at each log of the scope.
+    pub(crate) fn find(&self, kind: Kind, scope: &Scope, key: &str) -> Option<&Verified> {
+        let is_live = |record: &&Verified| !record.deleted;
+        if kind.writer() == Some(Writer::Control) {
+            self.held(&LogId::desired(scope), kind, key).filter(is_live)
+        } else {
+            let logs = self.scopes.get(scope)?.by_bucket.values().flatten();
+            logs.filter_map(|(_, log)| log.find(kind, key)).find(is_live)
+        }
     }
 
     /// The log's watermark in this store.
     pub(crate) fn watermark(&self, log: &LogId) -> Option<Watermark> {
-        self.logs.get(log).map(Log::watermark)
+        self.log(log).map(Log::watermark)
     }
 
-    pub(crate) fn held(&self, log: &LogId, kind: Kind, key: &Arc<str>) -> Option<&Verified> {
-        self.logs.get(log)?.find(kind, key)
-    }
-
-    pub(crate) fn logs(&self) -> impl Iterator<Item = (&LogId, &Log)> {
-        self.logs.iter()
+    pub(crate) fn held(&self, log: &LogId, kind: Kind, key: &str) -> Option<&Verified> {
+        self.log(log)?.find(kind, key)
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = &Verified> {
-        self.logs.values().flat_map(Log::records)
+        self.logs().flat_map(|(_, log)| log.records())
+    }
+
+    /// The records of transfers that are not complete yet.
+    pub(crate) fn arriving(&self) -> impl Iterator<Item = &Verified> {
+        self.transfers.values().flat_map(Transfer::records)
+    }
+
+    /// Whether a peer is in the midst of sending the log.
+    pub(crate) fn is_arriving(&self, log: &LogId, now_ms: u64) -> bool {
+        self.transfers.get(log).is_some_and(|transfer| transfer.is_under_way(now_ms))
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.logs.values().map(Log::len).sum()
+        self.records
     }
 
-    /// The watermarks of all logs in the scopes.
-    pub(crate) fn digest(&self, scopes: &[Scope]) -> Vec<(LogId, Watermark)> {
-        let wanted = self.logs.iter().filter(|(id, _)| scopes.contains(&id.scope));
-        wanted.map(|(id, log)| (id.clone(), log.watermark())).collect()
+    /// The hashes over a scope's watermarks, and how many logs it has.
+    pub(crate) fn buckets(&self, scope: &Scope) -> Option<(&Buckets, usize)> {
+        self.scopes.get(scope).map(|logs| (&logs.buckets, logs.len))
     }
 
-    /// Collects what a node with this digest lacks in the scopes, up to about `budget` bytes. Returns true if there is
-    /// more.
+    /// The watermarks from which a peer is to send, sorted by log.
+    pub(crate) fn digest(
+        &self,
+        selection: Selection<'_>,
+        peer: &NodeName,
+        now_ms: u64,
+    ) -> Vec<(LogId, Watermark)> {
+        let mut digest: BTreeMap<&LogId, Watermark> =
+            self.selected(selection).map(|(id, log)| (id, log.watermark())).collect();
+        for (id, transfer) in &self.transfers {
+            if selection.scopes.contains(&id.scope) && selection.has_bucket(bucket_of(&id.owner)) {
+                digest.extend(transfer.watermark_for(peer, now_ms).map(|mark| (id, mark)));
+            }
+        }
+        digest.into_iter().map(|(id, mark)| (id.clone(), mark)).collect()
+    }
+
+    /// Collects what a node with this digest lacks, up to about `budget` bytes. Returns true if there is more.
     pub(crate) fn deltas(
         &self,
         theirs: &[(LogId, Watermark)],
-        scopes: &[Scope],
+        selection: Selection<'_>,
         budget: usize,
     ) -> (Vec<Delta>, bool) {
         let theirs: HashMap<&LogId, Watermark> = theirs.iter().map(|(id, mark)| (id, *mark)).collect();
-        let mut deltas = Vec::new();
-        let mut left = budget;
-        let mut more = false;
-        for (id, log) in self.logs.iter().filter(|(id, _)| scopes.contains(&id.scope)) {
-            if left == 0 {
-                return (deltas, true);
-            }
-            let Some((delta, bytes)) = delta_of(id, log, theirs.get(id).copied(), left) else { continue };
-            left = left.saturating_sub(bytes);
-            more |= delta.more;
-            deltas.push(delta);
-        }
-        (deltas, more)
+        // Desired state comes last: it may be long, and nodes' records say whether it may be applied.
+        let (desired, of_nodes): (Vec<_>, Vec<_>) =
+            self.selected(selection).partition(|(id, _)| id.owner == Owner::Control);
+        let logs = of_nodes.into_iter().chain(desired);
+        deltas_of(logs.map(|(id, log)| (id, log, theirs.get(id).copied().unwrap_or_default())), budget)
     }
 
-    /// Applies a delta from another store.
-    pub(crate) fn apply(&mut self, delta: Delta, now_ms: u64) -> Applied {
-        let mut applied = Applied::default();
-        let Some(log) = admit(&mut self.logs, &self.limits, &delta, &mut applied) else { return applied };
-        let mark_before = log.watermark();
-        for record in delta.records {
-            let entry = &record.entry;
-            if entry.version <= mark_before.version {
-                applied.refused.push(Rejection::Outdated);
-                continue;
-            }
-            if jumps(log.watermark().version, entry.version) {
-                applied.refused.push(Rejection::Jump);
-                continue;
-            }
-            if entry.version <= log.watermark().floor {
-                log.lower_floor(delta.floor);
-            }
-            take(log, record, &self.limits, now_ms, &mut applied);
+    /// Collects what these logs have gained since these watermarks, as [`Self::deltas`] does.
+    pub(crate) fn deltas_since<'a>(
+        &'a self,
+        marks: impl Iterator<Item = (&'a LogId, Watermark)>,
+        budget: usize,
+    ) -> (Vec<Delta>, bool) {
+        deltas_of(marks.filter_map(|(id, mark)| Some((id, self.log(id)?, mark))), budget)
+    }
+
+    /// The version up to which the log is held, so that a peer's records need not be read.
+    pub(crate) fn known_upto(&self, log: &LogId, epoch: u64, peer: &NodeName) -> u64 {
+        if self.transfers.get(log).is_some_and(|transfer| transfer.is_from(peer)) {
+            return 0;
         }
-        if !delta.more {
-            let dropped = log.end_resync();
-            applied.changes.extend(dropped.iter().cloned());
-            applied.dropped.extend(dropped);
+        self.watermark(log).filter(|mark| mark.epoch == epoch).map_or(0, |mark| mark.version)
+    }
+
+    /// Applies a delta from another store. Nothing changes before its last part has arrived and fits the seal.
+    pub(crate) fn apply(&mut self, delta: Delta, from: &NodeName, now_ms: u64) -> Applied {
+        let (id, more) = (delta.log.clone(), delta.more);
+        let mut parts = match self.admit(&delta, from, now_ms) {
+            Ok(parts) => parts,
+            Err(applied) => return *applied,
+        };
+        let anew = Parts::new(&delta, true);
+        // A late copy of an earlier answer does not end the transfer.
+        let is_late = delta.records.last().map_or(delta.after, |last| last.version) < parts.upto();
+        if !parts.add(delta, &self.limits) {
+            self.transfer(&id, from, now_ms).into_iter().for_each(|transfer| transfer.fail(now_ms));
+            return Applied::refusing(Rejection::Quota);
         }
-        applied.moved |= log.watermark() != mark_before;
-        self.show(&applied.changes);
-        applied
+        if more || is_late {
+            let kept = self.transfer(&id, from, now_ms).map(|transfer| transfer.suspend(parts, now_ms));
+            return Applied { lacks: kept.is_some(), ..Applied::default() };
+        }
+        let replaces = parts.replaces;
+        match self.commit(&id, parts, now_ms) {
+            Ok(applied) => {
+                self.transfers.remove(&id);
+                applied
+            }
+            // The owner may have lost records that this node has, so the peer is asked once for all of the log.
+            Err(Rejection::Seal) if !replaces => {
+                let asked = self.transfer(&id, from, now_ms).map(|transfer| transfer.suspend(anew, now_ms));
+                Applied { lacks: asked.is_some(), ..Applied::default() }
+            }
+            Err(Rejection::Outdated) => Applied::refusing(Rejection::Outdated),
+            Err(refusal) => {
+                self.transfer(&id, from, now_ms).into_iter().for_each(|transfer| transfer.fail(now_ms));
+                Applied::refusing(refusal)
+            }
+        }
+    }
+
+    /// Finds the parts to which a delta belongs, or begins new ones.
+    fn admit(&mut self, delta: &Delta, from: &NodeName, now_ms: u64) -> Result<Parts, Box<Applied>> {
+        let refuse = |refusal| Err(Box::new(Applied::refusing(refusal)));
+        if !delta.is_well_formed() {
+            return refuse(Rejection::Malformed);
+        }
+        let held = self.watermark(&delta.log);
+        let mark = held.unwrap_or_default();
+        let newest = delta.records.last().map_or(0, |record| record.version);
+        if delta.epoch < mark.epoch {
+            return refuse(Rejection::Outdated);
+        }
+        if jumps(if delta.epoch == mark.epoch { mark.version } else { 0 }, newest) {
+            return refuse(Rejection::Jump);
+        }
+        if let Some(transfer) = self.transfers.get_mut(&delta.log) {
+            if transfer.shuns(from, now_ms) {
+                return Err(Box::default());
+            }
+            if let Some(parts) = transfer.resume(from, delta) {
+                return Ok(parts);
+            }
+        }
+        // An epoch is trusted only with a record that its owner signed, like a watermark.
+        if delta.records.is_empty() {
+            return Err(Box::default());
+        }
+        if held.is_none() && self.is_full() {
+            return refuse(Rejection::Quota);
+        }
+        let needs_all = delta.epoch > mark.epoch || mark.version == 0 || mark.is_behind(delta.floor);
+        match delta.after {
+            0 => Ok(Parts::new(delta, needs_all || !delta.more)),
+            after if after <= mark.version && !needs_all => Ok(Parts::new(delta, false)),
+            _ => Err(Box::new(Applied { lacks: true, ..Applied::refusing(Rejection::Outdated) })),
+        }
+    }
+
+    /// The log's transfer from this peer; `None` while another peer has its turn.
+    fn transfer(&mut self, id: &LogId, from: &NodeName, now_ms: u64) -> Option<&mut Transfer> {
+        let transfer = self.transfers.entry(id.clone()).or_insert_with(|| Transfer::new(from, now_ms));
+        if !transfer.is_from(from) && !transfer.is_under_way(now_ms) {
+            *transfer = Transfer::new(from, now_ms);
+        }
+        transfer.is_from(from).then_some(transfer)
+    }
+
+    fn commit(&mut self, id: &LogId, parts: Parts, now_ms: u64) -> Result<Applied, Rejection> {
+        let is_newer = self.log(id).map_or(parts.replaces, |log| log.is_before((parts.epoch, parts.upto())));
+        if !is_newer || parts.records.is_empty() {
+            return Err(Rejection::Outdated);
+        }
+        let Parts { epoch, floor, replaces, records, .. } = parts;
+        if replaces && !Log::default().is_continued_by(&records) {
+            return Err(Rejection::Seal);
+        }
+        let (applied, moved_from) = self.change(id, |log, limits| match replaces {
+            true => Ok(log.replace((epoch, floor), records, limits, now_ms)),
+            false if log.is_continued_by(&records) => Ok(log.extend(records, limits, now_ms)),
+            false => Err(Rejection::Seal),
+        });
+        applied.map(|applied| Applied { moved_from, ..applied })
+    }
+
+    /// Changes a log, which is created if need be. Also returns the watermark from before, if it has moved.
+    fn change<T>(
+        &mut self,
+        id: &LogId,
+        change: impl FnOnce(&mut Log, &Limits) -> T,
+    ) -> (T, Option<Watermark>) {
+        let logs = self.scopes.entry(id.scope.clone()).or_default();
+        let of_bucket = logs.by_bucket.entry(bucket_of(&id.owner)).or_default();
+        let run = |log: &mut Log, before: Option<Watermark>| {
+            self.records -= log.len();
+            let result = change(log, &self.limits);
+            self.records += log.len();
+            let after = Some(log.watermark());
+            logs.buckets.update(&id.owner, before, after);
+            (result, (before != after).then(|| before.unwrap_or_default()))
+        };
+        if let Some(log) = of_bucket.get_mut(id) {
+            return run(log, Some(log.watermark()));
+        }
+        let mut log = Log::default();
+        let result = run(&mut log, None);
+        of_bucket.insert_mut(id.clone(), log);
+        logs.len += 1;
+        result
+    }
+
+    fn is_full(&self) -> bool {
+        self.scopes.values().map(|logs| logs.len).sum::<usize>() + self.transfers.len() >= self.limits.logs
+    }
+
+    /// The seal that a log will have after [`Self::write`] of these records.
+    pub(crate) fn seal_after<'a>(
+        &mut self,
+        id: &LogId,
+        epoch: u64,
+        items: impl Iterator<Item = Item<'a>>,
+    ) -> Seal {
+        if self.watermark(id).is_some_and(|mark| mark.epoch == epoch) {
+            self.change(id, |log, _| log.seal_with(items)).0
+        } else {
+            Log::default().seal_with(items)
+        }
     }
 
     /// Applies records that this node signed itself. All must belong to one log and epoch, in ascending order of
     /// versions. A new epoch replaces everything in the log.
     pub(crate) fn write(&mut self, id: &LogId, epoch: u64, records: Vec<Verified>, now_ms: u64) -> Applied {
-        let mut applied = Applied::default();
-        if !self.logs.contains_key(id) && self.logs.len() >= self.limits.logs {
-            applied.refused.extend(records.iter().map(|_| Rejection::Quota));
-            return applied;
+        let held = self.watermark(id);
+        match held {
+            None if self.is_full() => return Applied::refusing(Rejection::Quota),
+            Some(mark) if epoch < mark.epoch => return Applied::refusing(Rejection::Outdated),
+            _ => {}
         }
-        let log = self.logs.entry(id.clone()).or_insert_with(|| Log::new(epoch));
-        let fresh = log.len() == 0 && log.watermark().version == 0;
-        if epoch < log.watermark().epoch {
-            applied.refused.extend(records.iter().map(|_| Rejection::Outdated));
-            return applied;
-        }
-        let replaces = epoch > log.watermark().epoch;
-        if replaces {
-            log.begin_resync(epoch, 0);
-        }
-        let mark_before = log.watermark();
-        for record in records {
-            if record.entry.version <= mark_before.version {
-                applied.refused.push(Rejection::Outdated);
-                continue;
-            }
-            take(log, record, &self.limits, now_ms, &mut applied);
-        }
-        if fresh && id.owner == Owner::Control {
-            // Deletions from before this were never held here.
-            log.raise_floor(log.watermark().version);
-        }
-        if replaces {
-            let dropped = log.end_resync();
-            applied.changes.extend(dropped.iter().cloned());
-            applied.dropped.extend(dropped);
-        }
-        applied.moved = log.watermark() != mark_before || !applied.kept.is_empty();
-        self.show(&applied.changes);
-        applied
+        // Control's deletions from before its first write were never held here.
+        let floor = if held.is_none() && id.owner == Owner::Control { u64::MAX } else { 0 };
+        let (applied, moved_from) = self.change(id, |log, limits| match held {
+            Some(mark) if mark.epoch == epoch => log.extend(records, limits, now_ms),
+            _ => log.replace((epoch, floor), records, limits, now_ms),
+        });
+        Applied { moved_from, ..applied }
     }
 
     /// Begins to restore a log from disk.
     pub(crate) fn begin_restore(&mut self, id: &LogId, mark: Watermark) {
-        let log = self.logs.entry(id.clone()).or_insert_with(|| Log::new(mark.epoch));
-        log.raise_floor(mark.floor);
+        self.change(id, |log, _| *log = Log::restoring(mark));
     }
 
     /// Restores one of its records, which was verified again.
-    pub(crate) fn restore_record(&mut self, record: Verified, now_ms: u64) {
-        let entry = &record.entry;
-        let id = LogId { owner: entry.owner.clone(), scope: entry.scope.clone() };
-        let log = self.logs.get_mut(&id).filter(|log| log.watermark().epoch == entry.epoch);
-        let Some(log) = log else { return };
-        let mut applied = Applied::default();
-        take(log, record, &self.limits, now_ms, &mut applied);
-        self.show(&applied.changes);
+    pub(crate) fn restore_record(&mut self, record: &Verified, now_ms: u64) {
+        let id = record.log();
+        if self.watermark(&id).is_some_and(|mark| mark.epoch == record.epoch()) {
+            let _noticed_at_the_end = self.change(&id, |log, limits| log.insert(record, limits, now_ms));
+        }
     }
 
-    /// Ends the restoration. If some records could not be read, the log is requested again.
+    /// Ends the restoration. If some records are missing, the log is requested again.
     pub(crate) fn end_restore(&mut self, id: &LogId, mark: Watermark, whole: bool) {
-        let Some(log) = self.logs.get_mut(id) else { return };
-        if whole {
-            log.advance(mark.version);
-        }
-        if mark.resyncing || !whole {
-            log.begin_resync(mark.epoch, 0);
-        }
+        self.change(id, |log, _| log.restored(mark, whole));
     }
 
     /// Drops an owner's records from epochs below `before`.
     pub(crate) fn forget(&mut self, owner: &Owner, before: u64) -> Vec<(LogId, Applied)> {
-        let of_owner =
-            self.logs.iter().filter(|(id, log)| id.owner == *owner && log.watermark().epoch < before);
-        let ids: Vec<LogId> = of_owner.map(|(id, _)| id.clone()).collect();
         let mut forgotten = Vec::new();
-        for id in ids {
-            let Some(log) = self.logs.remove(&id) else { continue };
-            let dropped: Vec<Arc<Entry>> =
-                log.records().map(|record| Arc::new(record.entry.dropped())).collect();
-            self.show(&dropped);
-            forgotten
-                .push((id, Applied { changes: dropped.clone(), dropped, moved: true, ..Applied::default() }));
+        for (scope, logs) in &mut self.scopes {
+            let id = LogId { owner: owner.clone(), scope: scope.clone() };
+            let Some(of_bucket) = logs.by_bucket.get_mut(&bucket_of(owner)) else { continue };
+            let Some(log) = of_bucket.get(&id).filter(|log| log.watermark().epoch < before) else { continue };
+            let mut applied = Applied { moved_from: Some(log.watermark()), ..Applied::default() };
+            log.records().for_each(|record| applied.lose(record));
+            logs.buckets.update(owner, applied.moved_from, None);
+            logs.len -= 1;
+            self.records -= log.len();
+            of_bucket.remove_mut(&id);
+            self.transfers.remove(&id);
+            forgotten.push((id, applied));
         }
         forgotten
     }
 
-    /// Removes old deletions and returns their entries.
-    pub(crate) fn collect(&mut self, now_ms: u64) -> Vec<Arc<Entry>> {
-        let collected = self.logs.values_mut().flat_map(|log| log.collect(&self.limits, now_ms));
-        collected.map(|record| record.entry).collect()
-    }
-
-    fn show(&mut self, changes: &[Arc<Entry>]) {
-        for entry in changes {
-            let id = (entry.scope.clone(), Arc::clone(&entry.key), entry.owner.clone());
-            let of_kind = self.live.entry(entry.kind).or_default();
-            if entry.deleted {
-                of_kind.remove(&id);
-                if of_kind.is_empty() {
-                    self.live.remove(&entry.kind);
-                }
-            } else {
-                of_kind.insert(id, Arc::clone(entry));
-            }
-        }
+    /// Removes old deletions and returns them. Gives up transfers that have stalled.
+    pub(crate) fn collect(&mut self, now_ms: u64) -> Vec<Verified> {
+        self.transfers.retain(|_, transfer| !transfer.is_over(now_ms));
+        let due = self.logs().filter(|(_, log)| log.collectable(&self.limits, now_ms).is_some());
+        let due: Vec<LogId> = due.map(|(id, _)| id.clone()).collect();
+        due.iter().flat_map(|id| self.change(id, |log, limits| log.collect(limits, now_ms)).0).collect()
     }
 }
 
@@ -261,78 +378,35 @@ fn jumps(held: u64, version: u64) -> bool {
     version > VERSION_MAX || held > 0 && version.saturating_sub(held) > VERSION_JUMP_MAX
 }
 
-/// Finds the log for a delta. Begins a reset if the delta asks for one with good reason.
-fn admit<'a>(
-    logs: &'a mut BTreeMap<LogId, Log>,
-    limits: &Limits,
-    delta: &Delta,
-    applied: &mut Applied,
-) -> Option<&'a mut Log> {
-    let fits = |record: &Verified| {
-        let entry = &record.entry;
-        entry.owner == delta.log.owner
-            && entry.scope == delta.log.scope
-            && entry.epoch == delta.epoch
-            && entry.version > delta.after
-    };
-    let ascending = delta.records.is_sorted_by_key(|record| record.entry.version);
-    if !ascending || !delta.records.iter().all(fits) {
-        applied.refused.push(Rejection::Malformed);
-        return None;
+fn deltas_of<'a>(
+    logs: impl Iterator<Item = (&'a LogId, &'a Log, Watermark)>,
+    mut budget: usize,
+) -> (Vec<Delta>, bool) {
+    let mut deltas = Vec::new();
+    let mut more = false;
+    for (id, log, theirs) in logs {
+        if budget == 0 {
+            return (deltas, true);
+        }
+        let Some((delta, bytes)) = delta_of(id, log, theirs, budget) else { continue };
+        budget = budget.saturating_sub(bytes);
+        more |= delta.more;
+        deltas.push(delta);
     }
-    let known = logs.contains_key(&delta.log);
-    // An epoch is trusted only with a record that its owner signed, like a watermark.
-    if delta.records.is_empty() && (!known || logs.get(&delta.log)?.watermark().epoch != delta.epoch) {
-        return None;
-    }
-    if !known && logs.len() >= limits.logs {
-        applied.refused.push(Rejection::Quota);
-        return None;
-    }
-    let mark = logs.get(&delta.log).map(Log::watermark).unwrap_or_default();
-    let newer = delta.epoch > mark.epoch || !known;
-    if delta.epoch < mark.epoch || (newer && delta.after != 0) || (delta.after > mark.version && !newer) {
-        applied.refused.push(Rejection::Outdated);
-        return None;
-    }
-    let log = logs.entry(delta.log.clone()).or_default();
-    let behind = mark.version < delta.floor && mark.floor < delta.floor;
-    if newer || (delta.reset && behind && delta.after == 0 && !delta.records.is_empty()) {
-        log.begin_resync(delta.epoch, delta.floor);
-        applied.moved = true;
-    }
-    Some(log)
+    (deltas, more)
 }
 
-fn take(log: &mut Log, record: Verified, limits: &Limits, now_ms: u64, applied: &mut Applied) {
-    match log.insert(record.clone(), limits, now_ms) {
-        Insertion::Changed => {
-            applied.changes.push(Arc::clone(&record.entry));
-            applied.kept.push(record);
-        }
-        Insertion::Unseen => applied.kept.push(record),
-        Insertion::Refused(refusal) => {
-            // The record was received, but there is no room for it. Requesting it again would not help.
-            if refusal == Rejection::Quota {
-                log.advance(record.entry.version);
-            }
-            applied.refused.push(refusal);
-        }
-    }
-}
-
-fn delta_of(id: &LogId, log: &Log, theirs: Option<Watermark>, budget: usize) -> Option<(Delta, usize)> {
+fn delta_of(id: &LogId, log: &Log, theirs: Watermark, budget: usize) -> Option<(Delta, usize)> {
     let mine = log.watermark();
-    let theirs = theirs.unwrap_or_default();
-    if theirs.epoch > mine.epoch {
+    let (own, other) = ((mine.epoch, mine.version), (theirs.epoch, theirs.version));
+    // A peer in the midst of a transfer must learn that it has reached the end.
+    if mine.resyncing || other > own || other == own && !theirs.resyncing {
         return None;
     }
-    let behind = theirs.version < mine.floor && theirs.floor < mine.floor;
-    let reset = theirs.epoch < mine.epoch || behind;
+    let reset = theirs.epoch < mine.epoch || theirs.is_behind(mine.floor);
     let after = if reset { 0 } else { theirs.version };
     let run = log.run(after, budget);
-    let completes = !reset && theirs.resyncing && !run.more && theirs.version <= mine.version;
-    if run.records.is_empty() && !completes {
+    if run.records.is_empty() && !theirs.resyncing {
         return None;
     }
     let delta = Delta {
@@ -348,4 +422,4 @@ fn delta_of(id: &LogId, log: &Log, theirs: Option<Watermark>, budget: usize) -> 
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

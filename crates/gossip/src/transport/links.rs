@@ -7,19 +7,20 @@ use crate::scope::Scope;
 use crate::stats::Stats;
 use atoll_identity::PeerIdentity;
 use atoll_model::NodeName;
+use atoll_wire::gossip::Exchange;
 use quinn::{Connection, VarInt};
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 
 /// Maximum exchanges served at a time for one peer, so that a slow or malicious one does not delay others.
 const SERVED_OF_PEER_MAX: usize = 4;
 
-/// A connection is silent after this time. Even idle peers send a packet every 2.5 s.
+/// A connection is silent after this time. A watched member sends a packet every second.
 const SILENT_MAX: Duration = Duration::from_secs(3);
-/// Maximum bytes that quinn reserves for each datagram. Membership packets are longer than this.
+/// Maximum bytes that quinn reserves for each datagram. SWIM's goodbyes are longer than this.
 const DATAGRAM_OVERHEAD: usize = 64;
 
 /// A connection to an authenticated peer.
@@ -34,6 +35,7 @@ pub(crate) struct Link {
     process: OnceLock<Process>,
     /// Limits the exchanges that are served for this peer at a time.
     pub(super) served: Arc<Semaphore>,
+    pub(super) pushes: mpsc::Sender<Box<Exchange>>,
     counted: Mutex<Counted>,
 }
 
@@ -46,7 +48,12 @@ struct Counted {
 }
 
 impl Link {
-    pub(super) fn new(connection: Connection, peer: Peer, identity: PeerIdentity) -> Self {
+    pub(super) fn new(
+        connection: Connection,
+        peer: Peer,
+        identity: PeerIdentity,
+        pushes: mpsc::Sender<Box<Exchange>>,
+    ) -> Self {
         Self {
             connection,
             peer: Arc::new(peer),
@@ -54,8 +61,16 @@ impl Link {
             since: Instant::now(),
             process: OnceLock::new(),
             served: Arc::new(Semaphore::new(SERVED_OF_PEER_MAX)),
+            pushes,
             counted: Mutex::new(Counted { sent: 0, received: 0, heard: Instant::now() }),
         }
+    }
+
+    /// The address under which this connection is found again.
+    pub(super) fn address(&self) -> SocketAddr {
+        self.process
+            .get()
+            .map_or_else(|| canonical(self.connection.remote_address()), |process| process.address)
     }
 
     fn is_open(&self) -> bool {
@@ -142,7 +157,7 @@ impl Links {
     }
 
     /// Closes connections to an earlier process at the same address. It was restarted and no longer knows them.
-    fn close_earlier(&self, name: &NodeName, now: Process) {
+    pub(super) fn close_earlier(&self, name: &NodeName, now: Process) {
         let is_earlier =
             |process: &&Process| process.address == now.address && process.generation < now.generation;
         let links = self.lock();
