@@ -5,7 +5,6 @@ use crate::summaries::Touched;
 use crate::views::ViewWriter;
 use atoll_gossip::{Entry, Subscription};
 use atoll_model::Kind;
-use futures_util::FutureExt;
 use std::sync::Arc;
 
 /// Kinds of records that the gateway reads.
@@ -23,12 +22,12 @@ pub(crate) struct Follower {
 impl Follower {
     pub(crate) fn new(records: Subscription, shared: Arc<Shared>, touched: Touched) -> Self {
         let writer = ViewWriter::new(shared.views.clone(), shared.name.clone(), shared.region.clone());
-        Self { records, writer, shared, touched }
+        Self { records: records.on_trial(), writer, shared, touched }
     }
 
     /// Applies the records that are known already, usually from disk. Must run before the first request is answered.
     pub(crate) fn catch_up(&mut self) {
-        if let Some(Some(entries)) = self.records.next().now_or_never() {
+        while let Some(entries) = self.records.next_known() {
             self.apply(&entries);
         }
     }
@@ -41,7 +40,7 @@ impl Follower {
     }
 
     fn apply(&mut self, entries: &[Arc<Entry>]) {
-        self.touched.add(self.writer.apply(entries));
+        self.touched.add(self.writer.apply(entries, self.records.applier()));
         self.shared.apply_errors.store(Arc::new(self.writer.errors()));
     }
 }

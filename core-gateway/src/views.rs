@@ -2,7 +2,7 @@
 
 use crate::outside::Outside;
 use arc_swap::ArcSwap;
-use atoll_gossip::{Entry, Owner};
+use atoll_gossip::{Applier, Entry, Owner};
 use atoll_model::outside::EgressRule;
 use atoll_model::{Kind, NodeName, RegionName, Role};
 use atoll_proxy::counts::Counts;
@@ -119,11 +119,11 @@ impl ViewWriter {
 
     /// Applies a batch and publishes the result at once. Returns the clusters that may have appeared or vanished, or
     /// whose instances may have changed.
-    pub(crate) fn apply(&mut self, entries: &[Arc<Entry>]) -> BTreeSet<String> {
+    pub(crate) fn apply(&mut self, entries: &[Arc<Entry>], applier: &Applier) -> BTreeSet<String> {
         let mut touched = BTreeSet::new();
         for entry in entries {
             self.note(entry);
-            let outcome = self.apply_one(entry, &mut touched);
+            let outcome = applier.apply(entry, || self.apply_one(entry, &mut touched));
             self.journal.note(entry.kind, &entry.key, outcome);
         }
         for cluster in &touched {

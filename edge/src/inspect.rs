@@ -5,7 +5,7 @@ mod probe;
 mod route;
 
 use crate::shared::Shared;
-use atoll_model::RegionName;
+use atoll_model::{Kind, RegionName};
 use atoll_routing::region::Health;
 use std::sync::Arc;
 
@@ -55,6 +55,13 @@ impl Inspector {
         let Some(host) = snapshot.hosts.find(domain) else {
             return Err(format!("no virtual host has the domain `{domain}`"));
         };
+        // Later records may have passed one that is withheld.
+        let clusters = host.routes().iter().map(|route| (Kind::CLUSTER, &*route.cluster));
+        for (kind, key) in clusters.chain([(Kind::VIRTUAL_HOST, host.id.as_str())]) {
+            if let Some(hold) = shared.gossip.hold_on(kind, key) {
+                return Err(format!("a change of `{key}` is withheld: {hold}"));
+            }
+        }
         if shared.certificates.find(domain).is_none() {
             return Err(format!("the certificate for `{domain}` is not loaded yet"));
         }

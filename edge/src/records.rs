@@ -8,7 +8,6 @@ use atoll_gossip::{Entry, Subscription};
 use atoll_model::Kind;
 use atoll_wire::record::{CertificateVersion, Challenge, Purges};
 use atoll_wire::{RSA_PREFIX, SITE_PREFIX};
-use futures_util::FutureExt;
 use std::borrow::Cow;
 use std::sync::Arc;
 use tracing::warn;
@@ -42,13 +41,13 @@ impl Follower {
             shared.shares_cache,
             counts,
         );
-        Self { records, writer, shared, wanted }
+        Self { records: records.on_trial(), writer, shared, wanted }
     }
 
     /// Applies the records that are known already, usually from disk. Must run before the first request: a host that is
     /// served would be reported as unknown.
     pub(crate) fn catch_up(&mut self) {
-        if let Some(Some(entries)) = self.records.next().now_or_never() {
+        while let Some(entries) = self.records.next_known() {
             self.apply(&entries);
         }
     }
@@ -68,7 +67,7 @@ impl Follower {
                 _ => {}
             }
         }
-        self.writer.apply(entries);
+        self.writer.apply(entries, self.records.applier());
         // Purges come last, because they use the cache rules of virtual hosts.
         purges(entries, &self.shared);
         self.shared.apply_errors.store(Arc::new(self.writer.errors()));

@@ -11,7 +11,7 @@ use crate::request::pages::OpenPages;
 use arc_swap::ArcSwap;
 use atoll_cache::counts::{AppCounts, Counts};
 use atoll_cache::shareable::Shareable;
-use atoll_gossip::{Entry, Owner};
+use atoll_gossip::{Applier, Entry, Owner};
 use atoll_model::{ClusterName, Kind, Listener, NodeName, RegionName, Role, RouteSpec, Selector};
 use atoll_proxy::Destination;
 use atoll_proxy::journal::Journal;
@@ -187,10 +187,10 @@ impl ViewWriter {
     }
 
     /// Applies a batch and publishes the result at once.
-    pub(crate) fn apply(&mut self, entries: &[Arc<Entry>]) {
+    pub(crate) fn apply(&mut self, entries: &[Arc<Entry>], applier: &Applier) {
         for entry in entries {
             self.note(entry);
-            let outcome = self.apply_one(entry);
+            let outcome = applier.apply(entry, || self.apply_one(entry));
             self.journal.note(entry.kind, &entry.key, outcome);
         }
         self.working.desired = self.journal.desired;

@@ -3,7 +3,7 @@
 //!
 //! An instance only follows services that concern it, so a change wakes nobody else.
 
-use atoll_gossip::{Entry, Owner, Subscription};
+use atoll_gossip::{Applier, Entry, Owner, Subscription};
 use atoll_model::{ClusterName, Kind, Role};
 use atoll_routing::endpoint::State;
 use atoll_routing::placed::{self, Placed};
@@ -77,31 +77,31 @@ impl Region {
     /// Applies what is known already, so that sidecars that kept running lose nothing when the host restarts.
     pub(crate) async fn begin(&self, subscription: &mut Subscription) {
         if let Ok(Some(entries)) = tokio::time::timeout(KNOWN_WAIT, subscription.next()).await {
-            self.apply(&entries);
+            self.apply(&entries, subscription.applier());
         }
     }
 
     /// Applies every change until gossip ends.
     pub(crate) async fn keep(&self, mut subscription: Subscription) {
         while let Some(entries) = subscription.next().await {
-            self.apply(&entries);
+            self.apply(&entries, subscription.applier());
         }
         // Gossip ends only with the node. The last known state remains.
         std::future::pending().await
     }
 
-    fn apply(&self, entries: &[Arc<Entry>]) {
+    fn apply(&self, entries: &[Arc<Entry>], applier: &Applier) {
         let mut known = self.known();
         let mut touched = BTreeSet::new();
         let mut gateways = false;
         for entry in entries {
-            let taken = match entry.kind {
+            let taken = applier.apply(entry, || match entry.kind {
                 Kind::INSTANCE => known.instance(entry, &mut touched),
                 Kind::PLACEMENT => known.placement(entry, &mut touched),
                 Kind::REGION_CLUSTER => known.policy(entry, &mut touched),
                 Kind::REGION_NODE => known.node(entry).map(|changed| gateways |= changed),
                 _ => Ok(()),
-            };
+            });
             if let Err(why) = taken {
                 warn!(kind = entry.kind.0, key = %entry.key, why, "a record of the region can't be applied; the last good one stays");
             }

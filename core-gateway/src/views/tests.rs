@@ -67,20 +67,20 @@ fn states(views: &Views) -> Vec<State> {
 #[test]
 fn an_instance_is_used_only_where_control_has_placed_it() {
     let (views, mut writer) = writer();
-    writer.apply(&[instance("h1", "h1/i-1", CLUSTER, Told::Healthy)]);
+    writer.apply(&[instance("h1", "h1/i-1", CLUSTER, Told::Healthy)], &Applier::default());
     assert!(states(&views).is_empty(), "no placement");
-    writer.apply(&[placement("h2", "h1/i-1", CLUSTER, false)]);
+    writer.apply(&[placement("h2", "h1/i-1", CLUSTER, false)], &Applier::default());
     assert!(states(&views).is_empty(), "another host's");
-    writer.apply(&[placement("h1", "h1/i-1", "default/other/web", false)]);
+    writer.apply(&[placement("h1", "h1/i-1", "default/other/web", false)], &Applier::default());
     assert!(states(&views).is_empty(), "another service's");
-    let touched = writer.apply(&[placement("h1", "h1/i-1", CLUSTER, false)]);
+    let touched = writer.apply(&[placement("h1", "h1/i-1", CLUSTER, false)], &Applier::default());
     assert!(touched.contains(CLUSTER) && touched.contains("default/other/web"));
     assert_eq!(states(&views), [State::Healthy]);
-    writer.apply(&[placement("h1", "h1/i-1", CLUSTER, true)]);
+    writer.apply(&[placement("h1", "h1/i-1", CLUSTER, true)], &Applier::default());
     assert_eq!(states(&views), [State::Draining]);
-    writer.apply(&[entry("control", Kind::PLACEMENT, "h1/i-1", None)]);
+    writer.apply(&[entry("control", Kind::PLACEMENT, "h1/i-1", None)], &Applier::default());
     assert!(states(&views).is_empty());
-    writer.apply(&[entry("h1", Kind::INSTANCE, "h1/i-1", None)]);
+    writer.apply(&[entry("h1", Kind::INSTANCE, "h1/i-1", None)], &Applier::default());
     assert!(views.load().endpoints.get(CLUSTER).is_none());
 }
 
@@ -94,7 +94,10 @@ fn those_that_start_or_drain_are_not_expected_to_serve() {
         ("h1/d", Told::Healthy, true),
         ("h1/e", Told::Unhealthy, false),
     ] {
-        writer.apply(&[instance("h1", key, CLUSTER, state), placement("h1", key, CLUSTER, drains)]);
+        writer.apply(
+            &[instance("h1", key, CLUSTER, state), placement("h1", key, CLUSTER, drains)],
+            &Applier::default(),
+        );
     }
     assert_eq!(views.load().endpoints.get(CLUSTER).unwrap().expected, 3);
     use State::{Absent, Draining, Healthy, Unhealthy};
@@ -108,9 +111,9 @@ fn a_policy_that_changes_keeps_its_count() {
         let body = record::Cluster { public, ..record::Cluster::default() };
         entry("control", Kind::CLUSTER, CLUSTER, Some(body.encode_to_vec()))
     };
-    writer.apply(&[cluster(true)]);
+    writer.apply(&[cluster(true)], &Applier::default());
     let before = Arc::clone(views.load().clusters.get(CLUSTER).unwrap());
-    writer.apply(&[cluster(false)]);
+    writer.apply(&[cluster(false)], &Applier::default());
     let after = Arc::clone(views.load().clusters.get(CLUSTER).unwrap());
     assert!(before.public && !after.public && Arc::ptr_eq(&before.in_flight, &after.in_flight));
 }

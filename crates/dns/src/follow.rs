@@ -11,6 +11,7 @@ use atoll_model::{Kind, Listener, NodeName, Role};
 use atoll_process::{Drain, Tasks};
 use atoll_wire::record::{self, Challenge, Cluster, Denial, DnsZone, NodeFacts, VirtualHost};
 use hickory_proto::rr::Name;
+use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tracing::warn;
@@ -63,7 +64,10 @@ async fn follow(
         tokio::select! {
             changed = changes.next() => match changed {
                 // Processes every entry, even if an earlier one already changes the zone.
-                Some(entries) => is_new = entries.iter().fold(false, |new, entry| take(&mut book, entry) | new),
+                Some(entries) => is_new = entries.iter().fold(false, |new, entry| {
+                    let taken = changes.applier().apply(entry, || Ok::<_, Infallible>(take(&mut book, entry)));
+                    taken.unwrap_or(false) | new
+                }),
                 // Gossip closes when the node ends. Until then the last zone is still served.
                 None => return drain.forced().await,
             },

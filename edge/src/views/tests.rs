@@ -68,7 +68,7 @@ fn an_edge_that_does_not_share_its_cache_asks_nobody() {
             shares,
             Counts::default(),
         )
-        .apply(&[Arc::clone(&other)]);
+        .apply(&[Arc::clone(&other)], &Applier::default());
         assert_eq!(views.load().edges.len(), known);
     }
 }
@@ -76,15 +76,19 @@ fn an_edge_that_does_not_share_its_cache_asks_nobody() {
 #[test]
 fn a_record_that_cant_be_applied_leaves_the_last_good_one_and_is_shown() {
     let (views, mut writer) = writer();
-    writer.apply(&[entry("control", Kind::VIRTUAL_HOST, "o-1", 5, Some(host("a.example", "o/a/s")))]);
+    writer.apply(
+        &[entry("control", Kind::VIRTUAL_HOST, "o-1", 5, Some(host("a.example", "o/a/s")))],
+        &Applier::default(),
+    );
     assert!(views.load().hosts.find("a.example").is_some());
     for bad in [host("a example", "o/a/s"), host("b.example", "no cluster"), vec![0xff]] {
-        writer.apply(&[entry("control", Kind::VIRTUAL_HOST, "o-1", 6, Some(bad.clone()))]);
+        writer
+            .apply(&[entry("control", Kind::VIRTUAL_HOST, "o-1", 6, Some(bad.clone()))], &Applier::default());
         assert!(views.load().hosts.find("a.example").is_some());
         assert_eq!(writer.errors().len(), 1);
         assert_eq!(views.load().desired, (1, 6));
     }
-    writer.apply(&[entry("control", Kind::VIRTUAL_HOST, "o-1", 7, None)]);
+    writer.apply(&[entry("control", Kind::VIRTUAL_HOST, "o-1", 7, None)], &Applier::default());
     assert!(views.load().hosts.is_empty() && writer.errors().is_empty());
 }
 
@@ -100,12 +104,18 @@ fn a_gateway_is_where_its_certificate_says_and_changes_are_told() {
         .encode_to_vec()
     };
     let mut gateways = views.gateways().changes();
-    writer.apply(&[entry("was1-gateway", Kind::NODE, "was1-gateway", 1, Some(facts("127.0.0.1:7")))]);
+    writer.apply(
+        &[entry("was1-gateway", Kind::NODE, "was1-gateway", 1, Some(facts("127.0.0.1:7")))],
+        &Applier::default(),
+    );
     assert!(gateways.has_changed().unwrap());
     assert_eq!(gateways.borrow_and_update()[0].region.as_str(), "was", "not what its record says");
-    writer.apply(&[entry("was1-gateway", Kind::NODE, "was1-gateway", 2, Some(facts("127.0.0.1:7")))]);
+    writer.apply(
+        &[entry("was1-gateway", Kind::NODE, "was1-gateway", 2, Some(facts("127.0.0.1:7")))],
+        &Applier::default(),
+    );
     assert!(!gateways.has_changed().unwrap(), "nothing that matters has changed");
-    writer.apply(&[entry("was1-gateway", Kind::NODE, "was1-gateway", 3, None)]);
+    writer.apply(&[entry("was1-gateway", Kind::NODE, "was1-gateway", 3, None)], &Applier::default());
     assert!(gateways.borrow_and_update().is_empty());
 }
 
@@ -117,14 +127,17 @@ fn each_gateways_word_on_a_region_is_kept_apart() {
     };
     let none = summary(record::region_summary::Health::None);
     let full = summary(record::region_summary::Health::Full);
-    writer.apply(&[
-        entry("fra1-gateway-a", Kind::SUMMARY, "fra/o/a/s", 1, Some(none)),
-        entry("fra1-gateway-b", Kind::SUMMARY, "fra/o/a/s", 1, Some(full)),
-    ]);
+    writer.apply(
+        &[
+            entry("fra1-gateway-a", Kind::SUMMARY, "fra/o/a/s", 1, Some(none)),
+            entry("fra1-gateway-b", Kind::SUMMARY, "fra/o/a/s", 1, Some(full)),
+        ],
+        &Applier::default(),
+    );
     assert_eq!(views.load().summaries.of("o/a/s").unwrap().len(), 2);
-    writer.apply(&[entry("fra1-gateway-a", Kind::SUMMARY, "fra/o/a/s", 2, None)]);
+    writer.apply(&[entry("fra1-gateway-a", Kind::SUMMARY, "fra/o/a/s", 2, None)], &Applier::default());
     let left = views.load().summaries.of("o/a/s").cloned().unwrap();
     assert_eq!((left.len(), left[0].health), (1, Health::Full));
-    writer.apply(&[entry("fra1-gateway-b", Kind::SUMMARY, "fra/o/a/s", 2, None)]);
+    writer.apply(&[entry("fra1-gateway-b", Kind::SUMMARY, "fra/o/a/s", 2, None)], &Applier::default());
     assert!(views.load().summaries.of("o/a/s").is_none());
 }

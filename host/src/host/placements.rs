@@ -7,6 +7,7 @@ use crate::supervisor::DesiredState;
 use atoll_gossip::{Entry, Gossip, Subscription};
 use atoll_model::{InstanceId, Kind, NodeName, Protocol, ServiceSpec};
 use atoll_wire::record::{self, Placement, placement};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -19,13 +20,19 @@ const KNOWN_WAIT: Duration = Duration::from_millis(500);
 /// The host's placements that are known at its start.
 pub(super) async fn known(subscription: &mut Subscription, name: &NodeName) -> Vec<Order> {
     let first = tokio::time::timeout(KNOWN_WAIT, subscription.next()).await;
-    first.ok().flatten().unwrap_or_default().iter().filter_map(|entry| order(entry, name)).collect()
+    first
+        .ok()
+        .flatten()
+        .unwrap_or_default()
+        .iter()
+        .filter_map(|entry| read(entry, name, subscription))
+        .collect()
 }
 
 /// Passes on every change until gossip or the fleet ends.
 pub(super) async fn follow(mut subscription: Subscription, name: NodeName, orders: mpsc::Sender<Order>) {
     while let Some(entries) = subscription.next().await {
-        for order in entries.iter().filter_map(|entry| order(entry, &name)) {
+        for order in entries.iter().filter_map(|entry| read(entry, &name, &subscription)) {
             if orders.send(order).await.is_err() {
                 return;
             }
@@ -51,6 +58,10 @@ pub(super) fn withdraw_stale(gossip: &Gossip, name: &NodeName, view: &HostView) 
             gossip.withdraw(entry.kind, &entry.scope, &entry.key);
         }
     }
+}
+
+fn read(entry: &Arc<Entry>, name: &NodeName, from: &Subscription) -> Option<Order> {
+    from.applier().apply(entry, || Ok::<_, Infallible>(order(entry, name))).ok()?
 }
 
 fn order(entry: &Arc<Entry>, name: &NodeName) -> Option<Order> {
