@@ -7,11 +7,13 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// What a service has at the moment, over all workers.
 #[derive(Debug, Default)]
 pub struct Breaker {
-    limits: BreakerSpec,
-    requests: Arc<AtomicU32>,
-    pending: Arc<AtomicU32>,
-    connections: Arc<AtomicU32>,
+    requests: Limit,
+    pending: Limit,
+    connections: Limit,
 }
+
+/// The most that there may be, and how many there are. Most services have no limit, and then no counter.
+type Limit = Option<(u32, Arc<AtomicU32>)>;
 
 /// Counts until it is dropped. Without a limit, it counts nothing.
 #[derive(Debug, Default)]
@@ -21,30 +23,35 @@ impl Breaker {
     /// Creates a breaker with these limits.
     #[must_use]
     pub fn new(limits: BreakerSpec) -> Self {
-        Self { limits, ..Self::default() }
+        let limit = |most: Option<u32>| most.map(|most| (most, Arc::default()));
+        Self {
+            requests: limit(limits.requests),
+            pending: limit(limits.pending),
+            connections: limit(limits.connections),
+        }
     }
 
     /// Admits a request, or a byte stream; `None` if there are as many as there may be.
     #[must_use]
     pub fn admit(&self, is_stream: bool) -> Option<Permit> {
         match is_stream {
-            true => take(self.limits.connections, &self.connections),
-            false => take(self.limits.requests, &self.requests),
+            true => take(&self.connections),
+            false => take(&self.requests),
         }
     }
 
     /// Lets a request wait for an instance; `None` if as many wait as may.
     #[must_use]
     pub fn wait(&self) -> Option<Permit> {
-        take(self.limits.pending, &self.pending)
+        take(&self.pending)
     }
 }
 
-fn take(most: Option<u32>, count: &Arc<AtomicU32>) -> Option<Permit> {
-    let Some(most) = most else { return Some(Permit::default()) };
+fn take(limit: &Limit) -> Option<Permit> {
+    let Some((most, count)) = limit else { return Some(Permit::default()) };
     let permit = Permit(Some(Arc::clone(count)));
     // If there are too many, dropping the permit takes this one back.
-    (count.fetch_add(1, Ordering::Relaxed) < most).then_some(permit)
+    (count.fetch_add(1, Ordering::Relaxed) < *most).then_some(permit)
 }
 
 impl Permit {

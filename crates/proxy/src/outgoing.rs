@@ -16,7 +16,7 @@ use atoll_routing::revisions::Shares;
 use http::header::{HeaderMap, HeaderValue};
 use http::{Response, request};
 use http_body::Body as _;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub struct Destination {
     /// The same as a header value.
     pub value: HeaderValue,
     /// What the service's manifest says about requests.
-    pub rules: Rules,
+    pub rules: Arc<Rules>,
     /// How much it may get at a time from here.
     pub breaker: Breaker,
     retries: RetryBudget,
@@ -58,7 +58,7 @@ impl Destination {
         let text = name.to_string();
         let value = HeaderValue::from_str(&text).expect("names are plain ASCII");
         let (breaker, retries) = (Breaker::new(rules.balance.breaker), RetryBudget::default());
-        Self { name, text: text.into(), value, rules, breaker, retries }
+        Self { name, text: text.into(), value, rules: shared(rules), breaker, retries }
     }
 
     /// Whether requests stay in a region although none of its instances is healthy.
@@ -69,9 +69,24 @@ impl Destination {
     /// Returns `known` if it is the same, since it knows how many retries are left.
     #[must_use]
     pub fn renewed(known: Option<&Arc<Self>>, name: ClusterName, rules: Rules) -> Arc<Self> {
-        let known = known.filter(|known| known.name == name && known.rules == rules);
+        let known = known.filter(|known| known.name == name && *known.rules == rules);
         known.cloned().unwrap_or_else(|| Arc::new(Self::new(name, rules)))
     }
+}
+
+/// Shares equal rules: most of a platform's services have one of a few.
+fn shared(rules: Rules) -> Arc<Rules> {
+    const RECENT_MAX: usize = 8;
+    thread_local! {
+        static RECENT: RefCell<Vec<Arc<Rules>>> = const { RefCell::new(Vec::new()) };
+    }
+    RECENT.with_borrow_mut(|recent| {
+        let known = recent.iter().position(|known| **known == rules);
+        let rules = known.map_or_else(|| Arc::new(rules), |index| recent.remove(index));
+        recent.insert(0, Arc::clone(&rules));
+        recent.truncate(RECENT_MAX);
+        rules
+    })
 }
 
 impl From<ClusterPolicy> for Rules {

@@ -136,6 +136,9 @@ impl VirtualHost {
         // Longest first, so that the first match is the right one.
         routes
             .sort_by(|a, b| b.path_prefix.len().cmp(&a.path_prefix.len()).then_with(|| a.name.cmp(&b.name)));
+        // Most hosts have one of each, and a growing list begins with room for four.
+        routes.shrink_to_fit();
+        normal.shrink_to_fit();
         Ok(Self {
             id,
             version,
