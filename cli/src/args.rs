@@ -155,6 +155,9 @@ pub(crate) enum Command {
     /// Review large removals waiting for confirmation
     #[command(after_help = examples::HELD)]
     Held(HeldArgs),
+    /// See and steer how changes reach the nodes
+    #[command(after_help = examples::GOSSIP)]
+    Gossip(GossipArgs),
     /// Inspect and purge cached responses
     #[command(subcommand, after_help = examples::CACHE)]
     Cache(CacheCommand),

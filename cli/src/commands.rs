@@ -17,6 +17,7 @@ mod drain;
 mod exec;
 mod explain;
 mod forward;
+mod gossip;
 mod help;
 mod host_files;
 mod ids;
@@ -125,6 +126,7 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Sites(_) => block_on(lists::run(&lists::SITES, None, global)).map(done),
         Command::Drain(args) => block_on(drain::run(args, global)).map(done),
         Command::Cache(args) => block_on(cache::run(args, global)).map(done),
+        Command::Gossip(args) => block_on(gossip::run(args, global)).map(done),
         Command::Held(args) => block_on(nodes::held(args, global)).map(done),
         Command::Logs(args) => block_on(logs::run(args, global)).map(done),
         Command::Top(args) => block_on(top::run(args, global)).map(done),

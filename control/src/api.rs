@@ -20,6 +20,7 @@ mod domains;
 mod drains;
 mod explain;
 mod git;
+mod gossip;
 mod jobs;
 mod lists;
 mod logs;

@@ -30,6 +30,7 @@ mod observer;
 mod publish;
 mod publisher;
 mod reconciler;
+mod rollout;
 mod standby;
 mod store;
 mod ticket_keys;

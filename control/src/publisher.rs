@@ -99,6 +99,7 @@ impl Publisher {
                 }
                 () = self.held.0.confirmed.notified() => {
                     if std::mem::take(&mut blocked) {
+                        self.pass_confirmation_on().await;
                         self.publish_all().await;
                     }
                     self.remove_extra(true).await;
@@ -119,6 +120,18 @@ impl Publisher {
                     }
                 },
             }
+        }
+    }
+
+    /// Tells nodes that the operator has confirmed what the next publication removes. They would hold it otherwise.
+    async fn pass_confirmation_on(&self) {
+        let (scopes, now_ms) = (self.gossip.scopes().to_vec(), atoll_process::clock::unix_ms());
+        let stored = self.store.change(move |change| {
+            crate::rollout::confirm(change, scopes, now_ms);
+            Ok::<_, StoreError>(())
+        });
+        if let Err(error) = stored.await {
+            tracing::error!(%error, "nodes keep the removed records until `atoll gossip confirm`");
         }
     }
 
@@ -180,13 +193,18 @@ impl Publisher {
     fn would_replace_much(&self) -> bool {
         let epoch = self.store.epoch();
         let old = |entry: &Arc<Entry>| entry.owner == Owner::Control && entry.epoch < epoch;
-        let mut entries: Vec<Arc<Entry>> =
-            desired_kinds().flat_map(|kind| self.gossip.entries(kind)).filter(old).collect();
-        let total = entries.len();
-        entries.retain(|entry| {
-            self.store.desired_revision(entry.kind, entry.scope.as_str(), &entry.key).is_none()
-        });
-        let blocked = must_confirm(entries.len(), total, false);
+        let (mut entries, mut all, mut blocked) = (Vec::new(), 0, false);
+        for kind in desired_kinds() {
+            let mut of_kind: Vec<Arc<Entry>> = self.gossip.published(kind).into_iter().filter(old).collect();
+            let total = of_kind.len();
+            of_kind.retain(|entry| {
+                self.store.desired_revision(kind, entry.scope.as_str(), &entry.key).is_none()
+            });
+            blocked |= must_confirm(of_kind.len(), total, false);
+            all += total;
+            entries.append(&mut of_kind);
+        }
+        blocked |= must_confirm(entries.len(), all, false);
         if blocked {
             tracing::error!(
                 count = entries.len(),
@@ -248,7 +266,7 @@ impl Publisher {
     async fn remove_extra(&self, confirmed: bool) {
         // Read gossip first: whatever is committed later is then included when the store is read.
         let of_control = |kind| {
-            let entries = self.gossip.entries(kind).into_iter();
+            let entries = self.gossip.published(kind).into_iter();
             (kind, entries.filter(|entry| entry.owner == Owner::Control).collect::<Vec<Arc<Entry>>>())
         };
         let present: Vec<_> = desired_kinds().map(of_control).collect();

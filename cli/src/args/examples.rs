@@ -195,6 +195,13 @@ A drained gateway gets no requests from edges while another gateway serves. A dr
 DNS. A drained host gets no instances; those it has stay if the region has no other host. A drain survives
 restarts of the node and of control. Exit code 5 means that the command timed out; the drain continues.";
 
+pub(super) const GOSSIP: &str = "\
+Examples:
+  atoll gossip                       show the first site, failed records, and nodes that misbehave
+  atoll gossip stage --first was1    try changes at was1 before the other sites get them
+  atoll gossip stage --off           give changes to all sites at once
+  atoll gossip confirm               apply everywhere what was stopped or held";
+
 pub(super) const HELD: &str = "\
 Examples:
   atoll held                    show what nodes still have but control's store no longer has

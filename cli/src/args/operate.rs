@@ -1,4 +1,4 @@
-//! Arguments of the commands that change what runs where: scale, drain, domains, nodes, held.
+//! Arguments of the commands that change what runs where: scale, drain, domains, nodes, held, gossip.
 
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
@@ -199,6 +199,33 @@ pub(crate) enum HeldCommand {
     Confirm {
         /// How many records there are, as `atoll held list` says
         count: usize,
+    },
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct GossipArgs {
+    #[command(subcommand)]
+    pub command: Option<GossipCommand>,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub(crate) enum GossipCommand {
+    /// Show the first site, failed records, held removals, and nodes that misbehave
+    Status,
+    /// Choose the site that tries changes first; without an option, the first one by name
+    Stage {
+        /// The site that gets changes first
+        #[arg(long, value_name = "SITE")]
+        first: Option<String>,
+        /// Give changes to all sites at once
+        #[arg(long, conflicts_with = "first")]
+        off: bool,
+    },
+    /// Have all nodes apply the changes that were stopped or held
+    Confirm {
+        /// Don't ask
+        #[arg(long, short)]
+        yes: bool,
     },
 }
 

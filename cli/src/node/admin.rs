@@ -79,6 +79,6 @@ fn gossip_state(gossip: &Gossip) -> serde_json::Value {
         })
         .collect();
     let records: serde_json::Map<String, serde_json::Value> =
-        Kind::KNOWN.iter().map(|kind| (kind.name().to_owned(), gossip.entries(*kind).len().into())).collect();
+        Kind::KNOWN.iter().map(|kind| (kind.name().to_owned(), gossip.count(*kind).into())).collect();
     serde_json::json!({"address": gossip.local_addr().to_string(), "scopes": scopes, "records": records})
 }

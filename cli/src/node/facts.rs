@@ -10,7 +10,8 @@ use atoll_identity::Identity;
 use atoll_model::{Kind, Role};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
-use atoll_wire::record::{AnycastAddress, ApplyError, EdgeNetwork, NodeFacts, anycast_address};
+use atoll_wire::record::{AnycastAddress, ApplyError, Dispute, EdgeNetwork, NodeFacts, anycast_address};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -83,14 +84,17 @@ pub(super) async fn run(
             facts.draining = leaving.is_draining() || *drain_requested.borrow();
             facts.anycast = anycast.borrow().iter().map(anycast_fact).collect();
             // Roles apply new state within milliseconds, and report what they could not apply.
-            let (_, applied) = gossip.desired_version(scope);
-            facts.apply_errors = apply_errors()
-                .into_iter()
-                .take(16)
-                .map(|(record, error)| ApplyError { record, error })
-                .collect();
+            let applied = gossip.applied_version(scope);
+            let errors: BTreeMap<String, String> =
+                apply_errors().into_iter().chain(gossip.apply_errors()).collect();
+            facts.apply_errors =
+                errors.into_iter().take(16).map(|(record, error)| ApplyError { record, error }).collect();
             facts.identity_conflicts =
                 gossip.identity_conflicts().iter().take(CONFLICTS_MAX).map(conflict_fact).collect();
+            facts.held_removals = gossip.held_removals() as u64;
+            if config.roles.has(Role::Control) {
+                describe_gossip(facts, &gossip);
+            }
             if applied != facts.applied_version || facts.applied_ms == 0 {
                 facts.applied_version = applied;
                 facts.applied_ms = unix_ms();
@@ -106,6 +110,15 @@ pub(super) async fn run(
             () = drain.forced() => return,
         }
     }
+}
+
+/// Adds what all nodes know alike, so that one is enough to say it.
+fn describe_gossip(facts: &mut NodeFacts, gossip: &Gossip) {
+    let first_sites = [Role::Edge, Role::Gateway].into_iter().filter_map(|role| gossip.first_site(role));
+    facts.first_sites = first_sites.map(String::from).collect();
+    let disputes = gossip.disputes().into_iter();
+    facts.disputes =
+        disputes.map(|one| Dispute { accuser: one.accuser.into(), accused: one.accused.into() }).collect();
 }
 
 fn anycast_fact(state: &atoll_anycast::State) -> AnycastAddress {

@@ -106,6 +106,7 @@ table! {
         tokens::list, tokens::create, tokens::remove,
         ca::status, ca::check, ca::rotate_intermediate, ca::rotate_root, ca::revoke,
         status::held, status::confirm_held,
+        gossip::status, gossip::stage, gossip::confirm,
     }
 }
 

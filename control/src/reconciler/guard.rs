@@ -1,13 +1,10 @@
 //! Guards against accidental mass removal: a change that removes many objects without naming them needs confirmation.
 
-/// A change may always remove fewer objects of a kind than this.
-const REMOVED_MIN: usize = 20;
-
 /// Whether a change that removes `removed` of `total` objects of one kind needs confirmation. `named`: the request
 /// names what it removes.
 #[must_use]
 pub(crate) fn must_confirm(removed: usize, total: usize, named: bool) -> bool {
-    !named && removed >= REMOVED_MIN && removed.saturating_mul(5) > total
+    !named && atoll_gossip::is_mass_removal(removed, total)
 }
 
 #[cfg(test)]

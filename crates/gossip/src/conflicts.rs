@@ -122,10 +122,11 @@ pub(crate) enum NameClaim {
     Taken(SocketAddr),
 }
 
-/// Compares this process, as a member, with what a peer knows about the node.
-pub(crate) fn place(own: &Member, known: MemberProcess) -> NameClaim {
+/// Compares this process, as a member, with what a peer knows about the node. The limit counts from the generation
+/// with which the process `started`: step by step, a liar could lift the node to where its next process can't follow.
+pub(crate) fn place(own: &Member, started: u64, known: MemberProcess) -> NameClaim {
     let Process { address, generation } = known.process;
-    let is_later = generation > own.generation && generation - own.generation < AHEAD_MAX;
+    let is_later = generation > own.generation && generation.saturating_sub(started) < AHEAD_MAX;
     match () {
         () if !is_later => NameClaim::Ours,
         // Only this node can be at its own address, so the peer knows an earlier process whose generation was ahead.
@@ -197,12 +198,19 @@ mod tests {
         let own = member(1, 100);
         let known = |port, generation, gone| MemberProcess { process: process(port, generation), gone };
         let here = own.address.port();
-        assert_eq!(place(&own, known(here, 100, false)), NameClaim::Ours);
-        assert_eq!(place(&own, known(9, 50, false)), NameClaim::Ours, "it will hear of us");
-        assert_eq!(place(&own, known(9, 200, false)), NameClaim::Taken(process(9, 0).address));
-        assert_eq!(place(&own, known(9, 200, true)), NameClaim::Free(200));
-        assert_eq!(place(&own, known(here, 200, false)), NameClaim::Free(200));
-        assert_eq!(place(&own, known(9, u64::MAX, true)), NameClaim::Ours, "no start gave that");
+        assert_eq!(place(&own, own.generation, known(here, 100, false)), NameClaim::Ours);
+        assert_eq!(place(&own, own.generation, known(9, 50, false)), NameClaim::Ours, "it will hear of us");
+        assert_eq!(
+            place(&own, own.generation, known(9, 200, false)),
+            NameClaim::Taken(process(9, 0).address)
+        );
+        assert_eq!(place(&own, own.generation, known(9, 200, true)), NameClaim::Free(200));
+        assert_eq!(place(&own, own.generation, known(here, 200, false)), NameClaim::Free(200));
+        assert_eq!(
+            place(&own, own.generation, known(9, u64::MAX, true)),
+            NameClaim::Ours,
+            "no start gave that"
+        );
     }
 
     #[test]
@@ -216,5 +224,12 @@ mod tests {
         assert_eq!(words.taken(s(1)), Some(process(9, 0).address));
         words.note(s(10), &peers[1], NameClaim::Ours);
         assert_eq!(words.taken(s(17)), None, "an old word does not count");
+    }
+
+    #[test]
+    fn a_liar_can_not_lift_a_node_twice() {
+        let own = member(1, AHEAD_MAX);
+        let process = Process { address: own.address, generation: AHEAD_MAX + 10 };
+        assert_eq!(place(&own, 1, MemberProcess { process, gone: true }), NameClaim::Ours);
     }
 }

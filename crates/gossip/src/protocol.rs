@@ -219,7 +219,10 @@ impl Protocol {
         let Version1 { nodes, swim, .. } = &mut part.version_1;
         let swim = swim.as_mut().filter(|_| nodes.contains_key(peer));
         let own = swim.as_ref().map_or_else(|| part.membership.own(), |swim| swim.own());
-        let (place, is_outdated) = (conflicts::place(own, known), known.process.generation < own.generation);
+        let (place, is_outdated) = (
+            conflicts::place(own, self.plan.own.generation, known),
+            known.process.generation < own.generation,
+        );
         self.words.note(now, peer, place);
         match (place, swim) {
             (NameClaim::Free(generation), Some(swim)) => swim.return_above(now, generation),

@@ -49,17 +49,13 @@ pub(crate) fn turn(
 ) {
     let Some((tried, is_first)) = core.review(now, members) else { return };
     let mut failures = quarantine.failures(&STAGED);
-    if is_first {
-        // Failures that don't fit must not pass for successes.
-        let unlisted = failures.get(FAILURES_MAX).map(|first| (first.epoch, first.version.saturating_sub(1)));
-        (report.epoch, report.version) = unlisted.unwrap_or(tried);
-        report.more = unlisted.is_some();
-        failures.truncate(FAILURES_MAX);
-        report.failures = failures;
-    } else {
-        // The others only say that they take part: thousands of reports for each change would help nobody.
-        report.failures.retain(|failure| failures.contains(failure));
-        report.more = false;
+    // Failures that don't fit must not pass for successes.
+    let unlisted = failures.get(FAILURES_MAX).map(|first| (first.epoch, first.version.saturating_sub(1)));
+    // Thousands of reports of success for each change would help nobody.
+    if let Some(position) = unlisted.or_else(|| is_first.then_some(tried)) {
+        (report.epoch, report.version) = position;
     }
+    failures.truncate(FAILURES_MAX);
+    (report.failures, report.more) = (failures, unlisted.is_some());
     core.publish(Kind::TRIAL, &Scope::Global, core.name.as_str(), report.encode_to_vec().into());
 }

@@ -9,6 +9,7 @@ use atoll_process::clock::unix_ms;
 use atoll_process::drain::{self, DrainTrigger};
 use atoll_process::metrics::Metrics;
 use atoll_wire::Message;
+use atoll_wire::gossip::{Accusation, Presence};
 use atoll_wire::record::{Cluster, Instance, NodeFacts, Placement};
 use std::future::Future;
 use std::net::SocketAddr;
@@ -370,4 +371,29 @@ async fn a_node_that_leaves_says_so_before_its_connections_close() {
         until("its goodbye is heard", || !is_member()).await;
     }
     edge.drain.force();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lone_accuser_takes_nobody_out_and_is_named() {
+    let (ca, _ca_dir) = ca();
+    let dirs: Vec<TempDir> = (0..3).map(|_| TempDir::new().unwrap()).collect();
+    let judge = start(&ca, "judge", "fra", &[Role::Edge], &[], dirs[0].path()).await;
+    let seeds = [judge.gossip.local_addr()];
+    let victim = start(&ca, "victim", "fra", &[Role::Edge], &seeds, dirs[1].path()).await;
+    let liar = start(&ca, "liar", "fra", &[Role::Edge], &seeds, dirs[2].path()).await;
+    let alive = || judge.gossip.members().borrow().alive(&Scope::Global).len();
+    until("all are members", || alive() == 2).await;
+    let presence =
+        |name| judge.gossip.get(Kind::PRESENCE, &Scope::Global, name).unwrap().decode::<Presence>().unwrap();
+    let accusations = vec![Accusation { node: "victim".into(), generation: presence("victim").generation }];
+    let lie = Presence { accusations, ..presence("liar") };
+    until("the liar is named", || {
+        liar.gossip.publish(Kind::PRESENCE, &Scope::Global, "liar", &lie);
+        assert_eq!(alive(), 2);
+        judge.gossip.disputes().iter().any(|dispute| dispute.accuser.as_str() == "liar")
+    })
+    .await;
+    for node in [&judge, &victim, &liar] {
+        node.drain.force();
+    }
 }

@@ -226,6 +226,7 @@ fn known_calls(platform: &Platform) -> Value {
         "POST /v1/tokens/join": [{ "json": { "roles": ["gateway"], "site": "fra1" } }],
         "POST /v1/ca/rotate-root": [{ "json": { "step": "start" } }, { "json": { "step": "abort" } }],
         "POST /v1/ca/revoke": [{ "json": { "service": "default/known/web" } }],
+        "PUT /v1/gossip/staging": [{ "json": { "staged": true, "first_site": "fra1" } }],
         "DELETE /v1/orgs/{org}": orgs,
         "POST /v1/orgs": several(|n| json!({ "json": { "name": format!("made-{n}") } })),
         "POST /v1/tokens/api": several(|n| json!({ "json": { "name": format!("made-{n}"), "role": "deploy" } })),

@@ -54,6 +54,7 @@ mod sandbox;
 mod scaling;
 mod second_machine;
 mod secrets;
+mod staging;
 mod tcp_service;
 mod tenants;
 mod terminal;

@@ -252,7 +252,7 @@ pub mod probe {
         }
     }
 }
-/// What became of staged desired state at a node. Only the nodes of the first site keep it up to date.
+/// What became of staged desired state at a node. Only the first site keeps the position up to date.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Trial {
     /// The node's roles have tried all staged records up to here.

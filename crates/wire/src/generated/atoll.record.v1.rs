@@ -140,6 +140,21 @@ pub struct NodeFacts {
     /// Networks to which domains and ports can be limited.
     #[prost(message, repeated, tag = "48")]
     pub edge_networks: ::prost::alloc::vec::Vec<EdgeNetwork>,
+    /// The number of records that the node keeps until their removal is confirmed.
+    #[prost(uint64, tag = "49")]
+    pub held_removals: u64,
+    /// Only of control nodes: the sites that try changes first, and at most 16 accusations that nobody confirms.
+    #[prost(string, repeated, tag = "50")]
+    pub first_sites: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "51")]
+    pub disputes: ::prost::alloc::vec::Vec<Dispute>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Dispute {
+    #[prost(string, tag = "1")]
+    pub accuser: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub accused: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EdgeNetwork {

@@ -1,0 +1,134 @@
+//! How desired state spreads: which site gets it first, what is withheld, and which nodes misbehave.
+
+use super::changes::{ChangeRequest, change, decode};
+use super::{Api, Problem};
+use crate::rollout;
+use crate::store::objects::Node;
+use atoll_model::{Role, SiteName};
+use atoll_process::clock::unix_ms;
+use atoll_wire::gossip::Rollout;
+use axum::Json;
+use axum::extract::State;
+use axum::response::Response;
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The state of gossip, as control sees it.
+#[derive(Debug, Serialize, utoipa::ToSchema)]
+pub(super) struct GossipView {
+    staging: Staging,
+    /// The sites whose edges or gateways try changes first at the moment.
+    first_sites: BTreeSet<String>,
+    /// Records that a node can't apply, or has set aside.
+    failures: Vec<FailureView>,
+    /// Nodes that keep many records which have vanished, until that is confirmed.
+    held_removals: Vec<HeldRemovals>,
+    /// Nodes that accuse a member which others reach.
+    disputes: BTreeSet<DisputeView>,
+}
+
+/// How changes of virtual hosts and clusters reach the sites.
+#[derive(Debug, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Staging {
+    /// Whether one site tries them before the others get them.
+    staged: bool,
+    /// That site, while its nodes are alive; null: the first one by name.
+    #[schema(value_type = Option<String>)]
+    first_site: Option<SiteName>,
+}
+
+/// A record that a node can't apply.
+#[derive(Debug, Serialize, utoipa::ToSchema)]
+pub(super) struct FailureView {
+    node: String,
+    /// Its kind and key.
+    record: String,
+    error: String,
+}
+
+/// Removals that wait at a node.
+#[derive(Debug, Serialize, utoipa::ToSchema)]
+pub(super) struct HeldRemovals {
+    node: String,
+    count: u64,
+}
+
+/// An accusation that nobody confirms.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, utoipa::ToSchema)]
+pub(super) struct DisputeView {
+    accuser: String,
+    accused: String,
+}
+
+/// A confirmation of all changes so far.
+#[derive(Debug, Serialize, utoipa::ToSchema)]
+pub(super) struct Confirmation {
+    confirmed_ms: u64,
+}
+
+#[utoipa::path(get, path = "/v1/gossip", responses((status = 200, body = GossipView)))]
+pub(super) async fn status(State(api): State<Api>) -> Json<GossipView> {
+    let policy = rollout::staging(&api.store);
+    let mut view = GossipView {
+        staging: Staging { staged: !policy.unstaged, first_site: policy.first_site.parse().ok() },
+        first_sites: BTreeSet::new(),
+        failures: Vec::new(),
+        held_removals: Vec::new(),
+        disputes: BTreeSet::new(),
+    };
+    for (name, seen) in &api.world().nodes {
+        let (node, facts) = (|| name.to_string(), &seen.facts);
+        // Also those of a node that is gone: they may be why it is.
+        for failure in facts.apply_errors.iter().cloned() {
+            view.failures.push(FailureView { node: node(), record: failure.record, error: failure.error });
+        }
+        if seen.alive && facts.held_removals > 0 {
+            view.held_removals.push(HeldRemovals { node: node(), count: facts.held_removals });
+        }
+        // Control is in every scope, and a stolen node could name anybody.
+        if seen.alive && seen.roles.has(Role::Control) {
+            view.first_sites.extend(facts.first_sites.iter().cloned());
+            let disputes = facts.disputes.iter().cloned();
+            view.disputes
+                .extend(disputes.map(|one| DisputeView { accuser: one.accuser, accused: one.accused }));
+        }
+    }
+    Json(view)
+}
+
+#[utoipa::path(put, path = "/v1/gossip/staging", request_body = Staging,
+    params(("Idempotency-Key" = Option<String>, Header,)),
+    responses((status = 200, body = Staging), (status = 404, body = Problem), (status = 422, body = Problem)))]
+pub(super) async fn stage(State(api): State<Api>, request: ChangeRequest) -> Result<Response, Problem> {
+    let staging: Staging = decode(&request.body)?;
+    let tries = |node: &Node| !node.removed && (node.roles.has(Role::Edge) || node.roles.has(Role::Gateway));
+    let sites: BTreeSet<_> =
+        api.store.list::<Node>("").into_iter().filter(tries).map(|node| node.site).collect();
+    if let Some(site) = staging.first_site.as_ref().filter(|site| !sites.contains(*site)) {
+        return Err(Problem::not_found(format!(
+            "no edge or gateway is at a site `{site}`; `atoll sites` lists the sites"
+        )));
+    }
+    change(&api, request, move |change| {
+        let first_site = staging.first_site.clone().map(String::from).unwrap_or_default();
+        rollout::stage(change, &Rollout { first_site, unstaged: !staging.staged, confirmed_ms: 0 });
+        Ok((StatusCode::OK, staging))
+    })
+    .await
+}
+
+#[utoipa::path(post, path = "/v1/gossip/confirm",
+    params(("Idempotency-Key" = Option<String>, Header,)),
+    responses((status = 200, description = "nodes apply all that they withhold", body = Confirmation)))]
+pub(super) async fn confirm(State(api): State<Api>, request: ChangeRequest) -> Result<Response, Problem> {
+    let (regions, confirmed_ms) = (api.config.regions.clone(), unix_ms());
+    change(&api, request, move |change| {
+        let scopes =
+            regions.into_iter().map(atoll_gossip::Scope::Region).chain([atoll_gossip::Scope::Global]);
+        rollout::confirm(change, scopes, confirmed_ms);
+        Ok((StatusCode::OK, Confirmation { confirmed_ms }))
+    })
+    .await
+}

@@ -1,0 +1,61 @@
+//! A change that nodes can't apply gets no further than the first site.
+
+use atoll_gossip::Scope;
+use atoll_model::Kind;
+use atoll_testkit::rogue::{Claim, RogueNode};
+use atoll_testkit::{Options, Platform, wait_until};
+use atoll_tests::shop_manifest;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const SOON: Duration = Duration::from_secs(30);
+
+fn gossip(platform: &Platform) -> Value {
+    platform.atoll().run(&["gossip", "-o", "json"]).expect_code(0).json()
+}
+
+fn failing(platform: &Platform) -> Vec<Value> {
+    gossip(platform)["failures"].as_array().unwrap().iter().map(|failure| failure["node"].clone()).collect()
+}
+
+#[test]
+fn a_bad_record_stops_at_the_first_site() {
+    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let atoll = |line: &str| platform.atoll().run(&line.split(' ').collect::<Vec<_>>());
+    let deploy = |app: &str| platform.deploy(&platform.manifest(app, &shop_manifest(app, &[("fra", 1)])));
+    wait_until("changes are staged by default", SOON, || gossip(&platform)["first_sites"] == json!(["fra1"]));
+    assert!(atoll("gossip stage --first ams1").expect_code(1).stderr.contains("ams1"));
+    atoll("gossip stage --first was1").expect_code(0);
+    deploy("shop");
+
+    // Control writes no such record, so the test signs one with control's key.
+    let control = RogueNode::with_keys_of(&platform.data().join("nodes/fra1-control/identity")).unwrap();
+    let bad = Claim {
+        owner: "control",
+        kind: Kind::CLUSTER,
+        scope: Scope::Global,
+        key: "default/shop/web",
+        body: vec![0xff],
+    };
+    control.tell(platform.setting("fra1-edge", "gossip", "listen").parse().unwrap(), &bad).unwrap();
+    wait_until("the first site names it", SOON, || failing(&platform) == ["was1-edge", "was1-gateway"]);
+    let shown = atoll("gossip").expect_code(0).stdout;
+    assert!(shown.contains("was1-edge can't apply cluster/default/shop/web"), "{shown}");
+
+    deploy("blog");
+    platform.restart("fra1-edge", Signal::KILL);
+    for edge in platform.edges() {
+        wait_until("the last good record serves", SOON, || {
+            platform.curl(&edge, "shop", "/json").run().status == 200
+        });
+    }
+    assert_eq!(platform.metric(&platform.node_named("fra1-edge"), "atoll_gossip_withheld"), 1.0);
+    assert_eq!(failing(&platform).len(), 2);
+
+    atoll("gossip confirm").expect_code(1);
+    atoll("gossip confirm --yes").expect_code(0);
+    wait_until("the other site tries it, too", SOON, || failing(&platform).len() == 4);
+    atoll("delete shop").expect_code(0);
+    wait_until("nothing fails any more", SOON, || failing(&platform).is_empty());
+}
