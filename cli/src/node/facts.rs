@@ -19,6 +19,10 @@ use tokio::sync::watch;
 /// How often the facts are checked. Only changes are published.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
+/// Every node reports each change of desired state to all others. It does so less often for each member, so that a
+/// scope has at most 500 such reports a second.
+const REPORT_PAUSE_PER_MEMBER: Duration = Duration::from_millis(2);
+
 /// Maximum number of conflicts to publish.
 const CONFLICTS_MAX: usize = 16;
 
@@ -75,7 +79,8 @@ pub(super) async fn run(
         .map(|(kind, scope)| (kind, scope, base.clone()))
         .collect();
     let mut said_draining = false;
-    loop {
+    // Nodes begin anywhere, so that they don't all report at once.
+    for look in u128::from(rand::random::<u16>()).. {
         let config = live.load();
         for (kind, scope, facts) in &mut said {
             (facts.latitude, facts.longitude) = (config.latitude, config.longitude);
@@ -95,7 +100,9 @@ pub(super) async fn run(
             if config.roles.has(Role::Control) {
                 describe_gossip(facts, &gossip);
             }
-            if applied != facts.applied_version || facts.applied_ms == 0 {
+            let pause = REPORT_PAUSE_PER_MEMBER * gossip.members().borrow().alive(scope).len() as u32;
+            let reports = look.is_multiple_of(pause.as_millis().div_ceil(LOOK_EVERY.as_millis()).max(1));
+            if reports && applied != facts.applied_version || facts.applied_ms == 0 {
                 facts.applied_version = applied;
                 facts.applied_ms = unix_ms();
             }

@@ -26,7 +26,7 @@ fn a_bad_record_stops_at_the_first_site() {
     let deploy = |app: &str| platform.deploy(&platform.manifest(app, &shop_manifest(app, &[("fra", 1)])));
     wait_until("changes are staged by default", SOON, || gossip(&platform)["first_sites"] == json!(["fra1"]));
     assert!(atoll("gossip stage --first ams1").expect_code(1).stderr.contains("ams1"));
-    atoll("gossip stage --first was1").expect_code(0);
+    let _said = atoll("gossip stage --first was1").expect_code(0);
     deploy("shop");
 
     // Control writes no such record, so the test signs one with control's key.
@@ -53,9 +53,9 @@ fn a_bad_record_stops_at_the_first_site() {
     assert_eq!(platform.metric(&platform.node_named("fra1-edge"), "atoll_gossip_withheld"), 1.0);
     assert_eq!(failing(&platform).len(), 2);
 
-    atoll("gossip confirm").expect_code(1);
-    atoll("gossip confirm --yes").expect_code(0);
+    let _said = atoll("gossip confirm").expect_code(1);
+    let _said = atoll("gossip confirm --yes").expect_code(0);
     wait_until("the other site tries it, too", SOON, || failing(&platform).len() == 4);
-    atoll("delete shop").expect_code(0);
+    let _said = atoll("delete shop").expect_code(0);
     wait_until("nothing fails any more", SOON, || failing(&platform).is_empty());
 }

@@ -40,6 +40,27 @@ fn figures() {
     restart(&platform, "control");
     deploys(&platform, "again");
     println!("at the end: {}", memory(&platform));
+    sign_all_again(&platform);
+}
+
+/// A rotation of the root replaces all desired state in one step, which is the most that nodes ever have to do.
+fn sign_all_again(platform: &Platform) {
+    let lost = || {
+        let log = |node: &atoll_testkit::Node| {
+            std::fs::read_to_string(platform.data().join(format!("logs/{}.log", node.name)))
+        };
+        platform.nodes().iter().flat_map(log).map(|log| log.matches("member down").count()).sum::<usize>()
+    };
+    let (began, before) = (Instant::now(), lost());
+    for step in ["start", "switch"] {
+        let _said = platform.atoll().run(&["ca", "rotate-root", step]).expect_code(0);
+    }
+    println!(
+        "all signed again in {:.1?}; {} verdicts of death; {}",
+        began.elapsed(),
+        lost() - before,
+        memory(platform)
+    );
 }
 
 fn number(variable: &str, default: usize) -> usize {
