@@ -29,6 +29,8 @@ use tokio::sync::Notify;
 
 pub use publish::{DesiredChange, PublishError};
 
+/// A step with more records than this takes too long to keep the store locked.
+const LONG_STEP_RECORDS: usize = 1024;
 /// Maximum threads that verify the records on disk.
 const VERIFIERS_MAX: usize = 8;
 /// Approximate size of the records in one message.
@@ -112,6 +114,8 @@ pub(crate) struct Core {
     own: Mutex<Arc<Own>>,
     // Locked for lookups and merges, never across an await. Signatures are verified outside of the lock.
     state: Mutex<State>,
+    /// Held while a log of desired state changes, and taken before `state`.
+    desired_turn: Mutex<()>,
     outbox: Mutex<Outbox>,
     /// Whether another process has this node's name, so that own records wait.
     silent: AtomicBool,
@@ -166,6 +170,7 @@ impl Core {
             own: Mutex::new(Arc::new(Own { key: signer, known: own })),
             review: Arc::clone(&state.hub.done),
             state: Mutex::new(state),
+            desired_turn: Mutex::default(),
             outbox: Mutex::new(Outbox::new(next_version)),
             silent: AtomicBool::new(false),
             verifier: Arc::default(),
@@ -236,6 +241,31 @@ impl Core {
         let fingerprint = state.signers.insert(known)?;
         state.dirty.certificates.insert(fingerprint, Some(certificate));
         Ok(())
+    }
+
+    /// Changes one log. All of desired state at once takes seconds, in which the node must go on answering probes and
+    /// passing health on. So a long step is made in a copy of the store.
+    fn step(
+        &self,
+        log: &LogId,
+        from: Option<&NodeName>,
+        is_long: bool,
+        step: impl FnOnce(&mut Store) -> Applied,
+    ) -> Applied {
+        let is_desired = log.owner == Owner::Control;
+        let _turn = is_desired.then(|| self.desired_turn.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut copy = (is_desired && is_long).then(|| self.state().store.clone());
+        let (mut state, applied);
+        if let Some(copy) = &mut copy {
+            applied = step(copy);
+            state = self.state();
+            state.store.adopt(log, copy);
+        } else {
+            state = self.state();
+            applied = step(&mut state.store);
+        }
+        self.settle(&mut state, log, &applied, from);
+        applied
     }
 
     /// Runs after every change of the store, while it is still locked, so that subscribers see changes in order. `from`
@@ -361,6 +391,7 @@ impl Core {
 
     /// Removes old deletions and unused certificates. Runs periodically.
     pub(crate) fn collect(&self, now_ms: u64) {
+        let _turn = self.desired_turn.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state = self.state();
         let used = certificates::in_use(&state);
         let State { store, signers, dirty, .. } = &mut *state;

@@ -144,16 +144,17 @@ impl Gate {
     /// Takes a step of a log, which the store has made already. Returns what readers learn now.
     pub(crate) fn admit(&mut self, store: &Store, log: &LogId, applied: &Applied) -> Vec<Arc<Entry>> {
         applied.changes.iter().for_each(|change| self.read(&change.entry));
+        let news = self.news(&applied.changes);
         let serves = self.own.roles.iter().any(|role| role != Role::Control);
         if log.owner != Owner::Control || !serves {
-            return applied.changes.iter().map(|change| Arc::clone(&change.entry)).collect();
+            return news.into_iter().map(|change| Arc::clone(&change.entry)).collect();
         }
         let is_confirmation = |change: &Change| {
             let entry = &change.entry;
             entry.kind == rollout_kind(&log.scope)
                 && &*entry.key == CONFIRMED_KEY
                 && !entry.deleted
-                && !change.is_repeat()
+                && !change.repeats
         };
         let (mut passed, emptied) = match applied.changes.iter().any(is_confirmation) {
             true => (
@@ -162,14 +163,14 @@ impl Gate {
             ),
             false => (Vec::new(), emptied_kinds(store, log, applied)),
         };
-        for change in &applied.changes {
+        for change in news {
             let (id, newest) = (id_of(&change.entry), Arc::clone(&change.entry));
             let earlier = self.withheld.remove(&id);
             let was_withheld = earlier.is_some();
             let shown = earlier.map_or_else(|| change.before.clone(), |earlier| earlier.shown);
             let hold = match change.vanished {
                 true => emptied.contains(&newest.kind).then_some(Hold::Removal),
-                false => self.verdict(&newest, self.now).filter(|_| was_withheld || !change.is_repeat()),
+                false => self.verdict(&newest, self.now).filter(|_| was_withheld || !change.repeats),
             };
             self.dirty.extend((was_withheld || hold.is_some()).then(|| id.clone()));
             match hold {
@@ -180,6 +181,23 @@ impl Gate {
             }
         }
         passed
+    }
+
+    /// Leaves out what a new epoch has only signed again. The last record of each kind tells readers of the epoch.
+    fn news<'a>(&self, changes: &'a [Change]) -> Vec<&'a Change> {
+        let mut kinds = BTreeSet::new();
+        let is_news = |change: &&Change| {
+            let entry = &change.entry;
+            let is_same = change.repeats
+                && change.before.as_ref().is_some_and(|before| before.version == entry.version);
+            !change.vanished && kinds.insert(entry.kind)
+                || !is_same
+                || entry.owner != Owner::Control
+                || self.withheld.contains_key(&id_of(entry))
+        };
+        let mut news: Vec<_> = changes.iter().rev().filter(is_news).collect();
+        news.reverse();
+        news
     }
 
     fn verdict(&self, entry: &Entry, since: Duration) -> Option<Hold> {

@@ -503,7 +503,11 @@ async fn collect(core: Arc<Core>, drain: Drain) {
     loop {
         tokio::select! {
             () = drain.forced() => return,
-            () = tokio::time::sleep(COLLECT_EVERY) => core.collect(unix_ms()),
+            () = tokio::time::sleep(COLLECT_EVERY) => {}
+        }
+        let core = Arc::clone(&core);
+        if tokio::task::spawn_blocking(move || core.collect(unix_ms())).await.is_err() {
+            return;
         }
     }
 }

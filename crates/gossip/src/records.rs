@@ -60,14 +60,8 @@ pub(crate) struct Change {
     pub(crate) before: Option<Verified>,
     /// Whether the record is gone without a deletion that names it.
     pub(crate) vanished: bool,
-}
-
-impl Change {
     /// Whether the record says what the one before it did.
-    pub(crate) fn is_repeat(&self) -> bool {
-        !self.entry.deleted
-            && self.before.as_ref().is_some_and(|before| before.entry().body == self.entry.body)
-    }
+    pub(crate) repeats: bool,
 }
 
 /// The result of applying a delta or own records.

@@ -91,13 +91,14 @@ struct Machine<N> {
 
 /// A message with its sender, or a timer.
 type Cause<M> = Option<(usize, M)>;
+/// What happens to whom: by time, then in the order in which it was made.
+type Events<M> = BTreeMap<(Duration, u64), (usize, Cause<M>)>;
 
 struct World<N: Simulated> {
     now: Duration,
     machines: Vec<Machine<N>>,
     network: Network,
-    /// By time, then in the order in which they were made.
-    events: BTreeMap<(Duration, u64), (usize, Cause<N::Message>)>,
+    events: Events<N::Message>,
     events_made: u64,
 }
 

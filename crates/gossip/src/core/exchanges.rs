@@ -3,7 +3,7 @@
 //! A *push* is one message with what is new. An *exchange* finds what pushes have missed: a comparison of hashes, and,
 //! if they differ, a request, an answer and a last message.
 
-use super::{Core, DELTA_BYTES, News, State, denied_before};
+use super::{Core, DELTA_BYTES, LONG_STEP_RECORDS, News, State, denied_before};
 use crate::authority::Rejection;
 use crate::exchange;
 use crate::records::buckets::{BUCKETS, bucket_of};
@@ -247,12 +247,9 @@ impl Core {
     /// Returns true if more of the log must be asked from the peer.
     fn apply(&self, delta: Delta, from: &NodeName, now_ms: u64) -> bool {
         let log = delta.log.clone();
-        let applied = {
-            let mut state = self.state();
-            let applied = state.store.apply(delta, from, now_ms);
-            self.settle(&mut state, &log, &applied, Some(from));
-            applied
-        };
+        let is_long =
+            !delta.more && (delta.records.len() > LONG_STEP_RECORDS || self.state().store.has_parts_of(&log));
+        let applied = self.step(&log, Some(from), is_long, |store| store.apply(delta, from, now_ms));
         for refusal in &applied.refused {
             self.refuse(*refusal, from, None);
         }

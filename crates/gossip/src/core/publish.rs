@@ -1,6 +1,6 @@
 //! Publishes own records: queues them, signs them in batches, and writes them into the store.
 
-use super::Core;
+use super::{Core, LONG_STEP_RECORDS};
 use crate::authority::{BODY_BYTES_MAX, KEY_BYTES_MAX, Rejection};
 use crate::batch::BATCH_MAX;
 use crate::records::proof::Branches;
@@ -231,22 +231,19 @@ impl Core {
         (records, more)
     }
 
-    /// Seals and signs records, and adds them to their log. The log must not change in between.
+    /// Seals and signs records, and adds them to their log.
     fn write(&self, log: LogId, epoch: u64, records: Vec<Record>, now_ms: u64) {
         self.stats.published.inc_by(records.len() as u64);
-        let refused = {
-            let mut state = self.state();
+        let applied = self.step(&log, None, records.len() > LONG_STEP_RECORDS, |store| {
             let by = self.own();
-            let seal = state.store.seal_after(&log, epoch, records.iter().map(Item::unsigned));
+            let seal = store.seal_after(&log, epoch, records.iter().map(Item::unsigned));
             let pairs = by.key.prove(&records, Some(seal)).zip(&records);
             let mut branches = Branches::default();
             let signed = pairs
                 .map(|((signed, batch), record)| branches.store(record, &signed, batch, &by.known.signer));
-            let applied = state.store.write(&log, epoch, signed.collect(), now_ms);
-            self.settle(&mut state, &log, &applied, None);
-            applied.refused
-        };
-        for refusal in refused {
+            store.write(&log, epoch, signed.collect(), now_ms)
+        });
+        for refusal in applied.refused {
             self.refuse(refusal, &self.name, None);
         }
     }
@@ -303,7 +300,11 @@ impl Core {
 
     fn leave_out_held(&self, log: &LogId, records: &mut Vec<Record>) {
         let state = self.state();
-        let upto = state.store.watermark(log).filter(|mark| mark.version > 0);
+        let mark = state.store.watermark(log);
+        if mark.zip(records.first()).is_none_or(|(mark, first)| mark.epoch < first.epoch) {
+            return;
+        }
+        let upto = mark.filter(|mark| mark.version > 0);
         records.retain(|record| {
             let held = state.store.held(log, Kind(record.kind), &record.key);
             let place = (record.epoch, record.version);

@@ -254,3 +254,22 @@ fn view(core: &Core, scope: &Scope) -> BTreeMap<(u32, String, String), (u64, Byt
     })
     .collect()
 }
+
+#[test]
+fn a_long_log_arrives_in_one_step_and_signed_again_is_no_news() {
+    let control = core_for(&TestNode::new("ctl", "fra", &[Role::Control]), Limits::default(), 1);
+    let edge = core_for(&TestNode::new("fra1-edge", "fra", &[Role::Edge]), Limits::default(), 1);
+    let mut readers = edge.subscribe(&[Kind::CLUSTER]);
+    for (epoch, news) in [(1, 3000), (2, 1)] {
+        let all = (1..=3000).map(|revision| desired(&format!("k{revision}"), revision, Some(b"v")));
+        control.publish_desired(epoch, all.collect(), 0).unwrap();
+        let told = [(); 2].map(|()| {
+            exchange(&edge, &control, 0, || false);
+            readers.take().len()
+        });
+        assert_eq!((told, edge.desired_version(&Scope::Global)), ([0, news], (epoch, 3000)));
+        let [own, theirs] =
+            [&edge, &control].map(|core| core.request(with(core, &edge.scopes, 0), &Opening::Sum));
+        assert_eq!((own, edge.state().store.len()), (theirs, 3000));
+    }
+}

@@ -119,7 +119,14 @@ fn what_fails_at_the_first_site_goes_no_further_and_holds_up_nothing_else() {
     assert_eq!(platform.seen("blog"), ["new"; 3]);
     let Edge { node, core, .. } = &platform.edges[2];
     assert_eq!(seen(&restarted(node, core), "shop"), "one");
-    platform.publish(1, [desired("shop", 0, Some(b"two"))]);
+    // A rotation of the root signs everything again.
+    platform
+        .control
+        .publish_desired(2, vec![desired("shop", 2, Some(b"bad")), desired("zoo", 2, Some(b"new"))], 0)
+        .unwrap();
+    platform.pass(3600);
+    assert_eq!(platform.seen("shop"), ["bad", "one", "one"]);
+    platform.publish(2, [desired("shop", 0, Some(b"two"))]);
     assert_eq!(platform.seen("shop"), ["two"; 3]);
 }
 

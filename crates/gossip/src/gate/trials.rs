@@ -106,12 +106,10 @@ impl Trials {
     }
 
     fn failure(&self, entry: &Entry) -> Option<Hold> {
-        let position = |failure: &TrialFailure| (failure.epoch, failure.version);
         self.failed.iter().find_map(|(node, trial)| {
             let is_it = |failure: &&TrialFailure| {
-                position(failure) == entry.position()
-                    && failure.kind == entry.kind.0
-                    && failure.key == *entry.key
+                // A record that a later epoch has signed again is not tried again.
+                failure.version == entry.version && failure.kind == entry.kind.0 && failure.key == *entry.key
             };
             // So much fails there that the rest is not listed. Deletions pass, since they may end that.
             let may_be = |_: &&TrialFailure| {

@@ -206,9 +206,12 @@ impl Log {
 impl Applied {
     fn keep(&mut self, record: Verified, before: Option<Verified>) {
         let before = before.filter(|before| !before.deleted);
-        let change = Change { entry: record.entry(), before, vanished: false };
+        let entry = record.entry();
+        let repeats =
+            !record.deleted && before.as_ref().is_some_and(|before| before.entry().body == entry.body);
+        let change = Change { entry, before, vanished: false, repeats };
         let is_seen = change.before.as_ref().map_or(!record.deleted, |before| {
-            (before.epoch(), before.version) != change.entry.position() || !change.is_repeat()
+            (before.epoch(), before.version) != change.entry.position() || !repeats
         });
         self.changes.extend(is_seen.then_some(change));
         self.kept.push(record);
@@ -217,7 +220,7 @@ impl Applied {
     pub(super) fn lose(&mut self, record: &Verified) {
         if !record.deleted {
             let (entry, before) = (Arc::new(record.entry().dropped()), Some(Arc::clone(record)));
-            self.changes.push(Change { entry, before, vanished: true });
+            self.changes.push(Change { entry, before, vanished: true, repeats: false });
         }
         self.dropped.push(Arc::clone(record));
     }

@@ -4,9 +4,9 @@
 use super::LogId;
 use super::seal::Sealing;
 use crate::batch::Hash;
-use crate::scope::{CONTROL_OWNER, Entry, Owner, Scope};
+use crate::scope::{Entry, Owner, Scope};
 use crate::signers::RecordSigner;
-use atoll_model::Kind;
+use atoll_model::{Kind, Writer};
 use atoll_wire::Message;
 use atoll_wire::record::{Record, SignedRecord};
 use std::sync::Arc;
@@ -38,6 +38,7 @@ impl Batch {
 pub(crate) struct Branch {
     batch: Arc<Batch>,
     signer: Arc<RecordSigner>,
+    scope: Scope,
     epoch: u64,
     written_ms: u64,
     /// The upper part of their paths.
@@ -75,8 +76,15 @@ impl Branches {
         let (lower, upper) = signed.path.split_at(signed.path.len().min(OWN_HASHES));
         let place = (Arc::as_ptr(&batch).addr(), signed.leaf_index >> OWN_HASHES);
         let Record { epoch, written_ms, version, deleted, .. } = *record;
-        let branch =
-            Branch { batch, signer: Arc::clone(signer), epoch, written_ms, path: upper.concat().into() };
+        let scope = Scope::parse(&record.scope).expect("its authority was checked");
+        let branch = Branch {
+            batch,
+            signer: Arc::clone(signer),
+            scope,
+            epoch,
+            written_ms,
+            path: upper.concat().into(),
+        };
         let branch = match self.0.get(&place).filter(|known| ***known == branch) {
             Some(known) => Arc::clone(known),
             None => Arc::clone(self.0.entry(place).insert_entry(Arc::new(branch)).get()),
@@ -128,25 +136,22 @@ impl Proven {
         self.bytes.len() + self.branch.path.len() + 120
     }
 
-    fn decode(&self) -> (LogId, Record) {
-        let record = Record::decode(self.record()).expect("it was decoded before it was stored");
-        let scope = Scope::parse(&record.scope).expect("its authority was checked");
-        let owner = if record.owner == CONTROL_OWNER {
+    pub(crate) fn log(&self) -> LogId {
+        let Branch { signer, scope, .. } = &*self.branch;
+        // `authority` admits no other owner.
+        let owner = if self.kind.writer() == Some(Writer::Control) {
             Owner::Control
         } else {
-            Owner::Node(self.branch.signer.node.clone())
+            Owner::Node(signer.node.clone())
         };
-        (LogId { owner, scope }, record)
-    }
-
-    pub(crate) fn log(&self) -> LogId {
-        self.decode().0
+        LogId { owner, scope: scope.clone() }
     }
 
     /// The form for readers.
     pub(crate) fn entry(&self) -> Arc<Entry> {
-        let (LogId { owner, scope }, Record { key, epoch, version, deleted, body, written_ms, .. }) =
-            self.decode();
+        let LogId { owner, scope } = self.log();
+        let Record { key, epoch, version, deleted, body, written_ms, .. } =
+            Record::decode(self.record()).expect("it was decoded before it was stored");
         let (kind, signer) = (self.kind, Arc::clone(&self.branch.signer));
         Arc::new(Entry {
             owner,

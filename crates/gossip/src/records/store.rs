@@ -32,7 +32,8 @@ impl Selection<'_> {
 /// The logs of one scope.
 #[derive(Debug, Clone, Default)]
 struct Logs {
-    /// Copies of a persistent map share what they have in common: thousands of nodes fit into one simulation.
+    /// Copies of a persistent map share what they have in common: a long step can be made in a copy of the store, and
+    /// thousands of nodes fit into one simulation.
     by_bucket: BTreeMap<u8, RedBlackTreeMapSync<LogId, Log>>,
     buckets: Buckets,
     len: usize,
@@ -324,6 +325,20 @@ impl Store {
             _ => log.replace((epoch, floor), records, limits, now_ms),
         });
         Applied { moved_from, ..applied }
+    }
+
+    /// Whether parts of the log wait for their last one.
+    pub(crate) fn has_parts_of(&self, log: &LogId) -> bool {
+        self.transfers.get(log).is_some_and(|transfer| transfer.records().next().is_some())
+    }
+
+    /// Takes over what has become of a log in a copy of this store. The copy gets the old log, and the work of freeing it.
+    pub(crate) fn adopt(&mut self, id: &LogId, copy: &mut Self) {
+        if copy.log(id).is_some() {
+            self.change(id, |own, _| copy.change(id, |changed, _| std::mem::swap(own, changed)));
+        }
+        self.transfers.remove(id);
+        self.transfers.extend(copy.transfers.remove_entry(id));
     }
 
     /// Begins to restore a log from disk.
