@@ -57,7 +57,7 @@ impl Inspector {
         };
         // Later records may have passed one that is withheld.
         let clusters = host.routes().iter().map(|route| (Kind::CLUSTER, &*route.cluster));
-        for (kind, key) in clusters.chain([(Kind::VIRTUAL_HOST, host.id.as_str())]) {
+        for (kind, key) in clusters.chain([(Kind::VIRTUAL_HOST, &*host.id)]) {
             if let Some(hold) = shared.gossip.hold_on(kind, key) {
                 return Err(format!("a change of `{key}` is withheld: {hold}"));
             }

@@ -14,8 +14,8 @@ use tracing::warn;
 
 /// The kinds of records that the edge reads.
 pub(crate) const KINDS: [Kind; 7] = [
-    Kind::VIRTUAL_HOST,
     Kind::CLUSTER,
+    Kind::VIRTUAL_HOST,
     Kind::NODE,
     Kind::SUMMARY,
     Kind::CERTIFICATE,

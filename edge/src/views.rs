@@ -18,7 +18,7 @@ use atoll_proxy::journal::Journal;
 use atoll_proxy::regions::{BadAddress, Gateway, Gateways, Summaries};
 use atoll_routing::hosts::{HostRule, Route, Settings, VirtualHost, VirtualHostError, normalize_host};
 use atoll_routing::routes::{RouteError, Routes, Subset};
-use atoll_routing::{HostTable, ShardedMap};
+use atoll_routing::{HostTable, Recent, ShardedMap};
 use atoll_wire::{RecordError, record};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -29,7 +29,7 @@ use tokio::sync::watch;
 #[derive(Debug, Clone)]
 pub(crate) struct Cluster {
     /// The regions that it runs in, sorted.
-    pub(crate) regions: Vec<RegionName>,
+    pub(crate) regions: Arc<[RegionName]>,
     pub(crate) to: Arc<Destination>,
     /// `org/app`.
     pub(crate) app: Arc<str>,
@@ -81,7 +81,7 @@ impl Snapshot {
         if self.limited.is_empty() {
             return true;
         }
-        let Some(limits) = self.limited.get(host.id.as_str()) else { return true };
+        let Some(limits) = self.limited.get(&host.id) else { return true };
         let domain = host.domain_of(name);
         let mut of_domain = limits.iter().filter(|(domains, _)| domains.contains(&*domain)).peekable();
         of_domain.peek().is_none() || of_domain.any(|(_, selector)| places.has(selector, address))
@@ -162,6 +162,8 @@ pub(crate) struct ViewWriter {
     shares_cache: bool,
     counts: Counts,
     journal: Journal,
+    apps: Recent<Arc<str>>,
+    regions: Recent<Arc<[RegionName]>>,
 }
 
 impl ViewWriter {
@@ -183,12 +185,17 @@ impl ViewWriter {
             shares_cache,
             counts,
             journal: Journal::default(),
+            apps: Recent::default(),
+            regions: Recent::default(),
         }
     }
 
     /// Applies a batch and publishes the result at once.
     pub(crate) fn apply(&mut self, entries: &[Arc<Entry>], applier: &Applier) {
-        for entry in entries {
+        // Clusters come first, so that routes can share their names.
+        let (clusters, others): (Vec<_>, Vec<_>) =
+            entries.iter().partition(|entry| entry.kind == Kind::CLUSTER);
+        for entry in clusters.into_iter().chain(others) {
             self.note(entry);
             let outcome = applier.apply(entry, || self.apply_one(entry));
             self.journal.note(entry.kind, &entry.key, outcome);
@@ -246,7 +253,8 @@ impl ViewWriter {
             return Ok(());
         }
         let settings = settings_of(&mut body)?;
-        let routes: Vec<Route> = body.routes.into_iter().map(route).collect::<Result<_, _>>()?;
+        let routes: Vec<Route> =
+            body.routes.into_iter().map(|one| route(one, &self.working)).collect::<Result<_, _>>()?;
         let host = VirtualHost::new(&*entry.key, entry.version, body.domains, routes)?;
         let host = host
             .with_settings(settings)
@@ -301,13 +309,14 @@ impl ViewWriter {
         let pages = body.open_pages.take().map(|pages| Arc::new(OpenPages::from(pages)));
         let policy = body.policy_of(&entry.key)?;
         let known = self.working.clusters.get(&entry.key);
-        let regions = policy.regions.clone();
+        let regions = self.regions.share(policy.regions.as_slice().into());
         let to = Destination::renewed(known.map(|known| &known.to), policy.name.clone(), policy.into());
-        let app: Arc<str> = format!("{}/{}", to.name.org, to.name.app).into();
+        let app = self.apps.share(format!("{}/{}", to.name.org, to.name.app).into());
+        let name = Arc::clone(&to.text);
         let shareable = known.map(|known| Arc::clone(&known.shareable)).unwrap_or_default();
         let counts = self.counts.of(&app);
         let cluster = Cluster { regions, to, app, counts, shareable, pages };
-        self.working.clusters.insert(&entry.key, Arc::new(cluster));
+        self.working.clusters.insert_shared(&name, Arc::new(cluster));
         self.listen(&entry.key, listeners);
         Ok(())
     }
@@ -380,11 +389,15 @@ fn subset(subset: record::Subset) -> Result<Subset, ApplyError> {
     })
 }
 
-fn route(route: record::Route) -> Result<Route, ApplyError> {
+fn route(route: record::Route, known: &Snapshot) -> Result<Route, ApplyError> {
     if route.cluster.parse::<ClusterName>().is_err() {
         return Err(ApplyError::Cluster { route: route.name, cluster: route.cluster });
     }
-    Ok(Route { name: route.name, path_prefix: route.path_prefix, cluster: route.cluster.into() })
+    let cluster = known
+        .clusters
+        .get(&route.cluster)
+        .map_or_else(|| route.cluster.into(), |known| Arc::clone(&known.to.text));
+    Ok(Route { name: route.name, path_prefix: route.path_prefix, cluster })
 }
 
 #[cfg(test)]

@@ -32,9 +32,9 @@ struct Node {
 /// What DNS needs of a virtual host.
 #[derive(Debug, Default, PartialEq)]
 struct Host {
-    org: String,
-    domains: Vec<String>,
-    without_http3: Vec<String>,
+    org: Box<str>,
+    domains: Box<[Box<str>]>,
+    without_http3: Box<[String]>,
     advertised: BTreeMap<String, Vec<String>>,
 }
 
@@ -49,7 +49,8 @@ impl Host {
                 advertised.entry(domain).or_default().push(one.select.clone());
             }
         }
-        Self { org: host.org, domains: host.domains, without_http3: host.without_http3, advertised }
+        let domains = host.domains.iter().map(|domain| domain.as_str().into()).collect();
+        Self { org: host.org.into(), domains, without_http3: host.without_http3.into(), advertised }
     }
 }
 
@@ -183,7 +184,7 @@ impl Book {
         // Other hosts lead here now. That is rare, and looks at all of them.
         let below = format!(".{domain}");
         let all = self.hosts.values();
-        let all = all.flat_map(|host| host.domains.iter().map(move |domain| (domain, &host.org)));
+        let all = all.flat_map(|host| host.domains.iter().map(move |domain| (&**domain, &host.org)));
         let concerned: Vec<_> = all.filter(|(name, _)| *name == domain || name.ends_with(&below)).collect();
         concerned.iter().for_each(|(name, org)| self.delegated.remove_host(name, org));
         self.delegated.set(domain, new);

@@ -6,7 +6,7 @@ use crate::server::{Bound, CurrentZone};
 use crate::sign::ZoneKey;
 use crate::zone::Zone;
 use arc_swap::ArcSwap;
-use atoll_gossip::{Entry, Gossip, Scope};
+use atoll_gossip::{Applier, Entry, Gossip, Scope};
 use atoll_model::{Kind, Listener, NodeName, Role};
 use atoll_process::{Drain, Tasks};
 use atoll_wire::record::{self, Challenge, Cluster, Denial, DnsZone, NodeFacts, VirtualHost};
@@ -59,15 +59,16 @@ async fn follow(
         [Kind::VIRTUAL_HOST, Kind::CLUSTER, Kind::NODE, Kind::DENIAL, Kind::CHALLENGE, Kind::DNS_ZONE];
     let mut changes = gossip.subscribe(&KINDS);
     let mut members = gossip.members();
+    while let Some(entries) = changes.next_known() {
+        take_all(&mut book, &entries, changes.applier());
+        // So that the first turn builds the zone.
+        members.mark_changed();
+    }
     loop {
         let mut is_new = true;
         tokio::select! {
             changed = changes.next() => match changed {
-                // Processes every entry, even if an earlier one already changes the zone.
-                Some(entries) => is_new = entries.iter().fold(false, |new, entry| {
-                    let taken = changes.applier().apply(entry, || Ok::<_, Infallible>(take(&mut book, entry)));
-                    taken.unwrap_or(false) | new
-                }),
+                Some(entries) => is_new = take_all(&mut book, &entries, changes.applier()),
                 // Gossip closes when the node ends. Until then the last zone is still served.
                 None => return drain.forced().await,
             },
@@ -100,6 +101,12 @@ async fn follow(
         metrics.failed_open.set(i64::from(failed_open));
         current.store(Arc::new(zone));
     }
+}
+
+/// Applies every entry, even if an earlier one already changes the zone. Returns true if the zone may change.
+fn take_all(book: &mut Book, entries: &[Arc<Entry>], applier: &Applier) -> bool {
+    let taken = entries.iter().map(|entry| applier.apply(entry, || Ok::<_, Infallible>(take(book, entry))));
+    taken.fold(false, |is_new, taken| is_new | taken.unwrap_or(false))
 }
 
 /// Applies a record. Returns true if the zone may change.

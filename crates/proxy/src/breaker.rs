@@ -13,7 +13,7 @@ pub struct Breaker {
 }
 
 /// The most that there may be, and how many there are. Most services have no limit, and then no counter.
-type Limit = Option<(u32, Arc<AtomicU32>)>;
+type Limit = Option<Box<(u32, Arc<AtomicU32>)>>;
 
 /// Counts until it is dropped. Without a limit, it counts nothing.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ impl Breaker {
     /// Creates a breaker with these limits.
     #[must_use]
     pub fn new(limits: BreakerSpec) -> Self {
-        let limit = |most: Option<u32>| most.map(|most| (most, Arc::default()));
+        let limit = |most: Option<u32>| most.map(|most| Box::new((most, Arc::default())));
         Self {
             requests: limit(limits.requests),
             pending: limit(limits.pending),
@@ -48,7 +48,7 @@ impl Breaker {
 }
 
 fn take(limit: &Limit) -> Option<Permit> {
-    let Some((most, count)) = limit else { return Some(Permit::default()) };
+    let Some((most, count)) = limit.as_deref() else { return Some(Permit::default()) };
     let permit = Permit(Some(Arc::clone(count)));
     // If there are too many, dropping the permit takes this one back.
     (count.fetch_add(1, Ordering::Relaxed) < *most).then_some(permit)

@@ -9,7 +9,8 @@ use crate::replay::Replay;
 use atoll_model::balance::{BalanceSpec, WhenAllBad};
 use atoll_model::placed::ClusterPolicy;
 use atoll_model::traffic::TrafficSpec;
-use atoll_model::{ClusterName, Hop, Reason, RequestLimits};
+use atoll_model::{AppName, ClusterName, Hop, OrgName, Reason, RequestLimits, ServiceName};
+use atoll_routing::Recent;
 use atoll_routing::budget::RetryBudget;
 use atoll_routing::retry::{Failure, MethodClass, Retry, Sent, Stop, TRIES_MAX, decide};
 use atoll_routing::revisions::Shares;
@@ -58,7 +59,8 @@ impl Destination {
         let text = name.to_string();
         let value = HeaderValue::from_str(&text).expect("names are plain ASCII");
         let (breaker, retries) = (Breaker::new(rules.balance.breaker), RetryBudget::default());
-        Self { name, text: text.into(), value, rules: shared(rules), breaker, retries }
+        let (name, rules) = shared(name, rules);
+        Self { name, text: text.into(), value, rules, breaker, retries }
     }
 
     /// Whether requests stay in a region although none of its instances is healthy.
@@ -74,18 +76,16 @@ impl Destination {
     }
 }
 
-/// Shares equal rules: most of a platform's services have one of a few.
-fn shared(rules: Rules) -> Arc<Rules> {
-    const RECENT_MAX: usize = 8;
+/// Shares what clusters have in common: their organization and app, usual names of services, and one of a few rules.
+fn shared(ClusterName { org, app, service }: ClusterName, rules: Rules) -> (ClusterName, Arc<Rules>) {
+    type Parts = (Recent<OrgName>, Recent<AppName>, Recent<ServiceName>, Recent<Arc<Rules>>);
     thread_local! {
-        static RECENT: RefCell<Vec<Arc<Rules>>> = const { RefCell::new(Vec::new()) };
+        static RECENT: RefCell<Parts> = RefCell::default();
     }
-    RECENT.with_borrow_mut(|recent| {
-        let known = recent.iter().position(|known| **known == rules);
-        let rules = known.map_or_else(|| Arc::new(rules), |index| recent.remove(index));
-        recent.insert(0, Arc::clone(&rules));
-        recent.truncate(RECENT_MAX);
-        rules
+    RECENT.with_borrow_mut(|(orgs, apps, services, all_rules)| {
+        let name =
+            ClusterName { org: orgs.share(org), app: apps.share(app), service: services.share(service) };
+        (name, all_rules.share(Arc::new(rules)))
     })
 }
 

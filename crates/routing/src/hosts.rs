@@ -18,17 +18,17 @@ pub struct VirtualHost {
     /// What few apps have. It is not behind a pointer: a request would wait for one more read of memory.
     more: Settings,
     /// Longest path prefix first.
-    routes: Vec<Route>,
+    routes: Box<[Route]>,
     /// Cache rules of its app, in the manifest's order.
-    cache: Vec<HostRule>,
+    cache: Box<[HostRule]>,
     /// Id of the virtual host.
-    pub id: String,
+    pub id: Arc<str>,
     /// Version of the virtual host in the store.
     pub version: u64,
     /// Normalized; `*.` as the first label stands for exactly one label.
-    domains: Vec<String>,
+    domains: Box<[Arc<str>]>,
     /// Domains on which HTTP/3 is not announced.
-    without_http3: Vec<String>,
+    without_http3: Box<[String]>,
 }
 
 /// Settings that few apps have.
@@ -136,17 +136,15 @@ impl VirtualHost {
         // Longest first, so that the first match is the right one.
         routes
             .sort_by(|a, b| b.path_prefix.len().cmp(&a.path_prefix.len()).then_with(|| a.name.cmp(&b.name)));
-        // Most hosts have one of each, and a growing list begins with room for four.
-        routes.shrink_to_fit();
-        normal.shrink_to_fit();
         Ok(Self {
-            id,
+            id: id.into(),
             version,
-            routes,
+            // A list that shrinks may keep the memory of the larger one from which it was collected.
+            routes: routes.as_slice().into(),
             has_wildcard: normal.iter().any(|domain| domain.starts_with("*.")),
-            domains: normal,
-            cache: Vec::new(),
-            without_http3: Vec::new(),
+            domains: normal.iter().map(|domain| domain.as_str().into()).collect(),
+            cache: Box::default(),
+            without_http3: Box::default(),
             more: Settings::default(),
             has_more: false,
         })
@@ -155,13 +153,13 @@ impl VirtualHost {
     /// Replaces the cache rules.
     #[must_use]
     pub fn with_cache_rules(self, cache: Vec<HostRule>) -> Self {
-        Self { cache, ..self }
+        Self { cache: cache.into(), ..self }
     }
 
     /// Sets the domains on which HTTP/3 is not announced.
     #[must_use]
     pub fn without_http3(self, without_http3: Vec<String>) -> Self {
-        Self { without_http3, ..self }
+        Self { without_http3: without_http3.into(), ..self }
     }
 
     /// Sets what few apps have.
@@ -191,7 +189,7 @@ impl VirtualHost {
     /// Returns which of the domains a host falls under. It must be a host of this virtual host.
     #[must_use]
     pub fn domain_of<'h>(&self, host: &'h str) -> Cow<'h, str> {
-        if !self.has_wildcard || self.domains.iter().any(|domain| domain == host) {
+        if !self.has_wildcard || self.domains.iter().any(|domain| **domain == *host) {
             return Cow::Borrowed(host);
         }
         wildcard_of(host).map_or(Cow::Borrowed(host), Cow::Owned)
@@ -215,7 +213,7 @@ impl VirtualHost {
 
     /// Normalized domains, sorted.
     #[must_use]
-    pub fn domains(&self) -> &[String] {
+    pub fn domains(&self) -> &[Arc<str>] {
         &self.domains
     }
 
@@ -303,7 +301,7 @@ impl HostTable {
             let old = self.by_domain.get(domain).into_iter().flat_map(Claims::iter);
             self.set_claims(domain, old.chain([&host]).cloned().collect());
         }
-        self.by_id.insert(&host.id, Arc::clone(&host));
+        self.by_id.insert_shared(&host.id, Arc::clone(&host));
     }
 
     /// Removes a virtual host. Does nothing if it is absent.
@@ -313,13 +311,13 @@ impl HostTable {
         };
         for domain in &host.domains {
             let old = self.by_domain.get(domain).into_iter().flat_map(Claims::iter);
-            self.set_claims(domain, old.filter(|claim| claim.id != id).cloned().collect());
+            self.set_claims(domain, old.filter(|claim| *claim.id != *id).cloned().collect());
         }
     }
 
-    fn set_claims(&mut self, domain: &str, hosts: Vec<Arc<VirtualHost>>) {
+    fn set_claims(&mut self, domain: &Arc<str>, hosts: Vec<Arc<VirtualHost>>) {
         match Claims::of(hosts) {
-            Some(claims) => drop(self.by_domain.insert(domain, claims)),
+            Some(claims) => drop(self.by_domain.insert_shared(domain, claims)),
             None => drop(self.by_domain.remove(domain)),
         }
     }

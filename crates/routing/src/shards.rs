@@ -69,7 +69,12 @@ impl<V: Clone> ShardedMap<V> {
 
     /// Sets the value of `key`, and returns the previous one.
     pub fn insert(&mut self, key: &str, value: V) -> Option<V> {
-        self.replace(key, Some(value))
+        self.insert_shared(&key.into(), value)
+    }
+
+    /// Inserts like [`Self::insert`], without a copy of the key.
+    pub fn insert_shared(&mut self, key: &Arc<str>, value: V) -> Option<V> {
+        self.replace(key, Some((Arc::clone(key), value)))
     }
 
     /// Removes `key`, and returns its value.
@@ -79,14 +84,14 @@ impl<V: Clone> ShardedMap<V> {
         self.replace(key, None)
     }
 
-    fn replace(&mut self, key: &str, value: Option<V>) -> Option<V> {
+    fn replace(&mut self, key: &str, value: Option<(Arc<str>, V)>) -> Option<V> {
         let hash = hash_of(key);
         let (group, shard) = place_of(hash);
         let shard = &mut Arc::make_mut(&mut Arc::make_mut(&mut self.groups)[group])[shard];
         let old = shard.iter().find(|entry| entry.is(hash, key)).map(|entry| entry.value.clone());
         self.len = self.len + usize::from(value.is_some()) - usize::from(old.is_some());
         let others = shard.iter().filter(|entry| !entry.is(hash, key)).cloned();
-        *shard = others.chain(value.map(|value| Entry { hash, key: key.into(), value })).collect();
+        *shard = others.chain(value.map(|(key, value)| Entry { hash, key, value })).collect();
         old
     }
 

@@ -5,7 +5,7 @@ use super::{Certificate, Certificates, Fingerprint, stored};
 use atoll_routing::Backoff;
 use atoll_wire::node::FetchCertificatesRequest;
 use atoll_wire::node::node_plane_client::NodePlaneClient;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -34,7 +34,8 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Domains {
-    wanted: HashMap<Box<str>, WantedCertificate>,
+    /// A domain is forgotten once it has its certificate.
+    wanted: BTreeMap<Box<str>, WantedCertificate>,
     /// Domains whose certificate may not be loaded yet, in the order in which they were requested. A change costs only
     /// what it changes.
     pending: BTreeMap<u64, Box<str>>,
@@ -91,6 +92,8 @@ impl Wanted {
             want.pending = 0;
             if loaded.of_domain(&domain).is_none_or(|current| current.fingerprint != want.fingerprint) {
                 next.push(domain.into());
+            } else {
+                domains.wanted.remove(&domain);
             }
         }
         next
@@ -104,11 +107,15 @@ impl Wanted {
 
     /// Those of these domains that don't have the certificate that they should have.
     fn missing(&self, domain_names: &[String], loaded: &Certificates) -> Vec<String> {
-        let domains = self.domains();
+        let mut domains = self.domains();
         let lacks = |domain: &&String| {
             let wanted = domains.wanted.get(domain.as_str());
             let current = || loaded.of_domain(domain).map(|current| current.fingerprint);
-            wanted.is_some_and(|want| current() != Some(want.fingerprint))
+            let lacks = wanted.is_some_and(|want| current() != Some(want.fingerprint));
+            if !lacks {
+                domains.wanted.remove(domain.as_str());
+            }
+            lacks
         };
         domain_names.iter().filter(lacks).cloned().collect()
     }

@@ -129,7 +129,7 @@ fn resolve_request(
     }
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let target = app_rules::target(&format!("{}{query}", sample.path), routed.rule.as_deref()).into_owned();
-    let (virtual_host, key_host) = (routed.host.id.clone(), routed.key_host().into_owned());
+    let (virtual_host, key_host) = (routed.host.id.to_string(), routed.key_host().into_owned());
     Ok(ResolvedRequest { virtual_host, key_host, sample, target, rule: routed.rule })
 }
 

@@ -31,7 +31,8 @@ impl Inspector {
                 let mut answer =
                     json!({ "host": name, "path": clipped(path), "answer": Reason::AmbiguousPath.code() });
                 answer["why"] = why.to_string().into();
-                answer["virtual_host"] = snapshot.hosts.find_normal(&name).map(|host| host.id.clone()).into();
+                answer["virtual_host"] =
+                    snapshot.hosts.find_normal(&name).map(|host| host.id.to_string()).into();
                 answer
             }
         }
@@ -93,13 +94,13 @@ impl Inspector {
             Err(Unresolved { host, reason, why }) => {
                 let mut answer = json!({ "answer": reason.code(), "status": reason.status(), "why": why });
                 if let Some(host) = host {
-                    answer["virtual_host"] = json!(host.id);
+                    answer["virtual_host"] = json!(*host.id);
                 }
                 answer
             }
             Ok((host, decided)) => {
-                say("virtual_host", json!(host.id));
-                say("domains", json!(host.domains()));
+                say("virtual_host", json!(*host.id));
+                say("domains", host.domains().iter().map(|domain| &**domain).collect());
                 let key = host.settings().map_or(&[][..], |settings| &settings.cookie_key);
                 say("debug", debug::signed(key, unix_ms()).into());
                 match decided {

@@ -72,7 +72,7 @@ pub(super) fn send(worker: &Rc<Worker>, (target, body): Copy, head: &request::Pa
     worker.copies.set(worker.copies.get() + 1);
     let of = Rc::clone(worker);
     spawn_task("copied request", &shared.metrics, async move {
-        let regions = target.subset.as_ref().map_or(&cluster.regions, |subset| &subset.regions);
+        let regions = target.subset.as_ref().map_or(&*cluster.regions, |subset| &subset.regions);
         let summaries = || of.shared.views.load().summaries.of(&cluster.to.text).cloned();
         let copied = async {
             let answered = of.regions.forward(summaries, regions, &outgoing, &Tries::new(1)).await;

@@ -72,7 +72,7 @@ impl RegionalOrigin {
     /// Forwards the request to the regions.
     pub(crate) async fn forward(&self, outgoing: &Outgoing) -> Result<Fetched, LocalReply> {
         let to = &self.cluster.to;
-        let regions = self.subset.as_ref().map_or(&self.cluster.regions, |subset| &subset.regions);
+        let regions = self.subset.as_ref().map_or(&*self.cluster.regions, |subset| &subset.regions);
         let summaries = || self.worker.shared.views.load().summaries.of(&to.text).cloned();
         let forward = || self.worker.regions.forward(summaries, regions, outgoing, &self.tries);
         if regions.len() == 1 {

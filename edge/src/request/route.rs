@@ -288,7 +288,7 @@ impl Routed {
     pub(crate) fn key_host(&self) -> Cow<'_, str> {
         let host: Cow<'_, str> = match self.way.as_ref().filter(|way| way.is_by_request) {
             Some(way) => key_host(&self.host, &way.route, way.part).into(),
-            None => self.host.id.as_str().into(),
+            None => (*self.host.id).into(),
         };
         match &self.page {
             Some(page) => of_page(&host, page).into(),
@@ -328,7 +328,7 @@ fn of_page(host: &str, revision: &str) -> String {
 /// Every first part that cache keys for an address may have.
 pub(crate) fn key_hosts(routed: &Routed, authority: &str, name: &str, path: &str) -> Vec<String> {
     let host = &routed.host;
-    let mut all = vec![host.id.clone()];
+    let mut all = vec![host.id.to_string()];
     if let Some(settings) = host.settings() {
         let domain = host.domain_of(name);
         let routes =

@@ -27,10 +27,10 @@ fn a_host_is_found_as_clients_write_it() {
         "shop.localhost.:8443",
         "shop.localhost:",
     ] {
-        assert_eq!(table.find(text).map(|h| h.id.as_str()), Some("o-1"), "{text}");
+        assert_eq!(table.find(text).map(|h| &*h.id), Some("o-1"), "{text}");
     }
     for text in ["a.shop.localhost", "api.localhost"] {
-        assert_eq!(table.find(text).map(|h| h.id.as_str()), Some("o-2"), "{text}");
+        assert_eq!(table.find(text).map(|h| &*h.id), Some("o-2"), "{text}");
     }
     for text in [
         "a.b.shop.localhost",
@@ -93,9 +93,9 @@ proptest! {
         }
         prop_assert_eq!(table.len(), model.len());
         for host in asked {
-            let claims = |domain: &str| model.iter().find(|(_, domains)| domains.iter().any(|d| d == domain)).map(|(id, _)| id.clone());
+            let claims = |domain: &str| model.iter().find(|(_, domains)| domains.iter().any(|d| d == domain)).map(|(id, _)| id.to_string());
             let expected = claims(&host).or_else(|| claims(&wildcard_of(&host)?));
-            prop_assert_eq!(table.find(&host).map(|h| h.id.clone()), expected, "{}", host);
+            prop_assert_eq!(table.find(&host).map(|h| h.id.to_string()), expected, "{}", host);
         }
     }
 

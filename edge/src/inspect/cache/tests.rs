@@ -120,7 +120,7 @@ fn nothing_is_said_of_what_is_another_apps() {
     let route = Route { name: "all".to_owned(), path_prefix: "/".to_owned(), cluster: "o/shop/web".into() };
     snapshot.hosts.insert(VirtualHost::new("id", 1, ["shop.example"], [route]).unwrap());
     let cluster = Cluster {
-        regions: Vec::new(),
+        regions: Arc::default(),
         to: Arc::new(Destination::new("o/shop/web".parse().unwrap(), Default::default())),
         app: "o/shop".into(),
         counts: Arc::default(),
