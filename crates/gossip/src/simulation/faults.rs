@@ -174,6 +174,10 @@ impl Run {
                 self.rng.random(),
             );
             node.shows_logs = true;
+            // Roles publish before their node has heard anybody.
+            self.updates += 1;
+            node.write(0, self.updates);
+            self.written.insert((index, 0), self.updates);
             self.world.set_running(index, true);
             self.invariants.positions.retain(|(holder, _), _| *holder != index);
         }
