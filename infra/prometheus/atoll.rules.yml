@@ -30,6 +30,13 @@ groups:
         annotations:
           summary: "the mesh CA's root expires within 90 days"
           description: "Replace it with `atoll ca rotate-root`."
+      - alert: AtollChangesWithheld
+        expr: max(atoll_gossip_withheld) > 0
+        for: 10m
+        labels: { severity: page }
+        annotations:
+          summary: "nodes withhold changes that have failed at the first site, or many removals"
+          description: "`atoll gossip` shows which, and what to do."
       - alert: AtollStoreFails
         expr: increase(atoll_control_store_errors_total[10m]) > 0
         labels: { severity: page }

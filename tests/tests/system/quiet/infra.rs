@@ -89,7 +89,9 @@ fn alerts_name_metrics_that_nodes_have() {
     let named: Vec<&str> = words.filter(|word| word.starts_with("atoll_")).collect();
     assert!(named.len() >= 3, "{named:?}");
     let source = |path: &str| std::fs::read_to_string(infra("..").join(path)).unwrap();
-    let registered = source("control/src/metrics.rs") + &source("cli/src/node/start.rs");
+    let registered = ["control/src/metrics.rs", "cli/src/node/start.rs", "crates/gossip/src/stats.rs"]
+        .map(source)
+        .concat();
     for metric in named {
         // The registry adds `_total` to the names of counters.
         let name = metric.trim_end_matches("_total");
