@@ -1,0 +1,68 @@
+//! What the engine knows of the Core Rule Set: its variables, and where its defaults don't suit a platform for APIs.
+
+use std::ops::RangeInclusive;
+
+use crate::Tuning;
+use crate::operator::Operator;
+use crate::rule::{Link, Rule, Selector, Target};
+use crate::variables::Collection;
+
+pub(crate) const CORE_RULES: RangeInclusive<u32> = 900_000..=999_999;
+/// Compare the score with the threshold, and find nothing themselves.
+pub(crate) const JUDGING_RULES: RangeInclusive<u32> = 949_110..=949_111;
+/// About the form of a request. They often match beside the rule that names the attack.
+pub(crate) const PROTOCOL_RULES: RangeInclusive<u32> = 920_000..=920_999;
+/// Denies every request unless `crs-setup.conf` came before it.
+pub(crate) const SETUP_CHECK_RULE: u32 = 901_001;
+const RESTRICTED_HEADERS_RULE: u32 = 901_165;
+const SEVEN_BIT_TAG_RULE: u32 = 941_310;
+
+const THRESHOLD: &str = "inbound_anomaly_score_threshold";
+/// Of version 3, and of version 4.
+const PARANOIA: [&str; 4] =
+    ["paranoia_level", "executing_paranoia_level", "blocking_paranoia_level", "detection_paranoia_level"];
+
+/// Variables that are set before the first rule. The Core Rule Set leaves them alone; `crs-setup.conf` may not.
+pub(crate) fn presets(tuning: &Tuning<'_>, media_type: &str) -> Vec<(&'static str, String)> {
+    let mut presets = vec![
+        (THRESHOLD, tuning.threshold.max(1).to_string()),
+        ("allowed_methods", "GET HEAD POST OPTIONS PUT PATCH DELETE QUERY CONNECT".into()),
+        ("allowed_http_versions", "HTTP/1.0 HTTP/1.1 HTTP/2.0 HTTP/3.0".into()),
+        ("allowed_request_content_type", format!("|{media_type}|")),
+    ];
+    presets.extend(PARANOIA.map(|name| (name, tuning.paranoia.clamp(1, 4).to_string())));
+    presets
+}
+
+/// Whether a variable belongs to the tuning, so that no rule may set it.
+pub(crate) fn is_tuned(name: &str) -> bool {
+    name == THRESHOLD || PARANOIA.contains(&name)
+}
+
+/// The paranoia level whose score a variable holds.
+pub(crate) fn score_level(name: &str) -> Option<u8> {
+    name.trim_start_matches("inbound_").strip_prefix("anomaly_score_pl")?.parse().ok()
+}
+
+/// Allows header fields that ordinary clients send. Compressed bodies are a matter of `Limit::Compressed`.
+pub(crate) fn amend(rule: u32, value: &str) -> String {
+    if rule != RESTRICTED_HEADERS_RULE {
+        return value.into();
+    }
+    let allowed = ["/expect/", "/content-range/", "/accept-charset/", "/content-encoding/"];
+    value.split(' ').filter(|field| !allowed.contains(field)).collect::<Vec<_>>().join(" ")
+}
+
+/// Version 3 takes the bytes 0xbc and 0xbe for `<` and `>`, and so most Russian or Japanese sentences for a script.
+/// Version 4 has a second link against that.
+pub(crate) fn spare_utf8(rule: &mut Rule) {
+    if let (SEVEN_BIT_TAG_RULE, [only]) = (rule.id, &mut rule.links[..]) {
+        let assignments = std::mem::take(&mut only.assignments);
+        rule.links.push(Link {
+            targets: vec![Target { collection: Collection::Matches, selector: Selector::All, counts: false }],
+            operator: Operator::Check(|value| str::from_utf8(value).is_err()),
+            assignments,
+            ..Link::default()
+        });
+    }
+}
