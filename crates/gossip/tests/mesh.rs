@@ -385,9 +385,11 @@ async fn a_lone_accuser_takes_nobody_out_and_is_named() {
     until("all are members", || alive() == 2).await;
     let presence =
         |name| judge.gossip.get(Kind::PRESENCE, &Scope::Global, name).unwrap().decode::<Presence>().unwrap();
-    let accusations = vec![Accusation { node: "victim".into(), generation: presence("victim").generation }];
-    let lie = Presence { accusations, ..presence("liar") };
     until("the liar is named", || {
+        // Made anew each time: a node that takes a new generation voids what was said about the one before.
+        let accusations =
+            vec![Accusation { node: "victim".into(), generation: presence("victim").generation }];
+        let lie = Presence { accusations, ..presence("liar") };
         liar.gossip.publish(Kind::PRESENCE, &Scope::Global, "liar", &lie);
         assert_eq!(alive(), 2);
         judge.gossip.disputes().iter().any(|dispute| dispute.accuser.as_str() == "liar")
