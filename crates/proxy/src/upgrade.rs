@@ -54,7 +54,7 @@ impl Upgrade {
     }
 }
 
-/// Returns the protocol that an HTTP/1.1 request asks for. Ignores those that concern the transport: `h2c` and TLS.
+/// Returns the protocol that an HTTP/1.1 request asks for.
 pub(crate) fn requested(head: &request::Parts) -> Option<Upgrade> {
     if head.version != Version::HTTP_11 || head.method != Method::GET {
         return None;
@@ -64,19 +64,26 @@ pub(crate) fn requested(head: &request::Parts) -> Option<Upgrade> {
         values.flat_map(|value| value.split(',')).map(str::trim)
     };
     let mut protocols = tokens(header::UPGRADE);
-    let protocol = protocols.next().filter(|name| !name.is_empty() && name.len() <= NAME_BYTES_MAX)?;
-    let is_transport =
-        protocol.eq_ignore_ascii_case("h2c") || protocol.to_ascii_lowercase().starts_with("tls/");
+    let protocol = named(protocols.next()?.as_bytes())?;
     let is_nominated = tokens(header::CONNECTION).any(|token| token.eq_ignore_ascii_case("upgrade"));
-    (is_nominated && !is_transport && protocols.next().is_none())
-        .then(|| HeaderValue::from_str(protocol).ok().map(Upgrade))?
+    (is_nominated && protocols.next().is_none()).then_some(protocol)
+}
+
+/// Reads the name of one protocol. Ignores those that concern the transport, `h2c` and TLS: requests within them would
+/// reach the instance past all routes and protections.
+pub(crate) fn named(name: &[u8]) -> Option<Upgrade> {
+    let is_one =
+        (1..=NAME_BYTES_MAX).contains(&name.len()) && name.iter().all(|b| b.is_ascii_graphic() && *b != b',');
+    let lower = name.to_ascii_lowercase();
+    let is_transport = lower.starts_with(b"h2c") || lower.starts_with(b"tls/");
+    HeaderValue::from_bytes(name).ok().filter(|_| is_one && !is_transport).map(Upgrade)
 }
 
 /// Turns an extended CONNECT of HTTP/2 into the GET that an HTTP/1.1 client would have sent. Returns its protocol.
 pub(crate) fn from_extended_connect(head: &mut request::Parts) -> Option<Upgrade> {
     let protocol = head.extensions.remove::<h2::ext::Protocol>()?;
-    head.method = Method::GET;
-    HeaderValue::from_str(protocol.as_str()).ok().map(Upgrade)
+    // Otherwise it stays a CONNECT, which is refused.
+    named(protocol.as_ref()).inspect(|_| head.method = Method::GET)
 }
 
 /// Creates the body for the bytes that follow a switch, and the end that they are written to.
@@ -256,5 +263,21 @@ mod tests {
             assert_eq!((&all[..6], all.len()), (&b"early "[..], 5006));
         };
         tokio::join!(relayed, talk, read);
+    }
+
+    #[test]
+    fn no_extended_connect_switches_the_transport() {
+        for (name, is_taken) in
+            [("websocket", true), ("h2c", false), ("a,H2C", false), (" h2c", false), ("TLS/1.3", false)]
+        {
+            let mut head = Request::new(()).into_parts().0;
+            head.method = Method::CONNECT;
+            head.extensions.insert(h2::ext::Protocol::from(name));
+            assert_eq!(
+                [from_extended_connect(&mut head).is_some(), head.method == Method::GET],
+                [is_taken; 2],
+                "{name}"
+            );
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Turns the fields of an HTTP/3 request into its head (RFC 9114, section 4.3).
 
 use super::qpack::Field;
-use crate::upgrade::Upgrade;
+use crate::upgrade;
 use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue, TE};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Method, Request, Uri, Version, request};
@@ -57,7 +57,7 @@ pub(super) fn request_head(fields: &[Field]) -> Result<request::Parts, Malformed
         // An extended CONNECT (RFC 9220): the GET that an HTTP/1.1 client would have sent.
         Some(protocol) if is_connect => {
             head.method = Method::GET;
-            head.extensions.insert(Upgrade(protocol));
+            head.extensions.insert(upgrade::named(protocol.as_bytes()).ok_or(Malformed)?);
         }
         Some(_) => return Err(Malformed),
         None if is_connect => {
@@ -139,7 +139,7 @@ mod tests {
         let socket = [&[(":method", "CONNECT"), (":protocol", "websocket")], &GET[1..]].concat();
         let got = head(&socket).unwrap();
         assert_eq!(got.method, Method::GET);
-        assert_eq!(got.extensions.get::<Upgrade>().unwrap().0, "websocket");
+        assert_eq!(got.extensions.get::<upgrade::Upgrade>().unwrap().0, "websocket");
         let all = head(&[(":method", "OPTIONS"), (":scheme", "https"), (":authority", "a"), (":path", "*")])
             .unwrap();
         assert_eq!(all.uri, "*");
