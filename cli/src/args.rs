@@ -8,6 +8,7 @@ mod instances;
 mod observe;
 mod operate;
 mod platform;
+mod protection;
 
 pub(crate) use access::*;
 pub(crate) use apps::*;
@@ -16,6 +17,7 @@ pub(crate) use instances::*;
 pub(crate) use observe::*;
 pub(crate) use operate::*;
 pub(crate) use platform::*;
+pub(crate) use protection::*;
 
 use crate::out::{Color, Format, Shown};
 use clap::error::{ContextKind, ContextValue};
@@ -140,6 +142,12 @@ pub(crate) enum Command {
     /// Explain what the edges would do with a request, and why
     #[command(after_help = examples::EXPLAIN)]
     Explain(ExplainArgs),
+    /// Deny clients by network, country or autonomous system, and keep lists for rules
+    #[command(after_help = examples::ADDRESSES)]
+    Addresses(AddressesArgs),
+    /// Show what an app's limits, sign-in and firewall have refused, and why
+    #[command(after_help = examples::PROTECTION)]
+    Protection(ProtectionArgs),
     /// List the certificates of domains and of the mesh, and when they expire
     #[command(after_help = examples::CERTS)]
     Certs(ListedArgs),

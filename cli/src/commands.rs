@@ -1,6 +1,7 @@
 //! The commands.
 
 mod access;
+mod addresses;
 mod backups;
 mod build;
 mod ca;
@@ -32,6 +33,8 @@ mod moments;
 mod nodes;
 mod open;
 pub(crate) mod progress;
+mod protection;
+mod quotas;
 mod received;
 mod release;
 mod remote;
@@ -126,6 +129,8 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Sites(_) => block_on(lists::run(&lists::SITES, None, global)).map(done),
         Command::Drain(args) => block_on(drain::run(args, global)).map(done),
         Command::Cache(args) => block_on(cache::run(args, global)).map(done),
+        Command::Addresses(args) => block_on(addresses::run(args, global)).map(done),
+        Command::Protection(args) => block_on(protection::run(args, global)).map(done),
         Command::Gossip(args) => block_on(gossip::run(args, global)).map(done),
         Command::Held(args) => block_on(nodes::held(args, global)).map(done),
         Command::Logs(args) => block_on(logs::run(args, global)).map(done),

@@ -4,6 +4,7 @@
 //! are `application/problem+json`. A change may carry an `Idempotency-Key`: repeating the request with the same key
 //! returns the first answer. Every change is recorded in the audit log.
 
+mod addresses;
 mod api_tokens;
 mod apps;
 mod audit;
@@ -29,7 +30,9 @@ mod openapi;
 mod orgs;
 mod pages;
 mod problem;
+mod protection;
 mod purges;
+mod quotas;
 mod release;
 mod releases;
 mod routes;

@@ -7,6 +7,7 @@ pub(crate) mod again;
 pub(crate) mod cancel;
 pub(crate) mod domains;
 pub(crate) mod drains;
+pub(crate) mod edge_secrets;
 pub(crate) mod effect;
 pub(crate) mod jobs;
 pub(crate) mod plan;

@@ -90,7 +90,7 @@ pub(crate) enum BundleError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The organization has reached its limit, in bytes.
-    #[error("the organization's bundles would have more than {} MiB; what no app uses goes after a while", .0 >> 20)]
+    #[error("the organization's bundles would have more than {} MiB, its quota; what no app uses goes after a while", .0 >> 20)]
     OrgFull(u64),
     /// A list and the stored file disagree about the size.
     #[error("the content {digest} has {has} bytes, and the list says {says}")]
@@ -134,7 +134,10 @@ pub(crate) enum News {
 
 /// The bundles of all organizations. Clones share them. Functions that are not `async` block.
 #[derive(Debug, Clone)]
-pub(crate) struct Bundles(Arc<Inner>);
+pub(crate) struct Bundles(Arc<Inner>, Quota);
+
+/// The bytes that uploads may take an organization to, if that is less than the configuration says.
+type Quota = Option<u64>;
 
 #[derive(Debug)]
 struct Inner {
@@ -196,15 +199,34 @@ impl Bundles {
     /// Uses a folder below `data_dir`. Reads an organization's files only when they are needed.
     #[must_use]
     pub(crate) fn new(data_dir: &Path, config: BundlesConfig, metrics: &Metrics) -> Self {
-        Self(Arc::new(Inner {
-            root: data_dir.join("uploads"),
-            config,
-            metrics: BundleMetrics::new(metrics),
-            orgs: Mutex::default(),
-            uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
-            checks: Arc::new(Semaphore::new(CHECKS_MAX)),
-            news: broadcast::Sender::new(NEWS_MAX),
-        }))
+        Self(
+            Arc::new(Inner {
+                root: data_dir.join("uploads"),
+                config,
+                metrics: BundleMetrics::new(metrics),
+                orgs: Mutex::default(),
+                uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
+                checks: Arc::new(Semaphore::new(CHECKS_MAX)),
+                news: broadcast::Sender::new(NEWS_MAX),
+            }),
+            None,
+        )
+    }
+
+    /// The same bundles, for the uploads of an organization with this quota.
+    #[must_use]
+    pub(crate) fn within(&self, quota: Quota) -> Self {
+        Self(Arc::clone(&self.0), quota)
+    }
+
+    /// The bytes that an organization may store.
+    pub(crate) fn bytes_max(&self) -> u64 {
+        self.1.unwrap_or(u64::MAX).min(self.0.config.org_bytes_max)
+    }
+
+    /// The bytes that an organization stores.
+    pub(crate) fn used(&self, org: &OrgName) -> Result<u64, BundleError> {
+        Ok(self.of(org)?.used())
     }
 
     /// How often to call [`Self::sweep`].
@@ -248,7 +270,7 @@ impl Bundles {
             }
         } else {
             // Check the limits before the client uploads half of the bundle in vain.
-            let most = self.0.config.org_bytes_max;
+            let most = self.bytes_max();
             if store.used().saturating_add(bytes) > most {
                 return Err(BundleError::OrgFull(most));
             }

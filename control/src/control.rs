@@ -554,6 +554,7 @@ async fn sweep(store: &Store, now_ms: u64) -> Result<(), StoreError> {
     let deploys = store.select(ended).await;
     let swept = store.change(move |change| {
         api::sweep(change, now_ms)?;
+        crate::addresses::sweep(change, now_ms)?;
         for token in change.list::<JoinToken>("") {
             let ended_ms = token.record.used_by.as_ref().map_or(token.record.expires_ms, |used| used.at_ms);
             if old(ended_ms) {

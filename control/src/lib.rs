@@ -6,6 +6,7 @@
 //! [`Control::bind`] opens the store and the sockets; [`Bound::run`] serves until the drain.
 
 mod acme;
+mod addresses;
 mod api;
 mod apps;
 pub mod archive;
@@ -29,6 +30,7 @@ mod node_plane;
 mod observer;
 mod publish;
 mod publisher;
+mod quotas;
 mod reconciler;
 mod rollout;
 mod standby;

@@ -3,6 +3,8 @@
 use crate::trusted::TrustedProxies;
 use atoll_model::RegionName;
 use atoll_proxy::tcp_options::TcpOptions;
+use atoll_wire::record::EdgeProtection;
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -58,6 +60,18 @@ pub struct Config {
     pub peer_listen: Option<SocketAddr>,
     /// The address that other edges use to reach this one, if it is not `peer_listen`.
     pub peer_advertise: Option<SocketAddr>,
+    /// Files in MaxMind's format with the countries and autonomous systems of addresses.
+    pub geoip: Vec<PathBuf>,
+    /// A file or folder with the firewall's rules; without it, those of Debian's `modsecurity-crs`.
+    pub firewall_rules: Option<PathBuf>,
+    /// Private networks in which apps may name identity providers.
+    pub outside_networks: Vec<IpNet>,
+    /// Whether they may name one on this machine, as in `atoll dev`.
+    pub outside_loopback: bool,
+    /// Addresses in these networks that they may not name.
+    pub outside_refused: Vec<SocketAddr>,
+    /// A file with CAs of identity providers, beside the machine's.
+    pub outside_ca: Option<PathBuf>,
 }
 
 impl Default for Config {
@@ -83,6 +97,12 @@ impl Default for Config {
             cache_status_key: false,
             peer_listen: None,
             peer_advertise: None,
+            geoip: Vec::new(),
+            firewall_rules: None,
+            outside_networks: Vec::new(),
+            outside_loopback: false,
+            outside_refused: Vec::new(),
+            outside_ca: None,
         }
     }
 }
@@ -108,6 +128,15 @@ impl Config {
             }
         }
         Ok(())
+    }
+
+    /// What the edge has for protections, so that control refuses apps that need more.
+    #[must_use]
+    pub fn protection(&self) -> EdgeProtection {
+        EdgeProtection {
+            firewall_rules: self.firewall_rules.is_some() || atoll_waf::RuleSet::is_installed(),
+            geoip: !self.geoip.is_empty(),
+        }
     }
 
     /// Applies what is configured for a listener.

@@ -8,6 +8,7 @@ use crate::inspect::Inspector;
 use crate::metrics::{FlowMetrics, RouteMetrics};
 use crate::places::Places;
 use crate::ports::Opener;
+use crate::protection::{self, Protections};
 use crate::quic::{self, ResetKey};
 use crate::records::{self, Follower};
 use crate::shared::Shared;
@@ -92,6 +93,9 @@ pub enum BindError {
     /// The certificates on disk can't be used.
     #[error(transparent)]
     Certificates(#[from] SealedError),
+    /// A GeoIP database or the firewall's rules can't be used.
+    #[error("{0}")]
+    Protection(String),
     /// The TLS library can't be set up.
     #[error("can't set up TLS")]
     Tls(#[from] rustls::Error),
@@ -176,7 +180,9 @@ fn bind(config: Config, handles: Handles) -> Result<Bound, BindError> {
     let changed = Changed::default();
     let overload = Overload::default();
     let ticket_keys = TicketKeys::default();
+    let protections = Protections::open(&config, handles.region.clone(), &handles.data_dir, &handles.metrics);
     let shared = Arc::new(Shared {
+        protections: Arc::new(protections.map_err(BindError::Protection)?),
         site_value: HeaderValue::try_from(handles.site.as_str()).unwrap_or(HeaderValue::from_static("-")),
         places: Arc::new(Places::new(&handles.region, &handles.site, &config.networks)),
         site: handles.site,
@@ -343,6 +349,7 @@ impl Serving {
         let drain = shared.drain.clone();
         tasks.spawn("edge ports", until_forced(drain.clone(), ports.run()));
         tasks.spawn("edge records", until_forced(drain.clone(), records.run()));
+        protection::maintain(&shared, fetcher.node_plane.clone(), &tasks, &released);
         let (ticket_keys, node_plane) = (shared.ticket_keys.clone(), fetcher.node_plane.clone());
         let follow = async move { ticket_keys.follow(node_plane).await };
         tasks.spawn("edge ticket keys", until_forced(released.clone(), follow));

@@ -82,13 +82,23 @@ impl ClientAuth {
 pub(crate) struct VerifiedClient {
     /// By which settings it was verified.
     pub(crate) by: Arc<ClientAuth>,
+    /// The subject of its certificate, if it has shown one.
+    pub(crate) subject: Option<Arc<str>>,
     /// What the instance is told; nothing about a client without a certificate.
     fields: Vec<(HeaderName, HeaderValue)>,
 }
 
 impl VerifiedClient {
     pub(crate) fn new(by: Arc<ClientAuth>, certificate: Option<&CertificateDer<'_>>) -> Self {
-        Self { by, fields: certificate.map(|certificate| described(certificate)).unwrap_or_default() }
+        let parsed = certificate.and_then(|certificate| X509Certificate::from_der(certificate).ok());
+        let subject: Option<Arc<str>> = parsed.map(|(_, parsed)| name(parsed.subject()).into());
+        Self {
+            by,
+            fields: certificate
+                .map(|certificate| described(certificate, subject.as_deref()))
+                .unwrap_or_default(),
+            subject,
+        }
     }
 
     /// Tells the instance who the client is.
@@ -97,9 +107,8 @@ impl VerifiedClient {
     }
 }
 
-fn described(certificate: &[u8]) -> Vec<(HeaderName, HeaderValue)> {
+fn described(certificate: &[u8], subject: Option<&str>) -> Vec<(HeaderName, HeaderValue)> {
     let hash = HEXLOWER.encode(digest(&SHA256, certificate).as_ref());
-    let subject = X509Certificate::from_der(certificate).ok().map(|(_, parsed)| name(parsed.subject()));
     let quoted = subject.unwrap_or_default().replace('\\', "\\\\").replace('"', "\\\"");
     let fields = [
         (CLIENT_CERT, format!(":{}:", BASE64.encode(certificate))),

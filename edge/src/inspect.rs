@@ -65,6 +65,9 @@ impl Inspector {
         if shared.certificates.find(domain).is_none() {
             return Err(format!("the certificate for `{domain}` is not loaded yet"));
         }
+        if let Some(rules) = snapshot.protection.hosts.get(&host.id) {
+            rules.ready(&snapshot, &shared.protections)?;
+        }
         let routes = host.settings().map(|settings| &settings.routes);
         if let Some(name) =
             routes.and_then(|routes| routes.clusters().find(|name| snapshot.clusters.get(name).is_none()))
@@ -125,6 +128,12 @@ impl Inspector {
             last if last >= seq => Ok(()),
             last => Err(format!("the edge has applied purges of {app} up to {last}, not yet {seq}")),
         }
+    }
+
+    /// What the protections of an app, `org/app`, have refused here.
+    #[must_use]
+    pub fn protection(&self, app: &str) -> serde_json::Value {
+        self.shared.protections.apps.describe(app)
     }
 
     /// The newest applied desired state: the store's epoch and revision.

@@ -16,6 +16,7 @@ mod peers;
 mod places;
 mod plain;
 mod ports;
+mod protection;
 mod proxy_protocol;
 mod quic;
 mod records;

@@ -2,6 +2,8 @@
 
 use atoll_process::Metrics;
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
 
 /// What routes do besides forwarding.
 #[derive(Debug)]
@@ -53,6 +55,38 @@ impl RouteMetrics {
                 "atoll_edge_buffers_left_out",
                 "Request bodies that were passed on as they arrived because too many were held in memory",
             ),
+        }
+    }
+}
+
+/// What protections do besides refusing; refusals are counted by their reasons.
+#[derive(Debug)]
+pub(crate) struct ProtectionMetrics {
+    pub(crate) noted: Family<[(&'static str, &'static str); 1], Counter>,
+    pub(crate) tarpit_full: Counter,
+    pub(crate) counters_evicted: Counter,
+    pub(crate) counters_unreported: Counter,
+    pub(crate) reports: Counter,
+    pub(crate) flooded_apps: Gauge,
+}
+
+impl ProtectionMetrics {
+    pub(crate) fn register(metrics: &Metrics) -> Self {
+        Self {
+            noted: metrics
+                .counters("atoll_edge_not_enforced", "Requests that a dry run or `detect` has let pass"),
+            tarpit_full: metrics
+                .counter("atoll_edge_tarpit_full", "Refusals sent at once because too many were held back"),
+            counters_evicted: metrics
+                .counter("atoll_edge_limit_counters_evicted", "Counters of rate limits forgotten early"),
+            counters_unreported: metrics.counter(
+                "atoll_edge_limit_counters_unreported",
+                "Counts of shared rate limits that no report had room for",
+            ),
+            reports: metrics
+                .counter("atoll_edge_limit_reports", "Reports of other edges about shared rate limits"),
+            flooded_apps: metrics
+                .gauge("atoll_edge_flooded_apps", "Apps whose adaptive defense sheds requests"),
         }
     }
 }

@@ -4,7 +4,7 @@ use crate::request::ClientRequests;
 use crate::request::route::unknown_host;
 use crate::request_log::RequestLog;
 use crate::request_log::edge_reply;
-use crate::shared::Worker;
+use crate::shared::{Shared, Worker};
 use atoll_model::Reason;
 use atoll_proxy::exchange::Handler;
 use atoll_proxy::{Body, Exchange};
@@ -38,13 +38,8 @@ impl Handler for PlainConnection {
             response.headers_mut().insert(header::CONTENT_TYPE, octets);
             return log.answer(response);
         }
-        match self.location(&exchange) {
-            Some(location) => {
-                let mut response = Response::new(Body::empty());
-                *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
-                response.headers_mut().insert(header::LOCATION, location);
-                log.answer(response)
-            }
+        match to_https(&self.worker.shared, &exchange) {
+            Some(response) => log.answer(response),
             None => {
                 let refusal = edge_reply(unknown_host(&self.worker.shared));
                 log.refuse(refusal, exchange.request.headers())
@@ -62,18 +57,18 @@ impl PlainConnection {
         snapshot.hosts.find_normal(&host).is_some_and(|found| found.serves_plain_http(&host))
             && shared.challenges.file(exchange.authority(), exchange.request.uri().path()).is_none()
     }
+}
 
-    /// The same target over HTTPS. `None` if no virtual host has the requested name.
-    fn location(&self, exchange: &Exchange) -> Option<HeaderValue> {
-        let shared = &self.worker.shared;
-        let host = normalize_host(exchange.authority())?;
-        shared.views.load().hosts.find_normal(&host)?;
-        let port = match shared.https_port {
-            443 => String::new(),
-            port => format!(":{port}"),
-        };
-        let target = exchange.request.uri().path_and_query().map_or("/", |target| target.as_str());
-        let target = if target.starts_with('/') { target } else { "/" };
-        HeaderValue::try_from(format!("https://{host}{port}{target}")).ok()
-    }
+/// Redirects to the same target over HTTPS. `None` if no virtual host has the requested name.
+pub(crate) fn to_https(shared: &Shared, exchange: &Exchange) -> Option<Response<Body>> {
+    let host = normalize_host(exchange.authority())?;
+    shared.views.load().hosts.find_normal(&host)?;
+    let port = match shared.https_port {
+        443 => String::new(),
+        port => format!(":{port}"),
+    };
+    let target = exchange.request.uri().path_and_query().map_or("/", |target| target.as_str());
+    let target = if target.starts_with('/') { target } else { "/" };
+    let redirect = Response::builder().status(StatusCode::PERMANENT_REDIRECT);
+    redirect.header(header::LOCATION, format!("https://{host}{port}{target}")).body(Body::empty()).ok()
 }

@@ -13,7 +13,10 @@ use std::sync::Arc;
 use tracing::warn;
 
 /// The kinds of records that the edge reads.
-pub(crate) const KINDS: [Kind; 7] = [
+pub(crate) const KINDS: [Kind; 10] = [
+    Kind::ADDRESSES,
+    Kind::EDGE_SECRET,
+    Kind::REQUEST_QUOTA,
     Kind::CLUSTER,
     Kind::VIRTUAL_HOST,
     Kind::NODE,
@@ -40,6 +43,7 @@ impl Follower {
             Arc::clone(&shared.places),
             shared.shares_cache,
             counts,
+            Arc::clone(&shared.protections),
         );
         Self { records: records.on_trial(), writer, shared, wanted }
     }

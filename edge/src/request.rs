@@ -1,12 +1,13 @@
-//! A request's path through the edge: normalize → identify → route → edit → admit → cache → forward → log.
+//! A request's path through the edge: normalize → identify → protect → route → edit → admit → cache → forward → log.
 
-mod buffer;
+pub(crate) mod buffer;
 pub(crate) mod debug;
 pub(crate) mod edges;
 pub(crate) mod edits;
 mod mirror;
 pub(crate) mod origin;
 pub(crate) mod pages;
+mod protect;
 mod query;
 pub(crate) mod route;
 mod sticky;
@@ -15,8 +16,10 @@ use crate::certificates::Certificate;
 use crate::clients::ClientConnection;
 use crate::events;
 use crate::host_tls::VerifiedClient;
+use crate::protection::Authenticated;
 use crate::request_log::{RequestLog, edge_reply};
-use crate::shared::Worker;
+use crate::shared::{Shared, Worker};
+use crate::views::{Cluster, Snapshot};
 use atoll_cache::answer::RequestView;
 use atoll_cache::encoding::accepted::Accepted;
 use atoll_cache::fetch::{CacheRequest, Fetched};
@@ -29,18 +32,19 @@ use atoll_cache::status::{CacheStatus, Forwarded};
 use atoll_cache::{Cache, tags};
 use atoll_model::{CacheRule, Reason};
 use atoll_process::clock::unix_ms;
+use atoll_proxy::admission::Admission;
 use atoll_proxy::answer::LocalReply;
 use atoll_proxy::exchange::Handler;
 use atoll_proxy::headers::{self, ClientFacts, set};
 use atoll_proxy::upgrade::Upgrade;
 use atoll_proxy::{Body, Exchange, Outgoing};
-use atoll_routing::hosts::normalize_host;
+use atoll_routing::hosts::{VirtualHost, normalize_host};
 use atoll_routing::path::normalize;
 use atoll_routing::tier::Asker;
 use bytes::Bytes;
 use edits::RequestEdits;
 use http::header::{ACCEPT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue};
-use http::{Method, Request, Response, StatusCode, Uri};
+use http::{Method, Request, Response, StatusCode, Uri, Version};
 use origin::RegionalOrigin;
 use route::{Decided, RequestFacts, Routed, Way, key_hosts};
 use std::borrow::Cow;
@@ -71,6 +75,7 @@ impl Handler for ClientRequests {
             Ok(FastPath::Done(response)) => log.answer(response),
             // Boxed to keep this future small: most requests are answered above, and futures are copied around.
             Ok(FastPath::Pending(pending)) => Box::pin(self.slow_path(exchange, pending, log)).await,
+            Ok(FastPath::Stopped(stopped)) => Box::pin(self.protected_path(exchange, *stopped, log)).await,
             Err(refusal) => log.refuse(refusal, exchange.request.headers()),
         }
     }
@@ -82,6 +87,8 @@ enum FastPath {
     Done(Response<Body>),
     /// The request waits for the cache or for an instance.
     Pending(PendingRequest),
+    /// A protection refuses the request, or has to wait before it can tell.
+    Stopped(Box<protect::Stopped>),
 }
 
 /// A routed request that the fast path could not answer.
@@ -106,13 +113,42 @@ struct CacheLookup {
 }
 
 impl ClientRequests {
-    /// Normalizes, identifies, routes and admits the request, and responds if the cache has a fresh response.
+    /// Normalizes, identifies and screens the request, and goes on to its route.
     fn fast_path(&self, exchange: &mut Exchange, log: &mut RequestLog) -> Result<FastPath, LocalReply> {
         let shared = &self.worker.shared;
         normalize_path(&mut exchange.request)?;
         let host = self.identify(exchange)?.into_owned();
-        let is_verified = self.verify(exchange, &host)?;
-        let (routed, edits) = match self.decide(exchange, &host, log)? {
+        let snapshot = shared.views.load();
+        self.verify(&snapshot, exchange, &host)?;
+        let found = route::find(shared, &snapshot, &host, Some(exchange.connection.local.ip()))?;
+        if !snapshot.protection.is_empty()
+            && let Some(stopped) = self.screen((&snapshot, found), &host, exchange, log)
+        {
+            return Ok(FastPath::Stopped(stopped));
+        }
+        self.route((&snapshot, found), host, exchange, log)
+    }
+
+    /// Takes a place among the edge's concurrent requests.
+    fn admit(&self) -> Result<Admission, LocalReply> {
+        let admissions = &self.worker.shared.admissions;
+        let admission = match &self.client {
+            Some(client) => admissions.take_from(&client.requests),
+            None => admissions.take(),
+        };
+        admission.ok_or(edge_reply(Reason::EdgeFull))
+    }
+
+    /// Routes and admits the request, and responds if the cache has a fresh response.
+    fn route(
+        &self,
+        found: (&Snapshot, &Arc<VirtualHost>),
+        host: String,
+        exchange: &mut Exchange,
+        log: &mut RequestLog,
+    ) -> Result<FastPath, LocalReply> {
+        let shared = &self.worker.shared;
+        let (routed, edits) = match self.decide(found, exchange, &host, log)? {
             Ok(forwarded) => forwarded,
             Err(response) => return Ok(FastPath::Done(response)),
         };
@@ -123,12 +159,8 @@ impl ClientRequests {
         let delay = fault.and_then(|fault| fault.delay_ms).map(Duration::from_millis);
         log.note_cluster(&routed.cluster);
         log.note_host(&routed.host, &host);
-        let admission = match &self.client {
-            Some(client) => shared.admissions.take_from(&client.requests),
-            None => shared.admissions.take(),
-        };
-        log.admit(admission.ok_or(edge_reply(Reason::EdgeFull))?);
-        let may_cache = !is_verified
+        log.admit(self.admit()?);
+        let may_cache = !is_personal(&exchange.request)
             && exchange.connection.tls.is_some()
             && routed.may_cache(&RequestFacts::of(shared, exchange, &host));
         let Some(cache) = shared.cache.as_ref().filter(|_| may_cache) else {
@@ -155,12 +187,13 @@ impl ClientRequests {
     #[expect(clippy::type_complexity, reason = "used once, by the caller above")]
     fn decide(
         &self,
+        found: (&Snapshot, &Arc<VirtualHost>),
         exchange: &mut Exchange,
         host: &str,
         log: &mut RequestLog,
     ) -> Result<Result<(Routed, Option<Box<RequestEdits>>), Response<Body>>, LocalReply> {
         let shared = &self.worker.shared;
-        let decided = route::decide(shared, exchange, host, Some(exchange.connection.local.ip()))?;
+        let decided = route::decide_in(shared, found, exchange, host)?;
         let fields = exchange.request.headers();
         if fields.contains_key(debug::FIELD) {
             log.note_debug(debug::describe(shared, host, fields, &decided));
@@ -347,20 +380,19 @@ impl ClientRequests {
         };
         let (mut head, body) = std::mem::take(&mut exchange.request).into_parts();
         let fields = &mut head.headers;
-        headers::strip_hop_by_hop(fields);
-        headers::strip_internal(fields);
-        headers::strip_forwarded(fields);
-        headers::keep_trace_context(fields);
-        headers::add_via(fields, head.version);
-        headers::add_cdn_loop(fields).map_err(|_| edge_reply(Reason::Loop))?;
-        let address =
-            headers::set_forwarded(fields, ClientFacts { ip: client, scheme, authority: &authority });
-        fields.extend(address.map(|address| (headers::CLIENT_IP, address)));
-        fields.insert(headers::EDGE, shared.site_value.clone());
-        fields.insert(headers::CLUSTER, routed.cluster.to.value.clone());
+        describe_client(
+            shared,
+            ClientFacts { ip: client, scheme, authority: &authority },
+            head.version,
+            &routed.cluster,
+            fields,
+        )?;
         Upgrade::announce(&head.extensions, fields);
         if let Some(client) = head.extensions.remove::<VerifiedClient>() {
             client.describe(fields);
+        }
+        if let Some(user) = head.extensions.remove::<Authenticated>() {
+            user.describe(fields);
         }
         if let Some(WrittenPath(path)) = head.extensions.remove() {
             fields.insert(headers::PATH, path);
@@ -381,19 +413,18 @@ impl ClientRequests {
     }
 
     /// Checks that the connection was made as the host's TLS settings want: browsers use one connection for all hosts
-    /// that its certificate covers. Returns whether the host asks for clients' certificates.
-    fn verify(&self, exchange: &mut Exchange, host: &str) -> Result<bool, LocalReply> {
-        let snapshot = self.worker.shared.views.load();
-        let Some(wanted) = snapshot.tls_of(host) else { return Ok(false) };
+    /// that its certificate covers.
+    fn verify(&self, snapshot: &Snapshot, exchange: &mut Exchange, host: &str) -> Result<(), LocalReply> {
+        let Some(wanted) = snapshot.tls_of(host) else { return Ok(()) };
         let version = exchange.connection.tls.as_ref().and_then(|tls| tls.version.as_deref());
         if wanted.tls13_only && version != Some("TLSv1_3") {
             return Err(edge_reply(Reason::Misdirected));
         }
-        let Some(client) = &wanted.client else { return Ok(false) };
+        let Some(client) = &wanted.client else { return Ok(()) };
         match &self.verified {
             Some(verified) if verified.by == *client => {
                 exchange.request.extensions_mut().insert(verified.clone());
-                Ok(true)
+                Ok(())
             }
             _ => Err(edge_reply(Reason::Misdirected)),
         }
@@ -417,12 +448,36 @@ impl ClientRequests {
             return false;
         }
         let snapshot = self.worker.shared.views.load();
-        let org = |name: &str| {
-            let found = snapshot.hosts.find(name)?.routes().first()?;
-            found.cluster.split('/').next()
-        };
+        let org = |name: &str| snapshot.hosts.find(name).map(|found| found.org());
         matches!((org(opened_for), org(host)), (Some(first), Some(other)) if first != other)
     }
+}
+
+/// Removes the fields that clients may not set, and adds the edge's own.
+pub(crate) fn describe_client(
+    shared: &Shared,
+    client: ClientFacts<'_>,
+    version: Version,
+    cluster: &Cluster,
+    fields: &mut HeaderMap,
+) -> Result<(), LocalReply> {
+    headers::strip_hop_by_hop(fields);
+    headers::strip_internal(fields);
+    headers::strip_forwarded(fields);
+    headers::keep_trace_context(fields);
+    headers::add_via(fields, version);
+    headers::add_cdn_loop(fields).map_err(|_| edge_reply(Reason::Loop))?;
+    let address = headers::set_forwarded(fields, client);
+    fields.extend(address.map(|address| (headers::CLIENT_IP, address)));
+    fields.insert(headers::EDGE, shared.site_value.clone());
+    fields.insert(headers::CLUSTER, cluster.to.value.clone());
+    Ok(())
+}
+
+/// Whether the instance is told who the client is. Its response may then be for that client alone.
+fn is_personal(request: &Request<Body>) -> bool {
+    request.extensions().get::<VerifiedClient>().is_some()
+        || request.extensions().get::<Authenticated>().is_some()
 }
 
 /// A request extension: the path as the client wrote it.

@@ -5,6 +5,7 @@ use crate::request::edits::{ResponseEdits, media_type};
 use crate::request::pages::PageCookie;
 use crate::shared::Shared;
 use crate::views::Cluster;
+use atoll_auth::User;
 use atoll_cache::counts::AppCounts;
 use atoll_cache::key::Key;
 use atoll_cache::status::{CacheStatus, Forwarded, local_reply};
@@ -59,6 +60,8 @@ pub(crate) struct RequestLog {
     downloaded: Option<ByteCount>,
     /// What the app's route changes about the response.
     edits: Option<Box<ResponseEdits>>,
+    /// What protections tell the client.
+    fields: Vec<(HeaderName, HeaderValue)>,
     /// The request's way, if the response is to tell it.
     debug: Option<String>,
     /// Tells the browser which revision its page came from.
@@ -113,6 +116,7 @@ impl RequestLog {
             uploaded,
             downloaded: None,
             edits: None,
+            fields: Vec::new(),
             page: None,
             debug: None,
             admission: None,
@@ -127,6 +131,35 @@ impl RequestLog {
     /// Notes what the app's route changes about the response.
     pub(crate) fn note_edits(&mut self, edits: Option<Box<ResponseEdits>>) {
         self.edits = edits;
+    }
+
+    /// Notes fields for the response, whoever makes it.
+    pub(crate) fn note_fields(&mut self, fields: impl IntoIterator<Item = (HeaderName, HeaderValue)>) {
+        self.fields.extend(fields);
+    }
+
+    /// Notes what a protection objects to.
+    pub(crate) fn note_protection(&mut self, text: impl FnOnce() -> String) {
+        if let Some(entry) = &mut self.entry {
+            entry.protection.push(clipped(&text()));
+        }
+    }
+
+    /// Notes who the client is.
+    pub(crate) fn note_user(&mut self, user: Option<&User>) {
+        if let Some(entry) = &mut self.entry {
+            entry.user = user.and_then(|user| user.text("sub")).map(|name| clipped(&name));
+        }
+    }
+
+    /// Notes and counts why no instance responds.
+    pub(crate) fn note_refusal(&mut self, LocalReply { hop, reason, .. }: LocalReply) {
+        self.shared.metrics.failed(hop, reason);
+        self.refused = Some((hop, reason));
+    }
+
+    pub(crate) fn request_id(&self) -> &str {
+        self.request_id.to_str().unwrap_or("-")
     }
 
     /// Notes the request's way, which the response is to tell.
@@ -188,9 +221,8 @@ impl RequestLog {
     /// Responds with an error page, in a format that `accept` allows.
     pub(crate) fn refuse(mut self: Box<Self>, refusal: LocalReply, accept: &HeaderMap) -> Response<Body> {
         let LocalReply { hop, reason, .. } = refusal;
-        self.shared.metrics.failed(hop, reason);
-        self.refused = Some((hop, reason));
-        let mut page = answer::error_page(hop, reason, accept, self.request_id.to_str().unwrap_or("-"));
+        self.note_refusal(refusal);
+        let mut page = answer::error_page(hop, reason, accept, self.request_id());
         let route = self.edits.as_ref().and_then(|edits| edits.route.as_ref());
         if let Some(own) = route.and_then(|route| route.error_page(reason.status())) {
             headers::set(page.headers_mut(), header::CONTENT_TYPE, media_type(own));
@@ -224,6 +256,9 @@ impl RequestLog {
         let fields = response.headers_mut();
         if let Some(edits) = &self.edits {
             edits.apply(fields);
+        }
+        for (name, value) in self.fields.drain(..) {
+            fields.append(name, value);
         }
         if let Some(way) = &self.debug {
             let hops = [

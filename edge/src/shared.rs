@@ -6,7 +6,9 @@ use crate::clients::{ClientConnection, Clients};
 use crate::metrics::{FlowMetrics, RouteMetrics};
 use crate::peers::EdgeConnections;
 use crate::places::Places;
+use crate::protection::Protections;
 use crate::quic::ResetKey;
+use crate::request::buffer::Buffered;
 use crate::tickets::TicketKeys;
 use crate::trusted::TrustedProxies;
 use crate::views::Views;
@@ -27,7 +29,7 @@ use atoll_proxy::tcp_options::TcpOptions;
 use atoll_proxy::{Exchange, ProxyMetrics};
 use http::HeaderValue;
 use rustls::ServerConfig;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -51,6 +53,7 @@ pub(crate) struct Shared {
     pub(crate) proxy_protocol: bool,
     pub(crate) gossip: Gossip,
     pub(crate) views: Views,
+    pub(crate) protections: Arc<Protections>,
     pub(crate) certificates: Certificates,
     pub(crate) certificates_changed: Changed,
     /// What CAs must find here while they validate a domain.
@@ -136,7 +139,7 @@ pub(crate) struct Worker {
     /// Copies of requests that are under way.
     pub(crate) copies: Cell<usize>,
     /// Bytes of request bodies that were read ahead.
-    pub(crate) buffered: Cell<u64>,
+    pub(crate) buffered: RefCell<Buffered>,
     /// Selects the connections without a PROXY header that are logged.
     pub(crate) without_header: Sample,
     /// Selects the failed connections without HTTP that are logged.

@@ -2,6 +2,7 @@
 
 use crate::places::Places;
 use crate::ports::{Opened, Port, Rule, Socket};
+use crate::protection::Client;
 use crate::proxy_protocol;
 use crate::shared::Worker;
 use crate::udp;
@@ -184,11 +185,19 @@ pub(crate) async fn forward(worker: &Rc<Worker>, rule: &Rule, stream: TcpStream,
 }
 
 /// Finds the cluster of a rule, and what a client's connection or flow holds until both directions have ended. `None`
-/// if there is no room for it.
+/// if a list denies the client, or there is no room for it.
 pub(crate) fn admit(worker: &Worker, rule: &Rule, client: IpAddr) -> Option<(Arc<Cluster>, Rc<dyn Any>)> {
     let shared = &worker.shared;
+    let snapshot = shared.views.load();
+    let cluster = Arc::clone(snapshot.clusters.get(&rule.cluster)?);
+    if Client::new(&snapshot.protection, &shared.protections, cluster.to.name.org.as_str(), client)
+        .denial()
+        .is_some()
+    {
+        shared.metrics.failed(Hop::Edge, Reason::AddressDenied);
+        return None;
+    }
     let client = shared.connect(client).ok()?;
-    let cluster = Arc::clone(shared.views.load().clusters.get(&rule.cluster)?);
     Some((cluster, Rc::new((client, shared.admissions.take()?))))
 }
 

@@ -7,6 +7,7 @@ use crate::host_tls::{HostTls, HostTlsError};
 use crate::peers::{self, PeerEdge};
 use crate::places::Places;
 use crate::ports::{Ports, ports_of};
+use crate::protection::{HostRules, Protections, TableError, Tables};
 use crate::request::pages::OpenPages;
 use arc_swap::ArcSwap;
 use atoll_cache::counts::{AppCounts, Counts};
@@ -58,6 +59,7 @@ pub(crate) struct Snapshot {
     elsewhere: Arc<BTreeMap<Arc<str>, BTreeSet<String>>>,
     /// Domains that are served only at some addresses of this edge, by the id of the virtual host.
     limited: Arc<BTreeMap<Arc<str>, Limits>>,
+    pub(crate) protection: Tables,
     /// Ports for services without HTTP.
     pub(crate) ports: Arc<Ports>,
     /// The newest desired state that was seen: the store's epoch and revision.
@@ -144,6 +146,8 @@ enum ApplyError {
     RouteSpec(#[from] serde_json::Error),
     #[error(transparent)]
     Route(#[from] RouteError),
+    #[error(transparent)]
+    Protection(#[from] TableError),
     #[error("what a route selects can't be read")]
     Subset,
 }
@@ -161,6 +165,7 @@ pub(crate) struct ViewWriter {
     /// Whether this edge shares its cache with others.
     shares_cache: bool,
     counts: Counts,
+    protections: Arc<Protections>,
     journal: Journal,
     apps: Recent<Arc<str>>,
     regions: Recent<Arc<[RegionName]>>,
@@ -173,6 +178,7 @@ impl ViewWriter {
         places: Arc<Places>,
         shares_cache: bool,
         counts: Counts,
+        protections: Arc<Protections>,
     ) -> Self {
         let working = Snapshot::clone(&views.load());
         let listeners = BTreeMap::new();
@@ -184,6 +190,7 @@ impl ViewWriter {
             listeners,
             shares_cache,
             counts,
+            protections,
             journal: Journal::default(),
             apps: Recent::default(),
             regions: Recent::default(),
@@ -225,6 +232,9 @@ impl ViewWriter {
             Kind::CLUSTER => self.cluster(entry),
             Kind::NODE => self.node(entry),
             Kind::SUMMARY => self.summary(entry),
+            Kind::ADDRESSES => Ok(self.working.protection.apply_chunk(entry)?),
+            Kind::EDGE_SECRET => Ok(self.working.protection.apply_secret(entry)?),
+            Kind::REQUEST_QUOTA => Ok(self.working.protection.apply_quota(entry)?),
             _ => Ok(()),
         }
     }
@@ -250,8 +260,11 @@ impl ViewWriter {
         if body.domains.is_empty() {
             self.working.hosts.remove(&entry.key);
             self.working.tls.remove(&entry.key);
+            self.working.protection.hosts.remove(&entry.key);
             return Ok(());
         }
+        body.routes.append(&mut body.restricted_routes);
+        let rules = HostRules::of(&body, &self.protections)?;
         let settings = settings_of(&mut body)?;
         let routes: Vec<Route> =
             body.routes.into_iter().map(|one| route(one, &self.working)).collect::<Result<_, _>>()?;
@@ -264,6 +277,10 @@ impl ViewWriter {
         match tls.is_empty() {
             true => drop(self.working.tls.remove(&entry.key)),
             false => drop(self.working.tls.insert(&entry.key, tls)),
+        }
+        match rules {
+            Some(rules) => drop(self.working.protection.hosts.insert(&entry.key, Arc::new(rules))),
+            None => drop(self.working.protection.hosts.remove(&entry.key)),
         }
         self.working.hosts.insert(host.without_http3(body.without_http3));
         Ok(())
@@ -374,6 +391,7 @@ fn settings_of(body: &mut record::VirtualHost) -> Result<Settings, ApplyError> {
         routes: Routes::new(&format!("{}/{}", body.org, body.app), sections, &subsets)?,
         plain_http: std::mem::take(&mut body.plain_http),
         cookie_key: std::mem::take(&mut body.cookie_key),
+        org: if body.routes.is_empty() { body.org.as_str().into() } else { Box::default() },
     })
 }
 

@@ -18,7 +18,7 @@ use atoll_proxy::regions::Regions;
 use atoll_proxy::sample::Sample;
 use atoll_proxy::server::{HttpVersion, MeshAcceptor, ServerLimits, serve_connection};
 use atoll_proxy::workers::spawn_task;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
@@ -51,7 +51,7 @@ pub(crate) async fn run(shared: Arc<Shared>, index: usize, sockets: Listeners) {
         peers: EdgeConnections::new(shared.site.clone(), shared.tunnel_facts.clone()),
         limits: ServerLimits { shedding: shared.connections.shedding(), ..ServerLimits::public() },
         copies: Cell::default(),
-        buffered: Cell::default(),
+        buffered: RefCell::default(),
         without_header: Sample::default(),
         refused: Sample::default(),
         shared,

@@ -101,6 +101,8 @@ pub(crate) enum OrgsCommand {
         /// The organization's name
         name: OrgName,
     },
+    /// Show an organization's quotas and what it uses, or set some; `none` removes one
+    Quota(super::QuotaArgs),
     /// Remove an organization without apps, including its tokens and audit log
     Remove {
         /// The organization's name

@@ -342,7 +342,23 @@ Examples:
   atoll orgs create acme
   atoll tokens api create alice --role admin --org acme
   atoll orgs list
+  atoll orgs quota acme --apps 10 --instances 40 --requests 1000/s
+  atoll orgs quota              show what your organization may have, and what it uses
   atoll orgs remove acme        delete its apps first";
+
+pub(super) const ADDRESSES: &str = "\
+Examples:
+  atoll addresses deny 203.0.113.0/24 --for 1h
+  atoll addresses deny as:64496 --platform      for all organizations
+  atoll addresses remove deny 203.0.113.0/24
+  atoll addresses add office 198.51.100.0/24    for `allow = [\"office\"]` in atoll.toml
+  atoll addresses add tor --from exits.txt --for 1d
+  atoll addresses list office";
+
+pub(super) const PROTECTION: &str = "\
+Examples:
+  atoll protection shop           counts by rule, and the latest requests that each objects to
+  atoll protection shop -o json   the same for each edge, with the requests' ids";
 
 pub(super) const AUDIT: &str = "\
 Examples:

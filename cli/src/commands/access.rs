@@ -1,6 +1,6 @@
 //! `atoll orgs …`, `atoll tokens api …`, `atoll whoami`, `atoll audit`
 
-use super::{api, api_to_change, ids, lists, moments};
+use super::{api, api_to_change, ids, lists, moments, quotas};
 use crate::api::encode;
 use crate::args::{ApiTokenArgs, ApiTokensCommand, AuditArgs, Global, OrgsCommand};
 use crate::failure::{Failure, Outcome};
@@ -29,12 +29,16 @@ pub(super) async fn whoami(global: &Global) -> Outcome {
 pub(super) async fn orgs(command: OrgsCommand, global: &Global) -> Outcome {
     match command {
         OrgsCommand::List => {
-            let rows = api(global)?.list("/v1/orgs").await?;
+            let mut rows = api(global)?.list("/v1/orgs").await?;
+            if global.output != Format::Json {
+                rows.iter_mut().for_each(|row| row["quotas"] = quotas::summary(&row["quotas"]));
+            }
             let columns = [
                 Column("ORGANIZATION", "name"),
                 Column("APPS", "apps"),
                 Column("TOKENS", "tokens"),
                 Column("AGE", "created_ms"),
+                Column("QUOTAS", "quotas"),
             ];
             show(rows, &columns, "no organizations", global);
         }
@@ -49,6 +53,7 @@ pub(super) async fn orgs(command: OrgsCommand, global: &Global) -> Outcome {
                 ),
             );
         }
+        OrgsCommand::Quota(args) => quotas::run(args, global).await?,
         OrgsCommand::Remove { name } => {
             let path = format!("/v1/orgs/{}", encode(name.as_str()));
             let removed = api_to_change(global)?.change(Method::DELETE, &path, None).await?;
@@ -114,11 +119,11 @@ async fn create(args: ApiTokenArgs, global: &Global) -> Outcome {
     Ok(())
 }
 
-fn with_org(path: &str, org: Option<&str>) -> String {
+pub(super) fn with_org(path: &str, org: Option<&str>) -> String {
     org.map_or_else(|| path.to_owned(), |org| format!("{path}?org={}", encode(org)))
 }
 
-fn show(mut rows: Vec<Value>, columns: &[Column], empty: &str, global: &Global) {
+pub(super) fn show(mut rows: Vec<Value>, columns: &[Column], empty: &str, global: &Global) {
     if global.output == Format::Json {
         out::json(&Value::Array(rows));
         return;
@@ -128,7 +133,7 @@ fn show(mut rows: Vec<Value>, columns: &[Column], empty: &str, global: &Global) 
 }
 
 /// Reports a change: the API's response as JSON, or a sentence.
-fn answer(made: &Value, global: &Global, sentence: &str) {
+pub(super) fn answer(made: &Value, global: &Global, sentence: &str) {
     match global.output {
         Format::Json => out::json(made),
         Format::Table => out::note(sentence),

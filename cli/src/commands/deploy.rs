@@ -251,6 +251,9 @@ async fn show_plan(
             "no changes",
         ),
     }
+    if global.output == Format::Table {
+        super::protection::of_plan(&answer).iter().for_each(|line| out::data(line));
+    }
     if exit_code && changes.iter().any(changes_desired_state) {
         Err(Failure::silent(Exit::Changes))
     } else {
@@ -375,6 +378,11 @@ fn place_of(manifest: &Manifest, field: &str, message: &str) -> Option<ManifestE
         let error = manifest.host_error(number, message);
         return match key {
             "tls.client.ca" => Some(ManifestError { key: format!("host.{key}"), ..error }),
+            _ if key.starts_with("protection") => {
+                let rule =
+                    key.split(['.', '[']).nth(1).map(|kind| format!(".{}", kind.replace("limits", "limit")));
+                Some(ManifestError { key: format!("host{}", rule.unwrap_or_default()), ..error })
+            }
             _ => key.starts_with("domains").then_some(error),
         };
     }

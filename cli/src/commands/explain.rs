@@ -23,6 +23,12 @@ fn lines(edge: &Value) -> Vec<String> {
     let said = &edge["explanation"];
     let mut lines = vec![format!("{} ({}): {}", cell(&edge["edge"]), cell(&edge["site"]), outcome(said))];
     let mut add = |name: &str, text: String| lines.push(format!("  {name:<8} {text}"));
+    if said["tags"].get(0).is_some() {
+        add("tags", cell(&said["tags"]));
+    }
+    for step in said["protection"].as_array().into_iter().flatten() {
+        add("rule", format!("{}: {}", cell(&step["rule"]), cell(&step["verdict"])));
+    }
     let missed = said["routes"].as_array().into_iter().flatten();
     for route in missed {
         add("not by", format!("route {}: {}", cell(&route["name"]), cell(&route["verdict"])));
@@ -75,6 +81,11 @@ fn lines(edge: &Value) -> Vec<String> {
 }
 
 fn outcome(said: &Value) -> String {
+    if let Some(step) =
+        said["protection"].as_array().into_iter().flatten().find(|step| step["refuses"].is_string())
+    {
+        return format!("refuses with `{}`, by {}", cell(&step["refuses"]), cell(&step["rule"]));
+    }
     match said["answer"].as_str().unwrap_or("unknown") {
         "forwarded" => format!("goes to region {}", cell(&said["chosen"])),
         "redirected" => format!("redirects with {} to {}", cell(&said["status"]), cell(&said["location"])),

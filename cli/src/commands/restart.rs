@@ -38,7 +38,7 @@ pub(super) async fn cancel(of: Option<String>, global: &Global) -> Outcome {
 }
 
 /// Returns the given app, or the app of this folder.
-fn named_or_here(of: Option<String>) -> Outcome<String> {
+pub(super) fn named_or_here(of: Option<String>) -> Outcome<String> {
     of.or_else(status::app_of_this_folder).ok_or_else(|| {
         Failure::usage("which app?").fix("name the app, or run this in the folder of its atoll.toml")
     })

@@ -171,6 +171,10 @@ impl Layout {
         }
         let own: Vec<SocketAddr> = nodes.iter().flat_map(NodePlan::listens).collect();
         for node in &mut nodes {
+            if node.config.roles.has(Role::Edge) {
+                node.config.edge.outside_loopback = true;
+                node.config.edge.outside_refused.clone_from(&own);
+            }
             if node.config.roles.has(Role::Gateway) {
                 node.config.gateway.outside_loopback = true;
                 node.config.gateway.outside_files = Some(settings.data.join("endpoints"));

@@ -188,6 +188,7 @@ fn facts(config: &NodeConfig, addresses: &Addresses, gossip: &Gossip) -> NodeFac
         admin_address: text(addresses.admin),
         http3: config.roles.has(Role::Edge) && config.edge.http3,
         host_routes: config.roles.has(Role::Edge),
+        edge_protection: config.roles.has(Role::Edge).then(|| config.edge.protection()),
         wire_version_min: 1,
         wire_version_max: 1,
         software_version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -264,6 +264,7 @@ fn look_into_cache(edge: &Inspector, question: &AskCache) -> Result<String, Stri
             let fields = asked.fields.iter().map(|field| (field.name.clone(), field.value.clone()));
             edge.cache_explain(&asked.app, &asked.host, &asked.target, &fields.collect::<Vec<_>>())
         }
+        Some(What::Protection(asked)) => edge.protection(&asked.app),
         Some(What::Request(asked)) => {
             let request = SampleRequest::get(&asked.host, &asked.target).map_err(|why| why.to_string())?;
             let request = SampleRequest { method: asked.method.clone(), ..request };

@@ -2,6 +2,7 @@
 
 use super::changes::{ChangeRequest, change, decode};
 use super::pages::Part;
+use super::protection::{self, LimitBound};
 use super::{Api, Problem};
 use crate::apps::{Accepted, Caller, DeployRejection, PlannedChange, accept, accept_delete, plan_changes};
 use crate::apps::{Context, effect, preview};
@@ -48,6 +49,14 @@ pub(super) struct AppDetail {
 #[derive(Debug, Serialize, utoipa::ToSchema)]
 pub(super) struct Plan {
     changes: Vec<PlannedChange>,
+    /// How exactly the app's rate limits would hold.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    limits: Vec<LimitBound>,
+    /// Names of the app that no rule protects, although its other domains have rules.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    unprotected: Vec<String>,
 }
 
 /// The deploy that removes an app.
@@ -76,7 +85,7 @@ impl DeployOptions {
     ) -> Result<CompiledApp, DeployRejection> {
         match (&self.service, self.preview_ttl_ms) {
             (Some(service), _) => effect::only(change, org, &app, service),
-            (None, Some(_)) => Ok(preview::adapt(change, context, org, app)),
+            (None, Some(_)) => preview::check(&app).map(|()| preview::adapt(change, context, org, app)),
             (None, None) => Ok(app),
         }
     }
@@ -195,16 +204,23 @@ pub(super) async fn deploy(
         return Err(Problem::invalid("preview_ttl_ms", what));
     }
     let compiled = pinned(&api, &caller.org, options.service.as_ref(), compiled).await?;
-    let context = api.context();
+    let (context, world) = (api.context(), api.world());
+    if options.service.is_none() {
+        protection::check_edges(&world, &compiled)?;
+    }
     if options.dry_run {
         let org = caller.org.clone();
         let planned = api.store.change(move |change| {
             let compiled = options.of(change, &context, &org, compiled)?;
-            plan_changes(change, &context, &org, &compiled).map_err(Problem::from)
+            Ok::<_, Problem>(Plan {
+                changes: plan_changes(change, &context, &org, &compiled)?,
+                limits: protection::limit_bounds(&world, &compiled),
+                unprotected: protection::unprotected(&compiled, &context.zone),
+            })
         });
-        let (changes, _) = planned.await?;
+        let (plan, _) = planned.await?;
         caller.asked.settle();
-        return Ok(Json(Plan { changes }).into_response());
+        return Ok(Json(plan).into_response());
     }
     super::bundles::check(&api, &caller.org, &compiled).await?;
     let metrics = api.metrics.clone();

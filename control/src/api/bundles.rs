@@ -82,6 +82,10 @@ impl From<BundleError> for Problem {
     }
 }
 
+fn for_uploads(api: &Api, org: &OrgName) -> Bundles {
+    api.bundles.within(crate::quotas::of(api.store.get(org.as_str())).bundle_bytes)
+}
+
 /// Offers a bundle: returns the missing files, and makes the bundle deployable once none are missing
 #[utoipa::path(post, path = "/v1/bundles",
     request_body(content = BundleRequest),
@@ -98,7 +102,7 @@ pub(super) async fn offer(
         Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", "The request is too large", detail)
     })?;
     let _turn = api.bundles.check_place().await?;
-    let (bundles, org) = (api.bundles.clone(), caller.org.clone());
+    let (bundles, org) = (for_uploads(&api, &caller.org), caller.org.clone());
     let view = blocking(move || {
         let request: BundleRequest = super::changes::decode(&body)?;
         let list =
@@ -138,7 +142,7 @@ pub(super) async fn upload(
     if announced.is_some_and(|bytes: u64| bytes > BYTES_MAX) {
         return Err(BundleError::Store(StoreError::TooLarge(BYTES_MAX)).into());
     }
-    let size = api.bundles.receive(&caller.org, digest, body.into_data_stream()).await?;
+    let size = for_uploads(&api, &caller.org).receive(&caller.org, digest, body.into_data_stream()).await?;
     Ok(Json(ContentView { sha256, size }))
 }
 
@@ -176,7 +180,7 @@ pub(super) async fn clear(api: &Api) {
 }
 
 /// Runs disk access and hashing on a thread that may block.
-async fn blocking<T: Send + 'static>(
+pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
     let done = tokio::task::spawn_blocking(work).await;

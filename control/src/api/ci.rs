@@ -238,7 +238,9 @@ fn refused(api: &Api, refusal: &Refusal) -> Problem {
     api.ci.refused.inc();
     tracing::warn!(%refusal, "a CI provider's token was refused");
     match refusal {
-        Refusal::NoKeys { .. } => not_trusted(format!("the job's ID token can't be verified now: {refusal}")),
+        Refusal::Token(atoll_auth::TokenError::NoKeys(_)) => {
+            not_trusted(format!("the job's ID token can't be verified now: {refusal}"))
+        }
         refusal => not_trusted(format!("the job's ID token was refused: {refusal}")),
     }
 }

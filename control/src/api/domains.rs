@@ -530,6 +530,7 @@ impl From<DomainRefusal> for Problem {
             }
             DomainRefusal::TooMany => conflict("too-many-domains", "Too many domains"),
             DomainRefusal::OfPlatform(_) => conflict("domain-of-platform", "The name is the platform's"),
+            DomainRefusal::Quota(over) => over.into(),
             DomainRefusal::Store(error) => error.into(),
         }
     }

@@ -7,10 +7,10 @@ use crate::apps::object_id;
 use crate::caller::Caller;
 use crate::store::objects::{
     ApiToken, App, AuditEntry, AuditHead, Backups, CertificateOrder, CiTrust, Deploy, DnsZone, Domain,
-    DomainKey, Idempotency, Org, Secret, TokenRole, VolumeSet,
+    DomainKey, Idempotency, Org, Quotas, Secret, TokenRole, VolumeSet,
 };
 use crate::store::{Change, Store};
-use crate::zones;
+use crate::{addresses, quotas, zones};
 use atoll_model::{NameError, OrgName};
 use atoll_process::clock::unix_ms;
 use axum::extract::{Path, State};
@@ -56,6 +56,8 @@ pub(super) struct OrgView {
     created_ms: Option<u64>,
     apps: usize,
     tokens: usize,
+    /// What an operator has set.
+    quotas: Quotas,
 }
 
 /// An organization that was removed.
@@ -94,6 +96,7 @@ pub(super) async fn list(State(api): State<Api>) -> Json<Vec<OrgView>> {
         created_ms,
         apps: api.store.tails::<App>(&format!("{org}/")).len(),
         tokens: tokens_of(&api.store, org).len(),
+        quotas: quotas::of(api.store.get(org.as_str())),
     };
     let first = view(None, &OrgName::default_org(), None);
     let others = api.store.list::<Org>("").into_iter();
@@ -128,6 +131,7 @@ pub(super) async fn create(State(api): State<Api>, request: ChangeRequest) -> Re
             created_ms: Some(now_ms),
             apps: 0,
             tokens: 0,
+            quotas: Quotas::default(),
         };
         Ok((StatusCode::CREATED, view))
     })
@@ -217,6 +221,10 @@ fn forget(change: &mut Change<'_>, org: &OrgName) -> usize {
     for entry in change.list::<AuditEntry>(&prefix) {
         change.remove::<AuditEntry>(&AuditEntry::tail(org.as_str(), entry.seq));
     }
+    for list in change.list(&prefix) {
+        addresses::forget(change, &list);
+    }
+    quotas::forget(change, org);
     change.remove::<DomainKey>(org.as_str());
     change.remove::<AuditHead>(org.as_str());
     change.remove::<Org>(org.as_str());

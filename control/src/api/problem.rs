@@ -241,6 +241,7 @@ impl From<DeployRejection> for Problem {
             DeployRejection::MassRemoval { .. } => {
                 Self::new(StatusCode::CONFLICT, "confirm-removal", "Much would be removed", text)
             }
+            DeployRejection::Quota(over) => over.into(),
             DeployRejection::Store(error) => error.into(),
         }
     }

@@ -81,6 +81,7 @@ table! {
         release::list, secrets::list,
         jobs::list, jobs::show, volumes::list, backups::list,
         cache::stats, cache::explain, explain::request,
+        addresses::list, addresses::show, protection::show, quotas::show,
     }
     Deploy {
         apps::deploy, apps::remove,
@@ -89,6 +90,7 @@ table! {
         domains::put, domains::remove, domains::put_at_site, domains::remove_at_site,
         dns::add, dns::remove, dns::set, dns::unset,
         purges::create,
+        addresses::edit, addresses::remove,
         secrets::set, secrets::remove,
         jobs::create, jobs::stop, volumes::remove, volumes::make_used,
         backups::create, backups::restore, backups::remove,
@@ -100,7 +102,7 @@ table! {
         ci::list, ci::trust, ci::distrust,
     }
     Operator {
-        orgs::list, orgs::create, orgs::remove,
+        orgs::list, orgs::create, orgs::remove, quotas::set,
         nodes::list, nodes::remove, sites::list,
         drains::list, drains::node_on, drains::node_off, drains::region_on, drains::region_off,
         tokens::list, tokens::create, tokens::remove,

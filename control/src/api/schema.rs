@@ -5,6 +5,7 @@
 mod balance;
 mod listener;
 mod outside;
+mod protection;
 pub(super) mod route;
 
 use balance::{BalanceSpec, TrafficSpec};
@@ -367,6 +368,9 @@ pub(super) struct HostSpec {
     http3: Option<bool>,
     /// How clients connect.
     tls: Option<HostTls>,
+    /// Which requests edges keep away.
+    #[schema(required = false)]
+    protection: protection::Protection,
 }
 
 /// TLS settings of some domains.
@@ -532,7 +536,7 @@ mod tests {
             "plain_http": true,
             "routes": [
                 { "name": "a", "match": { "path": "/a/**", "regex": "/.*", "methods": ["GET"], "headers": { "a": "b" },
-                    "query": { "a": "b" }, "cookies": { "a": "b" }, "clients": ["10.0.0.0/8"], "edge_regions": ["fra"],
+                    "query": { "a": "b" }, "cookies": { "a": "b" }, "clients": ["10.0.0.0/8"], "tags": ["a"], "edge_regions": ["fra"],
                     "when": "request.path == \"/\"" },
                     "to": "web", "select": "a = b",
                     "split": [{ "to": "web", "select": "a = b", "weight": 1, "when": "request.path == \"/\"", "strength": "1%" }],
@@ -569,6 +573,20 @@ mod tests {
             "idle_ms": 1000, "proxy_protocol": "v2", "advertise": "region = fra" }]);
         app["services"]["web"]["traffic"] = json!({ "policy": "fixed", "spill_at": "2%", "return_at": "1%",
             "order": { "fra": ["was"] }, "fixed": { "fra": 1 } });
+        let (matched, claims) = (app["hosts"][0]["routes"][0]["match"].clone(), json!({ "a": ["b"] }));
+        let auth = json!({ "match": matched, "open": true, "client_cert": ["*"], "api_key": { "secret": "a", "header": "a" },
+            "basic": { "secret": "a", "realm": "a" }, "forward": { "to": "a", "path": "/", "headers": ["a"] },
+            "jwt": { "issuer": "a", "audience": ["a"], "jwks": "a", "cookie": "a", "claims": claims },
+            "oidc": { "issuer": "a", "client_id": "a", "secret": "a", "scopes": ["a"], "session_ms": 1, "claims": claims } });
+        app["hosts"][0]["protection"] = json!({
+            "access": [{ "match": matched, "allow": ["a"], "deny": ["as:1"] }],
+            "limits": [{ "name": "a", "match": matched, "key": ["path"], "ipv6_prefix": 1, "rate": "1/s", "burst": 1,
+                "scope": "global", "tarpit_ms": 1, "dry_run": true }],
+            "auth": [auth],
+            "firewall": [{ "match": matched, "mode": "off", "paranoia": 1, "threshold": 1, "except": ["1-2"],
+                "body_bytes": 1, "whole_body": true }],
+            "adaptive": { "learn_ms": 1, "factor": 1, "floor": "1/s", "challenge": true, "dry_run": true },
+        });
         app
     }
 

@@ -2,7 +2,8 @@
 
 use super::changes::{ChangeRequest, change};
 use super::{Api, Problem};
-use crate::apps::secrets::{SecretRefusal, Users, remove as forget, set as keep, users};
+use crate::apps::edge_secrets;
+use crate::apps::secrets::{SecretRefusal, UsedBy, remove as forget, set as keep, users};
 use crate::caller::Caller;
 use crate::store::objects::Secret;
 use atoll_model::{NameError, SecretName};
@@ -65,14 +66,13 @@ impl NewSecret {
     }
 }
 
-fn view(secret: Secret, users: &Users) -> SecretView {
-    let used_by = users.get(&secret.name).into_iter().flat_map(BTreeMap::keys);
+fn view(secret: Secret, users: &UsedBy) -> SecretView {
     SecretView {
         name: secret.name.to_string(),
         version: secret.version,
         set_ms: secret.set_ms,
         by: secret.by,
-        used_by: used_by.map(|user| format!("{}/{}", user.app, user.service)).collect(),
+        used_by: users.names(&secret.name),
     }
 }
 
@@ -86,7 +86,10 @@ pub(super) async fn list(
     Extension(caller): Extension<Caller>,
 ) -> Json<Vec<SecretView>> {
     let prefix = format!("{}/", caller.org);
-    let users = users(api.store.list(&prefix), |tail| api.store.get(tail));
+    let users = UsedBy {
+        services: users(api.store.list(&prefix), |tail| api.store.get(tail)),
+        edges: edge_secrets::users(api.store.list(&prefix), |tail| api.store.get(tail)),
+    };
     let secrets = api.store.list::<Secret>(&prefix);
     Json(secrets.into_iter().map(|secret| view(secret, &users)).collect())
 }
@@ -113,7 +116,7 @@ pub(super) async fn set(
     change(&api, request.with_secret(), move |change| {
         let set = keep(change, &context, &caller, &name, &value, restart)?;
         caller.asked.note(&format!("version {}", set.secret.version));
-        let users = users(change.list(&format!("{}/", caller.org)), |tail| change.get(tail));
+        let users = UsedBy::read(change, &caller.org);
         let restarts = set.restarts.iter().map(|(app, deploy)| (app.to_string(), deploy.to_string()));
         let answer = SecretAnswer { secret: view(set.secret, &users), restarts: restarts.collect() };
         Ok((StatusCode::OK, answer))
@@ -132,7 +135,7 @@ pub(super) async fn remove(
     let (name, org) = (named(&name)?, request.caller.org.clone());
     change(&api, request, move |change| {
         let removed = forget(change, &org, &name)?;
-        Ok((StatusCode::OK, view(removed, &Users::new())))
+        Ok((StatusCode::OK, view(removed, &UsedBy::default())))
     })
     .await
 }
@@ -142,7 +145,9 @@ impl From<SecretRefusal> for Problem {
         let text = refusal.to_string();
         match refusal {
             SecretRefusal::None(_) => Self::not_found(text),
-            SecretRefusal::TooLong(_) | SecretRefusal::NotText(_) => Self::invalid("value", text),
+            SecretRefusal::TooLong(_) | SecretRefusal::NotText(_) | SecretRefusal::NotForEdges { .. } => {
+                Self::invalid("value", text)
+            }
             SecretRefusal::TooMany => Self::conflict("too-many-secrets", "Too many secrets", text),
             SecretRefusal::InUse { .. } => Self::conflict("secret-in-use", "The secret is in use", text),
             SecretRefusal::Seal(cause) => Self::internal(format!("{text}: {cause}")),

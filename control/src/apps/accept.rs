@@ -7,6 +7,7 @@ use super::jobs::{self, JobRefusal, JobWish};
 use super::validate::{Fault, all_faults};
 use super::{Context, object_id, records, release, routes};
 use crate::caller::Caller;
+use crate::quotas::{self, OverQuota};
 use crate::reconciler::guard::must_confirm;
 use crate::store::objects::{
     App, Cause, Deploy, DeployState, Domain, Org, Release, Revision, Service, ServiceChange, TokenRole,
@@ -130,6 +131,8 @@ pub(crate) enum DeployRejection {
         /// Services that the app has now.
         total: usize,
     },
+    #[error(transparent)]
+    Quota(#[from] OverQuota),
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -288,6 +291,7 @@ fn add_domains(
             right,
         );
         added.map_err(|refusal| match refusal {
+            DomainRefusal::Quota(over) => over.into(),
             DomainRefusal::Store(error) => DeployRejection::Store(error),
             other => DeployRejection::Invalid(vec![Fault { field, message: other.to_string() }]),
         })?;
@@ -394,6 +398,7 @@ fn check(
     if !faults.is_empty() {
         return Err(DeployRejection::Invalid(faults));
     }
+    quotas::check_deploy(change, (org, &app.app), &app.services, Some(&app.hosts))?;
     if change.get::<App>(&format!("{org}/{}", app.app)).is_none() {
         return free(change, org, &app.app);
     }

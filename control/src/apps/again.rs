@@ -50,6 +50,9 @@ pub(crate) fn accept_revision(
             return Err(DeployRejection::Invalid(faults));
         }
     }
+    let specs =
+        chosen.iter().map(|(stored, revision)| (stored.cluster.service.clone(), revision.spec.clone()));
+    crate::quotas::check_deploy(change, (&caller.org, app), &specs.collect(), None)?;
     let restarts = undone_restarts(change, &caller.org, app);
     let replaces = make_way(change, context, &caller.org, app)?;
     let mut changes = BTreeMap::new();

@@ -3,6 +3,7 @@
 use super::{Context, records, routes};
 use crate::caller::Caller;
 use crate::certificates::upload::Uploaded;
+use crate::quotas::{self, OverQuota};
 use crate::store::objects::{App, CertificateOrder, Domain, DomainClaim, Revision, Service};
 use crate::store::{Change, Store, StoreError};
 use atoll_acme::Way;
@@ -35,6 +36,8 @@ pub(crate) enum DomainRefusal {
     /// The domain can't be removed by itself.
     #[error("`{0}` comes with its app and goes with it")]
     OfPlatform(String),
+    #[error(transparent)]
+    Quota(#[from] OverQuota),
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -117,6 +120,7 @@ pub(crate) fn add(
     if others >= OWN_DOMAINS_MAX {
         return Err(DomainRefusal::TooMany);
     }
+    quotas::check_domain(change, org, domain)?;
     let known = change.get::<Domain>(&format!("{org}/{domain}"));
     let replaced = known.is_some();
     let stored = match certificate {

@@ -41,6 +41,7 @@ pub(crate) fn plan_changes(
         return Err(DeployRejection::Invalid(faults));
     }
     let app = &request.app;
+    crate::quotas::check_deploy(change, (org, app), &request.services, Some(&request.hosts))?;
     let planned =
         |action, object, name: String, detail: String| PlannedChange { action, object, name, detail };
     let mut plan = Vec::new();

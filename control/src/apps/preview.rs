@@ -1,10 +1,13 @@
 //! Previews: copies of an app under another name, which are removed after some time.
 
 use super::Context;
+use super::accept::DeployRejection;
 use super::records::domain_of;
+use super::validate::Fault;
 use crate::store::Change;
 use crate::store::objects::Secret;
 use atoll_model::manifest::CompiledApp;
+use atoll_model::protection::AuthRule;
 use atoll_model::route::RouteMatch;
 use atoll_model::{AppName, HostSpec, HostTls, OrgName, Protocol, RouteSpec, Scale, Scaling, SecretName};
 use std::ops::RangeInclusive;
@@ -19,7 +22,11 @@ const NAME_MAX: usize = 56;
 /// Changes an app so that it can run beside the real one: it has domains and secrets of its own, one instance in a
 /// region, which sleeps while nobody uses it, no scheduled jobs, and no place in search engines.
 pub(crate) fn adapt(change: &Change<'_>, context: &Context, org: &OrgName, app: CompiledApp) -> CompiledApp {
-    let CompiledApp { app, mut services, hosts } = app;
+    let CompiledApp { app, mut services, mut hosts } = app;
+    for secret in hosts.iter_mut().flat_map(|host| &mut host.protection.auth).flat_map(AuthRule::secrets_mut)
+    {
+        *secret = own_secret(change, org, &app, secret);
+    }
     // Reports and clean-ups would run twice.
     services.retain(|_, spec| spec.schedule.is_none());
     for spec in services.values_mut() {
@@ -50,6 +57,15 @@ pub(crate) fn adapt(change: &Change<'_>, context: &Context, org: &OrgName, app: 
     let main = own.values().find(|domain| **domain == main).or_else(|| own.values().next()).cloned();
     // The real app keeps its domains. What it says of them applies to the preview's main one.
     let (of_all, of_domains): (Vec<_>, Vec<_>) = hosts.into_iter().partition(|host| host.domains.is_empty());
+    // Which of the preview's names stands for which domain is not known, so each gets the protections of all.
+    let mut guard = HostSpec { domains: own.values().cloned().collect(), ..HostSpec::default() };
+    of_domains.iter().for_each(|host| guard.protection.append(host.protection.clone()));
+    // Equal limits would count each request twice.
+    for limit in std::mem::take(&mut guard.protection.limits) {
+        if !guard.protection.limits.contains(&limit) {
+            guard.protection.limits.push(limit);
+        }
+    }
     let of_main = main.filter(|_| !of_domains.is_empty()).map(|main| {
         let begin = HostSpec { domains: vec![main], ..HostSpec::default() };
         of_domains.into_iter().fold(begin, |mut all, host| {
@@ -72,6 +88,7 @@ pub(crate) fn adapt(change: &Change<'_>, context: &Context, org: &OrgName, app: 
         ..host
     };
     let mut hosts: Vec<HostSpec> = of_main.into_iter().chain(of_all).map(adapted).collect();
+    hosts.extend(Some(guard).filter(|guard| !guard.protection.is_empty()));
     let rest = own.into_iter().map(|(service, domain)| RouteSpec {
         name: format!("preview of {service}"),
         matched: RouteMatch {
@@ -83,6 +100,18 @@ pub(crate) fn adapt(change: &Change<'_>, context: &Context, org: &OrgName, app: 
     });
     hosts.push(HostSpec { routes: rest.map(hidden).collect(), ..HostSpec::default() });
     CompiledApp { app, services, hosts }
+}
+
+/// Refuses an app whose domains let different clients in. On a preview's names, the rules of one would hide the other's.
+pub(crate) fn check(app: &CompiledApp) -> Result<(), DeployRejection> {
+    let mut guarded = app.hosts.iter().enumerate().filter(|(_, host)| !host.protection.auth.is_empty());
+    let Some((_, first)) = guarded.next() else { return Ok(()) };
+    let other = guarded
+        .find(|(_, host)| host.domains != first.domains && host.protection.auth != first.protection.auth);
+    other.map_or(Ok(()), |(i, _)| {
+        let message = "a preview has one name for all domains, and these let different clients in: deploy it from a manifest with one `[[host]]`";
+        Err(DeployRejection::Invalid(vec![Fault { field: format!("hosts[{i}].protection.auth"), message: message.to_owned() }]))
+    })
 }
 
 /// Whether a route sends clients to another host, such as from `www.` to the real app.

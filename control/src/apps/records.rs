@@ -8,7 +8,7 @@ pub(crate) use clusters::publish_region_clusters;
 pub(crate) use hosts::{certificate_version, host_version};
 pub(crate) use placements::{displace, displace_job, place, place_job};
 
-use super::{Context, domains, routes};
+use super::{Context, domains, edge_secrets, routes};
 use crate::store::objects::{App, Deploy, Domain, Revision, Service};
 use crate::store::{Change, StoreError};
 use atoll_model::{AppName, Kind, NodeName, OrgName, RegionName, ServiceName, ServiceSpec};
@@ -89,7 +89,7 @@ pub(crate) fn publish(
     }
     let names = domain_of(app, &specs, &context.zone);
     let hosts = routes::hosts_of(change, org, app);
-    let published = hosts.published();
+    let (published, reached) = (hosts.published(), hosts.reached());
     let cookie_key = routes::cookie_key(change, &hosts, org, app)?;
     let mut present = domains::of_app(change, org, app);
     for domain in &mut present {
@@ -102,12 +102,15 @@ pub(crate) fn publish(
     // Requests for a custom domain come here once the organization has proven it, and it has a certificate.
     let is_claimed = |domain: &&Domain| domains::is_claimed(domain, |tail| change.get(tail));
     let claimed: Vec<Domain> = present.iter().filter(is_claimed).cloned().collect();
-    let (mut newest, mut regions) = (0, BTreeMap::new());
+    let protected = hosts.all().filter(|_| !services.is_empty());
+    let (mut newest, unused) =
+        edge_secrets::publish(change, context.certificates.sealer(), (org, app), protected);
+    let mut regions = BTreeMap::new();
     for (service, _) in &mut services {
         routes::keep_selected(change, &hosts, service, context.now_ms)?;
     }
     for (service, revision) in &services {
-        let is_public = is_open(&revision.spec, published.contains(&service.cluster.service));
+        let is_public = is_open(&revision.spec, reached.contains(&service.cluster.service));
         newest = newest.max(cluster(change, &context.zone, service, revision, is_public));
         for (region, version) in region_cluster(change, context, service, Some((revision, is_public))) {
             let of_region = regions.entry(region).or_insert(version);
@@ -117,7 +120,8 @@ pub(crate) fn publish(
         let is_its =
             |other: &&Domain| other.own && other.has_certificate() && other.cluster == service.cluster;
         // A service that only routes publish has its own domains for them, and no default address.
-        let has_hosts = is_public && revision.spec.protocol.is_http();
+        let has_hosts = is_open(&revision.spec, published.contains(&service.cluster.service))
+            && revision.spec.protocol.is_http();
         let own = claimed.iter().filter(|_| has_hosts).filter(is_its);
         let domains: Vec<String> =
             of_platform.into_iter().chain(own.map(|own| &own.domain)).cloned().collect();
@@ -145,6 +149,7 @@ pub(crate) fn publish(
     for domain in present.iter().filter(|domain| !domain.own && !kept.contains(&domain.domain)) {
         domains::forget(change, domain);
     }
+    unused.iter().for_each(|key| change.undesire(Kind::EDGE_SECRET, "", key));
     Ok(Published { global: newest, regions })
 }
 

@@ -21,28 +21,45 @@ pub(crate) struct Hosts {
 }
 
 impl Hosts {
+    /// The hosts of an app. `find` reads its deploy.
+    pub(crate) fn of(app: &App, find: impl FnOnce(&str) -> Option<Deploy>) -> Self {
+        let deploy = find(&format!("{}/{}", app.org, app.deploy));
+        let before = deploy
+            .filter(|deploy| deploy.state == DeployState::Running)
+            .and_then(|deploy| deploy.hosts_before);
+        Self { routing: before.unwrap_or_else(|| app.hosts.clone()), now: app.hosts.clone() }
+    }
+
+    /// The hosts that apply now, or once the deploy has ended either way.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &HostSpec> {
+        self.now.iter().chain(&self.routing)
+    }
+
+    /// Services that edges send requests to: by routes, or to ask who may come in.
+    pub(crate) fn reached(&self) -> BTreeSet<ServiceName> {
+        let asked =
+            self.all().flat_map(|host| &host.protection.auth).filter_map(|rule| rule.forward.as_ref());
+        asked.map(|forward| forward.to.clone()).chain(self.published()).collect()
+    }
+
     /// Services that routes lead to, now or once the deploy serves.
     pub(crate) fn published(&self) -> BTreeSet<ServiceName> {
         self.targets().map(|(service, _)| service.clone()).collect()
     }
 
     fn targets(&self) -> impl Iterator<Item = (&ServiceName, Option<&Selector>)> {
-        let all = self.now.iter().chain(&self.routing);
-        all.flat_map(|host| &host.routes).flat_map(|route| route.targets())
+        self.all().flat_map(|host| &host.routes).flat_map(|route| route.targets())
     }
 }
 
 /// Reads an app's hosts.
 pub(crate) fn hosts_of(change: &Change<'_>, org: &OrgName, app: &AppName) -> Hosts {
-    let Some(stored) = change.get::<App>(&format!("{org}/{app}")) else { return Hosts::default() };
-    let before = change
-        .get::<Deploy>(&format!("{org}/{}", stored.deploy))
-        .filter(|deploy| deploy.state == DeployState::Running)
-        .and_then(|deploy| deploy.hosts_before);
-    Hosts { routing: before.unwrap_or_else(|| stored.hosts.clone()), now: stored.hosts }
+    let stored = change.get::<App>(&format!("{org}/{app}"));
+    stored.map(|stored| Hosts::of(&stored, |tail| change.get(tail))).unwrap_or_default()
 }
 
-/// The key that signs the cookies of an app's routes; empty if it has no routes. It stays the same for the app's life.
+/// The key that signs the cookies of an app's routes, and hides the keys of its limits; empty if it has neither routes nor
+/// protections. It stays the same for the app's life.
 pub(crate) fn cookie_key(
     change: &mut Change<'_>,
     hosts: &Hosts,
@@ -51,7 +68,7 @@ pub(crate) fn cookie_key(
 ) -> Result<Vec<u8>, StoreError> {
     let Some(mut stored) = change.get::<App>(&format!("{org}/{app}")) else { return Ok(Vec::new()) };
     if stored.cookie_key.is_empty() {
-        if hosts.now.iter().all(|host| host.routes.is_empty()) {
+        if hosts.now.iter().all(|host| host.routes.is_empty() && host.protection.is_empty()) {
             return Ok(Vec::new());
         }
         let mut key = [0; COOKIE_KEY_BYTES];

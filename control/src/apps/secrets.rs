@@ -2,7 +2,7 @@
 
 use super::accept::{DeployRejection, Work, begin, restart, unfinished};
 use super::validate::Fault;
-use super::{Context, records};
+use super::{Context, edge_secrets, records};
 use crate::caller::Caller;
 use crate::store::objects::{App, Deploy, DeployState, Revision, Secret, Service, ServiceChange};
 use crate::store::seal::{Sealer, UnsealError};
@@ -25,6 +25,8 @@ pub(crate) enum SecretRefusal {
         "the value is no text, and {0} has it in an environment variable: write `as = \"file\"` beside the secret there"
     )]
     NotText(ClusterName),
+    #[error("{app} has the secret in a `[[host.auth]]`, and edges can't use this value: {why}")]
+    NotForEdges { app: AppName, why: String },
     #[error("there is no secret `{0}`; `atoll secrets list` shows those there are")]
     None(SecretName),
     #[error("`{name}` is used by {users}: deploy them without it first", users = users.join(", "))]
@@ -97,6 +99,12 @@ pub(crate) fn set(
         by: caller.name.clone(),
     };
     change.put(&secret)?;
+    let at_edges = edge_secrets::users(change.list(&format!("{org}/")), |tail| change.get(tail)).remove(name);
+    for (app, format) in at_edges.unwrap_or_default() {
+        atoll_auth::check_secret(format, value)
+            .map_err(|why| SecretRefusal::NotForEdges { app: app.clone(), why })?;
+        records::publish(change, context, org, &app)?;
+    }
     tracing::info!(%org, secret = %name, version = secret.version, by = caller.name, "secret set");
     let mut by_app = BTreeMap::<AppName, BTreeSet<ServiceName>>::new();
     for cluster in users.into_keys().filter(|_| restarts) {
@@ -118,9 +126,8 @@ pub(crate) fn remove(
 ) -> Result<Secret, SecretRefusal> {
     let tail = Secret::tail(org, name);
     let secret = change.get::<Secret>(&tail).ok_or_else(|| SecretRefusal::None(name.clone()))?;
-    let users = users(change.list(&format!("{org}/")), |tail| change.get(tail));
-    if let Some(users) = users.get(name) {
-        let users = users.keys().map(|user| format!("{}/{}", user.app, user.service)).collect();
+    let users = UsedBy::read(change, org).names(name);
+    if !users.is_empty() {
         return Err(SecretRefusal::InUse { name: name.clone(), users });
     }
     change.remove::<Secret>(&tail);
@@ -130,6 +137,30 @@ pub(crate) fn remove(
 
 /// The services that use each secret, and whether they have it in a variable rather than in a file.
 pub(crate) type Users = BTreeMap<SecretName, BTreeMap<ClusterName, bool>>;
+
+/// All that use an organization's secrets.
+#[derive(Debug, Default)]
+pub(crate) struct UsedBy {
+    pub services: Users,
+    pub edges: edge_secrets::EdgeUsers,
+}
+
+impl UsedBy {
+    pub(crate) fn read(change: &Change<'_>, org: &OrgName) -> Self {
+        let prefix = format!("{org}/");
+        Self {
+            services: users(change.list(&prefix), |tail| change.get(tail)),
+            edges: edge_secrets::users(change.list(&prefix), |tail| change.get(tail)),
+        }
+    }
+
+    /// Names the users of a secret: `app/service`, or `app/host.auth`.
+    pub(crate) fn names(&self, secret: &SecretName) -> Vec<String> {
+        let services = self.services.get(secret).into_iter().flat_map(BTreeMap::keys);
+        let edges = self.edges.get(secret).into_iter().flatten().map(|(app, _)| format!("{app}/host.auth"));
+        services.map(|user| format!("{}/{}", user.app, user.service)).chain(edges).collect()
+    }
+}
 
 /// Finds the services that use secrets, by the revisions that run.
 pub(crate) fn users(services: Vec<Service>, find: impl Fn(&str) -> Option<Revision>) -> Users {

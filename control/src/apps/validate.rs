@@ -4,6 +4,7 @@
 mod hosts;
 mod images;
 mod listeners;
+mod protection;
 mod routes;
 
 use super::{Context, secrets};
@@ -63,6 +64,7 @@ pub(crate) fn faults(app: &CompiledApp, context: &Context) -> Vec<Fault> {
     }
     hosts::check(&app.hosts, &mut faults);
     routes::check(app, &mut faults);
+    protection::check(app, &mut faults);
     faults.0
 }
 
@@ -80,6 +82,7 @@ pub(crate) fn all_faults(
     all.extend(app.services.iter().flat_map(|(name, spec)| secrets::faults(change, org, name, spec)));
     all.extend(hosts::unknown_domains(change, context, org, app));
     all.extend(routes::unknown_subsets(change, org, app));
+    all.extend(protection::missing(change, context, org, app));
     all.extend(listeners::taken(change, context, org, app));
     all
 }

@@ -80,7 +80,7 @@ impl Bundles {
         loop {
             match arriving.blocking_recv() {
                 Some(Piece::Data(bytes)) => {
-                    claim.grow(bytes.len() as u64, self.0.config.org_bytes_max)?;
+                    claim.grow(bytes.len() as u64, self.bytes_max())?;
                     incoming.write(&bytes)?;
                 }
                 Some(Piece::End) => break,

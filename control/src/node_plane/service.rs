@@ -29,10 +29,10 @@ use atoll_process::text::chain;
 use atoll_wire::node::node_plane_server::NodePlane;
 use atoll_wire::node::{
     BundleNews, BundlePiece, ChallengeReply, ChallengeRequest, ControlMessage, FetchBundleRequest,
-    FetchCertificatesReply, FetchCertificatesRequest, FetchSecretsReply, FetchSecretsRequest,
-    FetchTicketKeysReply, FetchTicketKeysRequest, FetchZoneKeyReply, FetchZoneKeyRequest, IdentityReply,
-    IssueWorkloadRequest, JoinRequest, NodeMessage, RecoverRequest, RenewRequest, RepositoryRequest,
-    StreamPiece, WatchBundlesRequest, stream_piece,
+    FetchCertificatesReply, FetchCertificatesRequest, FetchEdgeKeyReply, FetchEdgeKeyRequest,
+    FetchSecretsReply, FetchSecretsRequest, FetchTicketKeysReply, FetchTicketKeysRequest, FetchZoneKeyReply,
+    FetchZoneKeyRequest, IdentityReply, IssueWorkloadRequest, JoinRequest, NodeMessage, RecoverRequest,
+    RenewRequest, RepositoryRequest, StreamPiece, WatchBundlesRequest, stream_piece,
 };
 use atoll_wire::{RSA_PREFIX, SITE_PREFIX};
 use futures_util::StreamExt;
@@ -375,6 +375,16 @@ impl NodePlane for NodePlaneService {
         self.edge(&request)?;
         let keys = ticket_keys::for_edges(&self.store, self.certificates.sealer());
         Ok(Response::new(FetchTicketKeysReply { keys }))
+    }
+
+    async fn fetch_edge_key(
+        &self,
+        request: Request<FetchEdgeKeyRequest>,
+    ) -> Result<Response<FetchEdgeKeyReply>, Status> {
+        self.edge(&request)?;
+        Ok(Response::new(FetchEdgeKeyReply {
+            key: crate::apps::edge_secrets::key(self.certificates.sealer()).into(),
+        }))
     }
 
     async fn fetch_zone_key(

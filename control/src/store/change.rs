@@ -124,6 +124,13 @@ impl<'a> Change<'a> {
         M::decode(value.split_first_chunk::<8>()?.1).ok()
     }
 
+    /// The keys of the desired records that start with `prefix`, sorted.
+    #[must_use]
+    pub(crate) fn desired_keys(&self, kind: Kind, scope: &str, prefix: &str) -> Vec<String> {
+        let start = desired_key(kind, scope, prefix);
+        self.keys(&start).into_iter().map(|mut key| key.split_off(start.len() - prefix.len())).collect()
+    }
+
     /// Sets a desired record and returns its revision, which stays the same if the body does.
     pub(crate) fn desire(&mut self, kind: Kind, scope: &str, key: &str, body: &impl prost::Message) -> u64 {
         let stored_key = desired_key(kind, scope, key);

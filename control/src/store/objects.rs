@@ -5,6 +5,7 @@ mod ca;
 mod certificates;
 mod deploy;
 mod job;
+mod protection;
 mod purges;
 mod release;
 mod secret;
@@ -17,6 +18,7 @@ pub(crate) use certificates::{
 };
 pub(crate) use deploy::{Cause, Deploy, DeployState, KeptLine, ServiceChange};
 pub(crate) use job::{Job, JobEnd, JobOutput, JobPlace};
+pub(crate) use protection::{AddressList, ChunkFacts, OrgQuotas, Quotas};
 pub(crate) use purges::{AppPurges, Purged};
 pub(crate) use release::{EndedRelease, OpenPages, Release};
 pub(crate) use secret::Secret;
@@ -564,6 +566,8 @@ impl ZoneKey {
     pub(crate) const TAIL: &'static str = "current";
 }
 
+stored!(AddressList, "address-list", |o| o.tail());
+stored!(OrgQuotas, "quotas", |o| o.org.to_string());
 stored!(AppPurges, "purges", |o| format!("{}/{}", o.org, o.app));
 stored!(App, "app", |o| format!("{}/{}", o.org, o.app));
 stored!(Service, "service", |o| o.cluster.to_string());

@@ -1,6 +1,7 @@
 //! Encrypts secrets at rest with AES-256-GCM. The key is in a file of its own (mode 0600).
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use aws_lc_rs::hkdf;
 use data_encoding::BASE64;
 use std::io;
 use std::path::Path;
@@ -10,7 +11,10 @@ const KEY_BYTES: usize = 32;
 
 /// Encrypts and decrypts. Clones share the key.
 #[derive(Debug, Clone)]
-pub(crate) struct Sealer(Arc<LessSafeKey>);
+pub(crate) struct Sealer {
+    cipher: Arc<LessSafeKey>,
+    derives: hkdf::Prk,
+}
 
 /// A sealed value could not be opened: wrong key, wrong purpose, or changed bytes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -30,10 +34,19 @@ impl Sealer {
             }
             Err(error) => return Err(error),
         };
+        let derives = hkdf::Salt::new(hkdf::HKDF_SHA256, b"atoll derived keys").extract(&key);
         let key = UnboundKey::new(&AES_256_GCM, &key).map_err(|_short| {
             io::Error::new(io::ErrorKind::InvalidData, format!("{} is not a key of 32 bytes", path.display()))
         })?;
-        Ok(Self(Arc::new(LessSafeKey::new(key))))
+        Ok(Self { cipher: Arc::new(LessSafeKey::new(key)), derives })
+    }
+
+    /// Derives a key for one purpose. All control nodes get the same one.
+    pub(crate) fn derive(&self, purpose: &str) -> [u8; KEY_BYTES] {
+        let (mut key, info) = ([0; KEY_BYTES], [purpose.as_bytes()]);
+        let filled = self.derives.expand(&info, hkdf::HKDF_SHA256).and_then(|made| made.fill(&mut key));
+        filled.expect("a key is as long as a SHA-256");
+        key
     }
 
     /// Encrypts `plain`. `purpose` must be the same for decryption. Returns nonce and ciphertext in base64.
@@ -41,7 +54,7 @@ impl Sealer {
         let mut nonce = [0; NONCE_LEN];
         random(&mut nonce)?;
         let mut sealed = plain.to_vec();
-        self.0
+        self.cipher
             .seal_in_place_append_tag(
                 Nonce::assume_unique_for_key(nonce),
                 Aad::from(purpose.as_bytes()),
@@ -57,7 +70,7 @@ impl Sealer {
         let (nonce, sealed) = bytes.split_first_chunk::<NONCE_LEN>().ok_or(UnsealError)?;
         let mut sealed = sealed.to_vec();
         let plain = self
-            .0
+            .cipher
             .open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(purpose.as_bytes()), &mut sealed)
             .map_err(|_unspecified| UnsealError)?;
         Ok(plain.to_vec())

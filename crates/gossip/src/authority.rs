@@ -147,7 +147,7 @@ fn check_key(signer: &RecordSigner, record: &Record, kind: Kind) -> Result<(), R
         Kind::NODE | Kind::REGION_NODE | Kind::PRESENCE | Kind::REGION_PRESENCE | Kind::TRIAL => {
             record.key == record.owner
         }
-        Kind::INSTANCE | Kind::JOB_STATE => prefixed(&record.owner),
+        Kind::INSTANCE | Kind::JOB_STATE | Kind::LIMIT_USAGE => prefixed(&record.owner),
         Kind::SUMMARY => prefixed(signer.region.as_str()),
         _ => true,
     };

@@ -2,8 +2,10 @@
 
 use crate::condition::Condition;
 use crate::pattern::PathPattern;
-use crate::route::RouteSpec;
+use crate::protection::Protection;
+use crate::route::{RouteMatch, RouteSpec};
 use crate::selector::Selector;
+use crate::tag::ClientTag;
 use crate::tls::HostTls;
 use serde::{Deserialize, Serialize};
 
@@ -49,6 +51,22 @@ pub struct HostSpec {
     /// How clients connect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<HostTls>,
+    /// Which requests edges keep away.
+    #[serde(default, skip_serializing_if = "Protection::is_empty")]
+    pub protection: Protection,
+}
+
+impl HostSpec {
+    /// Every tag that a rule or a route asks for, some of them several times.
+    #[must_use]
+    pub fn tags(&self) -> Vec<ClientTag> {
+        let matches = self.routes.iter().map(|route| &route.matched).chain(self.protection.matches());
+        let splits = self.routes.iter().flat_map(|route| &route.split).filter_map(|part| part.when.as_ref());
+        let conditions = splits.chain(self.cache.iter().filter_map(|rule| rule.bypass.as_ref()));
+        let tests = matches.filter_map(RouteMatch::test).chain(conditions.map(|when| when.test().clone()));
+        let named = self.protection.access.iter().flat_map(|rule| rule.allow.iter().chain(&rule.deny));
+        tests.flat_map(|test| test.tags()).chain(named.cloned()).collect()
+    }
 }
 
 /// How edges cache responses for some paths.

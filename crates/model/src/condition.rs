@@ -9,6 +9,7 @@ mod show;
 pub(crate) use parse::network;
 pub use parse::{ConditionError, ConditionProblem};
 
+use crate::tag::ClientTag;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -32,8 +33,7 @@ pub struct Condition {
 /// The parsed form of a condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Test {
-    /// `a
-    /// b`: at least one holds. Has two or more parts.
+    /// `a || b`: at least one holds. Has two or more parts.
     Any(Vec<Self>),
     /// `a && b`: all hold. Has two or more parts.
     All(Vec<Self>),
@@ -55,6 +55,21 @@ pub enum Test {
     Present(Fields, String),
     /// `client.ip in ["10.0.0.0/8"]`: the client's address is in one of these networks.
     ClientIn(Vec<IpNet>),
+    /// `"office" in client.tags`.
+    Tagged(ClientTag),
+}
+
+impl Test {
+    /// The tags that the test asks for.
+    #[must_use]
+    pub fn tags(&self) -> Vec<ClientTag> {
+        match self {
+            Self::Any(tests) | Self::All(tests) => tests.iter().flat_map(Self::tags).collect(),
+            Self::Not(test) => test.tags(),
+            Self::Tagged(tag) => vec![tag.clone()],
+            _ => Vec::new(),
+        }
+    }
 }
 
 /// A string value in a comparison.

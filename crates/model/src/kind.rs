@@ -88,9 +88,18 @@ impl Kind {
     /// Like [`Self::ROLLOUT`], for the scope of a region.
     pub const REGION_ROLLOUT: Self = Self(REGION | 4 << 8 | 6);
 
+    /// A part of a list of addresses. Key: `owner/list/fence`. Body: `AddressChunk`.
+    pub const ADDRESSES: Self = Self(GLOBAL | 4 << 8 | 10);
+    /// A secret by which edges authenticate an app's clients. Key: `org/app/secret`. Body: `EdgeSecret`.
+    pub const EDGE_SECRET: Self = Self(GLOBAL | 4 << 8 | 11);
+    /// How many requests the apps of an organization may get. Key: its name. Body: `RequestQuota`.
+    pub const REQUEST_QUOTA: Self = Self(GLOBAL | 4 << 8 | 12);
+    /// What an edge has lately admitted under shared rate limits. Key: `node/slot`. Body: `LimitUsage`.
+    pub const LIMIT_USAGE: Self = Self(GLOBAL | 1 << 8 | 1);
+
     /// Every kind that this version knows. Gossip has only a small quota for all others, so a kind that is missing here
     /// loses records when there are many.
-    pub const KNOWN: [Self; 24] = [
+    pub const KNOWN: [Self; 28] = [
         Self::NODE,
         Self::REGION_NODE,
         Self::SUMMARY,
@@ -115,6 +124,10 @@ impl Kind {
         Self::TRIAL,
         Self::ROLLOUT,
         Self::REGION_ROLLOUT,
+        Self::ADDRESSES,
+        Self::EDGE_SECRET,
+        Self::REQUEST_QUOTA,
+        Self::LIMIT_USAGE,
     ];
 
     /// The name in the output and errors that operators see.
@@ -145,6 +158,10 @@ impl Kind {
             Self::TRIAL => "trial",
             Self::ROLLOUT => "rollout",
             Self::REGION_ROLLOUT => "region_rollout",
+            Self::ADDRESSES => "addresses",
+            Self::EDGE_SECRET => "edge_secret",
+            Self::REQUEST_QUOTA => "request_quota",
+            Self::LIMIT_USAGE => "limit_usage",
             _ => "unknown",
         }
     }

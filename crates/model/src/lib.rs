@@ -3,6 +3,24 @@
 //!
 //! This crate does no I/O (callers pass texts) and does not depend on a runtime.
 
+/// Lets serde read and write a type as its text.
+macro_rules! as_text {
+    ($type:ty) => {
+        impl TryFrom<String> for $type {
+            type Error = <Self as std::str::FromStr>::Err;
+            fn try_from(text: String) -> Result<Self, Self::Error> {
+                text.parse()
+            }
+        }
+
+        impl From<$type> for String {
+            fn from(value: $type) -> Self {
+                value.to_string()
+            }
+        }
+    };
+}
+
 pub mod backup;
 pub mod balance;
 pub mod cache;
@@ -21,6 +39,7 @@ pub mod names;
 pub mod outside;
 pub mod pattern;
 pub mod placed;
+pub mod protection;
 pub mod reason;
 pub mod release;
 pub mod roles;
@@ -31,6 +50,7 @@ pub mod secret;
 pub mod selector;
 pub mod share;
 pub mod spec;
+pub mod tag;
 pub mod tls;
 pub mod traffic;
 
@@ -46,10 +66,12 @@ pub use limits::{Concurrency, RequestLimits};
 pub use listener::Listener;
 pub use mesh::{AllowFrom, AllowRule, CallTarget, GrpcPermit, HttpPermit};
 pub use names::{
-    AppName, NameError, NodeName, OrgName, RegionName, SecretName, ServiceName, SiteName, VolumeName,
+    AppName, ListName, NameError, NodeName, OrgName, RegionName, SecretName, ServiceName, SiteName,
+    VolumeName,
 };
 pub use outside::OutsideEndpoint;
 pub use pattern::{PathPattern, PatternError};
+pub use protection::Protection;
 pub use reason::{Hop, Reason};
 pub use release::ReleaseSpec;
 pub use roles::{Role, Roles};
@@ -60,5 +82,6 @@ pub use secret::SecretUse;
 pub use selector::Selector;
 pub use share::Share;
 pub use spec::{Bundle, Check, CheckKind, HttpCheck, Protocol, Scale, ServiceSpec};
+pub use tag::ClientTag;
 pub use tls::{AcmeChallenge, ClientAuth, ClientAuthMode, HostTls, TlsVersion};
 pub use traffic::TrafficSpec;

@@ -5,6 +5,7 @@
 //! [`Manifest::region_error`] and [`Manifest::run_error`] give such errors the same form.
 
 mod advertise;
+mod auth;
 mod backup;
 mod balance;
 mod cache;
@@ -22,6 +23,7 @@ mod limits;
 mod listener;
 mod mesh;
 mod outside;
+mod protection;
 mod release;
 mod route;
 mod scaling;
@@ -38,6 +40,7 @@ pub use files::{FilePattern, FilePatternError, Files};
 pub use mesh::{CALLS_MAX, ENTRIES_MAX, RULES_MAX};
 pub use route::RouteFile;
 pub use section::nearest;
+pub use size::parse_size;
 
 use crate::cache::HostSpec;
 use crate::names::{AppName, RegionName, ServiceName};

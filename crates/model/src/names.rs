@@ -129,6 +129,8 @@ name!(/// A node, such as `fra1-edge`; unique in the trust domain.
     NodeName);
 name!(/// A volume of a service, such as `data`.
     VolumeName);
+name!(/// A list of addresses, such as `office`.
+    ListName);
 name!(/// A secret of an organization, such as `DB_URL`.
     SecretName, check_secret);
 

@@ -101,6 +101,24 @@ reasons! {
     Loop = "loop", 508, "proxy_loop_detected", "The request has passed this platform too many times.";
     /// The edge has reached its limit of requests.
     EdgeFull = "edge-full", 503, "connection_limit_reached", "The edge has reached its limit of concurrent requests.";
+    /// A list or an access rule refuses the client's address.
+    AddressDenied = "address-denied", 403, "http_request_denied", "Requests from this address are not accepted.";
+    /// The request exceeds a rate limit of the app.
+    RateLimited = "rate-limited", 429, "http_request_denied", "Too many requests have come; try again later.";
+    /// The request exceeds the quota of the app's organization.
+    QuotaExceeded = "quota-exceeded", 429, "http_request_denied", "The app's organization has used up its quota of requests; try again later.";
+    /// The request has no valid credentials.
+    Unauthenticated = "unauthenticated", 401, "http_request_denied", "The request needs valid credentials.";
+    /// The client is known, and no rule lets it in.
+    AccessDenied = "access-denied", 403, "http_request_denied", "These credentials do not allow the request.";
+    /// A sign-in with OpenID Connect has not succeeded.
+    SignInFailed = "sign-in-failed", 403, "http_request_denied", "The sign-in has not succeeded. Allow cookies, and open the app's page again.";
+    /// The firewall takes the request for an attack.
+    FirewallBlocked = "firewall-blocked", 403, "http_request_denied", "The app's firewall has blocked the request.";
+    /// The adaptive defense sheds the request.
+    UnusualTraffic = "unusual-traffic", 503, "http_request_denied", "The app gets far more requests than usual; try again in a moment.";
+    /// The edge lacks what it needs to check the request.
+    CheckUnavailable = "check-unavailable", 503, "proxy_internal_response", "The edge can't check at the moment whether the request may pass.";
     /// The request has `only-if-cached`, and no fresh response is stored.
     NotCached = "not-cached", 504, "destination_unavailable", "The request allows only a stored response, and no fresh one is stored.";
     /// The request waited for another one's fetch of the same resource. That failed, and so did one retry.
@@ -199,6 +217,8 @@ impl Reason {
             self,
             Self::NotReady
                 | Self::EdgeFull
+                | Self::UnusualTraffic
+                | Self::CheckUnavailable
                 | Self::GatewayFull
                 | Self::InstanceFull
                 | Self::ServiceFull

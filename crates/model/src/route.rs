@@ -2,7 +2,7 @@
 //!
 //! Manifest, API, store and records share these types. `atoll-routing` decides by them.
 
-mod check;
+pub(crate) mod check;
 mod matcher;
 mod path;
 mod retry;

@@ -56,6 +56,10 @@ pub struct AccessLogEntry {
     pub user_agent: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trace_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub protection: Vec<String>,
 }
 
 /// Queues lines for the writer. Clones share the queue; the writer ends when the last one is dropped.

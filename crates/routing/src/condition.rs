@@ -7,6 +7,7 @@
 
 mod values;
 
+use atoll_model::ClientTag;
 use atoll_model::condition::{Condition, Operand, Test};
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -27,6 +28,8 @@ pub trait Facts {
     fn host(&self) -> &str;
     /// Address of the client.
     fn client(&self) -> IpAddr;
+    /// Whether the client has a tag that its address alone does not show: a country, a system, or a list.
+    fn has_tag(&self, tag: &ClientTag) -> bool;
     /// Region of the edge.
     fn edge_region(&self) -> &str;
     /// Site of the edge.
@@ -70,7 +73,7 @@ impl Outcome {
     }
 
     /// Combines outcomes that must all hold.
-    fn all(outcomes: impl Iterator<Item = Self>) -> Self {
+    pub(crate) fn all(outcomes: impl Iterator<Item = Self>) -> Self {
         let mut all = Self::Holds;
         for outcome in outcomes {
             match outcome {
@@ -110,6 +113,19 @@ pub fn cookie<'f>(name: &'f str, facts: &'f impl Facts) -> Option<Cow<'f, [u8]>>
     values::cookies(name, facts).next()
 }
 
+/// Returns all cookies of this name.
+pub fn cookies<'f>(name: &'f str, facts: &'f impl Facts) -> impl Iterator<Item = Cow<'f, [u8]>> {
+    values::cookies(name, facts)
+}
+
+/// Whether the client has a tag of any kind.
+pub fn is_tagged(tag: &ClientTag, facts: &impl Facts) -> bool {
+    match tag {
+        ClientTag::Network(network) => network.contains(&facts.client().to_canonical()),
+        other => facts.has_tag(other),
+    }
+}
+
 /// Like [`evaluate`], for a test without its text.
 pub fn test(what: &Test, facts: &impl Facts) -> Outcome {
     let each = |operand, test: &dyn Fn(&[u8]) -> bool| {
@@ -128,6 +144,7 @@ pub fn test(what: &Test, facts: &impl Facts) -> Outcome {
         Test::EndsWith(operand, end) => each(operand, &|value| value.ends_with(end.as_bytes())),
         Test::Contains(operand, part) => each(operand, &|value| contains(value, part.as_bytes())),
         Test::Present(fields, name) => values::is_present(*fields, name, facts).into(),
+        Test::Tagged(tag) => is_tagged(tag, facts).into(),
         Test::ClientIn(networks) => {
             let client = facts.client().to_canonical();
             networks.iter().any(|network| network.contains(&client)).into()

@@ -40,6 +40,8 @@ pub struct Settings {
     pub plain_http: Vec<String>,
     /// Signs the cookies that keep clients where they are.
     pub cookie_key: Vec<u8>,
+    /// The organization, if the domains have no service of their own, whose name would say it.
+    pub org: Box<str>,
 }
 
 /// A cache rule that an app sets for some paths of some of its domains.
@@ -172,6 +174,12 @@ impl VirtualHost {
     #[must_use]
     pub fn settings(&self) -> Option<&Settings> {
         self.has_more.then_some(&self.more)
+    }
+
+    /// The organization whose app the virtual host is of.
+    #[must_use]
+    pub fn org(&self) -> &str {
+        self.routes.first().and_then(|route| route.cluster.split('/').next()).unwrap_or(&self.more.org)
     }
 
     /// Whether plain HTTP is served for a normalized host.

@@ -4,6 +4,7 @@
 //! [`std::time::Duration`] since a start of its choosing, and randomness as a `u64`. Each decision can explain itself,
 //! and why the alternatives lost.
 
+pub mod addresses;
 pub mod authorize;
 pub mod backoff;
 pub mod budget;
@@ -13,6 +14,8 @@ pub mod experience;
 pub mod guard;
 pub mod hashing;
 pub mod hosts;
+pub mod limit;
+pub mod matcher;
 mod mix;
 pub mod outlier;
 pub mod path;

@@ -2,6 +2,7 @@
 
 use crate::condition::Facts;
 use crate::path::{PathError, normalize};
+use atoll_model::ClientTag;
 use std::net::{IpAddr, Ipv4Addr};
 
 /// A request, as far as decisions depend on it.
@@ -21,6 +22,8 @@ pub struct SampleRequest {
     pub headers: Vec<(String, Vec<u8>)>,
     /// The client's address.
     pub client: IpAddr,
+    /// The client's country, system and lists.
+    pub tags: Vec<ClientTag>,
     /// The edge's region.
     pub edge_region: String,
     /// The edge's site.
@@ -42,6 +45,7 @@ impl SampleRequest {
             query: query.to_owned(),
             headers: Vec::new(),
             client: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+            tags: Vec::new(),
             edge_region: String::new(),
             edge_site: String::new(),
         })
@@ -78,6 +82,10 @@ impl Facts for SampleRequest {
 
     fn client(&self) -> IpAddr {
         self.client
+    }
+
+    fn has_tag(&self, tag: &ClientTag) -> bool {
+        self.tags.contains(tag)
     }
 
     fn edge_region(&self) -> &str {

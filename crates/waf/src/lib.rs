@@ -71,6 +71,12 @@ pub struct Verdict {
 }
 
 impl RuleSet {
+    /// Whether Debian's package is there.
+    #[must_use]
+    pub fn is_installed() -> bool {
+        Path::new(load::DEBIAN_RULES).exists()
+    }
+
     /// Reads a file or a folder; `None` is Debian's package `modsecurity-crs`.
     pub fn load(path: Option<&Path>) -> Result<Self, LoadError> {
         load::load(path)

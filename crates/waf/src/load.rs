@@ -15,7 +15,7 @@ use crate::limit::Budget;
 use crate::rule::{Link, Piece, Rule, Step};
 use crate::{RuleSet, platform};
 
-const DEBIAN_RULES: &str = "/usr/share/modsecurity-crs/owasp-crs.load";
+pub(crate) const DEBIAN_RULES: &str = "/usr/share/modsecurity-crs/owasp-crs.load";
 /// How the names of directives start that configure ModSecurity itself. Here those are the edge's matter.
 const SETTINGS: &str = "secargument secaudit seccollection seccomponent secconn seccookie secdata secdebug secgeo \
                         sechttpbl secpcre secrequestbody secresponsebody secruleengine secserver secstatus sectmp \

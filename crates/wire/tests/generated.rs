@@ -14,6 +14,7 @@ fn the_generated_code_is_that_of_the_proto_files() {
         .bytes(".atoll.record.v1.Record.body")
         .bytes(".atoll.record.v1.SignedRecord.record")
         .bytes(".atoll.node.v1.StreamPiece.frame")
+        .bytes(".atoll.record.v1.AddressChunk.entries")
         .btree_map(".")
         .out_dir(made.path())
         .emit_rerun_if_changed(false)

@@ -1,6 +1,7 @@
 //! Explains how a request would be routed, by the same functions as for real requests.
 
 use super::Inspector;
+use crate::protection::{self, Client};
 use crate::request::debug;
 use crate::request::route::{Decided, Routed, decide_by, port_of};
 use crate::shared::Shared;
@@ -66,12 +67,16 @@ impl Inspector {
     #[must_use]
     pub fn explain_request(&self, request: SampleRequest) -> Value {
         let shared = &self.shared;
+        let snapshot = shared.views.load();
+        let found = snapshot.hosts.find_normal(&request.host);
+        let client = found
+            .map(|found| Client::new(&snapshot.protection, &shared.protections, found.org(), request.client));
         let request = SampleRequest {
+            tags: client.map(|client| client.tags()).unwrap_or_default(),
             edge_region: shared.tunnel_facts.region.to_string(),
             edge_site: shared.site.to_string(),
             ..request
         };
-        let snapshot = shared.views.load();
         let name = &request.host;
         let mut explained = Map::new();
         let mut say = |key: &str, value: Value| drop(explained.insert(key.to_owned(), value));
@@ -84,6 +89,16 @@ impl Inspector {
             say("tls", json!("refused: no certificate for this name is loaded"));
         }
         say("certificate", json!(certificate));
+        say("tags", json!(request.tags));
+        say(
+            "protection",
+            json!(found.map(|found| protection::explain(
+                &snapshot.protection,
+                &shared.protections,
+                found,
+                &request
+            ))),
+        );
         let mut missed = Vec::new();
         let resolved = resolve(&snapshot, &request, |route, why| {
             missed.push(json!({ "name": &*route.name, "verdict": why.to_string() }));

@@ -1,4 +1,5 @@
-//! Reads request bodies before an instance gets the request, where a route wants that. A slow upload then keeps no instance busy.
+//! Reads request bodies before an instance gets the request, where a route or the firewall wants that. A slow
+//! upload then keeps no instance busy.
 
 use super::route::Routed;
 use crate::request_log::edge_reply;
@@ -7,16 +8,26 @@ use atoll_model::Reason;
 use atoll_proxy::answer::LocalReply;
 use atoll_proxy::upgrade::Upgrade;
 use atoll_proxy::{Body, BodyError, BodyFault, Exchange};
+use atoll_routing::limit::Tenant;
 use bytes::Bytes;
+use http::header::CONTENT_TYPE;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::BodyExt as _;
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
-/// Most bytes that a worker reads ahead. Above that, bodies are passed on as they arrive.
+/// Most bytes that a worker reads ahead for one organization; for all it is twice that.
+/// Above that, bodies are passed on as they arrive.
 const HELD_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// A body of this size is read even then, so that slow uploads keep no form out.
+const SMALL_BYTES_MAX: u64 = 16 * 1024;
+/// How long the firewall waits for the beginning of a body.
+const PEEK_TIME_MAX: Duration = Duration::from_secs(60);
+/// The same if it only detects.
+const GLANCE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// What was read of a body, and the rest.
 struct Begun {
@@ -61,12 +72,35 @@ fn length_of(frame: &Frame<Bytes>) -> u64 {
     frame.data_ref().map_or(0, |data| data.len() as u64)
 }
 
+/// The bytes that a worker has read ahead.
+#[derive(Debug, Default)]
+pub(crate) struct Buffered {
+    all: u64,
+    by_org: HashMap<Tenant, u64>,
+}
+
 /// The memory that a body holds.
-struct Held(Rc<Worker>, u64);
+struct Held {
+    worker: Rc<Worker>,
+    org: Tenant,
+    bytes: u64,
+}
+
+impl Held {
+    /// Returns whether there is room for more. An organization may take as much as it leaves to the others.
+    fn grow(&mut self, bytes: u64) -> bool {
+        let Buffered { all, by_org } = &mut *self.worker.buffered.borrow_mut();
+        let own = by_org.entry(self.org).or_default();
+        (self.bytes, *all, *own) = (self.bytes + bytes, *all + bytes, *own + bytes);
+        *all + *own <= 2 * HELD_BYTES_MAX || self.bytes <= SMALL_BYTES_MAX
+    }
+}
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.0.buffered.set(self.0.buffered.get() - self.1);
+        let mut buffered = self.worker.buffered.borrow_mut();
+        buffered.all -= self.bytes;
+        buffered.by_org.entry(self.org).and_modify(|own| *own -= self.bytes);
     }
 }
 
@@ -87,24 +121,92 @@ pub(super) async fn read_ahead(
     if body.is_end_stream() || size.lower() > bytes_max {
         return Ok(());
     }
-    let reserved = size.exact().unwrap_or(bytes_max);
-    if worker.buffered.get() + reserved > HELD_BYTES_MAX {
-        worker.shared.routes.buffers_left_out.inc();
-        return Ok(());
-    }
-    worker.buffered.set(worker.buffered.get() + reserved);
-    let held = Held(Rc::clone(worker), reserved);
-    let mut rest = std::mem::take(body);
-    let (mut read, mut length) = (VecDeque::new(), 0);
-    while length < bytes_max
-        && let Some(frame) = rest.frame().await
+    // Boxed: the future of every forwarded request would have its size.
+    if Box::pin(read((worker, routed.host.org()), body, bytes_max, Duration::MAX))
+        .await
+        .map_err(edge_reply)?
+        .1
+        == Stop::NoRoom
     {
-        let frame = frame.map_err(|error| edge_reply(reason_of(error.fault)))?;
-        length += length_of(&frame);
-        read.push_back(frame);
+        worker.shared.routes.buffers_left_out.inc();
     }
-    *body = Body::boxed(Begun { read, length, rest }).holding(held);
     Ok(())
+}
+
+/// The first bytes of a body.
+#[derive(Debug)]
+pub(crate) struct Beginning {
+    pub(crate) bytes: Bytes,
+    pub(crate) is_whole: bool,
+}
+
+/// Returns the first bytes of a request's body, which keeps them; `None` if there is no room. The client of a stream may
+/// wait for the instance before it sends more, so nothing of it is read.
+/// Unless the bytes are `needed`, a slow client does not wait.
+pub(crate) async fn peek(
+    of: (&Rc<Worker>, &str),
+    exchange: &mut Exchange,
+    bytes_max: u64,
+    needed: bool,
+) -> Result<Option<Beginning>, Reason> {
+    let request = &mut exchange.request;
+    let has_none = request.body().is_end_stream() || request.extensions().get::<Upgrade>().is_some();
+    let kind = request.headers().get(CONTENT_TYPE).map(|kind| kind.as_bytes()).unwrap_or_default();
+    let is_rpc = kind.starts_with(b"application/grpc") || kind.starts_with(b"application/connect+");
+    if has_none || bytes_max == 0 || is_rpc && request.body().size_hint().exact().is_none() {
+        return Ok(Some(Beginning { bytes: Bytes::new(), is_whole: has_none }));
+    }
+    let time_max = if needed { PEEK_TIME_MAX } else { GLANCE_TIME_MAX };
+    // One byte more shows whether the body goes on.
+    let (mut bytes, stop) = read(of, request.body_mut(), bytes_max + 1, time_max).await?;
+    bytes.truncate(bytes_max as usize);
+    match stop {
+        Stop::NoRoom => Ok(None),
+        Stop::Late if needed => Err(Reason::RequestTimeout),
+        stop => Ok(Some(Beginning { bytes, is_whole: stop == Stop::Ended })),
+    }
+}
+
+/// Why no more of a body was read.
+#[derive(Debug, PartialEq, Eq)]
+enum Stop {
+    Ended,
+    Enough,
+    NoRoom,
+    Late,
+}
+
+/// Reads the beginning of a body, and puts it back. Room is taken as bytes arrive: a client that only announces a body
+/// takes none from others.
+async fn read(
+    (worker, org): (&Rc<Worker>, &str),
+    body: &mut Body,
+    bytes_max: u64,
+    time_max: Duration,
+) -> Result<(Bytes, Stop), Reason> {
+    let mut held = Held { worker: Rc::clone(worker), org: Tenant::named(org), bytes: 0 };
+    let (mut rest, mut data, mut trailers) = (std::mem::take(body), Vec::new(), None);
+    let reading = async {
+        while held.bytes < bytes_max {
+            let Some(frame) = rest.frame().await else { return Ok(Stop::Ended) };
+            let frame = frame.map_err(|error| reason_of(error.fault))?;
+            let has_room = held.grow(length_of(&frame));
+            match frame.into_data() {
+                Ok(bytes) => data.extend_from_slice(&bytes),
+                Err(other) => trailers = Some(other),
+            }
+            if !has_room {
+                return Ok(Stop::NoRoom);
+            }
+        }
+        Ok::<_, Reason>(Stop::Enough)
+    };
+    let stop = tokio::time::timeout(time_max, reading).await.unwrap_or(Ok(Stop::Late))?;
+    let data = Bytes::from(data.into_boxed_slice());
+    let read = (!data.is_empty()).then(|| Frame::data(data.clone())).into_iter().chain(trailers).collect();
+    let rest = if stop == Stop::Ended { Body::empty().holding(rest) } else { rest };
+    *body = Body::boxed(Begun { read, length: held.bytes, rest }).holding(held);
+    Ok((data, stop))
 }
 
 /// The reason for a request whose body can't be read to its end.

@@ -52,7 +52,7 @@ impl EdgeConnection {
             return Err(REFUSED);
         }
         let host = normalize_host(exchange.authority()).ok_or(REFUSED)?.into_owned();
-        let Decided::Forward(routed) = decide(shared, &exchange, &host, None)? else { return Err(REFUSED) };
+        let Decided::Forward(routed) = decide(shared, &exchange, &host)? else { return Err(REFUSED) };
         if routed.page.is_some() || !routed.way.as_ref().is_none_or(Way::is_plain) {
             return Err(REFUSED);
         }

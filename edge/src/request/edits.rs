@@ -260,7 +260,20 @@ fn response_edits(
     filled: &Filled<'_, RequestFacts<'_>>,
     facts: &RequestFacts<'_>,
 ) -> ResponseEdits {
-    let mut fields = FieldEdits::of(&spec.response_headers, |template| filled.fill(template));
+    with_cors(route, spec, FieldEdits::of(&spec.response_headers, |template| filled.fill(template)), facts)
+}
+
+/// What a protection's refusal gets of the route: its error pages, and CORS, without which a page can't read the status.
+pub(super) fn of_refusal(route: &Arc<Route>, facts: &RequestFacts<'_>) -> Option<Box<ResponseEdits>> {
+    Some(Box::new(with_cors(route, route.spec.as_deref()?, FieldEdits::default(), facts)))
+}
+
+fn with_cors(
+    route: &Arc<Route>,
+    spec: &RouteSpec,
+    mut fields: FieldEdits,
+    facts: &RequestFacts<'_>,
+) -> ResponseEdits {
     if let Some(cors) = &spec.cors {
         // The instance's own idea of other origins would contradict this one.
         const OWN: [HeaderName; 3] = [

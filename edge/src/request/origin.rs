@@ -69,6 +69,21 @@ impl RegionalOrigin {
         }
     }
 
+    /// Creates the origin of a request that the edge itself makes.
+    pub(crate) fn of_cluster(worker: &Rc<Worker>, cluster: &Arc<Cluster>) -> Self {
+        Self {
+            worker: Rc::clone(worker),
+            cluster: Arc::clone(cluster),
+            subset: None,
+            tries: Rc::default(),
+            tier: Tier::None,
+            needs_routes: false,
+            asker: Asker::Client,
+            interim: Interim::default(),
+            query: None,
+        }
+    }
+
     /// Forwards the request to the regions.
     pub(crate) async fn forward(&self, outgoing: &Outgoing) -> Result<Fetched, LocalReply> {
         let to = &self.cluster.to;

@@ -4,7 +4,6 @@
 use super::buffer::reason_of;
 use super::route::{RequestFacts, Routed, rule_allows_cache, target_of};
 use super::{CacheLookup, WrittenPath, normalize_query};
-use crate::host_tls::VerifiedClient;
 use crate::request_log::edge_reply;
 use crate::shared::Shared;
 use atoll_cache::encoding::accepted::Accepted;
@@ -43,7 +42,7 @@ pub(super) async fn lookup(
         && request.body().size_hint().exact().is_some_and(|length| length <= BODY_BYTES_MAX)
         && !overrides_method(request.headers())
         && request.extensions().get::<WrittenPath>().is_none()
-        && request.extensions().get::<VerifiedClient>().is_none()
+        && !super::is_personal(request)
         && rule_allows;
     if !is_for_cache {
         return Ok(None);

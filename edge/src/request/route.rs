@@ -1,6 +1,7 @@
 //! Decides where a request goes: virtual host, route, cluster and cache rule.
 
 use super::sticky;
+use crate::protection::Client;
 use crate::request_log::edge_reply;
 use crate::shared::Shared;
 use crate::views::{Cluster, Snapshot};
@@ -8,7 +9,7 @@ use atoll_cache::is_for_cache;
 use atoll_cache::key::Key;
 use atoll_cache::object::Resource;
 use atoll_model::route::Fault;
-use atoll_model::{CacheRule, Reason, RegionName, Share};
+use atoll_model::{CacheRule, ClientTag, Reason, RegionName, Share};
 use atoll_proxy::answer::LocalReply;
 use atoll_proxy::{Body, Exchange, headers};
 use atoll_routing::condition::{self, Facts};
@@ -165,6 +166,12 @@ impl Facts for RequestFacts<'_> {
         self.client
     }
 
+    fn has_tag(&self, tag: &ClientTag) -> bool {
+        let snapshot = self.shared.views.load();
+        let org = snapshot.hosts.find_normal(self.host).map_or("", |found| found.org());
+        Client::new(&snapshot.protection, &self.shared.protections, org, self.client).has(tag)
+    }
+
     fn edge_region(&self) -> &str {
         self.shared.tunnel_facts.region.as_str()
     }
@@ -180,24 +187,37 @@ pub(crate) fn port_of(authority: &str, is_secure: bool) -> Option<u16> {
     named.or(Some(if is_secure { 443 } else { 80 }))
 }
 
-/// Decides where a request goes. `asked` is the address that the client has asked: the host may be served only at
-/// others.
-pub(crate) fn decide(
+/// Finds a virtual host. `asked` is the address that the client has asked: the host may be served only at others.
+pub(crate) fn find<'s>(
     shared: &Shared,
-    exchange: &Exchange,
+    snapshot: &'s Snapshot,
     host: &str,
     asked: Option<IpAddr>,
-) -> Result<Decided, LocalReply> {
-    let snapshot = shared.views.load();
+) -> Result<&'s Arc<VirtualHost>, LocalReply> {
     let found = snapshot.hosts.find_normal(host);
     let found =
         found.filter(|found| asked.is_none_or(|ip| snapshot.is_served_at(found, host, &shared.places, ip)));
-    let found = found.ok_or_else(|| edge_reply(unknown_host(shared)))?;
+    found.ok_or_else(|| edge_reply(unknown_host(shared)))
+}
+
+/// Decides where a request goes that another edge has let in.
+pub(crate) fn decide(shared: &Shared, exchange: &Exchange, host: &str) -> Result<Decided, LocalReply> {
+    let snapshot = shared.views.load();
+    decide_in(shared, (&snapshot, find(shared, &snapshot, host, None)?), exchange, host)
+}
+
+/// Decides where a request for a virtual host goes.
+pub(crate) fn decide_in(
+    shared: &Shared,
+    (snapshot, found): (&Snapshot, &Arc<VirtualHost>),
+    exchange: &Exchange,
+    host: &str,
+) -> Result<Decided, LocalReply> {
     let has_routes = found.settings().is_some_and(|settings| !settings.routes.is_empty());
     let facts = RequestFacts::of(shared, exchange, host);
     let facts = if has_routes { facts.into_asked() } else { facts };
     decide_by(
-        &snapshot,
+        snapshot,
         found,
         &facts,
         port_of(exchange.authority(), exchange.connection.tls.is_some()),

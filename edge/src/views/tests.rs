@@ -42,10 +42,21 @@ fn host(domain: &str, cluster: &str) -> Vec<u8> {
     .encode_to_vec()
 }
 
+fn protections() -> Arc<Protections> {
+    let (config, metrics) = (crate::Config::default(), atoll_process::Metrics::new());
+    Arc::new(Protections::open(&config, "fra".parse().unwrap(), "/nonexistent".as_ref(), &metrics).unwrap())
+}
+
 fn writer() -> (Views, ViewWriter) {
     let views = Views::default();
-    let writer =
-        ViewWriter::new(views.clone(), "fra1-edge".parse().unwrap(), Arc::default(), true, Counts::default());
+    let writer = ViewWriter::new(
+        views.clone(),
+        "fra1-edge".parse().unwrap(),
+        Arc::default(),
+        true,
+        Counts::default(),
+        protections(),
+    );
     (views, writer)
 }
 
@@ -67,6 +78,7 @@ fn an_edge_that_does_not_share_its_cache_asks_nobody() {
             Arc::default(),
             shares,
             Counts::default(),
+            protections(),
         )
         .apply(&[Arc::clone(&other)], &Applier::default());
         assert_eq!(views.load().edges.len(), known);

@@ -19,6 +19,13 @@ fn no<T>() -> Result<Response<T>, Status> {
 
 #[tonic::async_trait]
 impl NodePlane for Plane {
+    async fn fetch_edge_key(
+        &self,
+        _: Request<FetchEdgeKeyRequest>,
+    ) -> Result<Response<FetchEdgeKeyReply>, Status> {
+        Err(Status::unimplemented("as control of version 0.1"))
+    }
+
     async fn join(&self, _: Request<JoinRequest>) -> Result<Response<IdentityReply>, Status> {
         no()
     }

@@ -60,6 +60,9 @@ pub(in crate::api) struct RouteMatch {
     /// Networks: `10.0.0.0/8`.
     #[schema(required = false)]
     clients: Vec<String>,
+    /// The client has one of these: `country:DE`, `as:64496`, or the name of a list.
+    #[schema(required = false)]
+    tags: Vec<String>,
     #[schema(required = false)]
     edge_regions: Vec<String>,
     /// A condition for everything else.

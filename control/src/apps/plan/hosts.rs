@@ -1,6 +1,6 @@
 //! Lists what a deploy would change about an app's domains.
 
-use atoll_model::{CacheRule, HostSpec, RouteSpec};
+use atoll_model::{CacheRule, HostSpec, Protection, RouteSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Rule changes that are listed for one host.
@@ -57,8 +57,25 @@ fn change(old: &HostSpec, new: &HostSpec) -> String {
         .chain(https)
         .chain(routes)
         .chain(rules)
+        .chain(protections(&old.protection, &new.protection))
         .collect::<Vec<_>>()
         .join("; ")
+}
+
+/// Names the kinds of protections that differ.
+fn protections(old: &Protection, new: &Protection) -> impl Iterator<Item = String> {
+    fn change<R: PartialEq>(key: &str, old: &[R], new: &[R]) -> Option<String> {
+        (old != new).then(|| format!("{key}{}", if new.len() < old.len() { " removed" } else { "" }))
+    }
+    [
+        change("access", &old.access, &new.access),
+        change("limit", &old.limits, &new.limits),
+        change("auth", &old.auth, &new.auth),
+        change("firewall", &old.firewall, &new.firewall),
+        change("adaptive", old.adaptive.as_slice(), new.adaptive.as_slice()),
+    ]
+    .into_iter()
+    .flatten()
 }
 
 fn name(host: &HostSpec) -> String {
@@ -73,6 +90,8 @@ fn counted(host: &HostSpec) -> String {
         1 => "1 rule of the cache".to_owned(),
         rules => format!("{rules} rules of the cache"),
     };
+    let rules =
+        protections(&Protection::default(), &host.protection).fold(rules, |all, one| format!("{all}; {one}"));
     match host.routes.len() {
         0 => rules,
         1 => format!("1 route; {rules}"),

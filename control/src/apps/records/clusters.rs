@@ -161,7 +161,7 @@ pub(crate) fn publish_region_clusters(change: &mut Change<'_>, context: &Context
     for service in change.list::<Service>("") {
         let revision = target_of(change, &service);
         let ClusterName { org, app, service: name } = &service.cluster;
-        let is_routed = routes::hosts_of(change, org, app).published().contains(name);
+        let is_routed = routes::hosts_of(change, org, app).reached().contains(name);
         let revision = revision.as_ref().map(|revision| (revision, is_open(&revision.spec, is_routed)));
         region_cluster(change, context, &service, revision);
     }

@@ -5,7 +5,7 @@ use crate::certificates::client_ca::client_ca;
 use crate::store::objects::{CertificateWish, Domain, Service, StoredCertificate};
 use crate::store::{Change, Store, StoreError};
 use atoll_acme::Way;
-use atoll_model::{AcmeChallenge, ClientAuthMode, ClusterName, HostSpec, Kind, TlsVersion};
+use atoll_model::{AcmeChallenge, ClientAuthMode, ClusterName, HostSpec, Kind, Protection, TlsVersion};
 use atoll_wire::record;
 use aws_lc_rs::digest::{SHA256, digest};
 use std::collections::BTreeMap;
@@ -90,10 +90,11 @@ fn virtual_host(
     let cluster = &service.cluster;
     let host_routes = routes::host_routes(&hosts.routing, &domains);
     let has_routes = !host_routes.is_empty();
+    let (protection, is_restricted) = protections(hosts, &domains);
     let hosts = hosts.now.as_slice();
     let all =
         record::Route { name: "all".to_owned(), path_prefix: "/".to_owned(), cluster: cluster.to_string() };
-    let body = record::VirtualHost {
+    let mut body = record::VirtualHost {
         org: cluster.org.to_string(),
         app: cluster.app.to_string(),
         cache: cache_rules(hosts, &domains),
@@ -104,12 +105,46 @@ fn virtual_host(
         host_routes,
         // An app without routes has the same record as in version 0.1.
         subsets: if has_routes { subsets.to_vec() } else { Vec::new() },
-        cookie_key: if has_routes { cookie_key.to_vec() } else { Vec::new() },
+        cookie_key: if has_routes || !protection.is_empty() { cookie_key.to_vec() } else { Vec::new() },
         domains,
         // Requests that no route takes go to the domain's service, if it has an address of its own.
         routes: is_default.then_some(all).into_iter().collect(),
+        protection,
+        restricted_routes: Vec::new(),
     };
+    if is_restricted {
+        std::mem::swap(&mut body.routes, &mut body.restricted_routes);
+    }
     change.desire(Kind::VIRTUAL_HOST, "", key, &body)
+}
+
+/// The protections of these domains, and whether some clients must stay out. As with routes, hosts that name a domain come
+/// first.
+///
+/// Both revisions serve during a deploy. The new rules apply at once, and the previous ones still close what no new rule
+/// is about.
+fn protections(hosts: &routes::Hosts, domains: &[String]) -> (Vec<record::HostProtection>, bool) {
+    let (mut sections, mut is_restricted) = (Vec::new(), false);
+    for (of, previous) in [(&hosts.now, false), (&hosts.routing, true)] {
+        let (of_all, of_named): (Vec<_>, Vec<_>) = of.iter().partition(|host| host.domains.is_empty());
+        for host in of_named.into_iter().chain(of_all).filter(|_| !previous || hosts.now != hosts.routing) {
+            let mut rules = host.protection.clone();
+            if previous {
+                rules = Protection { access: rules.access, auth: rules.auth, ..Protection::default() };
+            }
+            let named: Vec<String> =
+                host.domains.iter().filter(|domain| domains.contains(domain)).cloned().collect();
+            if !rules.is_empty() && named.is_empty() == host.domains.is_empty() {
+                is_restricted |= rules.is_restricted();
+                // Every type in a rule can be written as JSON.
+                sections.push(record::HostProtection {
+                    domains: named,
+                    rules: serde_json::to_string(&rules).unwrap_or_default(),
+                });
+            }
+        }
+    }
+    (sections, is_restricted)
 }
 
 /// What the first host that says something decides for a domain.

@@ -64,7 +64,7 @@ pub(super) fn check(hosts: &[HostSpec], faults: &mut Faults) {
     if bytes > RULES_BYTES_MAX {
         let (kib, most) = (bytes.div_ceil(1024), RULES_BYTES_MAX / 1024);
         let what = format!(
-            "as edges get them, routes and cache rules have {kib} KiB with their hosts' domains; at most {most} KiB fit: join some, or leave `domains` out"
+            "as edges get them, protections, routes and cache rules have {kib} KiB with their hosts' domains; at most {most} KiB fit: join some, or leave `domains` out"
         );
         faults.add("hosts", what);
     }
@@ -77,7 +77,7 @@ fn record_bytes(hosts: &[HostSpec]) -> usize {
         host.cache.iter().map(|rule| record::CacheRule { domains: host.domains.clone(), ..rule.into() })
     });
     // Four bytes for each rule's tag and length.
-    rules.map(|rule| rule.encoded_len() + 4).sum::<usize>() + routes
+    rules.map(|rule| rule.encoded_len() + 4).sum::<usize>() + routes + super::protection::record_bytes(hosts)
 }
 
 /// Rejects domains that the app has neither from the platform nor by `atoll domains add`, and that the platform can't get

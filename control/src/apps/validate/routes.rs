@@ -18,8 +18,14 @@ pub(super) fn check(app: &CompiledApp, faults: &mut Faults) {
         faults.add("hosts", format!("an app has at most {ROUTES_MAX} routes"));
         return;
     }
-    if routes().filter(|route| route.matched.regex.is_some()).count() > REGEXES_MAX {
-        faults.add("hosts", format!("at most {REGEXES_MAX} routes of an app have a regular expression"));
+    let matches = routes()
+        .map(|route| &route.matched)
+        .chain(app.hosts.iter().flat_map(|host| host.protection.matches()));
+    if matches.filter(|matched| matched.regex.is_some()).count() > REGEXES_MAX {
+        faults.add(
+            "hosts",
+            format!("at most {REGEXES_MAX} routes and rules of an app have a regular expression"),
+        );
     }
     for (at, host, route) in numbered(&app.hosts) {
         let own = route.faults();

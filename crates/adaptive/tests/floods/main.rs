@@ -51,9 +51,13 @@ fn generated_traffic() {
 }
 
 #[test]
-#[ignore = "needs the Debian package logstalgia, or another access log in ATOLL_ACCESS_LOG"]
 fn recorded_traffic() {
     let path = std::env::var("ATOLL_ACCESS_LOG").unwrap_or_else(|_| PACKAGED_LOG.into());
+    if path == PACKAGED_LOG && !std::path::Path::new(&path).exists() {
+        return println!(
+            "skipped: install the Debian package logstalgia, or name an access log in ATOLL_ACCESS_LOG"
+        );
+    }
     let log = std::fs::read(&path).unwrap_or_else(|error| panic!("cannot read {path}: {error}"));
     let lines = traffic::parse(&String::from_utf8_lossy(&log));
     assert!(lines.len() >= 2000, "only {} lines are in the combined log format", lines.len());

@@ -4,7 +4,7 @@
 //! any     = all *("||" all)
 //! all     = one *("&&" one)
 //! one     = "!" one | "(" any ")" | operand [("==" | "!=") operand | "in" (list | fields) | call]
-//!         | "client.ip" "in" list
+//!         | "client.ip" "in" list | text "in" "client.tags"
 //! operand = text | "request." ("method" | "path" | "host") | "edge." ("region" | "site") | fields "[" text "]"
 //! fields  = "request." ("headers" | "cookies" | "query")
 //! call    = "." ("startsWith" | "endsWith" | "contains") "(" text ")"
@@ -12,12 +12,13 @@
 //! ```
 
 use super::{CONDITION_BYTES_MAX, CONDITION_DEPTH_MAX, CONDITION_NODES_MAX, Fields, Operand, Test};
+use crate::tag::TagError;
 use ipnet::IpNet;
 use std::net::IpAddr;
 
 const SUPPORTED: &str = "a condition is made of `request.headers[\"name\"]`, `request.cookies[\"name\"]`, `request.query[\"name\"]`, \
      `request.method`, `request.path`, `request.host`, `edge.region`, `edge.site`, texts in quotes, `==`, `!=`, `in [\"a\", \"b\"]`, `\"name\" in request.headers`, \
-     `client.ip in [\"10.0.0.0/8\"]`, \
+     `client.ip in [\"10.0.0.0/8\"]`, `\"office\" in client.tags`, \
      `.startsWith(\"a\")`, `.endsWith(\"a\")`, `.contains(\"a\")`, `&&`, `||`, `!` and parentheses";
 
 /// A text is not a valid condition.
@@ -64,6 +65,9 @@ pub enum ConditionProblem {
     /// The text is neither an address nor a network.
     #[error("`{0}` is neither an address nor a network such as \"10.0.0.0/8\"")]
     Network(String),
+    /// The text is no tag.
+    #[error(transparent)]
+    Tag(TagError),
     /// `!` precedes a comparison without parentheses, as in `!a == b`.
     #[error("`!` is for all of a comparison only in parentheses: write `!(a == b)`, or `a != b`")]
     NotComparison,
@@ -175,7 +179,12 @@ impl Parser<'_> {
         let start = self.at;
         let test = self.one()?;
         match test {
-            Test::Equal(..) | Test::Differ(..) | Test::OneOf(..) | Test::Present(..) | Test::ClientIn(..)
+            Test::Equal(..)
+            | Test::Differ(..)
+            | Test::OneOf(..)
+            | Test::Present(..)
+            | Test::ClientIn(..)
+            | Test::Tagged(_)
                 if !self.text[start..].trim_start().starts_with('(') =>
             {
                 Err(ConditionError { at: start, problem: Problem::NotComparison })
@@ -224,6 +233,17 @@ impl Parser<'_> {
             return Ok(Test::OneOf(left, texts));
         }
         let at = self.at;
+        if let Operand::Literal(text) = &left
+            && self.take_word("client")
+        {
+            if !(self.take(".") && self.take_word("tags")) {
+                return self.expected("`client.tags`");
+            }
+            return text
+                .parse()
+                .map(Test::Tagged)
+                .map_err(|error| ConditionError { at, problem: Problem::Tag(error) });
+        }
         match (self.term()?, left) {
             (Term::Fields(fields), Operand::Literal(name)) => {
                 Ok(Test::Present(fields, self.name(fields, name)?))

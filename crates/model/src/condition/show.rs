@@ -30,6 +30,7 @@ impl fmt::Display for Test {
                 quoted(f, name)?;
                 write!(f, " in request.{}", fields.as_str())
             }
+            Self::Tagged(tag) => write!(f, "\"{tag}\" in client.tags"),
             Self::ClientIn(networks) => {
                 f.write_str("client.ip in [")?;
                 for (i, network) in networks.iter().enumerate() {

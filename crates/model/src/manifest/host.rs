@@ -3,6 +3,7 @@
 use super::advertise;
 use super::cache;
 use super::error::{Position, Problems};
+use super::protection;
 use super::route::{Reader, RouteFile};
 use super::section::Section;
 use super::tls;
@@ -10,10 +11,23 @@ use crate::cache::{CACHE_RULES_MAX, HOST_DOMAINS_MAX, HOSTS_MAX, HostSpec};
 use crate::domain::normalize_domain_and_port;
 use crate::route::ROUTES_MAX;
 
-pub(super) const KEYS: &[&str] = &["domains", "advertise", "https", "http3", "tls", "route", "cache"];
-const LATER: &[&str] = &["limit", "auth"];
+pub(super) const KEYS: &[&str] = &[
+    "domains",
+    "advertise",
+    "https",
+    "http3",
+    "tls",
+    "route",
+    "cache",
+    "access",
+    "limit",
+    "auth",
+    "firewall",
+    "adaptive",
+];
 /// Keys that have no meaning for a port alone.
-const NOT_BY_PORT: &[&str] = &["advertise", "https", "http3", "tls", "cache"];
+const NOT_BY_PORT: &[&str] =
+    &["advertise", "https", "http3", "tls", "cache", "access", "limit", "auth", "firewall", "adaptive"];
 
 /// The hosts of a manifest.
 #[derive(Debug, Default)]
@@ -38,7 +52,7 @@ pub(super) fn read(root: &Section<'_, '_>, siblings: &[&str], problems: &mut Pro
     let mut routes = Reader { siblings, files: Vec::new(), at: (0, 0) };
     let (mut routes_read, mut route_positions) = (0, Vec::new());
     for (number, table) in tables.into_iter().enumerate() {
-        table.check_keys(KEYS, LATER, problems);
+        table.check_keys(KEYS, &[], problems);
         let at = table.get("domains").map_or_else(|| table.span(), toml::Spanned::span);
         positions.push(problems.position(at.start));
         let domains = read_domains(&table, problems);
@@ -71,7 +85,17 @@ pub(super) fn read(root: &Section<'_, '_>, siblings: &[&str], problems: &mut Pro
         let plain_http = read_https(&table, problems);
         check_ports(&table, &domains, problems);
         let advertise = advertise::read(&table, problems);
-        hosts.push(HostSpec { domains, advertise, cache, http3, tls, routes: own_routes, plain_http });
+        let protection = protection::read(&table, siblings, problems);
+        hosts.push(HostSpec {
+            domains,
+            advertise,
+            cache,
+            http3,
+            tls,
+            routes: own_routes,
+            plain_http,
+            protection,
+        });
     }
     Hosts { specs: hosts, positions, route_positions, files: routes.files }
 }
@@ -86,7 +110,7 @@ fn read_https(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> bool {
     text == "optional"
 }
 
-/// Refuses settings that a port can't choose: TLS, caches and redirects to HTTPS see only the host.
+/// Refuses settings that a port can't choose: TLS, caches, protections and redirects to HTTPS see only the host.
 fn check_ports(table: &Section<'_, '_>, domains: &[String], problems: &mut Problems<'_>) {
     if !domains.iter().any(|domain| domain.contains(':')) {
         return;

@@ -1,8 +1,8 @@
 //! `docs/manifest.md` and the parser know the same keys, and the page's examples and defaults are true.
 
 use super::{
-    CompiledApp, ROOT_KEYS, SCALE_KEYS, backup, balance, cache, check, host, image, limits, listener, mesh,
-    parse, release, route, scaling, service, traffic,
+    CompiledApp, ROOT_KEYS, SCALE_KEYS, auth, backup, balance, cache, check, host, image, limits, listener,
+    mesh, parse, protection, release, route, scaling, service, traffic,
 };
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -85,6 +85,11 @@ const TABLES: &[(&str, &[&str], &str)] = &[
     ("`[[allow]]`", mesh::RULE_KEYS, "[[allow]]\n@\nfrom = [\"web\"]\nto = \"api\"\n"),
     ("`[[host]]`", host::KEYS, "[[host]]\n@\n"),
     ("`[[host.route]]`", route::KEYS, "[[host]]\n[[host.route]]\n@\nto = \"web\"\n"),
+    ("`[[host.access]]`", protection::ACCESS_KEYS, "[[host]]\n[[host.access]]\n@\ndeny = [\"a\"]\n"),
+    ("`[[host.limit]]`", protection::LIMIT_KEYS, "[[host]]\n[[host.limit]]\n@\nrate = \"1/s\"\n"),
+    ("`[[host.auth]]`", auth::KEYS, "[[host]]\n[[host.auth]]\n@\nclient_cert = true\n"),
+    ("`[[host.firewall]]`", protection::FIREWALL_KEYS, "[[host]]\n[[host.firewall]]\n@\n"),
+    ("`[host.adaptive]`", protection::ADAPTIVE_KEYS, "[[host]]\n[host.adaptive]\n@\n"),
     ("`[[host.cache]]`", cache::KEYS, "[[host]]\n[[host.cache]]\n@\nmatch = { path = \"/a/**\" }\n"),
 ];
 
@@ -160,6 +165,7 @@ fn each_example_is_taken_and_each_default_is_what_holds_without_the_key() {
                 "service" => place.replace("kind = \"http\"\npath = \"/\"\n", "kind = \"grpc\"\n"),
                 "run" => place.replace("kind = \"http\"\npath = \"/\"\n", "kind = \"exec\"\n"),
                 "redirect" | "respond" => place.replace("to = \"web\"\n", ""),
+                "open" => place.replace("client_cert = true\n", ""),
                 "fixed" => place.replace('@', "@\npolicy = \"fixed\""),
                 "keep" => place.replace("canary", "bluegreen"),
                 "backup" => format!("{place}[[service.web.volume]]\nname = \"data\"\n"),

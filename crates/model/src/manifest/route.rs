@@ -44,7 +44,7 @@ pub(super) const KEYS: &[&str] = &[
     "errors",
 ];
 pub(super) const MATCH_KEYS: &[&str] =
-    &["path", "regex", "methods", "headers", "query", "cookies", "clients", "edge_regions", "when"];
+    &["path", "regex", "methods", "headers", "query", "cookies", "clients", "tags", "edge_regions", "when"];
 const SPLIT_KEYS: &[&str] = &["to", "select", "weight", "when", "strength"];
 const STICKY_KEYS: &[&str] = &["by", "name", "ttl", "instance"];
 const REDIRECT_KEYS: &[&str] = &["to", "code"];
@@ -226,7 +226,7 @@ impl Reader<'_> {
 }
 
 /// The place of a fault in the file: the nearest key that is there.
-fn place(table: &Section<'_, '_>, field: &str) -> (Range<usize>, String) {
+pub(super) fn place(table: &Section<'_, '_>, field: &str) -> (Range<usize>, String) {
     let (first, rest) = field.split_once('.').unwrap_or((field, ""));
     let either = |keys: &[&'static str]| keys.iter().copied().find(|key| table.get(key).is_some());
     let key = match first {
@@ -248,7 +248,7 @@ fn place(table: &Section<'_, '_>, field: &str) -> (Range<usize>, String) {
     }
 }
 
-fn read_match(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> RouteMatch {
+pub(super) fn read_match(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> RouteMatch {
     table.check_keys(MATCH_KEYS, &[], problems);
     let clients = list::<String>(table, "clients", problems).into_iter().filter_map(|text| {
         let network: Option<IpNet> = crate::condition::network(&text);
@@ -271,6 +271,7 @@ fn read_match(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> RouteMatc
             .collect(),
         query: values(table, "query", problems),
         cookies: values(table, "cookies", problems),
+        tags: list(table, "tags", problems),
         edge_regions: list(table, "edge_regions", problems),
         when: condition(table, "when", problems),
     }
@@ -452,7 +453,7 @@ fn seconds(table: &Section<'_, '_>, key: &str, problems: &mut Problems<'_>) -> O
     u32::try_from(ms / 1_000).ok()
 }
 
-fn parsed<T: FromStr<Err: fmt::Display>>(
+pub(super) fn parsed<T: FromStr<Err: fmt::Display>>(
     table: &Section<'_, '_>,
     key: &str,
     problems: &mut Problems<'_>,

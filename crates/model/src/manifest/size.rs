@@ -13,7 +13,10 @@ const UNITS: [(&str, u64); 9] = [
 ];
 
 /// Parses a size into bytes, rounded down. The error says what to write instead.
-pub(super) fn parse_size(text: &str) -> Result<u64, String> {
+///
+/// # Errors
+/// What is wrong with the text.
+pub fn parse_size(text: &str) -> Result<u64, String> {
     let shown = || text.escape_debug().take(40).collect::<String>();
     let not_a_size = || format!("`{}` is not a size; write for example \"512KiB\" or \"1.5GiB\"", shown());
     let unit_at = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());

@@ -434,11 +434,9 @@ regions = { fra = { min = 1 } }
 run = ["./web"]
 [service.web.retry]
 tries = 2
-[[host]]
-auth = {}
 "#;
     let found = errors(text);
-    assert_eq!(found.len(), 2);
+    assert_eq!(found.len(), 1);
     assert!(
         found.iter().all(|line| line.ends_with("is not supported yet by this version of atoll")),
         "{found:?}"

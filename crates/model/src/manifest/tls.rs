@@ -58,7 +58,7 @@ fn read_client(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<C
 }
 
 /// Reads a string that has few possible values.
-fn choice<T: Copy>(
+pub(super) fn choice<T: Copy>(
     table: &Section<'_, '_>,
     key: &str,
     known: &[(&str, T)],

@@ -1,8 +1,8 @@
 //! Finds the faults of a route that show without a look at the rest of the app.
 
 use super::{
-    BODY_BYTES_MAX, BUFFER_BYTES_MAX, Cors, HEADERS_MAX, HeaderChanges, Part, RetrySpec, RouteSpec,
-    SPLIT_MAX, StickyBy, Template, Variable, WEIGHT_MAX,
+    BODY_BYTES_MAX, BUFFER_BYTES_MAX, Cors, HEADERS_MAX, HeaderChanges, Part, RetrySpec, RouteMatch,
+    RouteSpec, SPLIT_MAX, StickyBy, Template, Variable, WEIGHT_MAX,
 };
 use crate::limits::RequestLimits;
 use std::collections::BTreeMap;
@@ -31,11 +31,27 @@ const FRAMING: &[&str] = &[
 ];
 
 #[derive(Default)]
-struct Faults(Vec<RouteFault>);
+pub(crate) struct Faults(pub(crate) Vec<RouteFault>);
 
 impl Faults {
-    fn add(&mut self, field: impl Into<String>, what: impl Into<String>) {
+    pub(crate) fn add(&mut self, field: impl Into<String>, what: impl Into<String>) {
         self.0.push((field.into(), what.into()));
+    }
+}
+
+impl RouteMatch {
+    pub(crate) fn check(&self, faults: &mut Faults) {
+        for method in self.methods.iter().filter(|method| !is_method(method)) {
+            faults.add("match.methods", format!("`{}` is no method such as GET", shown(method)));
+        }
+        for (field, names) in [("headers", &self.headers), ("cookies", &self.cookies)] {
+            for name in names.keys().filter(|name| !is_token(name)) {
+                faults.add(format!("match.{field}"), format!("`{}` is no name of a field", shown(name)));
+            }
+        }
+        for name in self.headers.keys().filter(|name| name.bytes().any(|b| b.is_ascii_uppercase())) {
+            faults.add("match.headers", format!("write `{}` in lower case", shown(name)));
+        }
     }
 }
 
@@ -48,7 +64,7 @@ impl RouteSpec {
             faults
                 .add("name", format!("a name has at most {NAME_BYTES_MAX} bytes and no control characters"));
         }
-        self.check_match(&mut faults);
+        self.matched.check(&mut faults);
         self.check_action(&mut faults);
         self.check_split(&mut faults);
         self.check_templates(&mut faults);
@@ -61,21 +77,6 @@ impl RouteSpec {
         }
         self.check_responses(&mut faults);
         faults.0
-    }
-
-    fn check_match(&self, faults: &mut Faults) {
-        let matched = &self.matched;
-        for method in matched.methods.iter().filter(|method| !is_method(method)) {
-            faults.add("match.methods", format!("`{}` is no method such as GET", shown(method)));
-        }
-        for (field, names) in [("headers", &matched.headers), ("cookies", &matched.cookies)] {
-            for name in names.keys().filter(|name| !is_token(name)) {
-                faults.add(format!("match.{field}"), format!("`{}` is no name of a field", shown(name)));
-            }
-        }
-        for name in matched.headers.keys().filter(|name| name.bytes().any(|b| b.is_ascii_uppercase())) {
-            faults.add("match.headers", format!("write `{}` in lower case", shown(name)));
-        }
     }
 
     fn check_action(&self, faults: &mut Faults) {
@@ -310,7 +311,7 @@ fn check_pages(pages: &BTreeMap<String, String>, faults: &mut Faults) {
     }
 }
 
-fn check_headers(at: &str, changes: &HeaderChanges, faults: &mut Faults) {
+pub(crate) fn check_headers(at: &str, changes: &HeaderChanges, faults: &mut Faults) {
     let names = || changes.remove.iter().chain(changes.set.keys()).chain(changes.add.keys());
     if names().count() > HEADERS_MAX {
         faults.add(at, format!("at most {HEADERS_MAX} fields"));
@@ -351,7 +352,7 @@ fn check_cors(cors: &Cors, faults: &mut Faults) {
     }
 }
 
-fn is_token(name: &str) -> bool {
+pub(crate) fn is_token(name: &str) -> bool {
     let token = |b: u8| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b);
     (1..=128).contains(&name.len()) && name.bytes().all(token)
 }
@@ -373,7 +374,7 @@ fn is_authority(text: &str) -> bool {
     is_host && port.is_none_or(|port| port.parse::<u16>().is_ok_and(|port| port > 0))
 }
 
-fn shown(text: &str) -> String {
+pub(crate) fn shown(text: &str) -> String {
     text.escape_debug().take(60).collect()
 }
 

@@ -3,6 +3,7 @@
 use super::path::{PathRegex, RoutePath};
 use crate::condition::{Condition, Fields, Operand, Test};
 use crate::names::RegionName;
+use crate::tag::ClientTag;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -32,6 +33,9 @@ pub struct RouteMatch {
     /// Networks of clients; empty: any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clients: Vec<IpNet>,
+    /// Tags, of which the client has at least one; empty: any client.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tags: Vec<ClientTag>,
     /// Regions of edges; empty: any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub edge_regions: Vec<RegionName>,
@@ -140,6 +144,11 @@ impl RouteMatch {
         if !self.clients.is_empty() {
             tests.push(Test::ClientIn(self.clients.clone()));
         }
+        match self.tags.as_slice() {
+            [] => {}
+            [tag] => tests.push(Test::Tagged(tag.clone())),
+            tags => tests.push(Test::Any(tags.iter().cloned().map(Test::Tagged).collect())),
+        }
         if !self.edge_regions.is_empty() {
             let regions = self.edge_regions.iter().map(ToString::to_string).collect();
             tests.push(Test::OneOf(Operand::EdgeRegion, regions));
@@ -160,12 +169,12 @@ mod tests {
     #[test]
     fn a_match_reads_as_a_condition() {
         let json = r#"{"methods":["GET"],"headers":{"content-type":"multipart/*","x-a":true},"query":{"q":"*z"},
-            "cookies":{"team":"qa","old":false,"b":"*b*"},"clients":["10.0.0.0/8"],"edge_regions":["fra"],
+            "cookies":{"team":"qa","old":false,"b":"*b*"},"clients":["10.0.0.0/8"],"tags":["tor","as:7"],"edge_regions":["fra"],
             "when":"request.host == 'a' || request.host == 'b'"}"#;
         let matched: RouteMatch = serde_json::from_str(json).unwrap();
         assert_eq!(
             matched.test().unwrap().to_string(),
-            r#"request.method in ["GET", "HEAD"] && request.headers["content-type"].startsWith("multipart/") && "x-a" in request.headers && request.query["q"].endsWith("z") && request.cookies["b"].contains("b") && !("old" in request.cookies) && request.cookies["team"] == "qa" && client.ip in ["10.0.0.0/8"] && edge.region in ["fra"] && (request.host == "a" || request.host == "b")"#
+            r#"request.method in ["GET", "HEAD"] && request.headers["content-type"].startsWith("multipart/") && "x-a" in request.headers && request.query["q"].endsWith("z") && request.cookies["b"].contains("b") && !("old" in request.cookies) && request.cookies["team"] == "qa" && client.ip in ["10.0.0.0/8"] && ("tor" in client.tags || "as:7" in client.tags) && edge.region in ["fra"] && (request.host == "a" || request.host == "b")"#
         );
         // What it reads as can be written as a condition again.
         let text = matched.test().unwrap().to_string();

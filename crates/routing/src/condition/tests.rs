@@ -10,6 +10,10 @@ struct Request {
 }
 
 impl Facts for Request {
+    fn has_tag(&self, _tag: &ClientTag) -> bool {
+        false
+    }
+
     fn header<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
         self.headers.iter().filter(move |(known, _)| *known == name).map(|(_, value)| value.as_slice())
     }
@@ -197,7 +201,7 @@ fn with_every_choice(what: &Test, facts: &Request) -> (usize, usize) {
                 .any(|pair| pair.starts_with(&format!("{name}=")));
             (usize::from(there), 1)
         }
-        Test::ClientIn(_) => (1, 1),
+        Test::ClientIn(_) | Test::Tagged(_) => (1, 1),
     }
 }
 

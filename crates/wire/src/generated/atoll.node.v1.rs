@@ -205,6 +205,13 @@ pub struct AllOrgs {
     #[prost(string, repeated, tag = "1")]
     pub orgs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FetchEdgeKeyRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FetchEdgeKeyReply {
+    #[prost(bytes = "vec", tag = "1")]
+    pub key: ::prost::alloc::vec::Vec<u8>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchSecretsRequest {
     /// org/app/service
@@ -527,7 +534,7 @@ pub struct Ready {}
 /// Asks the edge what it does, above all its cache. The answer is a CacheAnswer.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AskCache {
-    #[prost(oneof = "ask_cache::What", tags = "1, 2, 3")]
+    #[prost(oneof = "ask_cache::What", tags = "1, 2, 3, 4")]
     pub what: ::core::option::Option<ask_cache::What>,
 }
 /// Nested message and enum types in `AskCache`.
@@ -540,7 +547,16 @@ pub mod ask_cache {
         Explain(super::CacheExplain),
         #[prost(message, tag = "3")]
         Request(super::RequestExplain),
+        #[prost(message, tag = "4")]
+        Protection(super::ProtectionStats),
     }
+}
+/// Asks what an app's protections have refused.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProtectionStats {
+    /// org/app
+    #[prost(string, tag = "1")]
+    pub app: ::prost::alloc::string::String,
 }
 /// Asks what the edge would do with a request, and why.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1060,6 +1076,31 @@ pub mod node_plane_client {
                 .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "FetchTicketKeys"));
             self.inner.unary(req, path, codec).await
         }
+        /// Sends the key that opens EDGE_SECRET records to an edge.
+        pub async fn fetch_edge_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FetchEdgeKeyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FetchEdgeKeyReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/atoll.node.v1.NodePlane/FetchEdgeKey",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "FetchEdgeKey"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Sends the key that signs DNS answers to a node that may give them: an edge or control.
         pub async fn fetch_zone_key(
             &mut self,
@@ -1287,6 +1328,14 @@ pub mod node_plane_server {
             request: tonic::Request<super::FetchTicketKeysRequest>,
         ) -> std::result::Result<
             tonic::Response<super::FetchTicketKeysReply>,
+            tonic::Status,
+        >;
+        /// Sends the key that opens EDGE_SECRET records to an edge.
+        async fn fetch_edge_key(
+            &self,
+            request: tonic::Request<super::FetchEdgeKeyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FetchEdgeKeyReply>,
             tonic::Status,
         >;
         /// Sends the key that signs DNS answers to a node that may give them: an edge or control.
@@ -1744,6 +1793,51 @@ pub mod node_plane_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FetchTicketKeysSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/atoll.node.v1.NodePlane/FetchEdgeKey" => {
+                    #[allow(non_camel_case_types)]
+                    struct FetchEdgeKeySvc<T: NodePlane>(pub Arc<T>);
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::UnaryService<super::FetchEdgeKeyRequest>
+                    for FetchEdgeKeySvc<T> {
+                        type Response = super::FetchEdgeKeyReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FetchEdgeKeyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodePlane>::fetch_edge_key(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FetchEdgeKeySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -148,6 +148,17 @@ pub struct NodeFacts {
     pub first_sites: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "51")]
     pub disputes: ::prost::alloc::vec::Vec<Dispute>,
+    /// Absent unless the node is an edge that applies `VirtualHost.protection`.
+    #[prost(message, optional, tag = "52")]
+    pub edge_protection: ::core::option::Option<EdgeProtection>,
+}
+/// What the operator has given an edge.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EdgeProtection {
+    #[prost(bool, tag = "1")]
+    pub firewall_rules: bool,
+    #[prost(bool, tag = "2")]
+    pub geoip: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Dispute {
@@ -270,6 +281,59 @@ pub struct VirtualHost {
     /// selects.
     #[prost(message, repeated, tag = "12")]
     pub advertise: ::prost::alloc::vec::Vec<Advertise>,
+    /// In the order in which their rules are tried.
+    #[prost(message, repeated, tag = "13")]
+    pub protection: ::prost::alloc::vec::Vec<HostProtection>,
+    /// In place of `routes` if some clients must stay out. An edge that ignores `protection` then has no route.
+    #[prost(message, repeated, tag = "14")]
+    pub restricted_routes: ::prost::alloc::vec::Vec<Route>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HostProtection {
+    /// Domains of the virtual host. Empty: all.
+    #[prost(string, repeated, tag = "1")]
+    pub domains: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// As in the API. An edge that can't read them keeps the virtual host as it was.
+    #[prost(string, tag = "2")]
+    pub rules: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddressChunk {
+    /// Sorted entries of equal length; see `atoll_routing::addresses`.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub entries: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EdgeSecret {
+    /// See `atoll_auth::EdgeKey`.
+    #[prost(bytes = "vec", tag = "1")]
+    pub sealed: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestQuota {
+    /// Such as "1000/s".
+    #[prost(string, tag = "1")]
+    pub rate: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LimitUsage {
+    /// Differs from that of the slot's previous report. A record may be delivered twice, and counts once.
+    #[prost(fixed64, tag = "1")]
+    pub report: u64,
+    /// The counters of all edges, and those of the signer's region.
+    #[prost(message, optional, tag = "2")]
+    pub global: ::core::option::Option<CounterCharges>,
+    #[prost(message, optional, tag = "3")]
+    pub regional: ::core::option::Option<CounterCharges>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CounterCharges {
+    /// Keyed hashes of rules and their keys' values.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub counters: ::prost::alloc::vec::Vec<u64>,
+    /// For each one, how long it takes to refill what was used, ns.
+    #[prost(uint64, repeated, tag = "2")]
+    pub used_ns: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Advertise {

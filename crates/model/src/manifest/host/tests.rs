@@ -143,7 +143,7 @@ fn errors_have_their_place() {
         assert!(found.starts_with(&format!("atoll.toml:{error}")), "{keys}\n{found}");
     }
     for (hosts, error) in [
-        ("[[host]]\nauth = {}", "7:1: host.auth: `auth` is not supported yet"),
+        ("[[host]]\nauth = {}", "7:8: host.auth: expected a list of tables"),
         ("[[host]]\ndomain = []", "7:1: host.domain: unknown key `domain`; did you mean `domains`?"),
         ("[[host]]\ndomains = []", "7:11: host.domains: `domains` is empty"),
         ("[[host]]\ndomains = [\"a.b\", \"A.b.\"]", "7:19: host.domains: `a.b` is listed twice"),

@@ -1,13 +1,14 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::*;
+use crate::jwks::KeySet;
 use atoll_process::clock::unix_ms;
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair, RSA_PKCS1_SHA256, RsaKeyPair,
 };
-use jsonwebtoken::jwk::Jwk;
+use proptest::prelude::*;
 use serde_json::json;
 
 const ISSUER: &str = "https://ci.example.com";
@@ -28,18 +29,20 @@ fn token(header: &Value, claims: &Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> Str
     format!("{text}.{signature}")
 }
 
-fn verified(token: &str, key: &Jwk) -> Result<Value, Refusal> {
-    let (_, algorithm, _) = read(token)?;
-    check(token, algorithm, key, ISSUER, &[AUDIENCE.to_owned()])
+fn verified(token: &str, key: &Value) -> Result<Value, TokenError> {
+    let token = Token::read(token)?;
+    KeySet::read(&json!({ "keys": [key] })).unwrap().verify(&token)?;
+    check(&User::new(token.claims()?), ISSUER, &[AUDIENCE.to_owned()], unix_ms())?;
+    token.claims().map(Value::Object)
 }
 
-fn rsa() -> (RsaKeyPair, Jwk) {
+fn rsa() -> (RsaKeyPair, Value) {
     let key = RsaKeyPair::generate(KeySize::Rsa2048).unwrap();
     let (n, e) = (key.public_key().modulus(), key.public_key().exponent());
     let part = |bytes: &[u8]| BASE64URL_NOPAD.encode(bytes);
     let public = json!({ "kty": "RSA", "kid": "a", "use": "sig",
         "n": part(n.big_endian_without_leading_zero()), "e": part(e.big_endian_without_leading_zero()) });
-    (key, serde_json::from_value(public).unwrap())
+    (key, public)
 }
 
 fn sign_rsa(key: &RsaKeyPair, text: &[u8]) -> Vec<u8> {
@@ -61,16 +64,16 @@ fn only_what_the_provider_signed_for_us_is_accepted() {
         changed[name] = value;
         verified(&signed(&changed), &public)
     };
-    assert_eq!(with("exp", json!(unix_ms() / 1_000 - 120)), Err(Refusal::Expired));
-    assert_eq!(with("aud", json!("elsewhere")), Err(Refusal::Audience(AUDIENCE.to_owned())));
+    assert_eq!(with("exp", json!(unix_ms() / 1_000 - 120)), Err(TokenError::Expired));
+    assert_eq!(with("aud", json!("elsewhere")), Err(TokenError::Audience(AUDIENCE.to_owned())));
     assert!(with("aud", json!(["elsewhere", AUDIENCE])).is_ok());
-    assert!(matches!(with("iss", json!("https://evil.example")), Err(Refusal::Invalid(_))));
-    assert!(matches!(with("nbf", json!(unix_ms() / 1_000 + 600)), Err(Refusal::Invalid(_))));
-    assert!(matches!(with("exp", Value::Null), Err(Refusal::Invalid(_))));
+    assert!(matches!(with("iss", json!("https://evil.example")), Err(TokenError::Issuer)));
+    assert!(matches!(with("nbf", json!(unix_ms() / 1_000 + 600)), Err(TokenError::Early)));
+    assert!(matches!(with("exp", Value::Null), Err(TokenError::Endless)));
 
     let (other, _) = rsa();
     let forged = token(&header, &claims(), |text| sign_rsa(&other, text));
-    assert!(matches!(verified(&forged, &public), Err(Refusal::Invalid(_))));
+    assert!(matches!(verified(&forged, &public), Err(TokenError::Signature)));
     for wrong in ["", "a.b.c", "..", &good[..good.len() / 2]] {
         assert!(verified(wrong, &public).is_err(), "{wrong}");
     }
@@ -80,14 +83,14 @@ fn only_what_the_provider_signed_for_us_is_accepted() {
 fn algorithms_can_t_be_mixed_up() {
     let (key, public) = rsa();
     let unsigned = token(&json!({ "alg": "none", "kid": "a" }), &claims(), |_| Vec::new());
-    assert_eq!(verified(&unsigned, &public), Err(Refusal::Algorithm("none".to_owned())));
+    assert_eq!(verified(&unsigned, &public), Err(TokenError::Algorithm("none".to_owned())));
     // The public key as the secret of an HMAC.
     let secret = key.public_key().as_ref().to_vec();
     let hmac = token(&json!({ "alg": "HS256", "kid": "a" }), &claims(), |text| {
         let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, &secret);
         aws_lc_rs::hmac::sign(&key, text).as_ref().to_vec()
     });
-    assert_eq!(verified(&hmac, &public), Err(Refusal::Algorithm("HS256".to_owned())));
+    assert_eq!(verified(&hmac, &public), Err(TokenError::Algorithm("HS256".to_owned())));
 
     let curve = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap();
     // An uncompressed point: the byte 4, then both coordinates.
@@ -95,10 +98,49 @@ fn algorithms_can_t_be_mixed_up() {
     let part = |bytes: &[u8]| BASE64URL_NOPAD.encode(bytes);
     let of_curve =
         json!({ "kty": "EC", "crv": "P-256", "kid": "a", "alg": "ES256", "x": part(x), "y": part(y) });
-    let of_curve: Jwk = serde_json::from_value(of_curve).unwrap();
     let header = json!({ "alg": "ES256", "kid": "a" });
     let signed =
         token(&header, &claims(), |text| curve.sign(&SystemRandom::new(), text).unwrap().as_ref().to_vec());
     assert!(verified(&signed, &of_curve).is_ok());
-    assert!(matches!(verified(&signed, &public), Err(Refusal::Algorithm(_))));
+    assert!(matches!(verified(&signed, &public), Err(TokenError::Algorithm(_))));
+}
+
+#[test]
+fn a_key_is_used_only_as_its_issuer_says() {
+    let (key, public) = rsa();
+    let signed = |header: Value| token(&header, &claims(), |text| sign_rsa(&key, text));
+    let with = |name: &str, value: &str| {
+        let mut public = public.clone();
+        public[name] = value.into();
+        verified(&signed(json!({ "alg": "RS256", "kid": "a" })), &public).err()
+    };
+    assert_eq!(with("alg", "RS256"), None);
+    assert_eq!(with("alg", "PS256"), Some(TokenError::Algorithm("RS256".to_owned())));
+    assert_eq!(
+        [with("use", "enc"), with("kid", "b"), with("kty", "oct")],
+        [const { Some(TokenError::Key) }; 3]
+    );
+    assert!(verified(&signed(json!({ "alg": "RS256" })), &public).is_ok());
+    assert_eq!(
+        verified(&signed(json!({ "alg": "RS256", "crit": ["b64"] })), &public),
+        Err(TokenError::Malformed)
+    );
+    assert_eq!(
+        verified(&signed(json!({ "alg": "RS256", "jwk": public })), &rsa().1),
+        Err(TokenError::Signature)
+    );
+    assert_eq!(verified(&"a".repeat(100_000), &public), Err(TokenError::TooLong));
+}
+
+proptest! {
+    #[test]
+    fn odd_keys_and_signatures_verify_nothing(
+        kind in prop::sample::select(&[("RSA", "", "RS256"), ("EC", "P-256", "ES256"), ("OKP", "Ed25519", "EdDSA")][..]),
+        parts in prop::array::uniform3(prop::collection::vec(any::<u8>(), 0..70)),
+    ) {
+        let [a, b, _] = parts.each_ref().map(|part| BASE64URL_NOPAD.encode(part));
+        let key = json!({ "kty": kind.0, "crv": kind.1, "n": a, "e": b, "x": a, "y": b });
+        let token = token(&json!({ "alg": kind.2 }), &claims(), |_| parts[2].clone());
+        prop_assert!(verified(&token, &key).is_err());
+    }
 }

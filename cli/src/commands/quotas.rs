@@ -1,0 +1,82 @@
+//! `atoll orgs quota`
+
+use super::access::with_org;
+use super::upload::size;
+use super::{api, api_to_change};
+use crate::api::encode;
+use crate::args::{Global, QuotaArgs};
+use crate::failure::{Failure, Outcome};
+use crate::out::{self, Column, Format};
+use atoll_model::OrgName;
+use atoll_model::manifest::parse_size;
+use atoll_model::protection::Rate;
+use http::Method;
+use serde_json::{Map, Value, json};
+
+/// Each quota's flag, and its name in the API.
+const QUOTAS: [(&str, &str); 6] = [
+    ("apps", "apps"),
+    ("instances", "instances"),
+    ("domains", "domains"),
+    ("bundles", "bundle_bytes"),
+    ("addresses", "addresses"),
+    ("requests", "requests"),
+];
+
+pub(super) async fn run(args: QuotaArgs, global: &Global) -> Outcome {
+    let QuotaArgs { org, apps, instances, domains, bundles, addresses, requests } = args;
+    let given = QUOTAS.into_iter().zip([apps, instances, domains, bundles, addresses, requests]);
+    let changes =
+        given.filter_map(|((flag, key), text)| Some(read(flag, &text?).map(|value| (key.to_owned(), value))));
+    let changes = changes.collect::<Outcome<Map<_, _>>>()?;
+    let api = if changes.is_empty() { api(global) } else { api_to_change(global) }?;
+    let path = with_org("/v1/quotas", org.as_ref().map(OrgName::as_str));
+    let mut view = api.get(&path).await?;
+    if !changes.is_empty() {
+        let wanted: Value = view["set"].as_object().cloned().into_iter().flatten().chain(changes).collect();
+        api.change(
+            Method::PUT,
+            &format!("/v1/orgs/{}/quotas", encode(&out::cell(&view["org"]))),
+            Some(&wanted),
+        )
+        .await?;
+        view = api.get(&path).await?;
+    }
+    let row = |(flag, key)| {
+        let quota = shown(&view["quotas"], key).unwrap_or_else(|| "none".to_owned());
+        json!({ "what": flag, "used": shown(&view["used"], key), "quota": quota })
+    };
+    match global.output {
+        Format::Json => out::json(&view),
+        Format::Table => out::table(
+            &[Column("WHAT", "what"), Column("USED", "used"), Column("QUOTA", "quota")],
+            &QUOTAS.map(row),
+            "",
+        ),
+    }
+    Ok(())
+}
+
+fn read(flag: &str, text: &str) -> Outcome<Value> {
+    let value = match flag {
+        _ if text == "none" => Ok(Value::Null),
+        "bundles" => parse_size(text).map(Value::from),
+        "requests" => text.parse::<Rate>().map(|rate| json!(rate)),
+        _ => {
+            text.parse::<u64>().map(Value::from).map_err(|_| "expected a whole number, or `none`".to_owned())
+        }
+    };
+    value.map_err(|why| Failure::usage(format!("--{flag}: {why}")))
+}
+
+fn shown(all: &Value, key: &str) -> Option<String> {
+    let value = all.get(key).filter(|value| !value.is_null())?;
+    Some(value.as_u64().filter(|_| key.ends_with("_bytes")).map_or_else(|| out::cell(value), size))
+}
+
+/// The quotas that are set, for one cell of a table.
+pub(super) fn summary(set: &Value) -> Value {
+    let each: Vec<_> =
+        QUOTAS.into_iter().filter_map(|(flag, key)| Some(format!("{flag} {}", shown(set, key)?))).collect();
+    (!each.is_empty()).then(|| each.join(", ")).into()
+}

@@ -1,0 +1,106 @@
+//! The quotas of organizations, and how much of them is used.
+
+use super::changes::{ChangeRequest, change, decode};
+use super::orgs::{exists, meant, no_such};
+use super::{Api, Problem};
+use crate::addresses;
+use crate::caller::Caller;
+use crate::quotas::{self, OverQuota};
+use crate::store::objects::{App, Domain, Quotas};
+use atoll_model::{NameError, OrgName};
+use axum::extract::{Path, Query, State};
+use axum::response::Response;
+use axum::{Extension, Json};
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+
+/// An organization's quotas.
+#[derive(Debug, Serialize, utoipa::ToSchema)]
+pub(super) struct QuotaView {
+    org: String,
+    /// What an operator has set.
+    set: Quotas,
+    /// What holds, with the defaults.
+    quotas: Quotas,
+    used: QuotaUsage,
+}
+
+/// What counts against the quotas.
+#[derive(Debug, Serialize, utoipa::ToSchema)]
+struct QuotaUsage {
+    apps: usize,
+    instances: u64,
+    domains: usize,
+    bundle_bytes: u64,
+    addresses: u64,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct OfOrg {
+    org: Option<OrgName>,
+}
+
+/// The quotas of an organization, and how much it uses
+#[utoipa::path(get, path = "/v1/quotas",
+    params(("org" = Option<String>, Query, description = "another organization than the caller's; for operators")),
+    responses((status = 200, body = QuotaView), (status = 403, body = Problem), (status = 404, body = Problem)))]
+pub(super) async fn show(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    Query(of): Query<OfOrg>,
+) -> Result<Json<QuotaView>, Problem> {
+    let org = meant(&api.store, &caller, of.org)?;
+    super::bundles::blocking(move || {
+        let (store, prefix) = (&api.store, format!("{org}/"));
+        let set = quotas::of(store.get(org.as_str()));
+        let used = QuotaUsage {
+            apps: store.tails::<App>(&prefix).len(),
+            instances: quotas::instances(&store.list(&prefix), |tail| store.get(tail)),
+            domains: store.list::<Domain>(&prefix).iter().filter(|domain| domain.own).count(),
+            bundle_bytes: api.bundles.used(&org)?,
+            addresses: addresses::count(&store.list(&prefix)),
+        };
+        let quotas = Quotas {
+            bundle_bytes: Some(api.bundles.within(set.bundle_bytes).bytes_max()),
+            addresses: Some(quotas::addresses_max(org.as_str(), &set)),
+            ..set
+        };
+        Ok(Json(QuotaView { org: org.to_string(), set, quotas, used }))
+    })
+    .await
+}
+
+/// Replaces the quotas of an organization. What it has beyond them stays, and can't grow
+#[utoipa::path(put, path = "/v1/orgs/{org}/quotas", request_body = Quotas,
+    params(("org" = String, Path,), ("Idempotency-Key" = Option<String>, Header,)),
+    responses((status = 200, body = Quotas), (status = 404, body = Problem), (status = 422, body = Problem)))]
+pub(super) async fn set(
+    State(api): State<Api>,
+    Path(org): Path<String>,
+    request: ChangeRequest,
+) -> Result<Response, Problem> {
+    let org: OrgName = org.parse().map_err(|error: NameError| Problem::invalid("org", error.to_string()))?;
+    let (wanted, most): (Quotas, _) = (decode(&request.body)?, api.bundles.bytes_max());
+    if wanted.bundle_bytes > Some(most) {
+        let what = format!(
+            "control takes at most {} MiB of an organization: raise `control.bundles.org_bytes_max`",
+            most >> 20
+        );
+        return Err(Problem::invalid("bundle_bytes", what));
+    }
+    request.caller.asked.note(&serde_json::to_string(&wanted).unwrap_or_default());
+    change(&api, request, move |change| {
+        if !exists(change, &org) {
+            return Err(no_such(&org));
+        }
+        quotas::set(change, &org, wanted)?;
+        Ok((StatusCode::OK, wanted))
+    })
+    .await
+}
+
+impl From<OverQuota> for Problem {
+    fn from(over: OverQuota) -> Self {
+        Self::conflict("quota-exceeded", "A quota would be exceeded", over.to_string())
+    }
+}

@@ -1,0 +1,195 @@
+//! Decides which of an app's protections apply to a request.
+//!
+//! Instances read requests more leniently than edges do: Express serves `/ADMIN/` as `/admin`, Tomcat `/admin;x`, Rails
+//! takes the method from a header field. A protection applies if any such reading matches, an exception only if the
+//! request plainly does.
+
+use crate::condition::{self, Facts, Outcome};
+use crate::path::as_read;
+use atoll_model::condition::Test;
+use atoll_model::route::{PathRegex, RouteMatch, RoutePath};
+use std::borrow::Cow;
+
+/// Fields by which some programs let a request name another method than its own.
+const METHOD_OVERRIDES: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
+
+/// A rule's `match`, in the form in which it is applied.
+#[derive(Debug, Clone)]
+pub struct Matcher {
+    path: Option<RoutePath>,
+    regex: Option<PathRegex>,
+    /// The path's pattern for [`loosely`] read paths.
+    loose: Option<RoutePath>,
+    loose_regex: Option<PathRegex>,
+    methods: Option<Test>,
+    rest: Option<Test>,
+}
+
+impl Matcher {
+    /// Prepares a `match`.
+    #[must_use]
+    pub fn new(matched: &RouteMatch) -> Self {
+        let loose = |path: &RoutePath| folded(path.as_str().into()).parse().unwrap_or_else(|_| path.clone());
+        Self {
+            path: matched.path.clone(),
+            regex: matched.regex.clone(),
+            loose_regex: matched
+                .regex
+                .as_ref()
+                .map(|regex| format!("(?i){}", regex.as_str()).parse().unwrap_or_else(|_| regex.clone())),
+            loose: matched.path.as_ref().map(loose),
+            methods: RouteMatch { methods: matched.methods.clone(), ..RouteMatch::default() }.test(),
+            rest: RouteMatch { methods: Vec::new(), ..matched.clone() }.test(),
+        }
+    }
+
+    /// Whether the request matches.
+    pub fn test(&self, facts: &impl Facts) -> Outcome {
+        // Flask and Django read `post` as `POST`.
+        let is_unclear = || {
+            facts.method().bytes().any(|b| b.is_ascii_lowercase())
+                || METHOD_OVERRIDES.iter().any(|name| facts.header(name).next().is_some())
+        };
+        let method = self
+            .methods
+            .iter()
+            .map(|test| if is_unclear() { Outcome::Depends } else { condition::test(test, facts) });
+        let rest = self.rest.iter().map(|test| condition::test(test, facts));
+        Outcome::all([self.test_path(facts.path())].into_iter().chain(method).chain(rest))
+    }
+
+    fn test_path(&self, path: &str) -> Outcome {
+        if self.path.is_none() && self.regex.is_none() {
+            return Outcome::Holds;
+        }
+        let fits = |pattern: &Option<RoutePath>, path: &str| {
+            pattern.as_ref().is_none_or(|pattern| pattern.matches(path))
+        };
+        let plainly = |path: &str| {
+            fits(&self.path, path) && self.regex.as_ref().is_none_or(|regex| regex.matches(path))
+        };
+        let loosely = |path: &str| {
+            let path = folded(path.into());
+            fits(&self.loose, &path)
+                && self
+                    .loose_regex
+                    .as_ref()
+                    .is_none_or(|regex| regex.matches(&path) || regex.matches(&format!("{path}/")))
+        };
+        let others = other_readings(path);
+        let readings = || [path].into_iter().chain(others.iter().map(String::as_str));
+        if readings().all(plainly) {
+            Outcome::Holds
+        } else if readings().any(|path| plainly(path) || loosely(path)) {
+            Outcome::Depends
+        } else {
+            Outcome::Fails
+        }
+    }
+}
+
+/// Programs decode escapes before or after they cut parameters off, or not at all.
+fn other_readings(path: &str) -> Vec<String> {
+    let Some(decoded) = as_read(path) else { return Vec::new() };
+    let segments =
+        path.split('/').filter_map(|segment| segment.split(';').next()).filter(|segment| !segment.is_empty());
+    let cut: String =
+        segments.flat_map(|segment| ["/", segment]).chain(path.ends_with('/').then_some("/")).collect();
+    [decoded].into_iter().chain(as_read(&cut)).map(reescaped).chain([cut]).collect()
+}
+
+/// The rules that decide where the first match does: all that may match, up to the first one that plainly does.
+pub fn deciding<R>(rules: impl Iterator<Item = (Outcome, R)>) -> impl Iterator<Item = R> {
+    let (mut rules, mut is_decided) = (rules.filter(|(outcome, _)| outcome.may_hold()), false);
+    std::iter::from_fn(move || {
+        let (outcome, rule) = if is_decided { None } else { rules.next() }?;
+        is_decided = outcome.must_hold();
+        Some(rule)
+    })
+}
+
+/// A normalized path as the most lenient program reads it.
+#[must_use]
+pub fn loosely(path: &str) -> Cow<'_, str> {
+    folded(as_read(path).map_or(Cow::Borrowed(path), |read| reescaped(read).into()))
+}
+
+/// Escapes again what patterns have only in escapes.
+fn reescaped(path: String) -> String {
+    const ESCAPED: &percent_encoding::AsciiSet = &percent_encoding::CONTROLS.add(b' ').add(b'%');
+    percent_encoding::utf8_percent_encode(&path, ESCAPED).collect()
+}
+
+/// Removes a slash at the end, and writes letters in lower case. Escapes stay in their normal form.
+fn folded(path: Cow<'_, str>) -> Cow<'_, str> {
+    let trimmed = path.strip_suffix('/').filter(|rest| !rest.is_empty()).unwrap_or(&path);
+    if trimmed.len() == path.len() && !path.bytes().any(|b| b.is_ascii_uppercase()) {
+        return path;
+    }
+    let is_escape = |at: usize| trimmed.as_bytes()[at.saturating_sub(2)..at].contains(&b'%');
+    trimmed.char_indices().map(|(at, c)| if is_escape(at) { c } else { c.to_ascii_lowercase() }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::sample::SampleRequest;
+    use Outcome::{Depends, Fails, Holds};
+    use serde_json::{Value, json};
+
+    fn test(matched: Value, request: &SampleRequest) -> Outcome {
+        Matcher::new(&serde_json::from_value(matched).unwrap()).test(request)
+    }
+
+    #[test]
+    fn no_way_to_write_a_path_gets_past_its_rule() {
+        for (pattern, path, expected) in [
+            ("/admin/**", "/admin", Holds),
+            ("/admin/**", "/%61dmin/A%20b", Holds),
+            ("/admin/**", "/public/../admin/", Holds),
+            ("/admin/**", "/ADMIN/a", Depends),
+            ("/admin/**", "/admin;x/a", Depends),
+            ("/admin/**", "/Admin%2Fa", Depends),
+            ("/Admin/**", "/admin/a", Depends),
+            ("/admin/**", "/;%2Fx/admin/a", Depends),
+            ("/p/*/keys", "/P/a%2Fb/keys/", Depends),
+            ("/login", "/login/", Depends),
+            ("/login/", "/login", Depends),
+            ("/b%C3%BCro/**", "/b%c3%bcro/a", Holds),
+            ("/b%C3%BCro/**", "/B%C3%BCro;x/a", Depends),
+            ("/public/*", "/public/a%2Fb", Depends),
+            ("/admin/**", "/administrator", Fails),
+            ("/admin/**", "/", Fails),
+        ] {
+            let request = SampleRequest::get("a", path).unwrap();
+            assert_eq!(test(json!({ "path": pattern }), &request), expected, "{pattern} {path}");
+        }
+        assert!(
+            test(json!({ "path": "/admin/**" }), &SampleRequest::get("a", "//admin").unwrap()).may_hold()
+        );
+    }
+
+    #[test]
+    fn regular_expressions_are_read_as_loosely() {
+        let of =
+            |path| test(json!({ "regex": "/adminUsers/[0-9]+/" }), &SampleRequest::get("a", path).unwrap());
+        assert_eq!(["/adminUsers/1/", "/adminusers/1", "/adminUsers/a/"].map(of), [Holds, Depends, Fails]);
+    }
+
+    #[test]
+    fn no_way_to_write_a_method_does() {
+        let get = SampleRequest::get("a", "/").unwrap();
+        let deletes = |request: SampleRequest| test(json!({ "methods": ["DELETE"] }), &request);
+        assert_eq!(deletes(get.clone()), Fails);
+        assert_eq!(deletes(SampleRequest { method: "DELETE".into(), ..get.clone() }), Holds);
+        assert_eq!(deletes(SampleRequest { method: "delete".into(), ..get.clone() }), Depends);
+        assert_eq!(deletes(get.with_header("X-HTTP-Method-Override", "DELETE")), Depends);
+    }
+
+    #[test]
+    fn a_rule_that_may_not_match_hides_no_later_one() {
+        let rules = [Fails, Depends, Fails, Holds, Holds].into_iter().zip(0..);
+        assert_eq!(deciding(rules).collect::<Vec<_>>(), [1, 3]);
+    }
+}

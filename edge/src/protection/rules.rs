@@ -1,0 +1,153 @@
+//! The rules of a virtual host, in the form in which they are applied.
+
+use super::activity::App;
+use super::adaptive::Learner;
+use super::auth::Auth;
+use super::firewall::Firewall;
+use super::limits::Limit;
+use super::{Protections, TableError, secrets};
+use crate::views::Snapshot;
+use atoll_model::protection::{AccessRule, Adaptive, Protection};
+use atoll_model::route::RouteMatch;
+use atoll_routing::condition::{Facts, Outcome};
+use atoll_routing::limit::counter_of;
+use atoll_routing::matcher::{Matcher, deciding};
+use atoll_wire::record::VirtualHost;
+use std::sync::Arc;
+
+/// A rule with the requests to which it applies.
+#[derive(Debug)]
+pub(super) struct Rule<T> {
+    /// What logs and `atoll protection` call it.
+    pub(super) name: String,
+    /// Empty: all.
+    domains: Vec<String>,
+    matcher: Matcher,
+    pub(super) does: T,
+}
+
+/// The rules of one kind, in their order.
+#[derive(Debug)]
+pub(super) struct Rules<T>(Vec<Rule<T>>);
+
+impl<T> Rules<T> {
+    fn add(&mut self, name: String, domains: &[String], matched: &RouteMatch, does: T) {
+        self.0.push(Rule { name, domains: domains.to_vec(), matcher: Matcher::new(matched), does });
+    }
+
+    /// The rules for a domain of the virtual host, whatever the request is.
+    pub(super) fn of<'r>(&'r self, domain: &str) -> impl Iterator<Item = &'r Rule<T>> {
+        self.0
+            .iter()
+            .filter(move |rule| rule.domains.is_empty() || rule.domains.iter().any(|own| own == domain))
+    }
+
+    fn tested<'r>(
+        &'r self,
+        domain: &str,
+        facts: &impl Facts,
+    ) -> impl Iterator<Item = (Outcome, &'r Rule<T>)> {
+        self.of(domain).map(|rule| (rule.matcher.test(facts), rule))
+    }
+
+    /// Every rule that may match.
+    pub(super) fn matching<'r>(
+        &'r self,
+        domain: &str,
+        facts: &impl Facts,
+    ) -> impl Iterator<Item = &'r Rule<T>> {
+        self.tested(domain, facts).filter(|(outcome, _)| outcome.may_hold()).map(|(_, rule)| rule)
+    }
+
+    /// The first rule that matches, and those before it that may.
+    pub(super) fn deciding<'r>(
+        &'r self,
+        domain: &str,
+        facts: &impl Facts,
+    ) -> impl Iterator<Item = &'r Rule<T>> {
+        deciding(self.tested(domain, facts))
+    }
+}
+
+/// All rules of a virtual host.
+#[derive(Debug)]
+pub(crate) struct HostRules {
+    pub(super) app: Arc<App>,
+    pub(super) access: Rules<AccessRule>,
+    pub(super) limits: Rules<Limit>,
+    pub(super) adaptive: Rules<(Adaptive, Arc<Learner>)>,
+    pub(super) auth: Rules<Auth>,
+    pub(super) firewall: Rules<Firewall>,
+}
+
+impl HostRules {
+    /// Prepares the rules of a record; `None` if it has none.
+    pub(crate) fn of(host: &VirtualHost, protections: &Protections) -> Result<Option<Self>, TableError> {
+        if host.protection.is_empty() {
+            return Ok(None);
+        }
+        let mut rules = Self {
+            app: protections.apps.of(format!("{}/{}", host.org, host.app), &host.cookie_key),
+            access: Rules(Vec::new()),
+            limits: Rules(Vec::new()),
+            adaptive: Rules(Vec::new()),
+            auth: Rules(Vec::new()),
+            firewall: Rules(Vec::new()),
+        };
+        for section in &host.protection {
+            let protection: Protection = serde_json::from_str(&section.rules)?;
+            if let Some((field, what)) = protection.faults().first() {
+                return Err(TableError::Invalid(format!("{field}: {what}")));
+            }
+            rules.add(&section.domains, &protection, protections);
+        }
+        Ok(Some(rules))
+    }
+
+    fn add(&mut self, domains: &[String], protection: &Protection, protections: &Protections) {
+        let name = |kind: &str, matched: &RouteMatch| format!("{kind} {}", matched.path_text());
+        for rule in &protection.access {
+            self.access.add(name("access", &rule.matched), domains, &rule.matched, rule.clone());
+        }
+        // A host's rule counts apart from an equal one of another host.
+        let secret = counter_of(self.app.secret, domains.join(" ").as_bytes());
+        for rule in &protection.limits {
+            let limit = Limit::new(rule, secret, protections.region.as_str());
+            self.limits.add(format!("limit {}", rule.shown_name()), domains, &rule.matched, limit);
+        }
+        for rule in &protection.auth {
+            let auth = Auth::new(rule, &protections.providers);
+            self.auth.add(name("auth", &rule.matched), domains, &rule.matched, auth);
+        }
+        for rule in &protection.firewall {
+            let firewall = Firewall::new(rule, &protections.firewall);
+            self.firewall.add(name("firewall", &rule.matched), domains, &rule.matched, firewall);
+        }
+        if let Some(adaptive) = &protection.adaptive {
+            let learner = protections.apps.learner(&self.app, adaptive);
+            self.adaptive.add(
+                "adaptive".to_owned(),
+                domains,
+                &RouteMatch::default(),
+                (adaptive.clone(), learner),
+            );
+        }
+    }
+
+    /// Whether the edge has all that the rules need. The error says what is missing.
+    pub(crate) fn ready(&self, snapshot: &Snapshot, protections: &Protections) -> Result<(), String> {
+        for rule in self.auth.0.iter().map(|rule| &rule.does.spec) {
+            for (name, _) in rule.secrets() {
+                secrets::find(&snapshot.protection, protections, &self.app.name, name)?;
+            }
+            let asked = rule.forward.as_ref().map(|forward| format!("{}/{}", self.app.name, forward.to));
+            if let Some(cluster) = asked.filter(|cluster| snapshot.clusters.get(cluster).is_none()) {
+                return Err(format!("the cluster `{cluster}` is not known yet"));
+            }
+        }
+        if self.firewall.0.iter().any(|rule| rule.does.is_on()) {
+            protections.firewall.loaded()?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,105 @@
+//! Opens the secrets by which clients are authenticated.
+
+use super::{Protections, Tables};
+use arc_swap::ArcSwapOption;
+use atoll_auth::{ApiKeys, EdgeKey, OpenedSecret, Passwords};
+use atoll_model::SecretName;
+use atoll_process::files;
+use atoll_wire::node::FetchEdgeKeyRequest;
+use atoll_wire::node::node_plane_client::NodePlaneClient;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tonic::transport::Channel;
+use tracing::warn;
+
+/// Control has another key only if it was set up anew.
+const FETCH_EVERY: Duration = Duration::from_secs(300);
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+/// The key from control. It is kept on disk, so that an edge can restart while control is unavailable.
+#[derive(Debug)]
+pub(super) struct KeptKey {
+    path: PathBuf,
+    key: ArcSwapOption<EdgeKey>,
+}
+
+fn key_of(bytes: &[u8]) -> Option<Arc<EdgeKey>> {
+    Some(Arc::new(EdgeKey::new(bytes.try_into().ok()?)))
+}
+
+impl KeptKey {
+    pub(super) fn load(data_dir: &Path) -> Self {
+        let path = data_dir.join("edge-secrets.key");
+        Self { key: key_of(&std::fs::read(&path).unwrap_or_default()).into(), path }
+    }
+
+    /// Fetches the key, again and again; never returns.
+    pub(super) async fn follow(&self, node_plane: Channel) {
+        let mut client = NodePlaneClient::new(node_plane);
+        loop {
+            let reply =
+                tokio::time::timeout(2 * RETRY_AFTER, client.fetch_edge_key(FetchEdgeKeyRequest {})).await;
+            if let Ok(Ok(reply)) = reply {
+                let (path, bytes) = (self.path.clone(), reply.into_inner().key);
+                self.key.store(key_of(&bytes));
+                if let Ok(Err(error)) =
+                    tokio::task::spawn_blocking(move || files::keep(&path, &bytes, 0o600)).await
+                {
+                    warn!(%error, "the key of the apps' secrets can't be kept; after a restart, sign-ins will need control");
+                }
+            }
+            let has_key = self.key.load().is_some();
+            tokio::time::sleep(if has_key { FETCH_EVERY } else { RETRY_AFTER }).await;
+        }
+    }
+}
+
+/// A record's secret. It is opened and read when it is first needed: the key may come after the record.
+#[derive(Debug)]
+pub(super) struct Secret {
+    sealed: Vec<u8>,
+    opened: OnceLock<Opened>,
+}
+
+#[derive(Debug)]
+pub(super) struct Opened {
+    pub(super) plain: OpenedSecret,
+    passwords: OnceLock<Result<Passwords, String>>,
+    keys: OnceLock<Result<ApiKeys, String>>,
+}
+
+impl Secret {
+    pub(super) const fn new(sealed: Vec<u8>) -> Self {
+        Self { sealed, opened: OnceLock::new() }
+    }
+}
+
+impl Opened {
+    pub(super) fn passwords(&self) -> Result<&Passwords, String> {
+        self.passwords.get_or_init(|| Passwords::parse(&self.plain.text)).as_ref().map_err(String::clone)
+    }
+
+    pub(super) fn keys(&self) -> Result<&ApiKeys, String> {
+        self.keys.get_or_init(|| ApiKeys::parse(&self.plain.text)).as_ref().map_err(String::clone)
+    }
+}
+
+/// Finds a secret of an app. The error says what the edge lacks.
+pub(super) fn find<'t>(
+    tables: &'t Tables,
+    own: &Protections,
+    app: &str,
+    name: &SecretName,
+) -> Result<&'t Opened, String> {
+    let record = format!("{app}/{name}");
+    let secret =
+        tables.secrets.get(&record).ok_or_else(|| format!("the secret `{name}` has not arrived yet"))?;
+    if let Some(opened) = secret.opened.get() {
+        return Ok(opened);
+    }
+    let plain = own.edge_key.key.load().as_ref().and_then(|key| key.open(&record, &secret.sealed));
+    let plain =
+        plain.ok_or_else(|| format!("control has not yet given the edge the key that opens `{name}`"))?;
+    Ok(secret.opened.get_or_init(|| Opened { plain, passwords: OnceLock::new(), keys: OnceLock::new() }))
+}

@@ -1,0 +1,115 @@
+//! The part of a request's path that its host's protections add.
+
+use super::route::{self, Decided, RequestFacts};
+use super::{ClientRequests, FastPath, edits};
+use crate::protection::{Check, Refusal, Screened};
+use crate::request_log::{RequestLog, edge_reply};
+use crate::views::Snapshot;
+use atoll_model::Reason;
+use atoll_proxy::answer::LocalReply;
+use atoll_proxy::{Body, Exchange};
+use atoll_routing::hosts::VirtualHost;
+use atoll_routing::routes::{Route, preflight};
+use http::Response;
+use std::sync::Arc;
+
+/// A request that is refused, or whose checks have to wait.
+pub(super) struct Stopped {
+    /// The request is routed by the same records by which it is checked.
+    snapshot: Arc<Snapshot>,
+    found: Arc<VirtualHost>,
+    host: String,
+    refusal: Option<Box<Refusal>>,
+}
+
+impl ClientRequests {
+    /// Takes the steps that never wait; `None` if the request has passed all.
+    pub(super) fn screen(
+        &self,
+        (snapshot, found): (&Arc<Snapshot>, &Arc<VirtualHost>),
+        host: &str,
+        exchange: &mut Exchange,
+        log: &mut RequestLog,
+    ) -> Option<Box<Stopped>> {
+        let refusal = match Check::new(&self.worker, snapshot, found, host).screen(exchange, log) {
+            Ok(Screened::Passes) => return None,
+            other => other.err(),
+        };
+        Some(Box::new(Stopped {
+            snapshot: Arc::clone(snapshot),
+            found: Arc::clone(found),
+            host: host.to_owned(),
+            refusal,
+        }))
+    }
+
+    pub(super) async fn protected_path(
+        &self,
+        mut exchange: Exchange,
+        stopped: Stopped,
+        mut log: Box<RequestLog>,
+    ) -> Response<Body> {
+        match self.examine(stopped, &mut exchange, &mut log).await {
+            Ok(FastPath::Done(response)) => log.answer(response),
+            Ok(FastPath::Pending(pending)) => Box::pin(self.slow_path(exchange, pending, log)).await,
+            // Routing stops no request.
+            Ok(FastPath::Stopped(_)) => log.refuse(edge_reply(Reason::Internal), exchange.request.headers()),
+            Err(refusal) => log.refuse(refusal, exchange.request.headers()),
+        }
+    }
+
+    /// Refuses the request, or takes the remaining steps and routes it.
+    async fn examine(
+        &self,
+        stopped: Stopped,
+        exchange: &mut Exchange,
+        log: &mut RequestLog,
+    ) -> Result<FastPath, LocalReply> {
+        let Stopped { snapshot, found, host, refusal } = stopped;
+        let shared = &self.worker.shared;
+        let route_of = |exchange: &Exchange| -> Option<Arc<Route>> {
+            match route::decide_in(shared, (&snapshot, &found), exchange, &host).ok()? {
+                Decided::Answer(route) => Some(route),
+                Decided::Forward(routed) => routed.way.map(|way| way.route),
+            }
+        };
+        log.note_host(&found, &host);
+        let mut refusal = if let Some(refusal) = refusal {
+            refusal
+        } else {
+            // Browsers send no credentials with a preflight, and one that a route answers reaches no instance.
+            let facts = RequestFacts::of(shared, exchange, &host);
+            if let Some(response) =
+                preflight(&facts).and_then(|_| edits::answer_preflight(&*route_of(exchange)?, &facts))
+            {
+                return Ok(FastPath::Done(response));
+            }
+            let admission = self.admit()?;
+            let examined = Check::new(&self.worker, &snapshot, &found, &host).examine(exchange, log).await;
+            drop(admission);
+            match examined {
+                Ok(()) => return self.route((&snapshot, &found), host, exchange, log),
+                Err(refusal) => refusal,
+            }
+        };
+        log.note_edits(
+            route_of(exchange)
+                .and_then(|route| edits::of_refusal(&route, &RequestFacts::of(shared, exchange, &host))),
+        );
+        log.note_fields(refusal.fields.drain(..));
+        drop(snapshot);
+        refusal.linger(shared).await;
+        answer(*refusal, log).map(FastPath::Done)
+    }
+}
+
+fn answer(
+    Refusal { reason, response, .. }: Refusal,
+    log: &mut RequestLog,
+) -> Result<Response<Body>, LocalReply> {
+    let response = response.ok_or_else(|| edge_reply(reason.unwrap_or(Reason::Internal)))?;
+    if let Some(reason) = reason {
+        log.note_refusal(edge_reply(reason));
+    }
+    Ok(response)
+}
