@@ -17,7 +17,7 @@ with open(os.environ["ATOLL_KNOWN"], encoding="utf-8") as file:
     KNOWN = json.load(file)
 
 # It learns names from what it is answered; what it must not meet by them is what others need.
-ALWAYS = {"DELETE /v1/apps/{app}", "DELETE /v1/nodes/{name}", "POST /v1/ca/revoke"}
+ALWAYS = {"DELETE /v1/apps/{app}", "DELETE /v1/nodes/{name}", "POST /v1/ca/revoke", "PUT /v1/orgs/{org}/quotas"}
 CALLS = collections.defaultdict(itertools.count)
 SEEN = collections.defaultdict(collections.Counter)
 

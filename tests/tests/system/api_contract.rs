@@ -33,6 +33,7 @@ fn every_answer_is_described() {
     let (known, seen) = (folder.join("known.json"), folder.join("seen.json"));
     let mut calls = known_calls(&platform);
     calls.as_object_mut().unwrap().extend(known_dns_calls(&platform).as_object().cloned().unwrap());
+    calls.as_object_mut().unwrap().extend(known_protection_calls(&platform).as_object().cloned().unwrap());
     fs::write(&known, calls.to_string()).unwrap();
 
     let output = run(&schemathesis, &platform, &known, &seen);
@@ -101,6 +102,21 @@ fn resting(app: &str, value: &str) -> Value {
     json!({ "app": app, "services": { "web": {
         "run": ["/bin/true"], "working_dir": "/", "env": { "V": value }, "labels": {}, "protocol": "http",
         "public": false, "drain_ms": 0, "checks": [], "regions": { "fra": { "min": 0, "max": 1 } } } } })
+}
+
+fn known_protection_calls(platform: &Platform) -> Value {
+    let entries = json!({ "add": ["192.0.2.0/24", "country:AQ"], "for_ms": 3_600_000 });
+    for list in ["office", "victim"] {
+        changed(platform, "POST", &format!("/v1/addresses/{list}"), &entries);
+    }
+    changed(platform, "POST", "/v1/orgs", &json!({ "name": "limited" }));
+    json!({
+        "GET /v1/apps/{app}/protection": [{ "path": { "app": "shop" } }],
+        "GET /v1/addresses/{list}": [{ "path": { "list": "office" } }],
+        "POST /v1/addresses/{list}": [{ "path": { "list": "office" }, "json": entries }],
+        "DELETE /v1/addresses/{list}": [{ "path": { "list": "victim" } }],
+        "PUT /v1/orgs/{org}/quotas": [{ "path": { "org": "limited" }, "json": { "apps": 1, "requests": "9/s" } }],
+    })
 }
 
 /// Calls that make sense, by operation; those of one operation are made in turn.

@@ -44,6 +44,7 @@ mod operating;
 mod outside;
 mod ports;
 mod previews;
+mod protection;
 mod pushes;
 mod quiet;
 mod releases;

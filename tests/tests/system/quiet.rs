@@ -12,6 +12,7 @@ mod drain;
 mod hops;
 mod infra;
 mod membership;
+mod rate_limits;
 mod rolling_restart;
 mod service_calls;
 mod static_stability;
