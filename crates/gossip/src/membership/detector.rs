@@ -18,7 +18,7 @@ const HELPERS: usize = 3;
 const LOOK_AHEAD_MAX: usize = 16;
 /// The worst score of this node's own health. Each point lengthens its timeouts by a quarter.
 const TROUBLE_MAX: u32 = 8;
-/// Maximum accused members that are pinged in one period, and the longest pause for each.
+/// Maximum accused members that are pinged in one period while none answers, and the longest pause for each.
 const RETRIES_MAX: usize = 4;
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 
@@ -134,7 +134,10 @@ impl Detector {
 
     /// Notes that a member can hear and speak.
     pub(super) fn hear(&mut self, now: Duration, name: &NodeName, pace: &Pace) {
-        self.changed |= self.accused.remove(name).is_some();
+        if self.accused.remove(name).is_some() {
+            // A node that was cut off has accused hundreds. Each answer sends the next pings, or it would take minutes.
+            (self.changed, self.next_retries) = (true, now);
+        }
         let Some(watch) = self.watches.get_mut(name) else { return };
         self.changed |= !std::mem::replace(&mut watch.answers, true);
         self.trouble = self.trouble.saturating_sub(1);
