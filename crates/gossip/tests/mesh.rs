@@ -380,7 +380,9 @@ async fn a_lone_accuser_takes_nobody_out_and_is_named() {
     let judge = start(&ca, "judge", "fra", &[Role::Edge], &[], dirs[0].path()).await;
     let seeds = [judge.gossip.local_addr()];
     let victim = start(&ca, "victim", "fra", &[Role::Edge], &seeds, dirs[1].path()).await;
-    let liar = start(&ca, "liar", "fra", &[Role::Edge], &seeds, dirs[2].path()).await;
+    // Its own code is honest. If that came to a verdict by the lie, it would publish its presence anew, without the lie.
+    let patient = Pace { suspect_to_down_after: 10 * PATIENCE, ..Pace::default() };
+    let liar = start_at(patient, &ca, "liar", ("fra", &[Role::Edge]), &seeds, dirs[2].path()).await;
     let alive = || judge.gossip.members().borrow().alive(&Scope::Global).len();
     until("all are members", || alive() == 2).await;
     let presence =
