@@ -25,10 +25,11 @@ pub mod tags;
 
 use arc_swap::ArcSwap;
 use atoll_proxy::Body;
+use atoll_routing::fields::may_override_method;
 use atoll_wire::record;
 use changed::Changed;
 use counts::Counts;
-use http::header::{HeaderMap, HeaderName};
+use http::header::HeaderMap;
 use http::{Method, Request};
 use http_body::Body as _;
 use index::Index;
@@ -37,17 +38,6 @@ use purge::{Fate, Purges};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Semaphore;
-
-/// Fields that override the method: a GET that has one may change the resource.
-const OVERRIDES: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
-
-/// Whether the field may override the method. CGI-style programs can't tell `_` from `-` in a field's name.
-fn may_override(name: &HeaderName) -> bool {
-    let plain = |byte: u8| if byte == b'_' { b'-' } else { byte };
-    OVERRIDES
-        .iter()
-        .any(|known| known.len() == name.as_str().len() && known.bytes().eq(name.as_str().bytes().map(plain)))
-}
 
 /// Whether the cache may respond: only to a GET or HEAD that has no body and no field that overrides its method.
 pub fn is_for_cache(request: &Request<Body>) -> bool {
@@ -59,7 +49,7 @@ pub fn is_for_cache(request: &Request<Body>) -> bool {
 /// Whether a field may override the method.
 #[must_use]
 pub fn overrides_method(fields: &HeaderMap) -> bool {
-    fields.keys().any(may_override)
+    fields.keys().any(|name| may_override_method(name.as_str()))
 }
 
 /// Maximum concurrent direct fetches after a shared fetch fails.

@@ -18,6 +18,8 @@ use std::ops::Not;
 pub trait Facts {
     /// Values of a header, in the order of the lines. `name` is in lower case. Includes `cookie`.
     fn header<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a [u8]>;
+    /// Names of all headers, in lower case.
+    fn header_names(&self) -> impl Iterator<Item = &str>;
     /// Method, as sent.
     fn method(&self) -> &str;
     /// Normalized path, without the query.

@@ -11,6 +11,7 @@ pub mod budget;
 pub mod condition;
 pub mod endpoint;
 pub mod experience;
+pub mod fields;
 pub mod guard;
 pub mod hashing;
 pub mod hosts;

@@ -5,13 +5,11 @@
 //! request plainly does.
 
 use crate::condition::{self, Facts, Outcome};
+use crate::fields::may_override_method;
 use crate::path::as_read;
 use atoll_model::condition::Test;
 use atoll_model::route::{PathRegex, RouteMatch, RoutePath};
 use std::borrow::Cow;
-
-/// Fields by which some programs let a request name another method than its own.
-const METHOD_OVERRIDES: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
 
 /// A rule's `match`, in the form in which it is applied.
 #[derive(Debug, Clone)]
@@ -48,7 +46,7 @@ impl Matcher {
         // Flask and Django read `post` as `POST`.
         let is_unclear = || {
             facts.method().bytes().any(|b| b.is_ascii_lowercase())
-                || METHOD_OVERRIDES.iter().any(|name| facts.header(name).next().is_some())
+                || facts.header_names().any(may_override_method)
         };
         let method = self
             .methods
@@ -184,7 +182,9 @@ mod tests {
         assert_eq!(deletes(get.clone()), Fails);
         assert_eq!(deletes(SampleRequest { method: "DELETE".into(), ..get.clone() }), Holds);
         assert_eq!(deletes(SampleRequest { method: "delete".into(), ..get.clone() }), Depends);
-        assert_eq!(deletes(get.with_header("X-HTTP-Method-Override", "DELETE")), Depends);
+        for name in ["X-HTTP-Method-Override", "X_HTTP_Method_Override", "x-http_method"] {
+            assert_eq!(deletes(get.clone().with_header(name, "DELETE")), Depends, "{name}");
+        }
     }
 
     #[test]

@@ -64,6 +64,10 @@ impl Facts for SampleRequest {
         self.headers.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_slice())
     }
 
+    fn header_names(&self) -> impl Iterator<Item = &str> {
+        self.headers.iter().map(|(name, _)| name.as_str())
+    }
+
     fn method(&self) -> &str {
         &self.method
     }

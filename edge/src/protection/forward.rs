@@ -11,6 +11,7 @@ use atoll_auth::User;
 use atoll_model::Reason;
 use atoll_model::protection::ForwardAuth;
 use atoll_proxy::{Body, Interim, Outgoing, headers};
+use atoll_routing::fields::are_alike;
 use http::header::{self, HeaderMap, HeaderName, SET_COOKIE};
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Limited};
@@ -113,9 +114,8 @@ fn admitted(said: &HeaderMap, service: &ForwardAuth, log: &mut RequestLog) -> Au
 /// Removes the client's own fields of these names, also with `_` for `-`: programs that get fields as environment
 /// variables can't tell them apart.
 pub(super) fn remove_forged<'n>(names: impl IntoIterator<Item = &'n String>, fields: &mut HeaderMap) {
-    let plain = |byte: u8| if byte == b'_' { b'-' } else { byte };
     for name in names {
-        let is_it = |field: &&HeaderName| field.as_str().bytes().map(plain).eq(name.bytes().map(plain));
+        let is_it = |field: &&HeaderName| are_alike(field.as_str(), name);
         let forged: Vec<HeaderName> = fields.keys().filter(is_it).cloned().collect();
         forged.iter().for_each(|field| drop(fields.remove(field)));
     }

@@ -11,6 +11,7 @@ use atoll_proxy::Body;
 use atoll_proxy::answer::LocalReply;
 use atoll_proxy::headers;
 use atoll_routing::condition::Facts;
+use atoll_routing::fields::are_alike;
 use atoll_routing::path::normalize;
 use atoll_routing::routes::{Action, Filled, Route, cors_fields, preflight, restored};
 use http::header::{HeaderMap, HeaderName, HeaderValue, LOCATION, SET_COOKIE, VARY};
@@ -54,7 +55,7 @@ impl FieldEdits {
         let own = || self.remove.iter().chain(self.set.iter().map(|(name, _)| name));
         let is_alias = |name: &&HeaderName| {
             let text = name.as_str();
-            text.contains('_') && own().any(|own| own != *name && *own.as_str() == text.replace('_', "-"))
+            text.contains('_') && own().any(|own| own != *name && are_alike(own.as_str(), text))
         };
         let found: Vec<HeaderName> = fields.keys().filter(is_alias).cloned().collect();
         for name in found {

@@ -146,6 +146,10 @@ impl Facts for RequestFacts<'_> {
         self.request.headers().get_all(name).iter().map(HeaderValue::as_bytes)
     }
 
+    fn header_names(&self) -> impl Iterator<Item = &str> {
+        self.request.headers().keys().map(http::HeaderName::as_str)
+    }
+
     fn method(&self) -> &str {
         self.asked_method.as_deref().unwrap_or_else(|| self.request.method().as_str())
     }

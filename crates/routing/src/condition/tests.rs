@@ -17,6 +17,10 @@ impl Facts for Request {
     fn header<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
         self.headers.iter().filter(move |(known, _)| *known == name).map(|(_, value)| value.as_slice())
     }
+    fn header_names(&self) -> impl Iterator<Item = &str> {
+        self.headers.iter().map(|(name, _)| *name)
+    }
+
     fn method(&self) -> &str {
         "GET"
     }
