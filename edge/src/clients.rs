@@ -1,7 +1,8 @@
 //! Keeps one client from taking the places of all others, over any number of connections.
 
+use atoll_routing::limit::client_network;
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -40,7 +41,7 @@ impl Clients {
     /// Counts a connection, of which there are now `open` in all. The last quarter of all connections is reserved for
     /// clients that have few. `None` when none is left for this client.
     pub(crate) fn connect(self: &Arc<Self>, address: IpAddr, open: usize) -> Option<ClientConnection> {
-        let client = network_of(address);
+        let client = client_network(address, None).into();
         let mut connected = self.connected();
         let known = connected.entry(client).or_default();
         let is_last_quarter = open > self.connections_max - self.connections_max / 4;
@@ -68,14 +69,6 @@ impl Drop for ClientConnection {
                 connected.remove(&self.client);
             }
         }
-    }
-}
-
-/// One IPv6 client has a whole /64 at its disposal.
-fn network_of(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-        address => address,
     }
 }
 
