@@ -98,6 +98,8 @@ struct ResolvedRequest {
     target: String,
     /// The app's cache rule for the path.
     rule: Option<Arc<CacheRule>>,
+    /// Whether a rule of `host.auth` wants credentials.
+    is_authenticated: bool,
 }
 
 /// Resolves an address. If it leads nowhere, returns the explanation.
@@ -130,7 +132,10 @@ fn resolve_request(
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let target = app_rules::target(&format!("{}{query}", sample.path), routed.rule.as_deref()).into_owned();
     let (virtual_host, key_host) = (routed.host.id.to_string(), routed.key_host().into_owned());
-    Ok(ResolvedRequest { virtual_host, key_host, sample, target, rule: routed.rule })
+    let rules = snapshot.protection.hosts.get(&routed.host.id);
+    let is_authenticated =
+        rules.is_some_and(|rules| rules.authenticates(&routed.host.domain_of(&name), &sample));
+    Ok(ResolvedRequest { virtual_host, key_host, sample, target, rule: routed.rule, is_authenticated })
 }
 
 /// The request's fields as the cache sees them, without those that the edge adds itself, such as the client's address.
@@ -159,6 +164,10 @@ fn explain(cache: &Cache, key: &Key, resolved: &ResolvedRequest, fields: &Header
         } else {
             "the condition of the rule's `bypass` holds"
         };
+        return with_status(would("bypass", why), CacheStatus::forwarded(Forwarded::Bypass));
+    }
+    if resolved.is_authenticated {
+        let why = "the edge authenticates such requests, so that the answer may be for one user";
         return with_status(would("bypass", why), CacheStatus::forwarded(Forwarded::Bypass));
     }
     if !is_for_cache(&request) {

@@ -134,7 +134,7 @@ impl<'a> Check<'a> {
     }
 
     fn waits(&self, rules: &HostRules, facts: &RequestFacts<'_>) -> bool {
-        rules.auth.deciding(&self.domain, facts).any(|rule| !rule.does.spec.open)
+        rules.authenticates(&self.domain, facts)
             || rules.firewall.deciding(&self.domain, facts).any(|rule| rule.does.is_on())
             || sign_in::is_step(rules, &self.domain, facts.path())
     }

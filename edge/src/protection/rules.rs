@@ -104,6 +104,11 @@ impl HostRules {
         Ok(Some(rules))
     }
 
+    /// Whether a rule wants credentials of the request.
+    pub(crate) fn authenticates(&self, domain: &str, facts: &impl Facts) -> bool {
+        self.auth.deciding(domain, facts).any(|rule| !rule.does.spec.open)
+    }
+
     fn add(&mut self, domains: &[String], protection: &Protection, protections: &Protections) {
         let name = |kind: &str, matched: &RouteMatch| format!("{kind} {}", matched.path_text());
         for rule in &protection.access {

@@ -61,7 +61,14 @@ fn fields(lines: &[(&str, &str)]) -> HeaderMap {
 fn asked(rule: Option<CacheRule>) -> ResolvedRequest {
     let (id, target) = ("id".to_owned(), "/p".to_owned());
     let sample = SampleRequest::get("shop.example", "/p").unwrap();
-    ResolvedRequest { virtual_host: id.clone(), key_host: id, sample, target, rule: rule.map(Arc::new) }
+    ResolvedRequest {
+        virtual_host: id.clone(),
+        key_host: id,
+        sample,
+        target,
+        rule: rule.map(Arc::new),
+        is_authenticated: false,
+    }
 }
 
 fn would(cache: &Cache, lines: &[(&str, &str)], after_s: u64) -> (String, Value) {

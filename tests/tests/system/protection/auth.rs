@@ -111,6 +111,7 @@ fn passwords_keys_certificates_and_a_service_let_clients_in() {
     assert_eq!(plain.run().status, 308);
     assert!(!shop.logged(r#""user":"ci""#).contains(KEY));
 
+    shop.says(&format!("cache explain {}/admin/a", shop.origin()), 0, "authenticates");
     a_service_decides(&shop);
     set_secret(&shop, "keys", b"ci:another-key-of-its-own", 0);
     shop.expect_soon("/admin/a", &["-H", &key], "unauthenticated");
