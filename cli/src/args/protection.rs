@@ -80,7 +80,7 @@ pub(crate) struct QuotaArgs {
     /// The sum of `max` over all services and regions
     #[arg(long, value_name = "N")]
     pub instances: Option<String>,
-    /// Custom domains
+    /// Custom domains, over all apps
     #[arg(long, value_name = "N")]
     pub domains: Option<String>,
     /// Uploaded files, such as 2GiB

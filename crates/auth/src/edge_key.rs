@@ -10,7 +10,7 @@ pub struct EdgeKey(Cipher);
 /// A secret, as edges get it for one app.
 #[derive(Clone, PartialEq, Eq)]
 pub struct OpenedSecret {
-    /// Its text.
+    /// The value in the clear, which is never written to disk.
     pub text: String,
     /// Encrypts sessions. It changes with the secret's version, and can't be derived from the text.
     pub session_key: Block,

@@ -28,7 +28,7 @@ impl User {
         Self::new(Map::from_iter([("sub".to_owned(), name.into())]))
     }
 
-    /// All claims.
+    /// What the way in has verified about the user, by the names of JWT claims.
     #[must_use]
     pub const fn claims(&self) -> &Map<String, Value> {
         &self.claims

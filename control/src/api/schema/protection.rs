@@ -118,7 +118,7 @@ pub(in crate::api) struct BasicAuth {
     realm: Option<String>,
 }
 
-/// API keys.
+/// Lets in clients that send one of the keys of a secret.
 #[derive(ToSchema)]
 pub(in crate::api) struct ApiKeyAuth {
     /// Has them, one in each line.
@@ -166,7 +166,7 @@ pub(in crate::api) struct OidcAuth {
 /// A service that is asked about each request.
 #[derive(ToSchema)]
 pub(in crate::api) struct ForwardAuth {
-    /// The service.
+    /// The service of this app that decides; it need not be public.
     to: String,
     /// The path that is asked. Default: `/`.
     path: Option<String>,

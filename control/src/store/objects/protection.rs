@@ -51,7 +51,7 @@ pub(crate) struct Quotas {
     pub apps: Option<u64>,
     /// The sum of `max` over all services and regions.
     pub instances: Option<u64>,
-    /// Custom domains.
+    /// Custom domains, over all apps.
     pub domains: Option<u64>,
     /// Uploaded files. `control.bundles.org_bytes_max` is the default and the maximum.
     pub bundle_bytes: Option<u64>,

@@ -91,7 +91,7 @@ pub struct BasicAuth {
     pub realm: Option<String>,
 }
 
-/// API keys.
+/// Lets in clients that send one of the keys of a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ApiKeyAuth {
@@ -147,7 +147,7 @@ pub struct OidcAuth {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ForwardAuth {
-    /// The service.
+    /// The service of this app that decides; it need not be public.
     pub to: ServiceName,
     /// The path that is asked; `None`: `/`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
