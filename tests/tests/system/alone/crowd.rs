@@ -80,8 +80,10 @@ impl Crowd {
             fs::write(&token, output(&mut self.atoll("tokens create --role host --site fra1 --region fra")))
                 .unwrap();
             fs::set_permissions(&token, fs::Permissions::from_mode(0o600)).unwrap();
+            // Version 0.1.0 refuses the key.
+            let sandbox = if program == atoll_binary() { "sandbox = 'off'" } else { "" };
             format!(
-                "roles = ['host']\n[host]\nsandbox = 'off'\n[join]\ncontrol = ['{control}:7401']\ntoken_file = {token:?}"
+                "roles = ['host']\n[host]\n{sandbox}\n[join]\ncontrol = ['{control}:7401']\ntoken_file = {token:?}"
             )
         };
         let config = format!(
