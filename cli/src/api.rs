@@ -335,6 +335,15 @@ pub(crate) fn encode(text: &str) -> String {
     utf8_percent_encode(text, UNRESERVED).to_string()
 }
 
+/// The parameters that have a value, as the end of a URL.
+pub(crate) fn query(parameters: &[(&str, Option<String>)]) -> String {
+    let given = parameters.iter().filter_map(|(name, value)| Some((name, encode(value.as_ref()?))));
+    given
+        .enumerate()
+        .map(|(n, (name, value))| format!("{}{name}={value}", if n == 0 { '?' } else { '&' }))
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]

@@ -139,9 +139,12 @@ pub(crate) enum Command {
     /// List domains and where their requests go, or test where some go
     #[command(after_help = examples::ROUTES)]
     Routes(RoutesArgs),
-    /// Explain what the edges would do with a request, and why
+    /// Explain where a request goes or went, and where the problem is
     #[command(after_help = examples::EXPLAIN)]
     Explain(ExplainArgs),
+    /// List the endpoints that an app's requests show, with errors and latency
+    #[command(after_help = examples::ENDPOINTS)]
+    Endpoints(EndpointsArgs),
     /// Deny clients by network, country or autonomous system, and keep lists for rules
     #[command(after_help = examples::ADDRESSES)]
     Addresses(AddressesArgs),

@@ -15,6 +15,7 @@ mod deploy;
 mod dns;
 mod domains;
 mod drain;
+mod endpoints;
 mod exec;
 mod explain;
 mod forward;
@@ -123,6 +124,7 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Domains(args) => block_on(domains::run(args, global)).map(done),
         Command::Dns(args) => block_on(dns::run(args, global)).map(done),
         Command::Routes(args) => block_on(routes::run(args, global)).map(done),
+        Command::Endpoints(args) => block_on(endpoints::run(args, global)).map(done),
         Command::Explain(args) => block_on(explain::run(args, global)).map(done),
         Command::Certs(args) => block_on(domains::certificates(args.app(), global)).map(done),
         Command::Nodes(args) => block_on(nodes::run(args, global)).map(done),

@@ -22,6 +22,7 @@ mod run;
 mod sidecar_program;
 mod start;
 mod successor;
+mod telemetry;
 
 use std::path::PathBuf;
 

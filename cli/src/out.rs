@@ -250,6 +250,11 @@ pub(crate) fn span(seconds: u64) -> String {
     if parts.is_empty() { "0s".to_owned() } else { parts.join(" ") }
 }
 
+/// Formats a number of milliseconds; `-` if it was not measured.
+pub(crate) fn millis(value: &Value) -> String {
+    value.as_f64().map_or_else(|| "-".to_owned(), |ms| format!("{ms:.*} ms", usize::from(ms < 10.0)))
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]

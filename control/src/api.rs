@@ -19,6 +19,7 @@ mod deploys;
 mod dns;
 mod domains;
 mod drains;
+mod endpoints;
 mod explain;
 mod git;
 mod gossip;
@@ -35,6 +36,7 @@ mod purges;
 mod quotas;
 mod release;
 mod releases;
+mod requests;
 mod routes;
 mod schema;
 mod scope;
@@ -45,6 +47,7 @@ mod status;
 mod streams;
 mod tokens;
 mod top;
+mod traffic;
 mod uses;
 mod volumes;
 
@@ -69,6 +72,7 @@ use crate::publisher::Held;
 use crate::reconciler::progress::Progresses;
 use crate::store::seal::Sealer;
 use crate::store::{Change, Store, StoreError};
+use crate::traffic::Traffic;
 use crate::world::World;
 use atoll_mesh_ca::MeshCa;
 use atoll_process::clock::unix_ms;
@@ -100,6 +104,8 @@ pub(crate) struct Parts {
     pub world: watch::Receiver<Arc<World>>,
     /// Connections of nodes, used to question them.
     pub attached: Attached,
+    /// What nodes report about requests.
+    pub traffic: Traffic,
     /// What changes of apps need: zone, regions and certificates.
     pub context: Context,
     /// The zone and ports for URLs, and the regions.

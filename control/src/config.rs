@@ -59,6 +59,8 @@ pub struct Config {
     pub etcd: EtcdConfig,
     /// Whether `git push` to the API deploys. It needs the program `git`.
     pub git: bool,
+    /// Maximum segments in the path templates of all apps. An endpoint takes up to 15 KiB for its week.
+    pub endpoint_segments_max: usize,
     /// Waits and deadlines.
     pub timing: Timing,
     /// Limits for bundles.
@@ -283,6 +285,7 @@ impl Default for Config {
             store: String::new(),
             etcd: EtcdConfig::default(),
             git: false,
+            endpoint_segments_max: 20_000,
             timing: Timing::default(),
             bundles: BundlesConfig::default(),
         }

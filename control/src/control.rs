@@ -27,6 +27,7 @@ use crate::store::objects::{App, Deploy, JoinToken, Node, SealedCa};
 use crate::store::seal::Sealer;
 use crate::store::{CaReader, DesiredFeed, Leader, Store, StoreError};
 use crate::ticket_keys;
+use crate::traffic::{self, Traffic};
 use crate::volumes::Removals;
 use crate::world::World;
 use atoll_dns::update::UpdateServer;
@@ -388,6 +389,9 @@ impl Bound {
             };
             tasks.spawn_vital("certificate orders", orders.run(nudges.clone(), drain.clone()));
         }
+        let traffic = Traffic::new(config.endpoint_segments_max, &handles.metrics);
+        let kept = traffic.clone().run(store.clone(), handles.data_dir.join(traffic::FILE), drain.clone());
+        tasks.spawn_vital("request statistics", kept);
         let plane = NodePlaneMetrics::new(&handles.metrics);
         match NodePlaneService::new(
             store.clone(),
@@ -403,6 +407,7 @@ impl Bound {
                 let service = service
                     .by_clock(identity.clock().clone())
                     .with_repositories(repositories)
+                    .counting(traffic.clone())
                     .handing_over((!config.store.is_empty()).then_some(keys));
                 tasks.spawn_vital(
                     "node plane",
@@ -414,6 +419,7 @@ impl Bound {
         let ci = Providers::new(&config, &handles.metrics);
         let ca = handles.mesh_ca;
         let parts = Parts {
+            traffic,
             images: Images::new(Arc::clone(&config)),
             store,
             world,

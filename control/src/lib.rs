@@ -36,6 +36,7 @@ mod rollout;
 mod standby;
 mod store;
 mod ticket_keys;
+mod traffic;
 mod volumes;
 mod world;
 mod zones;

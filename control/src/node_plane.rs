@@ -9,6 +9,7 @@ mod renewal;
 mod repository;
 mod secrets;
 mod service;
+mod stats;
 mod tls;
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use atoll_proxy::regions::{Shares, TunnelFacts, TunnelStates};
 use atoll_proxy::server::MeshAcceptor;
 use atoll_proxy::workers::{self, until_forced};
 use atoll_routing::guard::Guard;
+use atoll_telemetry::Exporter;
 use atoll_wire::node::FetchSecretsRequest;
 use atoll_wire::node::node_plane_client::NodePlaneClient;
 use std::io;
@@ -49,6 +50,8 @@ pub struct Handles {
     pub gossip: Gossip,
     /// Registry of the node's metrics.
     pub metrics: Metrics,
+    /// Takes spans.
+    pub exporter: Exporter,
     /// Tells the role when to stop.
     pub drain: Drain,
     /// Spawns tasks on the control runtime.
@@ -141,6 +144,8 @@ fn bind(config: &Config, parts: Handles) -> Result<Bound, BindError> {
         tunnels: TunnelStates::new(sockets.len()),
         tunnel_facts,
         metrics,
+        resource: parts.exporter.resource("atoll-gateway"),
+        exporter: parts.exporter,
         calls: CallMetrics::register(&parts.metrics),
         connections: ConnectionCap::new(config.connections_max),
         sidecar_connections: Admissions::new(config.sidecar_connections_max),
@@ -216,7 +221,7 @@ impl Bound {
 fn ask_secrets(channel: Channel) -> AskSecrets {
     Arc::new(move |cluster| {
         let mut client = NodePlaneClient::new(channel.clone());
-        let request = FetchSecretsRequest { cluster: cluster.to_string(), instance: String::new() };
+        let request = FetchSecretsRequest { cluster: cluster.to_string(), ..FetchSecretsRequest::default() };
         Box::pin(async move {
             match tokio::time::timeout(SECRETS_WAIT, client.fetch_secrets(request)).await {
                 Ok(Ok(reply)) => Ok(reply.into_inner().values),

@@ -12,6 +12,7 @@ use atoll_proxy::exchange::Handler;
 use atoll_proxy::headers::{self, Hops, printable, set};
 use atoll_proxy::instances::{self, Instances, forward};
 use atoll_proxy::server::{STREAM_SILENCE_MAX, SendTimeoutOverride};
+use atoll_proxy::trace::HopSpan;
 use atoll_proxy::tunnel::{ControlStream, is_control_stream, serve_control_stream};
 use atoll_proxy::{Body, Destination, Exchange, LoggedRequest, Outgoing, Tries, regions};
 use atoll_wire::tunnel::ClusterHeadroom;
@@ -85,7 +86,10 @@ impl Connection {
             // Boxed, because few requests need its room.
             return Box::pin(self.leave(exchange, &downstream, &cluster, tries)).await;
         }
-        let answered = self.forward_request(exchange, &downstream, &cluster, tries).await;
+        let span =
+            self.worker.shared.exporter.continue_trace(&self.worker.shared.resource, &cluster.to, exchange);
+        let mut answered = self.forward_request(exchange, &downstream, &cluster, tries).await;
+        HopSpan::follow(span, &mut answered, tries.used());
         let status = match &answered {
             Ok(response) => response.status().as_u16(),
             Err(made) => made.reason.status(),
@@ -212,8 +216,11 @@ impl Connection {
                 headers::RETRY,
                 headers::REVISIONS,
                 headers::AFFINITY,
+                headers::TRACE,
             ],
-            Downstream::Service { .. } => &[headers::PROTOCOL, headers::UPGRADE, headers::LAST_RESORT],
+            Downstream::Service { .. } => {
+                &[headers::PROTOCOL, headers::UPGRADE, headers::LAST_RESORT, headers::TRACE]
+            }
         };
         let kept: Vec<_> =
             kept.iter().filter_map(|field| Some((field, fields.get(field).cloned()?))).collect();
@@ -288,8 +295,7 @@ impl Connection {
     }
 
     fn set_facts(&self, fields: &mut HeaderMap, region: HeaderValue, tries: &Tries, started: Instant) {
-        let hops = fields.get(headers::HOPS).and_then(|value| value.to_str().ok());
-        let hops = hops.map(Hops::parse).unwrap_or_default();
+        let hops = Hops::of(fields);
         let gateway_us = u64::try_from(started.elapsed().as_micros()).ok();
         fields.insert(headers::HOPS, Hops { gateway_us, ..hops }.to_value());
         fields.insert(headers::TRIES_USED, HeaderValue::from(u16::from(tries.used())));

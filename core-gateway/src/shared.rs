@@ -14,6 +14,7 @@ use atoll_proxy::instances::EjectedInstances;
 use atoll_proxy::listen::ConnectionCap;
 use atoll_proxy::overload::Overload;
 use atoll_proxy::regions::{TunnelFacts, TunnelStates};
+use atoll_telemetry::{Exporter, Resource};
 
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -34,6 +35,9 @@ pub(crate) struct Shared {
     pub(crate) overload: Overload,
     pub(crate) tunnel_facts: TunnelFacts,
     pub(crate) metrics: ProxyMetrics,
+    pub(crate) exporter: Exporter,
+    /// The source of its spans.
+    pub(crate) resource: Resource,
     pub(crate) calls: CallMetrics,
     pub(crate) connections: ConnectionCap,
     /// Limits and counts the connections from sidecars.

@@ -1,12 +1,13 @@
 //! The configuration of the role edge.
 
+use crate::access_log::Field;
 use crate::trusted::TrustedProxies;
-use atoll_model::RegionName;
+use atoll_model::{RegionName, Share};
 use atoll_proxy::tcp_options::TcpOptions;
 use atoll_wire::record::EdgeProtection;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -39,6 +40,12 @@ pub struct Config {
     pub workers: usize,
     /// Access log: a file to append to, `-` for stdout, or nothing for none.
     pub access_log: Option<PathBuf>,
+    /// The fields of the access log, in the file and for collectors; empty: all.
+    pub access_log_fields: BTreeSet<Field>,
+    /// The share of requests that is logged, besides failed and slow ones.
+    pub access_log_sample: Share,
+    /// How many requests are kept for `atoll explain`; about 400 bytes each.
+    pub recent_requests_max: usize,
     /// Simulated round-trip time to each region's gateways, ms (`atoll dev --wan`).
     pub wan: BTreeMap<RegionName, u64>,
     /// Maximum concurrent requests, over all workers. Each holds at most 64 KiB of its body for a retry, so 20,000
@@ -88,6 +95,9 @@ impl Default for Config {
             proxy_protocol: false,
             workers: 0,
             access_log: None,
+            access_log_fields: BTreeSet::new(),
+            access_log_sample: Share::ALL,
+            recent_requests_max: 32_768,
             wan: BTreeMap::new(),
             requests_max: 20_000,
             connections_max: 50_000,
@@ -144,6 +154,12 @@ impl Config {
         let Some(first) = sockets.first().filter(|_| !tcp.is_empty()) else { return Ok(()) };
         let Some(options) = tcp.get(&first.local_addr()?) else { return Ok(()) };
         sockets.iter().try_for_each(|socket| options.apply(socket))
+    }
+
+    /// The fields of the access log, in their order.
+    pub(crate) fn logged_fields(&self) -> Vec<Field> {
+        let chosen = &self.access_log_fields;
+        Field::ALL.iter().copied().filter(|field| chosen.is_empty() || chosen.contains(field)).collect()
     }
 
     /// The simulated round-trip times.

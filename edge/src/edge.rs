@@ -1,5 +1,6 @@
 //! Binds and runs the role.
 
+use crate::access_log::{AccessLog, Field};
 use crate::certificates::{Certificates, Changed, Fetcher, Keeper, SealedError, Wanted};
 use crate::challenges::Challenges;
 use crate::clients::Clients;
@@ -10,6 +11,7 @@ use crate::places::Places;
 use crate::ports::Opener;
 use crate::protection::{self, Protections};
 use crate::quic::{self, ResetKey};
+use crate::recent::Recent;
 use crate::records::{self, Follower};
 use crate::shared::Shared;
 use crate::tickets::TicketKeys;
@@ -22,16 +24,17 @@ use atoll_cache::{Cache, pressure};
 use atoll_gossip::{Gossip, Subscription};
 use atoll_identity::Identity;
 use atoll_model::{Hop, NodeName, RegionName, SiteName};
+use atoll_process::clock::unix_ms;
 use atoll_process::memory;
 use atoll_process::{Drain, ListenError, Metrics, Sockets, Tasks};
 use atoll_proxy::ProxyMetrics;
-use atoll_proxy::access_log::AccessLog;
 use atoll_proxy::admission::Admissions;
 use atoll_proxy::listen::{ConnectionCap, bind_udp, bind_workers};
 use atoll_proxy::overload::Overload;
 use atoll_proxy::regions::{Shares, TunnelFacts, TunnelStates};
 use atoll_proxy::tcp_options::TcpOptions;
 use atoll_proxy::workers::{self, until_forced};
+use atoll_telemetry::Telemetry;
 use futures_util::future::{join, join_all};
 use http::HeaderValue;
 use std::collections::BTreeMap;
@@ -40,6 +43,7 @@ use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::mpsc::unbounded_channel;
 use tonic::transport::Channel;
 use tracing::{info, warn};
@@ -61,6 +65,8 @@ pub struct Handles {
     pub gossip: Gossip,
     /// The node's metrics.
     pub metrics: Metrics,
+    /// Takes spans, access logs and counts.
+    pub telemetry: Telemetry,
     /// Says when to stop.
     pub drain: Drain,
     /// Says when another process takes over the node's folder: nothing may be written there from then on.
@@ -106,6 +112,9 @@ pub enum BindError {
 
 /// Maximum connections of other edges: one or two for each of their workers.
 const EDGE_CONNECTIONS_MAX: usize = 4_096;
+
+/// How often the room for recent requests is divided anew.
+const SWEEP_EVERY: Duration = Duration::from_secs(2);
 
 /// The role edge.
 #[derive(Debug)]
@@ -175,7 +184,11 @@ fn bind(config: Config, handles: Handles) -> Result<Bound, BindError> {
         port => port,
     };
     let metrics = ProxyMetrics::register(&handles.metrics, "edge");
-    let access_log = config.access_log.as_deref().map(|path| open_log(path, &metrics)).transpose()?;
+    let access_log = config
+        .access_log
+        .as_deref()
+        .map(|path| open_log(path, config.logged_fields(), &metrics))
+        .transpose()?;
     let (certificates, journal) = Certificates::load(&handles.data_dir)?;
     let changed = Changed::default();
     let overload = Overload::default();
@@ -217,6 +230,14 @@ fn bind(config: Config, handles: Handles) -> Result<Bound, BindError> {
         routes: RouteMetrics::register(&handles.metrics),
         flows: FlowMetrics::register(&handles.metrics),
         access_log,
+        access_log_fields: config.logged_fields(),
+        access_log_sample: config.access_log_sample,
+        resource: handles.telemetry.exporter.resource("atoll-edge"),
+        telemetry: handles.telemetry,
+        recent: Recent::new(count, config.recent_requests_max),
+        recent_count: handles
+            .metrics
+            .gauge("atoll_edge_recent_requests", "Requests that are kept for atoll explain"),
         connections: ConnectionCap::new(config.connections_max).unless(&overload),
         clients: Clients::new(config.connections_max),
         edge_connections: ConnectionCap::new(EDGE_CONNECTIONS_MAX),
@@ -349,6 +370,7 @@ impl Serving {
         let drain = shared.drain.clone();
         tasks.spawn("edge ports", until_forced(drain.clone(), ports.run()));
         tasks.spawn("edge records", until_forced(drain.clone(), records.run()));
+        tasks.spawn("recent requests", until_forced(drain.clone(), sweep_recent(Arc::clone(&shared))));
         protection::maintain(&shared, fetcher.node_plane.clone(), &tasks, &released);
         let (ticket_keys, node_plane) = (shared.ticket_keys.clone(), fetcher.node_plane.clone());
         let follow = async move { ticket_keys.follow(node_plane).await };
@@ -376,6 +398,13 @@ impl Serving {
             warn!("the edge's workers did not all end well");
         }
         Ok(())
+    }
+}
+
+async fn sweep_recent(shared: Arc<Shared>) {
+    loop {
+        tokio::time::sleep(SWEEP_EVERY).await;
+        shared.recent_count.set(shared.recent.sweep(unix_ms()) as i64);
     }
 }
 
@@ -431,13 +460,13 @@ fn bind_quic(sockets: &Sockets, address: &SocketAddr) -> Option<(SocketAddr, Udp
     }
 }
 
-fn open_log(path: &Path, metrics: &ProxyMetrics) -> Result<AccessLog, BindError> {
+fn open_log(path: &Path, fields: Vec<Field>, metrics: &ProxyMetrics) -> Result<AccessLog, BindError> {
     let failed = |source| BindError::AccessLog { path: path.to_owned(), source };
     let log = if path == Path::new("-") {
-        AccessLog::start(io::stdout(), metrics.clone())
+        AccessLog::start(io::stdout(), fields, metrics.clone())
     } else {
         let file = std::fs::OpenOptions::new().create(true).append(true).open(path).map_err(failed)?;
-        AccessLog::start(file, metrics.clone())
+        AccessLog::start(file, fields, metrics.clone())
     };
     log.map_err(failed)
 }

@@ -6,7 +6,10 @@ mod route;
 
 use crate::shared::Shared;
 use atoll_model::{Kind, RegionName};
+use atoll_process::clock::unix_ms;
 use atoll_routing::region::Health;
+use atoll_stats::diagnosis::Summary;
+use atoll_wire::node::RecentRequests;
 use std::sync::Arc;
 
 /// Answers questions about a running edge, from any thread. Clones share it.
@@ -16,6 +19,16 @@ pub struct Inspector {
 }
 
 impl Inspector {
+    /// Sums up the requests of the last minutes. If the question has an id, the examples are the requests with it.
+    #[must_use]
+    pub fn recent(&self, question: &RecentRequests) -> Summary {
+        let Shared { recent, tunnel_facts, .. } = &*self.shared;
+        match question.id.is_empty() {
+            true => recent.summary(question, tunnel_facts.region.as_str() == question.region, unix_ms()),
+            false => Summary { examples: recent.find(question), ..Summary::default() },
+        }
+    }
+
     /// Whether the edge can take requests: it knows the desired state (from disk or from other nodes), each worker has
     /// a tunnel if there is any gateway, and it isn't draining.
     ///

@@ -3,6 +3,7 @@
 //! [`Edge::bind`] takes the sockets and loads what is on disk; [`Bound::run`] serves until the drain is over.
 //! Nothing on the path of a request waits for control or for gossip: workers read snapshots.
 
+mod access_log;
 mod certificates;
 mod challenges;
 mod clients;
@@ -19,6 +20,7 @@ mod ports;
 mod protection;
 mod proxy_protocol;
 mod quic;
+mod recent;
 mod records;
 mod request;
 mod request_log;
@@ -31,6 +33,7 @@ mod udp;
 mod views;
 mod worker;
 
+pub use access_log::Field as AccessLogField;
 pub use certificates::SealedError;
 pub use config::Config;
 pub use edge::{BindError, Bound, Edge, Handles};

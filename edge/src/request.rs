@@ -66,11 +66,11 @@ pub(crate) struct ClientRequests {
 
 impl Handler for ClientRequests {
     fn refused(&self, exchange: Exchange, reason: Reason) -> Option<Response<Body>> {
-        Some(RequestLog::refused_by_server(&self.worker.shared, exchange, reason))
+        Some(RequestLog::refused_by_server(&self.worker, exchange, reason))
     }
 
     async fn handle(&self, mut exchange: Exchange) -> Response<Body> {
-        let mut log = RequestLog::begin(&self.worker.shared, &mut exchange);
+        let mut log = RequestLog::begin(&self.worker, &mut exchange);
         match self.fast_path(&mut exchange, &mut log) {
             Ok(FastPath::Done(response)) => log.answer(response),
             // Boxed to keep this future small: most requests are answered above, and futures are copied around.
@@ -157,7 +157,6 @@ impl ClientRequests {
             return Ok(FastPath::Done(aborted(status)));
         }
         let delay = fault.and_then(|fault| fault.delay_ms).map(Duration::from_millis);
-        log.note_cluster(&routed.cluster);
         log.note_host(&routed.host, &host);
         log.admit(self.admit()?);
         let may_cache = !is_personal(&exchange.request)
@@ -201,6 +200,7 @@ impl ClientRequests {
         let facts = RequestFacts::of(shared, exchange, host);
         let routed = match decided {
             Decided::Answer(route) => {
+                log.note_route(&route);
                 let (response, edits) = edits::answer(&route, &facts);
                 let preflight = edits::answer_preflight(&route, &facts);
                 log.note_edits(edits.response.filter(|_| preflight.is_none()));
@@ -208,11 +208,13 @@ impl ClientRequests {
             }
             Decided::Forward(routed) => routed,
         };
+        log.note_cluster(&routed.cluster, fields);
         let is_secure = exchange.connection.tls.is_some();
         if let Some(pages) = &routed.cluster.pages {
             log.note_page(pages.cookie_for(&facts, is_secure));
         }
         let Some(way) = &routed.way else { return Ok(Ok((routed, None))) };
+        log.note_route(&way.route);
         if let Some(response) = edits::answer_preflight(&way.route, &facts) {
             return Ok(Err(response));
         }
@@ -232,7 +234,7 @@ impl ClientRequests {
     fn cached(
         &self,
         cache: &Arc<Cache>,
-        exchange: &mut Exchange,
+        exchange: &Exchange,
         rule: Option<&CacheRule>,
         lookup: &CacheLookup,
         log: &mut RequestLog,
@@ -247,10 +249,6 @@ impl ClientRequests {
         };
         let served = quick(cache, &lookup.key, view)?;
         log.note_cache(served.status);
-        if self.worker.shared.access_log.is_some() {
-            headers::keep_trace_context(exchange.request.headers_mut());
-            log.note_trace(exchange.request.headers());
-        }
         Some(served.response)
     }
 
@@ -309,7 +307,7 @@ impl ClientRequests {
         let resource = routed.resource_of(exchange, host);
         let mut outgoing = self.prepare(exchange, &routed, edits).await?;
         normalize_accept_encoding(&mut outgoing.head.headers, accepted);
-        log.note_trace(&outgoing.head.headers);
+        log.pass_trace_on(&mut outgoing.head.headers);
         let tries = Rc::clone(log.tries());
         let mut origin = RegionalOrigin::new(&self.worker, &routed, tries, Asker::Client, outgoing.interim);
         origin.query = query;
@@ -335,8 +333,8 @@ impl ClientRequests {
     ) -> Result<Response<Body>, LocalReply> {
         let shared = &self.worker.shared;
         let resource = routed.resource_of(exchange, host);
-        let outgoing = self.prepare(exchange, &routed, edits).await?;
-        log.note_trace(&outgoing.head.headers);
+        let mut outgoing = self.prepare(exchange, &routed, edits).await?;
+        log.pass_trace_on(&mut outgoing.head.headers);
         let (tries, interim) = (Rc::clone(log.tries()), outgoing.interim.clone());
         let origin = RegionalOrigin::new(&self.worker, &routed, tries, Asker::Client, interim);
         let Fetched { mut response, hop_fields, .. } = origin.forward(&outgoing).await?;

@@ -1,33 +1,38 @@
-//! Records what becomes of a request: response fields for the client, and an entry in the access log.
+//! Records what becomes of a request: response fields for the client, counts, a span, and an entry in the access log.
 
+mod finish;
+mod record;
+
+pub(crate) use record::{Record, Text};
+
+use crate::access_log::Notes;
 use crate::request::debug;
 use crate::request::edits::{ResponseEdits, media_type};
 use crate::request::pages::PageCookie;
-use crate::shared::Shared;
+use crate::shared::Worker;
 use crate::views::Cluster;
 use atoll_auth::User;
-use atoll_cache::counts::AppCounts;
 use atoll_cache::key::Key;
 use atoll_cache::status::{CacheStatus, Forwarded, local_reply};
-use atoll_model::{Hop, Reason};
-use atoll_process::clock::unix_ms;
-use atoll_proxy::access_log::AccessLogEntry;
+use atoll_model::{Hop, Reason, RegionName};
 use atoll_proxy::admission::Admission;
 use atoll_proxy::answer::LocalReply;
-use atoll_proxy::headers::{self, Hops};
-use atoll_proxy::{Body, ByteCount, Exchange, Side, Tries, answer};
+use atoll_proxy::headers::{self, REQUEST_ID};
+use atoll_proxy::trace::{Span, TraceContext, clipped};
+use atoll_proxy::{Body, ByteCount, Exchange, Tries, answer};
 use atoll_routing::hosts::VirtualHost;
+use atoll_routing::routes::Route;
+use atoll_stats::diagnosis::Measured;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, Response, Version};
 use http_body::Body as _;
+use record::Texts;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
-/// Maximum length of a client's field or path in an entry, in bytes.
-const LOGGED_BYTES_MAX: usize = 1024;
 
 /// A response of this edge itself, in place of an instance's. The request was not sent.
 pub(crate) const fn edge_reply(reason: Reason) -> LocalReply {
@@ -38,14 +43,26 @@ pub(crate) const fn edge_reply(reason: Reason) -> LocalReply {
 /// given up.
 #[derive(Debug)]
 pub(crate) struct RequestLog {
-    /// `None` without an access log.
-    entry: Option<Box<AccessLogEntry>>,
+    texts: Texts,
+    client: IpAddr,
+    version: Version,
+    is_secure: bool,
+    notes: Option<Box<Notes>>,
+    /// The client's `traceparent`.
+    parent: Option<TraceContext>,
+    /// `None` if no collector wants it.
+    span: Option<Span>,
+    cluster: Option<Arc<Cluster>>,
+    /// `org/app/`, if the request belongs to an app but to none of its services.
+    app: String,
+    route: Option<Arc<str>>,
+    head: Option<Head>,
     request_id: HeaderValue,
     /// Why this platform responds itself, and which hop does.
     refused: Option<(Hop, Reason)>,
     /// The internal fields of the response, which say who made it.
     answered: HeaderMap,
-    shared: Arc<Shared>,
+    worker: Rc<Worker>,
     started: Instant,
     head_only: bool,
     /// Whether the client could use HTTP/3, and does not yet.
@@ -54,8 +71,7 @@ pub(crate) struct RequestLog {
     cache: Option<CacheStatus>,
     /// The cache key, if the operator wants it shown.
     cache_key: Option<Key>,
-    counts: Option<Arc<AppCounts>>,
-    /// Counted only for the access log.
+    /// `None` without a body.
     uploaded: Option<ByteCount>,
     downloaded: Option<ByteCount>,
     /// What the app's route changes about the response.
@@ -70,6 +86,17 @@ pub(crate) struct RequestLog {
     admission: Option<Admission>,
 }
 
+/// What is known when the response begins.
+#[derive(Debug)]
+struct Head {
+    status: u16,
+    measured: Measured,
+    region: Option<RegionName>,
+    /// Whether an instance made the response, now or before it was cached.
+    is_from_app: bool,
+    found_no_tunnel: bool,
+}
+
 impl RequestLog {
     /// The internal fields that say how a response came about, for [`Self::note_answer`] and the cache.
     pub(crate) const INTERNAL_FIELDS: [HeaderName; 6] = [
@@ -82,37 +109,38 @@ impl RequestLog {
     ];
 
     /// Begins a request's log entry, and gives the request its id.
-    pub(crate) fn begin(shared: &Arc<Shared>, exchange: &mut Exchange) -> Box<Self> {
+    pub(crate) fn begin(worker: &Rc<Worker>, exchange: &mut Exchange) -> Box<Self> {
         let request_id = headers::keep_request_id(exchange.request.headers_mut(), rand::random());
-        let uploaded = shared.access_log.as_ref().map(|_| exchange.request.body_mut().counted());
+        let body = exchange.request.body_mut();
+        let uploaded = (!body.is_end_stream()).then(|| body.counted());
         let request = &exchange.request;
-        let entry = shared.access_log.as_ref().map(|_| {
-            Box::new(AccessLogEntry {
-                time_ms: unix_ms(),
-                request_id: request_id.to_str().unwrap_or("-").to_owned(),
-                client_ip: shared.client_of(exchange).to_string(),
-                protocol: protocol(request.version()),
-                method: clipped(request.method().as_str()),
-                host: clipped(exchange.host()),
-                path: clipped(request.uri().path()),
-                edge: shared.site.to_string(),
-                user_agent: text(request.headers(), &header::USER_AGENT),
-                ..AccessLogEntry::default()
-            })
-        });
-        Box::new(Self {
-            entry,
+        let mut log = Box::new(Self {
+            texts: Texts::new([
+                request_id.to_str().unwrap_or("-"),
+                request.method().as_str(),
+                exchange.host(),
+                request.uri().path(),
+            ]),
+            client: worker.shared.client_of(exchange),
+            version: request.version(),
+            is_secure: exchange.connection.tls.is_some(),
+            notes: None,
+            parent: TraceContext::of_client(request.headers()),
+            span: None,
+            cluster: None,
+            app: String::new(),
+            route: None,
+            head: None,
             request_id,
             refused: None,
             answered: HeaderMap::new(),
-            shared: Arc::clone(shared),
+            worker: Rc::clone(worker),
             started: exchange.started,
             head_only: request.method() == Method::HEAD,
             may_upgrade: exchange.connection.tls.is_some() && request.version() < Version::HTTP_3,
             tries: Rc::default(),
             cache: None,
             cache_key: None,
-            counts: None,
             uploaded,
             downloaded: None,
             edits: None,
@@ -120,7 +148,17 @@ impl RequestLog {
             page: None,
             debug: None,
             admission: None,
-        })
+        });
+        log.note_user_agent(request.headers());
+        log
+    }
+
+    fn note_user_agent(&mut self, fields: &HeaderMap) {
+        if self.is_logged()
+            && let Some(agent) = fields.get(header::USER_AGENT).and_then(|value| value.to_str().ok())
+        {
+            self.notes.get_or_insert_default().user_agent.get_or_insert_with(|| clipped(agent).to_owned());
+        }
     }
 
     /// Notes that the request was admitted.
@@ -139,22 +177,20 @@ impl RequestLog {
     }
 
     /// Notes what a protection objects to.
-    pub(crate) fn note_protection(&mut self, text: impl FnOnce() -> String) {
-        if let Some(entry) = &mut self.entry {
-            entry.protection.push(clipped(&text()));
-        }
+    pub(crate) fn note_protection(&mut self, text: &str) {
+        self.notes.get_or_insert_default().protection.push(clipped(text).to_owned());
     }
 
     /// Notes who the client is.
     pub(crate) fn note_user(&mut self, user: Option<&User>) {
-        if let Some(entry) = &mut self.entry {
-            entry.user = user.and_then(|user| user.text("sub")).map(|name| clipped(&name));
+        if let Some(name) = user.and_then(|user| user.text("sub")) {
+            self.notes.get_or_insert_default().user = Some(clipped(&name).to_owned());
         }
     }
 
     /// Notes and counts why no instance responds.
     pub(crate) fn note_refusal(&mut self, LocalReply { hop, reason, .. }: LocalReply) {
-        self.shared.metrics.failed(hop, reason);
+        self.worker.shared.metrics.failed(hop, reason);
         self.refused = Some((hop, reason));
     }
 
@@ -172,19 +208,26 @@ impl RequestLog {
         self.page = page;
     }
 
-    /// Notes the request's trace id. The trace fields must have been checked.
-    pub(crate) fn note_trace(&mut self, headers: &HeaderMap) {
-        if let Some(entry) = &mut self.entry {
-            let parent = headers.get("traceparent").and_then(|value| value.to_str().ok());
-            entry.trace_id = parent.and_then(|parent| parent.split('-').nth(1)).map(str::to_owned);
+    /// Names the edge's span as the parent in a request that is forwarded.
+    pub(crate) fn pass_trace_on(&self, fields: &mut HeaderMap) {
+        if let Some(span) = &self.span {
+            let parent = span.context.to_value();
+            // The instance gets this one if no later hop traces.
+            fields.insert(headers::TRACEPARENT, parent.clone());
+            fields.insert(headers::TRACE, parent);
         }
     }
 
-    pub(crate) fn note_cluster(&mut self, cluster: &Cluster) {
-        if let Some(entry) = &mut self.entry {
-            entry.cluster = Some(cluster.to.text.to_string());
-        }
-        self.counts = Some(Arc::clone(&cluster.counts));
+    /// Notes the route of the app that takes the request.
+    pub(crate) fn note_route(&mut self, route: &Route) {
+        self.route = Some(Arc::clone(&route.name));
+    }
+
+    /// Notes the service, whose app may have a collector of its own.
+    pub(crate) fn note_cluster(&mut self, cluster: &Arc<Cluster>, fields: &HeaderMap) {
+        self.cluster = Some(Arc::clone(cluster));
+        self.note_user_agent(fields);
+        self.start_span();
     }
 
     /// Notes the virtual host, which may want no announcement of HTTP/3.
@@ -204,7 +247,7 @@ impl RequestLog {
 
     /// Notes the cache key, if it is to be shown.
     pub(crate) fn note_key(&mut self, key: &Key) {
-        if self.shared.shows_cache_keys {
+        if self.worker.shared.shows_cache_keys {
             self.cache_key = Some(key.clone());
         }
     }
@@ -212,6 +255,10 @@ impl RequestLog {
     /// Notes the internal fields of a response: who made it, and how long each hop took.
     pub(crate) fn note_answer(&mut self, hop_fields: HeaderMap) {
         self.answered = hop_fields;
+    }
+
+    fn cache_status(&self) -> CacheStatus {
+        self.cache.unwrap_or(CacheStatus::forwarded(Forwarded::Bypass))
     }
 
     fn answered(&self, name: &HeaderName) -> Option<&str> {
@@ -233,11 +280,11 @@ impl RequestLog {
 
     /// Responds to a request that the server refused, and counted, before it reached a handler.
     pub(crate) fn refused_by_server(
-        shared: &Arc<Shared>,
+        worker: &Rc<Worker>,
         mut exchange: Exchange,
         reason: Reason,
     ) -> Response<Body> {
-        let mut log = Self::begin(shared, &mut exchange);
+        let mut log = Self::begin(worker, &mut exchange);
         let request_id = log.request_id.to_str().unwrap_or("-");
         let page = answer::error_page(Hop::Edge, reason, exchange.request.headers(), request_id);
         log.refused = Some((Hop::Edge, reason));
@@ -246,10 +293,7 @@ impl RequestLog {
 
     /// Adds the fields that every response has, and follows the body to its end.
     pub(crate) fn answer(mut self: Box<Self>, mut response: Response<Body>) -> Response<Body> {
-        if let Some(entry) = &mut self.entry {
-            entry.status = response.status().as_u16();
-            entry.head_us = Some(micros(self.started));
-        }
+        self.head = Some(self.note_head(response.status().as_u16()));
         if self.head_only {
             response = without_content(response);
         }
@@ -272,11 +316,11 @@ impl RequestLog {
             page.apply(fields, self.answered(&headers::REVISION));
         }
         fields.insert(REQUEST_ID, self.request_id.clone());
-        fields.insert(headers::EDGE, self.shared.site_value.clone());
+        fields.insert(headers::EDGE, self.worker.shared.site_value.clone());
         if let Some(region) = self.answered.get(headers::REGION) {
             fields.insert(headers::REGION, region.clone());
         }
-        if let Some(alt_svc) = self.shared.alt_svc.as_ref().filter(|_| self.may_upgrade) {
+        if let Some(alt_svc) = self.worker.shared.alt_svc.as_ref().filter(|_| self.may_upgrade) {
             fields.insert(header::ALT_SVC, alt_svc.clone());
         }
         // Comes after the entries of caches nearer to the origin (RFC 9211, section 2).
@@ -285,56 +329,15 @@ impl RequestLog {
         }
         let status = match self.refused {
             Some((_, reason)) => local_reply(reason.code()),
-            None => {
-                let status = self.cache.unwrap_or(CacheStatus::forwarded(Forwarded::Bypass));
-                if let Some(entry) = &mut self.entry {
-                    entry.cache = status.word();
-                }
-                status.to_value(self.cache_key.as_ref())
-            }
+            None => self.cache_status().to_value(self.cache_key.as_ref()),
         };
         fields.append(CACHE_STATUS, status);
-        if let (Some(status), Some(counts)) = (&self.cache, &self.counts) {
-            counts.count(status);
-            self.shared.cache_metrics.count(status);
+        if let (Some(status), Some(cluster)) = (&self.cache, &self.cluster) {
+            cluster.counts.count(status);
+            self.worker.shared.cache_metrics.count(status);
         }
-        self.downloaded = self.shared.access_log.as_ref().map(|_| response.body_mut().counted());
+        self.downloaded = Some(response.body_mut().counted());
         response.map(|body| body.holding_box(self))
-    }
-}
-
-impl Drop for RequestLog {
-    fn drop(&mut self) {
-        let Some((mut entry, log)) = self.entry.take().zip(self.shared.access_log.as_ref()) else { return };
-        entry.duration_us = micros(self.started);
-        entry.tries = self.tries.used().into();
-        entry.request_bytes = self.uploaded.as_ref().map_or(0, ByteCount::bytes);
-        entry.region = text(&self.answered, &headers::REGION);
-        entry.instance = text(&self.answered, &headers::INSTANCE);
-        entry.revision = text(&self.answered, &headers::REVISION);
-        let hops = self.answered(&headers::HOPS).map(Hops::parse).unwrap_or_default();
-        (entry.gateway_us, entry.sidecar_us, entry.app_us) = (hops.gateway_us, hops.sidecar_us, hops.app_us);
-        let client_gone = Some((Hop::Edge, Reason::ClientGone));
-        let refused = match &self.downloaded {
-            // Dropped before there was a response.
-            None => {
-                entry.status = Reason::ClientGone.status();
-                client_gone
-            }
-            Some(count) => {
-                entry.response_bytes = count.bytes();
-                match count.failed() {
-                    Some(Side::Upstream) if self.refused.is_none() => {
-                        Some(count.blame().unwrap_or((Hop::Edge, Reason::TunnelLost)))
-                    }
-                    Some(Side::Client) => client_gone,
-                    None if !count.ended() => client_gone,
-                    _ => self.refused,
-                }
-            }
-        };
-        (entry.hop, entry.reason) = refused.map(|(hop, reason)| (hop.as_str(), reason.code())).unzip();
-        log.write(*entry);
     }
 }
 
@@ -347,29 +350,4 @@ fn without_content(mut response: Response<Body>) -> Response<Body> {
         response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(length));
     }
     response.map(|_| Body::empty())
-}
-
-fn protocol(version: Version) -> &'static str {
-    match version {
-        Version::HTTP_10 => "HTTP/1.0",
-        Version::HTTP_2 => "HTTP/2",
-        Version::HTTP_3 => "HTTP/3",
-        _ => "HTTP/1.1",
-    }
-}
-
-fn text(headers: &HeaderMap, name: &HeaderName) -> Option<String> {
-    headers.get(name).and_then(|value| value.to_str().ok()).map(clipped)
-}
-
-fn clipped(text: &str) -> String {
-    let mut end = text.len().min(LOGGED_BYTES_MAX);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text[..end].to_owned()
-}
-
-fn micros(since: Instant) -> u64 {
-    u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX)
 }

@@ -1,5 +1,6 @@
 //! State that requests share: with all workers, and with those of their own worker.
 
+use crate::access_log::{AccessLog, Field};
 use crate::certificates::{Certificates, Changed};
 use crate::challenges::Challenges;
 use crate::clients::{ClientConnection, Clients};
@@ -8,6 +9,7 @@ use crate::peers::EdgeConnections;
 use crate::places::Places;
 use crate::protection::Protections;
 use crate::quic::ResetKey;
+use crate::recent::Recent;
 use crate::request::buffer::Buffered;
 use crate::tickets::TicketKeys;
 use crate::trusted::TrustedProxies;
@@ -16,9 +18,8 @@ use arc_swap::ArcSwap;
 use atoll_cache::Cache;
 use atoll_cache::metrics::CacheMetrics;
 use atoll_gossip::Gossip;
-use atoll_model::SiteName;
+use atoll_model::{Share, SiteName};
 use atoll_process::Drain;
-use atoll_proxy::access_log::AccessLog;
 use atoll_proxy::admission::Admissions;
 use atoll_proxy::listen::{ConnectionCap, set_congestion_control};
 use atoll_proxy::overload::Overload;
@@ -27,7 +28,9 @@ use atoll_proxy::sample::Sample;
 use atoll_proxy::server::ServerLimits;
 use atoll_proxy::tcp_options::TcpOptions;
 use atoll_proxy::{Exchange, ProxyMetrics};
+use atoll_telemetry::{Recorder, Resource, Telemetry};
 use http::HeaderValue;
+use prometheus_client::metrics::gauge::Gauge;
 use rustls::ServerConfig;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -69,6 +72,13 @@ pub(crate) struct Shared {
     pub(crate) routes: RouteMetrics,
     pub(crate) flows: FlowMetrics,
     pub(crate) access_log: Option<AccessLog>,
+    pub(crate) access_log_fields: Vec<Field>,
+    pub(crate) access_log_sample: Share,
+    pub(crate) telemetry: Telemetry,
+    /// The source of its spans and log records.
+    pub(crate) resource: Resource,
+    pub(crate) recent: Recent,
+    pub(crate) recent_count: Gauge,
     pub(crate) connections: ConnectionCap,
     pub(crate) clients: Arc<Clients>,
     /// Connections from other edges.
@@ -133,6 +143,8 @@ pub(crate) struct TooMany;
 #[derive(Debug)]
 pub(crate) struct Worker {
     pub(crate) shared: Arc<Shared>,
+    pub(crate) index: usize,
+    pub(crate) recorder: Recorder,
     pub(crate) regions: Regions,
     pub(crate) peers: EdgeConnections,
     pub(crate) limits: ServerLimits,

@@ -391,7 +391,11 @@ fn settings_of(body: &mut record::VirtualHost) -> Result<Settings, ApplyError> {
         routes: Routes::new(&format!("{}/{}", body.org, body.app), sections, &subsets)?,
         plain_http: std::mem::take(&mut body.plain_http),
         cookie_key: std::mem::take(&mut body.cookie_key),
-        org: if body.routes.is_empty() { body.org.as_str().into() } else { Box::default() },
+        owner: if body.routes.is_empty() {
+            format!("{}/{}/", body.org, body.app).into()
+        } else {
+            Box::default()
+        },
     })
 }
 

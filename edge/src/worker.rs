@@ -47,6 +47,8 @@ pub(crate) struct Listeners {
 /// Runs a worker until the drain is over and its connections have ended.
 pub(crate) async fn run(shared: Arc<Shared>, index: usize, sockets: Listeners) {
     let worker = Rc::new(Worker {
+        index,
+        recorder: shared.telemetry.stats.recorder(),
         regions: Regions::new(shared.tunnel_facts.clone()),
         peers: EdgeConnections::new(shared.site.clone(), shared.tunnel_facts.clone()),
         limits: ServerLimits { shedding: shared.connections.shedding(), ..ServerLimits::public() },

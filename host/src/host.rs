@@ -30,6 +30,7 @@ use atoll_identity::Identity;
 use atoll_model::{InstanceId, Kind, NodeName, RegionName, SiteName};
 use atoll_process::files::private_dir;
 use atoll_process::{Drain, Metrics};
+use atoll_telemetry::Telemetry;
 use atoll_wire::node::{LogLines, ReadLogs};
 use atoll_wire::sidecar::Denied;
 use serde_json::{Value, json};
@@ -71,6 +72,8 @@ pub struct Handles {
     pub gossip: Gossip,
     /// The registry for the host's metrics.
     pub metrics: Metrics,
+    /// Takes the sidecars' spans and counts, and the instances' output.
+    pub telemetry: Telemetry,
     /// The connection to control's node plane, for workload certificates and bundles.
     pub node_plane: Channel,
     /// The program `atoll`: it starts what runs in sandboxes and containers, and the commands of `atoll exec`.
@@ -157,6 +160,7 @@ impl Host {
             launcher: handles.launcher,
             sidecar_command: handles.sidecar_command,
             sidecars,
+            telemetry: handles.telemetry,
             workloads: Arc::new(Workloads::new(workloads, issue, metrics.clone(), clock)),
             ports: Ports::default(),
             janitor: Janitor::start(metrics.clone()).map_err(BindError::Thread)?,

@@ -26,10 +26,12 @@ use crate::streams::{Enclosure, Surroundings};
 use crate::supervisor::{
     Action, Adopted, DesiredState, Event, Exit, Millis, Policy, State, Supervisor, Timing, View,
 };
+use crate::telemetry::Source;
 use crate::volumes::{VolumeLock, Volumes};
 use crate::workload::{Workload, Workloads};
 use atoll_model::{Check, CheckKind, InstanceId, Kind, RegionName, SiteName};
 use atoll_process::clock;
+use atoll_telemetry::Telemetry;
 use atoll_wire::sidecar::{Denied, SidecarState, SidecarStatus};
 use files::Preparing;
 use queue::{QueueLength, Readings};
@@ -86,6 +88,7 @@ pub(crate) struct HostContext {
     pub(crate) launcher: PathBuf,
     pub(crate) sidecar_command: Vec<String>,
     pub(crate) sidecars: Arc<Sidecars>,
+    pub(crate) telemetry: Telemetry,
     pub(crate) workloads: Arc<Workloads>,
     pub(crate) ports: Ports,
     pub(crate) janitor: Janitor,
@@ -122,6 +125,9 @@ pub(crate) struct Instance {
     folder: PathBuf,
     log: Arc<LogFile>,
     sidecar_log: Arc<LogFile>,
+    telemetry: Source,
+    /// Has one task while a collector wants the output.
+    exporting: JoinSet<()>,
     /// The end of the output before the current start of the program.
     mark: Mark,
     program: Option<Process>,
@@ -198,11 +204,14 @@ impl Instance {
             egress_guard: Some(ground.config.egress_guard()),
             egress_by_gateway: saved.spec.egress_by_gateway,
             zone: ground.zone.clone(),
+            takes_telemetry: true,
             ..SidecarState::default()
         });
         let container = FirstProcess::new(saved.container.clone());
         let mut instance = Self {
             workload: ground.workloads.follow(&saved.cluster),
+            telemetry: Source::new(&ground.telemetry, &sidecar_state.subscribe()),
+            exporting: JoinSet::new(),
             denied: ground.denied.clone(),
             clock: ground.workloads.corrections(),
             neighbours: ground.neighbourhood.follow(),
@@ -396,7 +405,21 @@ impl Instance {
     fn slot(&mut self) -> Slot {
         let (said, heard) = watch::channel(SidecarStatus::default());
         self.sidecar_said = heard;
-        Slot { instance: self.saved.instance.clone(), state: self.sidecar_state.subscribe(), said }
+        Slot {
+            instance: self.saved.instance.clone(),
+            state: self.sidecar_state.subscribe(),
+            said,
+            telemetry: self.telemetry.clone(),
+        }
+    }
+
+    /// Begins or ends the export of the output, as collectors want it.
+    fn follow_collectors(&mut self) {
+        if !self.telemetry.wants_output() {
+            self.exporting = JoinSet::new();
+        } else if self.exporting.is_empty() {
+            self.exporting.spawn(self.telemetry.clone().export_output(Arc::clone(&self.log)));
+        }
     }
 
     fn take_certificate(&mut self) {

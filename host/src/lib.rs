@@ -30,6 +30,7 @@ mod sidecars;
 mod state;
 mod streams;
 mod supervisor;
+mod telemetry;
 mod volumes;
 mod workload;
 

@@ -4,6 +4,7 @@
 //! contains the peer. So no process can request the key of another instance.
 
 use crate::metrics::HostMetrics;
+use crate::telemetry::Source;
 use atoll_model::InstanceId;
 use atoll_process::Stat;
 use atoll_process::clock::unix_ms;
@@ -24,8 +25,8 @@ use tracing::{debug, warn};
 
 /// Maximum length of a unix socket's path that every system accepts, in bytes.
 const SOCKET_PATH_MAX: usize = 100;
-/// Maximum size of a sidecar's message, in bytes.
-const STATUS_BYTES_MAX: u32 = 16 << 10;
+/// Maximum size of a sidecar's message with its telemetry, in bytes.
+const STATUS_BYTES_MAX: u32 = 4 << 20;
 /// How long to wait for an unknown peer's registration: a sidecar may connect before the host has recorded its pid.
 const UNKNOWN_PATIENCE: Duration = Duration::from_secs(2);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
@@ -40,6 +41,8 @@ pub(crate) struct Slot {
     pub state: watch::Receiver<SidecarState>,
     /// Receives the sidecar's status; only the latest one counts.
     pub said: watch::Sender<SidecarStatus>,
+    /// Takes the sidecar's spans and counts.
+    pub telemetry: Source,
 }
 
 /// The sidecars that may connect, by process group.
@@ -110,8 +113,8 @@ impl Sidecars {
         })?;
         let (reader, writer) = stream.into_split();
         tokio::select! {
-            ended = tell(writer, slot.state) => ended,
-            ended = listen(reader, slot.instance, slot.said, &self.metrics) => ended,
+            ended = tell(writer, slot.state.clone()) => ended,
+            ended = listen(reader, &slot, &self.metrics) => ended,
         }
     }
 
@@ -165,8 +168,7 @@ async fn tell(mut writer: OwnedWriteHalf, mut state: watch::Receiver<SidecarStat
 /// Passes on changes in the sidecar's status.
 async fn listen(
     mut reader: OwnedReadHalf,
-    instance: InstanceId,
-    said: watch::Sender<SidecarStatus>,
+    Slot { instance, said, telemetry, .. }: &Slot,
     metrics: &HostMetrics,
 ) -> io::Result<()> {
     let mut counted: Option<SidecarStatus> = None;
@@ -177,10 +179,13 @@ async fn listen(
         }
         let mut bytes = vec![0; length as usize];
         reader.read_exact(&mut bytes).await?;
-        let status = SidecarStatus::decode(bytes.as_slice()).map_err(io::Error::other)?;
+        let mut status = SidecarStatus::decode(bytes.as_slice()).map_err(io::Error::other)?;
         if status.instance != instance.as_str() {
             let why = format!("it is the sidecar of {instance}, and speaks of {:?}", status.instance);
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        }
+        if let Some(sent) = status.telemetry.take() {
+            telemetry.take(sent);
         }
         // The first status on a connection repeats what was counted before, so it only sets the baseline.
         metrics.called(counted.as_ref().unwrap_or(&status), &status);
@@ -271,7 +276,8 @@ mod tests {
         let (state, receiver) = watch::channel(SidecarState::default());
         let (said, mut heard) = watch::channel(SidecarStatus::default());
         let own_group = Stat::of(std::process::id()).unwrap().group;
-        sidecars.register(own_group, Slot { instance: instance.clone(), state: receiver, said });
+        let telemetry = Source::new(&atoll_telemetry::Telemetry::default(), &receiver);
+        sidecars.register(own_group, Slot { instance: instance.clone(), state: receiver, said, telemetry });
         let mut stream = UnixStream::connect(sidecars.path()).await.unwrap();
         let status = SidecarStatus {
             instance: instance.to_string(),

@@ -1,5 +1,6 @@
 //! The link to the host: states arrive, and statuses are sent, each preceded by its length.
 
+use crate::telemetry::Telemetry;
 use atoll_model::InstanceId;
 use atoll_process::clock::unix_ms;
 use atoll_wire::Message as _;
@@ -29,6 +30,7 @@ pub(crate) async fn keep_linked(
     instance: &InstanceId,
     states: watch::Sender<Option<SidecarState>>,
     mut statuses: watch::Receiver<SidecarStatus>,
+    telemetry: &Telemetry,
 ) {
     let mut backoff = BACKOFF_MIN;
     let mut told = false;
@@ -39,9 +41,10 @@ pub(crate) async fn keep_linked(
                 told = false;
                 let (reader, writer) = stream.into_split();
                 let ended = tokio::select! {
-                    ended = read_states(reader, instance, &states, &mut backoff) => ended,
-                    ended = write_statuses(writer, &mut statuses) => ended,
+                    ended = read_states(reader, instance, &states, &mut backoff, telemetry) => ended,
+                    ended = write_statuses(writer, &mut statuses, telemetry) => ended,
                 };
+                telemetry.host_left();
                 if let Err(error) = ended {
                     debug!(%error, "the line to the host broke");
                 }
@@ -63,6 +66,7 @@ async fn read_states(
     instance: &InstanceId,
     states: &watch::Sender<Option<SidecarState>>,
     backoff: &mut Duration,
+    telemetry: &Telemetry,
 ) -> io::Result<()> {
     loop {
         let length = reader.read_u32().await? as usize;
@@ -77,6 +81,7 @@ async fn read_states(
         }
         state.clock_correction_ms = own_correction(&state, unix_ms());
         *backoff = BACKOFF_MIN;
+        telemetry.update(&state);
         states.send_replace(Some(state));
     }
 }
@@ -99,6 +104,7 @@ fn invalid(what: String) -> io::Error {
 async fn write_statuses(
     mut writer: OwnedWriteHalf,
     statuses: &mut watch::Receiver<SidecarStatus>,
+    telemetry: &Telemetry,
 ) -> io::Result<()> {
     let mut ticks = tokio::time::interval(STATUS_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -106,13 +112,15 @@ async fn write_statuses(
         // The first tick is immediate, so the host gets a status as soon as it is there.
         tokio::select! {
             _ = ticks.tick() => {}
+            () = telemetry.filled.notified() => {}
             changed = statuses.changed() => {
                 if changed.is_err() {
                     return Ok(());
                 }
             }
         }
-        let message = statuses.borrow_and_update().encode_to_vec();
+        let message = SidecarStatus { telemetry: telemetry.take(), ..statuses.borrow_and_update().clone() }
+            .encode_to_vec();
         let length = u32::try_from(message.len()).map_err(|_large| invalid("a status".to_owned()))?;
         let bytes = [&length.to_be_bytes()[..], &message].concat();
         tokio::time::timeout(WRITE_TIMEOUT, writer.write_all(&bytes)).await??;

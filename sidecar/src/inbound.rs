@@ -11,6 +11,7 @@ pub(crate) use self::rest::RestConfig;
 use self::rest::{Presence, Rest};
 use self::utilization::Utilization;
 use crate::state::InboundConfig;
+use crate::telemetry::Telemetry;
 use atoll_identity::{PeerIdentity, SpiffeId};
 use atoll_model::{Hop, Reason, RequestLimits};
 use atoll_process::network::connect_udp;
@@ -20,6 +21,7 @@ use atoll_proxy::datagrams;
 use atoll_proxy::headers::{self, Hops, printable};
 use atoll_proxy::sample::Sample;
 use atoll_proxy::server::{STREAM_SILENCE_MAX, SendTimeoutOverride};
+use atoll_proxy::trace::{HopSpan, Refused, SpanKind};
 use atoll_proxy::upgrade::Upgrade;
 use atoll_proxy::{Body, Exchange, Handler, LoggedRequest, ProxyMetrics, answer};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
@@ -45,6 +47,7 @@ pub(crate) struct Inbound {
     /// Most connections to the instance.
     requests_max: usize,
     metrics: ProxyMetrics,
+    pub(crate) telemetry: Rc<Telemetry>,
     own_id: SpiffeId,
     /// Number of requests that the access check has refused.
     denied_requests: Cell<u64>,
@@ -69,6 +72,12 @@ impl From<Why> for Failure {
     }
 }
 
+impl Refused for Failure {
+    fn reason(&self) -> Reason {
+        self.reason
+    }
+}
+
 impl Failure {
     /// Whether the instance is to blame, and not the client or the load.
     fn is_the_instances(&self) -> bool {
@@ -87,6 +96,7 @@ impl Inbound {
         own_id: SpiffeId,
         requests_max: usize,
         metrics: ProxyMetrics,
+        telemetry: Rc<Telemetry>,
     ) -> Self {
         let backend = backend(&serving, requests_max, &metrics);
         let load = Load::new(requests_max, serving.limits.concurrency);
@@ -99,6 +109,7 @@ impl Inbound {
             load,
             requests_max,
             metrics,
+            telemetry,
             own_id,
             denied_requests: Cell::new(0),
             counts: Counts::default(),
@@ -254,11 +265,14 @@ impl From<NoResponse> for Failure {
 }
 
 impl Handler for Inbound {
-    async fn handle(&self, exchange: Exchange) -> Response<Body> {
+    async fn handle(&self, mut exchange: Exchange) -> Response<Body> {
         let asked = LoggedRequest::of(exchange.request.headers());
         let peer = exchange.connection.identity.clone();
         let started = exchange.started;
-        let mut response = match self.forward(exchange).await {
+        let span = self.telemetry.trace(SpanKind::Server, &mut exchange);
+        let mut answered = self.forward(exchange).await;
+        HopSpan::follow(span, &mut answered, 1);
+        let mut response = match answered {
             Ok(response) => {
                 self.counts.answered(started.elapsed(), response.status().is_server_error());
                 response

@@ -12,6 +12,7 @@ mod inbound;
 mod outbound;
 mod sidecar;
 mod state;
+mod telemetry;
 
 pub use config::Config;
 pub use sidecar::{Bound, Sidecar, SidecarError, run_process};

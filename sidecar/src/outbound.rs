@@ -11,6 +11,7 @@ use self::egress::Egress;
 use self::http::Caller;
 use self::listeners::Listeners;
 use self::mesh::Mesh;
+use crate::telemetry::Telemetry;
 use atoll_identity::Identity;
 use atoll_model::ClusterName;
 use atoll_process::Metrics;
@@ -35,6 +36,7 @@ impl Outbound {
         requests_max: usize,
         connections_max: usize,
         metrics: &Metrics,
+        telemetry: Rc<Telemetry>,
     ) -> Self {
         let metrics = ProxyMetrics::register(metrics, "sidecar_outbound");
         let caller = Rc::new(Caller {
@@ -43,6 +45,7 @@ impl Outbound {
             own,
             admissions: Admissions::new(requests_max),
             metrics,
+            telemetry,
             failures: Sample::default(),
         });
         let listeners = Listeners::new(Rc::clone(&caller), connections_max);

@@ -5,6 +5,7 @@ use crate::host_link::keep_linked;
 use crate::inbound::Inbound;
 use crate::outbound::Outbound;
 use crate::state::{apply_denied, apply_material, serving};
+use crate::telemetry::Telemetry;
 use atoll_identity::{Identity, PeerPolicy};
 use atoll_model::{OrgName, RegionName, Role};
 use atoll_process::drain::{Drain, DrainTrigger, channel};
@@ -109,8 +110,10 @@ impl Sidecar {
             ..SidecarStatus::default()
         });
         let (socket, instance) = (config.socket.clone(), config.instance.clone());
+        let telemetry = Telemetry::new();
+        let unsent = Rc::clone(&telemetry);
         let link = spawn_task("host link", &metrics, async move {
-            keep_linked(&socket, &instance, state_sender, status_receiver).await;
+            keep_linked(&socket, &instance, state_sender, status_receiver, &unsent).await;
         })
         .abort_handle();
         let known = tokio::select! {
@@ -128,8 +131,10 @@ impl Sidecar {
         info!(%address, id = %identity.own_id(), "listening");
         let (own, requests_max) = (serving.cluster.clone(), config.requests_max);
         let peers = peers(&serving.region, &own.org);
-        let outbound = Outbound::new(&identity, own, requests_max, config.calls_max, registry);
-        let inbound = Rc::new(Inbound::new(serving, identity.own_id(), requests_max, metrics.clone()));
+        let outbound =
+            Outbound::new(&identity, own, requests_max, config.calls_max, registry, Rc::clone(&telemetry));
+        let inbound =
+            Rc::new(Inbound::new(serving, identity.own_id(), requests_max, metrics.clone(), telemetry));
         Ok(Bound {
             address,
             config,
@@ -221,6 +226,7 @@ impl Bound {
             self.tell(&phase);
             let is_done = phase == Phase::Drained && self.outbound.in_flight() == 0;
             if is_done && drain.is_draining() {
+                self.inbound.telemetry.filled.notify_one();
                 // Gives the last frames time to leave, and the host time to read that the sidecar has drained.
                 tokio::time::sleep(std::time::Duration::from_millis(50)).await;
                 break;

@@ -275,7 +275,18 @@ pub(super) const EXPLAIN: &str = "\
 Examples:
   atoll explain https://shop.example.com/api/items
   atoll explain https://shop.example.com/ -H 'Cookie: team=qa' --client 192.0.2.7
-  atoll explain https://shop.localhost:8443/ -X POST --edge fra1-edge";
+  atoll explain https://shop.localhost:8443/ -X POST --edge fra1-edge
+  atoll explain 5f2b6c0e9d1a4b7c8e3f0a1b2c3d4e5f    what became of the request with this X-Request-Id
+  atoll explain --app shop                          where its latest requests fail or are slow
+  atoll explain --region fra                        the same for a region";
+
+pub(super) const ENDPOINTS: &str = "\
+Examples:
+  atoll endpoints shop
+  atoll endpoints shop --service api --from web     one edge of the service graph
+  atoll endpoints shop --openapi
+
+Times are to the response's head, as the caller sees them. `-o json` has their distribution.";
 
 pub(super) const CERTS: &str = "\
 Examples:

@@ -49,6 +49,24 @@ pub(crate) struct TopArgs {
     pub instances: bool,
 }
 
+#[derive(Debug, Clone, Args)]
+pub(crate) struct EndpointsArgs {
+    /// The app [default: the app in ./atoll.toml]
+    pub app: Option<String>,
+    /// Show only this service
+    #[arg(long)]
+    pub service: Option<String>,
+    /// Count only the requests of this caller: `public`, SERVICE or APP/SERVICE
+    #[arg(long, value_name = "CALLER")]
+    pub from: Option<String>,
+    /// How far to look back, up to 192
+    #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u32).range(1..=192))]
+    pub hours: u32,
+    /// Print the endpoints of the last week as an OpenAPI document
+    #[arg(long, conflicts_with = "hours")]
+    pub openapi: bool,
+}
+
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum CacheCommand {
     /// Purge cached responses on every edge, and wait until that is done

@@ -303,9 +303,15 @@ pub(crate) struct RoutesTestArgs {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ExplainArgs {
-    /// The address, with a port where clients have one
-    #[arg(value_name = "URL")]
-    pub url: String,
+    /// An address, with a port where clients have one; or the `X-Request-Id` of a request of the last minutes
+    #[arg(value_name = "URL|ID")]
+    pub subject: Option<String>,
+    /// Look at this app's latest requests [default: the app in ./atoll.toml, or all]
+    #[arg(long)]
+    pub app: Option<String>,
+    /// Look at the latest requests to this region
+    #[arg(long, conflicts_with = "subject")]
+    pub region: Option<String>,
     /// The method
     #[arg(short = 'X', long, default_value = "GET", value_name = "METHOD")]
     pub method: String,

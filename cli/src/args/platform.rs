@@ -39,6 +39,12 @@ pub(crate) struct DevArgs {
     /// Simulate the distances between the regions (without it, another region is less than 1 ms away)
     #[arg(long)]
     pub wan: bool,
+    /// Send all traces, metrics and logs to this OpenTelemetry collector, such as http://127.0.0.1:4318
+    #[arg(long, value_name = "URL")]
+    pub otlp: Option<String>,
+    /// Speak gRPC to that collector instead of HTTP
+    #[arg(long, requires = "otlp")]
+    pub otlp_grpc: bool,
     /// Edges per site; they share their caches
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=4))]
     pub edges: u8,

@@ -1,20 +1,31 @@
 //! `atoll explain`: what the edges would do with a request, and why.
 
+mod recent;
+
 use super::cache::ask_edges;
-use crate::api::encode;
+use crate::api::query;
 use crate::args::{ExplainArgs, Global};
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::out::{self, cell};
 use serde_json::Value;
 
 pub(super) async fn run(args: ExplainArgs, global: &Global) -> Outcome {
-    let ExplainArgs { url, method, headers, client, edge } = args;
-    let mut path = format!("/v1/explain?url={}&method={}", encode(&url), encode(&method));
-    for (name, value) in [("client", client.map(|client| client.to_string())), ("edge", edge)] {
-        if let Some(value) = value {
-            path.push_str(&format!("&{name}={}", encode(&value)));
+    let ExplainArgs { subject, app, region, method, headers, client, edge } = args;
+    let url = match subject {
+        // No id has these characters.
+        Some(url) if url.contains(['/', ':']) => url,
+        _ if method != "GET" || !headers.is_empty() || client.is_some() || edge.is_some() => {
+            return Err(Failure::usage("-X, -H, --client and --edge describe a request to a URL")
+                .fix("give one, such as https://shop.example.com/"));
         }
-    }
+        Some(id) => return recent::request(id.trim(), app, global).await,
+        None => return recent::diagnosis(app, region, global).await,
+    };
+    let client = client.map(|client| client.to_string());
+    let path = format!(
+        "/v1/explain{}",
+        query(&[("url", Some(url)), ("method", Some(method)), ("client", client), ("edge", edge)])
+    );
     ask_edges(path, headers, lines, global).await
 }
 

@@ -6,6 +6,7 @@ use crate::args::{Global, StatusArgs};
 use crate::failure::{Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_model::manifest::{self, MANIFEST_BYTES_MAX, Manifest};
+use atoll_process::clock::unix_ms;
 use atoll_process::text;
 use serde_json::Value;
 use std::path::Path;
@@ -51,6 +52,10 @@ fn show(app: &str, mut status: Value) {
     }
     for url in status["urls"].as_array().into_iter().flatten() {
         out::data(&format!("url     {}", out::cell(url)));
+    }
+    if let Some(at_ms) = status["collector_error"]["at_ms"].as_u64() {
+        let [endpoint, error] = ["endpoint", "error"].map(|key| out::cell(&status["collector_error"][key]));
+        out::data(&format!("otlp    {endpoint} failed {} ago: {error}", out::age(unix_ms(), at_ms)));
     }
     let services = [
         Column("SERVICE", "service"),

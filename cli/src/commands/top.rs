@@ -158,7 +158,6 @@ fn text(turn: &Value, args: &TopArgs) -> String {
 fn with_texts(row: &Value) -> Value {
     let mut row = row.clone();
     let number = |value: &Value, shown: &dyn Fn(f64) -> String| value.as_f64().map(shown);
-    let ms = |ms: f64| if ms < 10.0 { format!("{ms:.1} ms") } else { format!("{ms:.0} ms") };
     let load = |value: &Value, key: &str| match &value["program"] {
         Value::Null => value[key].clone(),
         program => program[key].clone(),
@@ -166,8 +165,8 @@ fn with_texts(row: &Value) -> Value {
     let texts = [
         ("requests", number(&row["requests_per_s"], &|rate| format!("{rate:.1}"))),
         ("failures", number(&row["failures_per_s"], &|rate| format!("{rate:.1}"))),
-        ("p50", number(&row["p50_ms"], &ms)),
-        ("p99", number(&row["p99_ms"], &ms)),
+        ("p50", Some(out::millis(&row["p50_ms"]))),
+        ("p99", Some(out::millis(&row["p99_ms"]))),
         ("cpu_share", number(&load(&row, "cpu"), &|cpu| format!("{:.1} %", cpu * 100.0))),
         ("memory", number(&load(&row, "memory_bytes"), &mebibytes)),
         ("sidecar_memory", number(&row["sidecar"]["memory_bytes"], &mebibytes)),

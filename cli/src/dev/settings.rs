@@ -2,9 +2,11 @@
 
 use crate::args::{DevArgs, ImageArgs};
 use crate::failure::{self, Failure, Outcome};
+use crate::node::config::TelemetryConfig;
 use crate::out;
 use atoll_model::RegionName;
 use atoll_model::manifest::parse_duration_ms;
+use atoll_model::{OtlpProtocol, Share};
 use atoll_process::files;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -40,6 +42,8 @@ pub(crate) struct Settings {
     pub zone: String,
     /// Whether to simulate distances between regions.
     pub wan: bool,
+    /// Where all nodes send their telemetry.
+    pub telemetry: TelemetryConfig,
     /// Edges per site.
     pub edges: usize,
     /// Worker threads per edge and gateway; 0 lets the node choose.
@@ -71,6 +75,7 @@ impl Settings {
                 .fix("choose another --http-port or --https-port"));
         }
         Ok(Self {
+            telemetry: telemetry(&args)?,
             data: data_folder(args.data)?,
             regions,
             https_port: args.https_port,
@@ -91,6 +96,15 @@ impl Settings {
             images: args.images,
         })
     }
+}
+
+/// Who tries a collector out wants to see each request there, and soon.
+fn telemetry(args: &DevArgs) -> Outcome<TelemetryConfig> {
+    let usual = TelemetryConfig { metrics_interval_ms: 5_000, ..TelemetryConfig::default() };
+    let Some(endpoint) = &args.otlp else { return Ok(usual) };
+    let protocol = if args.otlp_grpc { OtlpProtocol::Grpc } else { OtlpProtocol::Http };
+    protocol.check_endpoint(endpoint).map_err(|why| Failure::usage(why).place("--otlp"))?;
+    Ok(TelemetryConfig { endpoint: Some(endpoint.clone()), protocol, sample: Share::ALL, ..usual })
 }
 
 fn regions(given: &[String]) -> Outcome<Vec<RegionName>> {

@@ -25,6 +25,8 @@ pub(crate) use atoll_dns::Config as DnsConfig;
 pub(crate) use atoll_edge::Config as EdgeConfig;
 /// `[host]`
 pub(crate) use atoll_host::Config as HostConfig;
+/// `[telemetry]`
+pub(crate) use atoll_telemetry::Config as TelemetryConfig;
 
 /// Maximum size of the file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -62,6 +64,8 @@ pub(crate) struct NodeConfig {
     pub gossip: GossipConfig,
     #[serde(default)]
     pub admin: AdminConfig,
+    #[serde(default)]
+    pub telemetry: TelemetryConfig,
     #[serde(default)]
     pub edge: EdgeConfig,
     /// Addresses that the edge shares with others.
@@ -208,6 +212,7 @@ impl NodeConfig {
     }
 
     fn check(&self) -> Result<(), String> {
+        self.telemetry.check()?;
         if self.roles.is_empty() {
             return Err("`roles` is empty: name at least one of edge, gateway, host, control".to_owned());
         }

@@ -8,6 +8,7 @@ use super::facts::Addresses;
 use super::node_plane;
 use super::ports::{Ports, Transport};
 use super::sidecar_program;
+use super::telemetry;
 use anyhow::Context;
 use atoll_core_gateway::Gateway;
 use atoll_edge::{Edge, Inspector};
@@ -17,6 +18,7 @@ use atoll_model::Role;
 use atoll_process::Drain;
 use atoll_process::admin::Parameters;
 use atoll_routing::sample::SampleRequest;
+use atoll_telemetry::Telemetry;
 use atoll_wire::node::ask_cache::What;
 use atoll_wire::node::control_message::Ask;
 use atoll_wire::node::node_message::Answer;
@@ -67,15 +69,22 @@ pub(super) async fn bind(
     let control_addresses =
         control.as_ref().map_or_else(|| config.join.control.clone(), |control| vec![control.node_plane]);
     let node_plane = node_plane::channel(control_addresses.clone(), &context.identity);
+    let telemetry = telemetry::start(context, node_plane.clone())?;
     let gateway = if config.roles.has(Role::Gateway) {
-        Some(bind_gateway(context, ports, node_plane.clone())?)
+        Some(bind_gateway(context, ports, &telemetry, node_plane.clone())?)
     } else {
         None
     };
-    let host =
-        if config.roles.has(Role::Host) { Some(bind_host(context, node_plane.clone())?) } else { None };
-    let edge =
-        if config.roles.has(Role::Edge) { Some(bind_edge(context, node_plane.clone())?) } else { None };
+    let host = if config.roles.has(Role::Host) {
+        Some(bind_host(context, &telemetry, node_plane.clone())?)
+    } else {
+        None
+    };
+    let edge = if config.roles.has(Role::Edge) {
+        Some(bind_edge(context, &telemetry, node_plane.clone())?)
+    } else {
+        None
+    };
     let (edge_inspector, host_view) =
         (edge.as_ref().map(atoll_edge::Bound::inspector), host.as_ref().map(atoll_host::Bound::view));
     let dns = Dns::bind(context, node_plane.clone())?;
@@ -116,12 +125,14 @@ pub(super) async fn bind(
 fn bind_gateway(
     context: &NodeContext,
     ports: &Ports,
+    telemetry: &Telemetry,
     node_plane: Channel,
 ) -> anyhow::Result<atoll_core_gateway::Bound> {
     let config = &context.config;
     let mut gateway = config.gateway.clone();
     gateway.listen = ports.prefer("gateway", gateway.listen, Transport::Tcp);
     let handles = atoll_core_gateway::Handles {
+        exporter: telemetry.exporter.clone(),
         name: config.name.clone(),
         region: config.region.clone(),
         zone: config.availability_zone.clone(),
@@ -136,11 +147,16 @@ fn bind_gateway(
     Gateway::bind(gateway, handles).context("the role gateway cannot start")
 }
 
-fn bind_host(context: &NodeContext, node_plane: Channel) -> anyhow::Result<atoll_host::Bound> {
+fn bind_host(
+    context: &NodeContext,
+    telemetry: &Telemetry,
+    node_plane: Channel,
+) -> anyhow::Result<atoll_host::Bound> {
     let config = &context.config;
     let executable =
         std::env::current_exe().context("cannot find the atoll executable, which sidecars run from")?;
     let handles = atoll_host::Handles {
+        telemetry: telemetry.clone(),
         name: config.name.clone(),
         site: config.site.clone(),
         region: config.region.clone(),
@@ -161,9 +177,14 @@ fn bind_host(context: &NodeContext, node_plane: Channel) -> anyhow::Result<atoll
     Host::bind(config.host.clone(), handles).context("the role host cannot start")
 }
 
-fn bind_edge(context: &NodeContext, node_plane: Channel) -> anyhow::Result<atoll_edge::Bound> {
+fn bind_edge(
+    context: &NodeContext,
+    telemetry: &Telemetry,
+    node_plane: Channel,
+) -> anyhow::Result<atoll_edge::Bound> {
     let config = &context.config;
     let handles = atoll_edge::Handles {
+        telemetry: telemetry.clone(),
         name: config.name.clone(),
         site: config.site.clone(),
         region: config.region.clone(),
@@ -264,6 +285,7 @@ fn look_into_cache(edge: &Inspector, question: &AskCache) -> Result<String, Stri
             let fields = asked.fields.iter().map(|field| (field.name.clone(), field.value.clone()));
             edge.cache_explain(&asked.app, &asked.host, &asked.target, &fields.collect::<Vec<_>>())
         }
+        Some(What::Recent(asked)) => serde_json::json!(edge.recent(asked)),
         Some(What::Protection(asked)) => edge.protection(&asked.app),
         Some(What::Request(asked)) => {
             let request = SampleRequest::get(&asked.host, &asked.target).map_err(|why| why.to_string())?;

@@ -77,6 +77,7 @@ table! {
         domains::list, domains::show, domains::check, domains::routes,
         dns::list, dns::show, dns::check,
         logs::read, top::read,
+        traffic::show, endpoints::list, endpoints::openapi, requests::show, requests::diagnose,
         purges::show,
         release::list, secrets::list,
         jobs::list, jobs::show, volumes::list, backups::list,

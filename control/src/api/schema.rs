@@ -7,11 +7,13 @@ mod listener;
 mod outside;
 mod protection;
 pub(super) mod route;
+mod telemetry;
 
 use balance::{BalanceSpec, TrafficSpec};
 use listener::Listener;
 use outside::{Catalog, EgressField, EndpointTls};
 use std::collections::BTreeMap;
+use telemetry::TelemetrySpec;
 use utoipa::ToSchema;
 
 /// The app to run: the compiled manifest.
@@ -96,6 +98,8 @@ pub(super) struct ServiceSpec {
     /// How requests divide among its regions.
     #[schema(required = false)]
     traffic: TrafficSpec,
+    /// The app's own OpenTelemetry collector.
+    telemetry: Option<TelemetrySpec>,
     /// Where it is, if Atoll does not run it: `10.1.0.5:5432` or `db.example.com:5432`. Its regions then have `min` and
     /// `max` 0.
     #[schema(required = false)]
@@ -558,6 +562,9 @@ mod tests {
             "tier": "none", "bypass": "request.path == \"/\"", "compress": false,
         }] }] });
         app["services"]["web"]["balance"] = balance;
+        app["services"]["web"]["telemetry"] = json!({
+            "endpoint": "https://a", "protocol": "grpc", "headers": "a", "signals": ["logs"], "sample": "5%", "slow_ms": 1,
+        });
         app["services"]["web"]["endpoints"] = json!(["db.example.com:5432"]);
         app["services"]["web"]["catalogs"] = json!([
             { "kind": "kubernetes", "namespace": "a", "selector": "a=b", "port": "db", "url": "https://a", "ca": "ca", "secret": "a" },

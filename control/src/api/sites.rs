@@ -10,17 +10,17 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A site.
 #[derive(Debug, Serialize, utoipa::ToSchema)]
 pub(super) struct SiteView {
-    site: String,
-    region: String,
+    pub(super) site: String,
+    pub(super) region: String,
     /// In degrees, as its nodes report; null if they have no coordinates.
-    latitude: Option<f64>,
-    longitude: Option<f64>,
+    pub(super) latitude: Option<f64>,
+    pub(super) longitude: Option<f64>,
     /// The roles of its nodes.
-    roles: BTreeSet<String>,
+    pub(super) roles: BTreeSet<String>,
     nodes: Vec<SiteNode>,
     /// `healthy` (every node is), `degraded`, `gone` (no node is reachable), `drained` (every node is), or `empty` (no
     /// node has joined).
-    health: &'static str,
+    pub(super) health: &'static str,
 }
 
 /// A node at a site.
@@ -35,11 +35,15 @@ pub(super) struct SiteNode {
 
 #[utoipa::path(get, path = "/v1/sites", responses((status = 200, body = Vec<SiteView>)))]
 pub(super) async fn list(State(api): State<Api>) -> Json<Vec<SiteView>> {
+    Json(all(&api))
+}
+
+pub(super) fn all(api: &Api) -> Vec<SiteView> {
     let mut sites = BTreeMap::<String, SiteView>::new();
     for (site, region) in &api.config.sites {
         sites.insert(site.to_string(), empty(site.to_string(), region.to_string()));
     }
-    for node in views(&api).into_iter().filter(|node| node.state != "removed") {
+    for node in views(api).into_iter().filter(|node| node.state != "removed") {
         let site =
             sites.entry(node.site.clone()).or_insert_with(|| empty(node.site.clone(), node.region.clone()));
         take(site, node);
@@ -48,7 +52,7 @@ pub(super) async fn list(State(api): State<Api>) -> Json<Vec<SiteView>> {
         site.health = health(site.nodes.iter().map(|node| node.state));
         site
     };
-    Json(sites.into_values().map(rate).collect())
+    sites.into_values().map(rate).collect()
 }
 
 fn empty(site: String, region: String) -> SiteView {

@@ -29,6 +29,16 @@ pub(super) struct AppStatus {
     instances: Vec<InstanceView>,
     /// Every live edge.
     edges: Vec<EdgeView>,
+    /// The latest failure of the app's own collector, for a minute and a half.
+    collector_error: Option<CollectorFailure>,
+}
+
+/// Why telemetry has not arrived.
+#[derive(Debug, Serialize, utoipa::ToSchema)]
+struct CollectorFailure {
+    endpoint: String,
+    error: String,
+    at_ms: u64,
 }
 
 /// An edge.
@@ -80,7 +90,13 @@ pub(super) async fn app(
         http_address: seen.facts.edge_http_address.clone(),
         https_address: seen.facts.edge_https_address.clone(),
     });
+    let failure = api.traffic.state().collector_error(&format!("{}/{app}", caller.org));
     Ok(Json(AppStatus {
+        collector_error: failure.map(|(failed, at_ms)| CollectorFailure {
+            endpoint: failed.endpoint,
+            error: failed.error,
+            at_ms,
+        }),
         id: stored.id.to_string(),
         app: app.to_string(),
         created_ms: stored.created_ms,

@@ -5,16 +5,18 @@ mod rates;
 
 use super::lists::instances_of;
 use super::logs::too_many;
+use super::traffic::prefix_of;
 use super::{Api, Problem, auth};
 use crate::attach::{Reading, ReadingPermit};
 use crate::caller::Caller;
-use crate::store::objects::{App, TokenRole};
-use atoll_model::{AppName, NodeName, RegionName, Role};
+use crate::store::objects::TokenRole;
+use atoll_model::{NodeName, RegionName, Role};
+use atoll_stats::latency::round;
 use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use futures_util::{Stream, StreamExt, stream};
-use rates::{Answer, Load, Now, Rates, round};
+use rates::{Answer, Load, Now, Rates};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -128,19 +130,12 @@ pub(super) async fn read(
     Extension(caller): Extension<Caller>,
     Query(options): Query<Options>,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Problem> {
-    let unknown = |app: &str| Problem::not_found(format!("there is no app `{}`", app.escape_debug()));
-    let name = options.app.as_deref();
-    let app: Option<AppName> = name.map(|app| app.parse().map_err(|_| unknown(app))).transpose()?;
-    if let Some(app) = &app {
-        let known = api.store.get::<App>(&format!("{}/{app}", caller.org));
-        known.ok_or_else(|| unknown(app.as_str()))?;
-    }
+    let prefix = prefix_of(&api, &caller, options.app.as_deref())?;
     let interval_ms = options.interval_ms.unwrap_or(INTERVAL_MS);
     if !(INTERVAL_MS..=INTERVAL_MS_MAX).contains(&interval_ms) {
         let detail = format!("between {INTERVAL_MS} and {INTERVAL_MS_MAX}");
         return Err(Problem::invalid("interval_ms", detail));
     }
-    let prefix = app.map_or_else(|| format!("{}/", caller.org), |app| format!("{}/{app}/", caller.org));
     let mut ticks = interval(Duration::from_millis(interval_ms));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let place = api.attached.place(Reading::Top, &caller.org).ok_or_else(too_many)?;

@@ -167,6 +167,7 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
         ("tcp", old.listeners != new.listeners),
         ("balance", old.balance != new.balance),
         ("traffic", old.traffic != new.traffic),
+        ("telemetry", old.telemetry != new.telemetry),
     ];
     all.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name).collect()
 }

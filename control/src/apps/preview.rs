@@ -42,8 +42,9 @@ pub(crate) fn adapt(change: &Change<'_>, context: &Context, org: &OrgName, app: 
         }
         // An edge's port belongs to the app itself.
         spec.listeners.clear();
-        for used in spec.secrets.values_mut() {
-            used.secret = own_secret(change, org, &app, &used.secret);
+        let headers = spec.telemetry.as_mut().and_then(|telemetry| telemetry.headers.as_mut());
+        for secret in spec.secrets.values_mut().map(|used| &mut used.secret).chain(headers) {
+            *secret = own_secret(change, org, &app, secret);
         }
     }
     let hidden = |mut route: RouteSpec| {

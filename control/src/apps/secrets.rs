@@ -107,7 +107,7 @@ pub(crate) fn set(
     }
     tracing::info!(%org, secret = %name, version = secret.version, by = caller.name, "secret set");
     let mut by_app = BTreeMap::<AppName, BTreeSet<ServiceName>>::new();
-    for cluster in users.into_keys().filter(|_| restarts) {
+    for cluster in running_with(change, org, name).filter(|_| restarts) {
         by_app.entry(cluster.app).or_default().insert(cluster.service);
     }
     let mut restarts = BTreeMap::new();
@@ -116,6 +116,16 @@ pub(crate) fn set(
         restarts.extend(deploy.map(|deploy| (app, deploy)));
     }
     Ok(SecretSet { secret, restarts })
+}
+
+/// The services whose instances depend on a secret. Nodes fetch that of a collector again by themselves.
+fn running_with(change: &Change<'_>, org: &OrgName, name: &SecretName) -> impl Iterator<Item = ClusterName> {
+    let without_collector = |tail: &str| {
+        let mut revision = change.get::<Revision>(tail)?;
+        revision.spec.telemetry = None;
+        Some(revision)
+    };
+    users(change.list(&format!("{org}/")), without_collector).remove(name).unwrap_or_default().into_keys()
 }
 
 /// Removes a secret that no running service uses.
@@ -170,8 +180,12 @@ pub(crate) fn users(services: Vec<Service>, find: impl Fn(&str) -> Option<Revisi
         let running = service.target.iter().chain(&service.current).chain(released).chain(&service.kept);
         let running: BTreeSet<_> = running.collect();
         for revision in running.into_iter().filter_map(|id| find(&Revision::tail(&service.cluster, id))) {
-            let further: Vec<_> =
-                revision.spec.further_secrets().map(|(_, secret)| (secret.clone(), true)).collect();
+            let further: Vec<_> = revision
+                .spec
+                .further_secrets()
+                .chain(revision.spec.collector_secret())
+                .map(|(_, secret)| (secret.clone(), true))
+                .collect();
             let used = revision.spec.secrets.into_values().map(|used| (used.secret, !used.file));
             for (secret, is_text) in used.chain(further) {
                 let of = users.entry(secret).or_default().entry(service.cluster.clone()).or_default();
@@ -255,7 +269,7 @@ pub(crate) fn faults(
             Some(_) => None,
         }
     };
-    let further = spec.further_secrets().filter_map(|(field, name)| {
+    let further = spec.further_secrets().chain(spec.collector_secret()).filter_map(|(field, name)| {
         let message = match change.get::<Secret>(&Secret::tail(org, name)) {
             None => missing(name),
             Some(secret) if !secret.is_text => format!("the secret `{name}` is no text: set it again"),

@@ -151,6 +151,9 @@ fn service(name: &ServiceName, spec: &ServiceSpec, context: &Context, faults: &m
     for (field, fault) in spec.traffic.faults() {
         faults.add(at(&format!("traffic.{field}")), fault);
     }
+    for (field, fault) in spec.telemetry.iter().flat_map(|telemetry| telemetry.faults()) {
+        faults.add(at(&format!("telemetry.{field}")), fault);
+    }
     for (field, fault) in spec.balance.faults() {
         faults.add(at(&format!("balance.{field}")), fault);
     }

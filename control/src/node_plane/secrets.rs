@@ -1,10 +1,11 @@
 //! Opens secrets for the nodes that need them.
 
+use super::placed::placed_on;
 use crate::apps::secrets::{missing, open};
 use crate::store::Store;
-use crate::store::objects::{Placement, Revision, Secret, Service};
+use crate::store::objects::{Node, Placement, Revision, Secret, Service};
 use crate::store::seal::Sealer;
-use atoll_model::{ClusterName, OrgName, RegionName, SecretName};
+use atoll_model::{ClusterName, OrgName, RegionName, Role, SecretName, TelemetrySpec};
 use std::collections::BTreeMap;
 use tonic::Status;
 
@@ -41,6 +42,34 @@ pub(super) fn of_gateway(
         }
         None => Err(Status::permission_denied("the gateways of that region do not reach the service")),
     }
+}
+
+/// The service's collector, if it is at `endpoint` and the node has something to send there.
+pub(super) fn collector_of(
+    store: &Store,
+    node: &Node,
+    cluster: &ClusterName,
+    endpoint: &str,
+) -> Option<TelemetrySpec> {
+    let target = store.get::<Service>(&cluster.to_string())?.target?;
+    let spec = *store.get::<Revision>(&Revision::tail(cluster, &target))?.spec.telemetry?;
+    let is_concerned = node.roles.has(Role::Edge)
+        || node.roles.has(Role::Gateway)
+        || !placed_on(store, node, cluster).is_empty();
+    (is_concerned && spec.endpoint == endpoint).then_some(spec)
+}
+
+/// Returns the header fields for an app's collector.
+pub(super) fn of_collector(
+    store: &Store,
+    sealer: &Sealer,
+    node: &Node,
+    cluster: &ClusterName,
+    endpoint: &str,
+) -> Result<BTreeMap<String, Vec<u8>>, Status> {
+    let spec = collector_of(store, node, cluster, endpoint)
+        .ok_or_else(|| Status::permission_denied("this node has nothing for that collector"))?;
+    values(store, sealer, &cluster.org, spec.headers.iter())
 }
 
 fn values<'a>(

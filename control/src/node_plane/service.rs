@@ -8,6 +8,7 @@ use super::placed::placed_on;
 use super::renewal;
 use super::repository::{self, Replies};
 use super::secrets;
+use super::stats;
 use super::tls::Peer;
 use crate::api::{Deed, record_deed};
 use crate::apps::domains::is_claimed;
@@ -20,6 +21,7 @@ use crate::metrics::NodePlaneMetrics;
 use crate::store::objects::{Domain, KeyKind, Node, NodeKeys, Org};
 use crate::store::{Store, StoreError};
 use crate::ticket_keys;
+use crate::traffic::Traffic;
 use crate::zones;
 use atoll_identity::{Clock, PeerIdentity, SpiffeKind, TrustDomain};
 use atoll_mesh_ca::{CaError, MeshCa, TokenRefusal, token};
@@ -34,6 +36,7 @@ use atoll_wire::node::{
     FetchZoneKeyRequest, IdentityReply, IssueWorkloadRequest, JoinRequest, NodeMessage, RecoverRequest,
     RenewRequest, RepositoryRequest, StreamPiece, WatchBundlesRequest, stream_piece,
 };
+use atoll_wire::stats::{Report, ReportReply};
 use atoll_wire::{RSA_PREFIX, SITE_PREFIX};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
@@ -74,6 +77,7 @@ pub(crate) struct NodePlaneService {
     repositories: Option<Repositories>,
     /// For control nodes that join, if there can be several.
     handover: Option<CaKeys>,
+    traffic: Traffic,
     metrics: NodePlaneMetrics,
 }
 
@@ -101,6 +105,7 @@ impl NodePlaneService {
             bundles,
             repositories: None,
             handover: None,
+            traffic: Traffic::default(),
             metrics,
         })
     }
@@ -115,6 +120,12 @@ impl NodePlaneService {
     #[must_use]
     pub(crate) fn with_repositories(self, repositories: Option<Repositories>) -> Self {
         Self { repositories, ..self }
+    }
+
+    /// Keeps the statistics that nodes report.
+    #[must_use]
+    pub(crate) fn counting(self, traffic: Traffic) -> Self {
+        Self { traffic, ..self }
     }
 
     /// Lets control nodes join.
@@ -475,6 +486,18 @@ impl NodePlane for NodePlaneService {
         let request = request.into_inner();
         let is_host = node.roles.has(Role::Host) && identity.roles.has(Role::Host);
         let cluster = request.cluster.parse::<ClusterName>();
+        if let Ok(cluster) = &cluster
+            && !request.collector.is_empty()
+        {
+            let values = secrets::of_collector(
+                &self.store,
+                self.certificates.sealer(),
+                &node,
+                cluster,
+                &request.collector,
+            )?;
+            return Ok(Response::new(FetchSecretsReply { values }));
+        }
         let is_gateway = node.roles.has(Role::Gateway) && identity.roles.has(Role::Gateway);
         if let Ok(cluster) = &cluster
             && request.instance.is_empty()
@@ -492,6 +515,14 @@ impl NodePlane for NodePlaneService {
         };
         let values = secrets::of_instance(&self.store, self.certificates.sealer(), &placement)?;
         Ok(Response::new(FetchSecretsReply { values }))
+    }
+
+    async fn report_stats(
+        &self,
+        request: Request<Streaming<Report>>,
+    ) -> Result<Response<ReportReply>, Status> {
+        let (_, node) = self.node(&request)?;
+        stats::take(&self.store, &self.traffic, &node, request.into_inner()).await.map(Response::new)
     }
 
     type AttachStream = ReceiverStream<Result<ControlMessage, Status>>;

@@ -3,6 +3,7 @@
 
 use crate::store::objects::Release;
 use atoll_model::release::{AbortRule, Limit, ReleaseSpec};
+use atoll_stats::latency;
 use std::collections::VecDeque;
 
 /// Requests that the new revision must have had in a step before it is judged to be good.
@@ -11,8 +12,6 @@ pub(crate) const REQUESTS_MIN: u64 = 50;
 const FAILURES_MIN: u64 = 5;
 /// Responses of each revision that are needed to compare times.
 const RESPONSES_MIN: u64 = 500;
-/// The lower bound of the first time bucket, ms. Four buckets double the time.
-const FIRST_MS: f64 = 0.1;
 /// Most measurements that are kept, which suffices for the longest rule.
 const SAMPLES_MAX: usize = 400;
 
@@ -53,14 +52,8 @@ impl Counts {
 
     /// The time that `percent` of the responses stayed below, ms. Buckets that grow by 19 % limit the precision.
     fn percentile_ms(&self, percent: u8) -> f64 {
-        let all: u64 = self.latency.iter().sum();
-        let wanted = (all as f64 * f64::from(percent) / 100.0).ceil();
-        let mut seen = 0.0;
-        let bucket = self.latency.iter().position(|count| {
-            seen += *count as f64;
-            seen >= wanted
-        });
-        FIRST_MS * 2_f64.powf((bucket.unwrap_or(0) as f64 + 0.5) / 4.0)
+        latency::percentile_ms(&self.latency, f64::from(percent) / 100.0)
+            .unwrap_or_else(|| latency::end_ms(0))
     }
 }
 

@@ -53,6 +53,28 @@ pub async fn send(
     let authority = HeaderValue::from_str(authority).map_err(|error| invalid(error.to_string()))?;
     request.headers_mut().insert(header::HOST, authority);
     request.headers_mut().insert(header::USER_AGENT, HeaderValue::from_static("atoll"));
+    let stream = TokioIo::new(connect(url, addresses, tls).await?);
+    let silent = |error| format!("{} gave no answer: {}", host(url), chain(&error));
+    let (mut sender, connection) = http1::handshake(stream).await.map_err(silent)?;
+    // Ends with the response, or when that is dropped.
+    tokio::spawn(connection);
+    sender.send_request(request).await.map_err(silent)
+}
+
+/// A connection with or without TLS.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+
+/// Connects as [`send`] does, for callers that keep the connection.
+///
+/// # Errors
+/// Why none of the addresses accepts one. Names the server.
+pub async fn connect(
+    url: &Uri,
+    addresses: &[SocketAddr],
+    tls: Option<&Arc<ClientConfig>>,
+) -> Result<Box<dyn Stream>, String> {
     let host = host(url);
     let mut failure = "it has no address".to_owned();
     let tls = match url.scheme_str() {
@@ -60,11 +82,8 @@ pub async fn send(
         _ => None,
     };
     for address in addresses {
-        match timeout(CONNECT_TIMEOUT, connect(host, *address, tls)).await {
-            Ok(Ok(mut sender)) => {
-                let answered = sender.send_request(request).await;
-                return answered.map_err(|error| format!("{host} gave no answer: {}", chain(&error)));
-            }
+        match timeout(CONNECT_TIMEOUT, connect_to(host, *address, tls)).await {
+            Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(why)) => failure = why,
             Err(_elapsed) => "it does not accept a connection in time".clone_into(&mut failure),
         }
@@ -72,25 +91,17 @@ pub async fn send(
     Err(format!("{host} can't be reached: {failure}"))
 }
 
-async fn connect(
+async fn connect_to(
     host: &str,
     address: SocketAddr,
     tls: Option<&Arc<ClientConfig>>,
-) -> Result<http1::SendRequest<Full<Bytes>>, String> {
+) -> Result<Box<dyn Stream>, String> {
     let tcp = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
-    let Some(tls) = tls else { return begin(tcp).await };
+    tcp.set_nodelay(true).map_err(|error| error.to_string())?;
+    let Some(tls) = tls else { return Ok(Box::new(tcp)) };
     let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
     let stream = TlsConnector::from(Arc::clone(tls)).connect(name, tcp).await;
-    begin(stream.map_err(|error| error.to_string())?).await
-}
-
-async fn begin<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
-    stream: S,
-) -> Result<http1::SendRequest<Full<Bytes>>, String> {
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| chain(&error))?;
-    // Ends with the response, or when that is dropped.
-    tokio::spawn(connection);
-    Ok(sender)
+    Ok(Box::new(stream.map_err(|error| error.to_string())?))
 }
 
 /// Describes a response that is no success, with the beginning of what the server says. Names the server.

@@ -51,6 +51,7 @@ pub mod selector;
 pub mod share;
 pub mod spec;
 pub mod tag;
+pub mod telemetry;
 pub mod tls;
 pub mod traffic;
 
@@ -83,5 +84,6 @@ pub use selector::Selector;
 pub use share::Share;
 pub use spec::{Bundle, Check, CheckKind, HttpCheck, Protocol, Scale, ServiceSpec};
 pub use tag::ClientTag;
+pub use telemetry::{OtlpProtocol, Signal, TelemetrySpec};
 pub use tls::{AcmeChallenge, ClientAuth, ClientAuthMode, HostTls, TlsVersion};
 pub use traffic::TrafficSpec;

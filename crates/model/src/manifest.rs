@@ -30,6 +30,7 @@ mod scaling;
 mod section;
 mod service;
 mod size;
+mod telemetry;
 mod tls;
 mod traffic;
 
@@ -70,7 +71,7 @@ pub const INSTANCES_MAX: u32 = 1000;
 pub const LABEL_BYTES_MAX: usize = 63;
 
 const ROOT_KEYS: &[&str] =
-    &["manifest", "app", "regions", "traffic", "env", "service", "allow", "host", "tcp", "udp"];
+    &["manifest", "app", "regions", "traffic", "telemetry", "env", "service", "allow", "host", "tcp", "udp"];
 const SCALE_KEYS: &[&str] = &["min", "max"];
 
 /// A manifest that passed all checks that need only its text.
@@ -161,6 +162,7 @@ fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_
             .is_some_and(|regions| regions.get_ref().as_table().is_none_or(|table| !table.is_empty())),
         without_port: Vec::new(),
         traffic: TrafficSpec::default(),
+        telemetry: telemetry::read(root, problems),
     };
     let mut region_positions = BTreeMap::new();
     let regions = match root.table("regions", problems) {

@@ -1,6 +1,7 @@
 //! The instances that hosts report, and the placements by control.
 
 use crate::balance::BalanceSpec;
+use crate::telemetry::TelemetrySpec;
 use crate::traffic::TrafficSpec;
 use crate::{ClusterName, RegionName, RequestLimits, Share};
 use std::net::SocketAddr;
@@ -67,4 +68,6 @@ pub struct ClusterPolicy {
     pub balance: BalanceSpec,
     /// How requests divide among its regions.
     pub traffic: TrafficSpec,
+    /// The app's own collector.
+    pub telemetry: Option<Box<TelemetrySpec>>,
 }

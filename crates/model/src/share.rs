@@ -32,6 +32,12 @@ impl Share {
         self.0
     }
 
+    /// Whether a uniformly random number falls into this share.
+    #[must_use]
+    pub const fn includes(self, random: u64) -> bool {
+        random % (Self::ALL.0 as u64) < self.0 as u64
+    }
+
     /// This share of a number, rounded up.
     #[must_use]
     pub fn of(self, number: u32) -> u32 {

@@ -13,6 +13,7 @@ use crate::release::ReleaseSpec;
 use crate::scaling::Scaling;
 use crate::schedule::Schedule;
 use crate::secret::SecretUse;
+use crate::telemetry::TelemetrySpec;
 use crate::traffic::TrafficSpec;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -312,6 +313,9 @@ pub struct ServiceSpec {
     /// How requests divide among its regions. A change replaces no instance.
     #[serde(default, skip_serializing_if = "TrafficSpec::is_default")]
     pub traffic: TrafficSpec,
+    /// The app's own collector. A change replaces no instance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub telemetry: Option<Box<TelemetrySpec>>,
 }
 
 impl ServiceSpec {
@@ -325,7 +329,13 @@ impl ServiceSpec {
         password.chain(fields).chain(self.gateway_secrets())
     }
 
-    /// Those with which gateways reach it.
+    /// The secret with which nodes reach the app's collector. Instances don't depend on it.
+    #[must_use]
+    pub fn collector_secret(&self) -> Option<(&'static str, &SecretName)> {
+        Some(("telemetry.headers", self.telemetry.as_ref()?.headers.as_ref()?))
+    }
+
+    /// The secrets with which gateways reach it.
     pub fn gateway_secrets(&self) -> impl Iterator<Item = (&'static str, &SecretName)> {
         let catalogs = self.catalogs.iter().flat_map(Catalog::secrets).map(|secret| ("catalogs", secret));
         let tls = self.endpoint_tls.iter().flat_map(EndpointTls::secrets);
@@ -372,6 +382,7 @@ impl ServiceSpec {
             backup: _,
             balance: _,
             traffic: _,
+            telemetry: _,
             endpoints: _,
             catalogs: _,
             endpoint_tls: _,

@@ -1,8 +1,9 @@
 //! One registry of metrics for each process, in Prometheus' text format.
 //!
 //! Names are `atoll_<component>_<noun>_<unit>`; the encoder appends `_total` to counters. Labels are
-//! closed sets: never a host name, a path or an address.
+//! closed sets: never a host name, a path or an address. `atoll_app_*` has the names of apps, and a bound.
 
+use prometheus_client::collector::Collector;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
@@ -29,6 +30,11 @@ impl Metrics {
     /// Registers any metric under its full name.
     pub fn register(&self, name: &str, help: &str, metric: impl Metric) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).register(name, help, metric);
+    }
+
+    /// Registers metrics that are computed when they are read.
+    pub fn register_collector(&self, collector: impl Collector) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).register_collector(Box::new(collector));
     }
 
     /// Registers a counter; `_total` is appended to `name`.

@@ -1,5 +1,6 @@
 //! Message bodies: one type for every source, with errors that name the side that failed.
 
+mod count;
 mod frame_queue;
 mod limited;
 mod mux;
@@ -10,6 +11,7 @@ use crate::client::H1Body;
 use crate::replay::ReplayBody;
 use atoll_model::{Hop, Reason};
 use bytes::Bytes;
+pub use count::ByteCount;
 pub(crate) use frame_queue::{BodyFrame, FrameQueue};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use hyper::body::Incoming;
@@ -18,10 +20,8 @@ pub(crate) use mux::MuxBody;
 pub(crate) use received::{IdleTimeout, OppositeBody};
 use received::{Source, TimedBody};
 use std::any::Any;
-use std::cell::Cell;
 use std::fmt;
 use std::pin::Pin;
-use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 pub(crate) use stream::{Rest, Stream, Unclaimed};
 use tokio::time::Instant;
@@ -267,20 +267,16 @@ impl Body {
     /// Drops the rest of the body because `side`, its reader, has failed.
     pub(crate) fn abandon(mut self, side: Side) {
         if let Some(count) = self.count.take() {
-            count.0.failed.set(Some(side));
-        }
-    }
-
-    fn note_end(&self) {
-        if let Some(count) = &self.count {
-            count.0.ended.set(true);
+            count.note_failure(side);
         }
     }
 
     /// Counts the bytes that pass. A body has one count: a second call returns the same one.
     pub fn counted(&mut self) -> ByteCount {
         let count = self.count.get_or_insert_default().clone();
-        count.0.ended.set(count.ended() || self.is_end_stream());
+        if self.is_end_stream() {
+            count.note_end();
+        }
         count
     }
 }
@@ -321,14 +317,14 @@ impl HttpBody for Body {
             Inner::Boxed(source) => source.as_mut().poll_frame(context),
         };
         if let Some(count) = &this.count {
-            count.0.waits.set(polled.is_pending());
+            count.note_starved(polled.is_pending());
         }
         let frame = ready!(polled);
         if let Some(count) = &this.count {
             count.note(frame.as_ref());
             // A reader does not poll again after a frame that is known to be the last.
             if matches!(frame, Some(Ok(_))) && (this.is_end_stream() || this.size_hint().exact() == Some(0)) {
-                this.note_end();
+                count.note_end();
             }
         }
         Poll::Ready(frame)
@@ -353,67 +349,6 @@ impl HttpBody for Body {
             Inner::Incoming(received) => received.source.size_hint(),
             Inner::Replay(replay) => replay.size_hint(),
             Inner::Boxed(source) => source.size_hint(),
-        }
-    }
-}
-
-/// Counts how much of a body has passed, and records how it ended. Clones share the count.
-#[derive(Debug, Clone, Default)]
-pub struct ByteCount(Rc<Counts>);
-
-#[derive(Debug, Default)]
-struct Counts {
-    bytes: Cell<u64>,
-    waits: Cell<bool>,
-    ended: Cell<bool>,
-    failed: Cell<Option<Side>>,
-    blame: Cell<Option<(Hop, Reason)>>,
-}
-
-impl ByteCount {
-    /// Bytes of content that have passed so far.
-    #[must_use]
-    pub fn bytes(&self) -> u64 {
-        self.0.bytes.get()
-    }
-
-    /// Whether the source is silent: the reader has room, and no data arrives.
-    pub(crate) fn is_starved(&self) -> bool {
-        self.0.waits.get()
-    }
-
-    /// Side that broke the body off; `None` if neither did.
-    #[must_use]
-    pub fn failed(&self) -> Option<Side> {
-        self.0.failed.get()
-    }
-
-    /// Hop that failed and the reason, when the upstream broke a response off.
-    #[must_use]
-    pub fn blame(&self) -> Option<(Hop, Reason)> {
-        self.0.blame.get()
-    }
-
-    /// Whether the end of the body was seen.
-    #[must_use]
-    pub fn ended(&self) -> bool {
-        self.0.ended.get()
-    }
-
-    fn note(&self, frame: Option<&Result<Frame<Bytes>, BodyError>>) {
-        match frame {
-            None => self.0.ended.set(true),
-            Some(Err(error)) => {
-                self.0.failed.set(Some(error.side));
-                self.0.blame.set((error.side == Side::Upstream).then(|| error.blame()));
-            }
-            Some(Ok(frame)) => {
-                if let Some(data) = frame.data_ref() {
-                    self.0.bytes.set(self.0.bytes.get() + data.len() as u64);
-                } else {
-                    self.0.ended.set(true);
-                }
-            }
         }
     }
 }

@@ -1,12 +1,9 @@
 //! Statistics of a cluster or an instance: requests, failures and response times.
 
+use atoll_stats::latency::{BUCKETS, bucket};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-
-/// Number of time buckets: four for each doubling, from 100 µs to 26 s. Each is 19 % wide.
-const BUCKETS: usize = 73;
-const FIRST_US: f64 = 100.0;
 
 /// Counters since the process started, over all threads. They take memory (some 600 bytes) only once they are used.
 #[derive(Debug, Default)]
@@ -44,22 +41,12 @@ impl Counts {
     }
 }
 
-fn bucket(took: Duration) -> usize {
-    let doublings = (took.as_secs_f64() * 1e6 / FIRST_US).max(1.0).log2();
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "between 0 and some 200")]
-    let index = (doublings * 4.0) as usize;
-    index.min(BUCKETS - 1)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn times_fall_into_their_buckets() {
-        let of = |us: u64| bucket(Duration::from_micros(us));
-        assert_eq!([of(0), of(100), of(118), of(119), of(200), of(400)], [0, 0, 0, 1, 4, 8]);
-        assert_eq!(of(60_000_000), BUCKETS - 1);
+    fn failures_are_among_the_responses() {
         let counts = Counts::default();
         counts.answered(Duration::from_micros(250), true);
         counts.answered(Duration::from_micros(90), false);

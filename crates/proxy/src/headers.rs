@@ -78,6 +78,12 @@ pub const CDN_CACHE_CONTROL: HeaderName = HeaderName::from_static("atoll-cdn-cac
 pub const EGRESS: HeaderName = HeaderName::from_static("atoll-egress");
 /// How busy the instance says it is, in percent.
 pub const UTILIZATION: HeaderName = HeaderName::from_static("atoll-utilization");
+/// The `traceparent` for the next hop. A gateway does not read the client's fields.
+pub const TRACE: HeaderName = HeaderName::from_static("atoll-trace");
+/// The context of a trace (W3C Trace Context).
+pub const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+/// Names a request in logs and spans, and to its client.
+pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 /// Microseconds spent at each hop.
 pub const HOPS: HeaderName = HeaderName::from_static("atoll-hops");
 
@@ -190,12 +196,8 @@ pub(crate) fn strip_aliases(headers: &mut HeaderMap) {
 }
 
 /// Fields whose values never repeat.
-const NEVER_TWICE: [HeaderName; 4] = [
-    HeaderName::from_static("x-request-id"),
-    HeaderName::from_static("traceparent"),
-    HeaderName::from_static("cache-status"),
-    HOPS,
-];
+const NEVER_TWICE: [HeaderName; 5] =
+    [REQUEST_ID, TRACEPARENT, TRACE, HeaderName::from_static("cache-status"), HOPS];
 
 /// Prepares a head for HTTP/2. Removes the fields that HTTP/2 forbids (RFC 9113, section 8.2.2). They were removed
 /// before, but a single forgotten one would prevent the whole message from being sent. Also keeps values that never
@@ -219,6 +221,9 @@ pub(crate) fn ready_for_http2(headers: &mut HeaderMap) {
 pub fn leave_mesh(head: &mut http::request::Parts) {
     read_passed(head.extensions.remove::<PassedFields>(), &mut head.headers);
     strip_hop_by_hop(&mut head.headers);
+    if let Some(parent) = head.headers.remove(TRACE) {
+        head.headers.insert(TRACEPARENT, parent);
+    }
     strip_internal(&mut head.headers);
 }
 

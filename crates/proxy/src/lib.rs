@@ -5,7 +5,6 @@
 //! decisions belong to the roles. Everything that runs on a worker may be `!Send`: a connection and all of its requests
 //! stay on the thread that accepted it.
 
-pub mod access_log;
 pub mod activity;
 pub mod admission;
 pub mod answer;
@@ -39,6 +38,7 @@ pub mod server;
 pub mod sever;
 pub mod shedding;
 pub mod tcp_options;
+pub mod trace;
 pub mod tunnel;
 mod turns;
 pub mod upgrade;

@@ -5,9 +5,11 @@ use crate::body::{Body, BodyFault};
 use crate::breaker::Breaker;
 use crate::headers;
 use crate::interim::Interim;
+use crate::regions::Attempts;
 use crate::replay::Replay;
 use atoll_model::balance::{BalanceSpec, WhenAllBad};
 use atoll_model::placed::ClusterPolicy;
+use atoll_model::telemetry::TelemetrySpec;
 use atoll_model::traffic::TrafficSpec;
 use atoll_model::{AppName, ClusterName, Hop, OrgName, Reason, RequestLimits, ServiceName};
 use atoll_routing::Recent;
@@ -34,6 +36,8 @@ pub struct Rules {
     pub balance: BalanceSpec,
     /// How requests divide among its regions.
     pub traffic: TrafficSpec,
+    /// Its app's own collector.
+    pub telemetry: Option<Box<TelemetrySpec>>,
 }
 
 /// The cluster that a request is forwarded to.
@@ -92,8 +96,8 @@ fn shared(ClusterName { org, app, service }: ClusterName, rules: Rules) -> (Clus
 impl From<ClusterPolicy> for Rules {
     fn from(policy: ClusterPolicy) -> Self {
         let shares = policy.shares.into_iter().map(|(revision, share)| (revision.into(), share));
-        let ClusterPolicy { limits, balance, traffic, .. } = policy;
-        Self { limits, shares: shares.collect(), balance, traffic }
+        let ClusterPolicy { limits, balance, traffic, telemetry, .. } = policy;
+        Self { limits, shares: shares.collect(), balance, traffic, telemetry }
     }
 }
 
@@ -269,6 +273,8 @@ fn grpc_timeout(text: &str) -> Option<Duration> {
 pub struct Tries {
     max: Cell<u8>,
     used: Cell<u8>,
+    /// Where those through tunnels went, and how long they took.
+    pub remote: RefCell<Attempts>,
 }
 
 impl Default for Tries {
@@ -281,7 +287,7 @@ impl Tries {
     /// Allows `max` attempts, but at least one and at most [`TRIES_MAX`].
     #[must_use]
     pub fn new(max: u8) -> Self {
-        Self { max: Cell::new(max.clamp(1, TRIES_MAX)), used: Cell::new(0) }
+        Self { max: Cell::new(max.clamp(1, TRIES_MAX)), used: Cell::new(0), remote: RefCell::default() }
     }
 
     /// Number of attempts left.

@@ -7,6 +7,7 @@ mod explain;
 mod flow;
 mod forward;
 mod known;
+mod timing;
 mod tunnel_states;
 mod tunnels;
 mod view;
@@ -16,6 +17,7 @@ pub use explain::explain;
 pub use flow::Shares;
 pub use forward::RegionResponse;
 pub use known::{BadAddress, Gateway, Gateways, RegionHealth, Summaries};
+pub use timing::Attempts;
 pub use tunnel_states::{TunnelEntry, TunnelStates};
 pub use tunnels::TunnelFacts;
 

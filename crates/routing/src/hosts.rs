@@ -40,8 +40,8 @@ pub struct Settings {
     pub plain_http: Vec<String>,
     /// Signs the cookies that keep clients where they are.
     pub cookie_key: Vec<u8>,
-    /// The organization, if the domains have no service of their own, whose name would say it.
-    pub org: Box<str>,
+    /// `org/app/`, if the domains have no service of their own, whose name would say it.
+    pub owner: Box<str>,
 }
 
 /// A cache rule that an app sets for some paths of some of its domains.
@@ -179,7 +179,13 @@ impl VirtualHost {
     /// The organization whose app the virtual host is of.
     #[must_use]
     pub fn org(&self) -> &str {
-        self.routes.first().and_then(|route| route.cluster.split('/').next()).unwrap_or(&self.more.org)
+        self.owner().split('/').next().unwrap_or_default()
+    }
+
+    /// The service of its domains as `org/app/service`, or `org/app/` if they have none.
+    #[must_use]
+    pub fn owner(&self) -> &str {
+        self.routes.first().map_or(&self.more.owner, |route| &route.cluster)
     }
 
     /// Whether plain HTTP is served for a normalized host.

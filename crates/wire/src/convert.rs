@@ -7,6 +7,8 @@ mod cluster;
 mod limits;
 mod listener;
 mod node;
+mod otlp;
+mod telemetry;
 mod traffic;
 mod workload;
 

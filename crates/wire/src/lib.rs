@@ -31,6 +31,11 @@ mod atoll {
             include!("generated/atoll.tunnel.v1.rs");
         }
     }
+    pub mod stats {
+        pub mod v1 {
+            include!("generated/atoll.stats.v1.rs");
+        }
+    }
     pub mod sidecar {
         pub mod v1 {
             include!("generated/atoll.sidecar.v1.rs");
@@ -43,6 +48,11 @@ pub mod etcd {
     include!("generated/etcdserverpb.rs");
 }
 
+/// The part of the OpenTelemetry protocol that nodes send.
+pub mod otlp {
+    include!("generated/otlp.rs");
+}
+
 /// What gossip peers exchange.
 pub use atoll::gossip::v1 as gossip;
 /// The node plane.
@@ -51,6 +61,8 @@ pub use atoll::node::v1 as node;
 pub use atoll::record::v1 as record;
 /// Between host and sidecar.
 pub use atoll::sidecar::v1 as sidecar;
+/// Request statistics.
+pub use atoll::stats::v1 as stats;
 /// The control stream of a tunnel.
 pub use atoll::tunnel::v1 as tunnel;
 

@@ -7,7 +7,16 @@ use std::path::Path;
 #[test]
 fn the_generated_code_is_that_of_the_proto_files() {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let files = ["record.proto", "gossip.proto", "node.proto", "tunnel.proto", "sidecar.proto", "etcd.proto"];
+    let files = [
+        "record.proto",
+        "gossip.proto",
+        "node.proto",
+        "tunnel.proto",
+        "sidecar.proto",
+        "stats.proto",
+        "etcd.proto",
+        "otlp.proto",
+    ];
     let descriptors = protox::compile(files, [package.join("proto")]).unwrap();
     let made = tempfile::TempDir::new().unwrap();
     tonic_prost_build::configure()
@@ -15,6 +24,9 @@ fn the_generated_code_is_that_of_the_proto_files() {
         .bytes(".atoll.record.v1.SignedRecord.record")
         .bytes(".atoll.node.v1.StreamPiece.frame")
         .bytes(".atoll.record.v1.AddressChunk.entries")
+        .bytes(".atoll.sidecar.v1.SidecarTelemetry.spans")
+        .bytes(".otlp.ResourceItems.resource")
+        .bytes(".otlp.ScopeItems.items")
         .btree_map(".")
         .out_dir(made.path())
         .emit_rerun_if_changed(false)
@@ -23,6 +35,7 @@ fn the_generated_code_is_that_of_the_proto_files() {
     for file in files {
         let name = match file {
             "etcd.proto" => "etcdserverpb.rs".to_owned(),
+            "otlp.proto" => "otlp.rs".to_owned(),
             own => format!("atoll.{}.v1.rs", own.trim_end_matches(".proto")),
         };
         let kept = package.join("src/generated").join(&name);

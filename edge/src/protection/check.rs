@@ -180,7 +180,7 @@ impl<'a> Check<'a> {
         if !refused {
             self.own.metrics.noted.get_or_create(&[("reason", reason.code())]).inc();
         }
-        log.note_protection(|| format!("{rule}{}: {detail}", if refused { "" } else { " (not enforced)" }));
+        log.note_protection(&format!("{rule}{}: {detail}", if refused { "" } else { " (not enforced)" }));
         if let Some(rules) = self.rules {
             let request = &exchange.request;
             let event = Event {

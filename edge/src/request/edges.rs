@@ -1,7 +1,7 @@
 //! Requests from other edges, which this edge answers from its cache or with one fetch for all of them.
 
 use super::origin::{REFUSED, RegionalOrigin, asker_of, last_purge_of};
-use super::route::{Decided, Way, decide};
+use super::route::{Decided, Routed, Way, decide};
 use crate::request_log::edge_reply;
 use crate::shared::Worker;
 use atoll_cache::answer::RequestView;
@@ -15,6 +15,7 @@ use atoll_process::clock::unix_ms;
 use atoll_proxy::admission::Admission;
 use atoll_proxy::answer::{self, LocalReply};
 use atoll_proxy::exchange::Handler;
+use atoll_proxy::trace::HopSpan;
 use atoll_proxy::{Body, Exchange, headers};
 use atoll_routing::hosts::normalize_host;
 use atoll_routing::tier::Asker;
@@ -42,12 +43,10 @@ impl Handler for EdgeConnection {
 impl EdgeConnection {
     /// Serves another edge's request. The asking edge has prepared the head for an instance, because only it knows the
     /// client.
-    async fn serve(&self, exchange: Exchange) -> Result<Response<Body>, LocalReply> {
+    async fn serve(&self, mut exchange: Exchange) -> Result<Response<Body>, LocalReply> {
         let shared = &self.worker.shared;
         let asker =
             asker_of(exchange.request.headers()).filter(|asker| self.may_ask(*asker)).ok_or(REFUSED)?;
-        let cache = shared.cache.as_ref().ok_or(REFUSED)?;
-        let their_last_purge = last_purge_of(exchange.request.headers()).unwrap_or(u64::MAX);
         if !is_for_cache(&exchange.request) {
             return Err(REFUSED);
         }
@@ -56,8 +55,25 @@ impl EdgeConnection {
         if routed.page.is_some() || !routed.way.as_ref().is_none_or(Way::is_plain) {
             return Err(REFUSED);
         }
+        let span =
+            shared.telemetry.exporter.continue_trace(&shared.resource, &routed.cluster.to, &mut exchange);
+        let mut answered = self.respond(exchange, &host, routed, asker).await;
+        HopSpan::follow(span, &mut answered, 1);
+        answered
+    }
+
+    async fn respond(
+        &self,
+        exchange: Exchange,
+        host: &str,
+        routed: Routed,
+        asker: Asker,
+    ) -> Result<Response<Body>, LocalReply> {
+        let shared = &self.worker.shared;
+        let cache = shared.cache.as_ref().ok_or(REFUSED)?;
+        let their_last_purge = last_purge_of(exchange.request.headers()).unwrap_or(u64::MAX);
         let admission = shared.admissions.take().ok_or_else(|| edge_reply(Reason::EdgeFull))?;
-        let (key, resource) = routed.resource(&exchange, &host);
+        let (key, resource) = routed.resource(&exchange, host);
         // The asking edge knows of a purge that this edge has not applied. It may name the response that is stored
         // here.
         let is_behind = cache.purges.load().last_of(&resource.app) < their_last_purge;

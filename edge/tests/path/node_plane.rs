@@ -2,6 +2,7 @@
 
 use atoll_wire::node::node_plane_server::{NodePlane, NodePlaneServer};
 use atoll_wire::node::*;
+use atoll_wire::stats::{Report, ReportReply};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -96,6 +97,10 @@ impl NodePlane for Plane {
     ) -> Result<Response<Self::UseRepositoryStream>, Status> {
         no()
     }
+    async fn report_stats(&self, _: Request<Streaming<Report>>) -> Result<Response<ReportReply>, Status> {
+        Ok(Response::new(ReportReply::default()))
+    }
+
     type AttachStream = tokio_stream::Empty<Result<ControlMessage, Status>>;
     async fn attach(
         &self,

@@ -270,6 +270,7 @@ impl World {
     ) -> (Node, atoll_core_gateway::Inspector) {
         let node = self.join(name, of, Role::Gateway).await;
         let handles = atoll_core_gateway::Handles {
+            exporter: atoll_telemetry::Exporter::default(),
             name: node.name.clone(),
             region: region(of),
             zone: String::new(),
@@ -355,6 +356,7 @@ pub(crate) fn start_edge(
 ) -> RunningEdge {
     let log = data_dir.join("access.log");
     let handles = Handles {
+        telemetry: atoll_telemetry::Telemetry::default(),
         name: node.name.clone(),
         site: "fra1".parse().unwrap(),
         region: region("fra"),

@@ -112,8 +112,7 @@ impl Shop {
     }
 
     async fn ask(&self, path: &str, request: &Request<Incoming>) -> Option<Result<Value, String>> {
-        let id = request.headers().get("x-request-id").and_then(|id| id.to_str().ok());
-        self.api.get(path, id).await
+        self.api.get(path, request.headers()).await
     }
 
     /// The api's products, and who of the web asked for them.

@@ -1,7 +1,7 @@
 //! What the web asks of the api: at the address in `API_URL`, by plain HTTP.
 
 use bytes::Bytes;
-use http::{Request, StatusCode, header};
+use http::{HeaderMap, Request, StatusCode, header};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
@@ -31,22 +31,23 @@ impl Api {
     }
 
     /// Asks for a path. Nothing when nobody has said where the api is; an error is one line for people.
-    pub(crate) async fn get(&self, path: &str, request_id: Option<&str>) -> Option<Result<Value, String>> {
+    pub(crate) async fn get(&self, path: &str, received: &HeaderMap) -> Option<Result<Value, String>> {
         let authority = self.authority.as_ref()?;
-        let asked = tokio::time::timeout(PATIENCE, ask(authority, path, request_id)).await;
+        let asked = tokio::time::timeout(PATIENCE, ask(authority, path, received)).await;
         Some(asked.unwrap_or_else(|_| Err(format!("the api did not answer within {} s", PATIENCE.as_secs()))))
     }
 }
 
-async fn ask(authority: &str, path: &str, request_id: Option<&str>) -> Result<Value, String> {
+async fn ask(authority: &str, path: &str, received: &HeaderMap) -> Result<Value, String> {
     let text = |error: &dyn std::fmt::Display| format!("the api can't be asked: {error}");
     let stream = TcpStream::connect(authority).await.map_err(|error| text(&error))?;
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|error| text(&error))?;
     tokio::spawn(connection);
     let mut request = Request::get(path).header(header::HOST, authority);
-    if let Some(id) = request_id {
-        request = request.header("x-request-id", id);
+    // With these, the call is part of the trace and the logs of the request that has caused it.
+    for name in ["x-request-id", "traceparent", "tracestate"] {
+        request = received.get_all(name).iter().fold(request, |request, value| request.header(name, value));
     }
     let request = request.body(Empty::<Bytes>::new()).map_err(|error| text(&error))?;
     let answer = sender.send_request(request).await.map_err(|error| text(&error))?;
@@ -65,9 +66,9 @@ mod tests {
 
     #[tokio::test]
     async fn without_an_address_nothing_is_asked() {
-        assert!(Api::at(None).get("/", None).await.is_none());
+        assert!(Api::at(None).get("/", &HeaderMap::new()).await.is_none());
         let gone = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let asked = Api::at(Some(&format!("http://{gone}"))).get("/", None).await;
+        let asked = Api::at(Some(&format!("http://{gone}"))).get("/", &HeaderMap::new()).await;
         assert!(asked.unwrap().unwrap_err().starts_with("the api can't be asked"));
     }
 }

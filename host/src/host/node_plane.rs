@@ -63,7 +63,11 @@ pub(super) fn ask_secrets(channel: Channel) -> secrets::Ask {
     Arc::new(move |cluster, instance| {
         let client = NodePlaneClient::new(channel.clone());
         let mut client = client.max_decoding_message_size(SECRETS_BYTES_MAX);
-        let request = FetchSecretsRequest { cluster: cluster.to_string(), instance: instance.to_string() };
+        let request = FetchSecretsRequest {
+            cluster: cluster.to_string(),
+            instance: instance.to_string(),
+            collector: String::new(),
+        };
         async move {
             match tokio::time::timeout(ANSWER_WAIT, client.fetch_secrets(request)).await {
                 Ok(Ok(reply)) => Ok(reply.into_inner().values),

@@ -20,6 +20,9 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
 
+/// How long the removal of an instance waits until its output is queued for collectors.
+const EXPORT_PATIENCE: Duration = Duration::from_secs(2);
+
 impl Instance {
     /// Carries out an action. Returns the resulting event, if there is one at once.
     pub(super) async fn perform(&mut self, action: Action) -> Option<Event> {
@@ -316,6 +319,8 @@ impl Instance {
         self.volumes = None;
         self.log.close();
         self.sidecar_log.close();
+        // The last lines often say why it has ended.
+        let _exported = tokio::time::timeout(EXPORT_PATIENCE, self.exporting.join_next()).await;
         self.ground.board.lock().unwrap_or_else(PoisonError::into_inner).remove(&instance);
         if self.halted {
             // The instance is still placed here and restarts with the host, so its output stays readable.

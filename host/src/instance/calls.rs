@@ -3,6 +3,7 @@
 use super::Instance;
 use crate::state::SavedCall;
 use crate::supervisor::{Demand, Event};
+use crate::telemetry::spec_of;
 use atoll_model::ClusterName;
 use atoll_wire::sidecar::{Call, SidecarStatus};
 use std::collections::BTreeSet;
@@ -133,11 +134,13 @@ impl Instance {
                 new.response_timeout_ms = policy.response_timeout_ms;
             }
             new.policy = policy.map(|policy| policy.as_ref().clone());
+            new.sampling = self.ground.telemetry.exporter.sampling(spec_of(&new).as_ref()).map(Into::into);
             (new.calls, new.gateways, new.proxy_port) = (calls, gateways, proxy_port);
             let changed = *state != new;
             *state = new;
             changed
         });
+        self.follow_collectors();
     }
 
     fn call(&self, cluster: &ClusterName, protocol: &str, port: u16) -> Call {

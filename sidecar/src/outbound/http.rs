@@ -2,15 +2,17 @@
 
 use super::egress::{self, Egress};
 use super::mesh::{SharedMesh, cluster_of, host_of};
+use crate::telemetry::Telemetry;
 use atoll_model::{ClusterName, Hop, Reason};
 use atoll_proxy::admission::Admissions;
 use atoll_proxy::answer::{self, LocalReply};
 use atoll_proxy::exchange::host_of as without_port;
 use atoll_proxy::headers::{self, set};
 use atoll_proxy::sample::Sample;
+use atoll_proxy::trace::{HopSpan, SpanKind, TraceContext};
 use atoll_proxy::upgrade::Upgrade;
-use atoll_proxy::{Body, Exchange, Handler, Outgoing, ProxyMetrics};
-use http::header::{HOST, HeaderMap, HeaderName};
+use atoll_proxy::{Body, Exchange, Handler, Outgoing, ProxyMetrics, Tries};
+use http::header::{HOST, HeaderMap};
 use http::{Method, Response};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -26,6 +28,7 @@ pub(crate) struct Caller {
     /// Limits concurrent calls, and with them the memory of their bodies.
     pub(crate) admissions: Admissions,
     pub(crate) metrics: ProxyMetrics,
+    pub(crate) telemetry: Rc<Telemetry>,
     /// Selects the failed calls that are logged.
     pub(crate) failures: Sample,
     /// Where the instance may go outside of the platform.
@@ -69,24 +72,29 @@ fn not_internal(fields: &HeaderMap) -> Response<Body> {
 }
 
 impl Caller {
-    async fn call(&self, cluster: &ClusterName, exchange: Exchange) -> Response<Body> {
+    async fn call(&self, cluster: &ClusterName, mut exchange: Exchange) -> Response<Body> {
+        let request_id = prepare(exchange.request.headers_mut(), cluster);
+        let span = self.telemetry.trace(SpanKind::Client, &mut exchange);
         let (mut head, body) = exchange.request.into_parts();
-        let request_id = prepare(&mut head.headers, cluster);
+        ensure_trace(&mut head.headers);
         Upgrade::announce(&head.extensions, &mut head.headers);
-        let accept = head.headers.clone();
-        let Some(admission) = self.admissions.take() else {
-            let full = LocalReply { hop: Hop::Sidecar, reason: Reason::InstanceFull, sent: false };
-            return self.refuse(full, cluster, &accept, &request_id);
-        };
         let called = self.mesh.called(cluster);
         let outgoing = Outgoing::new(head, body, called.to.clone(), exchange.interim);
-        match self.mesh.forward(&called, &outgoing).await {
+        let (call, tries, admission) =
+            (self.telemetry.call(&outgoing), Tries::default(), self.admissions.take());
+        let mut answered = match admission {
+            Some(_) => self.mesh.forward(&called, &outgoing, &tries).await,
+            None => Err(LocalReply { hop: Hop::Sidecar, reason: Reason::InstanceFull, sent: false }),
+        };
+        call.end(&answered);
+        HopSpan::follow(span, &mut answered, tries.used());
+        match answered {
             Ok(mut response) => {
                 Upgrade::complete(&mut response);
                 shown(response.headers_mut());
                 response.map(|body| body.holding(admission))
             }
-            Err(made) => self.refuse(made, cluster, &accept, &request_id),
+            Err(made) => self.refuse(made, cluster, &outgoing.head.headers, &request_id),
         }
     }
 
@@ -121,10 +129,6 @@ fn prepare(fields: &mut HeaderMap, cluster: &ClusterName) -> String {
     headers::strip_internal(fields);
     let request_id = headers::keep_request_id(fields, rand::random());
     headers::keep_trace_context(fields);
-    if !fields.contains_key("traceparent") {
-        let parent = format!("00-{:032x}-{:016x}-00", rand::random::<u128>() | 1, rand::random::<u64>() | 1);
-        set(fields, HeaderName::from_static("traceparent"), &parent);
-    }
     let is_loopback = fields.get(HOST).and_then(|host| host.to_str().ok()).is_none_or(|host| {
         let host = without_port(host);
         host.eq_ignore_ascii_case("localhost") || host == "[::1]" || host.starts_with("127.")
@@ -134,6 +138,11 @@ fn prepare(fields: &mut HeaderMap, cluster: &ClusterName) -> String {
     }
     set(fields, headers::CLUSTER, &cluster.to_string());
     request_id.to_str().unwrap_or("-").to_owned()
+}
+
+/// Gives a call a trace even if nobody records it, so that logs can name one.
+fn ensure_trace(fields: &mut HeaderMap) {
+    fields.entry(headers::TRACEPARENT).or_insert_with(|| TraceContext::root().to_value());
 }
 
 /// Removes the platform's fields from a response, except those that name the region and the instance that responded.
@@ -159,6 +168,7 @@ mod tests {
                 map.append(*name, value.parse().unwrap());
             }
             let id = prepare(&mut map, &cluster);
+            ensure_trace(&mut map);
             (id, map)
         };
         let (id, made) = of(&[

@@ -109,13 +109,13 @@ impl Mesh {
         &self,
         called: &Called,
         outgoing: &Outgoing,
+        tries: &Tries,
     ) -> Result<Response<Body>, LocalReply> {
-        let tries = Tries::default();
         let attempts = pin!(async {
-            match self.tried(called, outgoing, &tries).await {
+            match self.tried(called, outgoing, tries).await {
                 // No region has room. The request may wait for an instance of this one.
                 Err(made) if made.is_full() && outgoing.turn_to_last_resort() => {
-                    self.tried(called, outgoing, &tries).await
+                    self.tried(called, outgoing, tries).await
                 }
                 answered => answered,
             }

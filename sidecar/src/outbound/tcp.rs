@@ -6,7 +6,7 @@ use atoll_proxy::activity::Activity;
 use atoll_proxy::answer::LocalReply;
 use atoll_proxy::bytes::{abort, from_socket, into_socket, reset};
 use atoll_proxy::server::STREAM_SILENCE_MAX;
-use atoll_proxy::{Interim, Outgoing, Side, headers};
+use atoll_proxy::{Interim, Outgoing, Side, Tries, headers};
 use http::{HeaderValue, Request};
 use std::rc::Rc;
 use tokio::net::TcpStream;
@@ -29,7 +29,10 @@ pub(crate) async fn carry(caller: &Caller, cluster: &ClusterName, stream: TcpStr
     let (head, body) = request.into_parts();
     let called = caller.mesh.called(cluster);
     let outgoing = Outgoing::new(head, body, called.to.clone(), Interim::default());
-    let response = match caller.mesh.forward(&called, &outgoing).await {
+    let call = caller.telemetry.call(&outgoing);
+    let answered = caller.mesh.forward(&called, &outgoing, &Tries::default()).await;
+    call.end(&answered);
+    let response = match answered {
         Ok(response) => response,
         Err(made) => {
             caller.failed(&made, cluster, "");

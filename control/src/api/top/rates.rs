@@ -1,12 +1,10 @@
 //! Computes rates from the nodes' counters, as the difference between two answers. Never shows what was not measured.
 
 use atoll_model::{NodeName, RegionName};
+use atoll_stats::latency::{percentile_ms, round};
 use atoll_wire::node::{ClusterStats, ProcessStats, Stats};
 use serde::Serialize;
 use std::collections::BTreeMap;
-
-/// The lower bound of a gateway's first latency bucket, ms. Four buckets double the time.
-const FIRST_MS: f64 = 0.1;
 
 /// The last answer of each node.
 #[derive(Debug, Default)]
@@ -131,20 +129,8 @@ impl Traffic {
     /// The latency that `share` of the responses stayed below, in ms; `None` without responses. Buckets that grow by 19
     /// % limit the precision.
     pub(super) fn percentile_ms(&self, share: f64) -> Option<f64> {
-        let all: u64 = self.latency.iter().sum();
-        let wanted = (all as f64 * share).ceil().max(1.0);
-        let mut seen = 0.0;
-        let bucket = self.latency.iter().position(|count| {
-            seen += *count as f64;
-            seen >= wanted
-        })?;
-        Some(round(FIRST_MS * 2_f64.powf((bucket as f64 + 0.5) / 4.0)))
+        percentile_ms(&self.latency, share).map(round)
     }
-}
-
-/// Rounds to three decimal places: the figures are no more precise.
-pub(super) fn round(number: f64) -> f64 {
-    (number * 1000.0).round() / 1000.0
 }
 
 #[cfg(test)]

@@ -40,6 +40,7 @@ pub(super) fn cluster(
         shares: release::shares(change, service),
         open_pages: release::open_pages(change, service, &revision.spec.release),
         balance: balance_of(revision),
+        telemetry: revision.spec.telemetry.as_deref().map(record::Telemetry::from),
         traffic: (!revision.spec.traffic.is_default()).then(|| (&revision.spec.traffic).into()),
         outside: outside_of(change, revision, service),
         listeners: listeners_of(change, zone, revision, service).iter().map(record::Listener::from).collect(),
@@ -75,6 +76,7 @@ pub(super) fn region_cluster(
         shares: release::shares(change, service),
         sleep_after_ms: 0,
         balance: balance_of(revision),
+        telemetry: revision.spec.telemetry.as_deref().map(record::Telemetry::from),
     };
     let mut desire = |region: RegionName| {
         let may_sleep = revision.spec.regions.get(&region).is_some_and(|scale| scale.min == 0);

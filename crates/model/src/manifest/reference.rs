@@ -2,7 +2,7 @@
 
 use super::{
     CompiledApp, ROOT_KEYS, SCALE_KEYS, auth, backup, balance, cache, check, host, image, limits, listener,
-    mesh, parse, protection, release, route, scaling, service, traffic,
+    mesh, parse, protection, release, route, scaling, service, telemetry, traffic,
 };
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,6 +15,7 @@ const TABLES: &[(&str, &[&str], &str)] = &[
     ("The app", ROOT_KEYS, "@\nmanifest = 1\napp = \"shop\"\n"),
     ("`[regions]`", SCALE_KEYS, "[regions.was]\n@\nmin = 1\n"),
     ("`[traffic]`", traffic::KEYS, "[regions]\nfra = { min = 1 }\nwas = { min = 1 }\n[traffic]\n@\n"),
+    ("`[telemetry]`", telemetry::KEYS, "[telemetry]\n@\nendpoint = \"https://a.example\"\n"),
     (
         "`[[tcp]]`",
         listener::TCP_KEYS,

@@ -19,6 +19,7 @@ use crate::mesh::CallTarget;
 use crate::names::RegionName;
 use crate::schedule::{Schedule, ScheduleError, TIME_ZONE_DEFAULT};
 use crate::spec::{Check, CheckKind, Protocol, Scale, ServiceSpec};
+use crate::telemetry::TelemetrySpec;
 use crate::traffic::TrafficSpec;
 use std::collections::BTreeMap;
 use toml::de::DeValue;
@@ -84,6 +85,7 @@ pub(super) struct Defaults {
     /// Services that listen on no port.
     pub(super) without_port: Vec<String>,
     pub(super) traffic: TrafficSpec,
+    pub(super) telemetry: Option<Box<TelemetrySpec>>,
 }
 
 /// Parses a service. `siblings` are the names of all services of the app.
@@ -182,6 +184,7 @@ pub(super) fn read(
         egress_fields: egress.fields,
         egress_by_gateway: egress.by_gateway,
         traffic: if port { defaults.traffic.clone() } else { TrafficSpec::default() },
+        telemetry: defaults.telemetry.clone(),
     };
     for (field, what) in spec.volume_faults() {
         let key = if field == "volumes" { "volume" } else { field };

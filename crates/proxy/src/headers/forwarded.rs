@@ -1,6 +1,8 @@
 //! Fields that tell the instance about the client.
 
 use super::strip_prefixed;
+use super::{REQUEST_ID, TRACEPARENT};
+use crate::trace::{TraceContext, hex};
 use http::Version;
 use http::header::{HeaderMap, HeaderName, HeaderValue, VIA};
 use std::net::IpAddr;
@@ -10,8 +12,6 @@ const FORWARDED: HeaderName = HeaderName::from_static("forwarded");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 const CDN_ID: &str = "atoll";
 const REQUEST_ID_BYTES_MAX: usize = 128;
@@ -97,7 +97,9 @@ pub fn keep_request_id(headers: &mut HeaderMap, random: u128) -> HeaderValue {
     {
         return id.clone();
     }
-    let id = HeaderValue::try_from(format!("{random:032x}")).expect("hexadecimal digits are a valid value");
+    let mut digits = [0; 32];
+    hex(&random.to_be_bytes(), &mut digits);
+    let id = HeaderValue::from_bytes(&digits).expect("hexadecimal digits are a valid value");
     headers.insert(REQUEST_ID, id.clone());
     id
 }
@@ -110,11 +112,7 @@ fn is_request_id(id: &[u8]) -> bool {
 
 /// Keeps `traceparent` and `tracestate` if they are valid (W3C Trace Context), else removes both.
 pub fn keep_trace_context(headers: &mut HeaderMap) {
-    let mut parents = headers.get_all(&TRACEPARENT).iter();
-    let valid = match (parents.next(), parents.next()) {
-        (Some(parent), None) => is_traceparent(parent.as_bytes()),
-        _ => false,
-    };
+    let valid = TraceContext::of_client(headers).is_some();
     if !valid {
         headers.remove(&TRACEPARENT);
     }
@@ -122,23 +120,6 @@ pub fn keep_trace_context(headers: &mut HeaderMap) {
     if !valid || state_bytes > TRACESTATE_BYTES_MAX {
         headers.remove(&TRACESTATE);
     }
-}
-
-fn is_traceparent(value: &[u8]) -> bool {
-    let hex = |part: &[u8]| part.iter().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(b));
-    let some = |part: &[u8]| part.iter().any(|b| *b != b'0');
-    let Some(head) = value.get(..55) else {
-        return false;
-    };
-    let (version, trace, parent, flags) = (&head[..2], &head[3..35], &head[36..52], &head[53..55]);
-    let dashes = head[2] == b'-' && head[35] == b'-' && head[52] == b'-';
-    // A later version may add fields behind a dash; version 0 has none.
-    let tail = match value.get(55) {
-        None => true,
-        Some(next) => version != b"00" && *next == b'-',
-    };
-    let shape = [version, trace, parent, flags].into_iter().all(hex) && version != b"ff";
-    dashes && tail && shape && some(trace) && some(parent)
 }
 
 /// Adds this platform to `CDN-Loop` (RFC 8586).

@@ -1,7 +1,7 @@
 //! Response fields that report what happened on the way.
 
 use atoll_model::{Hop, Reason};
-use http::HeaderValue;
+use http::{HeaderMap, HeaderValue};
 use std::fmt;
 
 /// Returns `Proxy-Status` (RFC 9209) for an answer that `hop` has made.
@@ -23,6 +23,12 @@ pub struct Hops {
 }
 
 impl Hops {
+    /// Reads the field of a response.
+    #[must_use]
+    pub fn of(fields: &HeaderMap) -> Self {
+        fields.get(super::HOPS).and_then(|value| value.to_str().ok()).map(Self::parse).unwrap_or_default()
+    }
+
     /// Reads the field's value, and ignores parts that it does not understand.
     #[must_use]
     pub fn parse(text: &str) -> Self {

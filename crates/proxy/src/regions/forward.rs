@@ -13,6 +13,7 @@ use crate::outgoing::{Destination, Outgoing, Tries};
 use atoll_model::{Hop, Reason, RegionName};
 use atoll_routing::region::Health;
 use atoll_routing::retry::Retry;
+use atoll_stats::diagnosis::Place;
 use http::Response;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -76,32 +77,35 @@ impl Regions {
             }
             let summaries = summaries();
             let summaries = summaries.as_deref().unwrap_or_default();
-            let target = match self.memory.choose(
-                &self.tunnels,
-                summaries,
-                &outgoing.to,
-                among,
-                &tried,
-                Instant::now(),
-            ) {
+            let now = Instant::now();
+            let target = match self.memory.choose(&self.tunnels, summaries, &outgoing.to, among, &tried, now)
+            {
                 Some(target) => target,
                 // Every tunnel broke a moment ago, which passes. Nothing was sent so far.
                 None if last.is_none() && !held => {
                     held = true;
-                    if self.tunnels.come_up(among, HOLD).await {
+                    let is_up = self.tunnels.come_up(among, HOLD).await;
+                    tries.remote.borrow_mut().lose(Place::Tunnel, now.elapsed());
+                    if is_up {
                         continue;
                     }
+                    let regions = self.tunnels.regions(summaries, &outgoing.to, among);
+                    tries.remote.borrow_mut().found_no_tunnel =
+                        !regions.iter().any(|region| region.tunnel_up);
                     break;
                 }
                 None => break,
             };
             let Some(body) = outgoing.body.body() else { break };
+            tries.remote.borrow_mut().begin(&target.region, now);
             let send = |request, timeouts| target.tunnel.send(request, timeouts, &outgoing.interim);
             let failed = match ask_gateway(hop, TO_REGION, outgoing, body, tries.left(), send).await {
                 Ok(response) => {
                     outgoing.body.release();
                     let failed = matches!(response.status().as_u16(), 502..=504);
-                    self.memory.note_response(cluster, &target.region, failed, Instant::now());
+                    let now = Instant::now();
+                    tries.remote.borrow_mut().succeed(now);
+                    self.memory.note_response(cluster, &target.region, failed, now);
                     tries.spend(tries_used(response.headers(), tries.left()));
                     return Ok(RegionResponse { response, region: target.region });
                 }
@@ -109,6 +113,7 @@ impl Regions {
             };
             tries.spend(failed.tries);
             let answer = failed.answer;
+            tries.remote.borrow_mut().fail(answer);
             sent_any |= answer.sent;
             debug!(cluster, region = %target.region, gateway = %target.gateway,
                    hop = %answer.hop, reason = %answer.reason, sent = answer.sent, "a try failed");

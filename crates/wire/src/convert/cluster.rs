@@ -72,6 +72,7 @@ impl record::Cluster {
             shares: shares_of(&self.shares).collect(),
             balance: balance_of(self.balance.as_ref()),
             traffic: traffic_of(self.traffic),
+            telemetry: self.telemetry.as_ref().map(|telemetry| Box::new(telemetry.into())),
         })
     }
 }

@@ -220,6 +220,9 @@ pub struct FetchSecretsRequest {
     /// Empty: the secrets for reaching a service outside of the platform.
     #[prost(string, tag = "2")]
     pub instance: ::prost::alloc::string::String,
+    /// The URL of the app's collector, to get the secret for that instead.
+    #[prost(string, tag = "3")]
+    pub collector: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FetchSecretsReply {
@@ -534,7 +537,7 @@ pub struct Ready {}
 /// Asks the edge what it does, above all its cache. The answer is a CacheAnswer.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AskCache {
-    #[prost(oneof = "ask_cache::What", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "ask_cache::What", tags = "1, 2, 3, 4, 5")]
     pub what: ::core::option::Option<ask_cache::What>,
 }
 /// Nested message and enum types in `AskCache`.
@@ -549,7 +552,21 @@ pub mod ask_cache {
         Request(super::RequestExplain),
         #[prost(message, tag = "4")]
         Protection(super::ProtectionStats),
+        #[prost(message, tag = "5")]
+        Recent(super::RecentRequests),
     }
+}
+/// Asks about the requests of the last minutes: for those with an id, or else for a summary.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecentRequests {
+    /// org/ or org/app/; empty: all requests, also those of no app.
+    #[prost(string, tag = "1")]
+    pub prefix: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
+    /// Limits a summary to requests that went to this region or ended at its edges; empty: all.
+    #[prost(string, tag = "3")]
+    pub region: ::prost::alloc::string::String,
 }
 /// Asks what an app's protections have refused.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1280,6 +1297,33 @@ pub mod node_plane_client {
                 .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "UseRepository"));
             self.inner.streaming(req, path, codec).await
         }
+        /// Tells control about the requests since the previous call. An idle node does not call.
+        pub async fn report_stats(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<
+                Message = super::super::super::stats::v1::Report,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<super::super::super::stats::v1::ReportReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/atoll.node.v1.NodePlane/ReportStats",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "ReportStats"));
+            self.inner.client_streaming(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1420,6 +1464,16 @@ pub mod node_plane_server {
             request: tonic::Request<tonic::Streaming<super::RepositoryRequest>>,
         ) -> std::result::Result<
             tonic::Response<Self::UseRepositoryStream>,
+            tonic::Status,
+        >;
+        /// Tells control about the requests since the previous call. An idle node does not call.
+        async fn report_stats(
+            &self,
+            request: tonic::Request<
+                tonic::Streaming<super::super::super::stats::v1::Report>,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<super::super::super::stats::v1::ReportReply>,
             tonic::Status,
         >;
     }
@@ -2171,6 +2225,54 @@ pub mod node_plane_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/atoll.node.v1.NodePlane/ReportStats" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportStatsSvc<T: NodePlane>(pub Arc<T>);
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::ClientStreamingService<
+                        super::super::super::stats::v1::Report,
+                    > for ReportStatsSvc<T> {
+                        type Response = super::super::super::stats::v1::ReportReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::super::super::stats::v1::Report>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodePlane>::report_stats(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportStatsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.client_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -533,6 +533,26 @@ pub struct Cluster {
     /// Ports of the edges that lead to it without HTTP.
     #[prost(message, repeated, tag = "14")]
     pub listeners: ::prost::alloc::vec::Vec<Listener>,
+    #[prost(message, optional, tag = "15")]
+    pub telemetry: ::core::option::Option<Telemetry>,
+}
+/// An app's own OpenTelemetry collector, as in the API.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Telemetry {
+    #[prost(string, tag = "1")]
+    pub endpoint: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub grpc: bool,
+    /// The name of the secret with header fields; empty: none.
+    #[prost(string, tag = "3")]
+    pub headers: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "4")]
+    pub signals: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// In hundredths of a percent.
+    #[prost(uint32, optional, tag = "5")]
+    pub sample: ::core::option::Option<u32>,
+    #[prost(uint64, optional, tag = "6")]
+    pub slow_ms: ::core::option::Option<u64>,
 }
 /// As in the API, where an absent value is 0 or "" here.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -758,6 +778,8 @@ pub struct RegionCluster {
     /// As in `Cluster`.
     #[prost(message, optional, tag = "9")]
     pub balance: ::core::option::Option<Balance>,
+    #[prost(message, optional, tag = "10")]
+    pub telemetry: ::core::option::Option<Telemetry>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AllowRule {

@@ -75,6 +75,20 @@ pub struct SidecarState {
     /// Present if the instance runs in a container: then it is reached, and listened to, only in the container's network.
     #[prost(message, optional, tag = "30")]
     pub container: ::core::option::Option<Container>,
+    /// The host takes `SidecarStatus.telemetry`. Older hosts refuse messages of that size.
+    #[prost(bool, tag = "31")]
+    pub takes_telemetry: bool,
+    /// Present if a collector wants the service's spans.
+    #[prost(message, optional, tag = "32")]
+    pub sampling: ::core::option::Option<Sampling>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Sampling {
+    /// In hundredths of a percent.
+    #[prost(uint32, tag = "1")]
+    pub share: u32,
+    #[prost(uint64, tag = "2")]
+    pub slow_ms: u64,
 }
 /// A field for requests on the way out.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -217,7 +231,7 @@ pub struct Denied {
     pub workload_id: ::prost::alloc::string::String,
 }
 /// Sent by the sidecar.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SidecarStatus {
     #[prost(string, tag = "1")]
     pub instance: ::prost::alloc::string::String,
@@ -275,6 +289,20 @@ pub struct SidecarStatus {
     /// Requests that are here now, those that wait included.
     #[prost(uint32, tag = "19")]
     pub present: u32,
+    #[prost(message, optional, tag = "20")]
+    pub telemetry: ::core::option::Option<SidecarTelemetry>,
+}
+/// What has come together since the previous status.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SidecarTelemetry {
+    /// The instance's calls.
+    #[prost(message, repeated, tag = "1")]
+    pub links: ::prost::alloc::vec::Vec<super::super::stats::v1::LinkStats>,
+    /// Each an encoded span of OTLP.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub spans: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(uint64, tag = "3")]
+    pub spans_dropped: u64,
 }
 /// How busy an instance says it is: what we read of xds.data.orca.v3.OrcaLoadReport, so the numbers of the fields are given.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]

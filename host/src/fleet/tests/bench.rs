@@ -154,6 +154,7 @@ impl Bench {
         let bundles = Bundles::open(&data_dir, 0, self.control.fetch(), &Metrics::new()).unwrap();
         let volumes = Arc::new(crate::volumes::Volumes::new(&data_dir));
         let ground = Arc::new(HostContext {
+            telemetry: atoll_telemetry::Telemetry::default(),
             config: self.config.clone(),
             containers: Containers::new(&self.config, &data_dir),
             sandboxes: Arc::new(Sandboxes::open(&self.config, &data_dir, Path::new("")).unwrap()),

@@ -1,7 +1,11 @@
 //! Access log: one line of JSON for each request. It has its own writer thread, so that a slow disk slows no request.
 
-use crate::metrics::ProxyMetrics;
-use serde::Serialize;
+mod entry;
+
+pub use entry::Field;
+pub(crate) use entry::{Entry, Notes};
+
+use atoll_proxy::ProxyMetrics;
 use std::io::{BufWriter, Write};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, TrySendError, sync_channel};
 use std::time::Duration;
@@ -13,59 +17,10 @@ const QUEUE_LINES_MAX: usize = 8192;
 /// this time are 400,000 a second.
 const REST: Duration = Duration::from_millis(20);
 
-/// What is known of one request at its end. Unknown facts are left out of the line.
-#[derive(Debug, Clone, Default, Serialize)]
-#[serde(rename_all = "snake_case")]
-#[allow(missing_docs, reason = "the fields are named as in the line, and docs/operations.md explains them")]
-pub struct AccessLogEntry {
-    pub time_ms: u64,
-    pub request_id: String,
-    pub client_ip: String,
-    pub protocol: &'static str,
-    pub method: String,
-    pub host: String,
-    pub path: String,
-    pub status: u16,
-    pub duration_us: u64,
-    pub request_bytes: u64,
-    pub response_bytes: u64,
-    pub edge: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub cluster: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub region: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub instance: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub revision: Option<String>,
-    pub cache: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reason: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub hop: Option<&'static str>,
-    pub tries: u32,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub head_us: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub gateway_us: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sidecar_us: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub app_us: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_agent: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub trace_id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user: Option<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub protection: Vec<String>,
-}
-
 /// Queues lines for the writer. Clones share the queue; the writer ends when the last one is dropped.
 #[derive(Debug, Clone)]
-pub struct AccessLog {
-    lines: SyncSender<AccessLogEntry>,
+pub(crate) struct AccessLog {
+    lines: SyncSender<Entry>,
     metrics: ProxyMetrics,
 }
 
@@ -74,23 +29,27 @@ impl AccessLog {
     ///
     /// # Errors
     /// When no thread can be started.
-    pub fn start(to: impl Write + Send + 'static, metrics: ProxyMetrics) -> std::io::Result<Self> {
+    pub(crate) fn start(
+        to: impl Write + Send + 'static,
+        fields: Vec<Field>,
+        metrics: ProxyMetrics,
+    ) -> std::io::Result<Self> {
         let (lines, receiver) = sync_channel(QUEUE_LINES_MAX);
         std::thread::Builder::new()
             .name("access-log".to_owned())
-            .spawn(move || write_lines(&receiver, to))?;
+            .spawn(move || write_lines(&receiver, &fields, to))?;
         Ok(Self { lines, metrics })
     }
 
     /// Queues a line. It is dropped, and counted, when the writer is too far behind.
-    pub fn write(&self, line: AccessLogEntry) {
+    pub(crate) fn write(&self, line: Entry) {
         if let Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) = self.lines.try_send(line) {
             self.metrics.access_log_dropped.inc();
         }
     }
 }
 
-fn write_lines(lines: &Receiver<AccessLogEntry>, to: impl Write) {
+fn write_lines(lines: &Receiver<Entry>, fields: &[Field], to: impl Write) {
     let mut to = BufWriter::with_capacity(64 * 1024, to);
     let mut failing = false;
     let mut unflushed = false;
@@ -106,10 +65,7 @@ fn write_lines(lines: &Receiver<AccessLogEntry>, to: impl Write) {
         let outcome = match next {
             Ok(line) => {
                 unflushed = true;
-                // serde_json escapes quotes and control characters, so a line stays a line.
-                serde_json::to_writer(&mut to, &line)
-                    .map_err(std::io::Error::from)
-                    .and_then(|()| to.write_all(b"\n"))
+                line.write_line(fields, &mut to)
             }
             Err(RecvTimeoutError::Timeout) if unflushed => {
                 unflushed = false;
@@ -139,6 +95,20 @@ mod tests {
     use super::*;
     use std::sync::mpsc;
 
+    fn entry(path: &str) -> Entry {
+        let (record, edge) = (crate::request_log::Record::sample("id", path, 200), "fra1".parse().unwrap());
+        Entry {
+            record,
+            notes: None,
+            edge,
+            cluster: None,
+            request_bytes: 0,
+            response_bytes: 0,
+            head_us: None,
+            behind_us: [None; 3],
+        }
+    }
+
     struct Sink(mpsc::Sender<Vec<u8>>);
     impl Write for Sink {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
@@ -153,8 +123,8 @@ mod tests {
     #[test]
     fn a_line_stays_a_line() {
         let (sender, written) = mpsc::channel();
-        let log = AccessLog::start(Sink(sender), ProxyMetrics::unregistered()).unwrap();
-        log.write(AccessLogEntry { path: "/\n\"\u{1b}[31m".to_owned(), ..AccessLogEntry::default() });
+        let log = AccessLog::start(Sink(sender), Field::ALL.to_vec(), ProxyMetrics::unregistered()).unwrap();
+        log.write(entry("/\n\"\u{1b}[31m"));
         drop(log);
         let bytes: Vec<u8> = written.iter().flatten().collect();
         let text = String::from_utf8(bytes).unwrap();
@@ -179,9 +149,9 @@ mod tests {
         }
         let (hold, held) = mpsc::channel();
         let metrics = ProxyMetrics::unregistered();
-        let log = AccessLog::start(Stuck(held), metrics.clone()).unwrap();
+        let log = AccessLog::start(Stuck(held), Field::ALL.to_vec(), metrics.clone()).unwrap();
         for _ in 0..3 * QUEUE_LINES_MAX {
-            log.write(AccessLogEntry::default());
+            log.write(entry("/"));
         }
         assert!(metrics.access_log_dropped.get() > 0);
         drop(hold);

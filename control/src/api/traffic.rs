@@ -1,0 +1,154 @@
+//! Where requests go at the moment: from edges to regions, and from service to service.
+
+use super::{Api, Problem, sites};
+use crate::caller::Caller;
+use crate::store::objects::App;
+use crate::traffic::Rate;
+use atoll_model::AppName;
+use atoll_process::clock::unix_ms;
+use atoll_stats::latency::round;
+use axum::extract::{Query, State};
+use axum::{Extension, Json};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Maximum edges of the graph in an answer: the busiest.
+const CALLS_MAX: usize = 1000;
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Options {
+    app: Option<String>,
+}
+
+/// The requests of the last ten seconds.
+#[derive(Debug, Serialize, utoipa::ToSchema)]
+pub(super) struct TrafficView {
+    at_ms: u64,
+    sites: Vec<MapSite>,
+    flows: Vec<Flow>,
+    /// The 1000 busiest pairs of caller and service that had requests in the last hour.
+    graph: Vec<GraphEdge>,
+}
+
+/// A site that serves requests.
+#[derive(Debug, Serialize, utoipa::ToSchema)]
+struct MapSite {
+    site: String,
+    region: String,
+    latitude: Option<f64>,
+    longitude: Option<f64>,
+    /// As in `/v1/sites`.
+    health: &'static str,
+    has_edge: bool,
+    has_gateway: bool,
+}
+
+/// Public requests from the edges of a site to a region.
+#[derive(Debug, Serialize, utoipa::ToSchema)]
+struct Flow {
+    site: String,
+    /// Null for those that the edges answered themselves.
+    region: Option<String>,
+    #[serde(flatten)]
+    rates: Rates,
+}
+
+/// Requests to a service, as its callers see them.
+#[derive(Debug, Serialize, utoipa::ToSchema)]
+struct GraphEdge {
+    /// `app/service`; null for public requests.
+    caller: Option<String>,
+    app: String,
+    service: String,
+    #[serde(flatten)]
+    rates: Rates,
+}
+
+#[derive(Debug, Serialize, utoipa::ToSchema)]
+struct Rates {
+    requests_per_s: f64,
+    /// Responses with a status of 500 or above.
+    failures_per_s: f64,
+    /// The median time to the response's head.
+    p50_ms: Option<f64>,
+    p99_ms: Option<f64>,
+}
+
+impl From<Rate> for Rates {
+    fn from(Rate { requests, failures, latency }: Rate) -> Self {
+        Self {
+            requests_per_s: round(requests),
+            failures_per_s: round(failures),
+            p50_ms: latency.percentile_ms(0.5),
+            p99_ms: latency.percentile_ms(0.99),
+        }
+    }
+}
+
+/// What the names of an app's clusters begin with; without an app, those of the caller's organization.
+pub(super) fn prefix_of(api: &Api, caller: &Caller, app: Option<&str>) -> Result<String, Problem> {
+    let Some(app) = app else { return Ok(format!("{}/", caller.org)) };
+    let name = app.parse::<AppName>().ok().map(|app| format!("{}/{app}", caller.org));
+    let known = name.filter(|name| api.store.get::<App>(name).is_some());
+    known
+        .map(|name| name + "/")
+        .ok_or_else(|| Problem::not_found(format!("there is no app `{}`", app.escape_debug())))
+}
+
+/// Where requests go at the moment, for a map and the service graph
+#[utoipa::path(get, path = "/v1/traffic",
+    params(("app" = Option<String>, Query, description = "only requests to this app, and its calls")),
+    responses((status = 200, body = TrafficView), (status = 404, body = Problem)))]
+pub(super) async fn show(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    Query(options): Query<Options>,
+) -> Result<Json<TrafficView>, Problem> {
+    let (org, prefix, at_ms) =
+        (format!("{}/", caller.org), prefix_of(&api, &caller, options.app.as_deref())?, unix_ms());
+    let (mut flows, mut graph) = (BTreeMap::<_, Rate>::new(), Vec::new());
+    for (cluster, from, link) in api.traffic.state().links(&org) {
+        let is_asked = link.is_shown(at_ms) && (cluster.starts_with(&prefix) || from.starts_with(&prefix));
+        let Some((app, service)) = cluster[org.len()..].split_once('/').filter(|_| is_asked) else {
+            continue;
+        };
+        let mut rate = Rate::default();
+        for (weight, sample) in link.live.weighted(at_ms) {
+            rate.add(weight, &sample.tally);
+            if from.is_empty() {
+                flows
+                    .entry((sample.site.clone(), sample.region.clone()))
+                    .or_default()
+                    .add(weight, &sample.tally);
+            }
+        }
+        graph.push(GraphEdge {
+            caller: from.strip_prefix(&org).map(str::to_owned),
+            app: app.to_owned(),
+            service: service.to_owned(),
+            rates: rate.into(),
+        });
+    }
+    if graph.len() > CALLS_MAX {
+        graph.sort_by(|a, b| b.rates.requests_per_s.total_cmp(&a.rates.requests_per_s));
+        graph.truncate(CALLS_MAX);
+    }
+    let flows = flows.into_iter().map(|((site, region), rate)| Flow {
+        site: site.to_string(),
+        region: Some(region).filter(|name| !name.is_empty()),
+        rates: rate.into(),
+    });
+    let sites = sites::all(&api)
+        .into_iter()
+        .filter(|site| site.roles.iter().any(|role| role != "control"))
+        .map(|site| MapSite {
+            has_edge: site.roles.contains("edge"),
+            has_gateway: site.roles.contains("gateway"),
+            site: site.site,
+            region: site.region,
+            latitude: site.latitude,
+            longitude: site.longitude,
+            health: site.health,
+        });
+    Ok(Json(TrafficView { at_ms, sites: sites.collect(), flows: flows.collect(), graph }))
+}

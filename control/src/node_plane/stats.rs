@@ -1,0 +1,51 @@
+//! Takes a node's request statistics, as far as it may speak for them.
+
+use super::placed::placed_on;
+use super::secrets::collector_of;
+use crate::store::Store;
+use crate::store::objects::{Node, Service};
+use crate::traffic::Traffic;
+use atoll_model::{ClusterName, RegionName, Role};
+use atoll_wire::stats::report::What;
+use atoll_wire::stats::{LinkStats, Report, ReportReply};
+use tonic::{Status, Streaming};
+
+pub(super) async fn take(
+    store: &Store,
+    traffic: &Traffic,
+    node: &Node,
+    mut reports: Streaming<Report>,
+) -> Result<ReportReply, Status> {
+    let mut rows = 0;
+    while let Some(Report { what, interval_ms }) = reports.message().await? {
+        match what {
+            Some(What::Link(mut link)) if may_report(store, node, &link) => {
+                link.routes
+                    .retain(|route| route.region.is_empty() || route.region.parse::<RegionName>().is_ok());
+                rows += (link.routes.len() + link.endpoints.len()) as u64;
+                traffic.add(&node.site, link, interval_ms);
+            }
+            Some(What::CollectorError(error)) => {
+                if let Ok(cluster) = error.cluster.parse()
+                    && collector_of(store, node, &cluster, &error.endpoint).is_some()
+                {
+                    traffic.note_collector(&cluster, error);
+                }
+            }
+            _ => {}
+        }
+        tokio::task::coop::consume_budget().await;
+    }
+    Ok(ReportReply { pause_ms: traffic.pause_ms(&node.name, rows) })
+}
+
+/// Edges report public requests, and hosts the calls of what is placed on them.
+fn may_report(store: &Store, node: &Node, link: &LinkStats) -> bool {
+    let Some(called) = store.get::<Service>(&link.cluster) else { return false };
+    if link.caller.is_empty() {
+        return node.roles.has(Role::Edge);
+    }
+    let is_here =
+        |caller: ClusterName| caller.org == called.cluster.org && !placed_on(store, node, &caller).is_empty();
+    link.caller.parse().is_ok_and(is_here)
+}

@@ -1,0 +1,115 @@
+//! The requests of one link in the last seconds and minutes.
+
+use atoll_model::SiteName;
+use atoll_stats::{Latency, Tally};
+use std::collections::{BTreeMap, VecDeque};
+
+/// The time over which rates are taken.
+const WINDOW_MS: u64 = 10_000;
+/// Nodes report at least once a minute, unless they have stalled.
+const INTERVAL_MS_MAX: u64 = 120_000;
+const SAMPLES_MAX: usize = 16_384;
+const MINUTE_MS: u64 = 60_000;
+const MINUTES_KEPT: u64 = 5;
+
+/// Requests in a second.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Rate {
+    pub requests: f64,
+    pub failures: f64,
+    pub latency: Latency,
+}
+
+impl Rate {
+    pub(crate) fn add(&mut self, weight: f64, tally: &Tally) {
+        self.requests += weight * tally.requests() as f64;
+        self.failures += weight * tally.failures() as f64;
+        self.latency.merge(&tally.latency);
+    }
+}
+
+/// What one node has reported about one region.
+#[derive(Debug)]
+pub(crate) struct Sample {
+    pub site: SiteName,
+    /// Empty if no region was asked.
+    pub region: String,
+    pub tally: Tally,
+    pub at_ms: u64,
+    pub interval_ms: u64,
+}
+
+impl Sample {
+    /// Spreads the requests over the time until the node's next report. Rates are then steady, however reports and
+    /// readers fall together.
+    fn weight(&self, now_ms: u64) -> f64 {
+        let overlap_ms = (self.at_ms + self.interval_ms)
+            .min(now_ms)
+            .saturating_sub(self.at_ms.max(now_ms.saturating_sub(WINDOW_MS)));
+        overlap_ms as f64 / self.interval_ms as f64 / (WINDOW_MS as f64 / 1e3)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Live {
+    samples: VecDeque<Sample>,
+    /// Requests and failures, by the minute since 1970.
+    minutes: BTreeMap<u64, (u64, u64)>,
+    /// When the link had requests last.
+    pub used_ms: u64,
+}
+
+impl Live {
+    pub(super) fn add(&mut self, sample: Sample) {
+        let (requests, failures) = self.minutes.entry(sample.at_ms / MINUTE_MS).or_default();
+        *requests = requests.saturating_add(sample.tally.requests());
+        *failures = failures.saturating_add(sample.tally.failures());
+        self.used_ms = sample.at_ms;
+        if self.samples.len() >= SAMPLES_MAX {
+            self.samples.pop_front();
+        }
+        self.samples
+            .push_back(Sample { interval_ms: sample.interval_ms.clamp(1, INTERVAL_MS_MAX), ..sample });
+    }
+
+    /// The samples of the last seconds, each with the weight that makes a rate of it.
+    pub(crate) fn weighted(&self, now_ms: u64) -> impl Iterator<Item = (f64, &Sample)> {
+        self.samples
+            .iter()
+            .map(move |sample| (sample.weight(now_ms), sample))
+            .filter(|(weight, _)| *weight > 0.0)
+    }
+
+    pub(super) fn minutes(&self, now_ms: u64) -> impl Iterator<Item = (u64, u64)> {
+        self.minutes.range((now_ms / MINUTE_MS + 1).saturating_sub(MINUTES_KEPT)..).map(|(_, counts)| *counts)
+    }
+
+    pub(super) fn expire(&mut self, now_ms: u64) {
+        self.samples.retain(|sample| now_ms.abs_diff(sample.at_ms) < sample.interval_ms + WINDOW_MS);
+        self.samples.shrink_to(2 * self.samples.len());
+        self.minutes.retain(|minute, _| minute.abs_diff(now_ms / MINUTE_MS) < MINUTES_KEPT);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_steady_load_has_a_steady_rate_at_any_interval() {
+        for interval_ms in [2_000, 3_700, 60_000] {
+            let (mut live, site) = (Live::default(), "fra1".parse::<SiteName>().unwrap());
+            for at_ms in (0..200_000).step_by(100) {
+                if at_ms % interval_ms == 0 {
+                    let tally = Tally { classes: [0, interval_ms / 10, 0, 0, 0], ..Tally::default() };
+                    live.add(Sample { site: site.clone(), region: String::new(), tally, at_ms, interval_ms });
+                }
+                live.expire(at_ms);
+                let mut rate = Rate::default();
+                live.weighted(at_ms).for_each(|(weight, sample)| rate.add(weight, &sample.tally));
+                assert!(at_ms < WINDOW_MS || (rate.requests - 100.0).abs() < 1e-6, "{rate:?} at {at_ms}");
+            }
+            assert_eq!((live.weighted(300_000).count(), live.minutes(600_000).count()), (0, 0));
+        }
+    }
+}

@@ -1,0 +1,92 @@
+use super::*;
+use proptest::prelude::*;
+
+/// A response after the given times at edge, tunnel, gateway, sidecar and instance, ms.
+fn answered(ms: [u64; 5]) -> Measured {
+    let from = |place: usize| ms[place..].iter().sum::<u64>() * 1000;
+    Measured {
+        head_us: from(0),
+        attempt_us: Some(from(1)),
+        behind_us: [2, 3, 4].map(|place| Some(from(place))),
+        ..Measured::default()
+    }
+}
+
+fn outcome(status: u16, measured: Measured) -> Outcome {
+    Outcome {
+        status,
+        reason: None,
+        is_from_route: false,
+        times: measured.into(),
+        slow: Duration::from_secs(1),
+    }
+}
+
+#[test]
+fn the_slow_place_is_named() {
+    for (index, place) in Place::ALL[1..].iter().enumerate() {
+        let mut ms = [10; 5];
+        ms[index] = 2000;
+        assert_eq!(outcome(200, answered(ms)).verdict().hop, Some(*place));
+    }
+    assert_eq!(outcome(404, answered([10; 5])).verdict().hop, None);
+}
+
+#[test]
+fn waiting_for_the_client_is_not_held_against_a_hop() {
+    for measured in [
+        Measured { upload_us: 1_900_000, ..answered([1, 1, 1, 1, 2000]) },
+        Measured { upload_us: 1_900_000, ..answered([2000, 1, 1, 1, 1]) },
+        Measured { download_us: 1_900_000, ..answered([1; 5]) },
+    ] {
+        assert_eq!(outcome(200, measured).slow_at(), Some(Place::Client));
+    }
+}
+
+#[test]
+fn a_failed_attempt_takes_its_time_where_it_failed() {
+    let retried = Measured { lost: Some((Place::Tunnel, 3_000_000)), ..answered([3001, 80, 1, 1, 5]) };
+    assert_eq!(
+        outcome(200, retried).verdict().summary,
+        "The request took 3088 ms, 3080 of them in the tunnel to the region."
+    );
+}
+
+#[test]
+fn a_client_that_gives_up_on_a_slow_app_is_not_to_blame() {
+    let gone = |head_us| Outcome {
+        reason: Some((Place::Client, Reason::ClientGone)),
+        ..outcome(499, Measured { head_us, lost: Some((Place::Instance, head_us)), ..Measured::default() })
+    };
+    assert_eq!(
+        [gone(5_000_000).verdict().hop, gone(5_000).verdict().hop],
+        [Some(Place::Instance), Some(Place::Client)]
+    );
+}
+
+#[test]
+fn failures_outweigh_slowness_unless_they_are_rare() {
+    let blamed = |failures, slow| {
+        let hops = [
+            (Place::Gateway, HopSummary { failures, ..HopSummary::default() }),
+            (Place::Client, HopSummary { slow, ..HopSummary::default() }),
+        ];
+        Summary { requests: 1000, hops: hops.into(), examples: Vec::new() }.verdict().hop
+    };
+    assert_eq!(
+        [blamed(10, 500), blamed(9, 500), blamed(9, 9)],
+        [Some(Place::Gateway), Some(Place::Client), None]
+    );
+}
+
+proptest! {
+    #[test]
+    fn the_times_add_up_whatever_the_hops_say(
+        head_us in 0_u64..1 << 31, download_us in 0_u64..1 << 31, upload_us: u32, lost: Option<(usize, u32)>, said: [Option<u32>; 4],
+    ) {
+        let [attempt_us, behind_us @ ..] = said.map(|us| us.map(u64::from));
+        let lost = lost.map(|(place, us)| (Place::ALL[place % 6], us.into()));
+        let times = Times::from(Measured { head_us, upload_us: upload_us.into(), download_us, lost, attempt_us, behind_us });
+        prop_assert_eq!(times.total(), Duration::from_micros(head_us + download_us));
+    }
+}

@@ -1,0 +1,109 @@
+//! Gathers the counts of an edge's workers and of a host's sidecars.
+
+use crate::lock;
+use crate::report::Pending;
+use crate::series::Series;
+use atoll_process::Metrics;
+use atoll_process::clock::unix_ms;
+use atoll_stats::{Counted, Table};
+use atoll_wire::stats::LinkStats;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::metrics::counter::Counter;
+use std::sync::{Arc, Mutex};
+
+/// The size of a worker's table: about 8 MiB if it is full.
+const TABLE_SIZE_MAX: usize = 32_768;
+
+/// A node's request statistics. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub struct Stats(Arc<Inner>);
+
+#[derive(Debug, Default)]
+struct Inner {
+    tables: Mutex<Vec<Arc<Mutex<Table>>>>,
+    series: Mutex<Series>,
+    series_max: usize,
+    pending: Mutex<Pending>,
+    overflow: Counter,
+    dropped: Counter,
+}
+
+/// One worker's table. Only the collection, every other second, competes for its lock.
+#[derive(Debug)]
+pub struct Recorder {
+    table: Arc<Mutex<Table>>,
+    dropped: Counter,
+}
+
+impl Recorder {
+    /// Counts a request in the table, or as dropped.
+    #[inline]
+    pub fn count(&self, request: &Counted<'_>) {
+        if !lock(&self.table).count(request) {
+            self.dropped.inc();
+        }
+    }
+}
+
+impl Stats {
+    /// Shows at most `series_max` label sets among the node's metrics.
+    #[must_use]
+    pub fn register(metrics: &Metrics, series_max: usize) -> Self {
+        let stats = Self(Arc::new(Inner {
+            series_max,
+            overflow: metrics.counter(
+                "atoll_app_series_overflow",
+                "Requests counted as app _other, beyond telemetry.app_series_max",
+            ),
+            dropped: metrics
+                .counter("atoll_node_stats_dropped", "Requests that are missing in control's statistics"),
+            ..Inner::default()
+        }));
+        metrics.register_collector(stats.clone());
+        stats
+    }
+
+    /// Makes a table for a worker.
+    #[must_use]
+    pub fn recorder(&self) -> Recorder {
+        let table = Arc::new(Mutex::new(Table::new(TABLE_SIZE_MAX)));
+        lock(&self.0.tables).push(Arc::clone(&table));
+        Recorder { table, dropped: self.0.dropped.clone() }
+    }
+
+    /// Adds what another table has counted.
+    pub fn add(&self, link: LinkStats) {
+        self.0.overflow.inc_by(lock(&self.0.series).add(&link, self.0.series_max, unix_ms()));
+        self.lost(lock(&self.0.pending).add(link));
+    }
+
+    pub(crate) fn lost(&self, requests: u64) {
+        self.0.dropped.inc_by(requests);
+    }
+
+    /// Empties the workers' tables.
+    pub(crate) fn collect(&self) {
+        let now_ms = unix_ms();
+        for table in lock(&self.0.tables).iter() {
+            let links = lock(table).take(now_ms);
+            links.into_iter().for_each(|link| self.add(link));
+        }
+        lock(&self.0.series).expire(now_ms);
+    }
+
+    pub(crate) fn take_pending(&self) -> Pending {
+        std::mem::take(&mut lock(&self.0.pending))
+    }
+
+    pub(crate) fn series(&self) -> Series {
+        self.collect();
+        lock(&self.0.series).clone()
+    }
+}
+
+impl Collector for Stats {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
+        self.series().encode(encoder)
+    }
+}
