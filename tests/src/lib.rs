@@ -70,31 +70,33 @@ drain = "1s"
 /// The interpreter of an environment with clients and servers of HTTP/2, HTTP/3 and WebSockets. `None`, with the reason
 /// in the output, if it can't be installed.
 #[must_use]
-#[allow(clippy::print_stdout, reason = "the test's output says why it was skipped")]
 pub fn python_with_clients() -> Option<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/clients");
-    let installed = Command::new(client_script("install.sh")).arg(&folder).output().ok()?;
-    if !installed.status.success() {
-        println!("skipped: the clients can't be installed: {}", String::from_utf8_lossy(&installed.stderr));
-        return None;
-    }
-    Some(folder.canonicalize().ok()?.join("bin/python"))
+    Some(install("clients", "clients")?.join("bin/python"))
+}
+
+/// The same with grpcio and the messages of OTLP.
+#[must_use]
+pub fn python_with_grpc() -> Option<PathBuf> {
+    Some(install("grpc", "grpcio")?.join("bin/python"))
 }
 
 /// The folder of the Node packages in `tests/clients/node`. `None` if Node is missing or they can't be installed.
-#[allow(clippy::print_stdout, reason = "the test's output says why it was skipped")]
 #[must_use]
 pub fn node_with_packages() -> Option<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/clients-node");
-    let installed = Command::new(client_script("node/install.sh")).arg(&folder).output().ok()?;
+    Some(install("clients/node", "clients-node")?.join("node_modules"))
+}
+
+/// Runs the `install.sh` of a folder of `tests`, for a folder of `target`.
+#[allow(clippy::print_stdout, reason = "the test's output says why it was skipped")]
+fn install(from: &str, into: &str) -> Option<PathBuf> {
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let folder = tests.join("../target").join(into);
+    let installed = Command::new(tests.join(from).join("install.sh")).arg(&folder).output().ok()?;
     if !installed.status.success() {
-        println!(
-            "skipped: Node's packages can't be installed: {}",
-            String::from_utf8_lossy(&installed.stderr)
-        );
+        println!("skipped: tests/{from} can't be installed: {}", String::from_utf8_lossy(&installed.stderr));
         return None;
     }
-    Some(folder.canonicalize().ok()?.join("node_modules"))
+    folder.canonicalize().ok()
 }
 
 /// A file of `tests/clients`.

@@ -1,14 +1,14 @@
 //! gRPC of all four kinds, by a client and a server that nobody here wrote, in the region and beyond.
 
 use atoll_testkit::{Options, Platform, probe_words, wait_until, write_probe};
+use atoll_tests::python_with_grpc;
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::time::Duration;
 
 #[test]
 fn grpc_of_all_four_kinds_passes() {
-    let Some(python) = grpcio() else { return };
+    let Some(python) = python_with_grpc() else { return };
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     deploy(&platform, &python, "");
     for variable in ["NEAR_URL", "FAR_URL"] {
@@ -26,18 +26,6 @@ fn grpc_of_all_four_kinds_passes() {
             run(&platform, &python, variable) == "all four; else: PERMISSION_DENIED"
         });
     }
-}
-
-/// The interpreter of an environment that has grpcio.
-fn grpcio() -> Option<PathBuf> {
-    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("grpc");
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/grpcio");
-    let installed = Command::new(scripts.join("install.sh")).arg(&folder).output().unwrap();
-    if !installed.status.success() {
-        println!("skipped: grpcio can't be installed: {}", String::from_utf8_lossy(&installed.stderr));
-        return None;
-    }
-    Some(folder.canonicalize().unwrap().join("bin/python"))
 }
 
 fn deploy(platform: &Platform, python: &Path, rules: &str) {

@@ -57,6 +57,7 @@ mod second_machine;
 mod secrets;
 mod staging;
 mod tcp_service;
+mod telemetry;
 mod tenants;
 mod terminal;
 mod volumes;
