@@ -1,5 +1,6 @@
 //! Decides which collectors get an item, and queues it for them.
 
+use crate::app_lanes::AppLanes;
 use crate::client::{Access, Client, Headers};
 use crate::config::Config;
 use crate::lane::{Counters, Lane, Owner};
@@ -8,20 +9,17 @@ use atoll_process::Metrics;
 use atoll_proxy::trace::{HopSpan, Span, SpanKind, TraceContext};
 use atoll_proxy::{Destination, Exchange, headers};
 use atoll_routing::guard::Guard;
-use atoll_stats::{Sampling, has_room, org_of};
+use atoll_stats::Sampling;
 use atoll_wire::Message;
 use atoll_wire::otlp::{self, KeyValue};
 use atoll_wire::stats::CollectorError;
 use bytes::Bytes;
-use std::collections::HashMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tonic::transport::Channel;
 
-/// Maximum lanes to apps' collectors: one for each app and signal in use. Each has a connection.
-const APP_LANES_MAX: usize = 1024;
-/// What may wait in one of them.
+/// What may wait for an app's collector, for each signal.
 const APP_QUEUE_BYTES_MAX: usize = 2 << 20;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
@@ -65,34 +63,10 @@ struct Inner {
     node: NodeFacts,
     /// By the number of the signal.
     platform: [Option<Arc<Lane>>; Signal::ALL.len()],
-    apps: RwLock<AppLanes>,
+    apps: AppLanes,
     counters: Counters,
     /// `None` in the default, which reaches no collector.
     access: Option<(Arc<Access>, Handle)>,
-}
-
-#[derive(Debug, Default)]
-struct AppLanes {
-    by_org: HashMap<Box<str>, Vec<AppLane>>,
-    count: usize,
-}
-
-#[derive(Debug)]
-struct AppLane {
-    /// The service that has used it first. Control is asked about this one.
-    cluster: String,
-    spec: TelemetrySpec,
-    lane: Arc<Lane>,
-}
-
-impl AppLanes {
-    fn find(&self, signal: Signal, cluster: &str, spec: &TelemetrySpec) -> Option<&Arc<Lane>> {
-        let app = &cluster[..=cluster.rfind('/')?];
-        let is_it = |known: &&AppLane| {
-            known.lane.signal == signal && known.cluster.starts_with(app) && known.spec == *spec
-        };
-        self.by_org.get(org_of(cluster))?.iter().find(is_it).map(|known| &known.lane)
-    }
 }
 
 impl Exporter {
@@ -119,7 +93,7 @@ impl Exporter {
             config,
             node,
             platform,
-            apps: RwLock::default(),
+            apps: AppLanes::default(),
             counters,
             access: Some((access, runtime)),
         })))
@@ -241,56 +215,26 @@ impl Exporter {
     }
 
     fn app_lane(&self, signal: Signal, cluster: &str, spec: &TelemetrySpec) -> Option<Arc<Lane>> {
-        if let Some(lane) =
-            self.0.apps.read().unwrap_or_else(PoisonError::into_inner).find(signal, cluster, spec)
-        {
-            return Some(Arc::clone(lane));
-        }
         let (access, runtime) = self.0.access.as_ref()?;
-        let mut apps = self.0.apps.write().unwrap_or_else(PoisonError::into_inner);
-        if let Some(lane) = apps.find(signal, cluster, spec) {
-            return Some(Arc::clone(lane));
-        }
-        if !has_room(apps.count, apps.by_org.get(org_of(cluster)).map_or(0, Vec::len), APP_LANES_MAX) {
-            return None;
-        }
-        let headers = match spec.headers {
-            Some(_) => Headers::Secret { cluster: cluster.to_owned(), endpoint: spec.endpoint.clone() },
-            None => Headers::None,
-        };
-        let client = Client::new(access, Owner::App, (&spec.endpoint, spec.protocol), signal, headers);
-        let lane = Lane::start(runtime, client, APP_QUEUE_BYTES_MAX, &self.0.counters);
-        let known = AppLane { cluster: cluster.to_owned(), spec: spec.clone(), lane: Arc::clone(&lane) };
-        apps.by_org.entry(org_of(cluster).into()).or_default().push(known);
-        apps.count += 1;
-        Some(lane)
+        self.0.apps.find_or_start(signal, cluster, spec, || {
+            let headers = match spec.headers {
+                Some(_) => Headers::Secret { cluster: cluster.to_owned(), endpoint: spec.endpoint.clone() },
+                None => Headers::None,
+            };
+            let client = Client::new(access, Owner::App, (&spec.endpoint, spec.protocol), signal, headers);
+            Lane::start(runtime, client, APP_QUEUE_BYTES_MAX, &self.0.counters)
+        })
     }
 
-    /// Closes the lanes of apps that have been idle, and returns the errors of the others since the last call.
+    /// See [`AppLanes::sweep`].
     pub(crate) fn sweep(&self) -> Vec<CollectorError> {
-        let mut apps = self.0.apps.write().unwrap_or_else(PoisonError::into_inner);
-        apps.by_org.retain(|_, lanes| {
-            lanes.retain(|known| !known.lane.close_if_idle());
-            !lanes.is_empty()
-        });
-        apps.count = apps.by_org.values().map(Vec::len).sum();
-        let error = |known: &AppLane| {
-            Some(CollectorError {
-                error: known.lane.take_error()?,
-                cluster: known.cluster.clone(),
-                endpoint: known.spec.endpoint.clone(),
-            })
-        };
-        apps.by_org.values().flatten().filter_map(error).collect()
+        self.0.apps.sweep()
     }
 
     /// Sends what is queued, without waiting for collectors that fail.
     pub(crate) async fn flush(&self, within: Duration) {
-        let mut lanes: Vec<_> = self.0.platform.iter().flatten().cloned().collect();
-        {
-            let apps = self.0.apps.read().unwrap_or_else(PoisonError::into_inner);
-            lanes.extend(apps.by_org.values().flatten().map(|known| Arc::clone(&known.lane)));
-        }
+        let mut lanes = self.0.apps.all();
+        lanes.extend(self.0.platform.iter().flatten().cloned());
         wait_while(within, || lanes.iter().filter(|lane| lane.hurry()).count() > 0).await;
     }
 }

@@ -3,6 +3,7 @@
 //! Roles only append to bounded queues and tables. Nothing here makes a request wait, and what does not fit is counted.
 //! Sidecars don't use this crate: their host passes their spans and counts on.
 
+mod app_lanes;
 mod client;
 mod config;
 mod exporter;
