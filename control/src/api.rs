@@ -15,6 +15,7 @@ mod ca;
 mod cache;
 mod changes;
 mod ci;
+mod dashboard;
 mod deploys;
 mod dns;
 mod domains;
@@ -165,6 +166,7 @@ impl Api {
     /// Builds the router, with JSON problems for unknown paths and methods.
     pub(crate) fn router(&self) -> Router {
         routes::router(self)
+            .merge(dashboard::router())
             .fallback(|| async { Problem::not_found("there is nothing at this path; see /v1/openapi.json") })
             .method_not_allowed_fallback(|| async { Problem::method_not_allowed() })
             .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))

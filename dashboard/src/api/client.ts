@@ -1,0 +1,84 @@
+// Requests to the API, through the proxy of `atoll dashboard`.
+
+import { printable } from "../text/printable";
+
+/** Unlike a cookie, local storage belongs to one port. */
+export const SESSION_KEY = "atoll.session";
+const TIMEOUT_MS = 35_000;
+
+export class ApiError extends Error {
+  constructor(
+    message: string,
+    readonly status = 0,
+    readonly code = "",
+  ) {
+    super(message);
+  }
+
+  static from(error: unknown): ApiError {
+    return error instanceof ApiError ? error : new ApiError("The connection was lost.");
+  }
+
+  /** Whether the CLI or control is away, which concerns the whole page. */
+  get isOutage(): boolean {
+    return this.code === "cli-unreachable" || this.code === "control-unreachable";
+  }
+}
+
+export type Query = Record<string, string | number | boolean | string[] | null | undefined>;
+
+/** Appends the parameters that have a value. */
+export function withQuery(path: string, query: Query): string {
+  const pairs = Object.entries(query).flatMap(([name, values]) =>
+    [values ?? ""]
+      .flat()
+      .filter((value) => value !== "")
+      .map((value) => [name, String(value)]),
+  );
+  return pairs.length ? `${path}?${new URLSearchParams(pairs)}` : path;
+}
+
+/** Every string from the API passes here, so no view has to think of control characters. */
+export function parse<T>(json: string): T {
+  return JSON.parse(json, (_key, value) => (typeof value === "string" ? printable(value) : value));
+}
+
+/** Rejects with an `ApiError` unless the response is a success. */
+export async function send(path: string, init: RequestInit = {}): Promise<Response> {
+  const headers = { authorization: `Bearer ${localStorage.getItem(SESSION_KEY)}`, ...init.headers };
+  const signal = init.signal ?? AbortSignal.timeout(TIMEOUT_MS);
+  // Without `no-store`, Chromium makes tabs that ask for the same URL wait for each other.
+  const response = await fetch(path, { ...init, headers, signal, credentials: "omit", cache: "no-store" }).catch(() => {
+    throw new ApiError("`atoll dashboard` does not respond. If it has ended, run it again.", 0, "cli-unreachable");
+  });
+  if (response.ok) return response;
+  const problem = await response
+    .text()
+    .then(parse<{ detail: string; code: string }>)
+    .catch(() => undefined);
+  throw new ApiError(
+    problem?.detail ?? `The API responded with status ${response.status}.`,
+    response.status,
+    problem?.code,
+  );
+}
+
+/** Reads an object, or all pages of a list. */
+export async function get<T>(path: string, cancel?: AbortSignal): Promise<T> {
+  const response = await send(path, { signal: cancel && AbortSignal.any([cancel, AbortSignal.timeout(TIMEOUT_MS)]) });
+  const body = parse<T>(await response.text());
+  const next = /^<(\/v1\/[^>]*)>; rel="next"/.exec(response.headers.get("link") ?? "")?.[1];
+  return next && next !== path && Array.isArray(body) ? (body.concat(await get(next, cancel)) as T) : body;
+}
+
+export async function post<T>(path: string, body: object | undefined, idempotencyKey: string): Promise<T> {
+  const headers = { "content-type": "application/json", "idempotency-key": idempotencyKey };
+  return parse(await (await send(path, { method: "POST", headers, body: JSON.stringify(body) })).text());
+}
+
+/** A plain link would not carry the session key. */
+export async function download(path: string, name: string): Promise<void> {
+  const href = URL.createObjectURL(await (await send(path)).blob());
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), TIMEOUT_MS);
+}

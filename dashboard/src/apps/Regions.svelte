@@ -1,0 +1,33 @@
+<script lang="ts">
+  import type { Service, Top } from "../api/types";
+  import { count, memory, percent } from "../text/format";
+  import RateCells, { RATE_COLUMNS } from "../traffic/RateCells.svelte";
+  import Card from "../ui/Card.svelte";
+  import Table, { numeric } from "../ui/Table.svelte";
+
+  let { services, top }: { services: Service[]; top?: Top } = $props();
+
+  const columns = ["Service", "Region", "Healthy", ...RATE_COLUMNS, ...numeric("In flight", "CPU", "Memory")];
+  const rows = $derived(
+    services.flatMap(({ service, regions }) =>
+      Object.entries(regions).map(([region, counts]) => ({ service, region, ...counts })),
+    ),
+  );
+</script>
+
+<Card title="Regions" hint="Requests through each region's gateways. Direct calls between services are in the graph.">
+  <Table label="Regions" {columns} {rows} empty="No service runs in any region.">
+    {#snippet cells({ service, region, healthy, wanted })}
+      {const now = $derived(top?.services.find((row) => row.service === service && row.region === region))}
+      <td><strong>{service}</strong></td>
+      <td>{region}</td>
+      <td class={healthy < wanted ? "warn" : "good"}>
+        {healthy} of {wanted}
+      </td>
+      <RateCells rates={now} />
+      <td class="number">{count(now?.in_flight)}</td>
+      <td class="number">{percent(now?.cpu)}</td>
+      <td class="number">{memory(now?.memory_bytes)}</td>
+    {/snippet}
+  </Table>
+</Card>

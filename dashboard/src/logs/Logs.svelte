@@ -1,0 +1,27 @@
+<script lang="ts">
+  import { regionsOf, servicesOf, type TabProps } from "../apps/status";
+  import { route } from "../shell/route.svelte";
+  import { shortId } from "../text/format";
+  import Filter from "../ui/Filter.svelte";
+  import Tail from "./Tail.svelte";
+
+  let { app, status }: TabProps = $props();
+
+  const { service, region, instance, grep } = $derived(route.query);
+  const query = $derived({ app, service, region, instance, grep });
+  let typed = $derived(grep ?? "");
+
+  function onsubmit(event: Event) {
+    event.preventDefault();
+    route.set({ grep: typed });
+  }
+</script>
+
+<form class="fields" {onsubmit}>
+  <Filter label="Service" name="service" options={servicesOf(status)} />
+  <Filter label="Region" name="region" options={regionsOf(status)} />
+  <Filter label="Instance" name="instance" options={status.instances.map(({ id }) => id)} format={shortId} />
+  <label class="grow">Lines that contain<input type="search" bind:value={typed} /></label>
+  <button>Search</button>
+</form>
+{#key JSON.stringify(query)}<Tail {query} />{/key}

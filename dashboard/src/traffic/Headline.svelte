@@ -1,0 +1,36 @@
+<!-- @component Public requests as the edges see them, with their course since the page was opened. -->
+<script lang="ts">
+  import { untrack } from "svelte";
+  import type { Rates, Traffic } from "../api/types";
+  import { duration, percent, rate } from "../text/format";
+  import Stats from "../ui/Stats.svelte";
+  import { combine, errorShare } from "./rates";
+
+  const HISTORY_MS = 300_000;
+  const GAP_MS_MAX = 15_000;
+
+  let { traffic }: { traffic: Traffic } = $props();
+
+  const now = $derived({ at_ms: traffic.at_ms, ...combine(traffic.flows) });
+  let history = $state.raw<(typeof now)[]>([]);
+
+  $effect(() => {
+    const before = untrack(() => history);
+    // A line across the time that the tab was hidden would be made up.
+    const unbroken = now.at_ms - (before.at(-1)?.at_ms ?? 0) < GAP_MS_MAX;
+    history = [...before.filter(({ at_ms }) => unbroken && at_ms > now.at_ms - HISTORY_MS), now];
+  });
+
+  function stat(label: string, pick: (rates: Rates) => number | null, format: typeof rate) {
+    return { label, value: format(pick(now)), history: history.map((rates) => pick(rates) ?? 0) };
+  }
+</script>
+
+<Stats
+  stats={[
+    stat("Requests", (rates) => rates.requests_per_s, rate),
+    { ...stat("Errors", errorShare, percent), tone: now.failures_per_s ? "bad" : undefined },
+    stat("p50, slowest flow", (rates) => rates.p50_ms, duration),
+    stat("p99, slowest flow", (rates) => rates.p99_ms, duration),
+  ]}
+/>
