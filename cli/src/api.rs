@@ -4,6 +4,7 @@
 mod events;
 mod job;
 mod problem;
+mod relay;
 mod stream;
 mod transport;
 mod upload;

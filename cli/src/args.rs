@@ -3,6 +3,7 @@
 mod access;
 mod apps;
 mod ca;
+mod dashboard;
 mod examples;
 mod instances;
 mod observe;
@@ -13,6 +14,7 @@ mod protection;
 pub(crate) use access::*;
 pub(crate) use apps::*;
 pub(crate) use ca::*;
+pub(crate) use dashboard::*;
 pub(crate) use instances::*;
 pub(crate) use observe::*;
 pub(crate) use operate::*;
@@ -108,6 +110,9 @@ pub(crate) enum Command {
     /// Open an app in the browser
     #[command(after_help = examples::OPEN)]
     Open(OpenArgs),
+    /// Open the dashboard in the browser: a live map, apps, logs and deploys
+    #[command(after_help = examples::DASHBOARD)]
+    Dashboard(DashboardArgs),
     /// Roll back to an earlier revision
     #[command(after_help = examples::ROLLBACK)]
     Rollback(RollbackArgs),

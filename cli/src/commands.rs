@@ -10,6 +10,7 @@ mod ci;
 mod completions;
 mod context;
 mod control;
+mod dashboard;
 mod delete;
 mod deploy;
 mod dns;
@@ -112,6 +113,7 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Init(args) => block_on(init::run(args, global)).map(done),
         Command::Import(args) => block_on(import::run(args, global)).map(done),
         Command::Open(args) => block_on(open::run(args, global)).map(done),
+        Command::Dashboard(args) => block_on(dashboard::run(args, global)).map(done),
         Command::Rollback(args) => block_on(deploy::rollback(args, global)).map(done),
         Command::Status(args) => block_on(status::run(args, global)).map(done),
         Command::Apps(_) => block_on(lists::run(&lists::APPS, None, global)).map(done),

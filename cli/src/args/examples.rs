@@ -130,6 +130,15 @@ Examples:
 
 The URL is printed too. Without a desktop, it is only printed.";
 
+pub(super) const DASHBOARD: &str = "\
+Examples:
+  atoll dashboard
+  atoll dashboard shop                     begin at this app
+  atoll dashboard --no-open --port 7000    on a server, for ssh -L 7000:127.0.0.1:7000
+
+The page works as long as this command runs, with the rights of the context's token. The token itself
+never reaches the browser.";
+
 pub(super) const ROLLBACK: &str = "\
 Examples:
   atoll rollback                roll back the app in ./atoll.toml

@@ -19,6 +19,12 @@ pub(super) async fn run(args: OpenArgs, global: &Global) -> Outcome {
         Format::Json => out::json(&json!({ "url": url })),
         Format::Table => out::data(&out::harmless(url)),
     }
+    in_browser(url);
+    Ok(())
+}
+
+/// Opens a URL, if this machine has a browser.
+pub(super) fn in_browser(url: &str) {
     let set = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
     let on_desktop = set("DISPLAY").or_else(|| set("WAYLAND_DISPLAY")).is_some();
     if let Some(browser) = browser(set("BROWSER"), on_desktop)
@@ -26,7 +32,6 @@ pub(super) async fn run(args: OpenArgs, global: &Global) -> Outcome {
     {
         out::note(&format!("cannot start `{}` ({error}); open the URL yourself", out::harmless(&browser)));
     }
-    Ok(())
 }
 
 /// Returns the program that opens URLs; `None` if there is no desktop.

@@ -99,7 +99,7 @@ impl Platform {
                     self.save()?;
                     out::data("ready");
                     if settings.context {
-                        out::note("run `atoll deploy` or `atoll status` in another terminal; press Ctrl-C here to stop everything");
+                        out::note("run `atoll deploy`, `atoll status` or `atoll dashboard` in another terminal; press Ctrl-C here to stop everything");
                     }
                 }
                 () = wanted(&mut others_wanted), if others_wanted.is_some() => {
