@@ -24,6 +24,7 @@ mod client_certificates;
 mod clients;
 mod control_backup;
 mod control_failover;
+mod dashboard;
 mod datagrams;
 mod deploying;
 mod dns;
