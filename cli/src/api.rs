@@ -1,6 +1,7 @@
 //! The client of the platform's API: HTTP/1.1, one connection per request. Uses TLS with a pinned
 //! CA unless control is on loopback.
 
+pub(crate) mod doctor;
 mod events;
 mod job;
 mod problem;

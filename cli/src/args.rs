@@ -4,6 +4,7 @@ mod access;
 mod apps;
 mod ca;
 mod dashboard;
+mod doctor;
 mod examples;
 mod instances;
 mod observe;
@@ -15,6 +16,7 @@ pub(crate) use access::*;
 pub(crate) use apps::*;
 pub(crate) use ca::*;
 pub(crate) use dashboard::*;
+pub(crate) use doctor::*;
 pub(crate) use instances::*;
 pub(crate) use observe::*;
 pub(crate) use operate::*;
@@ -174,6 +176,12 @@ pub(crate) enum Command {
     /// See and steer how changes reach the nodes
     #[command(after_help = examples::GOSSIP)]
     Gossip(GossipArgs),
+    /// Check this machine, the way to the platform, and the platform; say what to do
+    #[command(after_help = examples::DOCTOR)]
+    Doctor(DoctorArgs),
+    /// List the problems that need an operator, or test their delivery
+    #[command(after_help = examples::ALERTS)]
+    Alerts(AlertsArgs),
     /// Inspect and purge cached responses
     #[command(subcommand, after_help = examples::CACHE)]
     Cache(CacheCommand),

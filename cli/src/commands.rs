@@ -2,6 +2,7 @@
 
 mod access;
 mod addresses;
+mod alerts;
 mod backups;
 mod build;
 mod ca;
@@ -14,6 +15,7 @@ mod dashboard;
 mod delete;
 mod deploy;
 mod dns;
+mod doctor;
 mod domains;
 mod drain;
 mod endpoints;
@@ -136,6 +138,8 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Addresses(args) => block_on(addresses::run(args, global)).map(done),
         Command::Protection(args) => block_on(protection::run(args, global)).map(done),
         Command::Gossip(args) => block_on(gossip::run(args, global)).map(done),
+        Command::Doctor(args) => block_on(doctor::run(args, global)).map(done),
+        Command::Alerts(args) => block_on(alerts::run(args, global)).map(done),
         Command::Held(args) => block_on(nodes::held(args, global)).map(done),
         Command::Logs(args) => block_on(logs::run(args, global)).map(done),
         Command::Top(args) => block_on(top::run(args, global)).map(done),

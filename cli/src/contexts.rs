@@ -12,6 +12,9 @@ use std::time::{Duration, Instant};
 /// How long to wait for another process's change.
 const LOCK_WAIT: Duration = Duration::from_secs(5);
 
+/// The failure of a user who has no platform yet.
+pub(crate) const NONE_SELECTED: &str = "no platform is selected";
+
 /// Maximum size of the file.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
@@ -149,7 +152,7 @@ impl Choice {
             return Ok(Chosen { name: "ATOLL_API".to_owned(), context });
         }
         let name = self.flag.as_ref().or(self.variable.as_ref()).or(contexts.current.as_ref()).ok_or_else(|| {
-            Failure::new(Exit::Usage, "no platform is selected")
+            Failure::new(Exit::Usage, NONE_SELECTED)
                 .fix("start one with `atoll dev`, select one with `atoll context use NAME`, or set ATOLL_API and ATOLL_TOKEN")
         })?;
         let mut context = contexts.contexts.get(name).cloned().ok_or_else(|| unknown(name, contexts))?;

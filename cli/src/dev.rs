@@ -5,6 +5,7 @@
 
 mod acme;
 pub(crate) mod demo;
+pub(crate) mod doctor;
 mod https;
 mod layout;
 mod leftovers;

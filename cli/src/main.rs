@@ -6,6 +6,7 @@ mod commands;
 mod contexts;
 mod dev;
 mod failure;
+mod machine;
 mod node;
 mod out;
 mod program;

@@ -11,6 +11,7 @@ mod denials;
 mod dns;
 mod drains;
 mod facts;
+mod health;
 mod identity;
 pub(crate) mod main_process;
 mod node_plane;

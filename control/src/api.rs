@@ -5,6 +5,7 @@
 //! returns the first answer. Every change is recorded in the audit log.
 
 mod addresses;
+mod alerts;
 mod api_tokens;
 mod apps;
 mod audit;
@@ -18,6 +19,7 @@ mod ci;
 mod dashboard;
 mod deploys;
 mod dns;
+mod doctor;
 mod domains;
 mod drains;
 mod endpoints;
@@ -59,6 +61,7 @@ pub(crate) use problem::Problem;
 pub(crate) use server::{ServerTls, serve, try_certificate};
 
 use crate::acme::Nudges;
+use crate::alerts::Alerting;
 use crate::apps::Context;
 use crate::attach::Attached;
 use crate::bundles::Bundles;
@@ -124,6 +127,8 @@ pub(crate) struct Parts {
     pub leading_ca: LeadingCa,
     /// Removals that wait for a confirmation.
     pub held: Held,
+    /// The alerts that fire, and their receivers.
+    pub alerting: Alerting,
     /// Uploaded bundles.
     pub bundles: Bundles,
     /// Asks registries about images.

@@ -1,5 +1,6 @@
 //! Connections to nodes: control asks over the stream that each node holds open, and the node answers.
 
+mod health;
 mod streams;
 
 pub(crate) use streams::Link;
@@ -44,13 +45,17 @@ pub(crate) enum Reading {
     Cache,
     /// Streams to instances. Each one may hold [`atoll_streams::WINDOW`] bytes that its client has not read yet.
     Streams,
+    /// Examinations of all nodes, and tests of alerts.
+    Platform,
+    /// Examinations of apps, which look up domains. Tenants can't take the operator's places.
+    Apps,
 }
 
 impl Reading {
     const fn streams_max(self) -> usize {
         match self {
             Self::Logs | Self::Cache => 32,
-            Self::Top => 8,
+            Self::Top | Self::Platform | Self::Apps => 8,
             Self::Purges => 64,
             Self::Streams => 256,
         }

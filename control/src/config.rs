@@ -1,5 +1,6 @@
 //! The configuration of a control node.
 
+use crate::alerts::AlertsConfig;
 use crate::bundles::BundlesConfig;
 use crate::store::EtcdConfig;
 use atoll_acme::Directory;
@@ -61,6 +62,9 @@ pub struct Config {
     pub git: bool,
     /// Maximum segments in the path templates of all apps. An endpoint takes up to 15 KiB for its week.
     pub endpoint_segments_max: usize,
+    /// Who is told of problems, and when.
+    #[serde(skip_serializing_if = "AlertsConfig::is_default")]
+    pub alerts: AlertsConfig,
     /// Waits and deadlines.
     pub timing: Timing,
     /// Limits for bundles.
@@ -286,6 +290,7 @@ impl Default for Config {
             etcd: EtcdConfig::default(),
             git: false,
             endpoint_segments_max: 20_000,
+            alerts: AlertsConfig::default(),
             timing: Timing::default(),
             bundles: BundlesConfig::default(),
         }

@@ -1,6 +1,7 @@
 //! Assembles and runs the control role.
 
 use crate::acme::{Nudges, Orders};
+use crate::alerts::{self, Alerting};
 use crate::api::{self, Api, Parts, ServerTls};
 use crate::apps::{Context, records};
 use crate::attach::Attached;
@@ -421,6 +422,7 @@ impl Bound {
         let parts = Parts {
             traffic,
             images: Images::new(Arc::clone(&config)),
+            alerting: Alerting::new(&config.alerts, &handles.metrics),
             store,
             world,
             attached,
@@ -440,7 +442,7 @@ impl Bound {
         };
         let api = Api::new(parts);
         let router = api.router();
-        drop(api);
+        tasks.spawn_vital("alerts", alerts::run(api, drain.clone()));
         tasks.spawn_vital("API", api::serve(api_listener, tls, router, drain.clone()));
         tokio::select! {
             biased;

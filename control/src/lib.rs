@@ -7,6 +7,7 @@
 
 mod acme;
 mod addresses;
+mod alerts;
 mod api;
 mod apps;
 pub mod archive;
@@ -20,6 +21,7 @@ mod ci;
 mod config;
 mod control;
 mod dns_updates;
+mod doctor;
 mod domain_dns;
 mod git;
 mod images;
@@ -41,6 +43,7 @@ mod volumes;
 mod world;
 mod zones;
 
+pub use alerts::AlertsConfig;
 pub use api::ADMIN_TOKEN_FILE;
 pub use bundles::BundlesConfig;
 pub use ca::{KeysError, has_ca, open_ca, stale_signers, take_over_keys};

@@ -105,6 +105,7 @@ impl Platform {
             dns,
             nudges: Nudges::default(),
             images: Images::new(config.clone()),
+            alerting: crate::alerts::Alerting::new(&config.alerts, &Metrics::new()),
             config,
             progresses: Progresses::default(),
             sealer,

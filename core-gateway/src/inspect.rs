@@ -71,6 +71,12 @@ impl Inspector {
         counts
     }
 
+    /// Names the gateways to which there should be a tunnel, and is none.
+    #[must_use]
+    pub fn unreachable_gateways(&self) -> Vec<String> {
+        self.shared.tunnels.unreachable()
+    }
+
     /// Describes what the gateway knows, for `/state`.
     #[must_use]
     pub fn state(&self) -> serde_json::Value {

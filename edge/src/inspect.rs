@@ -162,6 +162,12 @@ impl Inspector {
         records.iter().chain(ports.iter()).cloned().collect()
     }
 
+    /// Names the gateways to which there should be a tunnel, and is none.
+    #[must_use]
+    pub fn unreachable_gateways(&self) -> Vec<String> {
+        self.shared.tunnels.unreachable()
+    }
+
     /// What the edge knows, for `/state`.
     #[must_use]
     pub fn state(&self) -> serde_json::Value {

@@ -20,9 +20,9 @@ const CONNECT_WAIT: Duration = Duration::from_secs(5);
 /// How to connect to an API.
 #[derive(Clone)]
 pub(super) struct Transport {
-    host: String,
-    port: u16,
-    tls: Option<(TlsConnector, ServerName<'static>)>,
+    pub(super) host: String,
+    pub(super) port: u16,
+    pub(super) tls: Option<(TlsConnector, ServerName<'static>)>,
 }
 
 impl std::fmt::Debug for Transport {
@@ -135,7 +135,7 @@ impl Transport {
     }
 }
 
-async fn speak<I, B>(io: I) -> Result<SendRequest<B>, String>
+pub(super) async fn speak<I, B>(io: I) -> Result<SendRequest<B>, String>
 where
     I: Read + Write + Unpin + Send + 'static,
     B: Body<Data = Bytes> + Send + 'static,

@@ -6,6 +6,7 @@ Get started:
   atoll init             write an atoll.toml for the program in this folder
   atoll import           write one from a fly.toml, koyeb.yaml, compose.yaml or Procfile
   atoll deploy           deploy the app in ./atoll.toml
+  atoll doctor           find out why something does not work
   atoll help COMMAND     show a command's options and examples
   atoll help CODE        explain a reason code, such as no-instance
 
@@ -451,6 +452,26 @@ Examples:
   atoll forward shop/web                         picks a free port, and prints the address
 
 It carries TCP connections to the port on which the instance listens, until Ctrl-C.";
+
+pub(super) const DOCTOR: &str = "\
+Examples:
+  atoll doctor                          the selected platform; without one, this machine
+  atoll doctor --dev                    can `atoll dev` run here?
+  atoll doctor --dev --https-port 9443
+  atoll doctor -o json
+
+An operator's token checks all nodes and apps; other tokens check their own apps. Warnings exit
+with 0, errors with 1, an unreachable control with 6, and a refused token with 7.";
+
+pub(super) const ALERTS: &str = "\
+Examples:
+  atoll alerts
+  atoll alerts test
+
+Receivers are in control's configuration:
+  [control.alerts]
+  webhook      = \"https://chat.example.com/hooks/…\"
+  mail_command = [\"msmtp\", \"ops@example.com\"]";
 
 pub(super) const JOBS: &str = "\
 Examples:

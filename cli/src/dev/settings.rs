@@ -141,7 +141,7 @@ fn seconds(text: &str) -> Outcome<u64> {
 fn data_folder(given: Option<PathBuf>) -> Outcome<PathBuf> {
     let folder = match given {
         Some(folder) => folder,
-        None => state_folder()?.join("atoll").join("dev"),
+        None => default_data_folder()?,
     };
     let unusable = |error: std::io::Error| {
         failure::io(format!("cannot use {} as the data folder", folder.display()), &error)
@@ -169,6 +169,10 @@ fn check_writable(folder: &Path) -> std::io::Result<()> {
     let probe = folder.join(".writable");
     std::fs::write(&probe, b"")?;
     std::fs::remove_file(probe)
+}
+
+pub(super) fn default_data_folder() -> Outcome<PathBuf> {
+    Ok(state_folder()?.join("atoll").join("dev"))
 }
 
 fn state_folder() -> Outcome<PathBuf> {

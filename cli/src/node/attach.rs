@@ -4,6 +4,7 @@
 //! runs. Questions in progress are dropped.
 
 use super::certificates::Certificates;
+use super::health::HealthReader;
 use atoll_process::Drain;
 use atoll_wire::node::node_message::Answer;
 use atoll_wire::node::node_plane_client::NodePlaneClient;
@@ -71,6 +72,8 @@ pub(super) struct Answers {
     pub open_stream: Option<Arc<Open>>,
     /// Mesh certificates, of any node.
     pub certificates: Option<Arc<Certificates>>,
+    /// The machine and the tunnels, of any node.
+    pub health: Option<Arc<HealthReader>>,
 }
 
 impl fmt::Debug for Answers {
@@ -85,6 +88,7 @@ impl fmt::Debug for Answers {
             .field("counts", &self.counts.is_some())
             .field("open_stream", &self.open_stream.is_some())
             .field("certificates", &self.certificates.is_some())
+            .field("health", &self.health.is_some())
             .finish()
     }
 }
@@ -236,6 +240,10 @@ impl Question {
             (Ask::CheckCertificates(wanted), ..) if answers.certificates.is_some() => {
                 let Some(certificates) = &answers.certificates else { return };
                 tell(&send, id, Answer::Certificates(certificates.check(&wanted).await), true).await;
+            }
+            (Ask::ReadHealth(_), ..) if answers.health.is_some() => {
+                let Some(health) = &answers.health else { return };
+                tell(&send, id, Answer::Health(health.read().await), true).await;
             }
             (Ask::ReadLogs(question), Some(read_log), _, _) => {
                 let mut lines = read_log(question);

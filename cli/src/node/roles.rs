@@ -312,6 +312,11 @@ impl Roles {
         self.host_view.as_ref()
     }
 
+    /// The gateway, if the node has one.
+    pub(super) fn gateway(&self) -> Option<&atoll_core_gateway::Inspector> {
+        self.gateway_view.as_ref()
+    }
+
     /// The edge, if the node has one.
     pub(super) fn edge(&self) -> Option<&Inspector> {
         self.edge_inspector.as_ref()

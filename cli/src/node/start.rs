@@ -10,6 +10,7 @@ use super::context::{DataPath, NodeContext};
 use super::denials;
 use super::drains;
 use super::facts::{self, Addresses};
+use super::health::HealthReader;
 use super::identity::{self, Membership};
 use super::ports::{Ports, Transport};
 use super::reload::{self, Live};
@@ -216,7 +217,9 @@ fn spawn_attach(context: &NodeContext, renewal: Arc<Renewal>, roles: &Roles) {
     );
     let certificates =
         Certificates { renewal, control: roles.control_addresses.clone(), host: roles.host().cloned() };
-    let answers = attach::Answers { certificates: Some(Arc::new(certificates)), ..roles.answers.clone() };
+    let health = Some(Arc::new(HealthReader::new(&context.config, roles)));
+    let answers =
+        attach::Answers { health, certificates: Some(Arc::new(certificates)), ..roles.answers.clone() };
     tasks.spawn_vital("attach", attach::run(roles.node_plane.clone(), answers, failed, drain.clone()));
 }
 

@@ -76,6 +76,7 @@ table! {
         lists::services, lists::revisions, lists::instances,
         domains::list, domains::show, domains::check, domains::routes,
         dns::list, dns::show, dns::check,
+        doctor::apps,
         logs::read, top::read,
         traffic::show, endpoints::list, endpoints::openapi, requests::show, requests::diagnose,
         purges::show,
@@ -110,6 +111,7 @@ table! {
         ca::status, ca::check, ca::rotate_intermediate, ca::rotate_root, ca::revoke,
         status::held, status::confirm_held,
         gossip::status, gossip::stage, gossip::confirm,
+        doctor::platform, alerts::list, alerts::test,
     }
 }
 

@@ -20,7 +20,8 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// Kinds that change by themselves, or say what was done: nobody decides by them.
-const SILENT: [&str; 11] = [
+const SILENT: [&str; 12] = [
+    "alert",
     "desired",
     "idempotency",
     "audit",

@@ -15,8 +15,9 @@ const EXAMPLES: &str = "6";
 /// It is read, and not called.
 const DOCUMENT: &str = "GET /v1/openapi.json";
 /// What need not go well here: the nodes are needed, and a region that is drained in between is not ready.
-/// The stream needs a WebSocket, and a CI job's token one of its provider.
-const NOT_WELL: [&str; 5] = [
+/// The stream needs a WebSocket, and a CI job's token one of its provider. Alerts have no receiver.
+const NOT_WELL: [&str; 6] = [
+    "POST /v1/alerts/test",
     "DELETE /v1/nodes/{name}",
     "GET /v1/ready",
     "POST /v1/apps/{app}/cancel",

@@ -45,6 +45,13 @@ impl TunnelStates {
         self.0.first().map(ArcSwap::load_full).unwrap_or_default()
     }
 
+    /// Names the gateways to which there should be a tunnel, and is none.
+    #[must_use]
+    pub fn unreachable(&self) -> Vec<String> {
+        let is_down = |entry: &&TunnelEntry| !entry.gateway.draining && !entry.state.load().connected;
+        self.sample().iter().filter(is_down).map(|entry| entry.gateway.name.to_string()).collect()
+    }
+
     /// Describes the tunnels for `/state`.
     #[must_use]
     pub fn state(&self) -> serde_json::Value {

@@ -239,7 +239,7 @@ pub struct ControlMessage {
     pub id: u64,
     #[prost(
         oneof = "control_message::Ask",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 30"
     )]
     pub ask: ::core::option::Option<control_message::Ask>,
 }
@@ -271,6 +271,8 @@ pub mod control_message {
         RestoreVolumes(super::RestoreVolumes),
         #[prost(message, tag = "23")]
         CheckCertificates(super::CheckCertificates),
+        #[prost(message, tag = "30")]
+        ReadHealth(super::ReadHealth),
     }
 }
 /// Tells the node to renew those of its certificates that are not as described, and to try each by a new handshake. The
@@ -301,6 +303,51 @@ pub struct CertificatesAnswer {
     /// The number of handshakes that were tried.
     #[prost(uint32, tag = "3")]
     pub handshakes: u32,
+}
+/// Asks for the state of the node's machine and connections. The answer is a Health.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadHealth {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Health {
+    /// The machine's own time, without the mesh's correction, ms since 1970.
+    #[prost(uint64, tag = "1")]
+    pub clock_ms: u64,
+    #[prost(message, optional, tag = "2")]
+    pub machine: ::core::option::Option<Machine>,
+    /// Gateways that the node knows and has no tunnel to; at most 64.
+    #[prost(string, repeated, tag = "3")]
+    pub unreachable_gateways: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The most instances that the role host runs.
+    #[prost(uint64, tag = "4")]
+    pub instances_max: u64,
+}
+/// What could not be measured is absent.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Machine {
+    /// The data folder.
+    #[prost(string, tag = "1")]
+    pub folder: ::prost::alloc::string::String,
+    /// Why no file can be written there; empty if one can.
+    #[prost(string, tag = "2")]
+    pub write_error: ::prost::alloc::string::String,
+    /// Of that folder's filesystem. What is reserved for root counts as used.
+    #[prost(message, optional, tag = "3")]
+    pub disk_bytes: ::core::option::Option<Resource>,
+    #[prost(message, optional, tag = "4")]
+    pub inodes: ::core::option::Option<Resource>,
+    /// Of the process.
+    #[prost(message, optional, tag = "5")]
+    pub open_files: ::core::option::Option<Resource>,
+    /// Of the process's cgroup, or of the machine.
+    #[prost(message, optional, tag = "6")]
+    pub memory_bytes: ::core::option::Option<Resource>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Resource {
+    #[prost(uint64, tag = "1")]
+    pub used: u64,
+    #[prost(uint64, tag = "2")]
+    pub limit: u64,
 }
 /// Asks the host to open a stream to an instance, and to call Carry for it. The answer is a ServeAnswer, once the other
 /// end of the stream is there.
@@ -698,7 +745,7 @@ pub struct NodeMessage {
     /// This is the last answer to the ask.
     #[prost(bool, tag = "5")]
     pub last: bool,
-    #[prost(oneof = "node_message::Answer", tags = "3, 4, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "node_message::Answer", tags = "3, 4, 6, 7, 8, 9, 10, 30")]
     pub answer: ::core::option::Option<node_message::Answer>,
 }
 /// Nested message and enum types in `NodeMessage`.
@@ -719,6 +766,8 @@ pub mod node_message {
         Backup(super::BackupAnswer),
         #[prost(message, tag = "10")]
         Certificates(super::CertificatesAnswer),
+        #[prost(message, tag = "30")]
+        Health(super::Health),
     }
 }
 /// The backups of an instance's volumes that are kept, oldest first.

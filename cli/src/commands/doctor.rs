@@ -1,0 +1,135 @@
+//! `atoll doctor`
+
+mod edges;
+pub(super) mod findings;
+
+use super::chosen;
+use crate::api::{Api, encode};
+use crate::args::{DoctorArgs, Global};
+use crate::contexts::NONE_SELECTED;
+use crate::dev::{self, doctor::HERE};
+use crate::failure::{Exit, Failure, Outcome};
+use crate::out::{self, Format, Paint};
+use atoll_doctor::words::counted;
+use atoll_doctor::{Check, Finding};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// How long to work before telling the user about it.
+const QUIET_WAIT: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+struct Examination {
+    own: Vec<Finding>,
+    /// As control sent them: a later version has checks that this one does not know.
+    of_control: Vec<Value>,
+    /// The code with which other commands fail for the same cause.
+    exit: Option<Exit>,
+}
+
+pub(super) async fn run(args: DoctorArgs, global: &Global) -> Outcome {
+    let mut examination = Examination::default();
+    let progress = async {
+        tokio::time::sleep(QUIET_WAIT).await;
+        out::note(&out::for_stderr(Paint::Dim, "checking…"));
+        std::future::pending().await
+    };
+    tokio::select! {
+        () = examination.run(&args, global) => {}
+        () = progress => {}
+    }
+    let mut all: Vec<Value> =
+        examination.own.iter().map(|finding| json!(finding)).chain(examination.of_control).collect();
+    // The worst come last, where a terminal still shows them.
+    all.sort_by_key(|finding| (finding["severity"] == "error", finding["severity"] != "ok"));
+    let [errors, warnings] =
+        ["error", "warning"].map(|severity| all.iter().filter(|one| one["severity"] == severity).count());
+    match global.output {
+        Format::Json => out::json(&json!({ "findings": all })),
+        Format::Table => {
+            all.iter().for_each(|finding| findings::print(finding, None));
+            out::note(&format!("\n{}, {}", counted(errors, "error"), counted(warnings, "warning")));
+        }
+    }
+    if errors == 0 { Ok(()) } else { Err(Failure::silent(examination.exit.unwrap_or(Exit::Failed))) }
+}
+
+impl Examination {
+    async fn run(&mut self, args: &DoctorArgs, global: &Global) {
+        if args.dev {
+            return self.own.extend(dev::doctor::examine(args));
+        }
+        let (api, context) = match chosen(global).and_then(|chosen| Ok((Api::new(&chosen)?, chosen.name))) {
+            Ok(selected) => selected,
+            Err(failure) if failure.what == NONE_SELECTED => {
+                self.own.push(
+                    Check::Context.ok(HERE, "no platform is selected, so these checks are for `atoll dev`"),
+                );
+                return self.own.extend(dev::doctor::examine(args));
+            }
+            Err(failure) => return self.fail(Check::Context, HERE, &failure, "see `atoll help context`"),
+        };
+        match api.examine(&mut self.own).await {
+            Ok(who) => {
+                if let Err(failure) = self.ask_control(&api, &who).await {
+                    self.fail(Check::Api, &api.address(), &failure, "try again, and read control's log");
+                }
+            }
+            Err(step) => {
+                self.exit =
+                    Some(if step.check == Check::Token { Exit::NotAuthorized } else { Exit::Unreachable });
+                // The next thing that this user does is to start it.
+                if context == "dev" && step.check == Check::Connect {
+                    self.own.extend(dev::doctor::examine(args));
+                }
+                self.own.push(step);
+            }
+        }
+    }
+
+    /// Asks for as much as the token may see.
+    async fn ask_control(&mut self, api: &Api, who: &Value) -> Outcome {
+        let apps: Vec<_> =
+            who["apps"].as_array().into_iter().flatten().filter_map(Value::as_str).map(encode).collect();
+        let paths = match apps.is_empty() {
+            true if who["role"] == "operator" => vec!["/v1/doctor".to_owned()],
+            true => vec!["/v1/doctor/apps".to_owned()],
+            false => apps.iter().map(|app| format!("/v1/doctor/apps?app={app}")).collect(),
+        };
+        let mut of_control = None;
+        for path in paths {
+            let Some(answer) = api.get_if_known(&path).await? else { break };
+            of_control = answer["version"].as_str().map(str::to_owned);
+            self.of_control.extend(answer["findings"].as_array().into_iter().flatten().cloned());
+        }
+        self.own.push(version(of_control.as_deref()));
+        self.own.extend(edges::examine(api, apps.first()).await?);
+        Ok(())
+    }
+
+    fn fail(&mut self, check: Check, subject: &str, failure: &Failure, advice: &str) {
+        let Failure { place, what, fix, exit, .. } = failure;
+        self.own.push(check.error(
+            place.as_deref().unwrap_or(subject),
+            what,
+            fix.as_deref().unwrap_or(advice),
+        ));
+        self.exit = Some(*exit);
+    }
+}
+
+fn version(of_control: Option<&str>) -> Finding {
+    match of_control {
+        Some(VERSION) => Check::Version.ok(HERE, &format!("this CLI and control are both version {VERSION}")),
+        Some(other) => {
+            let summary = format!("this CLI is version {VERSION}, and control is {other}");
+            Check::Version.warning(HERE, &summary, "install control's version here")
+        }
+        None => Check::Version.warning(
+            "control",
+            "it runs an earlier version, so nodes and apps were not checked",
+            "upgrade control; until then, see `atoll status`, `atoll certs` and `atoll nodes`",
+        ),
+    }
+}

@@ -1,0 +1,91 @@
+//! Lists alerts, and tries their delivery.
+
+use super::doctor::place;
+use super::{Api, Problem};
+use crate::alerts::{HOW_TO_SET, Receiver};
+use crate::apps::Caller;
+use crate::attach::Reading;
+use atoll_doctor::Finding;
+use atoll_doctor::alerts::Alert;
+use atoll_doctor::message::Message;
+use axum::extract::State;
+use axum::{Extension, Json};
+use futures_util::future::join_all;
+use serde::Serialize;
+
+/// The alerts that fire, and where they go.
+#[derive(Debug, Serialize, utoipa::ToSchema)]
+pub(super) struct AlertsView {
+    /// Worst first.
+    alerts: Vec<AlertView>,
+    receivers: Vec<ReceiverView>,
+}
+
+/// A problem that has lasted, with its worst severity so far.
+#[derive(Debug, Serialize, utoipa::ToSchema)]
+pub(super) struct AlertView {
+    #[serde(flatten)]
+    finding: Finding,
+    /// When it was first seen, ms since 1970.
+    since_ms: u64,
+    /// Whether there are receivers, and all of them have it.
+    delivered: bool,
+}
+
+/// A place to which alerts go.
+#[derive(Debug, Serialize, utoipa::ToSchema)]
+pub(super) struct ReceiverView {
+    /// `webhook` or `mail`.
+    name: &'static str,
+    /// Why the last delivery failed; null if it did not.
+    error: Option<String>,
+}
+
+/// How a test message was delivered.
+#[derive(Debug, Serialize, utoipa::ToSchema)]
+pub(super) struct AlertsTested {
+    receivers: Vec<ReceiverView>,
+}
+
+/// The alerts that fire now
+#[utoipa::path(get, path = "/v1/alerts", responses((status = 200, body = AlertsView)))]
+pub(super) async fn list(State(api): State<Api>) -> Json<AlertsView> {
+    let receivers = &api.alerting.receivers;
+    let view = |alert: Alert| AlertView {
+        delivered: !receivers.is_empty()
+            && receivers.iter().all(|receiver| alert.is_known_to(receiver.name())),
+        since_ms: alert.since_ms,
+        finding: Finding { severity: alert.level, ..alert.finding },
+    };
+    Json(AlertsView {
+        alerts: api.alerting.firing().into_iter().map(view).collect(),
+        receivers: receivers
+            .iter()
+            .map(|one| ReceiverView { name: one.name(), error: one.failure() })
+            .collect(),
+    })
+}
+
+/// Sends a test message to each receiver
+#[utoipa::path(post, path = "/v1/alerts/test",
+    responses((status = 200, body = AlertsTested), (status = 409, body = Problem), (status = 429, body = Problem)))]
+pub(super) async fn test(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+) -> Result<Json<AlertsTested>, Problem> {
+    if api.alerting.receivers.is_empty() {
+        return Err(Problem::conflict(
+            "no-receiver",
+            "There is no receiver",
+            format!("alerts have no receiver: {HOW_TO_SET}"),
+        ));
+    }
+    let _place = place(&api, Reading::Platform, &caller)?;
+    let receivers =
+        join_all(api.alerting.receivers.iter().map(|receiver| try_one(receiver, &api.config.zone))).await;
+    Ok(Json(AlertsTested { receivers }))
+}
+
+async fn try_one(receiver: &Receiver, zone: &str) -> ReceiverView {
+    ReceiverView { name: receiver.name(), error: receiver.send(&Message::test(zone)).await.err() }
+}

@@ -1,0 +1,65 @@
+//! Examines the platform, or the caller's apps.
+
+use super::apps::app_name;
+use super::{Api, Problem};
+use crate::apps::Caller;
+use crate::attach::{Reading, ReadingPermit};
+use crate::doctor::{self, VERSION, dns};
+use atoll_doctor::{Finding, Report};
+use axum::extract::{Query, State};
+use axum::{Extension, Json};
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+
+/// The result of an examination.
+#[derive(Debug, Serialize, utoipa::ToSchema)]
+pub(super) struct Examination {
+    /// Control's version.
+    version: &'static str,
+    /// The problems, worst first; then one finding for each check that found none.
+    findings: Vec<Finding>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Which {
+    app: Option<String>,
+}
+
+/// Examines all nodes, regions, certificates, domains and services now
+#[utoipa::path(get, path = "/v1/doctor", responses((status = 200, body = Examination), (status = 429, body = Problem)))]
+pub(super) async fn platform(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+) -> Result<Json<Examination>, Problem> {
+    let _place = place(&api, Reading::Platform, &caller)?;
+    let (mut report, names) = doctor::examine(&api).await;
+    report.findings.extend(dns::examine(&api, names).await);
+    report.findings.extend(api.alerting.examine(&api.config.zone));
+    Ok(Json(Examination { version: VERSION, findings: report.summary("platform") }))
+}
+
+/// Examines the certificates, domains and services of the caller's organization now
+#[utoipa::path(get, path = "/v1/doctor/apps", params(("app" = Option<String>, Query,)),
+    responses((status = 200, body = Examination), (status = 422, body = Problem), (status = 429, body = Problem)))]
+pub(super) async fn apps(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    Query(Which { app }): Query<Which>,
+) -> Result<Json<Examination>, Problem> {
+    let whole = match app {
+        Some(app) => format!("{}/{}", caller.org, app_name(&app)?),
+        None => caller.org.to_string(),
+    };
+    let _place = place(&api, Reading::Apps, &caller)?;
+    let apps = doctor::apps::examine(&api, format!("{whole}/")).await;
+    let mut report = Report { findings: apps.findings, ..Report::default() };
+    report.findings.extend(dns::examine(&api, apps.names).await);
+    Ok(Json(Examination { version: VERSION, findings: report.summary(&whole) }))
+}
+
+pub(super) fn place(api: &Api, reading: Reading, caller: &Caller) -> Result<ReadingPermit, Problem> {
+    api.attached.place(reading, &caller.org).ok_or_else(|| {
+        let detail = "too many checks are running; try again in a few seconds";
+        Problem::new(StatusCode::TOO_MANY_REQUESTS, "too-many-checks", "Too many checks", detail)
+    })
+}

@@ -1,0 +1,26 @@
+//! Asks a node for the state of its machine.
+
+use super::{AskError, Attached};
+use atoll_model::NodeName;
+use atoll_wire::Message as _;
+use atoll_wire::node::{Health, ReadHealth, control_message::Ask, node_message::Answer};
+use std::time::Duration;
+
+/// The answers of all nodes are in memory at once.
+const ANSWER_BYTES_MAX: usize = 16 * 1024;
+
+impl Attached {
+    pub(crate) async fn read_health(&self, node: &NodeName, within: Duration) -> Result<Health, AskError> {
+        let mut answers = self.ask(node, Ask::ReadHealth(ReadHealth {}))?;
+        let message = tokio::time::timeout(within, answers.next()).await.map_err(|_| AskError::Timeout)?;
+        let message = message.ok_or(AskError::Gone)?;
+        if message.encoded_len() > ANSWER_BYTES_MAX {
+            return Err(AskError::Node("the node's answer is too long".to_owned()));
+        }
+        match message.answer {
+            Some(Answer::Health(health)) => Ok(health),
+            Some(Answer::Error(error)) => Err(AskError::said(node, error)),
+            _ => Err(AskError::Gone),
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Gathers the facts about apps.
+
+use super::dns::Name;
+use crate::api::Api;
+use crate::certificates::{EXPIRING_MS, overdue_ms};
+use crate::store::objects::{
+    Backups, CertificateOrder, Domain, Placement, PlacementState, StoredCertificate,
+};
+use crate::store::{Store, Stored};
+use crate::world::InstanceState;
+use atoll_doctor::Finding;
+use atoll_doctor::apps::{self as judge, Certificate};
+use atoll_model::{ClusterName, NodeName};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Objects that are read at a time.
+const PAGE: usize = 1_000;
+
+/// What one pass over the store has found.
+#[derive(Debug, Default)]
+pub(crate) struct Apps {
+    pub findings: Vec<Finding>,
+    /// All custom domains, and one name that stands for the platform's zone.
+    pub names: Vec<Name>,
+    /// The number of instances on each host.
+    pub on_hosts: BTreeMap<NodeName, u64>,
+}
+
+/// Examines the services whose names start with `prefix`: empty, `org/` or `org/app/`.
+pub(crate) async fn examine(api: &Api, prefix: String) -> Apps {
+    let api = api.clone();
+    let examined = tokio::task::spawn_blocking(move || {
+        let mut apps = Apps::default();
+        apps.domains(&api, &prefix);
+        let volumes = apps.instances(&api, &prefix);
+        apps.backups(&api.store, &volumes);
+        apps
+    });
+    // It is cancelled only when the process ends.
+    examined.await.unwrap_or_default()
+}
+
+impl Apps {
+    fn domains(&mut self, api: &Api, prefix: &str) {
+        let (now_ms, mut has_zone) = (api.leading_ca.clock.now_ms(), false);
+        for tail in api.store.filed_tails::<Domain>(prefix) {
+            let Some(domain) = api.store.get::<Domain>(&tail) else { continue };
+            let order_error = api.store.get::<CertificateOrder>(&tail).and_then(|order| order.error);
+            self.findings.extend(certificates(&domain, order_error.as_deref(), now_ms));
+            if domain.own || !has_zone {
+                has_zone |= !domain.own;
+                self.names.push(Name::of(&api.store, &domain));
+            }
+        }
+    }
+
+    /// Returns the keys of the backups whose volumes are in use.
+    fn instances(&mut self, api: &Api, prefix: &str) -> BTreeSet<String> {
+        let world = api.world.borrow().clone();
+        let (mut services, mut volumes) = (BTreeMap::<ClusterName, (u64, u64)>::new(), BTreeSet::new());
+        for placement in each::<Placement>(&api.store, prefix).filter(|one| one.state == PlacementState::Run)
+        {
+            let state = world.instances.get(&placement.instance).map(|seen| seen.state);
+            let fails = matches!(
+                state,
+                Some(InstanceState::Unhealthy | InstanceState::Exited | InstanceState::Stopped)
+            );
+            volumes.extend(placement.volumes.map(|set| Backups::tail(&placement.cluster, &set)));
+            let (placed, failing) = services.entry(placement.cluster).or_default();
+            *placed += 1;
+            *failing += u64::from(fails || !world.is_alive(&placement.host));
+            *self.on_hosts.entry(placement.host).or_default() += 1;
+        }
+        self.findings.extend(
+            services.iter().map(|(cluster, (placed, failing))| judge::instances(cluster, *placed, *failing)),
+        );
+        volumes
+    }
+
+    /// Volumes that nobody uses get no further backup, so their last failure would never end.
+    fn backups(&mut self, store: &Store, in_use: &BTreeSet<String>) {
+        let mut services = BTreeMap::<ClusterName, Option<String>>::new();
+        for backups in in_use.iter().filter_map(|tail| store.get::<Backups>(tail)) {
+            let failure = services.entry(backups.cluster).or_default();
+            if !backups.failure.is_empty() {
+                *failure = Some(backups.failure);
+            }
+        }
+        self.findings
+            .extend(services.iter().map(|(cluster, failure)| judge::backup(cluster, failure.as_deref())));
+    }
+}
+
+fn certificates(domain: &Domain, order_error: Option<&str>, now_ms: u64) -> Vec<Finding> {
+    if !domain.has_certificate() {
+        return vec![judge::without_certificate(&domain.domain, order_error)];
+    }
+    let examine = |site: Option<&str>, stored: &StoredCertificate| {
+        let (is_uploaded, not_after_ms) = (site.is_some() || domain.is_uploaded(), stored.not_after_ms);
+        let overdue_ms =
+            if is_uploaded { not_after_ms.saturating_sub(EXPIRING_MS) } else { overdue_ms(stored) };
+        let Domain { domain, cluster, .. } = domain;
+        Certificate { domain, site, cluster, not_after_ms, overdue_ms, is_uploaded, order_error }
+            .examine(now_ms)
+    };
+    let earlier_rsa = domain.wanted_rsa().filter(|rsa| rsa.not_after_ms < domain.certificate.not_after_ms);
+    let at_sites = domain.sites.iter().map(|(site, stored)| examine(Some(site.as_str()), stored));
+    at_sites.chain([examine(None, earlier_rsa.unwrap_or(&domain.certificate))]).collect()
+}
+
+/// Reads in pages, so that changes of the store don't wait for the whole pass.
+fn each<T: Stored>(store: &Store, prefix: &str) -> impl Iterator<Item = T> {
+    let first = store.page::<T>(prefix, None, PAGE);
+    let pages = std::iter::successors(Some(first), move |page| {
+        Some(store.page(prefix, Some(page.next.as_ref()?), PAGE))
+    });
+    pages.flat_map(|page| page.items)
+}

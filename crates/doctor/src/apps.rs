@@ -1,0 +1,158 @@
+//! Judges what belongs to apps: certificates, domains, instances, requests and backups.
+
+use crate::finding::grade;
+use crate::words::expiry;
+use crate::{Check, Finding};
+use atoll_model::ClusterName;
+
+/// Fewer failures than this say little, whatever their share.
+const FAILURES_MIN: u64 = 10;
+
+/// A public certificate.
+#[derive(Debug, Clone)]
+pub struct Certificate<'a> {
+    pub domain: &'a str,
+    /// The only site that uses it.
+    pub site: Option<&'a str>,
+    pub cluster: &'a ClusterName,
+    pub not_after_ms: u64,
+    /// When it should have been replaced at the latest.
+    pub overdue_ms: u64,
+    /// Whether only its owner can replace it.
+    pub is_uploaded: bool,
+    /// Why the last attempt to renew it failed.
+    pub order_error: Option<&'a str>,
+}
+
+impl Certificate<'_> {
+    /// A warning once it is overdue, and an error in the last third of the time that is left then.
+    #[must_use]
+    pub fn examine(&self, now_ms: u64) -> Finding {
+        let Self { domain, cluster: ClusterName { org, app, .. }, not_after_ms, overdue_ms, .. } = *self;
+        let is_urgent = not_after_ms.saturating_sub(now_ms) <= not_after_ms.saturating_sub(overdue_ms) / 3;
+        let subject = self.site.map_or_else(|| domain.to_owned(), |site| format!("{domain} at {site}"));
+        let expires = expiry(not_after_ms, now_ms);
+        let (summary, advice) = if self.is_uploaded {
+            let site = self.site.map(|site| format!(" --site {site}")).unwrap_or_default();
+            (
+                format!("the uploaded certificate of {org}/{app} {expires}"),
+                format!(
+                    "upload a new one: `atoll domains add {} --app {app}{site} --cert FILE --key FILE`",
+                    quoted(domain)
+                ),
+            )
+        } else {
+            let why = self.order_error.map(|why| format!(": {why}")).unwrap_or_default();
+            (
+                format!("the certificate of {org}/{app} {expires} and was not renewed{why}"),
+                check_domain(domain),
+            )
+        };
+        Check::Certificate.graded(grade(now_ms > overdue_ms, is_urgent), &subject, &summary, &advice)
+    }
+}
+
+/// A domain as a word of a command: a shell would expand a wildcard.
+fn quoted(domain: &str) -> String {
+    if domain.starts_with('*') { format!("'{domain}'") } else { domain.to_owned() }
+}
+
+fn check_domain(domain: &str) -> String {
+    format!("`atoll domains check {}` shows what DNS says and which records to set", quoted(domain))
+}
+
+/// A domain that has no certificate yet.
+#[must_use]
+pub fn without_certificate(domain: &str, order_error: Option<&str>) -> Finding {
+    let why = order_error.unwrap_or("the CA has not issued it yet");
+    let summary = format!("it is not served until it has a certificate: {why}");
+    Check::CertificateOrder.warning(domain, &summary, &check_domain(domain))
+}
+
+/// A custom domain's DNS. It may lead elsewhere on purpose, such as to a CDN in front, so this is never an error.
+#[must_use]
+pub fn dns(domain: &str, problem: Option<&str>) -> Finding {
+    problem
+        .map_or_else(|| Check::Dns.pass(domain), |why| Check::Dns.warning(domain, why, &check_domain(domain)))
+}
+
+/// The DNS of the platform's zone, judged by one of its names.
+#[must_use]
+pub fn zone(zone: &str, problem: Option<&str>) -> Finding {
+    let advice = format!(
+        "the operator must delegate {zone} to the platform's name servers, or point `*.{zone}` at the edges"
+    );
+    problem.map_or_else(|| Check::Dns.pass(zone), |why| Check::Dns.warning(zone, why, &advice))
+}
+
+/// A service's instances that should run.
+#[must_use]
+pub fn instances(cluster: &ClusterName, placed: u64, failing: u64) -> Finding {
+    let summary =
+        format!("{failing} of {placed} instances are unhealthy, have exited, or have lost their host");
+    let advice =
+        format!("`atoll instances {0}` shows which, and `atoll logs {0}` what they wrote", cluster.app);
+    Check::Instances.graded(grade(failing > 0, failing >= placed), &cluster.to_string(), &summary, &advice)
+}
+
+/// A service's recent requests: a warning if `percent_max` of them fail, and an error if also half of them do.
+#[must_use]
+pub fn error_rate(cluster: &ClusterName, requests: u64, failures: u64, percent_max: f64) -> Finding {
+    let percent = failures as f64 * 100.0 / requests.max(1) as f64;
+    let is_high = failures >= FAILURES_MIN && percent >= percent_max;
+    let summary =
+        format!("{failures} of {requests} requests ({percent:.1} %) failed in the last five minutes");
+    let advice = format!(
+        "look at `atoll status {0}` and `atoll logs {0}`; `atoll rollback {0}` undoes a bad deploy",
+        cluster.app
+    );
+    Check::ErrorRate.graded(
+        grade(is_high, is_high && percent >= 50.0),
+        &cluster.to_string(),
+        &summary,
+        &advice,
+    )
+}
+
+/// The last backup of a service's volumes.
+#[must_use]
+pub fn backup(cluster: &ClusterName, failure: Option<&str>) -> Finding {
+    let subject = cluster.to_string();
+    let Some(why) = failure else { return Check::Backup.pass(&subject) };
+    let advice =
+        format!("remove the cause, then run `atoll backups create {}/{}`", cluster.app, cluster.service);
+    Check::Backup.warning(&subject, &format!("the last backup failed: {why}"), &advice)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Severity::{Error, Ok, Warning};
+
+    #[test]
+    fn a_certificate_gets_more_urgent() {
+        let certificate = Certificate {
+            domain: "*.example.com",
+            site: Some("fra1"),
+            cluster: &"acme/shop/web".parse().unwrap(),
+            not_after_ms: 90,
+            overdue_ms: 69,
+            is_uploaded: true,
+            order_error: None,
+        };
+        let severities = [69, 70, 82, 83, 999].map(|now_ms| certificate.examine(now_ms).severity);
+        assert_eq!(severities, [Ok, Warning, Warning, Error, Error]);
+        assert!(
+            certificate.examine(80).advice.unwrap().contains("add '*.example.com' --app shop --site fra1")
+        );
+    }
+
+    #[test]
+    fn few_failures_are_no_error_rate() {
+        let cluster = "acme/shop/web".parse().unwrap();
+        let counts = [(0, 0), (9, 9), (1_000, 49), (1_000, 50), (20, 10)];
+        let severities =
+            counts.map(|(requests, failures)| error_rate(&cluster, requests, failures, 5.0).severity);
+        assert_eq!(severities, [Ok, Ok, Ok, Warning, Error]);
+    }
+}

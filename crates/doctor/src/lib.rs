@@ -1,0 +1,16 @@
+//! Turns facts about machines, nodes and apps into findings, and decides when a person is told of one.
+//!
+//! `atoll doctor` and alerts share these rules, so they never disagree. The crate measures nothing and sends nothing:
+//! facts and time are arguments.
+
+pub mod alerts;
+pub mod apps;
+mod finding;
+pub mod machine;
+pub mod message;
+pub mod platform;
+mod report;
+pub mod words;
+
+pub use finding::{Check, Finding, Severity};
+pub use report::Report;

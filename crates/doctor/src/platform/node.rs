@@ -1,0 +1,112 @@
+//! Judges one node by itself.
+
+use super::{Contact, Node, Platform};
+use crate::finding::grade;
+use crate::words::{expiry, listed};
+use crate::{Check, Finding, machine};
+use atoll_model::Role;
+
+/// Edges report ports that they can't open among the records, with this prefix.
+const PORT: &str = "port/";
+
+impl Node {
+    pub(super) fn examine(&self, platform: &Platform, usual_ahead_ms: i64) -> Vec<Finding> {
+        let name = &self.name;
+        let (link, ahead_ms) = match &self.contact {
+            Contact::Gone if self.is_drained => return Vec::new(),
+            Contact::Gone => return vec![self.gone()],
+            Contact::Silent(why) => {
+                let summary = format!("it is alive, but does not answer control: {why}");
+                let advice = "check its log, and that it reaches the addresses in `join.control` (TCP)";
+                (Check::ControlLink.warning(name, &summary, advice), None)
+            }
+            Contact::Outdated => {
+                (Check::ControlLink.pass(name), Some(self.facts.clock_correction_ms.saturating_neg()))
+            }
+            Contact::Answered { ahead_ms, .. } => {
+                (Check::ControlLink.pass(name), Some(ahead_ms.saturating_sub(usual_ahead_ms)))
+            }
+        };
+        let mut findings = vec![
+            Check::Node.pass(name),
+            link,
+            self.version(platform),
+            self.certificate(platform),
+            self.records(),
+        ];
+        findings.extend(ahead_ms.map(|ahead_ms| machine::clock(name, ahead_ms)));
+        findings.extend(self.roles.has(Role::Edge).then(|| self.ports()));
+        if let Some(measured) = self.health().and_then(|health| health.machine.as_ref()) {
+            let judges = [machine::disk, machine::memory, machine::open_files];
+            findings.extend(judges.into_iter().filter_map(|judge| judge(name, measured)));
+            if self.roles.has(Role::Edge) || self.roles.has(Role::Gateway) {
+                findings.extend(machine::file_limit(name, measured));
+            }
+        }
+        findings
+    }
+
+    fn gone(&self) -> Finding {
+        let Self { name, region, .. } = self;
+        let roles: Vec<_> = self.roles.iter().map(|role| role.to_string()).collect();
+        let summary =
+            format!("the node ({} in {region}) is gone: other nodes don't reach it", roles.join(", "));
+        let remove = if self.roles.has(Role::Control) { "ca revoke --node" } else { "nodes remove" };
+        let advice = format!(
+            "check its machine, its log and its gossip port (UDP); `atoll drain {name}` marks maintenance, \
+             `atoll {remove} {name}` removes it for good"
+        );
+        Check::Node.error(name, &summary, &advice)
+    }
+
+    fn version(&self, platform: &Platform) -> Finding {
+        let (own, of_control) = (&self.facts.software_version, &platform.version);
+        let summary = match self.contact {
+            Contact::Outdated => format!(
+                "it runs an earlier build ({own}), which can't report its disk, memory, files and tunnels"
+            ),
+            _ if own != of_control => format!("it runs version {own}, and control runs {of_control}"),
+            _ => return Check::Version.pass(&self.name),
+        };
+        Check::Version.warning(
+            &self.name,
+            &summary,
+            "install the same version on all nodes, and restart them",
+        )
+    }
+
+    fn certificate(&self, platform: &Platform) -> Finding {
+        let advice = "its log says why; `atoll ca check` renews and tries all certificates";
+        if !self.certificate_problems.is_empty() {
+            return Check::MeshCertificate.error(&self.name, &listed(&self.certificate_problems), advice);
+        }
+        let (not_after_ms, life_ms) = (self.facts.certificate_not_after_ms, platform.node_certificate_ms);
+        let left_ms = not_after_ms.saturating_sub(platform.now_ms);
+        // Renewal is due at about half of the lifetime.
+        let severity = grade(left_ms < life_ms / 4, left_ms < life_ms / 8);
+        let summary =
+            format!("its certificate {} and was not renewed yet", expiry(not_after_ms, platform.now_ms));
+        Check::MeshCertificate.graded(severity, &self.name, &summary, advice)
+    }
+
+    fn records(&self) -> Finding {
+        let refused = self.facts.apply_errors.iter().filter(|one| !one.record.starts_with(PORT));
+        let refused: Vec<_> = refused.map(|one| format!("{} ({})", one.record, one.error)).collect();
+        if refused.is_empty() {
+            return Check::Records.pass(&self.name);
+        }
+        let advice =
+            "change or roll back that app, or upgrade the node; `atoll gossip` lists all refused records";
+        Check::Records.error(&self.name, &format!("it refuses {}", listed(&refused)), advice)
+    }
+
+    fn ports(&self) -> Finding {
+        let closed = self.facts.apply_errors.iter().filter(|one| one.record.starts_with(PORT));
+        let closed: Vec<_> = closed.map(|one| &one.error).collect();
+        if closed.is_empty() {
+            return Check::Port.pass(&self.name);
+        }
+        let advice = "stop the program that has the port (`ss -tulpn`), or give the service another port";
+        Check::Port.error(&self.name, &format!("it can't listen on {}", listed(&closed)), advice)
+    }
+}

@@ -1,0 +1,110 @@
+use super::*;
+use crate::Severity;
+use atoll_wire::record::{ApplyError, Dispute, IdentityConflict};
+
+const CONTROL: usize = 0;
+const EDGE: usize = 1;
+const GATEWAY: usize = 2;
+const HOST: usize = 3;
+
+fn answered(ahead_ms: i64, unreachable: &[&str]) -> Contact {
+    let unreachable_gateways = unreachable.iter().map(ToString::to_string).collect();
+    Contact::Answered {
+        health: Health { instances_max: 100, unreachable_gateways, ..Health::default() },
+        ahead_ms,
+    }
+}
+
+fn healthy() -> Platform {
+    let node = |role: Role| Node {
+        name: role.to_string(),
+        region: "fra".to_owned(),
+        roles: Roles::NONE.with(role),
+        is_drained: false,
+        instances: 0,
+        facts: NodeFacts { certificate_not_after_ms: 3 * DAY_MS, ..NodeFacts::default() },
+        certificate_problems: Vec::new(),
+        contact: answered(0, &[]),
+    };
+    let nodes = [Role::Control, Role::Edge, Role::Gateway, Role::Host].map(node).to_vec();
+    Platform {
+        nodes,
+        node_certificate_ms: 7 * DAY_MS,
+        root_not_after_ms: 999 * DAY_MS,
+        ..Platform::default()
+    }
+}
+
+/// The problems of a healthy platform after a change.
+fn after(change: impl FnOnce(&mut Platform)) -> String {
+    let mut platform = healthy();
+    change(&mut platform);
+    let problems = platform.examine().summary("").into_iter().filter(|found| found.severity != Severity::Ok);
+    let line =
+        |found: Finding| format!("{} {} {}", found.severity.as_str(), found.check.code(), found.subject);
+    problems.map(line).collect::<Vec<_>>().join(", ")
+}
+
+#[test]
+fn each_fault_has_its_finding() {
+    assert_eq!(after(|_| {}), "");
+    assert_eq!(after(|p| p.nodes[EDGE].contact = Contact::Outdated), "warning version edge");
+    assert_eq!(after(|p| p.nodes[EDGE].facts.software_version = "9".into()), "warning version edge");
+    assert_eq!(
+        after(|p| p.nodes[HOST].contact = Contact::Silent(String::new())),
+        "warning control-link host"
+    );
+    assert_eq!(after(|p| p.nodes[HOST].contact = Contact::Gone), "error node host, error room fra");
+    assert_eq!(after(|p| p.nodes[HOST].instances = 89), "");
+    assert_eq!(after(|p| p.nodes[HOST].instances = 90), "warning room fra");
+    assert_eq!(after(|p| p.nodes[HOST].instances = 101), "error room fra");
+    assert_eq!(
+        after(|p| p.nodes[HOST].facts.certificate_not_after_ms = DAY_MS),
+        "warning mesh-certificate host"
+    );
+    assert_eq!(
+        after(|p| p.nodes[HOST].certificate_problems.push("no".into())),
+        "error mesh-certificate host"
+    );
+    assert_eq!(after(|p| p.root_not_after_ms = 60 * DAY_MS), "warning mesh-certificate mesh CA");
+    assert_eq!(after(|p| p.held_removals = 9), "warning held-removals platform");
+    assert_eq!(after(|p| p.nodes[EDGE].facts.held_removals = 9), "warning held-removals platform");
+    let failed = |record: &str| vec![ApplyError { record: record.into(), error: String::new() }];
+    assert_eq!(after(|p| p.nodes[EDGE].facts.apply_errors = failed("port/25")), "error port edge");
+    assert_eq!(after(|p| p.nodes[EDGE].facts.apply_errors = failed("cluster/a")), "error records edge");
+    let conflict = IdentityConflict { node: "host".into(), addresses: vec!["a".into(), "b".into()] };
+    assert_eq!(after(|p| p.nodes[EDGE].facts.identity_conflicts.push(conflict)), "error identity host");
+}
+
+#[test]
+fn only_control_is_believed_about_disputes() {
+    let dispute = || Dispute { accuser: "edge".into(), accused: "gateway".into() };
+    assert_eq!(after(|p| p.nodes[CONTROL].facts.disputes.push(dispute())), "warning gossip edge");
+    assert_eq!(after(|p| p.nodes[HOST].facts.disputes.push(dispute())), "");
+}
+
+#[test]
+fn a_lost_gateway_is_not_also_a_broken_tunnel() {
+    let cut = |p: &mut Platform| p.nodes[EDGE].contact = answered(0, &["gateway"]);
+    assert_eq!(after(cut), "error tunnel gateway");
+    let lost = |p: &mut Platform| {
+        cut(p);
+        p.nodes[GATEWAY].contact = Contact::Gone;
+    };
+    assert_eq!(after(lost), "error node gateway");
+}
+
+#[test]
+fn maintenance_is_no_problem() {
+    assert_eq!(after(|p| (p.nodes[HOST].contact, p.nodes[HOST].is_drained) = (Contact::Gone, true)), "");
+}
+
+#[test]
+fn the_clock_of_the_minority_is_wrong() {
+    let ahead_from = |first: usize| {
+        after(|p| p.nodes[first..].iter_mut().for_each(|node| node.contact = answered(5_000, &[])))
+    };
+    assert_eq!(ahead_from(HOST), "warning clock host");
+    assert_eq!(ahead_from(GATEWAY), "warning clock gateway, warning clock host");
+    assert_eq!(ahead_from(EDGE), "warning clock control");
+}
