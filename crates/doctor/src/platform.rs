@@ -83,6 +83,7 @@ impl Platform {
             self.nodes.iter().flat_map(|node| node.examine(self, usual_ahead_ms)).collect();
         findings.extend(self.tunnels().chain(self.identities()).chain(self.disputes()));
         findings.extend(room::examine(&self.nodes));
+        findings.extend(self.regions_without_gateway());
         findings.extend([self.root(), self.held()]);
         let unknown = self.nodes.iter().filter(|node| match node.contact {
             Contact::Gone => !node.is_drained,
@@ -120,6 +121,24 @@ impl Platform {
             let summary = format!("{} can't reach this gateway at {}", listed(nodes), facts.gateway_address);
             let advice = "let edges and gateways reach that TCP port, or correct `gateway.advertise`";
             Check::Tunnel.error(name, &summary, advice)
+        })
+    }
+
+    /// A gateway that has joined and is gone has a finding of its own.
+    fn regions_without_gateway(&self) -> impl Iterator<Item = Finding> {
+        let in_use = self.nodes.iter().filter(|node| node.instances > 0 && !node.is_drained);
+        let mut regions: BTreeSet<_> = in_use.map(|host| &host.region).collect();
+        for gateway in self.nodes.iter().filter(|node| node.roles.has(Role::Gateway)) {
+            regions.remove(&gateway.region);
+        }
+        regions.into_iter().map(|region| {
+            let advice =
+                format!("join one: `atoll tokens create --role gateway --region {region} --site SITE`");
+            Check::Tunnel.warning(
+                &format!("region {region}"),
+                "it has no gateway, so edges can't reach its instances",
+                &advice,
+            )
         })
     }
 

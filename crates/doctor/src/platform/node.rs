@@ -1,6 +1,6 @@
 //! Judges one node by itself.
 
-use super::{Contact, Node, Platform};
+use super::{Contact, DAY_MS, Node, Platform};
 use crate::finding::grade;
 use crate::words::{expiry, listed};
 use crate::{Check, Finding, machine};
@@ -80,7 +80,9 @@ impl Node {
         if !self.certificate_problems.is_empty() {
             return Check::MeshCertificate.error(&self.name, &listed(&self.certificate_problems), advice);
         }
-        let (not_after_ms, life_ms) = (self.facts.certificate_not_after_ms, platform.node_certificate_ms);
+        // The certificate may be from before an operator raised the lifetime above its default.
+        let life_ms = platform.node_certificate_ms.min(7 * DAY_MS);
+        let not_after_ms = self.facts.certificate_not_after_ms;
         let left_ms = not_after_ms.saturating_sub(platform.now_ms);
         // Renewal is due at about half of the lifetime.
         let severity = grade(left_ms < life_ms / 4, left_ms < life_ms / 8);

@@ -7,8 +7,8 @@ use crate::{Check, Finding, Severity, machine};
 use atoll_model::Role;
 use std::collections::BTreeMap;
 
-const ADVICE: &str = "repair or add a host (`atoll tokens create --role host`), raise `host.instances_max`, or run \
-                      fewer instances there (`atoll scale`)";
+const ADVICE: &str =
+    "repair or add a host, raise `host.instances_max`, or run fewer instances there (`atoll scale`)";
 
 /// Leaves out regions without hosts, and those that an operator has drained.
 pub(super) fn examine(nodes: &[Node]) -> impl Iterator<Item = Finding> {

@@ -95,6 +95,18 @@ fn a_lost_gateway_is_not_also_a_broken_tunnel() {
 }
 
 #[test]
+fn instances_need_a_gateway() {
+    let alone_with =
+        |count| after(|p| (p.nodes[HOST].region, p.nodes[HOST].instances) = ("was".into(), count));
+    assert_eq!([0, 1].map(alone_with), ["", "warning tunnel region was"]);
+}
+
+#[test]
+fn a_longer_lifetime_does_not_make_certificates_overdue() {
+    assert_eq!(after(|p| p.node_certificate_ms = 90 * DAY_MS), "");
+}
+
+#[test]
 fn maintenance_is_no_problem() {
     assert_eq!(after(|p| (p.nodes[HOST].contact, p.nodes[HOST].is_drained) = (Contact::Gone, true)), "");
 }
