@@ -126,7 +126,7 @@ fn buckets(tally: &Tally) -> Vec<(f64, u64)> {
     let ends = (FIRST_BUCKET..latency::BUCKETS - 1)
         .step_by(BUCKET_STEP)
         .map(|last| (latency::end_ms(last) * 10.0).round() / 1e4);
-    let mut buckets: Vec<(f64, u64)> = ends.chain([f64::MAX]).map(|end| (end, 0)).collect();
+    let mut buckets: Vec<(f64, u64)> = ends.chain([f64::INFINITY]).map(|end| (end, 0)).collect();
     for (fine, count) in tally.latency.counts().iter().enumerate() {
         let (_, sum) = &mut buckets[fine.saturating_sub(FIRST_BUCKET).div_ceil(BUCKET_STEP)];
         *sum = sum.saturating_add(*count);
