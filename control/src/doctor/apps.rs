@@ -11,6 +11,7 @@ use crate::world::InstanceState;
 use atoll_doctor::Finding;
 use atoll_doctor::apps::{self as judge, Certificate};
 use atoll_model::{ClusterName, NodeName};
+use atoll_process::clock::unix_ms;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Objects that are read at a time.
@@ -32,6 +33,7 @@ pub(crate) async fn examine(api: &Api, prefix: String) -> Apps {
     let examined = tokio::task::spawn_blocking(move || {
         let mut apps = Apps::default();
         apps.domains(&api, &prefix);
+        apps.error_rates(&api, &prefix);
         let volumes = apps.instances(&api, &prefix);
         apps.backups(&api.store, &volumes);
         apps
@@ -50,6 +52,19 @@ impl Apps {
             if domain.own || !has_zone {
                 has_zone |= !domain.own;
                 self.names.push(Name::of(&api.store, &domain));
+            }
+        }
+    }
+
+    fn error_rates(&mut self, api: &Api, prefix: &str) {
+        for (cluster, requests, failures) in api.traffic.recent(unix_ms()) {
+            if cluster.to_string().starts_with(prefix) {
+                self.findings.push(judge::error_rate(
+                    &cluster,
+                    requests,
+                    failures,
+                    api.config.alerts.error_percent,
+                ));
             }
         }
     }

@@ -103,7 +103,7 @@ pub fn error_rate(cluster: &ClusterName, requests: u64, failures: u64, percent_m
     let summary =
         format!("{failures} of {requests} requests ({percent:.1} %) failed in the last five minutes");
     let advice = format!(
-        "look at `atoll status {0}` and `atoll logs {0}`; `atoll rollback {0}` undoes a bad deploy",
+        "`atoll explain --app {0}` shows where they fail; `atoll rollback {0}` undoes a bad deploy",
         cluster.app
     );
     Check::ErrorRate.graded(
