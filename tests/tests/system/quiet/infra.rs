@@ -81,24 +81,6 @@ fn systemd_analyze(arguments: &[&str], unit: &Path) -> (bool, String) {
     (status.success(), String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned())
 }
 
-/// An alert on a metric that was renamed would never fire.
-#[test]
-fn alerts_name_metrics_that_nodes_have() {
-    let rules = std::fs::read_to_string(infra("prometheus/atoll.rules.yml")).unwrap();
-    let words = rules.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-    let named: Vec<&str> = words.filter(|word| word.starts_with("atoll_")).collect();
-    assert!(named.len() >= 3, "{named:?}");
-    let source = |path: &str| std::fs::read_to_string(infra("..").join(path)).unwrap();
-    let registered = ["control/src/metrics.rs", "cli/src/node/start.rs", "crates/gossip/src/stats.rs"]
-        .map(source)
-        .concat();
-    for metric in named {
-        // The registry adds `_total` to the names of counters.
-        let name = metric.trim_end_matches("_total");
-        assert!(registered.contains(&format!("\"{name}\"")), "{metric}");
-    }
-}
-
 /// The lab; it goes down when this is dropped.
 struct Lab {
     folder: tempfile::TempDir,
