@@ -1,6 +1,7 @@
 //! Two control nodes over etcd: each answers, and when the one that leads is killed, the other one goes on, with the
 //! files of all apps. Needs root and etcd; without them the test says so and does nothing.
 
+mod alerts;
 mod three;
 
 use atoll_testkit::{Machine, atoll_binary, wait_until};

@@ -29,6 +29,7 @@ mod datagrams;
 mod deploying;
 mod dns;
 mod docs;
+mod doctor;
 mod domains;
 mod exec;
 mod grpc_service;
