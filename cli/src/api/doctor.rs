@@ -142,8 +142,8 @@ fn tls_advice(error: &io::Error) -> &'static str {
             "use a name that the certificate has, or add this one to `control.api_names`"
         }
         _ => {
-            "the root may have been rotated, or another server answers: get `identity/roots.pem` from the operator, and \
-             pin it with `atoll context add --ca` or ATOLL_CA"
+            "the root may have been rotated, or another server answers: get `identity/roots.pem` from the operator, \
+             and pin it with `atoll context add --ca` or ATOLL_CA"
         }
     }
 }

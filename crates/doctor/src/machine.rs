@@ -14,7 +14,8 @@ const CLOCK_WARNING_MS: u64 = 2_000;
 /// Certificates are valid from a minute before their issue.
 const CLOCK_ERROR_MS: u64 = 60_000;
 
-const RAISE_LIMIT: &str = "raise the limit: `ulimit -n 65536` in the shell that starts Atoll, or `LimitNOFILE=` in its systemd unit";
+const RAISE_LIMIT: &str = "raise the limit: `ulimit -n 65536` in the shell that starts Atoll, or \
+                           `LimitNOFILE=` in its systemd unit";
 
 /// `None` if it was not measured or has no limit, as inodes on btrfs.
 fn percent_used(resource: Option<Resource>) -> Option<u128> {
