@@ -111,7 +111,7 @@ fn query_parameters(operation: &Value) -> Vec<String> {
 /// Completes an operation with what all have in common: the role that it needs, and its errors.
 fn complete(operation: &mut Value, least: Least, method: &str) {
     operation["x-atoll-role"] = least.as_str().into();
-    if let Some(body) = operation["requestBody"].as_object_mut() {
+    if let Some(body) = operation.get_mut("requestBody").and_then(Value::as_object_mut) {
         body.insert("required".to_owned(), true.into());
     }
     let has_body = operation["requestBody"].is_object();
@@ -152,6 +152,11 @@ fn complete(operation: &mut Value, least: Least, method: &str) {
     let responses = operation["responses"].as_object_mut().expect("an operation has responses");
     responses.values_mut().for_each(as_problem);
     responses.values_mut().for_each(as_events);
+    // OpenAPI 3.1 requires a description of each.
+    for (status, response) in responses.iter_mut().filter(|(_, response)| response["description"].is_null()) {
+        let phrase = status.parse().ok().and_then(|status: http::StatusCode| status.canonical_reason());
+        response["description"] = phrase.unwrap_or_default().into();
+    }
     for (status, description) in refusals {
         responses.entry(status).or_insert_with(|| problem_response(description));
     }

@@ -35,6 +35,7 @@ fn every_answer_is_described() {
     let mut calls = known_calls(&platform);
     calls.as_object_mut().unwrap().extend(known_dns_calls(&platform).as_object().cloned().unwrap());
     calls.as_object_mut().unwrap().extend(known_protection_calls(&platform).as_object().cloned().unwrap());
+    calls.as_object_mut().unwrap().extend(known_request_calls(&platform).as_object().cloned().unwrap());
     fs::write(&known, calls.to_string()).unwrap();
 
     let output = run(&schemathesis, &platform, &known, &seen);
@@ -86,8 +87,18 @@ fn assert_all_were_called(platform: &Platform, seen: &Path) {
     println!("{} operations, {calls} calls", seen.len());
     let document = platform.api("/v1/openapi.json");
     for (path, item) in document["paths"].as_object().unwrap() {
-        for method in item.as_object().unwrap().keys() {
+        for (method, operation) in item.as_object().unwrap() {
             let label = format!("{} {path}", method.to_uppercase());
+            // Schemathesis overlooks these, and validators of OpenAPI don't.
+            assert!(!operation.as_object().unwrap().values().any(Value::is_null), "{label}");
+            assert!(
+                operation["responses"]
+                    .as_object()
+                    .unwrap()
+                    .values()
+                    .all(|one| one["description"].is_string()),
+                "{label}"
+            );
             if label == DOCUMENT {
                 continue;
             }
@@ -103,6 +114,21 @@ fn resting(app: &str, value: &str) -> Value {
     json!({ "app": app, "services": { "web": {
         "run": ["/bin/true"], "working_dir": "/", "env": { "V": value }, "labels": {}, "protocol": "http",
         "public": false, "drain_ms": 0, "checks": [], "regions": { "fra": { "min": 0, "max": 1 } } } } })
+}
+
+/// Makes a request that fails, so that the answers have an example, a verdict and an endpoint.
+fn known_request_calls(platform: &Platform) -> Value {
+    assert_eq!(
+        platform.curl(&platform.edges()[0], "shop", "/status/500").header("x-request-id: known").run().status,
+        500
+    );
+    json!({
+        "GET /v1/requests/{id}": [{ "path": { "id": "known" }, "query": {} }],
+        "GET /v1/diagnosis": [{ "query": { "app": "shop", "region": "fra" } }],
+        "GET /v1/traffic": [{ "query": { "app": "shop" } }],
+        "GET /v1/apps/{app}/endpoints": [{ "path": { "app": "shop" }, "query": {} }],
+        "GET /v1/apps/{app}/openapi": [{ "path": { "app": "shop" }, "query": {} }],
+    })
 }
 
 fn known_protection_calls(platform: &Platform) -> Value {
