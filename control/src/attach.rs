@@ -54,8 +54,8 @@ pub(crate) enum Reading {
 impl Reading {
     const fn streams_max(self) -> usize {
         match self {
-            Self::Logs | Self::Cache => 32,
-            Self::Top | Self::Platform | Self::Apps => 8,
+            Self::Logs | Self::Cache | Self::Top => 32,
+            Self::Platform | Self::Apps => 8,
             Self::Purges => 64,
             Self::Streams => 256,
         }

@@ -326,7 +326,6 @@ const steps = {
   },
 
   async "operators see findings and alerts"() {
-    if ((await fetch(`${platform().api}/v1/doctor`)).status === 404) return console.log("skipped: no /v1/doctor");
     await visit("/health");
     await row("Findings", /^\s*ok/).waitFor();
     assert.equal(await page.getByRole("alert").count(), 0);
