@@ -222,12 +222,7 @@ impl Connection {
                 &[headers::PROTOCOL, headers::UPGRADE, headers::LAST_RESORT, headers::TRACE]
             }
         };
-        let kept: Vec<_> =
-            kept.iter().filter_map(|field| Some((field, fields.get(field).cloned()?))).collect();
-        headers::strip_internal(fields);
-        for (field, value) in kept {
-            fields.insert(field, value);
-        }
+        headers::strip_internal_except(fields, kept);
         if let Downstream::Service { id, .. } = downstream {
             fields.insert(headers::CALLER, id.clone());
         }

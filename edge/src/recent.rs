@@ -6,7 +6,8 @@
 use crate::request_log::{Record, Text};
 use atoll_stats::diagnosis::{RecentRequest, Summary};
 use atoll_wire::node::RecentRequests;
-use std::collections::{HashMap, VecDeque};
+use foldhash::HashMap;
+use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// How long a request is kept at most, and how long it counts for a summary.
@@ -47,8 +48,12 @@ impl Recent {
     /// Keeps at most `requests_max` in all.
     pub(crate) fn new(workers: usize, requests_max: usize) -> Self {
         let len_max = requests_max / workers.max(1);
-        let rings =
-            || Rings { by_cluster: HashMap::new(), len: 0, len_max, share: fair_share(Vec::new(), len_max) };
+        let rings = || Rings {
+            by_cluster: HashMap::default(),
+            len: 0,
+            len_max,
+            share: fair_share(Vec::new(), len_max),
+        };
         Self((0..workers).map(|_| OfWorker(Mutex::new(rings()))).collect())
     }
 

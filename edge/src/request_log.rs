@@ -226,7 +226,9 @@ impl RequestLog {
     /// Notes the service, whose app may have a collector of its own.
     pub(crate) fn note_cluster(&mut self, cluster: &Arc<Cluster>, fields: &HeaderMap) {
         self.cluster = Some(Arc::clone(cluster));
-        self.note_user_agent(fields);
+        if self.spec().is_some() {
+            self.note_user_agent(fields);
+        }
         self.start_span();
     }
 

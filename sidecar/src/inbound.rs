@@ -319,22 +319,12 @@ fn for_instance(request: Request<Body>, source: &Source) -> Request<Body> {
     match source {
         Source::Public => {
             access::restore_path(&mut head);
-            keep_shown(&mut head.headers);
+            headers::strip_internal_except(&mut head.headers, &SHOWN);
         }
         // What a service sends in the platform's fields about edges and clients is forged.
         Source::Service(_) => headers::strip_internal(&mut head.headers),
     }
     Request::from_parts(head, body)
-}
-
-fn keep_shown(fields: &mut HeaderMap) {
-    let shown = SHOWN.map(|name| fields.remove(name));
-    headers::strip_internal(fields);
-    for (name, value) in SHOWN.into_iter().zip(shown) {
-        if let Some(value) = value {
-            fields.insert(name, value);
-        }
-    }
 }
 
 fn micros(duration: Duration) -> u64 {

@@ -70,7 +70,7 @@ pub fn host_of(authority: &str) -> &str {
     if authority.starts_with('[') {
         return authority.find(']').map_or(authority, |end| &authority[..=end]);
     }
-    authority.rsplit_once(':').map_or(authority, |(host, _port)| host)
+    authority.bytes().rposition(|byte| byte == b':').map_or(authority, |colon| &authority[..colon])
 }
 
 /// Answers requests. Called concurrently on one thread.

@@ -15,7 +15,7 @@ pub use status::{Hops, proxy_status};
 
 use atoll_mux::PassedFields;
 
-use http::header::{self, Entry, HeaderMap, HeaderName, HeaderValue};
+use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 
 /// Called cluster, as `org/app/service`. Sent to gateway and sidecar.
 pub const CLUSTER: HeaderName = HeaderName::from_static("atoll-cluster");
@@ -101,20 +101,31 @@ pub fn printable(value: Option<&HeaderValue>, chars_max: usize) -> String {
     bytes.escape_ascii().take(chars_max).map(char::from).collect()
 }
 
-/// Parsed names, because each message is searched for them at each hop.
-static HOP_BY_HOP: [HeaderName; 9] = [
-    header::CONNECTION,
-    KEEP_ALIVE,
-    PROXY_CONNECTION,
-    header::PROXY_AUTHENTICATE,
-    header::PROXY_AUTHORIZATION,
-    header::TE,
-    header::TRANSFER_ENCODING,
-    header::UPGRADE,
-    HeaderName::from_static("http2-settings"),
-];
-const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
-const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
+/// Whether a field concerns one connection alone.
+fn is_hop_by_hop(name: &str) -> bool {
+    is_forbidden_in_http2(name)
+        || matches!(name, "te" | "proxy-authenticate" | "proxy-authorization" | "http2-settings")
+}
+
+/// RFC 9113, section 8.2.2.
+fn is_forbidden_in_http2(name: &str) -> bool {
+    matches!(name, "connection" | "keep-alive" | "proxy-connection" | "transfer-encoding" | "upgrade")
+}
+
+/// Removes fields by their names. One pass over a head costs less than hashing each name that it does not have, and
+/// allocates nothing for most messages.
+#[inline]
+fn strip_if(headers: &mut HeaderMap, is_stripped: impl Fn(&str) -> bool) {
+    let mut found = Vec::new();
+    for name in headers.keys() {
+        if is_stripped(name.as_str()) {
+            found.push(name.clone());
+        }
+    }
+    for name in found {
+        headers.remove(name);
+    }
+}
 
 /// Fields that `Connection` must not remove: without them, the message would mean something else.
 const NEVER_NOMINATED: [&str; 4] = ["host", "content-length", "cache-control", "authorization"];
@@ -148,16 +159,13 @@ const NEVER_TRAILING: [&str; 20] = [
 pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     let keeps_trailers = headers.get_all(header::TE).iter().any(accepts_trailers);
     strip_nominated(headers);
-    for name in &HOP_BY_HOP {
-        headers.remove(name);
-    }
-    headers.remove(header::EXPECT);
+    strip_if(headers, |name| is_hop_by_hop(name) || name == "expect");
     if keeps_trailers {
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
     }
 }
 
-/// Removes `Connection` and the fields that it names. Those in [`HOP_BY_HOP`] stay: they are removed by name later.
+/// Removes `Connection` and the fields that it names. Hop-by-hop ones stay: they are removed by name later.
 pub(crate) fn strip_nominated(headers: &mut HeaderMap) {
     if headers.contains_key(header::CONNECTION) {
         for name in nominated(headers) {
@@ -182,36 +190,32 @@ const TRUSTED: [&str; 8] = [
 /// Removes fields such as `content_length`: programs that get fields as environment variables can't tell them from the
 /// real ones.
 pub(crate) fn strip_aliases(headers: &mut HeaderMap) {
-    let is_alias = |name: &&HeaderName| {
-        name.as_str().contains('_')
-            && TRUSTED
-                .iter()
-                .any(|trusted| name.as_str().len() == trusted.len() && begins(name.as_str(), trusted))
-    };
-    // Most messages have none, and then nothing is allocated.
-    let found: Vec<HeaderName> = headers.keys().filter(is_alias).cloned().collect();
-    for name in found {
-        headers.remove(name);
-    }
+    strip_if(headers, |name| {
+        TRUSTED.iter().any(|trusted| name.len() == trusted.len() && name != *trusted && begins(name, trusted))
+    });
 }
 
-/// Fields whose values never repeat.
-const NEVER_TWICE: [HeaderName; 5] =
-    [REQUEST_ID, TRACEPARENT, TRACE, HeaderName::from_static("cache-status"), HOPS];
+/// Whether a field's values never repeat.
+fn is_unique(name: &str) -> bool {
+    matches!(name, "x-request-id" | "traceparent" | "cache-status" | "atoll-trace" | "atoll-hops")
+}
 
 /// Prepares a head for HTTP/2. Removes the fields that HTTP/2 forbids (RFC 9113, section 8.2.2). They were removed
 /// before, but a single forgotten one would prevent the whole message from being sent. Also keeps values that never
 /// repeat out of both ends' tables (RFC 7541, section 2.3.2), where they would push out useful ones.
 pub(crate) fn ready_for_http2(headers: &mut HeaderMap) {
-    for name in NEVER_TWICE {
-        if let Entry::Occupied(mut values) = headers.entry(name) {
-            values.iter_mut().for_each(|value| value.set_sensitive(true));
+    let mut is_clean = true;
+    for (name, value) in headers.iter_mut() {
+        let name = name.as_str();
+        if is_unique(name) {
+            value.set_sensitive(true);
         }
+        is_clean &= !is_forbidden_in_http2(name) && name != "te";
     }
-    for name in [header::CONNECTION, header::TRANSFER_ENCODING, header::UPGRADE, KEEP_ALIVE, PROXY_CONNECTION]
-    {
-        headers.remove(name);
+    if is_clean {
+        return;
     }
+    strip_if(headers, is_forbidden_in_http2);
     if headers.get(header::TE).is_some_and(|te| te != "trailers") {
         headers.remove(header::TE);
     }
@@ -242,7 +246,7 @@ fn nominated(headers: &HeaderMap) -> Vec<HeaderName> {
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(','))
         .filter_map(|token| token.trim().parse::<HeaderName>().ok())
-        .filter(|name| !NEVER_NOMINATED.contains(&name.as_str()) && !HOP_BY_HOP.contains(name))
+        .filter(|name| !NEVER_NOMINATED.contains(&name.as_str()) && !is_hop_by_hop(name.as_str()))
         .collect()
 }
 
@@ -257,12 +261,7 @@ fn accepts_trailers(value: &HeaderValue) -> bool {
 /// Removes from trailers what must not follow the content, because a reader may merge it into the head (RFC 9110,
 /// section 6.5.1): framing, routing, the client's identity, and the platform's own fields.
 pub fn strip_trailers(trailers: &mut HeaderMap) {
-    for name in NEVER_TRAILING {
-        trailers.remove(name);
-    }
-    for name in &HOP_BY_HOP {
-        trailers.remove(name);
-    }
+    strip_if(trailers, |name| NEVER_TRAILING.contains(&name) || is_hop_by_hop(name));
     strip_aliases(trailers);
     strip_internal(trailers);
     strip_forwarded(trailers);
@@ -270,32 +269,33 @@ pub fn strip_trailers(trailers: &mut HeaderMap) {
 
 /// Removes every `atoll-*` field.
 pub fn strip_internal(headers: &mut HeaderMap) {
-    strip_prefixed(headers, &["atoll-"]);
+    strip_if(headers, is_internal);
+}
+
+/// Removes every `atoll-*` field but the first of each name in `kept`.
+pub fn strip_internal_except(headers: &mut HeaderMap, kept: &[HeaderName]) {
+    strip_if(headers, |name| is_internal(name) && !kept.iter().any(|kept| kept.as_str() == name));
+    if headers.len() > headers.keys_len() {
+        for name in kept {
+            if let Some(first) = headers.get(name).cloned() {
+                headers.insert(name, first);
+            }
+        }
+    }
 }
 
 /// Removes every `atoll-*` field from a response, except the one that an instance may set.
 pub fn strip_internal_from_answer(headers: &mut HeaderMap) {
-    let said: Vec<HeaderValue> = headers.get_all(CDN_CACHE_CONTROL).iter().cloned().collect();
-    strip_internal(headers);
-    for value in said {
-        headers.append(CDN_CACHE_CONTROL, value);
-    }
+    strip_if(headers, |name| is_internal(name) && name != CDN_CACHE_CONTROL.as_str());
 }
 
-/// Removes every field whose name begins with one of `prefixes` (lower case). `_` counts as `-`: programs
-/// that get fields as environment variables can't tell them apart.
-pub(crate) fn strip_prefixed(headers: &mut HeaderMap, prefixes: &[&str]) {
-    // Most messages have none, and then nothing is allocated.
-    let found: Vec<HeaderName> = headers
-        .keys()
-        .filter(|name| prefixes.iter().any(|prefix| begins(name.as_str(), prefix)))
-        .cloned()
-        .collect();
-    for name in found {
-        headers.remove(name);
-    }
+fn is_internal(name: &str) -> bool {
+    matches!(name.as_bytes(), [b'a', b't', b'o', b'l', b'l', b'-' | b'_', ..])
 }
 
+/// Whether a name begins with a prefix in lower case. `_` counts as `-`: programs that get fields as environment
+/// variables can't tell them apart.
+#[inline]
 fn begins(name: &str, prefix: &str) -> bool {
     let plain = |byte: u8| if byte == b'_' { b'-' } else { byte };
     name.len() >= prefix.len() && name.bytes().zip(prefix.bytes()).all(|(a, b)| plain(a) == b)
@@ -353,6 +353,28 @@ mod tests {
         let mut left: Vec<_> = trailers.keys().map(HeaderName::as_str).collect();
         left.sort_unstable();
         assert_eq!(left, ["grpc-status", "x-checksum"]);
+    }
+
+    #[test]
+    fn a_hop_keeps_one_value_of_the_internal_fields_that_it_knows() {
+        let mut headers = map(&[
+            ("atoll-edge", "a"),
+            ("atoll-edge", "b"),
+            ("atoll_edge", "c"),
+            ("atoll-caller", "d"),
+            ("x", "1"),
+            ("x", "2"),
+        ]);
+        strip_internal_except(&mut headers, &[EDGE, REGION]);
+        assert_eq!(headers, map(&[("atoll-edge", "a"), ("x", "1"), ("x", "2")]));
+    }
+
+    #[test]
+    fn http2_gets_no_forbidden_field_and_indexes_no_id() {
+        let mut headers = map(&[("keep-alive", "1"), ("te", "gzip"), ("x-request-id", "1"), ("x", "1")]);
+        ready_for_http2(&mut headers);
+        assert_eq!(headers, map(&[("x-request-id", "1"), ("x", "1")]));
+        assert!(headers[REQUEST_ID].is_sensitive() && !headers["x"].is_sensitive());
     }
 
     #[test]

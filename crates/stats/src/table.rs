@@ -4,7 +4,7 @@
 use crate::paths::{Merge, Paths, Visit};
 use crate::{Tally, latency};
 use atoll_wire::stats::{EndpointStats, LinkStats, RouteStats};
-use std::collections::HashMap;
+use foldhash::HashMap;
 use std::time::Duration;
 
 /// Maximum pairs of region and route for one service between two reports. Further ones lose their route.
@@ -69,7 +69,7 @@ impl Table {
     /// Creates a table for at most `size_max` services and segments of templates, about 250 bytes each.
     #[must_use]
     pub fn new(size_max: usize) -> Self {
-        Self { services: HashMap::new(), size: 0, size_max }
+        Self { services: HashMap::default(), size: 0, size_max }
     }
 
     /// Counts a request. Returns `false` if there is no room for its service.

@@ -147,11 +147,8 @@ fn ensure_trace(fields: &mut HeaderMap) {
 
 /// Removes the platform's fields from a response, except those that name the region and the instance that responded.
 fn shown(fields: &mut HeaderMap) {
-    let kept =
-        [headers::REGION, headers::INSTANCE].map(|name| fields.remove(&name).map(|value| (name, value)));
     headers::strip_hop_by_hop(fields);
-    headers::strip_internal(fields);
-    fields.extend(kept.into_iter().flatten());
+    headers::strip_internal_except(fields, &[headers::REGION, headers::INSTANCE]);
 }
 
 #[cfg(test)]

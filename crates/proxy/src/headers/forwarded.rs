@@ -1,7 +1,6 @@
 //! Fields that tell the instance about the client.
 
-use super::strip_prefixed;
-use super::{REQUEST_ID, TRACEPARENT};
+use super::{REQUEST_ID, TRACEPARENT, begins, strip_if};
 use crate::trace::{TraceContext, hex};
 use http::Version;
 use http::header::{HeaderMap, HeaderName, HeaderValue, VIA};
@@ -51,21 +50,15 @@ const CLIENT_FIELDS: [&str; 9] = [
 
 /// Fields that make some programs serve another host or path than the request's. The response would then be cached
 /// under the wrong key (cache poisoning).
-const OVERRIDES: [HeaderName; 5] = [
-    HeaderName::from_static("x-host"),
-    HeaderName::from_static("x-http-host-override"),
-    HeaderName::from_static("x-original-host"),
-    HeaderName::from_static("x-original-url"),
-    HeaderName::from_static("x-rewrite-url"),
-];
+const OVERRIDES: [&str; 5] =
+    ["x-host", "x-http-host-override", "x-original-host", "x-original-url", "x-rewrite-url"];
 
 /// Removes what the client claims about itself (`X-Forwarded-*`, `Forwarded`, `X-Real-Ip` and the like) and about the
 /// true target of its request.
 pub fn strip_forwarded(headers: &mut HeaderMap) {
-    strip_prefixed(headers, &CLIENT_FIELDS);
-    for name in &OVERRIDES {
-        headers.remove(name);
-    }
+    strip_if(headers, |name| {
+        OVERRIDES.contains(&name) || CLIENT_FIELDS.iter().any(|prefix| begins(name, prefix))
+    });
 }
 
 /// Describes the client in `X-Forwarded-For`, `-Proto`, `-Host` and `Forwarded` (RFC 7239). Returns its address.
@@ -116,8 +109,9 @@ pub fn keep_trace_context(headers: &mut HeaderMap) {
     if !valid {
         headers.remove(&TRACEPARENT);
     }
-    let state_bytes: usize = headers.get_all(&TRACESTATE).iter().map(HeaderValue::len).sum();
-    if !valid || state_bytes > TRACESTATE_BYTES_MAX {
+    if !valid
+        || headers.get_all(&TRACESTATE).iter().map(HeaderValue::len).sum::<usize>() > TRACESTATE_BYTES_MAX
+    {
         headers.remove(&TRACESTATE);
     }
 }

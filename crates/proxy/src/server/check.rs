@@ -66,6 +66,9 @@ pub fn check_head(head: &mut request::Parts) -> Result<(), RejectedRequest> {
 
 /// Joins cookies that HTTP/2 has split, which HTTP/1.1 does not allow (RFC 9113, section 8.2.3).
 fn join_cookies(head: &mut request::Parts) -> Result<(), RejectedRequest> {
+    if head.headers.len() == head.headers.keys_len() {
+        return Ok(());
+    }
     let pieces: Vec<&[u8]> = head.headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
     if pieces.len() > 1 {
         let joined = pieces.join(&b"; "[..]);
