@@ -50,7 +50,7 @@ pub struct Handles {
     pub gossip: Gossip,
     /// Registry of the node's metrics.
     pub metrics: Metrics,
-    /// Takes spans.
+    /// Sends the gateway's spans to collectors.
     pub exporter: Exporter,
     /// Tells the role when to stop.
     pub drain: Drain,

@@ -37,7 +37,7 @@ struct Rings {
     share: usize,
 }
 
-/// Oldest first.
+/// The requests to one service, oldest first.
 #[derive(Debug, Default)]
 struct Ring {
     latest: VecDeque<Record>,

@@ -11,7 +11,7 @@ const CHAT_BYTES_MAX: usize = 3_500;
 /// Receivers refuse large bodies, and would do so at every retry.
 const LISTED_MAX: usize = 100;
 
-/// One message.
+/// What a receiver is told at once, as a mail or as JSON.
 #[derive(Debug, Clone)]
 pub struct Message<'a> {
     platform: &'a str,

@@ -31,7 +31,7 @@ pub struct Platform {
     pub held_removals: usize,
 }
 
-/// A node.
+/// What control knows of a node, and what the node has answered.
 #[derive(Debug, Clone)]
 pub struct Node {
     pub name: String,

@@ -285,6 +285,6 @@ impl Lane {
             (Some(error), false, Owner::App) => debug!(signal, error, "an app's collector fails"),
             _ => {}
         }
-        lock(&self.state).error = error;
+        lock(&self.state).error = error.map(|error| format!("{signal}: {error}"));
     }
 }

@@ -61,7 +61,7 @@ pub use atoll::node::v1 as node;
 pub use atoll::record::v1 as record;
 /// Between host and sidecar.
 pub use atoll::sidecar::v1 as sidecar;
-/// Request statistics.
+/// Counts of requests, on their way from sidecars and edges to control.
 pub use atoll::stats::v1 as stats;
 /// The control stream of a tunnel.
 pub use atoll::tunnel::v1 as tunnel;

@@ -321,6 +321,7 @@ impl Instance {
         self.sidecar_log.close();
         // The last lines often say why it has ended.
         let _exported = tokio::time::timeout(EXPORT_PATIENCE, self.exporting.join_next()).await;
+        self.exporting.shutdown().await;
         self.ground.board.lock().unwrap_or_else(PoisonError::into_inner).remove(&instance);
         if self.halted {
             // The instance is still placed here and restarts with the host, so its output stays readable.

@@ -12,6 +12,8 @@ use tonic::Code;
 
 /// How much of a collector's text is shown, in characters.
 const SHOWN_MAX: usize = 200;
+/// Many backends take only one signal.
+const CHOOSE_SIGNALS: &str = "check `endpoint`, and list in `signals` only what it takes";
 
 /// Why a batch has not arrived as a whole.
 #[derive(Debug, PartialEq, Eq)]
@@ -61,8 +63,10 @@ fn of_http(head: &Parts, content: &[u8]) -> Refusal {
         head.status,
         shown(&said.unwrap_or_else(|| String::from_utf8_lossy(content).into_owned()))
     );
-    if !matches!(head.status.as_u16(), 429 | 502..=504) {
-        return Refusal::Final(why);
+    match head.status.as_u16() {
+        429 | 502..=504 => {}
+        404 | 405 => return Refusal::Final(format!("{why}; {CHOOSE_SIGNALS}")),
+        _ => return Refusal::Final(why),
     }
     let after =
         head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()).and_then(|text| {
@@ -94,6 +98,7 @@ fn of_grpc(head: &Parts) -> Result<(), Refusal> {
             _,
         )
         | (Code::ResourceExhausted, Some(_)) => Err(Refusal::Later { why, after: after.unwrap_or_default() }),
+        (Code::Unimplemented, _) => Err(Refusal::Final(format!("{why}; {CHOOSE_SIGNALS}"))),
         _ => Err(Refusal::Final(why)),
     }
 }
