@@ -4,6 +4,7 @@
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::ThreadId;
+use std::time::Instant;
 
 /// Most platforms side by side. They wait more than they compute, so there are more of them than cores.
 /// `RUST_TEST_THREADS` in `.cargo/config.toml` allows some more.
@@ -18,6 +19,7 @@ struct Holder {
     most: usize,
     /// Number of turns that the test holds.
     turns: usize,
+    since: Instant,
 }
 
 struct Machine {
@@ -70,7 +72,7 @@ impl Turn {
             .unwrap_or_else(PoisonError::into_inner);
         let at = machine.waiting.iter().position(|waiting| *waiting == most);
         machine.waiting.swap_remove(at.unwrap_or_default());
-        machine.holders.push(Holder { test, most, turns: 1 });
+        machine.holders.push(Holder { test, most, turns: 1, since: Instant::now() });
         // The next test of the same kind may have waited for this one to start.
         FREE.notify_all();
         Self(test)
@@ -82,6 +84,10 @@ impl Drop for Turn {
         let mut machine = lock();
         if let Some(holder) = machine.holders.iter_mut().find(|holder| holder.test == self.0) {
             holder.turns -= 1;
+            if holder.turns == 0 {
+                // The test's own time includes the wait for its turn.
+                println!("{:.1} s: the whole turn", holder.since.elapsed().as_secs_f32());
+            }
         }
         machine.holders.retain(|holder| holder.turns > 0);
         FREE.notify_all();
