@@ -1,24 +1,26 @@
 //! A network that a test may break: a namespace of the test's own, in which packets can be dropped.
 
+use crate::Turn;
 use std::process::{Command, Stdio};
 
 /// Environment variable of the process that runs in its own namespace.
 const INSIDE: &str = "ATOLL_TEST_OWN_NETWORK";
 
-/// Runs the named test again, alone, in its own network namespace with nothing but loopback, and fails if that run
+/// Runs the calling test again, alone, in its own network namespace with nothing but loopback, and fails if that run
 /// fails. Returns true inside the namespace, where the test must go on, and false outside. Where namespaces or nft are
 /// not available, the test is skipped with the reason.
 ///
 /// ```no_run
 /// # use atoll_testkit::network;
-/// if !network::inside_own("a_region_is_lost") {
+/// if !network::inside_own() {
 ///     return;
 /// }
 /// ```
 ///
+/// # Panics
 /// When the test fails in its namespace.
 #[must_use]
-pub fn inside_own(test: &str) -> bool {
+pub fn inside_own() -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
     }
@@ -26,15 +28,22 @@ pub fn inside_own(test: &str) -> bool {
         println!("skipped: {why}");
         return false;
     }
+    // The other process knows nothing of the tests that run beside it.
+    let _turn = Turn::wait();
+    // The thread of a test has the test's whole name.
+    let test = std::thread::current().name().expect("a test's thread").to_owned();
     let executable = std::env::current_exe().unwrap();
     let mut command = Command::new("unshare");
     command
         .args(["--net", "sh", "-c", "ip link set lo up && exec \"$@\"", "sh"])
         .arg(executable)
-        .args(["--exact", test, "--nocapture", "--test-threads=1"])
+        .args(["--exact", &test, "--nocapture", "--test-threads=1"])
         .env(INSIDE, "1");
-    let ended = command.status().unwrap();
-    assert!(ended.success(), "{test} failed in its own network: {ended}");
+    let ended = command.stderr(Stdio::inherit()).output().unwrap();
+    let said = String::from_utf8_lossy(&ended.stdout);
+    println!("{said}");
+    // A name that no test has would pass, too.
+    assert!(said.contains("test result: ok. 1 passed"), "{test} failed in its own network: {}", ended.status);
     false
 }
 

@@ -15,7 +15,7 @@ const SOON: Duration = Duration::from_secs(30);
 
 #[test]
 fn a_region_that_vanishes_is_left_and_taken_back() {
-    if !network::inside_own("a_region_that_vanishes_is_left_and_taken_back") {
+    if !network::inside_own() {
         return;
     }
     // Distances, so that the edge at was has a region that it prefers: fra is nearer than sin.
