@@ -3,7 +3,7 @@
 use atoll_process::Stat;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io;
+use std::io::{self, BufRead as _, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
@@ -113,22 +113,33 @@ pub(crate) fn is_own(at: SocketAddr, port: u16) -> bool {
 
 /// All listening TCP sockets, named as in `/proc/<pid>/fd`, with their addresses.
 fn listening() -> io::Result<BTreeMap<String, SocketAddr>> {
-    let mut sockets: BTreeMap<_, _> = listening_in(&fs::read_to_string("/proc/self/net/tcp")?).collect();
+    let mut sockets: BTreeMap<_, _> = listening_in("/proc/self/net/tcp")?.into_iter().collect();
     // The file is missing if IPv6 is disabled.
-    if let Ok(text) = fs::read_to_string("/proc/self/net/tcp6") {
-        sockets.extend(listening_in(&text));
+    sockets.extend(listening_in("/proc/self/net/tcp6").unwrap_or_default());
+    Ok(sockets)
+}
+
+/// The kernel lists listening sockets first (Documentation/networking/proc_net_tcp.rst). The rest is left unread: it has a
+/// line for every connection of the machine.
+fn listening_in(path: &str) -> io::Result<Vec<(String, SocketAddr)>> {
+    let mut sockets = Vec::new();
+    for line in BufReader::new(fs::File::open(path)?).lines().skip(1) {
+        let line = line?;
+        let fields: Vec<&str> = line.split_ascii_whitespace().collect();
+        let [_, local, _, state, _, _, _, _, _, inode, ..] = fields[..] else { continue };
+        match state {
+            "0A" => sockets.extend(parse_address(local).map(|at| (format!("socket:[{inode}]"), at))),
+            // A listener that closes just now, or a connection that it has not accepted yet.
+            "07" | "03" => {}
+            _ => break,
+        }
     }
     Ok(sockets)
 }
 
-fn listening_in(text: &str) -> impl Iterator<Item = (String, SocketAddr)> {
-    text.lines().skip(1).filter_map(|line| {
-        let fields: Vec<&str> = line.split_ascii_whitespace().collect();
-        let (local, &"0A", inode) = (fields.get(1)?, fields.get(3)?, fields.get(9)?) else { return None };
-        let (ip, port) = local.split_once(':')?;
-        let at = SocketAddr::new(parse_ip(ip)?, u16::from_str_radix(port, 16).ok()?);
-        Some((format!("socket:[{inode}]"), at))
-    })
+fn parse_address(text: &str) -> Option<SocketAddr> {
+    let (ip, port) = text.split_once(':')?;
+    Some(SocketAddr::new(parse_ip(ip)?, u16::from_str_radix(port, 16).ok()?))
 }
 
 /// Parses an address. The kernel prints it as 32-bit numbers in native byte order.
@@ -156,6 +167,7 @@ mod tests {
         for address in ["127.0.0.1:0", "0.0.0.0:0", "[::]:0", "[::1]:0"] {
             let Ok(listener) = TcpListener::bind(address) else { continue };
             let at = listener.local_addr().unwrap();
+            let _connected = std::net::TcpStream::connect(at).unwrap();
             let held = listener_on(at.port(), own).unwrap();
             assert!(held.still_open(), "{address}");
             assert!(addresses_of(own()).contains(&at), "{address}");

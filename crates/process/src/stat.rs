@@ -27,16 +27,17 @@ impl Stat {
     fn parse(text: &str) -> Option<Self> {
         // The second field is the program's name in parentheses, and may hold anything, also `)`.
         let (_, rest) = text.rsplit_once(')')?;
-        let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
-        let number = |index: usize| fields.get(index)?.parse::<u64>().ok();
-        let pid = |index: usize| fields.get(index)?.parse::<u32>().ok();
+        // Hosts read this for every process of the machine, so the 30 fields after the start time are left alone.
+        let mut fields = rest.split_ascii_whitespace();
+        let ended = matches!(fields.next()?, "Z" | "X" | "x");
+        let mut after = |skipped: usize| fields.nth(skipped)?.parse::<u64>().ok();
         Some(Self {
-            ended: matches!(*fields.first()?, "Z" | "X" | "x"),
-            parent: pid(1)?,
-            group: pid(2)?,
+            ended,
+            parent: after(0)?.try_into().ok()?,
+            group: after(0)?.try_into().ok()?,
             // utime, stime, cutime, cstime.
-            ticks: (11..15).map(number).sum::<Option<u64>>()?,
-            start_time: number(19)?,
+            ticks: after(8)? + after(0)? + after(0)? + after(0)?,
+            start_time: after(4)?,
         })
     }
 }
