@@ -2,10 +2,12 @@
 
 use crate::code;
 use crate::frame::{DATA_BYTES_MAX, HEADER_BYTES, Header, PAYLOAD_BYTES_MAX, StreamId, kind};
-use crate::head::{Writer, read_request};
-use crate::outbox::{Outbox, SLICES_MAX};
+use crate::head::{AddedFields, Writer, read_request};
+use crate::outbox::Outbox;
+use crate::send_queue::SendQueue;
 use crate::settings::Settings;
 use crate::stream::{Fault, Inner, Stream};
+use crate::wakes::Wakes;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, request};
 use std::cell::{Cell, RefCell};
@@ -13,10 +15,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::io::IoSlice;
 use std::rc::{Rc, Weak};
-use std::task::{Context, Poll, Waker};
-
-/// Bytes that wait to be written before senders of content have to wait, too.
-const OUTBOX_BYTES_MAX: usize = 64 * 1024;
+use std::task::{Context, Poll};
 
 /// Which end of a connection this is. Only clients open streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +32,8 @@ pub enum Role {
 pub struct Violation {
     /// One of [`code`].
     pub code: u32,
-    what: &'static str,
+    /// What the peer has done.
+    pub what: &'static str,
 }
 
 impl Violation {
@@ -105,20 +105,15 @@ pub(crate) struct Core {
     writer: Writer,
     head: BytesMut,
     requests: VecDeque<(Rc<Inner>, Bytes)>,
-    /// Streams that wait for room in `out`, in order.
-    queue: VecDeque<Weak<Inner>>,
+    /// Streams that wait for room in `out`.
+    senders: SendQueue<Inner>,
     /// Whether this end has said that there will be no new streams.
     said_last: bool,
     /// Whether the peer has.
     heard_last: bool,
     pings: Pings,
     is_over: bool,
-    /// The task that drives the connection.
-    driver: Option<Waker>,
-    /// Whether that task runs, or will run soon.
-    is_driven: bool,
-    /// Tasks to wake once nothing is borrowed.
-    pub(crate) wakes: Vec<Waker>,
+    wakes: Wakes,
 }
 
 #[derive(Debug, Default)]
@@ -162,14 +157,12 @@ impl Connection {
             writer: Writer::default(),
             head: BytesMut::new(),
             requests: VecDeque::new(),
-            queue: VecDeque::new(),
+            senders: SendQueue::default(),
             said_last: false,
             heard_last: false,
             pings: Pings::default(),
             is_over: false,
-            driver: None,
-            is_driven: true,
-            wakes: Vec::new(),
+            wakes: Wakes::default(),
         };
         core.frame(kind::SETTINGS, StreamId::default(), &settings.write());
         Self(Rc::new(Shared {
@@ -216,7 +209,20 @@ impl Connection {
     /// # Errors
     /// Why it was not sent.
     pub fn open(&self, head: &request::Parts, ends: bool) -> Result<Stream, Unopened> {
-        let inner = self.0.with(|core| core.open(&self.0, head, ends))?;
+        self.open_with(head, &[], ends)
+    }
+
+    /// Like [`Self::open`], with more fields than the head has.
+    ///
+    /// # Errors
+    /// Why it was not sent.
+    pub fn open_with(
+        &self,
+        head: &request::Parts,
+        added: AddedFields<'_>,
+        ends: bool,
+    ) -> Result<Stream, Unopened> {
+        let inner = self.0.with(|core| core.open(&self.0, head, added, ends))?;
         Ok(Stream::new(inner))
     }
 
@@ -240,20 +246,14 @@ impl Connection {
 
     /// Begins a turn of the task that drives the connection: until [`Self::end_turn`], it need not be woken.
     pub fn begin_turn(&self, context: &Context<'_>) {
-        let mut core = self.0.core.borrow_mut();
-        core.is_driven = true;
-        if !core.driver.as_ref().is_some_and(|driver| driver.will_wake(context.waker())) {
-            core.driver = Some(context.waker().clone());
-        }
+        self.0.core.borrow_mut().wakes.begin_turn(context);
     }
 
     /// Ends the turn. Whoever has something to send from now on wakes the driver.
     pub fn end_turn(&self) {
         let mut core = self.0.core.borrow_mut();
-        core.is_driven = false;
-        if core.live == 0 {
-            core.out.rest();
-        }
+        core.wakes.end_turn();
+        core.out.rest();
     }
 
     /// Writes what waits, by means of `write`, which returns how much it has taken. Returns whether all was written.
@@ -265,19 +265,13 @@ impl Connection {
         mut write: impl FnMut(&[IoSlice<'_>]) -> Poll<Result<usize, E>>,
     ) -> Result<bool, E> {
         self.0.with(|core| {
-            while core.out.len() > 0 {
-                let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-                let count = core.out.slices().zip(&mut slices).map(|(bytes, slice)| *slice = bytes).count();
-                let Poll::Ready(written) = write(&slices[..count]) else { return Ok(false) };
-                core.out.written(written?);
-                core.admit_waiting();
-                if core.out.len() == 0
-                    && let Some(number) = core.pings.unanswered.take()
-                {
-                    core.frame(kind::PONG, StreamId::default(), &number);
-                }
+            let mut is_all = core.out.write(&mut write)?;
+            if is_all && let Some(number) = core.pings.unanswered.take() {
+                core.frame(kind::PONG, StreamId::default(), &number);
+                is_all = core.out.write(write)?;
             }
-            Ok(true)
+            core.senders.admit(core.out.room(), Inner::admit);
+            Ok(is_all)
         })
     }
 
@@ -335,7 +329,7 @@ impl Connection {
             (streams, std::mem::take(&mut core.requests))
         });
         for stream in &streams {
-            self.0.with(|core| stream.fail(core, Fault::Lost));
+            stream.fail(Fault::Lost);
         }
         // Not before they know that they have failed.
         drop(requests);
@@ -343,37 +337,19 @@ impl Connection {
 }
 
 impl Shared {
-    /// Runs `change`, and then wakes the tasks that it concerns.
+    /// Runs `change`, and then wakes the driver if there is something to send.
+    #[inline]
     pub(crate) fn with<R>(&self, change: impl FnOnce(&mut Core) -> R) -> R {
         let mut core = self.core.borrow_mut();
         let result = change(&mut core);
-        if core.out.len() > 0 {
-            core.wake_driver();
-        }
-        if core.wakes.is_empty() {
-            return result;
-        }
-        let mut wakes = std::mem::take(&mut core.wakes);
-        drop(core);
-        wakes.drain(..).for_each(Waker::wake);
-        // Keeps the list's memory, unless waking has made a new one.
-        let mut core = self.core.borrow_mut();
-        if core.wakes.is_empty() {
-            core.wakes = wakes;
+        if !core.out.is_empty() {
+            core.wakes.wake_driver();
         }
         result
     }
 }
 
 impl Core {
-    /// Wakes the task that drives the connection, unless it runs, or will run soon.
-    fn wake_driver(&mut self) {
-        if !std::mem::replace(&mut self.is_driven, true) {
-            let driver = self.driver.clone();
-            self.wakes.extend(driver);
-        }
-    }
-
     pub(crate) fn frame(&mut self, kind: u8, stream: StreamId, payload: &[u8]) {
         self.out.push(&Header { kind, ends: false, length: payload.len(), stream }.write());
         self.out.push(payload);
@@ -429,6 +405,7 @@ impl Core {
         &mut self,
         shared: &Rc<Shared>,
         head: &request::Parts,
+        added: AddedFields<'_>,
         ends: bool,
     ) -> Result<Rc<Inner>, Unopened> {
         let settings = self.peer.filter(|_| !(self.is_over || self.said_last || self.heard_last));
@@ -445,7 +422,7 @@ impl Core {
         let taken = &mut self.places[usize::from(place)];
         taken.uses = taken.uses.wrapping_add(1);
         let id = StreamId::new(place, taken.uses);
-        if !self.head(kind::HEAD, ends, id, |writer, out| writer.request(out, head)) {
+        if !self.head(kind::HEAD, ends, id, |writer, out| writer.request(out, head, added)) {
             self.free.push(place);
             return Err(Unopened::HeadTooLarge);
         }
@@ -467,7 +444,7 @@ impl Core {
             }
             // The driver may have waited for the last stream.
             if self.live == 0 && (self.said_last || self.heard_last) {
-                self.wake_driver();
+                self.wakes.wake_driver();
             }
         }
     }
@@ -485,25 +462,13 @@ impl Core {
     }
 
     /// Whether a stream may add content to what waits to be written. If not, it is woken when it is its turn.
-    pub(crate) fn has_room(&mut self, stream: &Rc<Inner>, has_turn: bool) -> bool {
-        if has_turn || (self.queue.is_empty() && self.out.len() < OUTBOX_BYTES_MAX) {
+    pub(crate) fn has_room(&mut self, stream: &Rc<Inner>, wanted: usize, has_turn: bool) -> bool {
+        if has_turn || (self.senders.is_empty() && self.out.room() > 0) {
             return true;
         }
-        self.queue.push_back(Rc::downgrade(stream));
+        self.senders.wait(stream, wanted, false);
+        self.wakes.wake_driver();
         false
-    }
-
-    /// Gives turns to as many waiting streams as there is room for a frame of each.
-    fn admit_waiting(&mut self) {
-        let mut room = OUTBOX_BYTES_MAX.saturating_sub(self.out.len()) / DATA_BYTES_MAX;
-        while room > 0
-            && let Some(next) = self.queue.pop_front()
-        {
-            if let Some(stream) = next.upgrade() {
-                stream.admit(self);
-                room -= 1;
-            }
-        }
     }
 
     fn receive(&mut self, shared: &Rc<Shared>, mut input: &[u8]) -> Result<(), Violation> {
@@ -616,7 +581,7 @@ impl Core {
             kind::CREDIT => {
                 let more = number()?;
                 if let Some(stream) = self.stream(id) {
-                    stream.receive_credit(self, more)?;
+                    stream.receive_credit(more)?;
                 }
             }
             kind::BLOCKED => {
@@ -627,14 +592,14 @@ impl Core {
             kind::RESET => {
                 let code = number()?;
                 if let Some(stream) = self.stream(id) {
-                    stream.fail(self, Fault::Reset(code));
+                    stream.fail(Fault::Reset(code));
                 }
                 self.release(shared.role, id);
             }
             kind::PING => {
                 let number = payload.first_chunk().copied().unwrap_or_default();
                 // A peer that asks without reading gets one answer.
-                match self.out.len() < OUTBOX_BYTES_MAX {
+                match self.out.room() > 0 {
                     true => self.frame(kind::PONG, StreamId::default(), &number),
                     false => self.pings.unanswered = Some(number),
                 }

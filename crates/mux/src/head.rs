@@ -39,6 +39,9 @@ impl PassedFields {
     }
 }
 
+/// Fields that take the place of a head's own ones with these names.
+pub type AddedFields<'f> = &'f [Option<(HeaderName, HeaderValue)>];
+
 /// A response without its body.
 pub type ResponseHead = Response<()>;
 
@@ -51,7 +54,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// Writes a request whose authority is in `Host` or in its URI.
-    pub(crate) fn request(&mut self, out: &mut BytesMut, head: &request::Parts) {
+    pub(crate) fn request(&mut self, out: &mut BytesMut, head: &request::Parts, added: AddedFields<'_>) {
         match METHODS.iter().position(|method| *method == head.method) {
             Some(known) => out.extend_from_slice(&[u8::try_from(known + 1).unwrap_or(0)]),
             None => {
@@ -63,7 +66,9 @@ impl Writer {
         let authority = || head.uri.authority().map_or(&b""[..], |authority| authority.as_str().as_bytes());
         write_text(out, host.unwrap_or_else(authority));
         write_text(out, head.uri.path_and_query().map_or(&b"/"[..], |target| target.as_str().as_bytes()));
-        self.fields(out, &head.headers, head.extensions.get());
+        let added = added.iter().flatten().map(|(name, value)| (name, value));
+        let own = head.headers.iter().filter(|(own, _)| added.clone().all(|(name, _)| name != *own));
+        self.fields(out, own.chain(added.clone()), head.extensions.get());
     }
 
     pub(crate) fn response<B>(&mut self, out: &mut BytesMut, head: &Response<B>) {
@@ -71,7 +76,12 @@ impl Writer {
         self.fields(out, head.headers(), head.extensions().get());
     }
 
-    pub(crate) fn fields(&mut self, out: &mut BytesMut, fields: &HeaderMap, passed: Option<&PassedFields>) {
+    pub(crate) fn fields<'f>(
+        &mut self,
+        out: &mut BytesMut,
+        fields: impl IntoIterator<Item = (&'f HeaderName, &'f HeaderValue)>,
+        passed: Option<&PassedFields>,
+    ) {
         // Three bytes for the length of the first part, which is known at its end.
         let start = out.len();
         out.extend_from_slice(&[0; 3]);
@@ -93,8 +103,13 @@ impl Writer {
     }
 }
 
+#[inline]
 fn write_field(out: &mut BytesMut, number: u8, name: &HeaderName, value: &HeaderValue) {
     let sensitive = if value.is_sensitive() { SENSITIVE } else { 0 };
+    if number != 0 && value.len() < SHORT {
+        out.extend_from_slice(&[number | sensitive, value.len() as u8]);
+        return out.extend_from_slice(value.as_bytes());
+    }
     out.extend_from_slice(&[number | sensitive]);
     if number == 0 {
         write_text(out, name.as_str().as_bytes());
@@ -196,10 +211,8 @@ impl Rest {
     /// Reads the fields for hops, and then either returns the others or reads them, too.
     fn fields(&mut self, fields: &mut HeaderMap, passes: bool) -> Result<Option<PassedFields>, Malformed> {
         let for_hops = self.text()?;
-        if !passes {
-            // Most messages have room in this, and are then read without moving what is there.
-            fields.reserve(24);
-        }
+        // Most messages have room in this, with what the hop adds, and are then read without moving what is there.
+        *fields = HeaderMap::with_capacity(if passes { 12 } else { 24 });
         let others = std::mem::replace(&mut self.left, for_hops);
         while !self.left.is_empty() {
             self.field(fields, true)?;
@@ -283,7 +296,7 @@ mod tests {
             let (expected, mut writer) = (sent.clone(), Writer::default());
             for passes in hops.into_iter().chain([false]) {
                 let mut out = BytesMut::new();
-                writer.request(&mut out, &sent);
+                writer.request(&mut out, &sent, &[]);
                 sent = read_request(out.freeze(), passes).unwrap();
                 let is_read = sent.headers.keys().any(|name| !is_for_hops(number_of(name.as_str()), name.as_str()) && name != HOST);
                 prop_assert!(!passes || !is_read);

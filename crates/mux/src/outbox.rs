@@ -3,17 +3,20 @@
 use bytes::{Buf as _, Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::io::IoSlice;
+use std::task::Poll;
 
 /// Shorter content is copied behind its frame's header, so that few slices are written at a time.
 const COPIED_BYTES_MAX: usize = 4 * 1024;
-/// An idle connection keeps a buffer of this size at most.
-const KEPT_BYTES_MAX: usize = 4 * 1024;
+/// Size of the buffers that short frames are copied into. One that is full is followed by another, and never moved.
+const BUFFER_BYTES: usize = 32 * 1024;
+/// Bytes that wait to be written before senders of content have to wait, too.
+const CONTENT_BYTES_MAX: usize = 64 * 1024;
 /// Most slices of one write.
-pub(crate) const SLICES_MAX: usize = 16;
+const SLICES_MAX: usize = 32;
 
 /// The bytes to write, in order.
 #[derive(Debug, Default)]
-pub(crate) struct Outbox {
+pub struct Outbox {
     pieces: VecDeque<Bytes>,
     /// What follows `pieces`.
     tail: BytesMut,
@@ -22,17 +25,44 @@ pub(crate) struct Outbox {
 
 impl Outbox {
     /// Number of bytes that wait.
-    pub(crate) const fn len(&self) -> usize {
+    #[must_use]
+    pub const fn len(&self) -> usize {
         self.bytes
     }
 
-    pub(crate) fn push(&mut self, bytes: &[u8]) {
+    /// Whether nothing waits.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.bytes == 0
+    }
+
+    /// How much content may be added before its senders have to wait.
+    #[must_use]
+    pub const fn room(&self) -> usize {
+        CONTENT_BYTES_MAX.saturating_sub(self.bytes)
+    }
+
+    /// Adds a copy of `bytes`.
+    #[inline]
+    pub fn push(&mut self, bytes: &[u8]) {
+        if bytes.len() > self.tail.capacity() - self.tail.len() {
+            self.add_buffer(bytes.len());
+        }
         self.bytes += bytes.len();
         self.tail.extend_from_slice(bytes);
     }
 
+    #[cold]
+    fn add_buffer(&mut self, bytes: usize) {
+        let full = std::mem::replace(&mut self.tail, BytesMut::with_capacity(bytes.max(BUFFER_BYTES)));
+        if !full.is_empty() {
+            self.pieces.push_back(full.freeze());
+        }
+    }
+
     /// Adds content without copying it if it is long.
-    pub(crate) fn push_data(&mut self, data: Bytes) {
+    #[inline]
+    pub fn push_data(&mut self, data: Bytes) {
         if data.len() <= COPIED_BYTES_MAX {
             return self.push(&data);
         }
@@ -43,15 +73,37 @@ impl Outbox {
         self.pieces.push_back(data);
     }
 
+    /// Writes what waits, by means of `write`, which returns how much it has taken. Returns whether all was written.
+    ///
+    /// # Errors
+    /// That of `write`.
+    pub fn write<E>(
+        &mut self,
+        mut write: impl FnMut(&[IoSlice<'_>]) -> Poll<Result<usize, E>>,
+    ) -> Result<bool, E> {
+        while self.bytes > 0 {
+            let written = if self.pieces.is_empty() {
+                write(&[IoSlice::new(&self.tail)])
+            } else {
+                let mut slices = [IoSlice::new(&[]); SLICES_MAX];
+                let count = self.slices().zip(&mut slices).map(|(bytes, slice)| *slice = bytes).count();
+                write(&slices[..count])
+            };
+            let Poll::Ready(written) = written else { return Ok(false) };
+            self.written(written?);
+        }
+        Ok(true)
+    }
+
     /// The first bytes to write.
-    pub(crate) fn slices(&self) -> impl Iterator<Item = IoSlice<'_>> {
+    fn slices(&self) -> impl Iterator<Item = IoSlice<'_>> {
         let pieces = self.pieces.iter().map(|piece| &piece[..]);
         let tail = (!self.tail.is_empty()).then_some(&self.tail[..]);
         pieces.chain(tail).take(SLICES_MAX).map(IoSlice::new)
     }
 
     /// Removes bytes that were written.
-    pub(crate) fn written(&mut self, mut count: usize) {
+    fn written(&mut self, mut count: usize) {
         self.bytes -= count;
         while let Some(first) = self.pieces.front_mut() {
             if count < first.len() {
@@ -67,9 +119,9 @@ impl Outbox {
         self.tail.clear();
     }
 
-    /// Gives memory back that an idle connection does not need.
-    pub(crate) fn rest(&mut self) {
-        if self.bytes == 0 && self.tail.capacity() > KEPT_BYTES_MAX {
+    /// Gives the memory back if nothing waits. The next connection that has something to send gets it, still cached.
+    pub fn rest(&mut self) {
+        if self.bytes == 0 {
             *self = Self::default();
         }
     }

@@ -44,6 +44,19 @@ impl Pieces {
         let small = |small: &mut BytesMut| (!small.is_empty()).then(|| small.split().freeze());
         self.first.take().or_else(|| self.whole.pop_front()).or_else(|| small(&mut self.small))
     }
+
+    /// Takes all pieces as one.
+    pub fn take_all(&mut self) -> Bytes {
+        let first = self.pop().unwrap_or_default();
+        if self.is_empty() {
+            return first;
+        }
+        let mut all = BytesMut::from(first);
+        while let Some(data) = self.pop() {
+            all.extend_from_slice(&data);
+        }
+        all.freeze()
+    }
 }
 
 #[cfg(test)]

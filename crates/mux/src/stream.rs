@@ -5,6 +5,7 @@ use crate::connection::{Core, Role, Shared, Violation};
 use crate::frame::{DATA_BYTES_MAX, StreamId, kind};
 use crate::head::{ResponseHead, read_response, read_trailers};
 use crate::pieces::Pieces;
+use crate::wakes::{wait, wake};
 use bytes::Bytes;
 use http::{HeaderMap, Response};
 use std::cell::RefCell;
@@ -132,7 +133,7 @@ impl Inner {
             true => {}
             false => state.head = Some(head),
         }
-        core.wakes.extend(state.reader.take());
+        wake(&mut state.reader);
         if ends && !is_interim {
             self.end_received(core, &mut state);
         }
@@ -148,7 +149,7 @@ impl Inner {
         if !data.is_empty() {
             state.data.push(Bytes::copy_from_slice(data));
         }
-        core.wakes.extend(state.reader.take());
+        wake(&mut state.reader);
         if ends {
             self.end_received(core, &mut state);
         }
@@ -159,16 +160,16 @@ impl Inner {
         let mut state = self.state.borrow_mut();
         if !state.has_ended {
             state.trailers = Some(trailers);
-            core.wakes.extend(state.reader.take());
+            wake(&mut state.reader);
             self.end_received(core, &mut state);
         }
     }
 
-    pub(crate) fn receive_credit(&self, core: &mut Core, more: u32) -> Result<(), Violation> {
+    pub(crate) fn receive_credit(&self, more: u32) -> Result<(), Violation> {
         let mut state = self.state.borrow_mut();
         state.credit = state.credit.checked_add(more).ok_or(Violation::TOO_MUCH)?;
         state.said_blocked = false;
-        core.wakes.extend(state.writer.take());
+        wake(&mut state.writer);
         Ok(())
     }
 
@@ -211,18 +212,18 @@ impl Inner {
     }
 
     /// Ends the stream, whatever its messages lack.
-    pub(crate) fn fail(&self, core: &mut Core, fault: Fault) {
+    pub(crate) fn fail(&self, fault: Fault) {
         let mut state = self.state.borrow_mut();
         state.fault.get_or_insert(fault);
-        core.wakes.extend(state.reader.take());
-        core.wakes.extend(state.writer.take());
+        wake(&mut state.reader);
+        wake(&mut state.writer);
     }
 
     /// Gives this stream its turn to send.
-    pub(crate) fn admit(&self, core: &mut Core) {
+    pub(crate) fn admit(&self) {
         let mut state = self.state.borrow_mut();
         (state.has_turn, state.is_queued) = (true, false);
-        core.wakes.extend(state.writer.take());
+        wake(&mut state.writer);
     }
 
     fn end_received(&self, core: &mut Core, state: &mut State) {
@@ -327,19 +328,8 @@ impl Stream {
     #[must_use]
     pub fn take_whole(&self) -> Option<Bytes> {
         let mut state = self.0.state.borrow_mut();
-        if !state.has_ended || state.trailers.is_some() {
-            return None;
-        }
-        let data = state.data.pop()?;
-        if state.data.is_empty() {
-            return Some(data);
-        }
-        // Rare: a short message in several frames.
-        let mut all = bytes::BytesMut::from(&data[..]);
-        while let Some(data) = state.data.pop() {
-            all.extend_from_slice(&data);
-        }
-        Some(all.freeze())
+        let is_whole = state.has_ended && state.trailers.is_none() && !state.data.is_empty();
+        is_whole.then(|| state.data.take_all())
     }
 
     /// Whether nothing is left of the peer's message.
@@ -372,11 +362,20 @@ impl Stream {
     /// # Errors
     /// The stream has ended.
     pub fn poll_room(&self, context: &Context<'_>) -> Poll<Result<usize, Fault>> {
+        self.poll_room_for(DATA_BYTES_MAX, context)
+    }
+
+    /// Like [`Self::poll_room`], for a sender that has `wanted` bytes. Many short messages get their turn together.
+    ///
+    /// # Errors
+    /// The stream has ended.
+    pub fn poll_room_for(&self, wanted: usize, context: &Context<'_>) -> Poll<Result<usize, Fault>> {
         ready!(self.poll_credit(context))?;
         let mut state = self.0.state.borrow_mut();
         let has_turn = std::mem::take(&mut state.has_turn);
-        if !state.is_queued && self.0.shared.with(|core| core.has_room(&self.0, has_turn)) {
-            return Poll::Ready(Ok((state.credit as usize).min(ROOM_BYTES_MAX)));
+        let most = (state.credit as usize).min(ROOM_BYTES_MAX);
+        if !state.is_queued && self.0.shared.with(|core| core.has_room(&self.0, wanted.min(most), has_turn)) {
+            return Poll::Ready(Ok(most));
         }
         state.is_queued = true;
         wait(&mut state.writer, context);
@@ -433,7 +432,7 @@ impl Stream {
             core.release(role, id);
         });
         // Another handle may wait for what will not come.
-        self.0.shared.with(|core| self.0.fail(core, Fault::Reset(code)));
+        self.0.fail(Fault::Reset(code));
     }
 
     /// Resolves when the stream has ended before its messages.
@@ -453,12 +452,5 @@ impl Stream {
             return None;
         }
         Some(self.0.shared.with(|core| send(core, self.0.id, &mut state)))
-    }
-}
-
-fn wait(slot: &mut Option<Waker>, context: &Context<'_>) {
-    match slot {
-        Some(waker) => waker.clone_from(context.waker()),
-        None => *slot = Some(context.waker().clone()),
     }
 }

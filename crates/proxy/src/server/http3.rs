@@ -2,7 +2,6 @@
 
 mod control;
 mod frames;
-mod huffman;
 mod message;
 mod qpack;
 mod request;

@@ -1,8 +1,8 @@
 //! Field sections of HTTP/3 (QPACK, RFC 9204), without the dynamic table: this server allows its clients none, and uses
 //! none itself. No stream can then block another one, and a connection holds no table.
 
-use super::huffman;
 use super::static_table::STATIC_TABLE;
+use atoll_http2::huffman;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use http::header::{HeaderMap, HeaderName};
 use std::collections::HashMap;

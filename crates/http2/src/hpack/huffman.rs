@@ -1,4 +1,4 @@
-//! Decodes the Huffman code of HPACK and QPACK (RFC 7541, appendix B).
+//! The Huffman code of HPACK and QPACK (RFC 7541, appendix B).
 //!
 //! The code is canonical: shorter codes come first, and those of one length are in the order of their symbols. The
 //! lengths alone therefore define it.
@@ -28,6 +28,8 @@ struct Code {
     count: [u32; BITS_MAX as usize + 1],
     /// For each first byte: a symbol and the length of its code; 0 if the code is longer.
     quick: [(u8, u8); 256],
+    /// The code of each symbol.
+    codes: [u32; 256],
 }
 
 static CODE: Code = build();
@@ -38,6 +40,7 @@ const fn build() -> Code {
         first: [(0, 0); BITS_MAX as usize + 1],
         count: [0; BITS_MAX as usize + 1],
         quick: [(0, 0); 256],
+        codes: [0; 256],
     };
     let (mut next, mut position) = (0_u32, 0_u32);
     let mut bits = BITS_MIN;
@@ -47,6 +50,7 @@ const fn build() -> Code {
         while symbol < 256 {
             if CODE_BITS[symbol] == bits {
                 code.symbols[position as usize] = symbol as u8;
+                code.codes[symbol] = next;
                 if bits <= QUICK_BITS {
                     let begin = (next << (QUICK_BITS - bits)) as usize;
                     let mut byte = begin;
@@ -67,9 +71,39 @@ const fn build() -> Code {
     code
 }
 
+/// Returns the length of a string once it is encoded.
+pub(super) fn encoded_bytes(text: &[u8]) -> usize {
+    text.iter().map(|symbol| usize::from(CODE_BITS[usize::from(*symbol)])).sum::<usize>().div_ceil(8)
+}
+
+/// Appends a string in encoded form.
+pub(super) fn encode(text: &[u8], out: &mut Vec<u8>) {
+    // The last `held` bits are not written yet.
+    let (mut window, mut held) = (0_u64, 0_u8);
+    for symbol in text.iter().copied().map(usize::from) {
+        window = window << CODE_BITS[symbol] | u64::from(CODE.codes[symbol]);
+        held += CODE_BITS[symbol];
+        if held >= 32 {
+            held -= 32;
+            out.extend_from_slice(&((window >> held) as u32).to_be_bytes());
+        }
+    }
+    if held > 0 {
+        let padded = window << (64 - held) | u64::MAX >> held;
+        out.extend_from_slice(&padded.to_be_bytes()[..usize::from(held).div_ceil(8)]);
+    }
+}
+
 /// Decodes a string; `None` if it is malformed.
-pub(super) fn decode(encoded: &[u8]) -> Option<Vec<u8>> {
-    let mut decoded = Vec::with_capacity(encoded.len() * 8 / BITS_MIN as usize);
+#[must_use]
+pub fn decode(encoded: &[u8]) -> Option<Vec<u8>> {
+    let mut decoded = Vec::new();
+    decode_into(encoded, &mut decoded).map(|()| decoded)
+}
+
+/// Like [`decode`], and appends the string.
+pub(super) fn decode_into(encoded: &[u8], decoded: &mut Vec<u8>) -> Option<()> {
+    decoded.reserve(encoded.len() * 8 / BITS_MIN as usize);
     // The next bits, from the highest one on.
     let (mut window, mut held) = (0_u64, 0_u8);
     let mut bytes = encoded.iter();
@@ -81,7 +115,7 @@ pub(super) fn decode(encoded: &[u8]) -> Option<Vec<u8>> {
             held += 8;
         }
         let (symbol, bits) = next_symbol(window, held)?;
-        let Some(symbol) = symbol else { return Some(decoded) };
+        let Some(symbol) = symbol else { return Some(()) };
         decoded.push(symbol);
         window <<= bits;
         held -= bits;
@@ -112,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strings_of_the_standard_are_decoded() {
+    fn strings_of_the_standard_are_decoded_and_encoded() {
         // RFC 7541, appendix C.4 and C.6.
         for (encoded, text) in [
             ("f1e3c2e5f23a6ba0ab90f4ff", "www.example.com"),
@@ -125,6 +159,9 @@ mod tests {
                 .filter_map(|n| u8::from_str_radix(&encoded[2 * n..2 * n + 2], 16).ok())
                 .collect();
             assert_eq!(decode(&bytes).as_deref(), Some(text.as_bytes()), "{text}");
+            let mut written = Vec::new();
+            encode(text.as_bytes(), &mut written);
+            assert_eq!((encoded_bytes(text.as_bytes()), written), (bytes.len(), bytes), "{text}");
         }
     }
 

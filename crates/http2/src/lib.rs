@@ -1,0 +1,21 @@
+//! The server's end of HTTP/2 (RFC 9113), with HPACK (RFC 7541) and the extended CONNECT (RFC 8441).
+//!
+//! This crate is the whole protocol without its I/O: a [`Connection`] takes the bytes that have arrived, says which bytes to
+//! send, and wakes the tasks that wait for something. It knows neither sockets nor clocks. All of it stays on one thread.
+//! It never pushes, and ignores priorities: streams take turns.
+
+mod budget;
+mod connection;
+mod field;
+mod frame;
+mod hpack;
+mod request;
+mod settings;
+mod stream;
+
+pub use atoll_mux::{Fault, Violation, code};
+pub use connection::{Connection, Incoming};
+pub use hpack::{Defaults, huffman};
+pub use request::Protocol;
+pub use settings::Settings;
+pub use stream::Stream;
