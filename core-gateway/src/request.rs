@@ -10,6 +10,7 @@ use atoll_model::{Hop, NodeName, Reason};
 use atoll_proxy::answer::{self, LocalReply};
 use atoll_proxy::exchange::Handler;
 use atoll_proxy::headers::{self, Hops, printable, set};
+use atoll_proxy::in_place::boxed;
 use atoll_proxy::instances::{self, Instances, forward};
 use atoll_proxy::server::{STREAM_SILENCE_MAX, SendTimeoutOverride};
 use atoll_proxy::trace::HopSpan;
@@ -63,15 +64,20 @@ pub(crate) const fn unsent(reason: Reason) -> LocalReply {
 }
 
 impl Handler for Connection {
-    async fn handle(&self, mut exchange: Exchange) -> Response<Body> {
-        if let Some(node) = self.who.node().filter(|_| is_control_stream(&exchange)) {
-            return serve_control_stream(exchange, self.control_stream(node));
-        }
-        let started = exchange.started;
-        let tries = tries_of(exchange.request.headers());
-        match self.serve(&mut exchange, &tries).await {
-            Ok(response) => response,
-            Err(made) => self.refuse(made, &tries, &LoggedRequest::of(exchange.request.headers()), started),
+    #[expect(clippy::manual_async_fn, reason = "see `in_place`")]
+    fn handle(&self, mut exchange: Exchange) -> impl Future<Output = Response<Body>> {
+        async move {
+            if let Some(node) = self.who.node().filter(|_| is_control_stream(&exchange)) {
+                return serve_control_stream(exchange, self.control_stream(node));
+            }
+            let started = exchange.started;
+            let tries = tries_of(exchange.request.headers());
+            match self.serve(&mut exchange, &tries).await {
+                Ok(response) => response,
+                Err(made) => {
+                    self.refuse(made, &tries, &LoggedRequest::of(exchange.request.headers()), started)
+                }
+            }
         }
     }
 }
@@ -84,7 +90,7 @@ impl Connection {
         let (downstream, cluster) = self.authorize(exchange.request.headers()).map_err(unsent)?;
         if exchange.request.headers().contains_key(headers::EGRESS) {
             // Boxed, because few requests need its room.
-            return Box::pin(self.leave(exchange, &downstream, &cluster, tries)).await;
+            return boxed(|| self.leave(exchange, &downstream, &cluster, tries)).await;
         }
         let span =
             self.worker.shared.exporter.continue_trace(&self.worker.shared.resource, &cluster.to, exchange);
@@ -125,8 +131,10 @@ impl Connection {
                 outside.authorize(downstream, &outgoing.head).map_err(unsent)?;
                 let reachable = shared.outside.reachable(&cluster.to.text);
                 let (points, trust) = reachable.ok_or(unsent(Reason::NoInstance))?;
-                let answered =
-                    self.worker.outside.forward(outside.protocol, (&points, &trust), &outgoing, tries).await;
+                let answered = boxed(|| {
+                    self.worker.outside.forward(outside.protocol, (&points, &trust), &outgoing, tries)
+                })
+                .await;
                 return answered.map(UpstreamResponse::OwnRegion);
             }
             match downstream {
@@ -293,7 +301,7 @@ impl Connection {
         let hops = Hops::of(fields);
         let gateway_us = u64::try_from(started.elapsed().as_micros()).ok();
         fields.insert(headers::HOPS, Hops { gateway_us, ..hops }.to_value());
-        fields.insert(headers::TRIES_USED, HeaderValue::from(u16::from(tries.used())));
+        fields.insert(headers::TRIES_USED, headers::number(tries.used().into()));
         fields.insert(headers::REGION, region);
     }
 

@@ -36,6 +36,7 @@ use atoll_proxy::admission::Admission;
 use atoll_proxy::answer::LocalReply;
 use atoll_proxy::exchange::Handler;
 use atoll_proxy::headers::{self, ClientFacts, set};
+use atoll_proxy::in_place::boxed;
 use atoll_proxy::upgrade::Upgrade;
 use atoll_proxy::{Body, Exchange, Outgoing};
 use atoll_routing::hosts::{VirtualHost, normalize_host};
@@ -43,7 +44,7 @@ use atoll_routing::path::normalize;
 use atoll_routing::tier::Asker;
 use bytes::Bytes;
 use edits::RequestEdits;
-use http::header::{ACCEPT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue};
+use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, HOST, HeaderMap, HeaderValue};
 use http::{Method, Request, Response, StatusCode, Uri, Version};
 use origin::RegionalOrigin;
 use route::{Decided, RequestFacts, Routed, Way, key_hosts};
@@ -69,14 +70,19 @@ impl Handler for ClientRequests {
         Some(RequestLog::refused_by_server(&self.worker, exchange, reason))
     }
 
-    async fn handle(&self, mut exchange: Exchange) -> Response<Body> {
-        let mut log = RequestLog::begin(&self.worker, &mut exchange);
-        match self.fast_path(&mut exchange, &mut log) {
-            Ok(FastPath::Done(response)) => log.answer(response),
-            // Boxed to keep this future small: most requests are answered above, and futures are copied around.
-            Ok(FastPath::Pending(pending)) => Box::pin(self.slow_path(exchange, pending, log)).await,
-            Ok(FastPath::Stopped(stopped)) => Box::pin(self.protected_path(exchange, *stopped, log)).await,
-            Err(refusal) => log.refuse(refusal, exchange.request.headers()),
+    #[expect(clippy::manual_async_fn, reason = "see `in_place`")]
+    fn handle(&self, mut exchange: Exchange) -> impl Future<Output = Response<Body>> {
+        async move {
+            let mut log = RequestLog::begin(&self.worker, &mut exchange);
+            match self.fast_path(&mut exchange, &mut log) {
+                Ok(FastPath::Done(response)) => log.answer(response),
+                // Boxed to keep this future small: most requests are answered above, and futures are copied around.
+                Ok(FastPath::Pending(pending)) => boxed(|| self.slow_path(&mut exchange, pending, log)).await,
+                Ok(FastPath::Stopped(stopped)) => {
+                    boxed(|| self.protected_path(exchange, *stopped, log)).await
+                }
+                Err(refusal) => log.refuse(refusal, exchange.request.headers()),
+            }
         }
     }
 }
@@ -254,16 +260,16 @@ impl ClientRequests {
 
     async fn slow_path(
         &self,
-        mut exchange: Exchange,
+        exchange: &mut Exchange,
         pending: PendingRequest,
         mut log: Box<RequestLog>,
     ) -> Response<Body> {
         // Decides the format of an error page. The rest of the head goes upstream.
-        let accept = accept_of(exchange.request.headers());
+        let accept: Vec<HeaderValue> = exchange.request.headers().get_all(ACCEPT).iter().cloned().collect();
         let event_ping = pending.routed.cluster.to.rules.limits.event_ping();
-        match self.respond(&mut exchange, pending, &mut log).await {
+        match self.respond(exchange, pending, &mut log).await {
             Ok(response) => log.answer(events::keep_alive(response, event_ping)),
-            Err(refusal) => log.refuse(refusal, &accept),
+            Err(refusal) => log.refuse(refusal, &accept.into_iter().map(|value| (ACCEPT, value)).collect()),
         }
     }
 
@@ -305,15 +311,22 @@ impl ClientRequests {
     ) -> Result<Response<Body>, LocalReply> {
         let shared = &self.worker.shared;
         let resource = routed.resource_of(exchange, host);
-        let mut outgoing = self.prepare(exchange, &routed, edits).await?;
-        normalize_accept_encoding(&mut outgoing.head.headers, accepted);
-        log.pass_trace_on(&mut outgoing.head.headers);
+        self.prepare(exchange, &routed, edits).await?;
+        normalize_accept_encoding(exchange.request.headers_mut(), accepted);
+        log.pass_trace_on(exchange.request.headers_mut());
         let tries = Rc::clone(log.tries());
-        let mut origin = RegionalOrigin::new(&self.worker, &routed, tries, Asker::Client, outgoing.interim);
+        let mut origin =
+            RegionalOrigin::new(&self.worker, &routed, tries, Asker::Client, exchange.interim.clone());
         origin.query = query;
         let rule = routed.rule;
-        let cache_request =
-            CacheRequest { head: outgoing.head, resource, key, rule: rule.clone(), accepted, is_edge: false };
+        let cache_request = CacheRequest {
+            head: std::mem::take(&mut exchange.request).into_parts().0,
+            resource,
+            key,
+            rule: rule.clone(),
+            accepted,
+            is_edge: false,
+        };
         let Served { mut response, hop_fields, status } =
             respond(cache, &origin, cache_request, &shared.metrics).await?;
         log.note_cache(status);
@@ -332,37 +345,43 @@ impl ClientRequests {
         log: &mut RequestLog,
     ) -> Result<Response<Body>, LocalReply> {
         let shared = &self.worker.shared;
-        let resource = routed.resource_of(exchange, host);
-        let mut outgoing = self.prepare(exchange, &routed, edits).await?;
-        log.pass_trace_on(&mut outgoing.head.headers);
+        let changes = !matches!(*exchange.request.method(), Method::GET | Method::HEAD);
+        let changed = changes.then(|| routed.resource_of(exchange, host));
+        self.prepare(exchange, &routed, edits).await?;
+        log.pass_trace_on(exchange.request.headers_mut());
+        let outgoing = {
+            let (head, body) = std::mem::take(&mut exchange.request).into_parts();
+            Outgoing::new(head, body, Arc::clone(&routed.cluster.to), exchange.interim.clone())
+        };
         let (tries, interim) = (Rc::clone(log.tries()), outgoing.interim.clone());
         let origin = RegionalOrigin::new(&self.worker, &routed, tries, Asker::Client, interim);
         let Fetched { mut response, hop_fields, .. } = origin.forward(&outgoing).await?;
         log.note_answer(hop_fields);
         if let Some(cache) = &shared.cache {
-            let changes = !matches!(outgoing.head.method, Method::GET | Method::HEAD);
             log.note_cache(CacheStatus::forwarded(if changes {
                 Forwarded::Method
             } else {
                 Forwarded::Bypass
             }));
-            invalidate(cache, &routed, &resource, &outgoing.head.method, &response);
+            if let Some(resource) = &changed {
+                invalidate(cache, &routed, resource, &outgoing.head.method, &response);
+            }
         }
         strip_cache_fields(response.headers_mut(), routed.rule.as_deref());
         Ok(response)
     }
 
-    /// Builds the upstream request: removes fields that clients may not set, adds the edge's own, and makes a copy if
+    /// Turns the request into the upstream one: removes fields that clients may not set, adds the edge's own, and makes a copy if
     /// the route wants one.
     async fn prepare(
         &self,
         exchange: &mut Exchange,
         routed: &Routed,
         edits: Option<Box<RequestEdits>>,
-    ) -> Result<Outgoing, LocalReply> {
+    ) -> Result<(), LocalReply> {
         let shared = &self.worker.shared;
         let client = shared.client_of(exchange);
-        let authority = exchange.authority().to_owned();
+        let host = exchange.request.headers().get(HOST).cloned();
         let scheme = if exchange.connection.tls.is_some() { "https" } else { "http" };
         let started = exchange.started;
         let reads = async {
@@ -380,7 +399,11 @@ impl ClientRequests {
         let fields = &mut head.headers;
         describe_client(
             shared,
-            ClientFacts { ip: client, scheme, authority: &authority },
+            ClientFacts {
+                ip: client,
+                scheme,
+                authority: host.as_ref().and_then(|host| host.to_str().ok()).unwrap_or(""),
+            },
             head.version,
             &routed.cluster,
             fields,
@@ -407,7 +430,8 @@ impl ClientRequests {
         if let Some(copy) = copy {
             mirror::send(&self.worker, copy, &head);
         }
-        Ok(Outgoing::new(head, body, Arc::clone(&routed.cluster.to), exchange.interim.clone()))
+        exchange.request = Request::from_parts(head, body);
+        Ok(())
     }
 
     /// Checks that the connection was made as the host's TLS settings want: browsers use one connection for all hosts
@@ -566,12 +590,4 @@ fn aborted(status: u16) -> Response<Body> {
     *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::SERVICE_UNAVAILABLE);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     response
-}
-
-fn accept_of(fields: &HeaderMap) -> HeaderMap {
-    let mut accept = HeaderMap::new();
-    for value in fields.get_all(http::header::ACCEPT) {
-        accept.append(http::header::ACCEPT, value.clone());
-    }
-    accept
 }

@@ -10,7 +10,9 @@ use crate::tickets::{Purpose, TicketKeys};
 use atoll_identity::crypto_provider;
 use atoll_model::Listener;
 use atoll_proxy::exchange::{ConnectionInfo, TlsInfo};
+use atoll_proxy::read_ahead::ReadAhead;
 use atoll_proxy::server::{HttpVersion, serve_connection};
+use atoll_proxy::widen_writes;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{Acceptor, ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -121,7 +123,7 @@ pub(crate) async fn serve(worker: Rc<Worker>, stream: TcpStream, peer: SocketAdd
 
 /// The result of a handshake.
 struct Handshake {
-    stream: TlsStream<TcpStream>,
+    stream: TlsStream<ReadAhead<TcpStream>>,
     certificate: Arc<Certificate>,
     server_name: String,
     /// How the client was verified, if the domain asks for that.
@@ -130,7 +132,7 @@ struct Handshake {
 
 async fn handshake(stream: TcpStream, worker: &Worker) -> Result<Handshake, HandshakeError> {
     let shared = &worker.shared;
-    let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+    let start = LazyConfigAcceptor::new(Acceptor::default(), ReadAhead::new(stream)).await?;
     let name = start.client_hello().server_name().map(str::to_ascii_lowercase);
     if is_validation(&start.client_hello()) {
         if let Some(shown) = name.and_then(|name| shared.challenges.certificate(&name)) {
@@ -158,7 +160,7 @@ async fn handshake(stream: TcpStream, worker: &Worker) -> Result<Handshake, Hand
             config
         }
     };
-    let stream = start.into_stream(Arc::new(config)).await?;
+    let stream = start.into_stream_with(Arc::new(config), |tls| widen_writes(tls)).await?;
     let client_auth = settings.and_then(|settings| settings.client.clone());
     Ok(Handshake { stream, certificate, server_name, client_auth })
 }
@@ -168,7 +170,7 @@ fn is_validation(hello: &ClientHello<'_>) -> bool {
     hello.alpn().is_some_and(|mut offered| offered.next() == Some(ACME_TLS) && offered.next().is_none())
 }
 
-async fn refuse<T>(mut stream: TcpStream) -> Result<T, HandshakeError> {
+async fn refuse<T>(mut stream: ReadAhead<TcpStream>) -> Result<T, HandshakeError> {
     // Best effort: the client may be gone already.
     let _sent = stream.write_all(&UNRECOGNIZED_NAME).await;
     let _closed = stream.shutdown().await;

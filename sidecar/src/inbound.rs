@@ -19,6 +19,7 @@ use atoll_proxy::backend::{Backend, BackendConfig, NoResponse};
 use atoll_proxy::counts::Counts;
 use atoll_proxy::datagrams;
 use atoll_proxy::headers::{self, Hops, printable};
+use atoll_proxy::in_place::boxed;
 use atoll_proxy::sample::Sample;
 use atoll_proxy::server::{STREAM_SILENCE_MAX, SendTimeoutOverride};
 use atoll_proxy::trace::{HopSpan, Refused, SpanKind};
@@ -38,7 +39,7 @@ const SHOWN: [HeaderName; 3] = [headers::EDGE, headers::REGION, headers::CLIENT_
 #[derive(Debug)]
 pub(crate) struct Inbound {
     serving: RefCell<InboundConfig>,
-    backend: RefCell<Option<Backend>>,
+    backend: RefCell<Option<Rc<Backend>>>,
     /// Whether new requests are refused, because the time in which a drain still accepts them is over.
     is_draining: Cell<bool>,
     pub(crate) load: Rc<Load>,
@@ -197,8 +198,8 @@ impl Inbound {
         }
     }
 
-    async fn forward(&self, exchange: Exchange) -> Result<Response<Body>, Failure> {
-        let (mut head, body) = exchange.request.into_parts();
+    async fn forward(&self, exchange: &mut Exchange) -> Result<Response<Body>, Failure> {
+        let (mut head, body) = std::mem::take(&mut exchange.request).into_parts();
         let peer = exchange.connection.identity.as_deref();
         let (source, carried) =
             access::authorize_request(&mut head, peer, &self.own_id, &self.serving.borrow())?;
@@ -213,7 +214,7 @@ impl Inbound {
         let request = for_instance(Request::from_parts(head, body), &source);
         let started = Instant::now();
         if carried == Carried::Datagrams {
-            return self.pass_flow(request, &limits, in_flight).await;
+            return boxed(|| self.pass_flow(request, &limits, in_flight)).await;
         }
         let backend = self.backend.borrow().clone().ok_or(unsent(Reason::InstanceUnreachable))?;
         let mut response = backend.send(request, upgrade, &limits, &exchange.interim, in_flight).await?;
@@ -265,42 +266,44 @@ impl From<NoResponse> for Failure {
 }
 
 impl Handler for Inbound {
-    async fn handle(&self, mut exchange: Exchange) -> Response<Body> {
-        let asked = LoggedRequest::of(exchange.request.headers());
-        let peer = exchange.connection.identity.clone();
-        let started = exchange.started;
-        let span = self.telemetry.trace(SpanKind::Server, &mut exchange);
-        let mut answered = self.forward(exchange).await;
-        HopSpan::follow(span, &mut answered, 1);
-        let mut response = match answered {
-            Ok(response) => {
-                self.counts.answered(started.elapsed(), response.status().is_server_error());
-                response
-            }
-            Err(failure) => {
-                if failure.is_the_instances() {
-                    self.counts.answered(started.elapsed(), true);
+    #[expect(clippy::manual_async_fn, reason = "see `in_place`")]
+    fn handle(&self, mut exchange: Exchange) -> impl Future<Output = Response<Body>> {
+        async move {
+            let asked = LoggedRequest::of(exchange.request.headers());
+            let started = exchange.started;
+            let span = self.telemetry.trace(SpanKind::Server, &mut exchange);
+            let mut answered = self.forward(&mut exchange).await;
+            HopSpan::follow(span, &mut answered, 1);
+            let mut response = match answered {
+                Ok(response) => {
+                    self.counts.answered(started.elapsed(), response.status().is_server_error());
+                    response
                 }
-                self.metrics.failed(Hop::Sidecar, failure.reason);
-                if failure.why.is_some() {
-                    self.denied_requests.set(self.denied_requests.get() + 1);
+                Err(failure) => {
+                    if failure.is_the_instances() {
+                        self.counts.answered(started.elapsed(), true);
+                    }
+                    self.metrics.failed(Hop::Sidecar, failure.reason);
+                    if failure.why.is_some() {
+                        self.denied_requests.set(self.denied_requests.get() + 1);
+                    }
+                    self.log(&failure, &asked, exchange.connection.identity.as_deref());
+                    answer::internal(Hop::Sidecar, failure.reason, failure.sent)
                 }
-                self.log(&failure, &asked, peer.as_deref());
-                answer::internal(Hop::Sidecar, failure.reason, failure.sent)
+            };
+            let serving = self.serving.borrow();
+            let fields = response.headers_mut();
+            fields.insert(headers::INSTANCE, serving.instance.clone());
+            fields.insert(headers::REVISION, serving.revision.clone());
+            if let Ok(region) = HeaderValue::from_str(serving.region.as_str()) {
+                fields.insert(headers::REGION, region);
             }
-        };
-        let serving = self.serving.borrow();
-        let fields = response.headers_mut();
-        fields.insert(headers::INSTANCE, serving.instance.clone());
-        fields.insert(headers::REVISION, serving.revision.clone());
-        if let Ok(region) = HeaderValue::from_str(serving.region.as_str()) {
-            fields.insert(headers::REGION, region);
+            response
         }
-        response
     }
 }
 
-fn backend(serving: &InboundConfig, requests_max: usize, metrics: &ProxyMetrics) -> Option<Backend> {
+fn backend(serving: &InboundConfig, requests_max: usize, metrics: &ProxyMetrics) -> Option<Rc<Backend>> {
     let config = BackendConfig {
         protocol: serving.protocol,
         address: serving.address?,
@@ -309,7 +312,7 @@ fn backend(serving: &InboundConfig, requests_max: usize, metrics: &ProxyMetrics)
         connections_max: requests_max,
         connect_timeout: serving.limits.connect(),
     };
-    Backend::new(config, metrics)
+    Backend::new(config, metrics).map(Rc::new)
 }
 
 /// Removes the fields that concern this hop alone, and those that the instance must not see.

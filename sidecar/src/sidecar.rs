@@ -16,7 +16,7 @@ use atoll_proxy::ProxyMetrics;
 use atoll_proxy::listen::{ConnectionCap, ConnectionPermit, accept_loop, bind_alone};
 use atoll_proxy::sample::Sample;
 use atoll_proxy::server::{MeshAcceptor, ServerLimits};
-use atoll_proxy::workers::spawn_task;
+use atoll_proxy::workers::{self, spawn_task};
 use atoll_wire::sidecar::{SidecarState, SidecarStatus};
 use std::cell::RefCell;
 use std::io;
@@ -25,7 +25,7 @@ use std::rc::Rc;
 use std::time::Instant;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::task::{AbortHandle, LocalSet};
+use tokio::task::AbortHandle;
 use tracing::{debug, error, info, warn};
 
 /// Why a sidecar can't run.
@@ -48,10 +48,7 @@ pub enum SidecarError {
 /// # Errors
 /// When it can't be set up.
 pub fn run_process(config: Config) -> Result<(), SidecarError> {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(SidecarError::Setup)?;
-    let local = LocalSet::new();
-    local.block_on(&runtime, async {
+    workers::runtime().map_err(SidecarError::Setup)?.block_on(async {
         let mut signals = Terminations::listen().map_err(SidecarError::Setup)?;
         let (trigger, drain) = channel();
         let deadline = config.drain_timeout;
@@ -95,7 +92,7 @@ pub struct Bound {
 }
 
 impl Sidecar {
-    /// Links to the host, waits for a consistent state, and listens. Must be called within a [`LocalSet`]. The link is
+    /// Links to the host, waits for a consistent state, and listens. Must be called where local tasks can be spawned. The link is
     /// kept up until the [`Bound`] has run.
     ///
     /// # Errors

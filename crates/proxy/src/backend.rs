@@ -6,6 +6,7 @@ use crate::bytes::{ReadEnd, WriteEnd, from_socket, into_socket};
 use crate::client::{H1Config, H1Pool, H2cConfig, H2cPool, SendError, SendFault, SendTimeouts, TlsTo};
 use crate::headers;
 use crate::heads;
+use crate::in_place::boxed;
 use crate::interim::Interim;
 use crate::metrics::ProxyMetrics;
 use crate::server::{STREAM_SILENCE_MAX, SendTimeoutOverride};
@@ -95,58 +96,61 @@ impl Backend {
     ///
     /// # Errors
     /// Why there is no response.
-    pub async fn send(
+    #[expect(clippy::manual_async_fn, reason = "see `in_place`")]
+    pub fn send(
         &self,
         mut request: Request<Body>,
         upgrade: Option<Upgrade>,
         limits: &RequestLimits,
         interim: &Interim,
         held: impl Any,
-    ) -> Result<Response<Body>, NoResponse> {
-        let timeouts = SendTimeouts { head: limits.headers(), body_idle: Some(limits.idle()) };
-        let is_head = request.method() == Method::HEAD;
-        let answered = match &self.speaks {
-            Speaks::Bytes(address, network, tls) => {
-                let connecting = ends(*address, network.as_ref(), tls.as_ref());
-                return self.carry(request, connecting, limits, held).await;
-            }
-            Speaks::Http1(pool) => match upgrade {
-                Some(upgrade) => {
-                    let timeouts = SendTimeouts { body_idle: Some(limits.websocket()), ..timeouts };
-                    pool.send_upgrade(request, upgrade, timeouts, interim).await
+    ) -> impl Future<Output = Result<Response<Body>, NoResponse>> {
+        async move {
+            let timeouts = SendTimeouts { head: limits.headers(), body_idle: Some(limits.idle()) };
+            let is_head = request.method() == Method::HEAD;
+            let answered = match &self.speaks {
+                Speaks::Bytes(address, network, tls) => {
+                    let connecting = || ends(*address, network.as_ref(), tls.as_ref());
+                    return boxed(|| self.carry(request, connecting(), limits, held)).await;
                 }
-                None => pool.send(request, timeouts, interim).await,
-            },
-            Speaks::Http2(pool) => {
-                if upgrade.is_some() {
-                    // Only HTTP/1.1 can switch. The backend gets a plain GET, and its response is final.
-                    *request.body_mut() = Body::empty();
+                Speaks::Http1(pool) => match upgrade {
+                    Some(upgrade) => {
+                        let timeouts = SendTimeouts { body_idle: Some(limits.websocket()), ..timeouts };
+                        boxed(|| pool.send_upgrade(request, upgrade, timeouts, interim)).await
+                    }
+                    None => pool.send(request, timeouts, interim).await,
+                },
+                Speaks::Http2(pool) => {
+                    if upgrade.is_some() {
+                        // Only HTTP/1.1 can switch. The backend gets a plain GET, and its response is final.
+                        *request.body_mut() = Body::empty();
+                    }
+                    boxed(|| pool.send(request, timeouts, interim)).await
                 }
-                pool.send(request, timeouts, interim).await
+            };
+            let mut response = answered.map_err(|error| {
+                debug!(%error, "a backend did not answer");
+                NoResponse { reason: reason_of(&error), sent: error.sent }
+            })?;
+            if heads::size(response.headers()) > heads::HEAD_BYTES_MAX {
+                return Err(NoResponse { reason: Reason::InstanceHeadTooLarge, sent: true });
             }
-        };
-        let mut response = answered.map_err(|error| {
-            debug!(%error, "a backend did not answer");
-            NoResponse { reason: reason_of(&error), sent: error.sent }
-        })?;
-        if heads::size(response.headers()) > heads::HEAD_BYTES_MAX {
-            return Err(NoResponse { reason: Reason::InstanceHeadTooLarge, sent: true });
+            let switched = response.extensions().get::<Upgrade>().cloned();
+            let until_close = matches!(self.speaks, Speaks::Http1(_))
+                && !is_head
+                && switched.is_none()
+                && ends_by_closing(&response);
+            headers::strip_hop_by_hop(response.headers_mut());
+            headers::strip_internal_from_answer(response.headers_mut());
+            if until_close {
+                response.headers_mut().insert(headers::UNTIL_CLOSE, HeaderValue::from_static("1"));
+            }
+            if let Some(Upgrade(protocol)) = switched {
+                response.headers_mut().insert(headers::UPGRADE, protocol);
+                response.extensions_mut().insert(SendTimeoutOverride(STREAM_SILENCE_MAX));
+            }
+            Ok(response.map(|body| body.holding(held)))
         }
-        let switched = response.extensions().get::<Upgrade>().cloned();
-        let until_close = matches!(self.speaks, Speaks::Http1(_))
-            && !is_head
-            && switched.is_none()
-            && ends_by_closing(&response);
-        headers::strip_hop_by_hop(response.headers_mut());
-        headers::strip_internal_from_answer(response.headers_mut());
-        if until_close {
-            response.headers_mut().insert(headers::UNTIL_CLOSE, HeaderValue::from_static("1"));
-        }
-        if let Some(Upgrade(protocol)) = switched {
-            response.headers_mut().insert(headers::UPGRADE, protocol);
-            response.extensions_mut().insert(SendTimeoutOverride(STREAM_SILENCE_MAX));
-        }
-        Ok(response.map(|body| body.holding(held)))
     }
 
     /// Connects the bodies of the request and the response to the backend. The response head confirms the connection.

@@ -2,8 +2,8 @@
 
 mod count;
 mod frame_queue;
+mod framed;
 mod limited;
-mod mux;
 mod received;
 mod stream;
 
@@ -13,17 +13,19 @@ use atoll_model::{Hop, Reason};
 use bytes::Bytes;
 pub use count::ByteCount;
 pub(crate) use frame_queue::{BodyFrame, FrameQueue};
+use framed::FramedBody;
+pub(crate) use framed::FramedStream;
+use http::HeaderMap;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use hyper::body::Incoming;
 use limited::{SizeLimited, TimeLimited};
-pub(crate) use mux::MuxBody;
 pub(crate) use received::{IdleTimeout, OppositeBody};
 use received::{Source, TimedBody};
 use std::any::Any;
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-pub(crate) use stream::{Rest, Stream, Unclaimed};
+pub(crate) use stream::{Stream, Unclaimed};
 use tokio::time::Instant;
 
 /// The side of an exchange that failed.
@@ -152,7 +154,7 @@ fn is_malformed(error: &hyper::Error) -> bool {
 pub struct Body {
     inner: Inner,
     /// Guards, such as in-flight counts and permits, that are dropped with the body.
-    held: Vec<Box<dyn Any>>,
+    held: Option<Box<dyn Any>>,
     count: Option<ByteCount>,
 }
 
@@ -193,18 +195,35 @@ impl Body {
         Self::received(Source::H1(body), side, silence)
     }
 
-    /// Like [`Self::incoming`], for an HTTP/2 stream.
+    /// Like [`Self::incoming`], for a response over HTTP/2.
     pub(crate) fn of_stream(stream: Stream, side: Side, silence: Option<IdleTimeout>) -> Self {
         Self::received(Source::H2(stream), side, silence)
     }
 
-    /// Like [`Self::incoming`], for a stream in Atoll's own framing. Most bodies are short, and have arrived with their
-    /// heads.
-    pub(crate) fn of_mux(body: MuxBody, side: Side, silence: impl FnOnce() -> Option<IdleTimeout>) -> Self {
-        match body.take_whole() {
+    /// Like [`Self::incoming`], for a message with these `fields` in Atoll's own framing, or a request over HTTP/2. Most
+    /// bodies are short, and have arrived with their heads.
+    pub(crate) fn of_framed(
+        stream: FramedStream,
+        fields: &HeaderMap,
+        side: Side,
+        silence: impl FnOnce() -> Option<IdleTimeout>,
+    ) -> Self {
+        match stream.take_whole() {
             Some(content) => Self::full(content),
-            None => Self::received(Source::Mux(body), side, silence()),
+            None => Self::received(Source::Framed(FramedBody::new(stream, fields, None)), side, silence()),
         }
+    }
+
+    /// Like [`Self::of_framed`], for a response. Calls `at_end` when its end has arrived, but not when the body is dropped
+    /// before that.
+    pub(crate) fn of_mux_until(
+        stream: atoll_mux::Stream,
+        fields: &HeaderMap,
+        silence: Option<IdleTimeout>,
+        at_end: impl FnOnce() + 'static,
+    ) -> Self {
+        let body = FramedBody::new(FramedStream::Mux(stream), fields, Some(Box::new(at_end)));
+        Self::received(Source::Framed(body), Side::Upstream, silence)
     }
 
     /// Like [`Self::incoming`], for an instance's response. Most bodies are short, and have arrived with their heads.
@@ -222,6 +241,11 @@ impl Body {
 
     fn received(source: Source, side: Side, silence: Option<IdleTimeout>) -> Self {
         Self::of(Inner::Incoming(Box::new(TimedBody::new(source, side, silence))))
+    }
+
+    /// Whether all that is left of it is in memory, and at most `bytes_max`.
+    pub(crate) fn is_at_hand(&self, bytes_max: usize) -> bool {
+        matches!(&self.inner, Inner::Full(Some(content)) if content.len() <= bytes_max)
     }
 
     /// Puts bytes before the body, whose length must not be known.
@@ -247,20 +271,23 @@ impl Body {
     }
 
     fn of(inner: Inner) -> Self {
-        Self { inner, held: Vec::new(), count: None }
+        Self { inner, held: None, count: None }
     }
 
     /// Keeps `guard` until the body is dropped, which is after it was sent or given up.
     #[must_use]
     pub fn holding(mut self, guard: impl Any) -> Self {
-        self.held.push(Box::new(guard));
+        self.held = Some(Box::new((self.held.take(), guard)));
         self
     }
 
     /// Like [`Self::holding`], for a guard that is already boxed.
     #[must_use]
     pub fn holding_box(mut self, guard: Box<dyn Any>) -> Self {
-        self.held.push(guard);
+        if self.held.is_some() {
+            return self.holding(guard);
+        }
+        self.held = Some(guard);
         self
     }
 

@@ -1,6 +1,7 @@
 //! Connections to the next hop: Atoll's own framing or HTTP/2 over mutual TLS to a mesh peer, HTTP/1.1 or plain HTTP/2
 //! to an instance.
 
+mod attempt;
 mod connect;
 mod connection;
 mod error;
@@ -15,6 +16,7 @@ mod secured;
 mod slot;
 mod upload;
 
+pub use attempt::Attempt;
 pub use connect::{ConnectError, MeshConnector};
 pub use error::{SendError, SendFault};
 pub(crate) use h1::H1Body;

@@ -4,6 +4,7 @@ mod forwarded;
 mod limits;
 mod retry;
 mod status;
+mod value;
 
 pub use forwarded::{
     ClientFacts, LOOPS_MAX, LoopDetected, add_cdn_loop, add_via, keep_request_id, keep_trace_context,
@@ -12,6 +13,7 @@ pub use forwarded::{
 pub use limits::{limits_of, set_limits};
 pub use retry::{retry_of, set_retry};
 pub use status::{Hops, proxy_status};
+pub use value::{ShortValue, number};
 
 use atoll_mux::PassedFields;
 

@@ -17,8 +17,8 @@ pub fn size(fields: &HeaderMap) -> usize {
     fields.iter().map(|(name, value)| name.as_str().len() + value.len() + FIELD_BYTES).sum()
 }
 
-/// Limit to set in h2: twice our own. A head beyond our limit then reaches our code, which answers, logs and counts it;
-/// h2 would refuse it without telling us.
+/// Limit for HTTP/2 and HTTP/3 to announce: twice our own. A head somewhat beyond our limit then arrives whole, and is
+/// answered, logged and counted like any other.
 pub(crate) fn h2_limit(bytes_max: usize) -> u32 {
     u32::try_from(bytes_max.saturating_mul(2)).unwrap_or(u32::MAX)
 }

@@ -1,5 +1,6 @@
 //! Interim responses, such as 103 (Early Hints): passed back to the client as they arrive.
 
+use crate::body::FramedStream;
 use crate::headers;
 use http::header::HeaderMap;
 use http::{Response, StatusCode};
@@ -15,8 +16,8 @@ pub struct Interim(Option<Way>);
 
 #[derive(Clone)]
 enum Way {
-    /// Shared, and the most frequent one between hops.
-    Mux(atoll_mux::Stream),
+    /// The most frequent one, which needs no allocation.
+    Stream(FramedStream),
     Other(Rc<dyn Back>),
 }
 
@@ -37,8 +38,8 @@ impl Interim {
         Self(Some(Way::Other(back)))
     }
 
-    pub(crate) fn by_mux(stream: atoll_mux::Stream) -> Self {
-        Self(Some(Way::Mux(stream)))
+    pub(crate) fn by_stream(stream: FramedStream) -> Self {
+        Self(Some(Way::Stream(stream)))
     }
 
     /// Whether a client receives interim responses.
@@ -57,7 +58,8 @@ impl Interim {
         headers::strip_hop_by_hop(passed);
         headers::strip_internal(passed);
         match back {
-            Way::Mux(stream) => stream.send_interim(&interim),
+            Way::Stream(FramedStream::Mux(stream)) => stream.send_interim(&interim),
+            Way::Stream(FramedStream::Http2(stream)) => stream.send_interim(status, interim.headers()),
             Way::Other(back) => back.send(interim),
         }
     }

@@ -60,6 +60,17 @@ impl Ping for atoll_mux::Connection {
     }
 }
 
+impl Ping for atoll_http2::Connection {
+    fn send_ping(&mut self) -> bool {
+        self.ping();
+        true
+    }
+
+    fn poll_pong(&mut self, _context: &mut Context<'_>) -> Poll<()> {
+        if self.is_answered() { Poll::Ready(()) } else { Poll::Pending }
+    }
+}
+
 /// Pings a connection after a time of silence.
 pub(crate) struct KeepAlive<P> {
     ping: P,

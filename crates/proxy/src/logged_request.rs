@@ -21,7 +21,7 @@ impl LoggedRequest {
         Self {
             cluster: fields.get(headers::CLUSTER).cloned(),
             caller: fields.get(headers::CALLER).cloned(),
-            request_id: fields.get("x-request-id").cloned(),
+            request_id: fields.get(headers::REQUEST_ID).cloned(),
         }
     }
 }

@@ -16,7 +16,7 @@ use atoll_routing::Recent;
 use atoll_routing::budget::RetryBudget;
 use atoll_routing::retry::{Failure, MethodClass, Retry, Sent, Stop, TRIES_MAX, decide};
 use atoll_routing::revisions::Shares;
-use http::header::{HeaderMap, HeaderValue};
+use http::header::{HeaderMap, HeaderName, HeaderValue};
 use http::{Response, request};
 use http_body::Body as _;
 use std::cell::{Cell, RefCell};
@@ -24,6 +24,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+
+const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
 /// What a service's manifest says about the requests to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -187,13 +189,6 @@ impl Outgoing {
         !self.last_resort.replace(true)
     }
 
-    /// Tells the next hop whether the request may wait.
-    pub(crate) fn mark_last_resort(&self, fields: &mut HeaderMap) {
-        if self.last_resort.get() {
-            fields.insert(headers::LAST_RESORT, HeaderValue::from_static("1"));
-        }
-    }
-
     /// Decides what follows an attempt that failed for `reason`. `sent` says whether the request may have reached an
     /// instance.
     #[must_use]
@@ -246,7 +241,7 @@ fn time_limit(fields: &HeaderMap, limits: &RequestLimits) -> Option<Duration> {
         return None;
     }
     let total = limits.total();
-    let grpc = fields.get("grpc-timeout").and_then(|value| grpc_timeout(value.to_str().ok()?));
+    let grpc = fields.get(GRPC_TIMEOUT).and_then(|value| grpc_timeout(value.to_str().ok()?));
     total.into_iter().chain(grpc).min()
 }
 

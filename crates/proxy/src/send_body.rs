@@ -78,12 +78,34 @@ impl BodySink for SendStream<Bytes> {
 }
 
 impl BodySink for atoll_mux::Stream {
-    fn poll_room(&mut self, _wanted: usize, context: &mut Context<'_>) -> Poll<Option<usize>> {
-        Self::poll_room(self, context).map(Result::ok)
+    fn poll_room(&mut self, wanted: usize, context: &mut Context<'_>) -> Poll<Option<usize>> {
+        self.poll_room_for(wanted, context).map(Result::ok)
     }
 
     fn poll_reset(&mut self, context: &mut Context<'_>) -> Poll<()> {
         Self::poll_reset(self, context).map(|_fault| ())
+    }
+
+    fn send_data(&mut self, data: Bytes, ends: bool) -> bool {
+        Self::send_data(self, data, ends)
+    }
+
+    fn send_trailers(&mut self, trailers: HeaderMap) -> bool {
+        Self::send_trailers(self, &trailers)
+    }
+
+    fn send_reset(&mut self, code: u32) {
+        self.reset(code);
+    }
+}
+
+impl BodySink for atoll_http2::Stream {
+    fn poll_room(&mut self, wanted: usize, context: &mut Context<'_>) -> Poll<Option<usize>> {
+        Self::poll_room(self, wanted, context).map(Result::ok)
+    }
+
+    fn poll_reset(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.poll_closed(context)
     }
 
     fn send_data(&mut self, data: Bytes, ends: bool) -> bool {

@@ -2,7 +2,7 @@
 
 mod answering;
 mod check;
-mod control_frames;
+mod date;
 mod framing;
 mod held;
 mod http1;

@@ -81,9 +81,9 @@ pub(crate) fn named(name: &[u8]) -> Option<Upgrade> {
 
 /// Turns an extended CONNECT of HTTP/2 into the GET that an HTTP/1.1 client would have sent. Returns its protocol.
 pub(crate) fn from_extended_connect(head: &mut request::Parts) -> Option<Upgrade> {
-    let protocol = head.extensions.remove::<h2::ext::Protocol>()?;
+    let protocol = head.extensions.remove::<atoll_http2::Protocol>()?;
     // Otherwise it stays a CONNECT, which is refused.
-    named(protocol.as_ref()).inspect(|_| head.method = Method::GET)
+    named(protocol.0.as_bytes()).inspect(|_| head.method = Method::GET)
 }
 
 /// Creates the body for the bytes that follow a switch, and the end that they are written to.
@@ -272,7 +272,7 @@ mod tests {
         {
             let mut head = Request::new(()).into_parts().0;
             head.method = Method::CONNECT;
-            head.extensions.insert(h2::ext::Protocol::from(name));
+            head.extensions.insert(atoll_http2::Protocol(HeaderValue::from_static(name)));
             assert_eq!(
                 [from_extended_connect(&mut head).is_some(), head.method == Method::GET],
                 [is_taken; 2],

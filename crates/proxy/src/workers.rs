@@ -7,10 +7,12 @@ use std::any::Any;
 use std::future::Future;
 use std::io;
 use std::panic::AssertUnwindSafe;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tokio::sync::oneshot;
-use tokio::task::{JoinHandle, LocalSet};
+use tokio::task::JoinHandle;
 use tracing::error;
 
 /// Most workers that start by default.
@@ -50,6 +52,15 @@ pub struct Workers {
     ended: Vec<oneshot::Receiver<bool>>,
 }
 
+/// Makes a runtime for this thread. It schedules local tasks itself: a `LocalSet` would cost a system call whenever a
+/// socket wakes one.
+///
+/// # Errors
+/// When the process may open no more files.
+pub fn runtime() -> io::Result<LocalRuntime> {
+    Builder::new_current_thread().enable_all().build_local(LocalOptions::default())
+}
+
 /// Starts `count` threads. Each runs `body` to its end, then drops the tasks that it has spawned.
 ///
 /// # Errors
@@ -63,23 +74,39 @@ where
     let count = count.max(1);
     let mut ended = Vec::with_capacity(count);
     for index in 0..count {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let (tell, started) = std::sync::mpsc::sync_channel(1);
         let (done, receiver) = oneshot::channel();
         let body = Arc::clone(&body);
         std::thread::Builder::new().name(format!("{name}-{index}")).spawn(move || {
-            let work = LocalSet::new();
+            let runtime = match runtime() {
+                Ok(runtime) => runtime,
+                Err(error) => return drop(tell.send(error)),
+            };
+            drop(tell);
             let main = AssertUnwindSafe(body(Worker { index, count })).catch_unwind();
-            let outcome = work.block_on(&runtime, main);
+            let outcome = run_worker(&runtime, pin!(main));
             if let Err(panic) = &outcome {
                 error!(index, panic = panic_text(panic.as_ref()), "a worker's main task panicked");
             }
-            drop(work);
+            drop(runtime);
             // The receiver is gone when nobody waits for the workers.
             let _unheard = done.send(outcome.is_ok());
         })?;
+        if let Ok(error) = started.recv() {
+            return Err(error);
+        }
         ended.push(receiver);
     }
     Ok(Workers { ended })
+}
+
+/// Runs all that a worker does. `tests/instructions/run` counts the instructions within this function, by its name.
+#[inline(never)]
+fn run_worker(
+    runtime: &LocalRuntime,
+    main: Pin<&mut dyn Future<Output = std::thread::Result<()>>>,
+) -> std::thread::Result<()> {
+    runtime.block_on(main)
 }
 
 /// Like [`spawn`], with one worker for each element of `own` (its sockets).

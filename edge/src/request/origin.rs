@@ -186,13 +186,14 @@ impl RegionalOrigin {
 }
 
 impl Origin for RegionalOrigin {
-    async fn fetch(&self, mut head: request::Parts) -> Result<Fetched, LocalReply> {
+    fn fetch(&self, mut head: request::Parts) -> impl Future<Output = Result<Fetched, LocalReply>> {
         let (to, interim) = (Arc::clone(&self.cluster.to), self.interim.clone());
         let body = self.query.clone().map_or_else(Body::empty, |body| {
             head.method = Method::from_bytes(query::METHOD.as_bytes()).unwrap_or_default();
             Body::full(body)
         });
-        self.forward(&Outgoing::new(head, body, to, interim)).await
+        let outgoing = Outgoing::new(head, body, to, interim);
+        async move { self.forward(&outgoing).await }
     }
 
     async fn fetch_shared(

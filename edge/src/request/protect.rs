@@ -51,7 +51,7 @@ impl ClientRequests {
     ) -> Response<Body> {
         match self.examine(stopped, &mut exchange, &mut log).await {
             Ok(FastPath::Done(response)) => log.answer(response),
-            Ok(FastPath::Pending(pending)) => Box::pin(self.slow_path(exchange, pending, log)).await,
+            Ok(FastPath::Pending(pending)) => Box::pin(self.slow_path(&mut exchange, pending, log)).await,
             // Routing stops no request.
             Ok(FastPath::Stopped(_)) => log.refuse(edge_reply(Reason::Internal), exchange.request.headers()),
             Err(refusal) => log.refuse(refusal, exchange.request.headers()),

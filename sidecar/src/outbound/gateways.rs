@@ -88,8 +88,16 @@ impl Gateways {
         while tries.left() > 0 {
             let Some(gateway) = self.pick(&tried) else { break };
             let Some(body) = outgoing.body.body() else { break };
-            let send = |request, timeouts| gateway.peer.send(request, timeouts, &outgoing.interim);
-            let failed = match ask_gateway(Hop::Sidecar, TO_RELAY, outgoing, body, tries.left(), send).await {
+            let failed = match ask_gateway(
+                Hop::Sidecar,
+                TO_RELAY,
+                outgoing,
+                body,
+                tries.left(),
+                &gateway.peer,
+            )
+            .await
+            {
                 Ok(response) => {
                     outgoing.body.release();
                     return Ok(response);

@@ -1,7 +1,7 @@
 //! Bodies received from a connection, and how long they may be silent.
 
 use super::frame_queue::FrameQueue;
-use super::mux::MuxBody;
+use super::framed::FramedBody;
 use super::stream::Stream;
 use super::{BodyError, BodyFault, ByteCount, Side};
 use crate::client::H1Body;
@@ -74,7 +74,7 @@ pub(super) enum Source {
     H1(Incoming),
     H2(Stream),
     H3(FrameQueue),
-    Mux(MuxBody),
+    Framed(FramedBody),
     Instance(H1Body),
 }
 
@@ -90,7 +90,7 @@ impl Source {
             }
             Self::H2(stream) => stream.poll_frame(side, context),
             Self::H3(frames) => frames.poll_frame(context),
-            Self::Mux(body) => body.poll_frame(side, context),
+            Self::Framed(body) => body.poll_frame(side, context),
             Self::Instance(body) => body.poll_frame(side, context),
         }
     }
@@ -101,7 +101,7 @@ impl Source {
             Self::H2(stream) => stream.is_end_stream(),
             // Its end shows when it is read.
             Self::H3(_) => false,
-            Self::Mux(body) => body.is_end_stream(),
+            Self::Framed(body) => body.is_end_stream(),
             Self::Instance(body) => body.is_end_stream(),
         }
     }
@@ -111,7 +111,7 @@ impl Source {
             Self::H1(body) => body.size_hint(),
             Self::H2(stream) => stream.left().map_or_else(SizeHint::default, SizeHint::with_exact),
             Self::H3(frames) => frames.left().map_or_else(SizeHint::default, SizeHint::with_exact),
-            Self::Mux(body) => body.left().map_or_else(SizeHint::default, SizeHint::with_exact),
+            Self::Framed(body) => body.left().map_or_else(SizeHint::default, SizeHint::with_exact),
             Self::Instance(body) => body.size_hint(),
         }
     }

@@ -1,4 +1,4 @@
-//! Receives data on an HTTP/2 stream, and buffers it while no reader takes it.
+//! Receives a response over HTTP/2, and buffers it while no reader takes it.
 //!
 //! h2 keeps some 250 bytes of overhead for each DATA frame, and closes a connection on which too many small ones wait.
 //! A reader does not poll a body while it has no room itself: a full socket, a slow instance, a request that still
@@ -14,7 +14,6 @@ use http_body::Frame;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fmt;
-use std::future::poll_fn;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 
@@ -49,8 +48,6 @@ impl fmt::Debug for Unclaimed {
 pub(crate) struct Stream {
     received: Rc<RefCell<H2Receiver>>,
     unclaimed: Unclaimed,
-    /// Called once, before the first wait.
-    before_waiting: Option<Box<dyn FnOnce()>>,
     /// Called once the end of the message has arrived.
     at_end: Option<Box<dyn FnOnce()>>,
 }
@@ -79,7 +76,7 @@ impl Stream {
         if is_unclaimed {
             unclaimed.add(&received);
         }
-        Self { received, unclaimed: unclaimed.clone(), before_waiting: None, at_end: None }
+        Self { received, unclaimed: unclaimed.clone(), at_end: None }
     }
 
     /// Whether nothing follows the head, or the data taken so far.
@@ -87,19 +84,9 @@ impl Stream {
         self.received.borrow().is_end_stream()
     }
 
-    /// Returns what is left of the message once its reader has lost interest.
-    pub(crate) fn rest(&self) -> Rest {
-        Rest(Rc::clone(&self.received))
-    }
-
     /// Bytes still to come; `None` if unknown.
     pub(super) fn left(&self) -> Option<u64> {
         self.received.borrow().left
-    }
-
-    /// Calls `then` before the first wait for data from the peer.
-    pub(crate) fn before_waiting(&mut self, then: impl FnOnce() + 'static) {
-        self.before_waiting = Some(Box::new(then));
     }
 
     /// Calls `then` when the end of the message has arrived, but not when the body is dropped before that.
@@ -126,11 +113,6 @@ impl Stream {
         if becomes_unclaimed {
             self.unclaimed.add(&self.received);
         }
-        if polled.is_pending()
-            && let Some(then) = self.before_waiting.take()
-        {
-            then();
-        }
         if is_over && let Some(then) = self.at_end.take() {
             then();
         }
@@ -138,29 +120,7 @@ impl Stream {
     }
 }
 
-/// The rest of a message. Keeps the stream open.
-pub(crate) struct Rest(Rc<RefCell<H2Receiver>>);
-
-impl Rest {
-    /// Discards what arrives until the message ends. The peer may not send more than its window allows already.
-    pub(crate) async fn discard(self) {
-        poll_fn(|context| self.0.borrow_mut().poll_discard(context)).await;
-    }
-}
-
 impl H2Receiver {
-    fn poll_discard(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        self.is_awaited = true;
-        self.gathered = Gathered::default();
-        while !self.data_ended {
-            match ready!(self.stream.poll_data(context)) {
-                Some(Ok(_unwanted)) => {}
-                Some(Err(_)) | None => self.data_ended = true,
-            }
-        }
-        Poll::Ready(())
-    }
-
     fn is_end_stream(&self) -> bool {
         self.gathered.is_empty() && self.stream.is_end_stream()
     }

@@ -1,7 +1,9 @@
 //! Connects to mesh peers over mutual TLS.
 
 use crate::delay::Delayed;
+use crate::framed_io::widen_writes;
 use crate::listen::prepare_for_long_line;
+use crate::read_ahead::ReadAhead;
 use crate::sever::{SeverHandle, Severable, severable};
 use atoll_identity::identity::mesh_server_name;
 use atoll_identity::{ConnectionGuard, Denied, Identity, PeerIdentity, PeerPolicy};
@@ -91,7 +93,7 @@ impl std::fmt::Debug for MeshConnector {
     }
 }
 
-pub(crate) type MeshStream = Severable<TlsStream<Delayed<TcpStream>>>;
+pub(crate) type MeshStream = Severable<TlsStream<Delayed<ReadAhead<TcpStream>>>>;
 
 pub(crate) struct Connected {
     pub(crate) stream: MeshStream,
@@ -130,7 +132,9 @@ impl MeshConnector {
         }
         let tls = self
             .tls
-            .connect(mesh_server_name(), Delayed::new(tcp, self.read_delay))
+            .connect_with(mesh_server_name(), Delayed::new(ReadAhead::new(tcp), self.read_delay), |tls| {
+                widen_writes(tls)
+            })
             .await
             .map_err(|cause| ConnectError::Tls { address, cause })?;
         let speaks_mux = tls.get_ref().1.alpn_protocol() == Some(atoll_mux::ALPN);

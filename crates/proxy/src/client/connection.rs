@@ -1,5 +1,6 @@
 //! One connection to a peer that takes many requests at a time: in Atoll's own framing, or over HTTP/2.
 
+use super::attempt::Attempt;
 use super::error::{SendError, SendFault};
 use super::h2_connection::{ConnectionConfig, H2Connection};
 use super::head::{SendTimeouts, within};
@@ -69,9 +70,10 @@ impl Connection {
     }
 
     /// Sends a request that belongs to no client. It occupies a stream for as long as its response lasts.
-    pub(crate) async fn send_own(&self, mut request: Request<Body>) -> Result<Response<Body>, SendError> {
+    pub(crate) async fn send_own(&self, request: Request<Body>) -> Result<Response<Body>, SendError> {
+        let (head, body) = request.into_parts();
         let counted = Counted::new(&self.occupancy().own_streams);
-        let response = self.exchange(&mut request, None, &Interim::default()).await?;
+        let response = self.exchange(&mut Attempt::new(&head, body), None, &Interim::default()).await?;
         Ok(response.map(|body| body.holding(counted)))
     }
 
@@ -79,31 +81,32 @@ impl Connection {
     /// the stream. The error contains the request if it was never sent: another connection may take it.
     pub(crate) async fn send(
         &self,
-        request: &mut Request<Body>,
+        attempt: &mut Attempt<'_>,
         timeouts: SendTimeouts,
         upload: Option<&ByteCount>,
         interim: &Interim,
     ) -> Result<Response<Body>, SendError> {
         let counted = Counted::new(&self.occupancy().streams);
         let silence = timeouts.body_idle.map(|longest| IdleTimeout::of(longest, OppositeBody::of(upload)));
-        let answer = pin!(self.exchange(request, silence, interim));
+        let answer = pin!(self.exchange(attempt, silence, interim));
         let answer = within(timeouts.head, upload, answer).await;
         let response =
             answer.unwrap_or_else(|| Err(SendError::sent(SendFault::Timeout, "no response head in time")))?;
         Ok(response.map(|body| body.holding(counted)))
     }
 
-    /// Like [`Self::send`], but uncounted and without a limit on the wait for the head. Takes the request by reference,
+    /// Like [`Self::send`], but uncounted and without a limit on the wait for the head. Takes the attempt by reference,
     /// because each future that has it makes all around it larger.
     async fn exchange(
         &self,
-        request: &mut Request<Body>,
+        attempt: &mut Attempt<'_>,
         silence: Option<IdleTimeout>,
         interim: &Interim,
     ) -> Result<Response<Body>, SendError> {
         match self {
-            Self::Http2(connection) => connection.exchange(request, silence, interim).await,
-            Self::Mux(connection) => connection.exchange(request, silence, interim).await,
+            // Boxed, so that the futures of other requests need not have its room.
+            Self::Http2(connection) => Box::pin(connection.exchange(attempt, silence, interim)).await,
+            Self::Mux(connection) => connection.exchange(attempt, silence, interim).await,
         }
     }
 }

@@ -9,11 +9,12 @@ use self::head::{Answer, read_response};
 use self::socket::{Reader, Socket, Stream};
 use self::upload::{Sent, Upload};
 use super::error::{SendError, SendFault};
-use super::head::{SendTimeouts, count_upload, within};
+use super::head::{SendTimeouts, within};
 use super::occupancy::Counted;
 use super::secured::TlsTo;
 use crate::body::{Body, ByteCount, IdleTimeout, OppositeBody, Side};
 use crate::heads::{ADDED_BYTES_MAX, HEAD_BYTES_MAX};
+use crate::in_place::boxed;
 use crate::interim::{INTERIM_MAX, Interim};
 use crate::metrics::ProxyMetrics;
 use crate::replay::Replay;
@@ -135,39 +136,44 @@ impl H1Pool {
     ///
     /// # Errors
     /// [`SendError::sent`] says whether the request may have been processed.
-    pub async fn send(
+    pub fn send(
         &self,
-        mut request: Request<Body>,
+        request: Request<Body>,
         timeouts: SendTimeouts,
         interim: &Interim,
-    ) -> Result<Response<Body>, SendError> {
-        let upload = count_upload(&mut request);
+    ) -> impl Future<Output = Result<Response<Body>, SendError>> {
         let (head, mut body) = request.into_parts();
-        let safe = is_safe(&head.method);
-        if let Some(reader) = self.0.take_idle(safe) {
-            // Its body can be sent again.
-            let is_empty = body.is_end_stream();
-            let spare = (safe && !is_empty).then(|| Replay::new(std::mem::take(&mut body)));
-            let first = spare.as_ref().map_or(body, |spare| spare.body().unwrap_or_default());
-            let sending = Sending { head: &head, body: first, upload: upload.as_ref() };
-            let error = match self.exchange(reader, sending, timeouts, interim).await {
-                Ok(response) => return Ok(response),
-                Err(error) => error,
-            };
-            let may_repeat = error.fault == SendFault::Reset && (safe || !error.sent);
-            body = match spare {
-                None if may_repeat && is_empty => Body::empty(),
-                Some(spare) if may_repeat && spare.can_replay() => spare.body().unwrap_or_default(),
-                _ => return Err(error),
-            };
-            self.0.metrics.stale_retries.inc();
-        }
-        match self.connect().await {
-            Ok(reader) => {
-                let sending = Sending { head: &head, body, upload: upload.as_ref() };
-                self.exchange(reader, sending, timeouts, interim).await
+        async move {
+            // An upload in progress must not be taken for a server that does not respond.
+            let upload = (!body.is_end_stream()).then(|| body.counted());
+            let safe = is_safe(&head.method);
+            if let Some(reader) = self.0.take_idle(safe) {
+                // Its body can be sent again.
+                let is_empty = body.is_end_stream();
+                let spare = (safe && !is_empty).then(|| Replay::new(std::mem::take(&mut body)));
+                let first = spare.as_ref().map_or(body, |spare| spare.body().unwrap_or_default());
+                let sending = Sending { head: &head, body: first, upload: upload.as_ref() };
+                let error = match self.exchange(reader, sending, timeouts, interim).await {
+                    Ok(response) => return Ok(response),
+                    Err(error) => error,
+                };
+                let may_repeat = error.fault == SendFault::Reset && (safe || !error.sent);
+                body = match spare {
+                    None if may_repeat && is_empty => Body::empty(),
+                    Some(spare) if may_repeat && spare.can_replay() => spare.body().unwrap_or_default(),
+                    _ => return Err(error),
+                };
+                self.0.metrics.stale_retries.inc();
             }
-            Err((fault, detail)) => Err(SendError::unsent(fault, detail, Request::from_parts(head, body))),
+            match boxed(|| self.connect()).await {
+                Ok(reader) => {
+                    let sending = Sending { head: &head, body, upload: upload.as_ref() };
+                    self.exchange(reader, sending, timeouts, interim).await
+                }
+                Err((fault, detail)) => {
+                    Err(SendError::unsent(fault, detail, Request::from_parts(head, body)))
+                }
+            }
         }
     }
 
@@ -298,6 +304,7 @@ async fn respond(
     let mut rest = Some(Upload::new(&reader.socket, head, body));
     let is_sent = Rc::new(Cell::new(false));
     let mut passed = 0;
+    after_others().await;
     let answer = pin!(poll_fn(|context| {
         if let Some(sending) = &mut rest
             && let Poll::Ready(sent) = sending.poll(context)
@@ -339,6 +346,20 @@ async fn respond(
         spawn_task("upload to an instance", metrics, async move { is_sent.set(finish_upload(rest).await) });
     }
     Ok((answer, is_sent))
+}
+
+/// Lets the other requests of this turn get ready, so that all are written in quick succession. The server is then woken
+/// once, and not for each of them.
+async fn after_others() {
+    let mut has_waited = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut has_waited, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 /// Sends the rest of a request whose response has begun. Returns whether that was all.
@@ -404,7 +425,8 @@ impl Pool {
                 idle.push(found);
                 return None;
             }
-            if age <= self.config.idle_timeout && found.reader.is_idle() {
+            // A safe request is sent again if its connection turns out to be closed.
+            if age <= self.config.idle_timeout && found.reader.is_idle(!safe) {
                 return Some(found.reader);
             }
         }
@@ -427,7 +449,7 @@ impl Pool {
     fn drop_aged(&self) {
         self.idle
             .borrow_mut()
-            .retain(|idle| idle.since.elapsed() <= self.config.idle_timeout && idle.reader.is_idle());
+            .retain(|idle| idle.since.elapsed() <= self.config.idle_timeout && idle.reader.is_idle(false));
     }
 }
 

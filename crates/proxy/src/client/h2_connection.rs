@@ -1,9 +1,9 @@
 //! One HTTP/2 connection to a peer. Uses h2 directly: hyper's client does not pass on interim responses, and sends each
 //! request through a channel and a task.
 
+use super::attempt::Attempt;
 use super::connection::{PONG_TIMEOUT, patience_for, poll_keep_alive};
 use super::error::{SendError, SendFault};
-use super::head::state_length;
 use super::occupancy::Occupancy;
 use super::upload::Upload;
 use crate::body::{Body, IdleTimeout, Side, Stream, Unclaimed};
@@ -108,18 +108,17 @@ impl H2Connection {
     /// Sends a request, and waits for the response head. See [`Connection::send`](super::connection::Connection::send).
     pub(super) async fn exchange(
         &self,
-        request: &mut Request<Body>,
+        attempt: &mut Attempt<'_>,
         silence: Option<IdleTimeout>,
         interim: &Interim,
     ) -> Result<Response<Body>, SendError> {
         let mut requests = self.requests.borrow().clone();
         if poll_fn(|context| requests.poll_ready(context)).await.is_err() {
             self.occupancy.close();
-            return Err(SendError::unsent(SendFault::Refused, CLOSING, std::mem::take(request)));
+            return Err(SendError::unsent(SendFault::Refused, CLOSING, attempt.take_request()));
         }
-        let (mut head, body) = to_http2(std::mem::take(request), self.scheme.clone()).into_parts();
+        let (mut head, body) = to_http2(attempt.take_request(), self.scheme.clone()).into_parts();
         let patience = patience_for(&head.headers);
-        state_length(&mut head, &body);
         read_passed(head.extensions.remove(), &mut head.headers);
         ready_for_http2(&mut head.headers);
         let ends = body.is_end_stream();

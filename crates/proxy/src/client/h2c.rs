@@ -1,9 +1,10 @@
 //! HTTP/2 with prior knowledge: in plain text to an instance on loopback, or over TLS to a server outside of the mesh.
 
+use super::attempt::Attempt;
 use super::connection::Connection;
 use super::error::{SendError, SendFault};
 use super::h2_connection::ConnectionConfig;
-use super::head::{SendTimeouts, count_upload};
+use super::head::SendTimeouts;
 use super::mesh_peer::CONNECTION_WINDOW_MAX;
 use super::secured::TlsTo;
 use crate::body::Body;
@@ -99,22 +100,28 @@ impl H2cPool {
     /// [`SendError::sent`] says whether the instance may have processed the request.
     pub async fn send(
         &self,
-        mut request: Request<Body>,
+        request: Request<Body>,
         timeouts: SendTimeouts,
         interim: &Interim,
     ) -> Result<Response<Body>, SendError> {
-        let upload = count_upload(&mut request);
+        let (head, body) = request.into_parts();
+        let mut attempt = Attempt::new(&head, body);
+        let upload = attempt.count_upload();
         for _ in 0..SENDS_MAX {
             let connection = match self.0.connection().await {
                 Ok(connection) => connection,
-                Err((fault, detail)) => return Err(SendError::unsent(fault, detail, request)),
+                Err((fault, detail)) => return Err(SendError::unsent(fault, detail, attempt.take_request())),
             };
-            match connection.send(&mut request, timeouts, upload.as_ref(), interim).await {
-                Err(SendError { request: Some(unsent), .. }) => request = *unsent,
+            match connection.send(&mut attempt, timeouts, upload.as_ref(), interim).await {
+                Err(SendError { request: Some(unsent), .. }) => attempt.body = unsent.into_body(),
                 answered => return answered,
             }
         }
-        Err(SendError::unsent(SendFault::Refused, "the instance's connections are closing", request))
+        Err(SendError::unsent(
+            SendFault::Refused,
+            "the instance's connections are closing",
+            attempt.take_request(),
+        ))
     }
 }
 

@@ -1,9 +1,6 @@
 //! Waits for response heads.
 
-use crate::body::{Body, ByteCount};
-use http::header::{CONTENT_LENGTH, HeaderValue};
-use http::{Method, Request, request};
-use http_body::Body as _;
+use crate::body::ByteCount;
 use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
@@ -35,24 +32,6 @@ pub mod timeout_margin {
     pub const TO_REGION: Duration = Duration::from_secs(2);
     /// For an edge that calls another edge, or a sidecar that calls its gateway.
     pub const TO_RELAY: Duration = Duration::from_secs(3);
-}
-
-/// Adds the length that a request should state.
-pub(super) fn state_length(head: &mut request::Parts, body: &Body) {
-    let length = body.size_hint().exact();
-    let says_length =
-        |length: u64| length > 0 || matches!(head.method, Method::POST | Method::PUT | Method::PATCH);
-    if !head.headers.contains_key(CONTENT_LENGTH)
-        && let Some(length) = length.filter(|length| says_length(*length))
-    {
-        head.headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
-    }
-}
-
-/// Counts the request's body if it has one, so that an upload in progress is not taken for a peer that does not
-/// respond.
-pub(crate) fn count_upload(request: &mut Request<Body>) -> Option<ByteCount> {
-    (!request.body().is_end_stream()).then(|| request.body_mut().counted())
 }
 
 /// Waits for `answer`; `None` when it did not come in time.

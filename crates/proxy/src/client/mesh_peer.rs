@@ -1,9 +1,10 @@
 //! One mesh peer, reached over a few connections that reconnect by themselves.
 
+use super::attempt::Attempt;
 use super::connect::MeshConnector;
 use super::connection::Connection;
 use super::error::{SendError, SendFault};
-use super::head::{SendTimeouts, count_upload};
+use super::head::SendTimeouts;
 use super::slot::{Phase, Slot, keep_connected};
 use crate::body::Body;
 use crate::interim::Interim;
@@ -267,30 +268,47 @@ impl MeshPeer {
     /// [`SendError::sent`] says whether the peer may have processed the request.
     pub async fn send(
         &self,
-        mut request: Request<Body>,
+        request: Request<Body>,
         timeouts: SendTimeouts,
         interim: &Interim,
     ) -> Result<Response<Body>, SendError> {
-        let upload = count_upload(&mut request);
+        let (head, body) = request.into_parts();
+        self.forward(Attempt::new(&head, body), timeouts, interim).await
+    }
+
+    /// Like [`Self::send`], without a copy of a head that the caller keeps.
+    ///
+    /// # Errors
+    /// As [`Self::send`].
+    pub async fn forward(
+        &self,
+        mut attempt: Attempt<'_>,
+        timeouts: SendTimeouts,
+        interim: &Interim,
+    ) -> Result<Response<Body>, SendError> {
+        let upload = attempt.count_upload();
         for _ in 0..=self.0.inner.slots.len() {
             let connection = match self.pick().await {
                 Ok(connection) => connection,
-                Err((fault, detail)) => return Err(SendError::unsent(fault, detail, request)),
+                Err((fault, detail)) => return Err(SendError::unsent(fault, detail, attempt.take_request())),
             };
-            match connection.send(&mut request, timeouts, upload.as_ref(), interim).await {
-                Err(SendError { request: Some(unsent), .. }) => request = *unsent,
+            match connection.send(&mut attempt, timeouts, upload.as_ref(), interim).await {
+                Err(SendError { request: Some(unsent), .. }) => attempt.body = unsent.into_body(),
                 answered => return answered,
             }
         }
-        Err(SendError::unsent(SendFault::Refused, "the peer's connections are closing", request))
+        Err(SendError::unsent(
+            SendFault::Refused,
+            "the peer's connections are closing",
+            attempt.take_request(),
+        ))
     }
 
     /// Picks the open connection with the fewest streams. Waits for one that is being opened.
     async fn pick(&self) -> Result<Connection, (SendFault, String)> {
         let inner = &self.0.inner;
-        let deadline = Instant::now() + inner.config.connect_timeout;
+        let mut deadline = None;
         loop {
-            let changed = inner.changed.notified();
             let open = inner.slots.iter().filter_map(Slot::candidate);
             if let Some(found) = open.min_by_key(|connection| connection.occupancy().streams()) {
                 if found.occupancy().streams() < found.occupancy().streams_max().min(inner.config.streams_max)
@@ -307,6 +325,8 @@ impl MeshPeer {
                 let why = if retired { "the peer is shutting down" } else { "no connection" };
                 return Err((fault, self.last_error().unwrap_or_else(|| why.to_owned())));
             }
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + inner.config.connect_timeout);
+            let changed = inner.changed.notified();
             inner.wanted.notify_waiters();
             if tokio::time::timeout_at(deadline, changed).await.is_err() {
                 return Err((SendFault::Connect, "no connection in time".to_owned()));

@@ -1,17 +1,17 @@
 //! One connection to a mesh peer in Atoll's own framing.
 
+use super::attempt::Attempt;
 use super::connection::{PONG_TIMEOUT, patience_for, poll_keep_alive};
 use super::error::{SendError, SendFault};
 use super::h2_connection::ConnectionConfig;
-use super::head::state_length;
 use super::occupancy::Occupancy;
 use super::upload::Upload;
-use crate::body::{Body, IdleTimeout, MuxBody, Side};
+use crate::body::{Body, FramedStream, IdleTimeout, Side};
+use crate::framed_io::{FramedIo, mux_settings};
 use crate::heads::{ADDED_BYTES_MAX, HEAD_BYTES_MAX};
 use crate::interim::Interim;
 use crate::keep_alive::{KeepAlive, Reader};
 use crate::metrics::ProxyMetrics;
-use crate::mux_io::{MuxIo, settings};
 use crate::workers::spawn_task;
 use atoll_mux::{Connection, Fault, Role, Stream, Unopened};
 use http::{Request, Response};
@@ -48,10 +48,10 @@ impl MuxConnection {
     where
         I: AsyncBufRead + AsyncWrite + Unpin + 'static,
     {
-        let own = settings(config.streams_max, config.stream_window, HEAD_BYTES_MAX + ADDED_BYTES_MAX);
+        let own = mux_settings(config.streams_max, config.stream_window, HEAD_BYTES_MAX + ADDED_BYTES_MAX);
         let mux = Connection::new(Role::Client, own, passes_fields).with_spare_window(config.spare_window);
-        let mut io = MuxIo::new(io, mux.clone());
-        poll_fn(|context| match io.poll_turn(context, |_| {}) {
+        let mut io = FramedIo::new(io, mux.clone());
+        poll_fn(|context| match io.poll_turn(context, |_, _, _| {}) {
             Poll::Ready(Ok(())) => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
             Poll::Pending if mux.is_ready() => Poll::Ready(Ok(())),
@@ -62,7 +62,7 @@ impl MuxConnection {
         let keep_alive = config
             .keep_alive
             .map(|idle| (KeepAlive::new(mux.clone(), idle, PONG_TIMEOUT, Reader::Mesh), idle));
-        let driver = Driver { io, mux, keep_alive, used_by: Rc::downgrade(&opened) };
+        let driver = Driver { io, keep_alive, used_by: Rc::downgrade(&opened) };
         spawn_task("connection to a peer", metrics, driver.run());
         Ok(opened)
     }
@@ -70,19 +70,16 @@ impl MuxConnection {
     /// Sends a request, and waits for the response head. See [`Connection::send`](super::connection::Connection::send).
     pub(super) async fn exchange(
         &self,
-        request: &mut Request<Body>,
+        attempt: &mut Attempt<'_>,
         silence: Option<IdleTimeout>,
         interim: &Interim,
     ) -> Result<Response<Body>, SendError> {
-        let (mut head, body) = std::mem::take(request).into_parts();
-        state_length(&mut head, &body);
-        let ends = body.is_end_stream();
-        let stream = match self.mux.open(&head, ends) {
+        let ends = attempt.body.is_end_stream();
+        let stream = match self.mux.open_with(attempt.head, &attempt.added_fields(), ends) {
             Ok(stream) => stream,
-            Err(why) => return Err(self.unopened(why, Request::from_parts(head, body))),
+            Err(why) => return Err(self.unopened(why, attempt.take_request())),
         };
-        let patience = patience_for(&head.headers);
-        drop(head);
+        let body = std::mem::take(&mut attempt.body);
         let upload = if ends { None } else { Some(Box::pin(Upload::begin(stream.clone(), body)).await) };
         let answered = poll_fn(|context| poll_response(&stream, interim, context)).await;
         let response = answered.map_err(|fault| {
@@ -90,20 +87,18 @@ impl MuxConnection {
             if failed { SendError::sent(SendFault::Client, fault.to_string()) } else { of_fault(fault) }
         })?;
         let (head, ()) = response.into_parts();
-        let let_go = {
-            let streams = Rc::clone(&self.occupancy.streams);
-            move |upload: Upload| upload.let_go(patience, &streams)
+        let let_go = |upload: Upload| {
+            let (patience, streams) =
+                (patience_for(&attempt.head.headers), Rc::clone(&self.occupancy.streams));
+            move || upload.let_go(patience, &streams)
         };
         let body = match upload {
             Some(upload) if stream.is_end() => {
-                let_go(upload);
+                let_go(upload)();
                 Body::empty()
             }
-            Some(upload) => {
-                let body = MuxBody::new(stream, &head.headers).at_end(move || let_go(upload));
-                Body::of_mux(body, Side::Upstream, || silence)
-            }
-            None => Body::of_mux(MuxBody::new(stream, &head.headers), Side::Upstream, || silence),
+            Some(upload) => Body::of_mux_until(stream, &head.headers, silence, let_go(upload)),
+            None => Body::of_framed(FramedStream::Mux(stream), &head.headers, Side::Upstream, || silence),
         };
         Ok(Response::from_parts(head, body))
     }
@@ -149,8 +144,7 @@ fn of_fault(fault: Fault) -> SendError {
 
 /// The task that drives a connection.
 struct Driver<I> {
-    io: MuxIo<I>,
-    mux: Connection,
+    io: FramedIo<I, Connection>,
     /// The keep-alive, and its interval while there are no requests.
     keep_alive: Option<(KeepAlive<Connection>, Duration)>,
     used_by: Weak<MuxConnection>,
@@ -164,10 +158,10 @@ impl<I: AsyncBufRead + AsyncWrite + Unpin> Driver<I> {
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let polled = self.io.poll_turn(context, |_| {});
+        let polled = self.io.poll_turn(context, |_, _, _| {});
         let mut is_busy = false;
         if let Some(user) = self.used_by.upgrade() {
-            if self.mux.is_going_away() {
+            if self.io.framing.is_going_away() {
                 user.occupancy.close();
             }
             is_busy = user.occupancy.streams() > 0;
@@ -182,9 +176,7 @@ impl<I: AsyncBufRead + AsyncWrite + Unpin> Driver<I> {
 }
 
 impl<I> Drop for Driver<I> {
-    /// However the connection ended, no request may go on waiting for a response on it.
     fn drop(&mut self) {
-        self.mux.end(None);
         if let Some(user) = self.used_by.upgrade() {
             user.occupancy.close();
         }

@@ -1,9 +1,10 @@
 //! Fields that tell the instance about the client.
 
-use super::{REQUEST_ID, TRACEPARENT, begins, strip_if};
+use super::{REQUEST_ID, ShortValue, TRACEPARENT, begins, strip_if};
 use crate::trace::{TraceContext, hex};
 use http::Version;
 use http::header::{HeaderMap, HeaderName, HeaderValue, VIA};
+use std::cell::RefCell;
 use std::net::IpAddr;
 
 const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
@@ -63,23 +64,59 @@ pub fn strip_forwarded(headers: &mut HeaderMap) {
 
 /// Describes the client in `X-Forwarded-For`, `-Proto`, `-Host` and `Forwarded` (RFC 7239). Returns its address.
 pub fn set_forwarded(headers: &mut HeaderMap, client: ClientFacts<'_>) -> Option<HeaderValue> {
-    let (address, ClientFacts { ip, scheme, authority }) = (client.ip.to_string(), client);
-    let (open, close) = if ip.is_ipv6() { ("\"[", "]\"") } else { ("", "") };
-    // A checked authority contains neither quote nor backslash. An invalid value is left out.
-    let forwarded = ["for=", open, &address, close, ";proto=", scheme, ";host=\"", authority, "\""].concat();
-    let address = HeaderValue::try_from(address).ok();
-    let fields = [
-        (FORWARDED_FOR, address.clone()),
-        (FORWARDED_PROTO, Some(HeaderValue::from_static(scheme))),
-        (FORWARDED_HOST, HeaderValue::from_str(authority).ok()),
-        (FORWARDED, HeaderValue::try_from(forwarded).ok()),
-    ];
-    for (name, value) in fields {
-        if let Some(value) = value {
-            headers.insert(name, value);
-        }
+    thread_local! {
+        /// A browser sends many requests at once, and they share these values.
+        static LAST: RefCell<Option<Described>> = const { RefCell::new(None) };
     }
-    address
+    LAST.with_borrow_mut(|last| {
+        last.take_if(|last| {
+            last.ip != client.ip || last.proto != client.scheme || last.host != client.authority
+        });
+        if last.is_none() {
+            *last = describe(client);
+        }
+        let Described { address, proto, host, forwarded, .. } = last.as_ref()?;
+        headers.insert(FORWARDED_FOR, address.clone());
+        headers.insert(FORWARDED_PROTO, proto.clone());
+        headers.insert(FORWARDED_HOST, host.clone());
+        headers.insert(FORWARDED, forwarded.clone());
+        Some(address.clone())
+    })
+}
+
+/// The values that describe a client.
+struct Described {
+    ip: IpAddr,
+    address: HeaderValue,
+    proto: HeaderValue,
+    host: HeaderValue,
+    forwarded: HeaderValue,
+}
+
+/// Returns `None` only for an authority that was not checked.
+fn describe(ClientFacts { ip, scheme, authority }: ClientFacts<'_>) -> Option<Described> {
+    let mut address = ShortValue::default();
+    let (open, close) = match ip {
+        IpAddr::V4(ip) => {
+            let [a, b, c, d] = ip.octets();
+            address.number(a).text(".").number(b).text(".").number(c).text(".").number(d);
+            ("for=", ";proto=")
+        }
+        IpAddr::V6(ip) => {
+            address.text(&ip.to_string());
+            ("for=\"[", "]\";proto=")
+        }
+    };
+    // A checked authority contains neither quote nor backslash.
+    let [open, close, proto, host] = [open, close, scheme, authority].map(str::as_bytes);
+    let forwarded = [open, address.as_bytes(), close, proto, b";host=\"", host, b"\""].concat();
+    Some(Described {
+        ip,
+        address: address.finish(),
+        proto: HeaderValue::from_static(scheme),
+        host: HeaderValue::from_str(authority).ok()?,
+        forwarded: HeaderValue::try_from(forwarded).ok()?,
+    })
 }
 
 /// Keeps the client's request id if it is valid; otherwise, sets one made of `random`. Returns the id.
@@ -165,6 +202,26 @@ mod tests {
         set_forwarded(&mut headers, ClientFacts { ip, scheme: "https", authority: "a.b:8443" });
         assert_eq!(headers["x-forwarded-for"], "2001:db8::1");
         assert_eq!(headers["forwarded"], "for=\"[2001:db8::1]\";proto=https;host=\"a.b:8443\"");
+    }
+
+    #[test]
+    fn no_request_gets_the_description_of_the_one_before() {
+        for (ip, scheme, authority) in [
+            ("192.0.2.1", "https", "a"),
+            ("192.0.2.10", "https", "a"),
+            ("192.0.2.10", "http", "a"),
+            ("192.0.2.10", "http", "A"),
+        ] {
+            let mut headers = HeaderMap::new();
+            let address =
+                set_forwarded(&mut headers, ClientFacts { ip: ip.parse().unwrap(), scheme, authority });
+            assert_eq!(address.unwrap(), ip);
+            assert_eq!(
+                [FORWARDED_FOR, FORWARDED_PROTO, FORWARDED_HOST].map(|name| &headers[name]),
+                [ip, scheme, authority]
+            );
+            assert_eq!(headers[FORWARDED], format!("for={ip};proto={scheme};host=\"{authority}\""));
+        }
     }
 
     #[test]

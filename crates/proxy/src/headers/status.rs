@@ -1,5 +1,6 @@
 //! Response fields that report what happened on the way.
 
+use super::ShortValue;
 use atoll_model::{Hop, Reason};
 use http::{HeaderMap, HeaderValue};
 use std::fmt;
@@ -26,24 +27,25 @@ impl Hops {
     /// Reads the field of a response.
     #[must_use]
     pub fn of(fields: &HeaderMap) -> Self {
-        fields.get(super::HOPS).and_then(|value| value.to_str().ok()).map(Self::parse).unwrap_or_default()
+        fields.get(super::HOPS).map(|value| Self::parse_bytes(value.as_bytes())).unwrap_or_default()
     }
 
     /// Reads the field's value, and ignores parts that it does not understand.
     #[must_use]
     pub fn parse(text: &str) -> Self {
+        Self::parse_bytes(text.as_bytes())
+    }
+
+    fn parse_bytes(text: &[u8]) -> Self {
         let mut hops = Self::default();
-        for part in text.split(',').take(8) {
-            let Some((name, value)) = part.trim().split_once('=') else {
-                continue;
+        for part in text.split(|byte| *byte == b',').take(8) {
+            let (time, digits) = match part.trim_ascii() {
+                [b'g', b'w', b'=', digits @ ..] => (&mut hops.gateway_us, digits),
+                [b's', b'c', b'=', digits @ ..] => (&mut hops.sidecar_us, digits),
+                [b'a', b'p', b'p', b'=', digits @ ..] => (&mut hops.app_us, digits),
+                _ => continue,
             };
-            let value = value.parse().ok();
-            match name {
-                "gw" => hops.gateway_us = value,
-                "sc" => hops.sidecar_us = value,
-                "app" => hops.app_us = value,
-                _ => {}
-            }
+            *time = str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
         }
         hops
     }
@@ -51,21 +53,19 @@ impl Hops {
     /// Returns the field's value.
     #[must_use]
     pub fn to_value(self) -> HeaderValue {
-        HeaderValue::try_from(self.to_string()).expect("letters, digits and = are a valid value")
+        let (mut text, mut separator) = (ShortValue::default(), "");
+        for (name, value) in [("gw=", self.gateway_us), ("sc=", self.sidecar_us), ("app=", self.app_us)] {
+            if let Some(value) = value {
+                text.text(std::mem::replace(&mut separator, ",")).text(name).number(value);
+            }
+        }
+        text.finish()
     }
 }
 
 impl fmt::Display for Hops {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let parts = [("gw", self.gateway_us), ("sc", self.sidecar_us), ("app", self.app_us)];
-        let mut separator = "";
-        for (name, value) in parts {
-            if let Some(value) = value {
-                write!(f, "{separator}{name}={value}")?;
-                separator = ",";
-            }
-        }
-        Ok(())
+        f.write_str(self.to_value().to_str().unwrap_or_default())
     }
 }
 

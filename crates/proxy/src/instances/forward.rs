@@ -7,7 +7,7 @@ use super::sidecars::{Answer, Sidecars};
 use crate::answer::{self, LocalReply};
 use crate::body::Body;
 use crate::breaker::Permit;
-use crate::client::{SendError, SendFault, SendTimeouts, timeout_margin};
+use crate::client::{Attempt, SendError, SendFault, SendTimeouts, timeout_margin};
 use crate::headers;
 use crate::outgoing::{Outgoing, Tries};
 use atoll_model::balance::{Algorithm, WhenAllBad};
@@ -17,7 +17,7 @@ use atoll_routing::hashing::key_of;
 use atoll_routing::placed::{Endpoint, Endpoints};
 use atoll_routing::retry::{MethodClass, Retry};
 use atoll_routing::revisions::Among;
-use http::{Request, Response, StatusCode};
+use http::{Response, StatusCode};
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -312,14 +312,11 @@ async fn ask(
     body: Body,
     may_wait: bool,
 ) -> Result<Response<Body>, LocalReply> {
-    let mut head = outgoing.head.clone();
-    if may_wait {
-        outgoing.mark_last_resort(&mut head.headers);
-    }
-    let request = Request::from_parts(head, body);
+    let is_last_resort = may_wait && outgoing.is_last_resort();
+    let attempt = Attempt { is_last_resort, ..Attempt::new(&outgoing.head, body) };
     let timeouts =
         SendTimeouts { head: outgoing.limits.response() + timeout_margin::TO_SIDECAR, body_idle: None };
-    match sidecar.peer().send(request, timeouts, &outgoing.interim).await {
+    match sidecar.peer().forward(attempt, timeouts, &outgoing.interim).await {
         Err(error) => Err(lost_on_the_way(hop, &error)),
         Ok(response) => match answer::read_internal(response.headers()) {
             None => Ok(response),

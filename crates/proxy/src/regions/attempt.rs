@@ -2,12 +2,12 @@
 
 use crate::answer::{self, LocalReply};
 use crate::body::Body;
-use crate::client::{SendError, SendFault, SendTimeouts};
+use crate::client::{Attempt, MeshPeer, SendError, SendFault, SendTimeouts};
 use crate::headers;
 use crate::outgoing::Outgoing;
 use atoll_model::{Hop, Reason};
-use http::header::{HeaderMap, HeaderValue};
-use http::{Request, Response};
+use http::Response;
+use http::header::HeaderMap;
 use std::time::Duration;
 
 /// An attempt that got no response of an instance.
@@ -19,27 +19,27 @@ pub struct FailedAttempt {
     pub tries: u8,
 }
 
-/// Sends the request to one gateway, by means of `send`. `own` is the calling hop. `margin` is added to the instance's
+/// Sends the request to one gateway. `own` is the calling hop. `margin` is added to the instance's
 /// response timeout for the way there.
 ///
 /// # Errors
 /// When no instance has responded.
-pub async fn ask_gateway<F>(
+pub async fn ask_gateway(
     own: Hop,
     margin: Duration,
     outgoing: &Outgoing,
     body: Body,
     tries_left: u8,
-    send: impl FnOnce(Request<Body>, SendTimeouts) -> F,
-) -> Result<Response<Body>, FailedAttempt>
-where
-    F: Future<Output = Result<Response<Body>, SendError>>,
-{
-    let mut head = outgoing.head.clone();
-    head.headers.insert(headers::TRIES, HeaderValue::from(u16::from(tries_left)));
-    outgoing.mark_last_resort(&mut head.headers);
+    gateway: &MeshPeer,
+) -> Result<Response<Body>, FailedAttempt> {
+    let attempt = Attempt {
+        head: &outgoing.head,
+        body,
+        tries: Some(tries_left),
+        is_last_resort: outgoing.is_last_resort(),
+    };
     let timeouts = SendTimeouts { head: outgoing.limits.response() + margin, body_idle: None };
-    match send(Request::from_parts(head, body), timeouts).await {
+    match gateway.forward(attempt, timeouts, &outgoing.interim).await {
         Err(error) => Err(unanswered(own, &error)),
         Ok(response) => match answer::read_internal(response.headers()) {
             None => Ok(response),

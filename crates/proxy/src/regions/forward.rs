@@ -98,19 +98,19 @@ impl Regions {
             };
             let Some(body) = outgoing.body.body() else { break };
             tries.remote.borrow_mut().begin(&target.region, now);
-            let send = |request, timeouts| target.tunnel.send(request, timeouts, &outgoing.interim);
-            let failed = match ask_gateway(hop, TO_REGION, outgoing, body, tries.left(), send).await {
-                Ok(response) => {
-                    outgoing.body.release();
-                    let failed = matches!(response.status().as_u16(), 502..=504);
-                    let now = Instant::now();
-                    tries.remote.borrow_mut().succeed(now);
-                    self.memory.note_response(cluster, &target.region, failed, now);
-                    tries.spend(tries_used(response.headers(), tries.left()));
-                    return Ok(RegionResponse { response, region: target.region });
-                }
-                Err(failed) => failed,
-            };
+            let failed =
+                match ask_gateway(hop, TO_REGION, outgoing, body, tries.left(), target.tunnel.peer()).await {
+                    Ok(response) => {
+                        outgoing.body.release();
+                        let failed = matches!(response.status().as_u16(), 502..=504);
+                        let now = Instant::now();
+                        tries.remote.borrow_mut().succeed(now);
+                        self.memory.note_response(cluster, &target.region, failed, now);
+                        tries.spend(tries_used(response.headers(), tries.left()));
+                        return Ok(RegionResponse { response, region: target.region });
+                    }
+                    Err(failed) => failed,
+                };
             tries.spend(failed.tries);
             let answer = failed.answer;
             tries.remote.borrow_mut().fail(answer);

@@ -16,6 +16,7 @@ use futures_util::FutureExt as _;
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Request, Response, Version, request};
 use prometheus_client::metrics::gauge::Gauge;
+use std::any::Any;
 use std::cell::Cell;
 use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
@@ -63,6 +64,16 @@ impl Activity {
         if !self.came.replace(true) {
             self.comes.notify_one();
         }
+    }
+
+    /// Whether no request is in flight.
+    pub(super) fn is_idle(&self) -> bool {
+        self.in_flight.get() == 0
+    }
+
+    /// When the last request ended.
+    pub(super) fn idle_since(&self) -> Instant {
+        self.idle_since.get()
     }
 
     /// Resolves once there has been no request for this time, and `is_done` says that the last one is done with.
@@ -125,15 +136,16 @@ impl<H: Handler> Answering<H> {
         let (limits, metrics) = (limits.clone(), metrics.clone());
         Rc::new(Self { info, limits, handler, metrics, activity: Rc::default() })
     }
+
     /// Answers a request that arrived when it `started`, and that may already have been `refused`.
-    pub(super) async fn answer(
+    pub(super) fn answer(
         &self,
         mut head: request::Parts,
         body: Body,
         interim: Interim,
         started: Instant,
         refused: Option<Reason>,
-    ) -> Response<Body> {
+    ) -> impl Future<Output = Response<Body>> {
         self.activity.note();
         let version = head.version;
         let checked = match refused {
@@ -148,24 +160,24 @@ impl<H: Handler> Answering<H> {
         };
         let request = Request::from_parts(head, body);
         let exchange = Exchange { request, connection: Arc::clone(&self.info), started, interim };
-        let response = match checked {
-            Err(refusal) => self.refuse(Some(exchange), refusal, version),
-            Ok(()) => self.handle(exchange, version).await,
-        };
-        self.metrics.answered(response.status().as_u16());
-        self.metrics.head_seconds.observe(started.elapsed().as_secs_f64());
-        response
+        async move {
+            let response = match checked {
+                Err(refusal) => self.refuse(Some(exchange), refusal, version),
+                Ok(()) => match AssertUnwindSafe(self.handler.handle(exchange)).catch_unwind().await {
+                    Ok(response) => response,
+                    Err(panic) => self.after_panic(panic.as_ref(), version),
+                },
+            };
+            self.metrics.answered(response.status().as_u16());
+            self.metrics.head_seconds.observe(started.elapsed().as_secs_f64());
+            response
+        }
     }
 
-    async fn handle(&self, exchange: Exchange, version: Version) -> Response<Body> {
-        match AssertUnwindSafe(self.handler.handle(exchange)).catch_unwind().await {
-            Ok(response) => response,
-            Err(panic) => {
-                self.metrics.panics.inc();
-                error!(panic = panic_text(panic.as_ref()), "a request's handler panicked");
-                self.refuse(None, RejectedRequest { reason: Reason::Internal, close: false }, version)
-            }
-        }
+    fn after_panic(&self, panic: &(dyn Any + Send), version: Version) -> Response<Body> {
+        self.metrics.panics.inc();
+        error!(panic = panic_text(panic), "a request's handler panicked");
+        self.refuse(None, RejectedRequest { reason: Reason::Internal, close: false }, version)
     }
 
     fn refuse(

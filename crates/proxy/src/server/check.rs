@@ -4,7 +4,7 @@ use crate::exchange::host_of;
 use crate::headers;
 use atoll_model::Reason;
 use http::header::{self, HeaderValue};
-use http::uri::{Authority, PathAndQuery, Uri};
+use http::uri::{PathAndQuery, Uri};
 use http::{Method, Version, request};
 
 /// Longest request target, in bytes.
@@ -52,15 +52,15 @@ pub fn check_head(head: &mut request::Parts) -> Result<(), RejectedRequest> {
     if head.uri.authority().is_some() && head.uri.scheme().is_none() {
         return Err(malformed());
     }
-    let authority = authority(head)?;
-    let path = head.uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
-    if path.as_str() == "*" && head.method != Method::OPTIONS {
+    keep_one_host(head)?;
+    if head.uri.path() == "*" && head.method != Method::OPTIONS {
         return Err(malformed());
     }
-    let host = HeaderValue::from_str(authority.as_str()).map_err(|_invalid| malformed())?;
-    head.headers.insert(header::HOST, host);
     join_cookies(head)?;
-    head.uri = Uri::from(path);
+    if head.uri.authority().is_some() {
+        head.uri =
+            Uri::from(head.uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/")));
+    }
     Ok(())
 }
 
@@ -79,10 +79,10 @@ fn join_cookies(head: &mut request::Parts) -> Result<(), RejectedRequest> {
 }
 
 fn check_framing(head: &request::Parts) -> Result<(), RejectedRequest> {
-    let encodings: Vec<&HeaderValue> = head.headers.get_all(header::TRANSFER_ENCODING).iter().collect();
-    let chunked = match encodings.as_slice() {
-        [] => false,
-        [one] if one.as_bytes().eq_ignore_ascii_case(b"chunked") => true,
+    let mut encodings = head.headers.get_all(header::TRANSFER_ENCODING).iter();
+    let chunked = match (encodings.next(), encodings.next()) {
+        (None, _) => false,
+        (Some(one), None) if one.as_bytes().eq_ignore_ascii_case(b"chunked") => true,
         _ => return Err(malformed()),
     };
     if chunked && (head.version != Version::HTTP_11 || head.headers.contains_key(header::CONTENT_LENGTH)) {
@@ -102,45 +102,43 @@ fn check_expect(head: &request::Parts) -> Result<(), RejectedRequest> {
     }
 }
 
-/// Returns the one authority that the request is for.
-fn authority(head: &request::Parts) -> Result<Authority, RejectedRequest> {
+/// Leaves the one authority that the request is for in `Host`.
+fn keep_one_host(head: &mut request::Parts) -> Result<(), RejectedRequest> {
     let mut hosts = head.headers.get_all(header::HOST).iter();
     let host = match (hosts.next(), hosts.next()) {
         (None, _) => None,
-        (Some(host), None) => {
-            Some(checked(Authority::try_from(host.as_bytes()).map_err(|_invalid| malformed())?)?)
-        }
+        (Some(host), None) => Some(checked(host.to_str().map_err(|_invalid| malformed())?)?),
         (Some(_), Some(_)) => return Err(malformed()),
     };
-    let target = head.uri.authority().cloned().map(checked).transpose()?;
+    let target = head.uri.authority().map(|target| checked(target.as_str())).transpose()?;
     match (host, target) {
+        (Some(_), None) => Ok(()),
         // RFC 9112 requires `Host` even beside an absolute target.
         (None, Some(_)) if head.version < Version::HTTP_2 => Err(malformed()),
         (None, None) => Err(malformed()),
         // An absolute target overrides `Host` (RFC 9112, section 3.2.2). HTTP/2 requires both to be the same (RFC 9113,
         // section 8.3.1).
         (Some(host), Some(target))
-            if head.version >= Version::HTTP_2 && !are_same(&host, &target, &head.uri) =>
+            if head.version >= Version::HTTP_2 && !are_same(host, target, &head.uri) =>
         {
             Err(malformed())
         }
-        (_, Some(authority)) | (Some(authority), None) => Ok(authority),
+        (_, Some(target)) => {
+            let host = HeaderValue::from_str(target).map_err(|_invalid| malformed())?;
+            head.headers.insert(header::HOST, host);
+            Ok(())
+        }
     }
 }
 
 /// Whether two authorities are the same, apart from case and the scheme's default port.
-fn are_same(a: &Authority, b: &Authority, uri: &Uri) -> bool {
+fn are_same(a: &str, b: &str, uri: &Uri) -> bool {
     let port = if uri.scheme_str() == Some("http") { ":80" } else { ":443" };
-    let plain = |authority: &Authority| {
-        let text = authority.as_str();
-        text.strip_suffix(port).unwrap_or(text).to_ascii_lowercase()
-    };
-    plain(a) == plain(b)
+    a.strip_suffix(port).unwrap_or(a).eq_ignore_ascii_case(b.strip_suffix(port).unwrap_or(b))
 }
 
 /// Accepts a host name or an address, perhaps with a port: no userinfo, no path, nothing that needs an escape.
-fn checked(authority: Authority) -> Result<Authority, RejectedRequest> {
-    let text = authority.as_str();
+fn checked(text: &str) -> Result<&str, RejectedRequest> {
     let host = host_of(text);
     let port = &text[host.len()..];
     let name = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_');
@@ -152,7 +150,7 @@ fn checked(authority: Authority) -> Result<Authority, RejectedRequest> {
         Some(digits) => digits.bytes().all(|b| b.is_ascii_digit()) && digits.parse::<u16>().is_ok(),
         None => port.is_empty(),
     };
-    if host_ok && port_ok { Ok(authority) } else { Err(malformed()) }
+    if host_ok && port_ok { Ok(text) } else { Err(malformed()) }
 }
 
 #[cfg(test)]

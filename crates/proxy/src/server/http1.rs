@@ -7,7 +7,7 @@ use super::serve::ConnectionEnd;
 use super::unread::Unread;
 use crate::body::{Body, OppositeBody, Side};
 use crate::exchange::Handler;
-use crate::heads::FIELDS_MAX;
+use crate::seldom::seldom;
 use crate::server::STREAM_SILENCE_MAX;
 use crate::upgrade::{self, Piece, RelayEnds, Upgrade, requested};
 use atoll_model::Reason;
@@ -56,7 +56,7 @@ where
     let end = tokio::select! {
         biased;
         end = drive_and_relay(&mut io, &server, &drain) => end,
-        () = unread.stalled(patience) => {
+        () = seldom(unread.stalled(patience)) => {
             server.answering.metrics.connections_stalled.inc();
             ConnectionEnd::Stalled
         }
@@ -167,7 +167,6 @@ where
     let mut connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(limits.h1_idle_timeout)
-        .max_headers(FIELDS_MAX)
         .max_buf_size(head_bytes_max)
         .half_close(false)
         .serve_connection(TokioIo::new(io), service);
@@ -182,12 +181,13 @@ where
             ConnectionEnd::Failed
         }
     };
+    let is_between_requests = || written.is_all() && !heads.is_midway();
     let end = tokio::select! {
         // Serves what has already arrived, even when the drain began before the first poll.
         biased;
         outcome = &mut connection => Some(ended(outcome, ConnectionEnd::Closed)),
-        () = answering.activity.or_drain(drain, &answering.limits.shedding) => None,
-        () = answering.activity.idle_for(limits.h1_rest_after, || written.is_all() && !heads.is_midway()) => return None,
+        () = seldom(answering.activity.or_drain(drain, &answering.limits.shedding)) => None,
+        () = seldom(answering.activity.idle_for(limits.h1_rest_after, is_between_requests)) => return None,
     };
     let end = match end {
         Some(end) => end,
@@ -228,7 +228,7 @@ impl<H: Handler> Server<H> {
     async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
         let in_flight = InFlight::new(&self.answering);
         let (mut head, body) = request.into_parts();
-        let refused = self.heads.take_rejection();
+        let refused = self.heads.take_rejection(&mut head.headers);
         if let Some(refused) = &refused {
             head = refused.describe();
         }

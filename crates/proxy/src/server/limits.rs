@@ -4,6 +4,7 @@ use crate::body::{IdleTimeout, OppositeBody};
 use crate::heads::{ADDED_BYTES_MAX, HEAD_BYTES_MAX};
 use crate::shedding::Shedding;
 use atoll_model::{Hop, RequestLimits};
+use http::Response;
 use std::time::Duration;
 
 /// How long a stream may be silent in both directions, or its reader may accept nothing. This is longer than any
@@ -16,7 +17,7 @@ pub const STREAM_SILENCE_MAX: Duration =
 pub(crate) const LONG_LINE_BYTES: u32 = 16 << 20;
 
 /// Response extension: how long the peer may accept nothing of this response, in place of
-/// [`ServerLimits::take_timeout`].
+/// [`ServerLimits::send_timeout`].
 #[derive(Debug, Clone, Copy)]
 pub struct SendTimeoutOverride(pub Duration);
 
@@ -43,8 +44,6 @@ pub struct ServerLimits {
     pub spare_window: u32,
     /// Most unread bytes of all requests on a connection.
     pub connection_window: u32,
-    /// Most bytes of a response that wait to be sent.
-    pub send_buffer_max: usize,
     /// Largest HTTP/2 frame that is accepted, in bytes.
     pub frame_max: u32,
     /// Most bytes of a request's fields, see [`crate::heads::size`].
@@ -59,11 +58,6 @@ pub struct ServerLimits {
     pub slow_body_grace: Option<Duration>,
     /// How long the peer may accept nothing, of one response or of all that is written.
     pub send_timeout: Duration,
-    /// Most streams at a time that the peer has reset before they were accepted (rapid reset).
-    pub pending_resets_max: usize,
-    /// Most streams that may be reset for errors of the peer, over the life of the connection, before it is closed.
-    /// `None` for mesh peers: h2 also counts late frames of cancelled streams.
-    pub local_resets_max: Option<usize>,
     /// Interval of HTTP/2 pings on a silent connection. The peer has half of it to answer.
     pub h2_ping_interval: Duration,
     /// Closes idle connections while others need their places.
@@ -86,7 +80,6 @@ impl ServerLimits {
             stream_window: 256 * 1024,
             spare_window: 0,
             connection_window: 1024 * 1024,
-            send_buffer_max: 64 * 1024,
             frame_max: 16 * 1024,
             head_bytes_max: HEAD_BYTES_MAX,
             head_timeout: Duration::from_secs(10),
@@ -96,8 +89,6 @@ impl ServerLimits {
             h2_idle_timeout: Some(Duration::from_secs(180)),
             h1_idle_timeout: Duration::from_secs(75),
             h1_rest_after: Duration::from_secs(2),
-            pending_resets_max: 20,
-            local_resets_max: Some(1024),
             h2_ping_interval: Duration::from_secs(20),
             shedding: Shedding::default(),
         }
@@ -111,6 +102,11 @@ impl ServerLimits {
             other_way: response.clone(),
             slow_body_grace: self.slow_body_grace,
         }
+    }
+
+    /// How long the peer may accept nothing of this response.
+    pub(crate) fn patience<B>(&self, response: &Response<B>) -> Duration {
+        response.extensions().get::<SendTimeoutOverride>().map_or(self.send_timeout, |within| within.0)
     }
 
     /// For tunnels: windows for a long fat link, and resets that don't close a connection that others use.
@@ -132,9 +128,6 @@ impl ServerLimits {
             body_idle_timeout: STREAM_SILENCE_MAX + Duration::from_secs(60),
             slow_body_grace: None,
             head_bytes_max: HEAD_BYTES_MAX + ADDED_BYTES_MAX,
-            // Resets by all clients of the hop before arrive on the same few connections.
-            pending_resets_max: 10_000,
-            local_resets_max: None,
             h2_ping_interval: Duration::from_secs(5),
             ..Self::public()
         }

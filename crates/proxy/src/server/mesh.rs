@@ -3,7 +3,10 @@
 use super::limits::ServerLimits;
 use super::serve::{ConnectionEnd, HttpVersion, serve_connection, serve_mux};
 use crate::exchange::{ConnectionInfo, Handler, TlsInfo};
+use crate::framed_io::widen_writes;
 use crate::metrics::ProxyMetrics;
+use crate::read_ahead::ReadAhead;
+use crate::seldom::seldom;
 use atoll_identity::{
     CertificateFault, ClientAuth, Clock, ConnectionGuard, Denied, Identity, PeerIdentity, PeerPolicy,
     SpiffeKind,
@@ -59,7 +62,7 @@ impl std::fmt::Debug for MeshAcceptor {
 /// A connection of a peer whose identity is verified.
 #[derive(Debug)]
 pub struct MeshConnection {
-    stream: TlsStream<TcpStream>,
+    stream: TlsStream<ReadAhead<TcpStream>>,
     guard: ConnectionGuard,
     info: Arc<ConnectionInfo>,
     peer: Arc<PeerIdentity>,
@@ -86,10 +89,13 @@ impl MeshAcceptor {
     /// When the peer is refused, or does not finish the handshake in time.
     pub async fn accept(&self, stream: TcpStream, peer: SocketAddr) -> Result<MeshConnection, AcceptError> {
         let local = stream.local_addr().map_err(AcceptError::Tls)?;
-        let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.tls.accept(stream))
-            .await
-            .map_err(|_elapsed| AcceptError::Timeout)?
-            .map_err(AcceptError::Tls)?;
+        let stream = tokio::time::timeout(
+            HANDSHAKE_TIMEOUT,
+            self.tls.accept_with(ReadAhead::new(stream), |tls| widen_writes(tls)),
+        )
+        .await
+        .map_err(|_elapsed| AcceptError::Timeout)?
+        .map_err(AcceptError::Tls)?;
         let (_, session) = stream.get_ref();
         let identity = Identity::peer_of(session.peer_certificates().unwrap_or_default())
             .map_err(AcceptError::Certificate)?;
@@ -145,12 +151,13 @@ impl MeshConnection {
             std::future::pending::<()>().await;
         };
         tokio::select! {
-            end = served => end,
-            () = self.guard.cut() => {
+            biased;
+            () = seldom(self.guard.cut()) => {
                 metrics.connections_cut.inc();
                 ConnectionEnd::Denied
             }
-            () = drained => ConnectionEnd::Forced,
+            () = seldom(drained) => ConnectionEnd::Forced,
+            end = served => end,
         }
     }
 }

@@ -3,11 +3,12 @@
 
 use crate::metrics::ProxyMetrics;
 use crate::workers::panic_text;
+use atoll_mux::Wakes;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use tracing::error;
 
@@ -38,7 +39,13 @@ struct Woken(Mutex<List>);
 struct List {
     slots: Vec<usize>,
     /// The connection's task.
-    driver: Option<Waker>,
+    driver: Wakes,
+}
+
+impl Woken {
+    fn lock(&self) -> MutexGuard<'_, List> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 struct SlotWaker {
@@ -56,15 +63,9 @@ impl Wake for SlotWaker {
         if self.is_woken.swap(true, Ordering::AcqRel) {
             return;
         }
-        let driver = {
-            let mut list = self.woken.0.lock().unwrap_or_else(PoisonError::into_inner);
-            list.slots.push(self.slot);
-            // The first one is enough.
-            list.driver.take()
-        };
-        if let Some(driver) = driver {
-            driver.wake();
-        }
+        let mut list = self.woken.lock();
+        list.slots.push(self.slot);
+        list.driver.wake_driver();
     }
 }
 
@@ -72,6 +73,12 @@ impl RequestTasks {
     pub(super) fn new(metrics: &ProxyMetrics) -> Self {
         let woken = Arc::default();
         Self { slots: Vec::new(), free: Vec::new(), woken, turn: Vec::new(), metrics: metrics.clone() }
+    }
+
+    /// Notes that the connection's task runs, and will call [`Self::poll`]: tasks that are woken until then need no
+    /// further turn.
+    pub(super) fn begin_turn(&self, context: &Context<'_>) {
+        self.woken.lock().driver.begin_turn(context);
     }
 
     /// Runs a task as far as it comes without waiting, and keeps the rest.
@@ -93,26 +100,18 @@ impl RequestTasks {
     /// Goes on with the tasks that were woken. `context` is that of the connection's task, which is woken for later ones.
     pub(super) fn poll(&mut self, context: &Context<'_>) {
         let mut turn = std::mem::take(&mut self.turn);
-        {
-            let mut list = self.woken.0.lock().unwrap_or_else(PoisonError::into_inner);
-            std::mem::swap(&mut list.slots, &mut turn);
-        }
+        std::mem::swap(&mut self.woken.lock().slots, &mut turn);
         for slot in turn.drain(..) {
             self.run(slot);
         }
         self.turn = turn;
-        let mut list = self.woken.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if list.slots.is_empty() {
-            list.driver = Some(context.waker().clone());
-        } else {
+        let mut list = self.woken.lock();
+        list.driver.begin_turn(context);
+        list.driver.end_turn();
+        if !list.slots.is_empty() {
             // Woken by this turn: others come first.
-            context.waker().wake_by_ref();
+            list.driver.wake_driver();
         }
-    }
-
-    /// Whether a task was woken since the last call of [`Self::poll`].
-    pub(super) fn can_go_on(&self) -> bool {
-        !self.woken.0.lock().unwrap_or_else(PoisonError::into_inner).slots.is_empty()
     }
 
     fn run(&mut self, slot: usize) {

@@ -39,7 +39,8 @@ impl Unread {
     pub(crate) fn watch(&self, response: Response<Body>) -> Response<Body> {
         let within = response.extensions().get::<SendTimeoutOverride>().map(|within| within.0);
         response.map(|body| {
-            if body.is_end_stream() {
+            // One piece holds nothing at other hops, and the transport's own limit ends the wait for its write.
+            if body.is_end_stream() || body.is_at_hand(PIECE_BYTES_MAX) {
                 return body;
             }
             let watched = Rc::new(Watched {

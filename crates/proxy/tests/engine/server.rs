@@ -291,6 +291,39 @@ fn http_1_0_clients_keep_a_connection_only_if_they_ask_for_it() {
 }
 
 #[test]
+fn heads_with_any_number_of_fields_keep_them_and_their_content() {
+    run(async {
+        let echo = handler(|exchange| async move {
+            let (head, body) = exchange.request.into_parts();
+            let values: Vec<_> = head.headers.get_all("x-n").iter().map(|n| n.to_str().unwrap()).collect();
+            let content = String::from_utf8(read_all(body).await.unwrap().into()).unwrap();
+            Response::new(Body::full(format!("[{} {} {content}]", head.uri, values.join(","))))
+        });
+        let (mut client, _trigger, _end) = serve(HttpVersion::H1, ServerLimits::public(), echo);
+        let (mut requests, mut expected) = (String::new(), Vec::new());
+        // Pipelined, so that the fields of one request could end up in another.
+        for count in [1_000, 0, 96, 97, 98, 99, 1, 300] {
+            let values: Vec<_> = (0..count).map(|n| n.to_string()).collect();
+            let fields: String = values.iter().map(|n| format!("X-N: {n} \r\n")).collect();
+            let rest = if count % 2 == 0 {
+                "Content-Length: 2\r\n\r\nab"
+            } else {
+                "Transfer-Encoding: chunked\r\n\r\n2\r\nab\r\n0\r\n\r\n"
+            };
+            requests += &format!("POST /<{count} HTTP/1.1\r\nHost: a\r\n{fields}{rest}");
+            expected.push(format!("/%3C{count} {} ab", values.join(",")));
+        }
+        requests += "OPTIONS * HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
+        expected.push("*  ".to_owned());
+        client.write_all(requests.as_bytes()).await.unwrap();
+        let mut output = String::new();
+        client.read_to_string(&mut output).await.unwrap();
+        let echoed: Vec<_> = output.split(['[', ']']).skip(1).step_by(2).collect();
+        assert_eq!(echoed, expected);
+    });
+}
+
+#[test]
 fn a_panic_is_one_answer() {
     run(async {
         let handler = handler(|exchange| async move {

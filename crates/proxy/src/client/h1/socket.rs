@@ -2,12 +2,13 @@
 
 use crate::client::occupancy::Counted;
 use bytes::{Bytes, BytesMut};
+use socket2::SockRef;
 use std::cell::RefCell;
-use std::io;
+use std::io::{self, Read as _};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
@@ -88,7 +89,7 @@ impl Reader {
             let mut buffer = BytesMut::with_capacity(self.read.len() + self.room);
             buffer.extend_from_slice(&self.read);
             let read = match &self.socket.stream {
-                Stream::Plain(tcp) => tcp.try_read_buf(&mut buffer),
+                Stream::Plain(tcp) => read_plain(tcp, &mut buffer),
                 Stream::Tls(tls) => ready!(pin!(tls.borrow_mut().read_buf(&mut buffer)).poll(context)),
             };
             match read {
@@ -105,11 +106,13 @@ impl Reader {
     }
 
     /// Whether the server still waits for a request. It may have closed the connection, or have sent what nobody asked
-    /// for.
-    pub(super) fn is_idle(&self) -> bool {
+    /// for. The runtime knows of that up to its last look at the sockets; the kernel is asked only if that `must_be_sure`.
+    pub(super) fn is_idle(&self, must_be_sure: bool) -> bool {
         let waits = || match &self.socket.stream {
             Stream::Plain(tcp) => {
-                tcp.try_read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+                let read =
+                    if must_be_sure { (&*SockRef::from(tcp)).read(&mut [0]) } else { tcp.try_read(&mut [0]) };
+                read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
             }
             // Reads what belongs to TLS itself, such as tickets. The next read wakes its own task.
             Stream::Tls(tls) => {
@@ -121,6 +124,16 @@ impl Reader {
         };
         self.read.is_empty() && waits()
     }
+}
+
+/// Reads what has arrived. A read that leaves room has emptied the socket, which the runtime would otherwise learn only by
+/// another one.
+fn read_plain(tcp: &TcpStream, buffer: &mut BytesMut) -> io::Result<usize> {
+    let count = tcp.try_read_buf(buffer)?;
+    if count > 0 && buffer.len() < buffer.capacity() {
+        let _emptied = tcp.try_io(Interest::READABLE, || Err::<(), _>(io::ErrorKind::WouldBlock.into()));
+    }
+    Ok(count)
 }
 
 impl AsyncRead for Socket {

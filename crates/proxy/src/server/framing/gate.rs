@@ -3,7 +3,9 @@
 use super::HeadLimits;
 use super::head::{self, Content, Refused};
 use atoll_model::Reason;
+use http::HeaderMap;
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::future::Future as _;
 use std::io;
 use std::pin::Pin;
@@ -18,8 +20,8 @@ pub(in crate::server) struct Heads(Rc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// Accepted heads whose requests hyper has still to deliver.
-    taken: Cell<usize>,
+    /// Accepted heads whose requests hyper has still to deliver, each with the fields that were taken out of it.
+    taken: RefCell<VecDeque<Option<Box<HeaderMap>>>>,
     /// The last head, if it was refused.
     refused: RefCell<Option<Refused>>,
     /// Whether a message has begun, and its end was not read.
@@ -31,15 +33,14 @@ struct Shared {
 }
 
 impl Heads {
-    /// Returns why the head that hyper delivers now was refused; `None` if it was accepted.
-    pub(in crate::server) fn take_rejection(&self) -> Option<Refused> {
-        match self.0.taken.get() {
-            0 => self.0.refused.take(),
-            taken => {
-                self.0.taken.set(taken - 1);
-                None
-            }
+    /// Adds the fields that were taken out of the head that hyper delivers now. Returns why that head was refused; `None`
+    /// if it was accepted.
+    pub(in crate::server) fn take_rejection(&self, fields: &mut HeaderMap) -> Option<Refused> {
+        let Some(taken_out) = self.0.taken.borrow_mut().pop_front() else { return self.0.refused.take() };
+        if let Some(taken_out) = taken_out {
+            fields.extend(*taken_out);
         }
+        None
     }
 
     /// Whether the client may still be sending a message.
@@ -51,7 +52,7 @@ impl Heads {
     /// protocols is the next head then.
     pub(in crate::server) fn stay_http(&self) {
         // A pipelined request may already have asked for another switch.
-        if self.0.taken.get() == 0 {
+        if self.0.taken.borrow().is_empty() {
             self.0.stays_http.set(true);
         }
     }
@@ -161,8 +162,10 @@ impl Follower {
                         None
                     }
                     Ok(content) => {
-                        self.enter(content);
-                        self.instead = escaped.map(|escaped| (escaped, end));
+                        let (short, taken_out) =
+                            head::shortened(escaped.as_deref().unwrap_or(&bytes[..end])).unzip();
+                        self.enter(content, taken_out);
+                        self.instead = short.or(escaped).map(|instead| (instead, end));
                         self.instead.is_none().then_some(end)
                     }
                 }
@@ -171,9 +174,8 @@ impl Follower {
     }
 
     /// Notes that a head was accepted, and turns to its content.
-    fn enter(&mut self, content: Content) {
-        let taken = &self.heads.0.taken;
-        taken.set(taken.get() + 1);
+    fn enter(&mut self, content: Content, taken_out: Option<HeaderMap>) {
+        self.heads.0.taken.borrow_mut().push_back(taken_out.map(Box::new));
         self.at = match content {
             Content::Sized(0) => At::Head,
             Content::Sized(left) => At::Skip { left, is_chunk: false },

@@ -3,7 +3,7 @@
 use super::HeadLimits;
 use crate::heads::FIELDS_MAX;
 use atoll_model::Reason;
-use http::header::{self, HeaderName, HeaderValue};
+use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, Request, Uri, Version, request};
 use percent_encoding::percent_encode_byte;
 
@@ -29,6 +29,18 @@ pub(in crate::server) struct Refused {
 const TOLD: [HeaderName; 4] = [header::HOST, header::ACCEPT, header::USER_AGENT, header::CONTENT_TYPE];
 /// Most requests have no more fields than this.
 const FEW: usize = 48;
+
+/// Most fields that hyper takes by default.
+const HYPER_FIELDS_MAX: usize = 100;
+/// The fields of a request that hyper's server acts on.
+const FOR_HYPER: [HeaderName; 6] = [
+    header::CONTENT_LENGTH,
+    header::TRANSFER_ENCODING,
+    header::CONNECTION,
+    header::EXPECT,
+    header::UPGRADE,
+    header::TE,
+];
 
 /// Finds the end of the head that `bytes` begin with. Searches from `from`: the caller has searched what is before.
 pub(super) fn end(bytes: &[u8], from: usize) -> Option<usize> {
@@ -65,6 +77,29 @@ pub(super) fn escaped(head: &[u8]) -> Option<Vec<u8>> {
     }
     escaped.extend_from_slice(rest);
     Some(escaped)
+}
+
+/// Takes most fields out of a head that was accepted and has too many for hyper; `None` if it has not. The head keeps those
+/// that hyper acts on. With a higher limit, hyper would prepare room for that many fields at each request.
+pub(super) fn shortened(head: &[u8]) -> Option<(Vec<u8>, HeaderMap)> {
+    let lines = || head.trim_ascii_start().split_inclusive(|byte| *byte == b'\n');
+    // The shortest field has four bytes.
+    if head.len() < 4 * HYPER_FIELDS_MAX || lines().count() <= HYPER_FIELDS_MAX {
+        return None;
+    }
+    let (mut short, mut fields) = (lines().next()?.to_vec(), HeaderMap::new());
+    for line in lines().skip(1) {
+        let field = line.iter().position(|byte| *byte == b':').and_then(|colon| {
+            let name =
+                HeaderName::from_bytes(&line[..colon]).ok().filter(|name| !FOR_HYPER.contains(name))?;
+            Some((name, HeaderValue::from_bytes(line[colon + 1..].trim_ascii()).ok()?))
+        });
+        match field {
+            Some((name, value)) => _ = fields.append(name, value),
+            None => short.extend_from_slice(line),
+        }
+    }
+    Some((short, fields))
 }
 
 /// Checks a complete head, and returns the length of its content.

@@ -1,10 +1,14 @@
-//! Turns the fields of an HTTP/3 request into its head (RFC 9114, section 4.3).
+//! Turns the fields of an HTTP/3 request into its head, and completes that of its response (RFC 9114, section 4.3).
 
 use super::qpack::Field;
+use crate::body::Body;
+use crate::headers::{read_passed, ready_for_http2};
+use crate::server::date::today;
 use crate::upgrade;
-use http::header::{CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue, TE};
+use http::header::{CONTENT_LENGTH, DATE, HOST, HeaderMap, HeaderName, HeaderValue, TE};
 use http::uri::{Authority, PathAndQuery, Scheme};
-use http::{Method, Request, Uri, Version, request};
+use http::{Method, Request, Response, Uri, Version, request};
+use http_body::Body as _;
 
 /// A request that violates the rules for messages.
 #[derive(Debug, PartialEq, Eq)]
@@ -111,6 +115,18 @@ pub(super) fn content_length(headers: &HeaderMap) -> Result<Option<u64>, Malform
     match text.parse() {
         Ok(length) if is_number && lengths.next().is_none() => Ok(Some(length)),
         _ => Err(Malformed),
+    }
+}
+
+/// Adds the date and the length that a response should state, and removes the fields that HTTP/3 forbids.
+pub(super) fn complete(head: &mut Response<()>, body: &Body) {
+    let passed = head.extensions_mut().remove();
+    let fields = head.headers_mut();
+    read_passed(passed, fields);
+    ready_for_http2(fields);
+    fields.entry(DATE).or_insert_with(|| today(HeaderValue::clone));
+    if let Some(length) = body.size_hint().exact().filter(|_| !body.is_end_stream()) {
+        fields.entry(CONTENT_LENGTH).or_insert_with(|| HeaderValue::from(length));
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::Server;
 use super::frames::{DATA, HEADERS, Part, ReadError, Reader, code, frame_head};
+use super::message::complete;
 use super::message::{Malformed, content_length, headers, request_head};
 use super::qpack::{self, QpackError};
 use crate::body::{Body, BodyError, BodyFrame, FrameQueue, OppositeBody, Side};
@@ -10,7 +11,6 @@ use crate::heads;
 use crate::interim::{Back, Interim};
 use crate::server::SendTimeoutOverride;
 use crate::server::answering::InFlight;
-use crate::server::http2::complete;
 use crate::upgrade::{Upgrade, WEBSOCKET_ACCEPT};
 use crate::workers::spawn_task;
 use atoll_model::Reason;

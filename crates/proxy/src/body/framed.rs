@@ -1,40 +1,65 @@
-//! Receives a body in Atoll's own framing.
+//! Receives a body in Atoll's own framing, or from an HTTP/2 client.
 
 use super::{BodyError, Side};
-use atoll_mux::{Fault, Stream, code};
+use atoll_mux::{Fault, code};
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HeaderMap};
 use http_body::Frame;
 use std::task::{Context, Poll, ready};
 
+/// The stream that a message arrives on.
+#[derive(Debug, Clone)]
+pub(crate) enum FramedStream {
+    Mux(atoll_mux::Stream),
+    Http2(atoll_http2::Stream),
+}
+
+impl FramedStream {
+    /// Takes a body that has arrived as a whole.
+    pub(super) fn take_whole(&self) -> Option<Bytes> {
+        match self {
+            _ if self.is_end() => Some(Bytes::new()),
+            Self::Mux(stream) => stream.take_whole(),
+            Self::Http2(stream) => stream.take_whole(),
+        }
+    }
+
+    fn is_end(&self) -> bool {
+        match self {
+            Self::Mux(stream) => stream.is_end(),
+            Self::Http2(stream) => stream.is_end(),
+        }
+    }
+
+    fn poll_data(&self, context: &Context<'_>) -> Poll<Option<Result<Bytes, Fault>>> {
+        match self {
+            Self::Mux(stream) => stream.poll_data(context),
+            Self::Http2(stream) => stream.poll_data(context),
+        }
+    }
+
+    fn take_trailers(&self) -> Result<Option<HeaderMap>, Fault> {
+        match self {
+            Self::Mux(stream) => stream.take_trailers(),
+            Self::Http2(stream) => Ok(stream.take_trailers()),
+        }
+    }
+}
+
 /// The content and the trailers of one message.
-pub(crate) struct MuxBody {
-    stream: Stream,
+pub(crate) struct FramedBody {
+    stream: FramedStream,
     /// Bytes still to come; `None` without a `Content-Length`.
     left: Option<u64>,
     /// Called once the end of the message has arrived.
     at_end: Option<Box<dyn FnOnce()>>,
 }
 
-impl MuxBody {
+impl FramedBody {
     /// Creates the body of a message. `fields` are the header fields of its head.
-    pub(crate) fn new(stream: Stream, fields: &HeaderMap) -> Self {
+    pub(super) fn new(stream: FramedStream, fields: &HeaderMap, at_end: Option<Box<dyn FnOnce()>>) -> Self {
         let left = fields.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
-        Self { stream, left, at_end: None }
-    }
-
-    /// Calls `then` when the end of the message has arrived, but not when the body is dropped before that.
-    pub(crate) fn at_end(self, then: impl FnOnce() + 'static) -> Self {
-        Self { at_end: Some(Box::new(then)), ..self }
-    }
-
-    /// Takes a body that has arrived as a whole, unless somebody waits for its end.
-    pub(super) fn take_whole(&self) -> Option<Bytes> {
-        match self.at_end {
-            Some(_) => None,
-            None if self.stream.is_end() => Some(Bytes::new()),
-            None => self.stream.take_whole(),
-        }
+        Self { stream, left, at_end }
     }
 
     pub(super) fn is_end_stream(&self) -> bool {
@@ -67,6 +92,15 @@ impl MuxBody {
             then();
         }
         Poll::Ready(frame)
+    }
+}
+
+impl Drop for FramedBody {
+    fn drop(&mut self) {
+        // HTTP/2 has a window for the whole connection, and the response may go on for long.
+        if let FramedStream::Http2(stream) = &self.stream {
+            stream.abandon_request();
+        }
     }
 }
 
