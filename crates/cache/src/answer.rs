@@ -9,7 +9,7 @@ use super::rfc9111::conditional::{self, Precondition};
 use super::rfc9111::range::{self, Selection};
 use super::tags;
 use atoll_model::CacheRule;
-use atoll_proxy::headers::{CDN_CACHE_CONTROL, PURGED, set};
+use atoll_proxy::headers::{CDN_CACHE_CONTROL, PURGED, number, set};
 use atoll_proxy::{Body, BodyError, Side};
 use bytes::Bytes;
 use http::header::{
@@ -26,6 +26,9 @@ use std::task::{Context, Poll, ready};
 /// The stored fields that a 304 repeats (RFC 9110, section 15.4.5).
 const IN_NOT_MODIFIED: [HeaderName; 7] =
     [CACHE_CONTROL, CONTENT_LOCATION, DATE, ETAG, EXPIRES, VARY, LAST_MODIFIED];
+
+/// Number of fields that most responses get beside the stored ones.
+const ADDED_FIELDS: usize = 8;
 
 /// Digests of this message's content (RFC 9530, section 2; RFC 1864). They are wrong once the content is compressed or
 /// cut.
@@ -63,7 +66,7 @@ pub fn from_object(object: &Arc<Object>, request: RequestView<'_>) -> Option<Res
         return Some(not_modified);
     }
     let mut response = with_fields(head);
-    response.headers_mut().insert(AGE, HeaderValue::from(head.freshness.age_s(request.now_ms)));
+    response.headers_mut().insert(AGE, number(head.freshness.age_s(request.now_ms)));
     adapt_fields(response.headers_mut(), head, request, varies);
     if let Some((coding, body)) = encoded {
         mark_encoded(response.headers_mut(), coding, body.length);
@@ -195,7 +198,12 @@ fn evaluate_condition(
 fn with_fields(head: &Head) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = head.status;
-    *response.headers_mut() = head.headers.clone();
+    // A clone would have no room for the fields that the edge adds.
+    let mut fields = HeaderMap::with_capacity(head.headers.keys_len() + ADDED_FIELDS);
+    for (name, value) in &head.headers {
+        fields.append(name, value.clone());
+    }
+    *response.headers_mut() = fields;
     response
 }
 

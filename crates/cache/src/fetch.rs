@@ -140,15 +140,15 @@ pub(crate) enum PriorState {
 
 /// Fetches from the origin, hands the response to all waiting requests, and stores it where allowed. `leader_reply`
 /// goes to the request that caused the fetch; a background refresh has none.
-pub(crate) async fn fetch<O: Origin>(
+pub(crate) fn fetch<O: Origin>(
     cache: Arc<Cache>,
     origin: O,
     leader: Leader,
     request: CacheRequest,
     prior: PriorState,
     leader_reply: Option<oneshot::Sender<LeaderResult>>,
-) {
-    Fetch { cache, origin, leader, request, leader_reply }.run(prior).await;
+) -> impl Future<Output = ()> {
+    Fetch { cache, origin, leader, request, leader_reply }.run(prior)
 }
 
 struct Fetch<O> {

@@ -16,6 +16,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 const VARIANTS_MAX: usize = 64;
 /// How long a resource is remembered as not shareable, in ms. Requests for it don't wait for each other.
 const PASS_MS: u64 = 10_000;
+/// After this many such responses in a row, a busy resource is checked only at an interval, in ms: a fetch that others could
+/// join costs more than passing a request on.
+const PASSES_SETTLED: u8 = 8;
+const RECHECK_MS: u64 = 100;
 const SHARDS: usize = 64;
 /// Memory of an entry without a body, in bytes.
 const SMALL_ENTRY_BYTES: usize = 256;
@@ -31,8 +35,27 @@ const LARGEST: u64 = 4;
 enum Entry {
     Object(Arc<Object>),
     Varies(Arc<Varies>),
-    /// Responses are for one client each, until this time in ms since 1970.
-    Pass(u64),
+    Pass(Pass),
+}
+
+/// Says that responses are for one client each.
+#[derive(Debug, Clone, Copy)]
+struct Pass {
+    /// When the last response showed that, in ms since 1970.
+    seen_ms: u64,
+    /// How many responses in a row have.
+    times: u8,
+}
+
+impl Pass {
+    const fn holds(self, now_ms: u64) -> bool {
+        now_ms < self.seen_ms + PASS_MS
+    }
+
+    const fn found(self, now_ms: u64) -> Found {
+        let is_settled = self.times >= PASSES_SETTLED && now_ms.abs_diff(self.seen_ms) < RECHECK_MS;
+        if is_settled { Found::Passed } else { Found::Unshareable }
+    }
 }
 
 /// The request fields that tell a resource's variants apart, and the variants' keys.
@@ -52,6 +75,8 @@ pub enum Found {
     Object(Arc<Object>),
     /// The resource's response can't be shared: don't wait for other requests.
     Unshareable,
+    /// The same, and that was checked a moment ago: don't check again.
+    Passed,
     /// The request's values for the fields in `Vary` are too long for a key.
     TooLong,
     /// Nothing is stored. The key is shared by all requests that could use the same response, as far as is
@@ -114,13 +139,13 @@ impl Index {
     pub fn find(&self, primary: &Key, request: &HeaderMap, now_ms: u64) -> Found {
         match self.entries.peek(primary) {
             Some(Entry::Object(object)) => Found::Object(object),
-            Some(Entry::Pass(until_ms)) if now_ms < until_ms => Found::Unshareable,
+            Some(Entry::Pass(pass)) if pass.holds(now_ms) => pass.found(now_ms),
             Some(Entry::Pass(_)) | None => Found::Absent(primary.clone()),
             Some(Entry::Varies(varies)) => {
                 let Some(key) = varies.key(primary, request) else { return Found::TooLong };
                 match self.entries.get(&key) {
                     Some(Entry::Object(object)) => Found::Object(object),
-                    Some(Entry::Pass(until_ms)) if now_ms < until_ms => Found::Unshareable,
+                    Some(Entry::Pass(pass)) if pass.holds(now_ms) => pass.found(now_ms),
                     _ => Found::Absent(key),
                 }
             }
@@ -196,15 +221,18 @@ impl Index {
 
     /// Remembers for a while that the response can't be shared, unless something is stored under the key.
     pub fn pass(&self, key: &Key, owner: &Resource, now_ms: u64) {
-        if !matches!(self.entries.peek(key), Some(Entry::Object(_) | Entry::Varies(_))) {
-            self.keep(key.clone(), Entry::Pass(now_ms + PASS_MS), owner);
-        }
+        let before = match self.entries.peek(key) {
+            Some(Entry::Object(_) | Entry::Varies(_)) => return,
+            Some(Entry::Pass(pass)) if pass.holds(now_ms) => pass.times,
+            Some(Entry::Pass(_)) | None => 0,
+        };
+        self.keep(key.clone(), Entry::Pass(Pass { seen_ms: now_ms, times: before.saturating_add(1) }), owner);
     }
 
     /// Whether the resource is remembered as not shareable.
     #[must_use]
     pub(crate) fn passes(&self, key: &Key, now_ms: u64) -> bool {
-        matches!(self.entries.peek(key), Some(Entry::Pass(until_ms)) if now_ms < until_ms)
+        matches!(self.entries.peek(key), Some(Entry::Pass(pass)) if pass.holds(now_ms))
     }
 
     /// Stores an entry on its organization's account. Returns false if there is no room.
@@ -537,5 +565,19 @@ mod tests {
         index.insert(&key, &request(&[]), object(&[], b"x"));
         index.pass(&key, &resource(), 1_000);
         assert!(body(&index, &key, &request(&[])).is_some());
+    }
+
+    #[test]
+    fn what_is_never_shared_is_checked_at_an_interval() {
+        let index = Index::new(1 << 20, 1 << 16);
+        let key = Key::resource("host", "h", "/a");
+        let is_checked = |now_ms| matches!(index.find(&key, &request(&[]), now_ms), Found::Unshareable);
+        for times in 1..=PASSES_SETTLED {
+            index.pass(&key, &resource(), 1_000);
+            assert_eq!(is_checked(1_001), times < PASSES_SETTLED);
+        }
+        assert!(is_checked(1_000 + RECHECK_MS));
+        index.pass(&key, &resource(), 1_000 + PASS_MS);
+        assert!(is_checked(1_001 + PASS_MS), "the count begins anew");
     }
 }

@@ -19,6 +19,7 @@ use super::status::{CacheStatus, Forwarded};
 use atoll_model::{Hop, Reason};
 use atoll_process::clock::unix_ms;
 use atoll_proxy::answer::LocalReply;
+use atoll_proxy::in_place::boxed;
 use atoll_proxy::workers::spawn_task;
 use atoll_proxy::{Body, ProxyMetrics};
 use http::header::{
@@ -42,31 +43,34 @@ pub struct Served {
 }
 
 /// Responds to a GET or HEAD. [`quick`] comes first: it counts the request for eviction.
-pub async fn respond<O: Origin>(
+#[expect(clippy::manual_async_fn, reason = "see `in_place`")]
+pub fn respond<O: Origin>(
     cache: &Arc<Cache>,
     origin: &O,
     request: CacheRequest,
     metrics: &ProxyMetrics,
-) -> Result<Served, LocalReply> {
-    let directives = RequestDirectives::of(&request.head.headers);
-    let exchange = CacheExchange { cache, origin, request: &request, metrics, directives };
-    let mut failed = None;
-    for _ in 0..ATTEMPTS_MAX {
-        match exchange.attempt().await {
-            Attempt::Served(served) => return Ok(served),
-            Attempt::Direct(why, detail) => return direct(origin, request, why, detail).await,
-            Attempt::Refused(refusal) => return Err(refusal),
-            Attempt::Failed(refusal) => failed = Some(refusal),
+) -> impl Future<Output = Result<Served, LocalReply>> {
+    async move {
+        let directives = RequestDirectives::of(&request.head.headers);
+        let exchange = CacheExchange { cache, origin, request: &request, metrics, directives };
+        let mut failed = None;
+        for _ in 0..ATTEMPTS_MAX {
+            match exchange.attempt().await {
+                Attempt::Served(served) => return Ok(served),
+                Attempt::Direct(why, detail) => return direct(origin, request, why, detail).await,
+                Attempt::Refused(refusal) => return Err(refusal),
+                Attempt::Failed(refusal) => failed = Some(refusal),
+            }
         }
+        let failed = failed.unwrap_or(FETCH_FAILED);
+        // The shared fetch may have failed because of its leader's request. Let a few others try by themselves.
+        if failed.reason == Reason::FetchFailed
+            && let Ok(_permit) = cache.direct_fetches.try_acquire()
+        {
+            return direct(origin, request, Forwarded::UriMiss, Some(Reason::FetchFailed.code())).await;
+        }
+        Err(failed)
     }
-    let failed = failed.unwrap_or(FETCH_FAILED);
-    // The shared fetch may have failed because of its leader's request. Let a few others try by themselves.
-    if failed.reason == Reason::FetchFailed
-        && let Ok(_permit) = cache.direct_fetches.try_acquire()
-    {
-        return direct(origin, request, Forwarded::UriMiss, Some(Reason::FetchFailed.code())).await;
-    }
-    Err(failed)
 }
 
 /// How the stored response may be used; `None` if it was purged.
@@ -128,6 +132,10 @@ impl<O: Origin> CacheExchange<'_, O> {
         let now_ms = unix_ms();
         let (why, prior) = match self.cache.index.find(key, &head.headers, now_ms) {
             Found::Unshareable => (Forwarded::UriMiss, PriorState::Unshareable),
+            Found::Passed if !self.directives.only_if_cached => {
+                return Attempt::Direct(Forwarded::UriMiss, Some("pass"));
+            }
+            Found::Passed => return Attempt::Refused(NOT_CACHED),
             Found::TooLong => return Attempt::Direct(Forwarded::VaryMiss, Some("variant-too-long")),
             Found::Absent(missing) if missing == *key => (Forwarded::UriMiss, PriorState::Nothing),
             Found::Absent(_) => (Forwarded::VaryMiss, PriorState::Nothing),
@@ -167,14 +175,9 @@ impl<O: Origin> CacheExchange<'_, O> {
             Join::Leader(leader) => {
                 let (leader_reply, outcome) = oneshot::channel();
                 let in_flight = Arc::clone(leader.response());
-                let task = fetch(
-                    Arc::clone(self.cache),
-                    self.origin.clone(),
-                    leader,
-                    self.request.for_fetch(),
-                    prior,
-                    Some(leader_reply),
-                );
+                let (cache, origin, request) =
+                    (Arc::clone(self.cache), self.origin.clone(), self.request.for_fetch());
+                let task = boxed(|| fetch(cache, origin, leader, request, prior, Some(leader_reply)));
                 spawn_task("cache fetch", self.metrics, task);
                 match outcome.await {
                     Ok(LeaderResult::Unshareable(fetched, reason)) => self.private(fetched, reason, why),
@@ -349,21 +352,24 @@ impl<O: Origin> CacheExchange<'_, O> {
 }
 
 /// Passes the request on to the origin, and its response to the client alone.
-async fn direct<O: Origin>(
+fn direct<O: Origin>(
     origin: &O,
     request: CacheRequest,
     why: Forwarded,
     detail: Option<&'static str>,
-) -> Result<Served, LocalReply> {
+) -> impl Future<Output = Result<Served, LocalReply>> {
+    // The rest of the request is dropped now, while the processor still has it cached.
     let mut head = request.head;
     head.extensions.clear();
-    let fetched = origin.fetch(head).await?;
-    let status = CacheStatus {
-        forwarded_status: Some(fetched.response.status().as_u16()),
-        detail,
-        ..CacheStatus::forwarded(why)
-    };
-    Ok(Served { response: fetched.response, hop_fields: fetched.hop_fields, status })
+    async move {
+        let fetched = origin.fetch(head).await?;
+        let status = CacheStatus {
+            forwarded_status: Some(fetched.response.status().as_u16()),
+            detail,
+            ..CacheStatus::forwarded(why)
+        };
+        Ok(Served { response: fetched.response, hop_fields: fetched.hop_fields, status })
+    }
 }
 
 #[cfg(test)]

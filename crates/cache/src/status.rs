@@ -1,8 +1,8 @@
 //! `Cache-Status` (RFC 9211): what the cache did for a request.
 
 use super::key::Key;
+use atoll_proxy::headers::ShortValue;
 use http::header::HeaderValue;
-use std::fmt::Write as _;
 
 /// Why a request was forwarded (RFC 9211, section 2.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,35 +80,29 @@ impl CacheStatus {
     /// The same for a cache of this name.
     #[must_use]
     pub fn to_value_of(self, name: &str, key: Option<&Key>) -> HeaderValue {
-        let mut text = String::with_capacity(96);
-        text.push_str(name);
+        let mut value = ShortValue::default();
         match self.forwarded {
-            None => text.push_str("; hit"),
-            Some(why) => {
-                text.push_str("; fwd=");
-                text.push_str(why.as_str());
-            }
-        }
-        // Writing to a string does not fail.
+            None => value.text(name).text("; hit"),
+            Some(why) => value.text(name).text("; fwd=").text(why.as_str()),
+        };
         if let Some(status) = self.forwarded_status {
-            let _ = write!(text, "; fwd-status={status}");
+            value.text("; fwd-status=").number(status);
         }
         if let Some(ttl_s) = self.ttl_s {
-            let _ = write!(text, "; ttl={ttl_s}");
+            value.text("; ttl=").number(ttl_s);
         }
         if self.stored {
-            text.push_str("; stored");
+            value.text("; stored");
         }
         if self.collapsed {
-            text.push_str("; collapsed");
+            value.text("; collapsed");
         }
         if let Some(detail) = self.detail {
-            let _ = write!(text, "; detail={detail}");
+            value.text("; detail=").text(detail);
         }
-        if let Some(key) = key {
-            let _ = write!(text, "; key=\"{}\"", key.to_text().replace('\\', "\\\\").replace('"', "\\\""));
-        }
-        HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static("Atoll"))
+        let Some(key) = key else { return value.finish() };
+        let key = format!("; key=\"{}\"", key.to_text().replace('\\', "\\\\").replace('"', "\\\""));
+        HeaderValue::try_from([value.as_bytes(), key.as_bytes()].concat()).unwrap_or_else(|_| value.finish())
     }
 
     /// Whether another edge's `Cache-Status` says that the response was first given to another request.

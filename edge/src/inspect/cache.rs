@@ -177,7 +177,7 @@ fn explain(cache: &Cache, key: &Key, resolved: &ResolvedRequest, fields: &Header
     let directives = RequestDirectives::of(fields);
     let found = cache.index.find(key, fields, now_ms);
     let mut answer = match &found {
-        Found::Unshareable => {
+        Found::Unshareable | Found::Passed => {
             let why = "nothing is stored; the last answer was for one client alone, so that for some seconds nobody waits for another's";
             let status = CacheStatus { detail: Some("pass"), ..CacheStatus::forwarded(Forwarded::UriMiss) };
             with_status(would("pass", why), status)
