@@ -71,7 +71,7 @@ class Platform:
         program = pathlib.Path(env["ATOLL"])
         # The harness gives a path below the folder it was started in, which we are not in.
         self.program = str(program if program.is_absolute() else HERE.parent.parent / program)
-        self.ports = {name: int(env[name]) for name in ("EDGE", "GW", "API", "PLANE", "SEED")}
+        self.ports = {name: int(env[name]) for name in ("EDGE", "PLAIN", "GW", "API", "PLANE", "SEED")}
         self.threads = int(env["THREADS"])
         self.app_dir = self.run_dir.parent / "upstream"
         self.nodes = {}
