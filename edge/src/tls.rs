@@ -91,7 +91,7 @@ pub(crate) async fn serve(worker: Rc<Worker>, stream: TcpStream, peer: SocketAdd
         outcome = handshake => outcome,
         () = shared.drain.forced() => return,
     };
-    let Handshake { stream, certificate, server_name, client_auth } = match outcome {
+    let Handshake { mut stream, certificate, server_name, client_auth } = match outcome {
         Ok(done) => done,
         Err(HandshakeError::Validation) => return,
         Err(error) => {
@@ -100,11 +100,14 @@ pub(crate) async fn serve(worker: Rc<Worker>, stream: TcpStream, peer: SocketAdd
             return;
         }
     };
-    let (_, tls) = stream.get_ref();
+    let (_, tls) = stream.get_mut();
     let verified = client_auth
         .map(|by| VerifiedClient::new(by, tls.peer_certificates().and_then(|chain| chain.first())));
     let alpn = tls.alpn_protocol().map(<[u8]>::to_vec);
     let version = if alpn.as_deref() == Some(b"h2") { HttpVersion::H2 } else { HttpVersion::H1 };
+    if version == HttpVersion::H2 {
+        widen_writes(tls);
+    }
     let tls = TlsInfo {
         server_name: Some(server_name),
         version: tls.protocol_version().and_then(|version| version.as_str()).map(str::to_owned),
@@ -160,7 +163,7 @@ async fn handshake(stream: TcpStream, worker: &Worker) -> Result<Handshake, Hand
             config
         }
     };
-    let stream = start.into_stream_with(Arc::new(config), |tls| widen_writes(tls)).await?;
+    let stream = start.into_stream(Arc::new(config)).await?;
     let client_auth = settings.and_then(|settings| settings.client.clone());
     Ok(Handshake { stream, certificate, server_name, client_auth })
 }

@@ -17,7 +17,7 @@ impl Budget {
     /// each round trip while it measures the bandwidth.
     pub(crate) const CONTROL_FRAMES: Self = Self::new(10_000, Duration::from_millis(1));
 
-    /// For streams that end before their responses, because the client resets them (CVE-2023-44487) or makes the server do
+    /// For streams that end before their responses begin, because the client resets them (CVE-2023-44487) or makes the server do
     /// so (CVE-2025-8671). A browser resets all of its streams when its user leaves a page.
     pub(crate) const RESETS: Self = Self::new(1_000, Duration::from_millis(10));
 

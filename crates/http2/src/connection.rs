@@ -350,7 +350,7 @@ impl Core {
         }
     }
 
-    /// Notes that a response was sent to its end. A client may give up as many requests as it lets finish.
+    /// Notes that a response begins. A client may give up as many requests as it waits for.
     pub(crate) fn note_response(&mut self) {
         self.resets.earn();
     }

@@ -138,6 +138,11 @@ impl Inner {
         state.credit <= U31_MAX.into()
     }
 
+    /// Whether the final response has begun.
+    pub(crate) fn has_responded(&self) -> bool {
+        self.state.borrow().sent_head
+    }
+
     /// Ends the stream, whatever its messages lack.
     pub(crate) fn fail(&self, fault: Fault) {
         let mut state = self.state.borrow_mut();
@@ -173,7 +178,6 @@ impl Inner {
 
     fn end_response(&self, core: &mut Core, state: &mut State) {
         state.sent_end = true;
-        core.note_response();
         if state.has_ended {
             core.close(self.id);
         }
@@ -290,6 +294,7 @@ impl Stream {
     ) -> bool {
         self.send(|core, state| {
             state.sent_head = true;
+            core.note_response();
             core.send_fields(self.0.id, Some(status), fields, defaults, ends);
             if ends {
                 self.0.end_response(core, state);

@@ -311,7 +311,8 @@ impl Core {
             Found::Open(stream) => {
                 stream.fail(Fault::Reset(u32::from_be_bytes(code)));
                 self.close(id);
-                self.count_reset(now)
+                // That is how a client ends a subscription, or leaves the rest of a video.
+                if stream.has_responded() { Ok(()) } else { self.count_reset(now) }
             }
             Found::Reset | Found::Closed => Ok(()),
         }

@@ -53,6 +53,17 @@ fn a_client_may_give_up_every_other_request_or_one_now_and_then() {
 }
 
 #[test]
+fn a_client_may_leave_any_response_that_has_begun() {
+    let client = Client::new();
+    for id in (1..10_000).step_by(2) {
+        let stream = client.request(id, GET, true).stream;
+        assert!(respond(&stream, false));
+        client.send(&[number(RST_STREAM, id, code::CANCEL)]).unwrap();
+        assert!(stream.is_closed());
+    }
+}
+
+#[test]
 fn frames_that_carry_nothing_have_a_budget() {
     for one in [
         frame(PING, 0, 0, &[0; 8]),

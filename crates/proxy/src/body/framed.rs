@@ -14,6 +14,18 @@ pub(crate) enum FramedStream {
     Http2(atoll_http2::Stream),
 }
 
+impl From<atoll_mux::Stream> for FramedStream {
+    fn from(stream: atoll_mux::Stream) -> Self {
+        Self::Mux(stream)
+    }
+}
+
+impl From<atoll_http2::Stream> for FramedStream {
+    fn from(stream: atoll_http2::Stream) -> Self {
+        Self::Http2(stream)
+    }
+}
+
 impl FramedStream {
     /// Takes a body that has arrived as a whole.
     pub(super) fn take_whole(&self) -> Option<Bytes> {

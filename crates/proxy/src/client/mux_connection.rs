@@ -6,7 +6,7 @@ use super::error::{SendError, SendFault};
 use super::h2_connection::ConnectionConfig;
 use super::occupancy::Occupancy;
 use super::upload::Upload;
-use crate::body::{Body, FramedStream, IdleTimeout, Side};
+use crate::body::{Body, IdleTimeout, Side};
 use crate::framed_io::{FramedIo, mux_settings};
 use crate::heads::{ADDED_BYTES_MAX, HEAD_BYTES_MAX};
 use crate::interim::Interim;
@@ -98,7 +98,7 @@ impl MuxConnection {
                 Body::empty()
             }
             Some(upload) => Body::of_mux_until(stream, &head.headers, silence, let_go(upload)),
-            None => Body::of_framed(FramedStream::Mux(stream), &head.headers, Side::Upstream, || silence),
+            None => Body::of_framed(stream.into(), &head.headers, Side::Upstream, || silence),
         };
         Ok(Response::from_parts(head, body))
     }

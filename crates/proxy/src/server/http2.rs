@@ -6,7 +6,7 @@ use super::held::HeldHeads;
 use super::limits::ServerLimits;
 use super::request_tasks::RequestTasks;
 use super::serve::{ConnectionEnd, Driver, drive};
-use crate::body::{Body, BodyError, FramedStream, OppositeBody, Side};
+use crate::body::{Body, BodyError, OppositeBody, Side};
 use crate::exchange::Handler;
 use crate::framed_io::{FramedIo, violation_of};
 use crate::headers::read_passed;
@@ -80,8 +80,7 @@ fn settings(limits: &ServerLimits) -> Settings {
         head_bytes_max: heads::h2_limit(limits.head_bytes_max),
         // Clients open WebSockets that way.
         extended_connect: !limits.internal,
-        // Resets by all clients of the hop before arrive on the same few connections.
-        is_trusted: limits.internal,
+        is_trusted: limits.h2_is_trusted,
     }
 }
 
@@ -173,6 +172,15 @@ impl<H> Streams<H> {
         self.answering.limits.h2_idle_timeout.is_some_and(|longest| self.are_unused_for(longest))
     }
 
+    /// Notes how a response has ended, once its request is no longer in flight.
+    fn note_end(&self, end: BodyEnd) {
+        match end {
+            BodyEnd::Whole => self.used.set(self.answering.activity.idle_since()),
+            BodyEnd::Stalled(patience) if self.are_unused_for(patience) => self.all_stalled.notify_one(),
+            BodyEnd::Stalled(_) | BodyEnd::Failed | BodyEnd::PeerGone => {}
+        }
+    }
+
     fn are_unused_for(&self, time: Duration) -> bool {
         self.answering.activity.is_idle() && self.used.get().elapsed() >= time
     }
@@ -189,19 +197,15 @@ impl<H: Handler> Streams<H> {
                 incoming.head.extensions.insert(upgrade);
             }
             let mut response_way = OppositeBody::default();
-            let body = Body::of_framed(
-                FramedStream::Http2(stream.clone()),
-                &incoming.head.headers,
-                Side::Client,
-                || {
-                    response_way = OppositeBody::later();
-                    Some(limits.silence(&response_way))
-                },
-            );
+            let silence = || {
+                response_way = OppositeBody::later();
+                Some(limits.silence(&response_way))
+            };
+            let body = Body::of_framed(stream.clone().into(), &incoming.head.headers, Side::Client, silence);
             let (patience, mut body) = {
                 let held = self.heads.hold(&incoming.head.headers, limits);
                 let refused = (incoming.is_too_large || held.is_none()).then_some(Reason::HeadTooLarge);
-                let interim = Interim::by_stream(FramedStream::Http2(stream.clone()));
+                let interim = Interim::by_stream(stream.clone().into());
                 let mut answer = pin!(self.answering.answer(incoming.head, body, interim, asked, refused));
                 let begun = poll_fn(|context| match answer.as_mut().poll(context) {
                     Poll::Ready(response) => {
@@ -224,18 +228,11 @@ impl<H: Handler> Streams<H> {
                 BodyEnd::Whole | BodyEnd::Failed => drop(body),
             }
             drop(in_flight);
-            match end {
-                BodyEnd::Stalled(patience) if self.are_unused_for(patience) => self.all_stalled.notify_one(),
-                BodyEnd::Whole => {
-                    self.used.set(self.answering.activity.idle_since());
-                    if !limits.internal && !stream.is_closed() {
-                        // The stream is reset then. Some clients, such as curl 7.88, drop a response that they have not read by
-                        // then.
-                        let closed = poll_fn(|context| stream.poll_closed(context));
-                        let _ended = Box::pin(tokio::time::timeout(EARLY_RESPONSE_LINGER, closed)).await;
-                    }
-                }
-                _ => {}
+            self.note_end(end);
+            if end == BodyEnd::Whole && !limits.internal && !stream.is_closed() {
+                // The stream is reset then. Some clients, such as curl 7.88, drop a response that they have not read by then.
+                let closed = poll_fn(|context| stream.poll_closed(context));
+                let _ended = boxed(|| tokio::time::timeout(EARLY_RESPONSE_LINGER, closed)).await;
             }
         }
     }

@@ -58,6 +58,9 @@ pub struct ServerLimits {
     pub slow_body_grace: Option<Duration>,
     /// How long the peer may accept nothing, of one response or of all that is written.
     pub send_timeout: Duration,
+    /// Whether an HTTP/2 peer may reset streams, and send control frames, as often as it likes. A hop or an instance does
+    /// that for all of its clients, on a few connections.
+    pub h2_is_trusted: bool,
     /// Interval of HTTP/2 pings on a silent connection. The peer has half of it to answer.
     pub h2_ping_interval: Duration,
     /// Closes idle connections while others need their places.
@@ -89,6 +92,7 @@ impl ServerLimits {
             h2_idle_timeout: Some(Duration::from_secs(180)),
             h1_idle_timeout: Duration::from_secs(75),
             h1_rest_after: Duration::from_secs(2),
+            h2_is_trusted: false,
             h2_ping_interval: Duration::from_secs(20),
             shedding: Shedding::default(),
         }
@@ -128,6 +132,7 @@ impl ServerLimits {
             body_idle_timeout: STREAM_SILENCE_MAX + Duration::from_secs(60),
             slow_body_grace: None,
             head_bytes_max: HEAD_BYTES_MAX + ADDED_BYTES_MAX,
+            h2_is_trusted: true,
             h2_ping_interval: Duration::from_secs(5),
             ..Self::public()
         }

@@ -3,7 +3,7 @@
 use super::answering::{Answering, InFlight};
 use super::request_tasks::RequestTasks;
 use super::serve::{ConnectionEnd, Driver, drive};
-use crate::body::{Body, BodyError, FramedStream, OppositeBody, Side};
+use crate::body::{Body, BodyError, OppositeBody, Side};
 use crate::exchange::Handler;
 use crate::framed_io::{FramedIo, mux_settings};
 use crate::in_place::boxed;
@@ -90,13 +90,12 @@ fn answer<H: Handler>(
         let (limits, mut stream) = (&answering.limits, incoming.stream);
         let _in_flight = InFlight::new(&answering);
         let mut response_way = OppositeBody::default();
-        let body =
-            Body::of_framed(FramedStream::Mux(stream.clone()), &incoming.head.headers, Side::Client, || {
-                response_way = OppositeBody::later();
-                Some(limits.silence(&response_way))
-            });
+        let body = Body::of_framed(stream.clone().into(), &incoming.head.headers, Side::Client, || {
+            response_way = OppositeBody::later();
+            Some(limits.silence(&response_way))
+        });
         let response = {
-            let interim = Interim::by_stream(FramedStream::Mux(stream.clone()));
+            let interim = Interim::by_stream(stream.clone().into());
             let mut answer = pin!(answering.answer(incoming.head, body, interim, asked, None));
             let response = poll_fn(|context| match answer.as_mut().poll(context) {
                 Poll::Ready(response) => Poll::Ready(Some(response)),
