@@ -352,6 +352,7 @@ impl<O: Origin> CacheExchange<'_, O> {
 }
 
 /// Passes the request on to the origin, and its response to the client alone.
+#[inline(always)]
 fn direct<O: Origin>(
     origin: &O,
     request: CacheRequest,

@@ -135,10 +135,11 @@ struct Pings {
 /// The frame that is being received.
 #[derive(Debug, Default)]
 struct Input {
-    /// Its start, if it has come in part. A frame of content is not kept: it is handed on as it comes.
+    /// Its start, if it has come in part; of a frame of content only the header.
     partial: Vec<u8>,
-    /// The rest of a frame of content, and its stream.
-    data: Option<(Header, Weak<Inner>)>,
+    /// A frame of content, and as much of it as has come. It is handed on whole: otherwise each hop would cut the frames
+    /// of a download into more and shorter ones.
+    data: Option<(Header, Vec<u8>)>,
 }
 
 impl Connection {
@@ -473,19 +474,17 @@ impl Core {
 
     fn receive(&mut self, shared: &Rc<Shared>, mut input: &[u8]) -> Result<(), Violation> {
         loop {
-            if let Some((header, stream)) = &mut self.input.data {
-                let part = input.len().min(header.length);
-                header.length -= part;
-                let ends = header.ends && header.length == 0;
-                let (is_last, stream) = (header.length == 0, stream.clone());
-                if let Some(stream) = stream.upgrade() {
-                    stream.receive_data(self, &input[..part], ends)?;
-                }
-                if !is_last {
+            if let Some((header, mut data)) = self.input.data.take() {
+                let part;
+                (part, input) = input.split_at(input.len().min(header.length - data.len()));
+                data.extend_from_slice(part);
+                if data.len() < header.length {
+                    self.input.data = Some((header, data));
                     return Ok(());
                 }
-                self.input.data = None;
-                input = &input[part..];
+                if let Some(stream) = self.stream(header.stream) {
+                    stream.receive_data(self, data.into(), header.ends)?;
+                }
             }
             if !self.input.partial.is_empty() {
                 input = self.complete(input);
@@ -537,9 +536,7 @@ impl Core {
                 if header.length > DATA_BYTES_MAX {
                     return Err(violation(code::FRAME_SIZE_ERROR, "a frame of content is too long"));
                 }
-                let stream = self.stream(header.stream);
-                self.input.data =
-                    Some((header, stream.map_or_else(Weak::new, |stream| Rc::downgrade(&stream))));
+                self.input.data = Some((header, Vec::with_capacity(header.length)));
                 return Ok(start);
             }
             if header.length > self.longest(header.kind) {

@@ -67,7 +67,9 @@ impl Writer {
         write_text(out, host.unwrap_or_else(authority));
         write_text(out, head.uri.path_and_query().map_or(&b"/"[..], |target| target.as_str().as_bytes()));
         let added = added.iter().flatten().map(|(name, value)| (name, value));
-        let own = head.headers.iter().filter(|(own, _)| added.clone().all(|(name, _)| name != *own));
+        let replaces = added.clone().any(|(name, _)| head.headers.contains_key(name));
+        let own =
+            head.headers.iter().filter(|(own, _)| !replaces || added.clone().all(|(name, _)| name != *own));
         self.fields(out, own.chain(added.clone()), head.extensions.get());
     }
 
@@ -340,5 +342,18 @@ mod tests {
             &HeaderValue::from_static("me"),
         );
         assert_eq!(read_trailers(long.freeze()), Err(Malformed));
+    }
+
+    #[test]
+    fn added_fields_take_the_place_of_those_with_their_names() {
+        let request =
+            Request::builder().header("atoll-tries", "9").header("atoll-tries", "8").header("x-a", "1");
+        let (head, ()) = request.body(()).unwrap().into_parts();
+        let field = |name, value| Some((HeaderName::from_static(name), HeaderValue::from_static(value)));
+        let added = [field("atoll-tries", "2"), None, field("content-length", "0")];
+        let mut out = BytesMut::new();
+        Writer::default().request(&mut out, &head, &added);
+        let expected: HeaderMap = added.into_iter().chain([field("x-a", "1")]).flatten().collect();
+        assert_eq!(read_request(out.freeze(), false).unwrap().headers, expected);
     }
 }

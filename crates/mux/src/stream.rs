@@ -139,7 +139,7 @@ impl Inner {
         }
     }
 
-    pub(crate) fn receive_data(&self, core: &mut Core, data: &[u8], ends: bool) -> Result<(), Violation> {
+    pub(crate) fn receive_data(&self, core: &mut Core, data: Bytes, ends: bool) -> Result<(), Violation> {
         let mut state = self.state.borrow_mut();
         if state.has_ended || state.fault.is_some() {
             return Ok(());
@@ -147,7 +147,9 @@ impl Inner {
         let length = u32::try_from(data.len()).unwrap_or(u32::MAX);
         state.window = state.window.checked_sub(length).ok_or(Violation::TOO_MUCH)?;
         if !data.is_empty() {
-            state.data.push(Bytes::copy_from_slice(data));
+            // It has gone on with credit that was on its way.
+            state.is_peer_blocked = false;
+            state.data.push(data);
         }
         wake(&mut state.reader);
         if ends {

@@ -13,7 +13,7 @@ use tokio_rustls::rustls::ConnectionCommon;
 const READ_BYTES_MAX: usize = 128 * 1024;
 
 /// Most data that waits in TLS for the socket.
-const WRITE_BYTES_MAX: usize = 160 * 1024;
+const WRITE_BYTES_MAX: usize = 112 * 1024;
 
 /// One end of a connection, as its driver sees it. The connections' own methods say what each does.
 pub(crate) trait Framing {

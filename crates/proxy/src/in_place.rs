@@ -6,6 +6,7 @@
 //! - [`boxed`] in place of `Box::pin`.
 //! - A branch that few requests take is boxed: a future is as large as its largest branch.
 //! - A function that takes a request by value returns an `async move` block. An `async fn` would have room for it twice.
+//!   If it does more before that, it is always inlined: otherwise its caller copies the whole future.
 
 use std::pin::Pin;
 

@@ -186,6 +186,7 @@ impl RegionalOrigin {
 }
 
 impl Origin for RegionalOrigin {
+    #[inline(always)]
     fn fetch(&self, mut head: request::Parts) -> impl Future<Output = Result<Fetched, LocalReply>> {
         let (to, interim) = (Arc::clone(&self.cluster.to), self.interim.clone());
         let body = self.query.clone().map_or_else(Body::empty, |body| {

@@ -10,7 +10,7 @@ use http::{HeaderMap, StatusCode};
 use std::collections::VecDeque;
 
 /// Shorter strings go out as they are: the Huffman code would cost more time than its few bytes are worth.
-const HUFFMAN_BYTES_MIN: usize = 48;
+const HUFFMAN_BYTES_MIN: usize = 96;
 
 /// Values for fields that a response does not have itself.
 #[derive(Debug, Clone, Copy, Default)]

@@ -136,6 +136,7 @@ impl H1Pool {
     ///
     /// # Errors
     /// [`SendError::sent`] says whether the request may have been processed.
+    #[inline(always)]
     pub fn send(
         &self,
         request: Request<Body>,

@@ -138,6 +138,7 @@ impl<H: Handler> Answering<H> {
     }
 
     /// Answers a request that arrived when it `started`, and that may already have been `refused`.
+    #[inline(always)]
     pub(super) fn answer(
         &self,
         mut head: request::Parts,

@@ -14,8 +14,8 @@ use tokio_rustls::client::TlsStream;
 
 /// Room for the first read, which most responses fit in.
 const READ_MIN: usize = 4 * 1024;
-/// Room for a read, once reads have filled their room.
-const READ_MAX: usize = 64 * 1024;
+/// Room for a read, once reads have filled their room. It makes whole frames for the next hop.
+const READ_MAX: usize = 4 * atoll_mux::DATA_BYTES_MAX;
 
 /// One end can read while another writes.
 #[derive(Debug)]
