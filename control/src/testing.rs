@@ -69,8 +69,7 @@ impl Platform {
             regions: vec!["fra".parse().unwrap(), "was".parse().unwrap()],
             sites: [("fra1".parse().unwrap(), "fra".parse().unwrap())].into(),
             public_https_port: 8443,
-            // Nobody answers there: tests ask no resolver of the machine.
-            resolvers: vec![SocketAddr::from(([127, 0, 0, 1], 9))],
+            resolvers: vec![refusing_resolver()],
             timing: Timing {
                 warm_up_ms: 0,
                 settle_ms: 50,
@@ -236,4 +235,23 @@ pub(crate) fn shop(regions: &[(&str, u32)]) -> Value {
     serde_json::json!({ "app": "shop", "services": { "web": {
         "run": ["./web"], "working_dir": "/tmp", "env": {}, "labels": {}, "protocol": "http", "public": true,
         "drain_ms": 1000, "checks": [], "regions": regions } } })
+}
+
+/// Returns the address of a resolver that refuses every question. Tests ask no resolver of the machine, and one that is
+/// silent would cost each lookup its time limit.
+fn refusing_resolver() -> SocketAddr {
+    static ADDRESS: std::sync::LazyLock<SocketAddr> = std::sync::LazyLock::new(|| {
+        let socket = std::net::UdpSocket::bind(("127.0.0.1", 0)).unwrap();
+        let address = socket.local_addr().unwrap();
+        std::thread::spawn(move || {
+            let mut message = [0; 1500];
+            while let Ok((length, client)) = socket.recv_from(&mut message) {
+                // The question itself, as a response with the code REFUSED (RFC 1035, section 4.1.1).
+                (message[2], message[3]) = (message[2] | 0x80, 0x85);
+                let _gone = socket.send_to(&message[..length], client);
+            }
+        });
+        address
+    });
+    *ADDRESS
 }

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 /// Most platforms side by side. They wait more than they compute, so there are more of them than cores.
 /// `RUST_TEST_THREADS` in `.cargo/config.toml` allows some more.
-const SIDE_BY_SIDE: usize = 3;
+const SIDE_BY_SIDE: usize = 4;
 const QUIET: usize = 2;
 const ALONE: usize = 1;
 

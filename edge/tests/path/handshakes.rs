@@ -406,18 +406,21 @@ async fn other_protocols_are_refused_without_an_echo() {
         "USER <script>x</script>\r\n",
         "GET / HTTP/1.1\r\n\r\n",
     ];
-    for command in commands {
+    // Side by side: the edge waits for the rest of each one's head.
+    let edge = &edge;
+    let asked = commands.map(|command| async move {
         // Without TLS, and within it.
-        let plain = say(&edge, command.as_bytes()).await;
+        let plain = say(edge, command.as_bytes()).await;
         let within = match command.starts_with("GET") {
             true => String::new(),
-            false => https(&edge, DOMAIN, command).await.unwrap(),
+            false => https(edge, DOMAIN, command).await.unwrap(),
         };
         let both = format!("{}{within}", String::from_utf8_lossy(&plain));
         assert!(!both.contains("script") && !both.contains(" 200"), "{command}: {both}");
-    }
+    });
+    futures_util::future::join_all(asked).await;
     // HTTP/1.1 where HTTP/2 was agreed on.
-    let mut stream = connect(&edge, DOMAIN, &[b"h2"]).await.unwrap();
+    let mut stream = connect(edge, DOMAIN, &[b"h2"]).await.unwrap();
     stream.write_all(get(DOMAIN, "").as_bytes()).await.unwrap();
     let mut answer = Vec::new();
     let _closed = tokio::time::timeout(SOON, stream.read_to_end(&mut answer)).await.expect("the edge closes");

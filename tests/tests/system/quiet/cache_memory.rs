@@ -36,7 +36,16 @@ fn edge_with(platform: &Platform, settings: &[(&str, u64)]) -> Edge {
 /// As many responses of that size, each of its own address.
 fn ask_for(platform: &Platform, edge: &Edge, path: &str, count: u64, size: u64) {
     let path = format!("{path}/[1-{count}]?{FRESH}0&same=1&type=image%2Fpng&size={size}");
-    let nowhere = ["--no-progress-meter", "-o", "/dev/null", "-w", "%{http_code}\\n"];
+    let nowhere = [
+        "--parallel",
+        "--parallel-max",
+        "4",
+        "--no-progress-meter",
+        "-o",
+        "/dev/null",
+        "-w",
+        "%{http_code}\\n",
+    ];
     let answer = by_name(platform, edge, &path, &nowhere);
     assert_eq!(answer.exit, 0, "{}", answer.stderr);
 }
@@ -94,10 +103,10 @@ fn a_process_that_was_replaced_gives_up_its_cache(platform: &Platform) {
     ask_for(platform, &edge, "/kept", 100, MIB);
     let before = processes::memory(edge.pid).unwrap();
     thread::scope(|scope| {
-        let downloaded = scope.spawn(|| by_name(platform, &edge, "/slow?drip=150", &[]));
+        let downloaded = scope.spawn(|| by_name(platform, &edge, "/slow?drip=100", &[]));
         wait_until("it has begun", SOON, || asked(platform, "/slow") == 1);
         platform.restart("fra1-edge", Signal::TERM);
         wait_until("its memory is free", SOON, || processes::memory(edge.pid).unwrap() < before - 64 * MIB);
-        assert_eq!(downloaded.join().unwrap().text().matches("line").count(), 150);
+        assert_eq!(downloaded.join().unwrap().text().matches("line").count(), 100);
     });
 }
