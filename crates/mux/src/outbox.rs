@@ -144,7 +144,7 @@ mod tests {
                 given.extend_from_slice(&bytes);
                 if is_data { outbox.push_data(bytes.into()) } else { outbox.push(&bytes) }
                 let mut left = writes;
-                while left > 0 && outbox.len() > 0 {
+                while left > 0 && !outbox.is_empty() {
                     let now: Vec<u8> = outbox.slices().flat_map(|slice| slice.to_vec()).take(left).collect();
                     prop_assert!(!now.is_empty());
                     outbox.written(now.len());
