@@ -143,7 +143,7 @@ impl Core {
                         self.warn();
                         Ok(())
                     }
-                    // An extension.
+                    // RFC 9113, section 5.5: frames of unknown types must be ignored.
                     _ => Ok(()),
                 }
             }

@@ -15,9 +15,9 @@ const HUFFMAN_BYTES_MIN: usize = 96;
 /// Values for fields that a response does not have itself.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Defaults<'d> {
-    /// For `Date`.
+    /// The time now as an HTTP date, which RFC 9110 asks a proxy to add.
     pub date: Option<&'d [u8]>,
-    /// For `Content-Length`.
+    /// Length of the content, where it is known before the head is sent.
     pub content_length: Option<u64>,
 }
 
@@ -119,7 +119,14 @@ impl Encoder {
             self.field(static_table::DATE, "date", date, out);
         }
         if let Some(length) = defaults.content_length {
-            put_literal(out, 0, 4, static_table::CONTENT_LENGTH, "", digits(length, &mut [0; 20]));
+            put_literal(
+                out,
+                0,
+                4,
+                static_table::CONTENT_LENGTH,
+                "",
+                itoa::Buffer::new().format(length).as_bytes(),
+            );
         }
     }
 
@@ -225,18 +232,6 @@ fn put_integer(out: &mut Vec<u8>, flags: u8, bits: u8, value: usize) {
         rest >>= 7;
     }
     out.push(rest as u8);
-}
-
-fn digits(mut number: u64, buffer: &mut [u8; 20]) -> &[u8] {
-    let mut start = buffer.len();
-    loop {
-        start -= 1;
-        buffer[start] = b'0' + (number % 10) as u8;
-        number /= 10;
-        if number == 0 {
-            return &buffer[start..];
-        }
-    }
 }
 
 #[cfg(test)]

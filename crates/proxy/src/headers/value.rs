@@ -18,7 +18,7 @@ impl Default for ShortValue {
 }
 
 impl ShortValue {
-    /// Appends text.
+    /// Appends all of `text`, or none of it if it does not fit.
     #[inline]
     pub fn text(&mut self, text: &str) -> &mut Self {
         if let Some(room) = self.bytes.get_mut(self.length..self.length + text.len()) {
