@@ -160,6 +160,7 @@ fn parse_ip(text: &str) -> Option<IpAddr> {
 mod tests {
     use super::*;
     use std::net::TcpListener;
+    use std::time::{Duration, Instant};
 
     #[test]
     fn a_port_belongs_to_who_listens() {
@@ -174,6 +175,11 @@ mod tests {
             assert_eq!(listener_on(at.port(), BTreeSet::new), Err(NotOurs::Other(at.port())), "{address}");
             drop(listener);
             assert!(!held.still_open());
+            // A process that another test starts just now has a copy of the socket until it runs its program.
+            let until = Instant::now() + Duration::from_secs(10);
+            while listener_on(at.port(), own) == Err(NotOurs::Other(at.port())) && Instant::now() < until {
+                std::thread::yield_now();
+            }
             assert_eq!(listener_on(at.port(), own), Err(NotOurs::Nobody(at.port())), "{address}");
         }
     }
