@@ -5,7 +5,7 @@ use atoll_mux::{Settings, Violation};
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufRead, AsyncWrite};
 use tokio_rustls::rustls::ConnectionCommon;
 
@@ -109,6 +109,14 @@ pub(crate) fn mux_settings(streams_max: usize, stream_window: u32, head_bytes_ma
     }
 }
 
+/// How much of `spare_window` a connection needs whose `handshake` took so long: what a line of 1 Gbit/s carries in that
+/// time, which is at least a round trip. On a short line, more would only wait in memory for a slow reader.
+pub(crate) fn spare_for_line(spare_window: u32, handshake: Duration) -> u32 {
+    const BYTES_PER_MICROSECOND: u128 = 125;
+    u32::try_from(handshake.as_micros() * BYTES_PER_MICROSECOND)
+        .map_or(spare_window, |line| line.min(spare_window))
+}
+
 /// Lets TLS take all that one turn writes. Its default would leave a few bytes over for a record and a system call of their
 /// own.
 pub fn widen_writes<D>(tls: &mut ConnectionCommon<D>) {
@@ -210,4 +218,15 @@ impl<I, F: Framing> Drop for FramedIo<I, F> {
 struct Written {
     /// Whether nothing more will be sent.
     is_done: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn windows_grow_as_far_as_the_line_is_long() {
+        let spare = [1, 80, 200, u64::MAX].map(|ms| spare_for_line(16 << 20, Duration::from_millis(ms)));
+        assert_eq!(spare, [125_000, 10_000_000, 16 << 20, 16 << 20]);
+    }
 }

@@ -4,6 +4,7 @@ use super::connect::{ConnectError, Connected};
 use super::connection::Connection;
 use super::h2_connection::ConnectionConfig;
 use super::mesh_peer::{Inner, PeerConnection};
+use crate::framed_io::spare_for_line;
 use crate::workers::spawn_task;
 use atoll_process::text::chain;
 use http::uri::Scheme;
@@ -134,11 +135,12 @@ async fn open(inner: &Rc<Inner>, index: usize) -> Result<Connection, ConnectErro
     let address = inner.config.address;
     let within = inner.config.connect_timeout;
     let connecting = async {
+        let began = Instant::now();
         let Connected { stream, handle, guard, peer, speaks_mux } =
             inner.connector.connect(address, inner.config.spare_window > 0).await?;
         let config = ConnectionConfig {
             stream_window: inner.config.stream_window,
-            spare_window: inner.config.spare_window,
+            spare_window: spare_for_line(inner.config.spare_window, began.elapsed()),
             connection_window: inner.config.connection_window(),
             streams_max: inner.config.streams_max,
             keep_alive: Some(inner.config.keep_alive),

@@ -3,7 +3,7 @@
 use super::limits::ServerLimits;
 use super::serve::{ConnectionEnd, HttpVersion, serve_connection, serve_mux};
 use crate::exchange::{ConnectionInfo, Handler, TlsInfo};
-use crate::framed_io::widen_writes;
+use crate::framed_io::{spare_for_line, widen_writes};
 use crate::metrics::ProxyMetrics;
 use crate::read_ahead::ReadAhead;
 use crate::seldom::seldom;
@@ -17,7 +17,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -67,6 +67,8 @@ pub struct MeshConnection {
     info: Arc<ConnectionInfo>,
     peer: Arc<PeerIdentity>,
     clock: Clock,
+    /// How long its handshake took.
+    handshake: Duration,
 }
 
 impl MeshAcceptor {
@@ -89,6 +91,7 @@ impl MeshAcceptor {
     /// When the peer is refused, or does not finish the handshake in time.
     pub async fn accept(&self, stream: TcpStream, peer: SocketAddr) -> Result<MeshConnection, AcceptError> {
         let local = stream.local_addr().map_err(AcceptError::Tls)?;
+        let began = Instant::now();
         let stream = tokio::time::timeout(
             HANDSHAKE_TIMEOUT,
             self.tls.accept_with(ReadAhead::new(stream), |tls| widen_writes(tls)),
@@ -108,7 +111,8 @@ impl MeshAcceptor {
         let identity = Arc::new(identity);
         let info =
             Arc::new(ConnectionInfo { peer, local, tls: Some(tls), identity: Some(Arc::clone(&identity)) });
-        Ok(MeshConnection { stream, guard, info, peer: identity, clock: self.identity.clock().clone() })
+        let clock = self.identity.clock().clone();
+        Ok(MeshConnection { stream, guard, info, peer: identity, clock, handshake: began.elapsed() })
     }
 }
 
@@ -133,7 +137,11 @@ impl MeshConnection {
         let is_mux = self.info.tls.as_ref().is_some_and(|tls| tls.alpn.as_deref() == Some(atoll_mux::ALPN));
         let served = async {
             match is_mux {
-                true => serve_mux(self.stream, self.info, limits, handler, metrics, own).await,
+                true => {
+                    let spare_window = spare_for_line(limits.spare_window, self.handshake);
+                    let limits = ServerLimits { spare_window, ..limits.clone() };
+                    serve_mux(self.stream, self.info, &limits, handler, metrics, own).await
+                }
                 false => {
                     let version = HttpVersion::H2;
                     serve_connection(self.stream, version, self.info, limits, handler, metrics, own).await
