@@ -105,9 +105,7 @@ pub(crate) async fn serve(worker: Rc<Worker>, stream: TcpStream, peer: SocketAdd
         .map(|by| VerifiedClient::new(by, tls.peer_certificates().and_then(|chain| chain.first())));
     let alpn = tls.alpn_protocol().map(<[u8]>::to_vec);
     let version = if alpn.as_deref() == Some(b"h2") { HttpVersion::H2 } else { HttpVersion::H1 };
-    if version == HttpVersion::H2 {
-        widen_writes(tls);
-    }
+    widen_writes(tls);
     let tls = TlsInfo {
         server_name: Some(server_name),
         version: tls.protocol_version().and_then(|version| version.as_str()).map(str::to_owned),

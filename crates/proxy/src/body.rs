@@ -9,6 +9,7 @@ mod stream;
 
 use crate::client::H1Body;
 use crate::replay::ReplayBody;
+use crate::server::RequestBody;
 use atoll_model::{Hop, Reason};
 use bytes::Bytes;
 pub use count::ByteCount;
@@ -17,7 +18,6 @@ use framed::FramedBody;
 pub(crate) use framed::FramedStream;
 use http::HeaderMap;
 use http_body::{Body as HttpBody, Frame, SizeHint};
-use hyper::body::Incoming;
 use limited::{SizeLimited, TimeLimited};
 pub(crate) use received::{IdleTimeout, OppositeBody};
 use received::{Source, TimedBody};
@@ -123,31 +123,6 @@ impl BodyError {
             None => Self::new(side, "the connection was lost", Self::CANCEL),
         }
     }
-
-    fn from_hyper(side: Side, error: &hyper::Error) -> Self {
-        // From these codes, the hops downstream learn what failed.
-        let code = |reason: h2::Reason| if side == Side::Upstream { u32::from(reason) } else { Self::CANCEL };
-        if is_malformed(error) {
-            let malformed =
-                Self::new(side, "the body's framing can't be read", code(h2::Reason::PROTOCOL_ERROR));
-            return Self { fault: BodyFault::Malformed, ..malformed };
-        }
-        Self::new(side, "the connection was lost", code(h2::Reason::CONNECT_ERROR))
-    }
-}
-
-/// hyper reports chunks that it can't parse as invalid input or invalid data.
-fn is_malformed(error: &hyper::Error) -> bool {
-    use std::io::{Error, ErrorKind};
-    let mut cause = std::error::Error::source(error);
-    while let Some(current) = cause {
-        let io = current.downcast_ref::<Error>().map(Error::kind);
-        if matches!(io, Some(ErrorKind::InvalidInput | ErrorKind::InvalidData)) {
-            return true;
-        }
-        cause = current.source();
-    }
-    false
 }
 
 /// A message body. Not `Send`: it stays on its worker.
@@ -187,20 +162,17 @@ impl Body {
         Self::of(Inner::Boxed(Box::pin(source)))
     }
 
-    /// Creates a body that an HTTP/1.1 connection receives from `side`. `silence` bounds the waits for data.
-    pub(crate) fn incoming(body: Incoming, side: Side, silence: Option<IdleTimeout>) -> Self {
-        if body.is_end_stream() {
-            return Self::empty();
-        }
-        Self::received(Source::H1(body), side, silence)
+    /// Creates the body of a request over HTTP/1.1. `silence` bounds the waits for data.
+    pub(crate) fn of_client(body: RequestBody, silence: IdleTimeout) -> Self {
+        Self::received(Source::H1(body), Side::Client, Some(silence))
     }
 
-    /// Like [`Self::incoming`], for a response over HTTP/2.
+    /// Like [`Self::of_client`], for a response over HTTP/2.
     pub(crate) fn of_stream(stream: Stream, side: Side, silence: Option<IdleTimeout>) -> Self {
         Self::received(Source::H2(stream), side, silence)
     }
 
-    /// Like [`Self::incoming`], for a message with these `fields` in Atoll's own framing, or a request over HTTP/2. Most
+    /// Like [`Self::of_client`], for a message with these `fields` in Atoll's own framing, or a request over HTTP/2. Most
     /// bodies are short, and have arrived with their heads.
     pub(crate) fn of_framed(
         stream: FramedStream,
@@ -226,7 +198,7 @@ impl Body {
         Self::received(Source::Framed(body), Side::Upstream, silence)
     }
 
-    /// Like [`Self::incoming`], for an instance's response. Most bodies are short, and have arrived with their heads.
+    /// Like [`Self::of_client`], for an instance's response. Most bodies are short, and have arrived with their heads.
     pub(crate) fn of_instance(mut body: H1Body, silence: impl FnOnce() -> Option<IdleTimeout>) -> Self {
         match body.take_whole() {
             Some(content) => Self::full(content),
@@ -234,18 +206,13 @@ impl Body {
         }
     }
 
-    /// Like [`Self::incoming`], for frames that another task reads.
+    /// Like [`Self::of_client`], for frames that another task reads.
     pub(crate) fn queued(frames: FrameQueue, side: Side, silence: Option<IdleTimeout>) -> Self {
         Self::received(Source::H3(frames), side, silence)
     }
 
     fn received(source: Source, side: Side, silence: Option<IdleTimeout>) -> Self {
         Self::of(Inner::Incoming(Box::new(TimedBody::new(source, side, silence))))
-    }
-
-    /// Whether all that is left of it is in memory, and at most `bytes_max`.
-    pub(crate) fn is_at_hand(&self, bytes_max: usize) -> bool {
-        matches!(&self.inner, Inner::Full(Some(content)) if content.len() <= bytes_max)
     }
 
     /// Puts bytes before the body, whose length must not be known.

@@ -7,7 +7,7 @@ pub const HEAD_BYTES_MAX: usize = 64 * 1024;
 /// Room for what hops add inside the platform: the caller, the destination, and the path as the client wrote it.
 pub const ADDED_BYTES_MAX: usize = 16 * 1024;
 /// Overhead that counts for each field (RFC 9113, section 6.5.2).
-const FIELD_BYTES: usize = 32;
+pub(crate) const FIELD_BYTES: usize = 32;
 /// No head within the limit has more fields than this.
 pub(crate) const FIELDS_MAX: usize = HEAD_BYTES_MAX / FIELD_BYTES;
 

@@ -20,6 +20,7 @@ pub mod exchange;
 mod framed_io;
 pub mod headers;
 pub mod heads;
+mod http1;
 pub mod in_place;
 pub mod instances;
 mod interim;

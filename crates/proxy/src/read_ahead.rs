@@ -34,6 +34,10 @@ impl<I> ReadAhead<I> {
         Self { io, buffer: Vec::new(), taken: 0, is_busy: false }
     }
 
+    pub(crate) const fn get_mut(&mut self) -> &mut I {
+        &mut self.io
+    }
+
     fn give_back(&mut self) {
         let mut buffer = std::mem::take(&mut self.buffer);
         buffer.clear();
@@ -71,7 +75,7 @@ impl<I: AsyncRead + Unpin> AsyncRead for ReadAhead<I> {
         context: &mut Context<'_>,
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if !self.is_busy {
+        if !self.is_busy && self.buffer.is_empty() {
             ready!(Pin::new(&mut self.io).poll_read(context, out))?;
             self.is_busy = out.remaining() == 0;
             return Poll::Ready(Ok(()));

@@ -3,21 +3,19 @@
 mod answering;
 mod check;
 mod date;
-mod framing;
 mod held;
 mod http1;
 mod http2;
 mod http3;
-mod interject;
 mod limits;
 mod mesh;
 mod mux;
 mod patience;
 mod request_tasks;
 mod serve;
-mod unread;
 
 pub use check::{RejectedRequest, URI_BYTES_MAX, check_head};
+pub(crate) use http1::RequestBody;
 pub use http3::{serve_http3, transport_config};
 pub(crate) use limits::{LONG_LINE_BYTES, MESH_STREAMS_MAX};
 pub use limits::{STREAM_SILENCE_MAX, SendTimeoutOverride, ServerLimits};

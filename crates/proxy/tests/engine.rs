@@ -3,6 +3,8 @@
 
 #[path = "engine/flow.rs"]
 mod flow;
+#[path = "engine/http1.rs"]
+mod http1;
 #[path = "engine/instances.rs"]
 mod instances;
 #[path = "engine/interim.rs"]

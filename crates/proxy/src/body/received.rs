@@ -5,9 +5,9 @@ use super::framed::FramedBody;
 use super::stream::Stream;
 use super::{BodyError, BodyFault, ByteCount, Side};
 use crate::client::H1Body;
+use crate::server::RequestBody;
 use bytes::Bytes;
-use http_body::{Body as _, Frame, SizeHint};
-use hyper::body::Incoming;
+use http_body::{Frame, SizeHint};
 use std::cell::OnceCell;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -71,7 +71,7 @@ pub(super) struct TimedBody {
 }
 
 pub(super) enum Source {
-    H1(Incoming),
+    H1(RequestBody),
     H2(Stream),
     H3(FrameQueue),
     Framed(FramedBody),
@@ -85,13 +85,11 @@ impl Source {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match self {
-            Self::H1(body) => {
-                Pin::new(body).poll_frame(context).map_err(|error| BodyError::from_hyper(side, &error))
-            }
+            Self::H1(body) => body.poll_frame(context),
             Self::H2(stream) => stream.poll_frame(side, context),
             Self::H3(frames) => frames.poll_frame(context),
             Self::Framed(body) => body.poll_frame(side, context),
-            Self::Instance(body) => body.poll_frame(side, context),
+            Self::Instance(body) => body.poll_frame(context),
         }
     }
 

@@ -76,16 +76,14 @@ impl Activity {
         self.idle_since.get()
     }
 
-    /// Resolves once there has been no request for this time, and `is_done` says that the last one is done with.
-    pub(super) async fn idle_for(&self, time: Duration, is_done: impl Fn() -> bool) {
+    /// Resolves once there has been no request for this time.
+    pub(super) async fn idle_for(&self, time: Duration) {
         loop {
-            let idle =
-                if self.in_flight.get() == 0 { self.idle_since.get().elapsed() } else { Duration::ZERO };
-            if idle >= time && is_done() {
+            let idle = if self.is_idle() { self.idle_since.get().elapsed() } else { Duration::ZERO };
+            if idle >= time {
                 return;
             }
-            let left = time.saturating_sub(idle);
-            tokio::time::sleep(if left.is_zero() { time } else { left }).await;
+            tokio::time::sleep(time - idle).await;
         }
     }
 

@@ -34,8 +34,6 @@ pub struct ServerLimits {
     pub h2_idle_timeout: Option<Duration>,
     /// How long an HTTP/1.1 connection may wait for its next request.
     pub h1_idle_timeout: Duration,
-    /// After this time without a request, an HTTP/1.1 connection gives up its buffers, which take 16 KiB.
-    pub h1_rest_after: Duration,
     /// Most HTTP/2 streams at once.
     pub streams_max: u32,
     /// Most unread bytes of one request.
@@ -91,7 +89,6 @@ impl ServerLimits {
             send_timeout: Duration::from_secs(60),
             h2_idle_timeout: Some(Duration::from_secs(180)),
             h1_idle_timeout: Duration::from_secs(75),
-            h1_rest_after: Duration::from_secs(2),
             h2_is_trusted: false,
             h2_ping_interval: Duration::from_secs(20),
             shedding: Shedding::default(),

@@ -22,6 +22,11 @@ impl<I> Patient<I> {
         Self { io, patience, timer: None, waits: false }
     }
 
+    /// Sets the limit of the waits that begin from now on.
+    pub(crate) const fn set_patience(&mut self, patience: Duration) {
+        self.patience = patience;
+    }
+
     /// Turns a wait for the peer that is too long into an error.
     fn bounded<T>(&mut self, context: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if polled.is_ready() {

@@ -20,8 +20,6 @@ pub(crate) fn serve<H: Handler>(
     handler: Rc<H>,
 ) -> (DuplexStream, atoll_process::DrainTrigger, JoinHandle<ConnectionEnd>) {
     let (near, far) = tokio::io::duplex(64 * 1024);
-    // Connections rest at every opportunity.
-    let limits = ServerLimits { h1_rest_after: Duration::from_millis(1), ..limits };
     let (trigger, drain) = channel();
     let address = "127.0.0.1:1".parse().unwrap();
     let info = Arc::new(ConnectionInfo { peer: address, local: address, tls: None, identity: None });
@@ -103,7 +101,7 @@ fn a_second_request_on_a_connection_is_checked_too() {
 }
 
 #[test]
-fn a_connection_that_rested_serves_on() {
+fn a_connection_that_was_idle_serves_on() {
     run(async {
         let handler = handler(|exchange| async move {
             let path = exchange.request.uri().path().to_owned();
@@ -120,10 +118,10 @@ fn a_connection_that_rested_serves_on() {
         ];
         let mut output = String::new();
         for (request, last) in requests.iter().zip(["/1=abc", "/2=abcd", "/4="]) {
-            // Every part finds a connection that has been idle for longer than it takes until it rests.
+            // Every part finds a connection that is idle, and has no buffers.
             for part in request.as_bytes().chunks(request.len() / 3 + 1) {
                 let idle = Instant::now();
-                until("the connection rests", || idle.elapsed() > Duration::from_millis(5)).await;
+                until("the connection is idle", || idle.elapsed() > Duration::from_millis(5)).await;
                 client.write_all(part).await.unwrap();
             }
             while !output.ends_with(last) {

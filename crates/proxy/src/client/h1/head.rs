@@ -1,23 +1,14 @@
 //! The heads of HTTP/1.1 messages: writes requests, and reads responses as programs write them.
 
 use crate::heads::FIELDS_MAX;
+use crate::http1::{Length, Sink as _, content_length, has_token, read_fields};
 use bytes::Bytes;
-use http::header::{CONNECTION, CONTENT_LENGTH, HOST, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING};
+use http::header::{CONNECTION, CONTENT_LENGTH, HOST, HeaderMap, TRANSFER_ENCODING};
 use http::{Method, Response, StatusCode, Version, request};
 use httparse::{EMPTY_HEADER, Header, ParserConfig, Status};
 
 /// Most responses have fewer fields. Room for them costs nothing.
 const FIELDS_USUAL: usize = 64;
-
-/// How long a message's content is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Length {
-    Known(u64),
-    /// Each piece states its own length.
-    Chunked,
-    /// It ends with the connection.
-    UntilClose,
-}
 
 /// Writes a request's head. `exact` is the length of its body, if that is known; `None` without a body, too.
 pub(super) fn write_request(
@@ -33,11 +24,11 @@ pub(super) fn write_request(
     let stated = head.headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
     // First, as RFC 9112 advises: some programs look no further.
     if let Some(host) = head.headers.get(HOST) {
-        write_field(out, &HOST, host);
+        out.push_field(&HOST, host.as_bytes());
     }
     for (name, value) in &head.headers {
         if *name != HOST && *name != TRANSFER_ENCODING {
-            write_field(out, name, value);
+            out.push_field(name, value.as_bytes());
         }
     }
     let length = match stated.or(exact) {
@@ -47,19 +38,13 @@ pub(super) fn write_request(
     };
     match length {
         Length::Known(length) if has_body && stated.is_none() => {
-            write_field(out, &CONTENT_LENGTH, &HeaderValue::from(length));
+            out.push_field(&CONTENT_LENGTH, itoa::Buffer::new().format(length).as_bytes());
         }
-        Length::Chunked => write_field(out, &TRANSFER_ENCODING, &HeaderValue::from_static("chunked")),
+        Length::Chunked => out.push_field(&TRANSFER_ENCODING, b"chunked"),
         Length::Known(_) | Length::UntilClose => {}
     }
     out.extend_from_slice(b"\r\n");
     length
-}
-
-pub(super) fn write_field(out: &mut Vec<u8>, name: &HeaderName, value: &HeaderValue) {
-    for part in [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"] {
-        out.extend_from_slice(part);
-    }
 }
 
 /// A response's head, and what it says about the rest.
@@ -113,24 +98,6 @@ fn parse<'r>(
     Ok(Some((bytes, parsed.version == Some(0), head)))
 }
 
-/// Adds parsed fields. Their values share the memory of `read`.
-pub(super) fn read_fields(read: &Bytes, parsed: &[Header<'_>], fields: &mut HeaderMap) {
-    for Header { name, value } in parsed {
-        let value = match value.iter().any(|byte| matches!(byte, b'\r' | b'\n')) {
-            false => read.slice_ref(value),
-            // A value over several lines (RFC 9112, section 5.2).
-            true => {
-                value.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }).collect()
-            }
-        };
-        if let (Ok(name), Ok(value)) =
-            (HeaderName::from_bytes(name.as_bytes()), HeaderValue::from_maybe_shared(value))
-        {
-            fields.append(name, value);
-        }
-    }
-}
-
 /// The length of a response's content (RFC 9112, section 6.3).
 fn length_of(head: &Response<()>, method: &Method, is_http_10: bool) -> Result<Length, Invalid> {
     let (status, fields) = (head.status(), head.headers());
@@ -152,10 +119,8 @@ fn length_of(head: &Response<()>, method: &Method, is_http_10: bool) -> Result<L
     let lengths =
         fields.get_all(CONTENT_LENGTH).iter().flat_map(|value| value.as_bytes().split(|b| *b == b','));
     for length in lengths.map(<[u8]>::trim_ascii) {
-        let is_number = !length.is_empty() && length.iter().all(u8::is_ascii_digit);
         let length =
-            std::str::from_utf8(length).ok().filter(|_| is_number).and_then(|text| text.parse().ok());
-        let length: u64 = length.ok_or(Invalid("the response's Content-Length is not a number"))?;
+            content_length(length).ok_or(Invalid("the response's Content-Length is not a number"))?;
         if stated.replace(length).is_some_and(|other| other != length) {
             return Err(Invalid("the response has two lengths"));
         }
@@ -164,12 +129,8 @@ fn length_of(head: &Response<()>, method: &Method, is_http_10: bool) -> Result<L
 }
 
 fn keeps_alive(fields: &HeaderMap, is_http_10: bool) -> bool {
-    let says = |wanted: &[u8]| {
-        let values =
-            fields.get_all(CONNECTION).iter().flat_map(|value| value.as_bytes().split(|b| *b == b','));
-        values.map(<[u8]>::trim_ascii).any(|token| token.eq_ignore_ascii_case(wanted))
-    };
-    if is_http_10 { says(b"keep-alive") } else { !says(b"close") }
+    let says = |token| fields.get_all(CONNECTION).iter().any(|value| has_token(value.as_bytes(), token));
+    if is_http_10 { says("keep-alive") } else { !says("close") }
 }
 
 #[cfg(test)]
