@@ -5,10 +5,11 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 
+/// The names of these fields are those of the labels, which queries depend on.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct CallLabels {
     from: &'static str,
-    hop_fields: &'static str,
+    served_by: &'static str,
 }
 
 /// Counts calls between services. Clones share the counters.
@@ -23,8 +24,8 @@ impl CallMetrics {
         ))
     }
 
-    pub(crate) fn count(&self, from_gateway: bool, hop_fields: &'static str) {
+    pub(crate) fn count(&self, from_gateway: bool, served_by: &'static str) {
         let from = if from_gateway { "gateway" } else { "sidecar" };
-        self.0.get_or_create(&CallLabels { from, hop_fields }).inc();
+        self.0.get_or_create(&CallLabels { from, served_by }).inc();
     }
 }

@@ -180,12 +180,12 @@ impl Connection {
         tries: &Tries,
     ) -> Result<UpstreamResponse, LocalReply> {
         let answered = forward_call(&self.worker, cluster, outgoing, from_gateway, tries).await;
-        let hop_fields = match &answered {
+        let served_by = match &answered {
             Ok(UpstreamResponse::OwnRegion(_)) => "own_region",
             Ok(UpstreamResponse::OtherRegion(_)) => "other_region",
             Err(_) => "nobody",
         };
-        self.worker.shared.calls.count(from_gateway, hop_fields);
+        self.worker.shared.calls.count(from_gateway, served_by);
         answered
     }
 

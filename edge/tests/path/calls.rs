@@ -149,7 +149,7 @@ async fn a_call_stays_in_its_region_while_that_can_serve_and_never_loops() {
     assert_eq!(explained["answer"], "not-public", "{explained}");
     assert_eq!(explained["calls"]["answer"], "forwarded", "{explained}");
     assert_eq!(explained["calls"]["other_regions"]["chosen"], "was", "{explained}");
-    let counted = "atoll_gateway_calls_total{from=\"sidecar\",hop_fields=\"other_region\"}";
+    let counted = "atoll_gateway_calls_total{from=\"sidecar\",served_by=\"other_region\"}";
     assert!(near.metrics.encode().contains(counted), "{}", near.metrics.encode());
 
     // What a gateway has brought goes on to no third one, however healthy that is.
