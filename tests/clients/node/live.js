@@ -26,9 +26,11 @@ const echo = () => new Promise((done, fail) => {
 });
 const transports = () => new Promise((done) => {
   const socket = io();
-  socket.on("connect", () => {
+  const connected = new Promise((then) => socket.on("connect", then));
+  // The upgrade may be over before the connection is confirmed.
+  socket.io.on("open", () => {
     const first = socket.io.engine.transport.name;
-    socket.io.engine.on("upgrade", (next) => done(first + ", " + next.name));
+    socket.io.engine.on("upgrade", (next) => connected.then(() => done(first + ", " + next.name)));
   });
 });
 (async () => {

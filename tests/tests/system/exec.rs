@@ -38,8 +38,8 @@ until(b"size=30 100 term=xterm service=web")
 resize(40, 120)
 type(b"until [ \"$(stty size)\" = '40 120' ]; do sleep 0.1; done; echo re''sized\n")
 until(b"resized")
-# The process that is to be interrupted says so itself: Ctrl-C would be lost while the shell is still starting it.
-type(b"sh -c 'echo sle\"\"eps; exec sleep 1000'\n")
+# The process that is to be interrupted says so itself, and has no handler: a shell that is starting it would lose Ctrl-C.
+type(b"python3 -c 'import signal as s; s.signal(s.SIGINT, s.SIG_DFL); print(\"sle\" \"eps\", flush=True); s.pause()'\n")
 until(b"sleeps")
 type(b"\x03")
 type(b"echo interr''upted\n")
