@@ -1,22 +1,35 @@
 //! Decides which tests use the machine at a time. Whole platforms choose regions by measured times, and tests send loads,
-//! so what runs beside a test changes its result. A test says by its module how much it bears: modules in `alone` run by
-//! themselves, modules in `quiet` in pairs, and all others [`SIDE_BY_SIDE`] at a time.
+//! so what runs beside a test changes its result. A test says by its module how much it bears: see [`Kind`].
+//!
+//! Platforms wait more than they compute. So more of them run while the machine has time to spare, and a slow machine gets
+//! no more than the least.
 
+use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::ThreadId;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-/// Most platforms side by side. They wait more than they compute, so there are more of them than cores.
-/// `RUST_TEST_THREADS` in `.cargo/config.toml` allows some more.
-const SIDE_BY_SIDE: usize = 4;
-const QUIET: usize = 2;
-const ALONE: usize = 1;
+/// How long the machine is watched before it takes a test beyond the least. A platform is busiest while it starts.
+const WATCH_FOR: Duration = Duration::from_millis(1500);
+
+/// How many tests of a kind run at a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Kind {
+    least: usize,
+    /// `RUST_TEST_THREADS` in `.cargo/config.toml` limits this, too.
+    most: usize,
+    /// How much of the processors' time must be idle for one more than the least, in percent.
+    idle_min: u64,
+}
+
+const ORDINARY: Kind = Kind { least: 4, most: 8, idle_min: 25 };
+const QUIET: Kind = Kind { least: 2, most: 4, idle_min: 50 };
+const ALONE: Kind = Kind { least: 1, most: 1, idle_min: 100 };
 
 /// A test that uses the machine.
 struct Holder {
     test: ThreadId,
-    /// Most tests that may run at a time while this one does.
-    most: usize,
+    kind: Kind,
     /// Number of turns that the test holds.
     turns: usize,
     since: Instant,
@@ -24,20 +37,18 @@ struct Holder {
 
 struct Machine {
     holders: Vec<Holder>,
-    /// How much each waiting test bears.
-    waiting: Vec<usize>,
+    /// The tests that wait, in the order in which they start.
+    waiting: VecDeque<ThreadId>,
 }
 
-static MACHINE: Mutex<Machine> = Mutex::new(Machine { holders: Vec::new(), waiting: Vec::new() });
+static MACHINE: Mutex<Machine> = Mutex::new(Machine { holders: Vec::new(), waiting: VecDeque::new() });
 static FREE: Condvar = Condvar::new();
 
 impl Machine {
-    /// Whether a test that bears `most` tests at a time may start. It starts only beside its like, and not before tests
-    /// that need more quiet: these would otherwise wait until no other is left.
-    fn is_free(&self, most: usize) -> bool {
-        self.holders.len() < most
-            && self.holders.iter().all(|holder| holder.most == most)
-            && self.waiting.iter().all(|waiting| *waiting >= most)
+    /// Whether a test may start, if the machine was so `idle` lately. It starts only beside its like.
+    fn is_free(&self, kind: Kind, idle: u64) -> bool {
+        let most = if idle >= kind.idle_min { kind.most } else { kind.least };
+        self.holders.len() < most && self.holders.iter().all(|holder| holder.kind == kind)
     }
 }
 
@@ -52,28 +63,33 @@ impl Turn {
         let me = std::thread::current();
         // The thread of a test has the test's name.
         let is_in = |module| me.name().is_some_and(|name| name.split("::").any(|part| part == module));
-        let most = match () {
+        let kind = match () {
             () if is_in("alone") => ALONE,
             () if is_in("quiet") => QUIET,
-            () => SIDE_BY_SIDE,
+            () => ORDINARY,
         };
-        Self::take(me.id(), most)
+        Self::take(me.id(), kind)
     }
 
-    fn take(test: ThreadId, most: usize) -> Self {
+    fn take(test: ThreadId, kind: Kind) -> Self {
         let mut machine = lock();
         if let Some(holder) = machine.holders.iter_mut().find(|holder| holder.test == test) {
             holder.turns += 1;
             return Self(test);
         }
-        machine.waiting.push(most);
-        machine = FREE
-            .wait_while(machine, |machine| !machine.is_free(most))
-            .unwrap_or_else(PoisonError::into_inner);
-        let at = machine.waiting.iter().position(|waiting| *waiting == most);
-        machine.waiting.swap_remove(at.unwrap_or_default());
-        machine.holders.push(Holder { test, most, turns: 1, since: Instant::now() });
-        // The next test of the same kind may have waited for this one to start.
+        machine.waiting.push_back(test);
+        let is_behind = |machine: &mut Machine| machine.waiting.front() != Some(&test);
+        machine = FREE.wait_while(machine, is_behind).unwrap_or_else(PoisonError::into_inner);
+        let mut idle = 0;
+        while !machine.is_free(kind, idle) {
+            let before = Ticks::now();
+            let is_full = |machine: &mut Machine| !machine.is_free(kind, 0);
+            (machine, _) =
+                FREE.wait_timeout_while(machine, WATCH_FOR, is_full).unwrap_or_else(PoisonError::into_inner);
+            idle = Ticks::now().idle_percent_since(before);
+        }
+        machine.waiting.pop_front();
+        machine.holders.push(Holder { test, kind, turns: 1, since: Instant::now() });
         FREE.notify_all();
         Self(test)
     }
@@ -96,4 +112,50 @@ impl Drop for Turn {
 
 fn lock() -> MutexGuard<'static, Machine> {
     MACHINE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The processors' time since the machine started.
+#[derive(Debug, Clone, Copy, Default)]
+struct Ticks {
+    idle: u64,
+    all: u64,
+}
+
+impl Ticks {
+    /// Nothing if a cgroup limits this process: the machine's idle time is then not ours to use.
+    fn now() -> Self {
+        let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
+        let processors = stat.lines().skip(1).filter(|line| line.starts_with("cpu")).count();
+        let is_ours = std::thread::available_parallelism().is_ok_and(|ours| ours.get() == processors);
+        // User, nice, system, idle, iowait, irq, softirq, steal: proc_stat(5).
+        let ticks: Vec<u64> = stat.split_ascii_whitespace().skip(1).take(8).flat_map(str::parse).collect();
+        match ticks.get(3) {
+            Some(&idle) if is_ours => Self { idle, all: ticks.iter().sum() },
+            _ => Self::default(),
+        }
+    }
+
+    fn idle_percent_since(self, before: Self) -> u64 {
+        (self.idle.saturating_sub(before.idle) * 100)
+            .checked_div(self.all.saturating_sub(before.all))
+            .unwrap_or(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_machine_gets_the_least_and_no_machine_gets_two_kinds() {
+        let with = |kind, count| {
+            let holder =
+                |_| Holder { test: std::thread::current().id(), kind, turns: 1, since: Instant::now() };
+            Machine { holders: (0..count).map(holder).collect(), waiting: VecDeque::new() }
+        };
+        let room = |kind, idle| (0..20).take_while(|count| with(kind, *count).is_free(kind, idle)).count();
+        assert_eq!([ORDINARY, QUIET, ALONE].map(|kind| room(kind, 10)), [4, 2, 1]);
+        assert_eq!([ORDINARY, QUIET, ALONE].map(|kind| room(kind, 100)), [8, 4, 1]);
+        assert!(!with(QUIET, 1).is_free(ORDINARY, 100) && !with(ORDINARY, 1).is_free(QUIET, 100));
+    }
 }

@@ -1,12 +1,11 @@
 //! Whole-system tests: each module starts `atoll dev` on free ports and uses real clients. They are one program,
 //! because linking one for each file took minutes. `cargo test -p atoll-tests --test system NAME::` runs one module.
-//! Modules in `alone` and `quiet` run beside fewer others: see `crates/testkit/src/turn.rs`.
+//! Modules in `with_room` run beside fewer others: see `crates/testkit/src/turn.rs`.
 #![recursion_limit = "256"]
 #![allow(clippy::unwrap_used, clippy::print_stdout, clippy::print_stderr, reason = "tests")]
 
 mod abuse;
 mod acme;
-mod alone;
 mod anycast;
 mod api_contract;
 mod awkward_programs;
@@ -48,7 +47,6 @@ mod ports;
 mod previews;
 mod protection;
 mod pushes;
-mod quiet;
 mod releases;
 mod releasing;
 mod resumption;
@@ -64,3 +62,4 @@ mod tenants;
 mod terminal;
 mod volumes;
 mod websockets;
+mod with_room;

@@ -12,8 +12,7 @@ const PER_SECOND: u32 = 50;
 
 #[test]
 fn new_revisions_prove_themselves() {
-    let platform = Platform::start(Options::regions(&["fra"]));
-    deploy(&platform, 1, "", "");
+    let platform = running_version(1);
     let load = Load::start(platform.load_targets("shop", "/"), PER_SECOND);
     load.wait_for_more(u64::from(PER_SECOND));
     one_that_fails_is_undone(&platform, &load);
@@ -23,13 +22,31 @@ fn new_revisions_prove_themselves() {
     let load = Load::start(platform.load_targets("shop", "/"), PER_SECOND);
     a_good_one_takes_over_while_control_restarts(&platform);
     everybody_changes_over_at_once_and_back(&platform);
+    load.stop().expect_no_failure("releases of good revisions");
+}
+
+#[test]
+fn people_decide_about_releases() {
+    let platform = running_version(3);
+    let load = Load::start(platform.load_targets("shop", "/"), PER_SECOND);
     people_take_part(&platform);
     people_change_their_mind(&platform);
-    load.stop().expect_no_failure("releases of good revisions");
+    load.stop().expect_no_failure("releases that people decide about");
     only_one_may_run(&platform);
+}
+
+#[test]
+fn earlier_revisions_stay_while_they_are_needed() {
+    let platform = running_version(6);
     revisions_are_kept_for_routes(&platform);
     open_pages_keep_their_revision(&platform);
     other_services_are_deployed_beside_it(&platform);
+}
+
+fn running_version(version: u32) -> Platform {
+    let platform = Platform::start(Options::regions(&["fra"]));
+    deploy(&platform, version, "", "");
+    platform
 }
 
 fn manifest(version: u32, env: &str, more: &str) -> String {

@@ -100,7 +100,7 @@ impl Lab {
     }
 
     /// The region that serves a client in `region`; nothing where it got no good answer.
-    fn hop_fields(&self, region: &str) -> Option<String> {
+    fn served_by(&self, region: &str) -> Option<String> {
         let answer: serde_json::Value =
             serde_json::from_slice(&self.run(&["curl", region, "/json"]).stdout).ok()?;
         Some(answer["region"].as_str()?.to_owned())
@@ -123,20 +123,20 @@ fn the_lab_comes_up_loses_a_region_and_goes_down() {
     let up = lab.run(&["up", "--atoll", atoll_binary().to_str().unwrap(), "--regions", "fra,was"]);
     assert!(up.status.success(), "{}", String::from_utf8_lossy(&up.stderr));
     for region in ["fra", "was"] {
-        assert_eq!(lab.hop_fields(region).as_deref(), Some(region));
+        assert_eq!(lab.served_by(region).as_deref(), Some(region));
     }
     let second = Lab { folder: tempfile::tempdir().unwrap(), _turn: Turn::wait() };
     let refused = second.run(&["up", "--atoll", atoll_binary().to_str().unwrap()]);
     let said = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(!refused.status.success() && said.contains(&lab.folder.path().display().to_string()), "{said}");
-    assert_eq!(lab.hop_fields("fra").as_deref(), Some("fra"), "the first one goes on");
+    assert_eq!(lab.served_by("fra").as_deref(), Some("fra"), "the first one goes on");
     assert!(lab.run(&["kill", "was-gw"]).status.success());
     wait_until("was is served from fra", Duration::from_secs(10), || {
-        lab.hop_fields("was").as_deref() == Some("fra")
+        lab.served_by("was").as_deref() == Some("fra")
     });
     assert!(lab.run(&["start", "was-gw"]).status.success());
     wait_until("was serves itself again", Duration::from_secs(20), || {
-        lab.hop_fields("was").as_deref() == Some("was")
+        lab.served_by("was").as_deref() == Some("was")
     });
     if Command::new("bird").arg("--version").output().is_ok() {
         let moved = String::from_utf8(lab.run(&["move", "was"]).stdout).unwrap();
@@ -145,7 +145,7 @@ fn the_lab_comes_up_loses_a_region_and_goes_down() {
         assert_eq!(sites, ["was1", "fra1", "was1"], "{moved}");
     }
     assert!(lab.run(&["cut", "fra"]).status.success());
-    assert_eq!(lab.hop_fields("was").as_deref(), Some("was"), "control's region is gone, without a word");
+    assert_eq!(lab.served_by("was").as_deref(), Some("was"), "control's region is gone, without a word");
     assert!(lab.run(&["mend", "fra"]).status.success());
     assert!(lab.run(&["down"]).status.success());
     let left = Command::new("ip").args(["netns", "list"]).output().unwrap().stdout;

@@ -1,4 +1,4 @@
-//! What runs in pairs: regions are chosen by distance here, nodes fail under load, and clocks differ.
+//! What runs beside few others: regions are chosen by distance here, nodes fail under load, and clocks differ.
 
 mod ca;
 mod cache_memory;
