@@ -211,7 +211,7 @@ mod tests {
         }
         // As clients of S3 sign them.
         let signed = format!("400;chunk-signature={}\r\n{}\r\n", "0".repeat(64), "a".repeat(1024));
-        assert_eq!(decode((signed.repeat(1000) + "0\r\n\r\n").as_bytes(), 4096).unwrap().0.len(), 1024_000);
+        assert_eq!(decode((signed.repeat(1000) + "0\r\n\r\n").as_bytes(), 4096).unwrap().0.len(), 1_024_000);
     }
 
     #[test]

@@ -39,7 +39,7 @@ pub(super) fn write_head(
     }
     let told = match exact {
         // The length is that of a GET. A body that is empty does not tell it.
-        _ if wants.is_head => stated.or(exact.filter(|exact| *exact > 0 && may_have_length)),
+        _ if wants.is_head => stated.or_else(|| exact.filter(|exact| *exact > 0 && may_have_length)),
         _ if !may_have_length => None,
         Some(0) => Some(0),
         _ => stated.or(exact),
