@@ -118,8 +118,12 @@ struct Known {
 
 impl Known {
     fn refresh(&mut self, store: &Store) {
-        let (revision, changed) = store.changed_since(self.revision.unwrap_or(u64::MAX));
-        let apps = match &changed {
+        self.revision = Some(store.catch_up(self.revision, |changed| self.read_changed(store, changed)));
+    }
+
+    /// Reads the keys that have changed; everything for `None`.
+    fn read_changed(&mut self, store: &Store, changed: Option<&BTreeSet<String>>) {
+        let apps = match changed {
             Some(keys) => keys.iter().filter_map(|key| key.strip_prefix("app/")).map(str::to_owned).collect(),
             None => store.tails::<App>(""),
         };
@@ -138,7 +142,6 @@ impl Known {
         for cluster in clusters {
             self.read(store, cluster);
         }
-        self.revision = Some(revision);
     }
 
     fn read(&mut self, store: &Store, cluster: ClusterName) {

@@ -124,12 +124,21 @@ pub(crate) struct Store {
 #[derive(Debug)]
 struct Shared {
     image: RwLock<Image>,
+    /// Held to change the image, and by a reader for which it must not change between two reads.
+    still: Mutex<()>,
     epoch: u64,
     revision: watch::Sender<u64>,
     /// Whether desired records were committed but did not reach the feed.
     gap: AtomicBool,
     /// Set when the writer must end although others still hold the store.
     closing: AtomicBool,
+}
+
+impl Shared {
+    fn change_image(&self, change: impl FnOnce(&mut Image)) {
+        let _still = self.still.lock().unwrap_or_else(PoisonError::into_inner);
+        change(&mut self.image.write().unwrap_or_else(PoisonError::into_inner));
+    }
 }
 
 #[derive(Debug)]
@@ -202,6 +211,7 @@ impl Store {
         let (published, batches) = mpsc::channel(PUBLISH_QUEUE_MAX);
         let shared = Arc::new(Shared {
             image: RwLock::new(image),
+            still: Mutex::new(()),
             epoch: counters.epoch,
             revision: watch::Sender::new(counters.revision),
             gap: AtomicBool::new(false),
@@ -316,6 +326,23 @@ impl Store {
     pub(crate) fn changed_since(&self, revision: u64) -> (u64, Option<BTreeSet<String>>) {
         let image = self.image();
         (image.revision(), image.changed_since(revision))
+    }
+
+    /// Brings a reader's copy from one revision to the newest, and returns that. `read` reads the keys that it is
+    /// given, or everything for `None`.
+    ///
+    /// Each read sees the newest commit, so a copy could have one object of a change without the others: a deploy
+    /// without its services looks done. `read` is therefore called again for what was committed meanwhile. Only during
+    /// this second call, which is rare and short, do further commits wait.
+    pub(crate) fn catch_up(&self, from: Option<u64>, mut read: impl FnMut(Option<&BTreeSet<String>>)) -> u64 {
+        let (first, changed) = self.changed_since(from.unwrap_or(u64::MAX));
+        read(changed.as_ref());
+        let _still = self.shared.still.lock().unwrap_or_else(PoisonError::into_inner);
+        let (newest, changed) = self.changed_since(first);
+        if newest != first {
+            read(changed.as_ref());
+        }
+        newest
     }
 
     #[must_use]

@@ -52,11 +52,10 @@ pub(super) struct Desired {
 impl Desired {
     /// Reads what changed in the store.
     pub(super) fn refresh(&mut self, store: &Store) {
-        let (revision, changed) = store.changed_since(self.revision.unwrap_or(u64::MAX));
-        match changed {
-            Some(keys) => self.read_changed(store, &keys),
+        let revision = store.catch_up(self.revision, |changed| match changed {
+            Some(keys) => self.read_changed(store, keys),
             None => self.read_all(store),
-        }
+        });
         self.revision = Some(revision);
     }
 

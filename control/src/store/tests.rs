@@ -284,3 +284,29 @@ async fn pages_cover_a_list_and_changes_since_a_revision_are_told() {
     assert_eq!(store.changed_since(now), (now, Some(BTreeSet::new())));
     assert_eq!(store.changed_since(now + 1).1, None, "what was never reached");
 }
+
+#[test]
+fn a_reader_that_catches_up_has_all_of_a_change_that_came_between_its_reads() {
+    let folder = tempfile::tempdir().unwrap();
+    let (store, _feed) = Store::open(folder.path(), 5_000).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let change_both = |epoch| {
+        let change = store.change(move |change| {
+            ["a", "b"].into_iter().try_for_each(|name| change.put(&Node { epoch, ..node(name) }))
+        });
+        runtime.block_on(change).unwrap().1
+    };
+    change_both(1);
+    let epoch_of = |name: &str| store.get::<Node>(&format!("default/{name}")).unwrap().epoch;
+    let mut revision = None;
+    // The first time it reads everything, the second time what has changed.
+    for epoch in [2, 3] {
+        let (mut copy, mut committed) = ([0, 0], None);
+        revision = Some(store.catch_up(revision, |_| {
+            copy[0] = epoch_of("a");
+            committed.get_or_insert_with(|| change_both(epoch));
+            copy[1] = epoch_of("b");
+        }));
+        assert_eq!((copy, revision), ([epoch, epoch], committed));
+    }
+}

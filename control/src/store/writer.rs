@@ -122,7 +122,7 @@ fn recover(disk: &mut dyn Engine, shared: &Shared, feed: &Feeder) -> Result<(), 
     }
     let (image, revision) = disk.reopen()?;
     tracing::info!(revision, "the control store is open again");
-    *shared.image.write().unwrap_or_else(PoisonError::into_inner) = image;
+    shared.change_image(|old| *old = image);
     shared.revision.send_replace(revision);
     shared.gap.store(true, Ordering::Release);
     publish(shared, feed, Vec::new());
@@ -130,7 +130,7 @@ fn recover(disk: &mut dyn Engine, shared: &Shared, feed: &Feeder) -> Result<(), 
 }
 
 fn apply(shared: &Shared, writes: Writes, revision: u64) {
-    shared.image.write().unwrap_or_else(PoisonError::into_inner).apply(writes, revision);
+    shared.change_image(|image| image.apply(writes, revision));
     shared.revision.send_replace(revision);
 }
 
