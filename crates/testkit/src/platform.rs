@@ -27,13 +27,15 @@ pub struct Options {
     pub arguments: Vec<String>,
     /// Program to use in place of the one that was built for the tests.
     pub program: Option<PathBuf>,
+    /// Whether that program is of an earlier version, and so gets only the flags of the first release.
+    pub is_earlier: bool,
 }
 
 impl Options {
     /// Uses these regions.
     #[must_use]
     pub fn regions(regions: &[&'static str]) -> Self {
-        Self { regions: regions.to_vec(), arguments: Vec::new(), program: None }
+        Self { regions: regions.to_vec(), arguments: Vec::new(), program: None, is_earlier: false }
     }
 
     /// Adds arguments.
@@ -48,6 +50,12 @@ impl Options {
     pub fn program(mut self, program: &Path) -> Self {
         self.program = Some(program.to_owned());
         self
+    }
+
+    /// Uses this program of an earlier version.
+    #[must_use]
+    pub fn earlier_program(self, program: &Path) -> Self {
+        Self { is_earlier: true, ..self.program(program) }
     }
 }
 
@@ -133,7 +141,8 @@ impl Platform {
             .arg(self.data())
             .args(&self.options.arguments);
         // Tests deploy often, and use what they have deployed at once. Those that need the wait ask for it.
-        if !self.options.arguments.iter().any(|argument| argument == "--min-healthy-time") {
+        let asks = self.options.arguments.iter().any(|argument| argument == "--min-healthy-time");
+        if !asks && !self.options.is_earlier {
             command.args(["--min-healthy-time", "0s"]);
         }
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));

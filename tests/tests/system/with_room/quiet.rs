@@ -17,3 +17,4 @@ mod rolling_restart;
 mod service_calls;
 mod static_stability;
 mod under_load;
+mod upgrade;
