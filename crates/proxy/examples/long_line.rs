@@ -50,7 +50,7 @@ struct Line {
 /// What one measurement has found.
 struct Found {
     bytes: u64,
-    /// Of small requests beside the transfer.
+    /// How long each small request took.
     waits: Vec<Duration>,
 }
 
@@ -75,11 +75,11 @@ fn main() {
         let server = move |at, up| quic_server(at, &gateway, congestion, up);
         line.measure(&format!("QUIC, {congestion}"), server, move |to, lasts| quic_client(to, &edge, lasts));
     }
-    line.measure(
-        "tunnel",
-        move |at, up| gateway_end(at, &gateway, up),
-        move |to, lasts| edge_end(to, &edge, lasts),
-    );
+    for (what, has_transfer) in [("tunnel", true), ("idle tunnel", false)] {
+        let (gateway, edge) = (gateway.clone(), edge.clone());
+        let server = move |at, up| gateway_end(at, &gateway, up);
+        line.measure(what, server, move |to, lasts| edge_end(to, &edge, lasts, has_transfer));
+    }
 }
 
 impl Line {
@@ -108,12 +108,14 @@ impl Line {
         #[allow(clippy::cast_precision_loss, reason = "a figure for people")]
         let bytes = found.bytes as f64;
         let cpu = (cpu_time() - before).as_secs_f64() * f64::from(1 << 30) / bytes;
-        print!("{what:<12} {:>6.1} Mbit/s {cpu:>6.2} s of CPU a GiB", bytes * 8.0 / took / 1e6);
+        print!("{what:<12}");
+        if found.bytes > 0 {
+            print!(" {:>6.1} Mbit/s {cpu:>6.2} s of CPU a GiB", bytes * 8.0 / took / 1e6);
+        }
         found.waits.sort_unstable();
-        if let (Some(half), Some(last)) =
-            (found.waits.get(found.waits.len() / 2), found.waits.get(found.waits.len() * 99 / 100))
-        {
-            print!("   {} small requests beside it: p50 {half:.0?}, p99 {last:.0?}", found.waits.len());
+        let percentile = |percent| found.waits.get(found.waits.len() * percent / 100);
+        if let (Some(p50), Some(p99)) = (percentile(50), percentile(99)) {
+            print!("   {} small requests: p50 {p50:.0?}, p99 {p99:.0?}", found.waits.len());
         }
         println!();
     }
@@ -212,17 +214,17 @@ fn gateway_end(at: SocketAddr, identity: &Identity, up: Sender<SocketAddr>) {
     });
 }
 
-fn edge_end(to: SocketAddr, identity: &Identity, lasts: Duration) -> Found {
+fn edge_end(to: SocketAddr, identity: &Identity, lasts: Duration, has_transfer: bool) -> Found {
     let mut found = Found { bytes: 0, waits: Vec::new() };
     run_within(Duration::from_secs(600), async {
         let connector = MeshConnector::new(identity, policy(Role::Gateway));
         let peer = MeshPeer::open(MeshPeerConfig::far(to), connector, ProxyMetrics::unregistered());
         let interim = Interim::default();
         let send = |path: &'static str| peer.send(get(path), SendTimeouts::default(), &interim);
-        let mut bulk = send("/bulk").await.unwrap().into_body();
+        let mut bulk = send(if has_transfer { "/bulk" } else { "/small" }).await.unwrap().into_body();
         let end = tokio::time::Instant::now() + lasts;
         let transfer = async {
-            while let Ok(frame) = tokio::time::timeout_at(end, bulk.frame()).await {
+            while has_transfer && let Ok(frame) = tokio::time::timeout_at(end, bulk.frame()).await {
                 found.bytes += frame.unwrap().unwrap().into_data().unwrap().len() as u64;
             }
         };
