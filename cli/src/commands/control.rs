@@ -122,7 +122,9 @@ fn stopped(config: &NodeConfig) -> Outcome<files::FileLock> {
         .map_err(|error| io_failure(format!("cannot open {}", config.data_dir.display()), &error))?;
     files::lock(&config.data_dir.join("lock")).map_err(|error| match error {
         LockError::Held { .. } => {
-            Failure::failed(format!("the node `{}` runs", config.name)).fix("stop it first")
+            // With hot restart, the process that serves outlives the service manager's stop.
+            Failure::failed(format!("the node `{}` runs", config.name))
+                .fix("stop it first; if you just did, try again in a few seconds, when it has drained")
         }
         other => Failure::failed(chain(&other)),
     })

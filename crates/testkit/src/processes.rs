@@ -33,7 +33,11 @@ fn pids() -> Vec<u32> {
 /// Whether the process is running. One that has ended and was not waited for is not.
 #[must_use]
 pub fn is_alive(pid: u32) -> bool {
-    stat(pid).is_some_and(|fields| fields.first().is_some_and(|state| state != "Z" && state != "X"))
+    // The state is that of the first thread. Files and their locks are released when the last one has ended.
+    stat(pid).is_some_and(|fields| {
+        fields.first().is_some_and(|state| state != "Z" && state != "X")
+            || fields.get(17).is_some_and(|threads| threads != "0" && threads != "1")
+    })
 }
 
 /// Returns the pids of a process's own children that were not waited for.
