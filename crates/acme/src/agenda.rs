@@ -46,8 +46,9 @@ fn pause_ms(kind: FailureKind, failures: u32, random: f64) -> u64 {
         FailureKind::NotReady if failures > 300 => (HOUR, 1, HOUR),
         FailureKind::NotReady => (2 * SECOND, 2, 5 * MINUTE),
         FailureKind::Unavailable | FailureKind::NoAccount => (10 * SECOND, 2, HOUR),
-        // Let's Encrypt allows five failed validations of a name in an hour: these are four.
-        FailureKind::Validation => (MINUTE, 4, 6 * HOUR),
+        // Let's Encrypt allows five failed validations of a name in an hour: these are four. The second comes soon,
+        // because one lost packet fails the first, and so does a closed port that the second does not need.
+        FailureKind::Validation => (10 * SECOND, 8, 6 * HOUR),
         FailureKind::RateLimited => (HOUR, 2, 12 * HOUR),
         FailureKind::Refused => (6 * HOUR, 2, 24 * HOUR),
     };

@@ -16,18 +16,21 @@ fn a_third_of_life_is_left_at_renewal() {
 }
 
 #[test]
-fn a_name_may_fail_four_times_in_its_first_hour() {
-    let (mut agenda, mut now_ms, mut attempts) = (Agenda::default(), 0, 0);
-    agenda.set("a/shop.example.com", Some(0));
-    while now_ms < HOUR {
-        for name in agenda.start(now_ms, 8) {
-            attempts += 1;
-            let next_ms = agenda.ended(&name, Some(&failure(FailureKind::Validation)), attempts, now_ms, 0.5);
-            agenda.set(&name, Some(next_ms));
+fn a_name_may_fail_four_times_in_its_first_hour_and_is_soon_tried_again() {
+    for random in [0.0, 0.5, 1.0] {
+        let (mut agenda, mut now_ms, mut attempts_ms) = (Agenda::default(), 0, Vec::new());
+        agenda.set("a/shop.example.com", Some(0));
+        while now_ms < HOUR {
+            for name in agenda.start(now_ms, 8) {
+                attempts_ms.push(now_ms);
+                let (failed, failures) = (failure(FailureKind::Validation), attempts_ms.len() as u32);
+                let next_ms = agenda.ended(&name, Some(&failed), failures, now_ms, random);
+                agenda.set(&name, Some(next_ms));
+            }
+            now_ms = agenda.wakes_at_ms().unwrap();
         }
-        now_ms = agenda.wakes_at_ms().unwrap();
+        assert!(attempts_ms.len() == 4 && attempts_ms[1] < 15 * SECOND, "{attempts_ms:?}");
     }
-    assert_eq!(attempts, 4);
 }
 
 /// A thousand names without DNS, and one of another owner that is all right.
