@@ -25,11 +25,10 @@ use crate::out;
 use atoll_process::files;
 use atoll_process::signals::Terminations;
 use layout::Layout;
+use ports::Ports;
 use run::Platform;
 use settings::Settings;
 use state::RunFile;
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -51,24 +50,24 @@ pub(crate) async fn run(args: DevArgs) -> Outcome {
     if left > 0 {
         out::note(&format!("stopped {left} processes left by an earlier `atoll dev`"));
     }
-    let mut addresses = last.addresses;
+    let mut ports = Ports::new(last.addresses);
     for _ in 1..STARTS {
-        let (platform, result) = run_once(&settings, addresses, &mut signals).await?;
+        let (platform, result) = run_once(&settings, &mut ports, &mut signals).await?;
         let Some(taken) = platform.taken() else { return result };
         out::note(&format!("another program took {taken}; starting again with other ports"));
         // Ports that are still free are reused.
-        addresses = platform.run_file().addresses.clone();
+        ports.start_again();
     }
-    run_once(&settings, addresses, &mut signals).await?.1
+    run_once(&settings, &mut ports, &mut signals).await?.1
 }
 
 /// Runs the platform once, from the choice of ports until everything has stopped.
 async fn run_once(
     settings: &Settings,
-    addresses: BTreeMap<String, SocketAddr>,
+    ports: &mut Ports,
     signals: &mut Terminations,
 ) -> Outcome<(Platform, Outcome)> {
-    let mut layout = Layout::new(settings, addresses)?;
+    let mut layout = Layout::new(settings, ports)?;
     let _test_ca = acme::start(settings, &mut layout).await?;
     layout.write(&settings.data)?;
     let program = std::env::current_exe()
