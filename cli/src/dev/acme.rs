@@ -26,8 +26,8 @@ const DNS: &str = "pebble-challtestsrv";
 pub(super) const DATA_VARIABLE: &str = "ATOLL_DEV_DATA";
 /// The same lifetime as Let's Encrypt's certificates have.
 const CERTIFICATE_S: u64 = 90 * 24 * 3_600;
-/// How long the CA may take to answer.
-const START_WAIT: Duration = Duration::from_secs(20);
+/// How long the CA may take to answer. It makes RSA keys first.
+const START_WAIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(50);
 /// The name in the certificate of the CA's directory.
 const NAME: &str = "localhost";
@@ -71,8 +71,9 @@ pub(super) async fn start(settings: &Settings, layout: &mut Layout) -> Outcome<O
     let mut command = Command::new(CA);
     command.arg("-config").arg(folder.join("pebble.json")).arg("-dnsserver").arg(resolver.to_string());
     command.env("PEBBLE_VA_NOSLEEP", "1");
-    processes.push(spawn(command, &folder, CA, settings)?);
-    let root = root(addresses.management, &own).await?;
+    let mut ca = spawn(command, &folder, CA, settings)?;
+    let root = root(&mut ca, addresses.management, &own).await?;
+    processes.push(ca);
     write(&layout.public_ca, root.as_bytes(), 0o644)?;
     let control = layout.nodes.first_mut().ok_or_else(|| Failure::failed("no control node"))?;
     // Pebble has a new root at each start. With another directory, control replaces the certificates of the last one.
@@ -150,7 +151,7 @@ fn write_files(
 }
 
 /// Asks the CA for its root, as soon as it answers.
-async fn root(management: SocketAddr, own: &Path) -> Outcome<String> {
+async fn root(ca: &mut Child, management: SocketAddr, own: &Path) -> Outcome<String> {
     let until = Instant::now() + START_WAIT;
     loop {
         let missing = match https::get(management, NAME, "/roots/0", own).await {
@@ -161,7 +162,7 @@ async fn root(management: SocketAddr, own: &Path) -> Outcome<String> {
             Ok(answer) => answer.status().to_string(),
             Err(error) => error,
         };
-        if Instant::now() > until {
+        if Instant::now() > until || ca.try_wait().is_ok_and(|ended| ended.is_some()) {
             let log = own.with_file_name(format!("{CA}.log"));
             return Err(
                 Failure::failed(format!("{CA} did not start: {missing}")).place(log.display().to_string())

@@ -68,10 +68,22 @@ async fn pass_each_edge(api: &Api, app: &CompiledApp, layout: &Layout) -> Outcom
     }
     for (service, label) in app.host_labels() {
         for (_, edge) in layout.edges() {
-            pass(service.as_str(), &format!("{label}.{}", layout.zone), edge, layout, until).await?;
+            let domain = format!("{label}.{}", layout.zone);
+            if let Err(failure) = pass(service.as_str(), &domain, edge, layout, until).await {
+                return Err(without_certificate(api, &domain).await.unwrap_or(failure));
+            }
         }
     }
     Ok(())
+}
+
+/// The failure if the CA has not issued a domain's certificate. A client sees only an issuer that it does not know.
+async fn without_certificate(api: &Api, domain: &str) -> Option<Failure> {
+    let shown = api.get(&format!("/v1/domains/{domain}")).await.ok()?;
+    let why = out::harmless(shown["certificate_error"].as_str()?);
+    let failure =
+        Failure::new(Exit::TimedOut, format!("the CA has issued no certificate for {domain}: {why}"));
+    Some(failure.fix("with --acme-dns, check that this resolver answers for the platform's zone"))
 }
 
 fn are_healthy(instances: &[Value], app: &CompiledApp) -> bool {
