@@ -4,7 +4,7 @@
 use crate::wait::{wait_for, wait_until};
 use crate::{processes, watchdog};
 use std::fs::{self, File};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -45,7 +45,7 @@ impl Engine {
         }
         let folder = tempfile::Builder::new().prefix("atoll-").tempdir_in("/tmp").unwrap();
         watchdog::watch(folder.path());
-        let registry_port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let registry_port = crate::free_port();
         let mut engine = Self { folder, service: None, registry: None, registry_port };
         engine.write_settings();
         engine.start_registry();

@@ -1,9 +1,12 @@
 //! Custom domains whose certificates come by themselves, from a CA that validates as Let's Encrypt does: its own test
 //! server, Pebble. Its DNS server, or BIND, has the records that the domains' owners set.
 
-use crate::bind::{Bind, free_port};
+use crate::bind::Bind;
 use crate::dns::dig;
-use atoll_testkit::{Atoll, Curl, Edge, Load, LoadTarget, Options, Platform, Version, wait_for, wait_until};
+use atoll_testkit::{
+    Atoll, Curl, Edge, Load, LoadTarget, Options, Platform, Version, free_port, processes, wait_for,
+    wait_until,
+};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -240,6 +243,8 @@ pub(crate) fn with_bind(arguments: &[&str], zones: &str, records: &str) -> (Plat
     platform.start_dev();
     let config = platform.data().join("nodes/fra1-control.toml");
     wait_until("the platform has chosen its ports", SOON, || config.exists());
+    // It would go on to order certificates, and each validation that fails for want of BIND makes control pause.
+    processes::signal(platform.dev_pid(), Signal::STOP);
     let dns = platform.setting("fra1-control", "dns", "listen");
     let bind = Bind::start(
         &platform,
@@ -248,6 +253,7 @@ pub(crate) fn with_bind(arguments: &[&str], zones: &str, records: &str) -> (Plat
         zones,
         records,
     );
+    processes::signal(platform.dev_pid(), Signal::CONT);
     platform.wait_until_ready();
     (platform, bind)
 }
@@ -264,7 +270,10 @@ fn a_wildcard_is_validated_by_the_platforms_dns() {
     let added =
         platform.atoll().run(&["domains", "add", domain, "--app", "shop", "--no-wait"]).expect_code(0);
     assert!(added.stderr.contains("_acme-challenge.example.test"), "{}", added.stderr);
-    let found = platform.atoll().run(&["domains", "check", domain, "-o", "json"]).json();
+    let found = wait_for("BIND answers in time", SOON, || {
+        let found = platform.atoll().run(&["domains", "check", domain, "-o", "json"]).json();
+        Some(found).filter(|found| !found["problem"].as_str().unwrap().contains("timed out"))
+    });
     assert!(found["problem"].as_str().unwrap().contains("has no address"), "{found}");
     for record in found["records"].as_array().unwrap() {
         let text = |key: &str| record[key].as_str().unwrap().to_owned();

@@ -79,7 +79,7 @@ fn wrong_calls_of_the_cli(platform: &Platform) {
     let _failed = atoll.run(&["delete", "no-such-app"]).expect_code(1);
     let api = platform.dev_json()["api"].as_str().unwrap().to_owned();
     let _refused = platform.anonymous().with_api(&api, "a-wrong-token").run(&["apps"]).expect_code(7);
-    let port = TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port();
+    let port = atoll_testkit::free_port();
     let nobody = format!("http://127.0.0.1:{port}");
     let _away = platform.anonymous().with_api(&nobody, "any").run(&["apps"]).expect_code(6);
 }

@@ -1,24 +1,11 @@
 //! BIND, as operators and the owners of domains run it.
 
-use atoll_testkit::Platform;
+use atoll_testkit::{Platform, wait_until};
 use std::fs;
 use std::io::Write as _;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
-
-/// A port that nobody has at the moment, neither for UDP nor for TCP. The kernel gives it to no connection, and a
-/// platform takes none of this range.
-pub(crate) fn free_port() -> u16 {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let next = || 10_000 + (std::process::id() + NEXT.fetch_add(1, Ordering::Relaxed)) % 10_000;
-    let is_free = |port: &u16| {
-        let address = (Ipv4Addr::LOCALHOST, *port);
-        UdpSocket::bind(address).is_ok() && TcpListener::bind(address).is_ok()
-    };
-    let mut ports = (0..10_000).filter_map(|_| u16::try_from(next()).ok());
-    ports.find(is_free).expect("a free port")
-}
+use std::time::Duration;
 
 /// A name server on loopback.
 pub(crate) struct Bind {
@@ -32,7 +19,8 @@ impl Bind {
         format!("zone \"{name}\" {{ type primary; file \"{name}\"; allow-update {{ 127.0.0.0/8; }}; }};")
     }
 
-    /// Starts it with these zones, and records that each of them has. What is in none of them is asked of `forward`.
+    /// Starts it with these zones, and records that each of them has, and waits until it has loaded them. What is in none
+    /// of them is asked of `forward`.
     pub(crate) fn start(
         platform: &Platform,
         address: SocketAddr,
@@ -69,7 +57,14 @@ impl Bind {
             .stderr(log)
             .spawn()
             .unwrap();
-        Self { named, address }
+        let bind = Self { named, address };
+        wait_until("BIND runs", Duration::from_secs(60), || {
+            fs::read_to_string(folder.join("named.log"))
+                .unwrap()
+                .lines()
+                .any(|line| line.ends_with(" running"))
+        });
+        bind
     }
 
     /// Adds a record, as a domain's owner does.

@@ -1,8 +1,7 @@
 //! Endpoints that a real etcd lists.
 
-use crate::bind::free_port;
 use crate::outside::{Server, explain, start_web};
-use atoll_testkit::{Options, Platform, wait_until};
+use atoll_testkit::{Options, Platform, free_port, wait_until};
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 use std::path::Path;

@@ -1,7 +1,6 @@
 //! Services that take datagrams at the edges: a real name server, syslog, and QUIC.
 
-use crate::bind::free_port;
-use atoll_testkit::{Options, Platform, probe_words, wait_until};
+use atoll_testkit::{Options, Platform, free_port, probe_words, wait_until};
 use atoll_tests::{client_script, python_with_clients};
 use std::collections::BTreeSet;
 use std::fs;

@@ -113,7 +113,7 @@ fn said(mut command: Child) -> (Option<i32>, String) {
 }
 
 fn what_listens_elsewhere_is_said_and_the_corrected_one_takes_its_place(platform: &Platform) {
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let free = atoll_testkit::free_port();
     let web = service("web", "public = true");
     let wrong = folder(platform, "stray", &server("127.0.0.1", &free.to_string()), &web);
     let mut first = begin(platform, &wrong);

@@ -6,12 +6,12 @@ mod laptop;
 mod prometheus;
 mod webhook;
 
-use crate::bind::{Bind, free_port};
+use crate::bind::Bind;
 use atoll_gossip::Scope;
 use atoll_model::Kind;
 use atoll_testkit::clock::{at_time, faketime};
 use atoll_testkit::rogue::{Claim, RogueNode};
-use atoll_testkit::{Atoll, Disk, Disks, Options, Platform, wait_for, wait_until};
+use atoll_testkit::{Atoll, Disk, Disks, Options, Platform, free_port, wait_for, wait_until};
 use atoll_tests::certificates::Ca;
 use atoll_tests::shop_manifest_with_api;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit};

@@ -1,8 +1,7 @@
 //! A node that restarts under a service manager that ends the old process before it starts the next, as systemd does.
 
-use crate::bind::free_port;
 use crate::datagrams::{dig, name_server};
-use atoll_testkit::{Load, Options, Platform, processes, wait_until};
+use atoll_testkit::{Load, Options, Platform, free_port, processes, wait_until};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use std::fs;

@@ -4,7 +4,7 @@ use atoll_testkit::containers::{Engine, REGISTRY_PASSWORD, REGISTRY_USER, write_
 use atoll_testkit::{CliOutput, Options, Platform, processes, wait_for, wait_until};
 use rustix::process::Signal;
 use std::fs;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ fn images_run_like_any_program() {
     .map(str::to_owned);
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let platform = Platform::start(Options::regions(&["fra"]).arguments(&arguments));
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = atoll_testkit::free_port();
     let folder = platform.manifest("boxed", &manifest(&image, port));
 
     let refused = platform.atoll().run_in(&folder, &["deploy"]);

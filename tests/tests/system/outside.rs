@@ -1,8 +1,8 @@
 //! Services that Atoll does not run: a real PostgreSQL, called by a service, and a web server that is made public.
 
 use crate::acme::{is_installed, with_bind};
-use crate::bind::{Bind, free_port};
-use atoll_testkit::{Options, Platform, Ran, probe_words, wait_until, write_probe};
+use crate::bind::Bind;
+use atoll_testkit::{Options, Platform, Ran, free_port, probe_words, wait_until, write_probe};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

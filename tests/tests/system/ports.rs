@@ -1,8 +1,7 @@
 //! Services without HTTP that have ports at the edges: a real redis, and TLS that ends at the service.
 
-use crate::bind::free_port;
 use crate::dns::{control_dns, dig};
-use atoll_testkit::{Options, Platform, probe_words, wait_until, write_probe};
+use atoll_testkit::{Options, Platform, free_port, probe_words, wait_until, write_probe};
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};

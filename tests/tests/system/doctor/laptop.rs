@@ -1,8 +1,7 @@
 //! `atoll doctor` without a platform that works.
 
 use super::{SOON, find};
-use crate::bind::free_port;
-use atoll_testkit::{Atoll, Origin, wait_until};
+use atoll_testkit::{Atoll, Origin, free_port, wait_until};
 use atoll_tests::certificates::Ca;
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::process::{Child, Command, Stdio};

@@ -2,8 +2,7 @@
 
 use super::SOON;
 use super::laptop::Started;
-use crate::bind::free_port;
-use atoll_testkit::{Curl, Load, Platform, wait_until};
+use atoll_testkit::{Curl, Load, Platform, free_port, wait_until};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
