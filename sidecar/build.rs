@@ -4,25 +4,13 @@ use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 
-/// What a sidecar consists of, besides the libraries that `Cargo.lock` names.
-const PARTS: [&str; 9] = [
-    "sidecar",
-    "crates/identity",
-    "crates/model",
-    "crates/mux",
-    "crates/process",
-    "crates/proxy",
-    "crates/routing",
-    "crates/wire",
-    "Cargo.lock",
-];
-
 fn main() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let mut crates = BTreeSet::new();
+    with_dependencies(&root, root.join("sidecar"), &mut crates);
+    let parts = crates.iter().flat_map(|folder| [folder.join("src"), folder.join("Cargo.toml")]);
     let mut files = BTreeSet::new();
-    for part in PARTS {
-        let path = root.join(part);
-        let path = if path.join("src").is_dir() { path.join("src") } else { path };
+    for path in parts.chain([root.join("Cargo.lock")]) {
         println!("cargo::rerun-if-changed={}", path.display());
         collect(path, &mut files);
     }
@@ -32,6 +20,19 @@ fn main() {
         std::fs::read(file).unwrap_or_default().hash(&mut hasher);
     }
     println!("cargo::rustc-env=ATOLL_SIDECAR_BUILD={:016x}", hasher.finish());
+}
+
+/// Adds a crate's folder, and those of the workspace's crates that it is built from. A list would fall behind.
+fn with_dependencies(root: &Path, folder: PathBuf, crates: &mut BTreeSet<PathBuf>) {
+    let manifest = std::fs::read_to_string(folder.join("Cargo.toml")).unwrap_or_default();
+    if !crates.insert(folder) {
+        return;
+    }
+    let lines = manifest.lines().skip_while(|line| *line != "[dependencies]").skip(1);
+    let own = lines.take_while(|line| !line.starts_with('[')).filter_map(|line| line.strip_prefix("atoll-"));
+    for name in own.filter_map(|rest| rest.split(['.', ' ', '=']).next()) {
+        with_dependencies(root, root.join("crates").join(name), crates);
+    }
 }
 
 fn collect(path: PathBuf, files: &mut BTreeSet<PathBuf>) {
