@@ -1,7 +1,7 @@
 //! What a tunnel gets out of a long line, beside plain TCP and QUIC on the same line.
 //!
 //! `infra/lab/long-line` makes the line and runs this. Arguments: the network namespaces of the two ends, the address
-//! of the first one, and seconds for each measurement.
+//! of the first one, seconds for each measurement, and what the names of the wanted measurements begin with.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -45,6 +45,7 @@ struct Line {
     near: String,
     address: IpAddr,
     lasts: Duration,
+    only: String,
 }
 
 /// What one measurement has found.
@@ -56,14 +57,15 @@ struct Found {
 
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [far, near, address, seconds] = &arguments[..] else {
-        panic!("usage: long_line NAMESPACE NAMESPACE ADDRESS SECONDS");
+    let [far, near, address, seconds, only] = &arguments[..] else {
+        panic!("usage: long_line NAMESPACE NAMESPACE ADDRESS SECONDS ONLY");
     };
     let line = Line {
         far: far.clone(),
         near: near.clone(),
         address: address.parse().unwrap(),
         lasts: Duration::from_secs(seconds.parse().unwrap()),
+        only: only.clone(),
     };
     for congestion in ["cubic", "bbr"] {
         line.measure(&format!("TCP, {congestion}"), |at, up| tcp_server(at, congestion, up), tcp_client);
@@ -90,6 +92,9 @@ impl Line {
         server: impl FnOnce(SocketAddr, Sender<SocketAddr>) + Send + 'static,
         client: impl FnOnce(SocketAddr, Duration) -> Found + Send + 'static,
     ) {
+        if !what.starts_with(&self.only) {
+            return;
+        }
         let (up, is_up) = channel();
         let (far, near) = (self.far.clone(), self.near.clone());
         let (at, lasts) = (SocketAddr::new(self.address, 0), self.lasts);
@@ -98,13 +103,14 @@ impl Line {
             server(at, up);
         });
         let to = is_up.recv().unwrap();
-        let (before, begun) = (cpu_time(), Instant::now());
+        let before = cpu_time();
         let client = thread::spawn(move || {
             enter(&near);
             client(to, lasts)
         });
         let mut found = client.join().unwrap();
-        let took = begun.elapsed().as_secs_f64();
+        // Each client counts bytes for this long, from its request on a connection that is open.
+        let took = lasts.as_secs_f64();
         #[allow(clippy::cast_precision_loss, reason = "a figure for people")]
         let bytes = found.bytes as f64;
         let cpu = (cpu_time() - before).as_secs_f64() * f64::from(1 << 30) / bytes;
@@ -221,8 +227,9 @@ fn edge_end(to: SocketAddr, identity: &Identity, lasts: Duration, has_transfer: 
         let peer = MeshPeer::open(MeshPeerConfig::far(to), connector, ProxyMetrics::unregistered());
         let interim = Interim::default();
         let send = |path: &'static str| peer.send(get(path), SendTimeouts::default(), &interim);
-        let mut bulk = send(if has_transfer { "/bulk" } else { "/small" }).await.unwrap().into_body();
+        send("/small").await.unwrap().into_body().collect().await.unwrap();
         let end = tokio::time::Instant::now() + lasts;
+        let mut bulk = send(if has_transfer { "/bulk" } else { "/small" }).await.unwrap().into_body();
         let transfer = async {
             while has_transfer && let Ok(frame) = tokio::time::timeout_at(end, bulk.frame()).await {
                 found.bytes += frame.unwrap().unwrap().into_data().unwrap().len() as u64;
