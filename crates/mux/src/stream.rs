@@ -183,16 +183,15 @@ impl Inner {
         }
     }
 
-    /// Gives the peer all credit that there is, since it waits for our reader, which waits for the peer. The window
-    /// doubles, but not for readers that have only begun: many of them stall soon.
+    /// Gives the peer a wider window and all credit that there is, since it waits for our reader, which waits for the
+    /// peer.
     fn widen(&self, core: &mut Core, state: &mut State) {
         state.is_peer_blocked = false;
         if state.has_ended || state.fault.is_some() {
             return;
         }
         let spare = &self.shared.spare_window;
-        let has_begun = state.read / 2 >= state.window_max;
-        let growth = if has_begun { state.window_max.min(spare.get()) } else { 0 };
+        let growth = growth(state.window_max, state.read / self.shared.stream_window.max(1), spare.get());
         spare.set(spare.get() - growth);
         state.window_max += growth;
         let more = growth + std::mem::take(&mut state.owed);
@@ -258,6 +257,20 @@ impl Drop for Inner {
             core.frame(kind::RESET, id, &code.to_be_bytes());
             core.release(role, id);
         });
+    }
+}
+
+/// How much a window grows whose reader has taken so many first windows.
+///
+/// On a long line it grows eightfold, and at once. BBR takes a rate that has not grown for three round trips for the
+/// line's, and on a line with losses it then needs seconds to find the real one. Such a leap leaves half of `spare` to
+/// other streams. Otherwise the window doubles, but not for readers that have only begun: many of them stall soon.
+fn growth(window: u32, windows_read: u32, spare: u32) -> u32 {
+    let leap = window.saturating_mul(7);
+    match windows_read {
+        1.. if leap <= spare / 2 => leap,
+        2.. => window.min(spare),
+        _ => 0,
     }
 }
 

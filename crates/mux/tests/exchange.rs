@@ -28,9 +28,13 @@ fn context() -> Context<'static> {
 
 impl Wire {
     fn new(pieces: Vec<usize>) -> Self {
+        Self::with_spare(pieces, SPARE)
+    }
+
+    fn with_spare(pieces: Vec<usize>, spare: u32) -> Self {
         let mut wire = Self {
-            client: Connection::new(Role::Client, SETTINGS, false).with_spare_window(SPARE),
-            server: Connection::new(Role::Server, SETTINGS, false).with_spare_window(SPARE),
+            client: Connection::new(Role::Client, SETTINGS, false).with_spare_window(spare),
+            server: Connection::new(Role::Server, SETTINGS, false).with_spare_window(spare),
             pieces,
             turn: 0,
         };
@@ -414,6 +418,27 @@ fn windows_grow_for_who_waits_for_a_long_line() {
     assert!(unread <= 2 * first, "{unread} bytes are unread");
     let other = wire.client.open(&post(1), false).unwrap();
     assert_eq!(fill(&mut wire, &other), first);
+}
+
+/// A rate that stays the same for some round trips would end BBR's search for the line's.
+#[test]
+fn on_a_very_long_line_windows_grow_with_the_first_round_trip_and_leave_some_to_others() {
+    let first = SETTINGS.stream_window as usize;
+    let mut wire = Wire::with_spare(vec![2000], 32 * SETTINGS.stream_window);
+    let mut streams = Vec::new();
+    let mut second_window = || {
+        let asked = wire.client.open(&post(0), false).unwrap();
+        wire.settle();
+        let answered = wire.server.next_request().unwrap().stream;
+        assert!(answered.send_response(&Response::new(()), false));
+        assert_eq!(fill(&mut wire, &answered), first);
+        while asked.poll_data(&context()).is_ready() {}
+        wire.settle();
+        let window = fill(&mut wire, &answered);
+        streams.push((asked, answered));
+        window / first
+    };
+    assert_eq!([(); 5].map(|()| second_window()), [8, 8, 8, 1, 1]);
 }
 
 struct Woken(AtomicBool);
