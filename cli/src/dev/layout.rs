@@ -360,7 +360,7 @@ mod tests {
     #[test]
     fn ten_nodes_are_written_and_can_be_read() {
         let folder = tempfile::tempdir().unwrap();
-        let layout = Layout::new(&settings(folder.path()), &mut Ports::default()).unwrap();
+        let layout = Layout::new(&settings(folder.path()), &mut Ports::all_free()).unwrap();
         layout.write(folder.path()).unwrap();
         assert_eq!(layout.nodes.len(), 10);
         for node in &layout.nodes {
@@ -377,7 +377,7 @@ mod tests {
     #[test]
     fn edges_are_on_addresses_of_their_own() {
         let folder = tempfile::tempdir().unwrap();
-        let layout = Layout::new(&settings(folder.path()), &mut Ports::default()).unwrap();
+        let layout = Layout::new(&settings(folder.path()), &mut Ports::all_free()).unwrap();
         let ips: Vec<String> = layout.edges().map(|(_, https)| https.ip().to_string()).collect();
         assert_eq!(ips, ["127.0.0.1", "127.0.0.2", "127.0.0.3"]);
     }
@@ -386,7 +386,7 @@ mod tests {
     fn more_edges_leave_the_first_where_they_are() {
         let folder = tempfile::tempdir().unwrap();
         let twice = Settings { edges: 2, ..settings(folder.path()) };
-        let layout = Layout::new(&twice, &mut Ports::default()).unwrap();
+        let layout = Layout::new(&twice, &mut Ports::all_free()).unwrap();
         let edges = layout.nodes.iter().filter(|node| node.config.roles.has(Role::Edge));
         let edges: Vec<_> =
             edges.map(|node| (node.name(), node.config.edge.https[0].ip().to_string())).collect();
@@ -399,7 +399,7 @@ mod tests {
     #[test]
     fn the_next_start_uses_the_same_addresses() {
         let folder = tempfile::tempdir().unwrap();
-        let mut ports = Ports::default();
+        let mut ports = Ports::all_free();
         let first = Layout::new(&settings(folder.path()), &mut ports).unwrap();
         ports.start_again();
         let second = Layout::new(&settings(folder.path()), &mut ports).unwrap();

@@ -19,18 +19,25 @@ const TRIES: usize = 2_000;
 ///
 /// A port is free until its node listens, and again while the node restarts. So each `atoll dev` reserves the blocks of
 /// its ports, and no other one picks from them until this value is dropped.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Ports {
     last: BTreeMap<String, SocketAddr>,
     given: BTreeMap<String, SocketAddr>,
     /// By their first ports. `None` where the system gives no socket for a reservation.
     blocks: BTreeMap<u16, Option<UnixDatagram>>,
+    is_free: fn(SocketAddr) -> bool,
 }
 
 impl Ports {
     /// Starts with the last start's addresses, by purpose.
     pub(super) fn new(last: BTreeMap<String, SocketAddr>) -> Self {
-        Self { last, ..Self::default() }
+        Self { last, given: BTreeMap::new(), blocks: BTreeMap::new(), is_free }
+    }
+
+    /// Takes every port for free. In a test process, a child that is just starting holds a copy of each probe's socket.
+    #[cfg(test)]
+    pub(super) fn all_free() -> Self {
+        Self { is_free: |_| true, ..Self::new(BTreeMap::new()) }
     }
 
     /// Makes the chosen addresses the last start's. They stay reserved.
@@ -43,7 +50,8 @@ impl Ports {
         let last =
             self.last.get(purpose).copied().filter(|address| address.ip() == ip && address.port() != 0);
         let is_given = |ports: &Self, address| ports.given.values().any(|given| *given == address);
-        let kept = last.filter(|last| !is_given(self, *last) && self.reserve(last.port()) && is_free(*last));
+        let kept =
+            last.filter(|last| !is_given(self, *last) && self.reserve(last.port()) && (self.is_free)(*last));
         let address = kept.or_else(|| self.unused(ip));
         let address =
             address.ok_or_else(|| Failure::failed(format!("no free port on {ip} for {purpose}")))?;
@@ -62,7 +70,7 @@ impl Ports {
             let is_used =
                 |port| self.given.values().chain(self.last.values()).any(|used| used.port() == port);
             let ports = (first..first + BLOCK).filter(|port| !is_used(*port));
-            ports.map(|port| SocketAddr::new(ip, port)).find(|address| is_free(*address))
+            ports.map(|port| SocketAddr::new(ip, port)).find(|address| (self.is_free)(*address))
         })
     }
 
@@ -139,7 +147,7 @@ mod tests {
 
     #[test]
     fn the_last_port_is_kept_while_it_is_free() {
-        let mut ports = Ports::default();
+        let mut ports = Ports::all_free();
         let both = |ports: &mut Ports| {
             let both = ["a", "b"].map(|purpose| ports.pick(purpose, IP).unwrap());
             ports.start_again();
@@ -148,7 +156,8 @@ mod tests {
         let [a, b] = both(&mut ports);
         assert_ne!(a, b);
         assert_eq!(both(&mut ports), [a, b]);
-        let _taken = TcpListener::bind(a).unwrap();
+        // Another program takes the first port of the block.
+        ports.is_free = |address| address.port() % BLOCK != 0;
         let [other, kept] = both(&mut ports);
         assert!(other != a && other != b && kept == b, "{a} and {b} became {other} and {kept}");
     }
@@ -156,7 +165,7 @@ mod tests {
     /// Nothing listens yet, as between the choice of ports and the start of the nodes.
     #[test]
     fn platforms_that_start_together_share_no_port() {
-        let mut platforms: Vec<Ports> = (0..8).map(|_| Ports::default()).collect();
+        let mut platforms: Vec<Ports> = (0..8).map(|_| Ports::all_free()).collect();
         let mut all = std::collections::BTreeSet::new();
         for n in 0..100 {
             for ports in &mut platforms {
@@ -171,7 +180,7 @@ mod tests {
     fn a_taken_port_names_itself_and_the_flag() {
         let holder = TcpListener::bind((IP, 0)).unwrap();
         let port = holder.local_addr().unwrap().port();
-        let failure = Ports::default().fixed_or_pick("x", IP, port, "--https-port").unwrap_err();
+        let failure = Ports::all_free().fixed_or_pick("x", IP, port, "--https-port").unwrap_err();
         assert!(failure.what.contains(&format!("127.0.0.1:{port}")), "{failure}");
         assert!(failure.fix.unwrap().contains("--https-port"));
     }
