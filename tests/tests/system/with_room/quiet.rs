@@ -9,6 +9,7 @@ mod deploy_and_hops;
 mod disks;
 mod distances;
 mod drain;
+mod floods;
 mod hops;
 mod infra;
 mod membership;
