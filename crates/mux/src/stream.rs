@@ -183,8 +183,7 @@ impl Inner {
         }
     }
 
-    /// Gives the peer a wider window and all credit that there is, since it waits for our reader, which waits for the
-    /// peer.
+    /// Widens the window and gives all credit that there is: the peer waits for our reader, which waits for the peer.
     fn widen(&self, core: &mut Core, state: &mut State) {
         state.is_peer_blocked = false;
         if state.has_ended || state.fault.is_some() {

@@ -19,23 +19,18 @@ fn a_flood_ends_its_own_connection() {
     load.wait_for_more(u64::from(PER_SECOND));
     let before = processes::memory(node.pid).unwrap();
 
-    let mut abuse = Command::new(&python);
-    abuse
-        .arg(client_script("http2_abuse.py"))
-        .arg(edge.https.ip().to_string())
-        .arg(edge.https.port().to_string());
-    let output = abuse.arg("shop.localhost").arg(platform.public_ca()).output().unwrap();
+    let abuse = |script| {
+        let mut command = Command::new(&python);
+        command.arg(client_script(script)).args([edge.https.ip().to_string(), edge.https.port().to_string()]);
+        command.arg("shop.localhost").arg(platform.public_ca()).output().unwrap()
+    };
+    let output = abuse("http2_abuse.py");
     let said = String::from_utf8_lossy(&output.stdout);
     let ended = said.lines().filter(|line| line.contains(": goaway ") || line.ends_with(": closed")).count();
     assert_eq!((said.lines().count(), ended), (7, 7), "{said}{}", String::from_utf8_lossy(&output.stderr));
     assert!(platform.metric(&node, "atoll_edge_connection_errors_total") >= 7.0);
 
-    let mut abuse = Command::new(&python);
-    abuse
-        .arg(client_script("quic_abuse.py"))
-        .arg(edge.https.ip().to_string())
-        .arg(edge.https.port().to_string());
-    let output = abuse.arg("shop.localhost").arg(platform.public_ca()).output().unwrap();
+    let output = abuse("quic_abuse.py");
     let said = String::from_utf8_lossy(&output.stdout);
     for line in [
         "unknown frame: closed 7",
