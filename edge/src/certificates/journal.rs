@@ -19,7 +19,7 @@ use tracing::{info, warn};
 const KEY_BYTES: usize = 32;
 const KEY_FILE: &str = "edge-certificates.key";
 const FILE: &str = "edge-certificates.sealed";
-/// Up to version 0.1.0, a folder had one file for each domain.
+/// In the first release, a folder had one file for each domain.
 const FOLDER_BEFORE: &str = "edge-certificates";
 const SUFFIX_BEFORE: &str = ".sealed";
 const PURPOSE: &[u8] = b"atoll edge certificate";
