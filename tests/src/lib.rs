@@ -4,6 +4,7 @@
 
 pub mod certificates;
 
+use atoll_testkit::require;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -71,32 +72,42 @@ drain = "1s"
 /// in the output, if it can't be installed.
 #[must_use]
 pub fn python_with_clients() -> Option<PathBuf> {
-    Some(install("clients", "clients")?.join("bin/python"))
+    Some(install("venv", "clients", "clients")?.join("bin/python"))
 }
 
 /// The same with grpcio and the messages of OTLP.
 #[must_use]
 pub fn python_with_grpc() -> Option<PathBuf> {
-    Some(install("grpc", "grpcio")?.join("bin/python"))
+    Some(install("venv", "grpc", "grpcio")?.join("bin/python"))
 }
 
 /// The folder of the Node packages in `tests/clients/node`. `None` if Node is missing or they can't be installed.
 #[must_use]
 pub fn node_with_packages() -> Option<PathBuf> {
-    Some(install("clients/node", "clients-node")?.join("node_modules"))
+    Some(install("node", "clients/node", "clients-node")?.join("node_modules"))
+}
+
+/// The program that calls every operation of the API by its description.
+#[must_use]
+pub fn schemathesis() -> Option<PathBuf> {
+    Some(install("venv", "schemathesis", "schemathesis")?.join("bin/schemathesis"))
 }
 
 /// Runs the `install.sh` of a folder of `tests`, for a folder of `target`.
-#[allow(clippy::print_stdout, reason = "the test's output says why it was skipped")]
-fn install(from: &str, into: &str) -> Option<PathBuf> {
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let folder = tests.join("../target").join(into);
-    let installed = Command::new(tests.join(from).join("install.sh")).arg(&folder).output().ok()?;
-    if !installed.status.success() {
-        println!("skipped: tests/{from} can't be installed: {}", String::from_utf8_lossy(&installed.stderr));
+fn install(need: &str, from: &str, into: &str) -> Option<PathBuf> {
+    if !require::all(&[need]) {
         return None;
     }
-    folder.canonicalize().ok()
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let folder = tests.join("../target").join(into);
+    let installed =
+        Command::new(tests.join(from).join("install.sh")).arg(&folder).output().expect("install.sh starts");
+    if !installed.status.success() {
+        let error = String::from_utf8_lossy(&installed.stderr);
+        require::unmet(&format!("the packages of tests/{from}, which can't be installed: {}", error.trim()));
+        return None;
+    }
+    Some(folder.canonicalize().expect("install.sh makes the folder"))
 }
 
 /// A file of `tests/clients`.

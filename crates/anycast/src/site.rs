@@ -220,20 +220,17 @@ mod tests {
         assert!(limited.contains("ip6 saddr & ffff:ffff:ffff:ffff::"), "{limited}");
     }
 
-    /// Skipped where `nft` may not read rules.
     #[test]
     fn nft_takes_the_rules() {
+        atoll_testkit::require!("namespaces", "nft");
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("rules");
         for rules in [rules(), Rules { connections_per_second: 100, ..rules() }, Rules::default()] {
             std::fs::write(&file, rules.text()).unwrap();
             let mut nft = std::process::Command::new("unshare");
-            let Ok(checked) = nft.args(["--net", "nft", "--check", "--file"]).arg(&file).output() else {
-                return;
-            };
+            let checked = nft.args(["--net", "nft", "--check", "--file"]).arg(&file).output().unwrap();
             let said = String::from_utf8_lossy(&checked.stderr);
-            let is_missing = said.contains("unshare") || said.contains("not permitted");
-            assert!(checked.status.success() || is_missing, "{said}\n{}", rules.text());
+            assert!(checked.status.success(), "{said}\n{}", rules.text());
         }
     }
 }

@@ -75,23 +75,22 @@ proptest! {
     }
 }
 
-/// With the real program, where it is installed.
+/// With the real program.
 #[test]
 fn age_opens_our_files_and_we_open_its() {
+    atoll_testkit::require!("age");
     let run = |arguments: &[&str], input: &[u8]| {
         let mut age =
-            Command::new("age").args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?;
+            Command::new("age").args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         age.stdin.take().unwrap().write_all(input).unwrap();
-        Some(age.wait_with_output().unwrap().stdout)
+        age.wait_with_output().unwrap().stdout
     };
     let folder = tempfile::tempdir().unwrap();
     let identity = folder.path().join("key");
     std::fs::write(&identity, SECRET).unwrap();
     let content = vec![7; 150_000];
     let path = |path: &Path| path.to_str().unwrap().to_owned();
-    let Some(by_age) = run(&["--decrypt", "--identity", &path(&identity)], &sealed(&lock(), &content)) else {
-        return eprintln!("skipped: there is no `age`");
-    };
+    let by_age = run(&["--decrypt", "--identity", &path(&identity)], &sealed(&lock(), &content));
     assert_eq!(by_age, content);
-    assert_eq!(opened(&key(), &run(&["--recipient", PUBLIC], &content).unwrap()).unwrap(), content);
+    assert_eq!(opened(&key(), &run(&["--recipient", PUBLIC], &content)).unwrap(), content);
 }

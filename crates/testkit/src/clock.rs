@@ -2,14 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
-/// Path of the library, if it is installed.
+/// Path of the library.
+///
+/// # Panics
+/// When it is not installed: call `require!("faketime")` first.
 #[must_use]
-pub fn faketime() -> Option<PathBuf> {
-    let architectures = std::fs::read_dir("/usr/lib").ok()?;
-    architectures
-        .flatten()
-        .map(|entry| entry.path().join("faketime/libfaketimeMT.so.1"))
-        .find(|path| path.exists())
+pub fn faketime() -> PathBuf {
+    let architectures = std::fs::read_dir("/usr/lib").unwrap().flatten();
+    let mut paths = architectures.map(|entry| entry.path().join("faketime/libfaketimeMT.so.1"));
+    paths.find(|path| path.exists()).expect("libfaketime is installed")
 }
 
 /// Returns the environment of a process whose wall clock shows `time`, in the syntax of libfaketime: `+1d`, `-3600`,

@@ -33,15 +33,8 @@ impl Engine {
     /// When they are installed and don't start.
     #[must_use]
     pub fn start() -> Option<Self> {
-        if !rustix::process::getuid().is_root() {
-            println!("skipped: containers in tests need root");
+        if !crate::require::all(&["root", "containers", "busybox"]) {
             return None;
-        }
-        for program in ["podman", "runc", "docker-registry", "busybox"] {
-            if Command::new(program).arg("--help").output().is_err() {
-                println!("skipped: {program} is not installed");
-                return None;
-            }
         }
         let folder = tempfile::Builder::new().prefix("atoll-").tempdir_in("/tmp").unwrap();
         watchdog::watch(folder.path());

@@ -180,6 +180,7 @@ mod tests {
 
     #[test]
     fn an_answer_is_read_whole() {
+        crate::require!("basics");
         let origin = Origin::start();
         let answer = Curl::new(format!("http://{}/a?b", origin.address())).header("x-mine: 7").run();
         assert_eq!((answer.exit, answer.status, answer.version.as_str()), (0, 200, "1.1"));

@@ -1,6 +1,7 @@
 //! What whole-system tests need: the platform as its own processes, real clients, constant load,
 //! foreign certificates, and waiting for conditions.
 //!
+//! * [`require!`]: skips a test whose tools are missing, or fails it under `tests/run`.
 //! * [`Platform`]: `atoll dev` in a folder of its own, stopped and cleaned up when it is dropped.
 //! * [`Atoll`], [`Curl`]: the CLI and curl as child processes, with their output.
 //! * [`HeldDown`], [`OwnNode`]: a node that is kept down, or run in another way than `atoll dev` runs it.
@@ -39,6 +40,7 @@ mod platform;
 mod ports;
 mod probe;
 pub mod processes;
+pub mod require;
 pub mod rogue;
 mod turn;
 mod wait;

@@ -24,8 +24,7 @@ pub fn inside_own() -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
     }
-    if let Err(why) = can_be_had() {
-        println!("skipped: {why}");
+    if !crate::require::all(&["namespaces", "ip", "nft"]) {
         return false;
     }
     // The other process knows nothing of the tests that run beside it.
@@ -45,24 +44,6 @@ pub fn inside_own() -> bool {
     // A name that no test has would pass, too.
     assert!(said.contains("test result: ok. 1 passed"), "{test} failed in its own network: {}", ended.status);
     false
-}
-
-fn can_be_had() -> Result<(), String> {
-    if !rustix::process::geteuid().is_root() {
-        return Err("only root can make a network namespace".to_owned());
-    }
-    let rules = "add table inet atoll_probe; delete table inet atoll_probe";
-    let probe = format!("ip link set lo up && nft '{rules}'");
-    let tried = Command::new("unshare")
-        .args(["--net", "sh", "-c", &probe])
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|error| format!("no unshare: {error}"))?;
-    if tried.status.success() {
-        return Ok(());
-    }
-    let why = String::from_utf8_lossy(&tried.stderr).trim().to_owned();
-    Err(format!("packets can't be dropped in a network namespace here (Debian: iproute2, nftables): {why}"))
 }
 
 /// Drops packets from and to some ports, until this value is dropped: there is no response and no reset.

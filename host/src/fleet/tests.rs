@@ -9,6 +9,7 @@ use crate::family::marked;
 use crate::state::SavedCall;
 use atoll_model::Protocol;
 use atoll_process::Stat;
+use atoll_testkit::require;
 use bench::{Bench, LISTENER, python, until};
 use record::instance::State;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -19,6 +20,7 @@ fn run(code: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn an_instance_is_started_drained_and_removed() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     let instance = bench.place(
@@ -43,6 +45,7 @@ async fn an_instance_is_started_drained_and_removed() {
 
 #[tokio::test]
 async fn a_port_that_opens_late_is_waited_for() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     let go = bench.path("go");
@@ -57,6 +60,7 @@ async fn a_port_that_opens_late_is_waited_for() {
 
 #[tokio::test]
 async fn a_forked_listener_counts_and_a_stubborn_family_is_killed() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     // The leader ignores SIGTERM, the listener is its child, and another child leaves the group.
@@ -77,6 +81,7 @@ async fn a_forked_listener_counts_and_a_stubborn_family_is_killed() {
 
 #[tokio::test]
 async fn a_listener_that_an_init_started_in_its_own_session_counts_and_ends_with_it() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     // As dumb-init and `setsid -w` do; the child has a mark no more, as programs that write their own title.
@@ -103,6 +108,7 @@ async fn a_listener_that_an_init_started_in_its_own_session_counts_and_ends_with
 
 #[tokio::test]
 async fn an_exit_is_reported_with_its_status_and_last_words() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     let instance = bench.place(
@@ -122,6 +128,7 @@ async fn an_exit_is_reported_with_its_status_and_last_words() {
 
 #[tokio::test]
 async fn a_killed_program_is_reported_and_started_again() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     let instance = bench.place(run(&format!("import time\n{LISTENER}")), 30_000);
@@ -135,6 +142,7 @@ async fn a_killed_program_is_reported_and_started_again() {
 
 #[tokio::test]
 async fn a_program_that_cannot_start_says_why() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     let instance = bench.place(vec!["./absent".to_owned()], 30_000);
@@ -147,6 +155,7 @@ async fn a_program_that_cannot_start_says_why() {
 
 #[tokio::test]
 async fn somebody_elses_port_is_not_the_instances() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     let instance = bench.place(vec!["sleep".to_owned(), "600".to_owned()], 300);
@@ -159,6 +168,7 @@ async fn somebody_elses_port_is_not_the_instances() {
 
 #[tokio::test]
 async fn a_lot_of_output_stays_within_its_bound() {
+    require!("python");
     const MIB: u64 = 1 << 20;
     let mut bench = Bench::new();
     bench.begin();
@@ -181,6 +191,7 @@ async fn a_lot_of_output_stays_within_its_bound() {
 
 #[tokio::test]
 async fn a_host_that_comes_back_takes_over_what_runs() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     let instance = bench.place(run(&format!("import time\n{LISTENER}")), 30_000);
@@ -209,6 +220,7 @@ async fn a_host_that_comes_back_takes_over_what_runs() {
 
 #[tokio::test]
 async fn what_is_not_placed_any_more_is_ended_after_its_grace() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     let instance = bench.place(run(&format!("import time\n{LISTENER}")), 30_000);
@@ -223,6 +235,7 @@ async fn what_is_not_placed_any_more_is_ended_after_its_grace() {
 
 #[tokio::test]
 async fn a_host_that_takes_its_instances_along_leaves_nothing() {
+    require!("python");
     let mut bench = Bench::new();
     bench.config.stop_instances_on_exit = true;
     bench.begin();
@@ -240,6 +253,7 @@ async fn a_host_that_takes_its_instances_along_leaves_nothing() {
 
 #[tokio::test]
 async fn a_crashed_sidecar_is_replaced() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     let instance = bench.place(run(&format!("import time\n{LISTENER}")), 30_000);
@@ -256,6 +270,7 @@ async fn a_crashed_sidecar_is_replaced() {
 
 #[tokio::test]
 async fn certificates_are_shared_and_outlive_the_ca() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     let one = bench.place(run(&format!("import time\n{LISTENER}")), 30_000);
@@ -271,6 +286,7 @@ async fn certificates_are_shared_and_outlive_the_ca() {
 
 #[tokio::test]
 async fn output_is_followed_while_its_front_is_let_go() {
+    require!("python");
     use atoll_wire::node::ReadLogs;
     use futures_util::StreamExt;
     let mut bench = Bench::new();
@@ -300,6 +316,7 @@ async fn output_is_followed_while_its_front_is_let_go() {
 
 #[tokio::test]
 async fn an_instance_goes_on_when_its_state_cannot_be_kept() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     let instance = bench.place(run(&format!("import time\n{LISTENER}")), 30_000);
@@ -320,6 +337,7 @@ async fn an_instance_goes_on_when_its_state_cannot_be_kept() {
 
 #[tokio::test]
 async fn without_a_certificate_it_says_what_it_waits_for() {
+    require!("python");
     let mut bench = Bench::new();
     bench.ca_is_away();
     bench.begin();
@@ -346,6 +364,7 @@ fn caller() -> Vec<String> {
 
 #[tokio::test]
 async fn a_program_finds_the_listeners_for_its_calls_also_after_a_restart_of_the_host() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     let calls = vec![call("API", Protocol::Http), call("DB", Protocol::Tcp)];
@@ -372,6 +391,7 @@ async fn a_program_finds_the_listeners_for_its_calls_also_after_a_restart_of_the
 
 #[tokio::test]
 async fn a_listener_whose_port_is_taken_gets_another_before_the_program_starts() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

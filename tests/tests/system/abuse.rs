@@ -1,6 +1,6 @@
 //! Clients that only hold a connection make room for new ones.
 
-use atoll_testkit::{Options, Platform, wait_until};
+use atoll_testkit::{Options, Platform, require, wait_until};
 use atoll_tests::{client_script, shop_manifest};
 use rustix::process::Signal;
 use std::io::{BufRead, BufReader};
@@ -9,6 +9,7 @@ use std::time::Duration;
 
 #[test]
 fn idle_connections_make_room_for_new_clients() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     platform.set("fra1-edge", "edge", "connections_max", "40");
     platform.restart("fra1-edge", Signal::TERM);

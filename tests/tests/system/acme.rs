@@ -4,7 +4,7 @@
 use crate::bind::Bind;
 use crate::dns::dig;
 use atoll_testkit::{
-    Atoll, Curl, Edge, Load, LoadTarget, Options, Platform, Version, free_port, processes, wait_for,
+    Atoll, Curl, Edge, Load, LoadTarget, Options, Platform, Version, free_port, processes, require, wait_for,
     wait_until,
 };
 use atoll_tests::shop_manifest;
@@ -16,15 +16,6 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
-
-/// Whether a program can be run; says so if not.
-pub(crate) fn is_installed(program: &str) -> bool {
-    let found = Command::new("which").arg(program).output().is_ok_and(|found| found.status.success());
-    if !found {
-        println!("skipped: {program} is not installed");
-    }
-    found
-}
 
 /// The status that an edge answers for a domain to a client that trusts only the CA's root; 0 if there is no connection.
 fn status(platform: &Platform, edge: &Edge, domain: &str) -> u16 {
@@ -48,9 +39,7 @@ fn set(platform: &Platform, what: &str, record: &Value) {
 
 #[test]
 fn domains_get_their_certificates_by_themselves() {
-    if !is_installed("pebble") {
-        return;
-    }
+    require!("basics", "pebble");
     let platform = Platform::start(Options::regions(&["fra", "was"]).arguments(&["--acme"]));
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
     is_served_everywhere(&platform, "shop.localhost");
@@ -198,9 +187,7 @@ fn a_killed_control_node_goes_on_with_its_orders(platform: &Platform) {
 /// Certificates of one minute, under load from connections that stay and from new ones.
 #[test]
 fn certificates_are_renewed_under_load() {
-    if !is_installed("pebble") {
-        return;
-    }
+    require!("basics", "pebble");
     let life = ["--acme", "--acme-certificate-life", "60s"];
     let platform = Platform::start(Options::regions(&["fra", "was"]).arguments(&life));
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
@@ -260,9 +247,7 @@ pub(crate) fn with_bind(arguments: &[&str], zones: &str, records: &str) -> (Plat
 
 #[test]
 fn a_wildcard_is_validated_by_the_platforms_dns() {
-    if !is_installed("pebble") || !is_installed("named") || !is_installed("nsupdate") {
-        return;
-    }
+    require!("basics", "pebble", "bind", "dig");
     let (platform, bind) = with_bind(&[], &Bind::open_zone("example.test"), "");
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
 
@@ -287,9 +272,7 @@ fn a_wildcard_is_validated_by_the_platforms_dns() {
 /// The domain's name servers are the platform's: apps, certificates and the owner's records need nothing else.
 #[test]
 fn a_delegated_domain_needs_no_records() {
-    if !is_installed("pebble") || !is_installed("named") || !is_installed("delv") {
-        return;
-    }
+    require!("basics", "pebble", "bind", "dig");
     let (platform, _bind) = with_bind(&[], "", "");
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
     let atoll = platform.atoll();
@@ -361,9 +344,7 @@ fn validated(
 /// The zone is delegated to the platform's name servers, so that one certificate covers all apps.
 #[test]
 fn apps_share_the_certificate_of_their_zone() {
-    if !is_installed("pebble") || !is_installed("named") || !is_installed("nsupdate") {
-        return;
-    }
+    require!("basics", "pebble", "bind", "dig");
     let (platform, _bind) = with_bind(&["--zone", "apps.example"], "", "");
     let log = platform.data().join("logs/fra1-control.log");
     wait_until("the zone has a certificate", SOON, || {
@@ -460,9 +441,7 @@ impl Drop for Running {
 
 #[test]
 fn a_certificate_is_renewed_when_the_ca_wants_it() {
-    if !is_installed("pebble") || !is_installed("python3") {
-        return;
-    }
+    require!("basics", "pebble");
     let platform = Platform::start(Options::regions(&["fra"]).arguments(&["--acme"]));
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
     let config = platform.data().join("nodes/fra1-control.toml");
@@ -497,9 +476,7 @@ fn a_certificate_is_renewed_when_the_ca_wants_it() {
 /// Some CAs issue only to accounts that they know from elsewhere.
 #[test]
 fn an_account_that_the_ca_knows_is_used() {
-    if !is_installed("pebble") {
-        return;
-    }
+    require!("basics", "pebble");
     let platform = Platform::start(Options::regions(&["fra"]).arguments(&["--acme"]));
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
     let folder = platform.scratch("second-ca");

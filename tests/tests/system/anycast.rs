@@ -1,7 +1,7 @@
 //! Two edges share an address. A router with BIRD leads a client to one of them, and to the other one when that drains,
 //! hangs or dies. Needs root, BIRD and keepalived; without them the test says so and does nothing.
 
-use atoll_testkit::{Machine, atoll_binary, wait_until};
+use atoll_testkit::{Machine, atoll_binary, require, wait_until};
 use atoll_tests::python_with_clients;
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read};
@@ -53,11 +53,6 @@ struct Network {
 
 impl Network {
     fn new() -> Result<Self, String> {
-        let have_bird =
-            Command::new("bird").arg("--version").output().is_ok_and(|output| output.status.success());
-        if !have_bird {
-            return Err("there is no `bird` (Debian: bird2)".to_owned());
-        }
         let [router, core] = [Machine::new("router")?, Machine::new("core")?];
         let edges = [Machine::new("edge-1")?, Machine::new("edge-2")?];
         for (n, machine) in edges.iter().chain([&core]).enumerate() {
@@ -335,10 +330,8 @@ fn edge_config(n: usize, folder: &Path) -> String {
 
 #[test]
 fn clients_of_a_shared_address_always_find_an_edge() {
-    let mut network = match Network::new() {
-        Ok(network) => network,
-        Err(why) => return eprintln!("skipped: {why}"),
-    };
+    require!("basics", "namespaces", "ip", "nft", "bird", "keepalived", "dig");
+    let mut network = Network::new().unwrap();
     network.start_bird("router", ROUTER_BIRD, |network| &network.router);
     let config = network.write("core.toml", &core_config(&network.path("core")));
     let mut core = network.core.command(atoll_binary());

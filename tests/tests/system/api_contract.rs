@@ -1,12 +1,12 @@
 //! The API does what its description says: schemathesis, which nobody here wrote, calls every operation of the
 //! document against a platform with an app on it, and refuses each answer that is not described.
 
-use atoll_testkit::{Curl, Options, Platform, wait_for, wait_until};
+use atoll_testkit::{Curl, Options, Platform, require, wait_for, wait_until};
 use atoll_tests::shop_manifest;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -27,7 +27,8 @@ const NOT_WELL: [&str; 6] = [
 
 #[test]
 fn every_answer_is_described() {
-    let Some(schemathesis) = schemathesis() else { return };
+    require!("basics");
+    let Some(schemathesis) = atoll_tests::schemathesis() else { return };
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
     let folder = platform.scratch("contract");
@@ -44,18 +45,6 @@ fn every_answer_is_described() {
     assert_all_were_called(&platform, &seen);
     // It was not shaken by all that.
     assert_eq!(platform.answer(&platform.edges()[0], "shop").status, 200);
-}
-
-/// The program, installed if it isn't yet; nothing where PyPI can't be reached.
-fn schemathesis() -> Option<PathBuf> {
-    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("schemathesis");
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/schemathesis");
-    let installed = Command::new(scripts.join("install.sh")).arg(&folder).output().unwrap();
-    if !installed.status.success() {
-        println!("skipped: schemathesis can't be installed: {}", String::from_utf8_lossy(&installed.stderr));
-        return None;
-    }
-    Some(folder.join("bin/schemathesis"))
 }
 
 fn run(schemathesis: &Path, platform: &Platform, known: &Path, seen: &Path) -> std::process::Output {

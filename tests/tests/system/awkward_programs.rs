@@ -1,6 +1,6 @@
 //! Programs that nobody here wrote, and programs that behave badly.
 
-use atoll_testkit::{CurlAnswer, Options, Platform, processes, wait_for, wait_until};
+use atoll_testkit::{CurlAnswer, Options, Platform, processes, require, wait_for, wait_until};
 use atoll_tests::program_manifest;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,6 +12,7 @@ const MIB: u64 = 1 << 20;
 
 #[test]
 fn any_program_runs_and_none_harms_the_platform() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     a_program_that_nobody_here_wrote(&platform);
     one_that_forks(&platform);

@@ -1,7 +1,7 @@
 //! Backups of volumes: made, kept in a folder or an object store, and restored.
 
 use crate::volumes::{deploy_diary, visit};
-use atoll_testkit::{CliOutput, Options, Platform, wait_for, wait_until};
+use atoll_testkit::{CliOutput, Options, Platform, require, wait_for, wait_until};
 use atoll_tests::node_with_packages;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -31,6 +31,7 @@ impl Drop for Store {
 
 #[test]
 fn backups_bring_data_back_after_mistakes_and_losses() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     let (manifest, folder) = deploy_diary(&platform);
     let edge = platform.edges().remove(0);

@@ -1,6 +1,6 @@
 //! What users get wrong, what else goes wrong, and what each of them is told.
 
-use atoll_testkit::{CliOutput, Curl, Options, Platform, processes, wait_until};
+use atoll_testkit::{CliOutput, Curl, Options, Platform, processes, require, wait_until};
 use atoll_tests::{program_manifest, shop_manifest};
 use std::fs;
 use std::net::TcpListener;
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 #[test]
 fn mistakes_are_named_and_change_nothing() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
     let before = platform.api("/v1/revisions?app=shop");
@@ -165,10 +166,7 @@ fn two_deploys_at_once(platform: &Platform) {
 /// Control's folder is on a file system of a few MiB that is then filled.
 #[test]
 fn a_full_disk_at_control_loses_nothing() {
-    if !rustix::process::geteuid().is_root() {
-        println!("skipped: only root can mount a small file system");
-        return;
-    }
+    require!("basics", "namespaces");
     let mut platform = Platform::prepare(Options::regions(&["fra"]));
     let control = platform.data().join("nodes/fra1-control");
     fs::create_dir_all(&control).unwrap();
@@ -176,10 +174,7 @@ fn a_full_disk_at_control_loses_nothing() {
         use std::os::unix::fs::PermissionsExt;
         fs::set_permissions(folder, fs::Permissions::from_mode(0o700)).unwrap();
     }
-    let Some(_mounted) = Mounted::tmpfs(&control, "24m") else {
-        println!("skipped: this machine lets nobody mount a file system");
-        return;
-    };
+    let _mounted = Mounted::tmpfs(&control, "24m").expect("root can mount a tmpfs");
     platform.start_again();
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
 

@@ -1,6 +1,6 @@
 //! How requests divide among instances, some of which fail, are busy, or are full.
 
-use atoll_testkit::{Options, Platform, wait_until};
+use atoll_testkit::{Options, Platform, require, wait_until};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
@@ -108,6 +108,7 @@ impl Spread<'_> {
 
 #[test]
 fn requests_go_where_they_are_served_best() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     let state = platform.scratch("state");
     let folder = platform.manifest("spread", &MANIFEST.replace("$STATE", &state.display().to_string()));
@@ -161,6 +162,7 @@ public = true
 
 #[test]
 fn regions_get_what_the_policy_says() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     let state = platform.scratch("state");
     let deploy = |traffic: &str| {

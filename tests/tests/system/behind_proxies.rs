@@ -1,6 +1,6 @@
 //! An edge behind the operator's own load balancer still knows its clients.
 
-use atoll_testkit::{Curl, Edge, Options, Platform, wait_until};
+use atoll_testkit::{Curl, Edge, Options, Platform, require, wait_until};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use std::process::Command;
@@ -20,6 +20,7 @@ while piece := tls.recv(65536):
 
 #[test]
 fn trusted_proxies_name_the_client() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
     let edge = platform.edges().remove(0);

@@ -1,13 +1,14 @@
 //! Live connections as people build them: Node's `ws` and socket.io, from Node and from Chromium, which also changes to
 //! HTTP/3 by itself.
 
-use atoll_testkit::{Options, Platform, wait_until};
+use atoll_testkit::{Options, Platform, require, wait_until};
 use atoll_tests::{client_script, node_with_packages};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 #[test]
 fn live_connections_work_from_node_and_from_a_browser() {
+    require!("basics");
     let Some(packages) = node_with_packages() else { return };
     let platform = Platform::start(Options::regions(&["fra"]));
     let manifest = format!(
@@ -37,9 +38,7 @@ public = true
         String::from_utf8_lossy(&output.stderr)
     );
 
-    if Command::new("chromium").arg("--version").output().is_err() {
-        return println!("skipped: chromium is not installed");
-    }
+    require!("chromium");
     let folder = platform.scratch("chromium");
     let trusted = key_hash(&edge.https.to_string());
     let mut browser = Command::new("chromium");

@@ -1,6 +1,6 @@
 //! Files that travel: uploaded once, fetched by hosts, unpacked for each start; and what is refused.
 
-use atoll_testkit::{Curl, CurlAnswer, Node, Options, Platform, processes, wait_for, wait_until};
+use atoll_testkit::{Curl, CurlAnswer, Node, Options, Platform, processes, require, wait_for, wait_until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fs;
@@ -44,6 +44,7 @@ drain = "1s"
 
 #[test]
 fn code_travels_to_the_hosts() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     let folder = app(&platform);
     a_deploy_brings_its_files(&platform, &folder);

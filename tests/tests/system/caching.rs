@@ -6,11 +6,12 @@ mod rules;
 mod standard;
 
 use app::{FRESH, Rig, SOON, at, count, get, is_hit, manifest, status};
-use atoll_testkit::{Options, Platform, wait_until};
+use atoll_testkit::{Options, Platform, require, wait_until};
 use std::thread;
 
 #[test]
 fn edges_answer_from_memory_and_forget_when_told() {
+    require!("basics", "h2load");
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     let folder = manifest(&platform, rules::RULES);
     platform.deploy(&folder);

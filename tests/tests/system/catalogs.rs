@@ -1,7 +1,7 @@
 //! Endpoints that a real etcd lists.
 
 use crate::outside::{Server, explain, start_web};
-use atoll_testkit::{Options, Platform, free_port, wait_until};
+use atoll_testkit::{Options, Platform, free_port, require, wait_until};
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -78,6 +78,7 @@ impl Etcd<'_> {
 
 #[test]
 fn etcd_says_where_a_service_is() {
+    require!("basics", "etcd");
     let folder = tempfile::tempdir().unwrap();
     let (first, second) = (free_port(), free_port());
     let web = start_web(folder.path(), first);

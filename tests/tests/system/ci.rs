@@ -1,6 +1,6 @@
 //! CI jobs deploy without a stored token: a provider of the test's own signs who they are.
 
-use atoll_testkit::{Atoll, CliOutput, Options, Platform, wait_for};
+use atoll_testkit::{Atoll, CliOutput, Options, Platform, require, wait_for};
 use atoll_tests::certificates::Ca;
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
@@ -72,6 +72,7 @@ impl Drop for Provider {
 
 #[test]
 fn a_ci_job_deploys_what_its_branch_may() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     let provider = provider(&platform);
     let shop = platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)]));

@@ -1,6 +1,6 @@
 //! Domains whose clients need a certificate, or TLS 1.3, asked with curl and aioquic.
 
-use atoll_testkit::{Curl, CurlAnswer, Options, Platform, wait_until};
+use atoll_testkit::{Curl, CurlAnswer, Options, Platform, require, wait_until};
 use atoll_tests::{python_with_clients, shop_manifest};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use std::path::{Path, PathBuf};
@@ -77,6 +77,7 @@ impl Ca {
 
 #[test]
 fn clients_are_known_by_their_certificates() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     let edge = platform.edges().remove(0);
     let port = edge.https.port();

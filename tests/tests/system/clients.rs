@@ -1,6 +1,6 @@
 //! Clients and apps as they are found outside: slow readers, silent streams, large heads, early answers.
 
-use atoll_testkit::{Curl, CurlAnswer, Edge, Options, Platform, wait_for};
+use atoll_testkit::{Curl, CurlAnswer, Edge, Options, Platform, require, wait_for};
 use atoll_tests::program_manifest;
 use std::fs;
 use std::process::Command;
@@ -51,6 +51,7 @@ while True:
 
 #[test]
 fn clients_and_apps_as_they_are() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     let python = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output().unwrap();
     let python = String::from_utf8(python.stdout).unwrap();

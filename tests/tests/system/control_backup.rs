@@ -1,6 +1,6 @@
 //! Control is backed up while it runs, and an older state of it is restored.
 
-use atoll_testkit::{Options, Platform, wait_until};
+use atoll_testkit::{Options, Platform, require, wait_until};
 use rustix::process::Signal;
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ fn apps(platform: &Platform) -> Vec<String> {
 
 #[test]
 fn an_older_state_comes_back_and_says_first_what_it_changes() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     let folder = platform.scratch("backup");
     let path = |name: &str| folder.join(name).to_str().unwrap().to_owned();

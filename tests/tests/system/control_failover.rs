@@ -4,7 +4,7 @@
 mod alerts;
 mod three;
 
-use atoll_testkit::{Machine, atoll_binary, wait_until};
+use atoll_testkit::{Machine, atoll_binary, require, wait_until};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -20,13 +20,12 @@ struct Platform {
 }
 
 impl Platform {
-    /// `None`, with the reason in the output, if the test can't run here.
-    fn new(name: &str) -> Option<Self> {
-        let etcd = Command::new("etcd").arg("--version").output();
-        let etcd = etcd.map_err(|_| "there is no `etcd` (Debian: etcd-server)".to_owned());
-        let machine =
-            etcd.and_then(|_| Machine::new(name)).inspect_err(|why| eprintln!("skipped: {why}")).ok()?;
-        Some(Self { machine, folder: tempfile::tempdir().unwrap(), processes: Vec::new() })
+    fn new(name: &str) -> Self {
+        Self {
+            machine: Machine::new(name).unwrap(),
+            folder: tempfile::tempdir().unwrap(),
+            processes: Vec::new(),
+        }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -169,7 +168,8 @@ fn control_config(name: &str, roles: &str, folder: &Path, port: u16) -> String {
 
 #[test]
 fn another_control_node_goes_on() {
-    let Some(mut platform) = Platform::new("failover") else { return };
+    require!("basics", "namespaces", "ip", "etcd");
+    let mut platform = Platform::new("failover");
     let folder = platform.folder.path().to_owned();
     let mut etcd = platform.machine.command("etcd");
     etcd.arg("--data-dir").arg(folder.join("etcd"));

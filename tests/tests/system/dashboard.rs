@@ -1,15 +1,13 @@
 //! The dashboard in Chromium, on a platform with traffic. The steps are in `clients/node/dashboard/checks.js`.
 
-use atoll_testkit::{Options, Platform};
+use atoll_testkit::{Options, Platform, require};
 use atoll_tests::{client_script, node_with_packages};
 use std::process::Command;
 
 #[test]
 fn the_dashboard_works_in_a_browser() {
+    require!("basics", "chromium");
     let Some(packages) = node_with_packages() else { return };
-    if Command::new("chromium").arg("--version").output().is_err() {
-        return println!("skipped: chromium is not installed");
-    }
     let platform = Platform::start(Options::regions(&["fra", "sin"]));
     let mut checks = Command::new("node");
     checks.arg(client_script("node/dashboard/checks.js")).env("NODE_PATH", packages);

@@ -1,6 +1,6 @@
 //! Services that take datagrams at the edges: a real name server, syslog, and QUIC.
 
-use atoll_testkit::{Options, Platform, free_port, probe_words, wait_until};
+use atoll_testkit::{Options, Platform, free_port, probe_words, require, wait_until};
 use atoll_tests::{client_script, python_with_clients};
 use std::collections::BTreeSet;
 use std::fs;
@@ -69,6 +69,7 @@ fn client(to: SocketAddr) -> UdpSocket {
 
 #[test]
 fn datagrams_reach_services_and_their_flows_stay_together() {
+    require!("basics", "dig");
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     let (dns, syslog, quic) = (free_port(), free_port(), free_port());
     let folder = platform.scratch("udp");

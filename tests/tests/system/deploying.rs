@@ -1,6 +1,6 @@
 //! Deploys as people make them: what they wait for, what they leave alone, and what they say when a program fails.
 
-use atoll_testkit::{CliOutput, Options, Platform, processes, wait_for, wait_until};
+use atoll_testkit::{CliOutput, Options, Platform, processes, require, wait_for, wait_until};
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -11,6 +11,7 @@ const SOON: Duration = Duration::from_secs(30);
 
 #[test]
 fn deploys_tell_the_truth_and_leave_alone_what_is_unchanged() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     only_what_changed_is_replaced(&platform);
     what_listens_elsewhere_is_said_and_the_corrected_one_takes_its_place(&platform);

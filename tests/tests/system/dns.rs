@@ -1,8 +1,8 @@
 //! DNS for the platform's zone, asked with `dig` (Debian's bind9-dnsutils) as resolvers ask it.
 
-use crate::acme::{is_installed, with_bind};
+use crate::acme::with_bind;
 use crate::bind::Bind;
-use atoll_testkit::{Options, Platform, processes, wait_for, wait_until};
+use atoll_testkit::{Options, Platform, processes, require, wait_for, wait_until};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
@@ -58,9 +58,7 @@ impl Dig {
 /// An operator whose zone stays at the own name server: control keeps its records there up to date. CAs look there too.
 #[test]
 fn the_names_are_published_at_another_name_server() {
-    if !is_installed("pebble") || !is_installed("named") {
-        return;
-    }
+    require!("basics", "dig", "pebble", "bind");
     let key = Command::new("tsig-keygen").arg("atoll").output().expect("tsig-keygen, of BIND").stdout;
     let key = String::from_utf8(key).unwrap();
     let zone = "zone \"apps.example\" { type primary; file \"apps.example\"; allow-update { key atoll; }; };";
@@ -92,9 +90,10 @@ fn the_names_are_published_at_another_name_server() {
 /// Whose a domain is, is asked of the zone above it, on port 53: only root can have a server there.
 #[test]
 fn a_domain_belongs_to_whom_it_is_delegated() {
+    require!("basics", "dig", "bind", "root");
     let address = SocketAddr::from(([127, 0, 0, 1], 53));
-    if !is_installed("named") || !is_installed("nsupdate") || UdpSocket::bind(address).is_err() {
-        return println!("skipped: port 53 can't be had");
+    if let Err(error) = UdpSocket::bind(address) {
+        return require::unmet(&format!("{address}: {error}"));
     }
     let platform = Platform::start(Options::regions(&["fra"]));
     let _made = platform.atoll().run(&["orgs", "create", "acme"]).expect_code(0);
@@ -141,6 +140,7 @@ fn edge_dns(platform: &Platform, site: &str) -> SocketAddr {
 
 #[test]
 fn the_zone_is_answered_by_control_and_every_edge() {
+    require!("basics", "dig");
     let platform = Platform::start(Options::regions(&["fra", "was", "sin"]));
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
     platform.set("fra1-control", "dns.networks", "\"198.51.100.0/24\"", "\"was\"");

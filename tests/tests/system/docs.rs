@@ -37,3 +37,24 @@ fn links_lead_to_files() {
         }
     }
 }
+
+/// The README promises that `cargo test` passes on a machine with only Rust and a C compiler.
+#[test]
+fn every_system_test_starts_by_naming_what_it_needs() {
+    let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system")];
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+        } else if path.extension().is_some_and(|extension| extension == "rs") && !path.ends_with("docs.rs") {
+            for test in std::fs::read_to_string(&path).unwrap().split("\n#[test]\n").skip(1) {
+                let (name, body) = test.split_once(" {\n").unwrap();
+                let first = body.lines().next().unwrap();
+                assert!(
+                    first.contains("require!(\"basics\""),
+                    "{}: {name} must start with require!(\"basics\", ...)",
+                    path.display()
+                );
+            }
+        }
+    }
+}

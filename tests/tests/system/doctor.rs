@@ -11,7 +11,7 @@ use atoll_gossip::Scope;
 use atoll_model::Kind;
 use atoll_testkit::clock::{at_time, faketime};
 use atoll_testkit::rogue::{Claim, RogueNode};
-use atoll_testkit::{Atoll, Disk, Disks, Options, Platform, free_port, wait_for, wait_until};
+use atoll_testkit::{Atoll, Disk, Disks, Options, Platform, free_port, require, wait_for, wait_until};
 use atoll_tests::certificates::Ca;
 use atoll_tests::shop_manifest_with_api;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit};
@@ -46,6 +46,7 @@ struct Watched {
 
 #[test]
 fn faults_are_found_and_told_once() {
+    require!("basics", "faketime");
     let watched = Watched::start();
     watched.deliveries_can_be_tried();
     watched.a_certificate_ends_while_the_webhook_is_down();
@@ -234,12 +235,10 @@ impl Watched {
         let address = silent.local_addr().unwrap();
         self.platform.set("fra1-gateway", "gateway", "advertise", &format!("'{address}'"));
         let library = faketime();
-        let environment: Vec<_> = library.iter().flat_map(|library| at_time(library, "+3h")).collect();
+        let environment = at_time(&library, "+3h");
         let gateway = self.platform.run_in_place_of("fra1-gateway", &environment);
         self.fires("error tunnel fra1-gateway", &format!("fra1-edge can't reach this gateway at {address}"));
-        if library.is_some() {
-            self.fires("error clock fra1-gateway", "3 hours ahead");
-        }
+        self.fires("error clock fra1-gateway", "3 hours ahead");
         atoll_testkit::processes::kill(gateway.pid());
         self.fires("error node fra1-gateway", "is gone");
         let _removed =

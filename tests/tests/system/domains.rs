@@ -1,7 +1,8 @@
 //! Domains of one's own, with certificates that OpenSSL made, asked with curl and OpenSSL.
 
 use atoll_testkit::{
-    CliOutput, Curl, CurlAnswer, Edge, Load, LoadTarget, Options, Platform, Version, wait_for, wait_until,
+    CliOutput, Curl, CurlAnswer, Edge, Load, LoadTarget, Options, Platform, Version, require, wait_for,
+    wait_until,
 };
 use atoll_tests::certificates::{Ca, Made};
 use atoll_tests::{shop_manifest, shop_manifest_with_api};
@@ -44,6 +45,7 @@ fn serial(edge: &Edge, domain: &str) -> Option<String> {
 
 #[test]
 fn an_own_domain_is_served_renewed_and_given_up() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
     let ca = Ca::new(platform.scratch("ca"));

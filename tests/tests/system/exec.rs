@@ -1,6 +1,6 @@
 //! Commands beside instances, and connections to their ports.
 
-use atoll_testkit::{Atoll, Options, Platform, processes, wait_for, wait_until};
+use atoll_testkit::{Atoll, Options, Platform, processes, require, wait_for, wait_until};
 use atoll_tests::program_manifest;
 use rustix::process::Signal;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -52,6 +52,7 @@ sys.exit(os.waitstatus_to_exitcode(status))
 
 #[test]
 fn commands_and_connections_reach_an_instance() {
+    require!("basics", "redis");
     let platform = Platform::start(Options::regions(&["fra"]));
     let secret = platform.atoll().run_with(&["secrets", "set", "KEY"], b"correct-horse");
     let _kept = secret.expect_code(0);

@@ -1,6 +1,6 @@
 //! gRPC of all four kinds, by a client and a server that nobody here wrote, in the region and beyond.
 
-use atoll_testkit::{Options, Platform, probe_words, wait_until, write_probe};
+use atoll_testkit::{Options, Platform, probe_words, require, wait_until, write_probe};
 use atoll_tests::python_with_grpc;
 use std::fs;
 use std::path::Path;
@@ -8,6 +8,7 @@ use std::time::Duration;
 
 #[test]
 fn grpc_of_all_four_kinds_passes() {
+    require!("basics");
     let Some(python) = python_with_grpc() else { return };
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     deploy(&platform, &python, "");

@@ -1,7 +1,7 @@
 //! A node that restarts under a service manager that ends the old process before it starts the next, as systemd does.
 
 use crate::datagrams::{dig, name_server};
-use atoll_testkit::{Load, Options, Platform, free_port, processes, wait_until};
+use atoll_testkit::{Load, Options, Platform, free_port, processes, require, wait_until};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use std::fs;
@@ -34,6 +34,7 @@ fn wait_for_ready(notified: &UnixDatagram) {
 
 #[test]
 fn a_unit_restarts_without_a_refused_connection() {
+    require!("basics", "dig");
     let platform = Platform::start(Options::regions(&["fra"]));
     let port = free_port();
     let folder = platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)]));

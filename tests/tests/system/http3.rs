@@ -1,6 +1,6 @@
 //! HTTP/3, by a client that nobody here wrote.
 
-use atoll_testkit::{Options, Platform, wait_until};
+use atoll_testkit::{Options, Platform, require, wait_until};
 use atoll_tests::{client_script, python_with_clients};
 use rustix::process::Signal;
 use std::fs::{self, File};
@@ -9,6 +9,7 @@ use std::time::Duration;
 
 #[test]
 fn http3_is_announced_and_served() {
+    require!("basics");
     let Some(python) = python_with_clients() else { return };
     let platform = Platform::start(Options::regions(&["fra"]));
     let [parts, chat] = ["http3_server.py", "websocket_server.py"].map(client_script);

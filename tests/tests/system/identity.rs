@@ -4,7 +4,9 @@
 use atoll_gossip::Scope;
 use atoll_model::Kind;
 use atoll_testkit::rogue::{Claim, RogueNode};
-use atoll_testkit::{ForeignCa, Load, MeshClient, MeshFailure, Options, Platform, processes, wait_until};
+use atoll_testkit::{
+    ForeignCa, Load, MeshClient, MeshFailure, Options, Platform, processes, require, wait_until,
+};
 use atoll_tests::shop_manifest_with_api;
 use atoll_wire::Message;
 use atoll_wire::record::{Instance, instance};
@@ -22,6 +24,7 @@ const TRUST_DOMAIN: &str = "atoll.internal";
 
 #[test]
 fn only_the_mesh_s_own_are_let_in() {
+    require!("basics");
     let life = format!("{}s", LIFE.as_secs());
     let arguments = ["--node-certificate-life", &life, "--workload-certificate-life", &life];
     let mut platform = Platform::start(Options::regions(&["fra", "was"]).arguments(&arguments));

@@ -1,7 +1,7 @@
 //! Container images, run by podman and taken from a registry of the test's own.
 
 use atoll_testkit::containers::{Engine, REGISTRY_PASSWORD, REGISTRY_USER, write_image};
-use atoll_testkit::{CliOutput, Options, Platform, processes, wait_for, wait_until};
+use atoll_testkit::{CliOutput, Options, Platform, processes, require, wait_for, wait_until};
 use rustix::process::Signal;
 use std::fs;
 use std::net::TcpStream;
@@ -32,6 +32,7 @@ printf 'content-type: text/plain\r\n\r\n'
 
 #[test]
 fn images_run_like_any_program() {
+    require!("basics");
     let Some(mut engine) = Engine::start() else { return };
     let version = |name: &str| {
         [("start", START), ("www/cgi-bin/rights", RIGHTS), ("www/cgi-bin/call", CALL)]

@@ -1,6 +1,6 @@
 //! What people install: it runs the platform outside of the checkout, and is removed without a trace.
 
-use atoll_testkit::{Atoll, Options, Platform, atoll_binary};
+use atoll_testkit::{Atoll, Options, Platform, atoll_binary, require};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -22,6 +22,7 @@ fn files(folder: &Path) -> Vec<String> {
 
 #[test]
 fn packages_install_run_and_go() {
+    require!("basics", "dpkg");
     let folder = tempfile::tempdir().unwrap();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../infra/package/build");
     let made = run(Command::new(script)
@@ -34,10 +35,8 @@ fn packages_install_run_and_go() {
     let made: Vec<PathBuf> = made.lines().map(PathBuf::from).collect();
     let tarball = made.iter().find(|path| path.extension().is_some_and(|end| end == "gz")).unwrap();
     the_tarball_runs_where_it_is_unpacked(folder.path(), tarball);
-    match made.iter().find(|path| path.extension().is_some_and(|end| end == "deb")) {
-        Some(package) => the_package_is_installed_and_purged(folder.path(), package),
-        None => eprintln!("skipped: there is no dpkg-deb"),
-    }
+    let package = made.iter().find(|path| path.extension().is_some_and(|end| end == "deb")).unwrap();
+    the_package_is_installed_and_purged(folder.path(), package);
 }
 
 fn the_tarball_runs_where_it_is_unpacked(folder: &Path, tarball: &Path) {

@@ -1,6 +1,6 @@
 //! Commands that run to their end: by hand, and on a schedule.
 
-use atoll_testkit::{CliOutput, Options, Platform, wait_for, wait_until};
+use atoll_testkit::{CliOutput, Options, Platform, require, wait_for, wait_until};
 use atoll_tests::program_manifest;
 use serde_json::Value;
 use std::fs;
@@ -12,6 +12,7 @@ const A_MINUTE: Duration = Duration::from_secs(75);
 
 #[test]
 fn jobs_run_to_their_end() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     let serve = ["python3", "-m", "http.server", "--bind", "127.0.0.1", "$PORT"];
     let tick = "\n[service.tick]\nrun = [\"sh\", \"-c\", \"echo tick >> ticks; echo ticked\"]\nschedule = \"* * * * *\"\n\

@@ -1,6 +1,6 @@
 //! The limits that an app sets for its requests, held against programs and clients that reach them.
 
-use atoll_testkit::{Curl, CurlAnswer, Edge, Options, Platform, wait_for, wait_until};
+use atoll_testkit::{Curl, CurlAnswer, Edge, Options, Platform, require, wait_for, wait_until};
 use std::fs;
 use std::process::Command;
 use std::thread;
@@ -106,6 +106,7 @@ timeout = { event_ping = "1s" }
 
 #[test]
 fn an_app_limits_its_requests() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     let python = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output().unwrap();
     let python = String::from_utf8(python.stdout).unwrap();

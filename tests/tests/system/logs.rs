@@ -1,7 +1,7 @@
 //! What developers see of what runs: `atoll logs` over instances, regions, deploys and a restart of control;
 //! `atoll top`; and that nothing but data is in a pipe.
 
-use atoll_testkit::{Curl, Load, Options, Platform, processes, wait_until};
+use atoll_testkit::{Curl, Load, Options, Platform, processes, require, wait_until};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -38,6 +38,7 @@ http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler)
 
 #[test]
 fn what_runs_can_be_watched() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     let talker = manifest("fra = { min = 2, max = 2 }\nwas = { min = 1, max = 1 }");
     platform.deploy(&platform.manifest("talk", &talker));

@@ -2,7 +2,7 @@
 //! served, shown and changed. How to store a new one: `tests/fixtures/README.md`.
 
 use atoll_testkit::clock::{at_time, faketime};
-use atoll_testkit::{Options, Platform, processes, wait_until};
+use atoll_testkit::{Options, Platform, processes, require, wait_until};
 use rustix::process::Signal;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -70,10 +70,8 @@ fn stored() -> Vec<PathBuf> {
 
 #[test]
 fn a_folder_of_an_earlier_version_is_opened() {
-    let Some(library) = faketime() else {
-        println!("skipped: there is no libfaketime (Debian: faketime)");
-        return;
-    };
+    require!("basics", "faketime");
+    let library = faketime();
     for archive in stored() {
         println!("{}", archive.display());
         opened(&archive, &library);
@@ -138,6 +136,7 @@ fn first_file(folder: &Path) -> PathBuf {
 #[test]
 #[ignore = "writes a new fixture"]
 fn store_a_folder() {
+    require!("basics", "faketime");
     let name = std::env::var("ATOLL_OLD_DATA").expect("ATOLL_OLD_DATA names the fixture");
     let mut platform = Platform::start(options());
     deploy(&platform, "kept one");

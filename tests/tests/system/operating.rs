@@ -2,7 +2,7 @@
 //! description, answers that outlive a crash, a configuration that is read again, a deploy that is left
 //! to itself.
 
-use atoll_testkit::{Curl, CurlAnswer, Options, Platform, processes, wait_until};
+use atoll_testkit::{Curl, CurlAnswer, Options, Platform, processes, require, wait_until};
 use atoll_tests::{program_manifest, shop_manifest};
 use rustix::process::Signal;
 use std::fs;
@@ -14,6 +14,7 @@ const SOON: Duration = Duration::from_secs(30);
 
 #[test]
 fn operators_can_rely_on_it() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
     the_api_describes_itself(&platform);

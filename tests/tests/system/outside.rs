@@ -1,8 +1,8 @@
 //! Services that Atoll does not run: a real PostgreSQL, called by a service, and a web server that is made public.
 
-use crate::acme::{is_installed, with_bind};
+use crate::acme::with_bind;
 use crate::bind::Bind;
-use atoll_testkit::{Options, Platform, Ran, free_port, probe_words, wait_until, write_probe};
+use atoll_testkit::{Options, Platform, Ran, free_port, probe_words, require, wait_until, write_probe};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -98,6 +98,7 @@ pub(crate) fn explain(platform: &Platform, cluster: &str) -> String {
 
 #[test]
 fn what_runs_elsewhere_is_called_and_made_public() {
+    require!("basics", "postgresql");
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     // Another user must get there.
     let folder = tempfile::Builder::new().prefix("atoll-outside-").tempdir_in("/var/tmp").unwrap();
@@ -175,9 +176,7 @@ fn what_runs_elsewhere_is_called_and_made_public() {
 /// The service's owner moves it by a change of its SRV records.
 #[test]
 fn dns_says_where_a_service_is() {
-    if !is_installed("pebble") || !is_installed("named") || !is_installed("nsupdate") {
-        return;
-    }
+    require!("basics", "pebble", "bind", "dig");
     let folder = tempfile::tempdir().unwrap();
     let (first, second) = (free_port(), free_port());
     let web = start_web(folder.path(), first);
@@ -213,6 +212,7 @@ fn make_certificate(folder: &Path, name: &str) {
 /// itself.
 #[test]
 fn a_service_outside_speaks_tls() {
+    require!("basics", "nginx");
     let folder = tempfile::tempdir().unwrap();
     let (port, strange_port, closed_port) = (free_port(), free_port(), free_port());
     ["known", "strange", "client"].iter().for_each(|name| make_certificate(folder.path(), name));
@@ -350,6 +350,7 @@ fn start_tls(folder: &Path, port: u16) -> Server {
 
 #[test]
 fn a_service_gets_out_to_where_it_may() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     let folder = tempfile::tempdir().unwrap();
     let (web, tls, other) = (free_port(), free_port(), free_port());

@@ -1,7 +1,7 @@
 //! Services without HTTP that have ports at the edges: a real redis, and TLS that ends at the service.
 
 use crate::dns::{control_dns, dig};
-use atoll_testkit::{Options, Platform, free_port, probe_words, wait_until, write_probe};
+use atoll_testkit::{Options, Platform, free_port, probe_words, require, wait_until, write_probe};
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -79,6 +79,7 @@ fn subject(address: SocketAddr, name: &str) -> String {
 
 #[test]
 fn services_have_ports_at_the_edges() {
+    require!("basics", "redis", "dig");
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     let (cache, halves, only_fra, by_name) = (free_port(), free_port(), free_port(), free_port());
     let cache_port = format!("[[tcp]]\nlisten = {cache}\nto = \"cache\"\n");

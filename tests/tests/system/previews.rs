@@ -1,6 +1,6 @@
 //! Copies of an app that are deployed beside it, and that go by themselves.
 
-use atoll_testkit::{CurlAnswer, Options, Platform, wait_until};
+use atoll_testkit::{CurlAnswer, Options, Platform, require, wait_until};
 use atoll_tests::program_manifest;
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ const SOON: Duration = Duration::from_secs(30);
 
 #[test]
 fn a_preview_runs_beside_the_app_and_goes_by_itself() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     let atoll = platform.atoll();
     let script = "d=$$(mktemp -d); echo \"$$DB\" > $$d/index.html; cp $$d/index.html $$d/old; \

@@ -9,7 +9,7 @@ mod quotas;
 use atoll_testkit::{CliOutput, Curl, CurlAnswer, Platform, wait_until};
 use atoll_tests::{client_script, node_with_packages, program_manifest};
 use serde_json::Value;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::time::Duration;
 
@@ -107,8 +107,7 @@ impl Shop {
 
     /// Visits the first edge with Chromium; `None` if that is not installed.
     fn visit(&self, what: &str) -> Option<Value> {
-        if !Path::new("/usr/bin/chromium").exists() {
-            println!("skipped: chromium is not installed");
+        if !atoll_testkit::require::all(&["chromium"]) {
             return None;
         }
         let done = node("visitor.js")?.args([what, &self.origin()]).output().unwrap();

@@ -1,6 +1,6 @@
 //! `git push` to control deploys, with git itself as the client.
 
-use atoll_testkit::{Options, Platform};
+use atoll_testkit::{Options, Platform, require};
 use rustix::process::Signal;
 use std::fs;
 use std::path::PathBuf;
@@ -57,6 +57,7 @@ impl Repository<'_> {
 
 #[test]
 fn a_push_deploys_and_shows_how_it_went() {
+    require!("basics", "busybox");
     let platform = Platform::start(Options::regions(&["fra"]));
     let edge = platform.edges().remove(0);
     let folder = platform.manifest("pushed", MANIFEST);

@@ -1,6 +1,6 @@
 //! Earlier revisions run again, and the number of instances is changed, under load.
 
-use atoll_testkit::{CliOutput, Load, Options, Platform, wait_until};
+use atoll_testkit::{CliOutput, Load, Options, Platform, require, wait_until};
 use atoll_tests::shop_manifest;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -13,6 +13,7 @@ const PER_SECOND: u32 = 60;
 
 #[test]
 fn what_ran_before_runs_again_and_more_or_fewer_of_it() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     let folder = deploy(&platform, "1");
     let load = Load::start(platform.load_targets("shop", "/json"), PER_SECOND);

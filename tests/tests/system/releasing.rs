@@ -1,7 +1,7 @@
 //! New revisions that prove themselves beside the previous one, under load: `docs/releases.md`.
 
 use super::routes::APP;
-use atoll_testkit::{Load, Options, Platform, wait_until};
+use atoll_testkit::{Load, Options, Platform, require, wait_until};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +12,7 @@ const PER_SECOND: u32 = 50;
 
 #[test]
 fn new_revisions_prove_themselves() {
+    require!("basics");
     let platform = running_version(1);
     let load = Load::start(platform.load_targets("shop", "/"), PER_SECOND);
     load.wait_for_more(u64::from(PER_SECOND));
@@ -27,6 +28,7 @@ fn new_revisions_prove_themselves() {
 
 #[test]
 fn people_decide_about_releases() {
+    require!("basics");
     let platform = running_version(3);
     let load = Load::start(platform.load_targets("shop", "/"), PER_SECOND);
     people_take_part(&platform);
@@ -37,6 +39,7 @@ fn people_decide_about_releases() {
 
 #[test]
 fn earlier_revisions_stay_while_they_are_needed() {
+    require!("basics");
     let platform = running_version(6);
     revisions_are_kept_for_routes(&platform);
     open_pages_keep_their_revision(&platform);

@@ -1,6 +1,6 @@
 //! A client resumes its TLS session at another edge, and after a restart.
 
-use atoll_testkit::{Options, Platform, wait_until};
+use atoll_testkit::{Options, Platform, require, wait_until};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use std::process::Command;
@@ -24,6 +24,7 @@ for edge in edges:
 
 #[test]
 fn a_session_is_resumed_at_every_edge() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
     let edges: Vec<String> = platform.edges().iter().map(|edge| edge.https.to_string()).collect();

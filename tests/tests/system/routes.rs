@@ -1,6 +1,6 @@
 //! The recipes of `docs/routes.md`, and what else routes do, asked with curl.
 
-use atoll_testkit::{Curl, CurlAnswer, Options, Platform, wait_until};
+use atoll_testkit::{Curl, CurlAnswer, Options, Platform, require, wait_until};
 use atoll_tests::certificates::Ca;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -115,6 +115,7 @@ fn curl(platform: &Platform, path: &str) -> Curl {
 
 #[test]
 fn recipes_do_what_they_say() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     deploy(&platform, "");
     let ca = Ca::new(platform.scratch("ca"));
@@ -184,6 +185,7 @@ fn goes(answer: &CurlAnswer) -> String {
 
 #[test]
 fn routes_change_requests_and_responses() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     fields_pages_and_limits(&platform);
     other_origins(&platform);

@@ -1,6 +1,6 @@
 //! Programs without a container: a user, files and limits of their own, where the host runs as root.
 
-use atoll_testkit::{Options, Platform, wait_until};
+use atoll_testkit::{Options, Platform, require, wait_until};
 use rustix::process::Signal;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -36,10 +36,7 @@ port  = false
 
 #[test]
 fn programs_are_separated_from_each_other_and_from_the_host() {
-    if !rustix::process::geteuid().is_root() {
-        println!("skipped: only root can separate programs");
-        return;
-    }
+    require!("basics", "namespaces", "busybox");
     let platform = Platform::start(Options::regions(&["fra"]).arguments(&["--sandbox"]));
     let run = |words: &[&str], code: i32| platform.atoll().run(words).expect_code(code);
     let key = platform.scratch("apart").join("key");

@@ -1,6 +1,6 @@
 //! Services that sleep without requests and grow with their load, with requests coming all the time.
 
-use atoll_testkit::{Edge, Load, Options, Platform, wait_for, wait_until};
+use atoll_testkit::{Edge, Load, Options, Platform, require, wait_for, wait_until};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -57,6 +57,7 @@ scale = { queue = { length = ["cat", "$QUEUE"], each = 10 } }
 
 #[test]
 fn services_sleep_and_grow_by_themselves() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     let python = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output().unwrap();
     let python = String::from_utf8(python.stdout).unwrap();

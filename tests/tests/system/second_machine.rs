@@ -1,7 +1,7 @@
 //! The operator's page makes a platform of two machines: its steps are followed as they stand there, on two
 //! network namespaces joined by a wire. Needs root; without it the test says so and does nothing.
 
-use atoll_testkit::{Machine, atoll_binary, wait_until};
+use atoll_testkit::{Machine, atoll_binary, require, wait_until};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
@@ -108,13 +108,8 @@ fn command(start: &str) -> &'static str {
 
 #[test]
 fn the_operators_page_makes_a_platform_of_two_machines() {
-    let mut machines = match Machines::new() {
-        Ok(machines) => machines,
-        Err(why) => {
-            eprintln!("skipped: two machines need network namespaces, which need root: {why}");
-            return;
-        }
-    };
+    require!("basics", "namespaces", "ip");
+    let mut machines = Machines::new().unwrap();
     let bin = machines.folder.path().join("bin");
     std::fs::create_dir(&bin).unwrap();
     std::os::unix::fs::symlink(atoll_binary(), bin.join("atoll")).unwrap();

@@ -1,6 +1,6 @@
 //! Secrets reach the services that use them, and nobody else.
 
-use atoll_testkit::{CliOutput, Options, Platform, wait_until};
+use atoll_testkit::{CliOutput, Options, Platform, require, wait_until};
 use atoll_tests::program_manifest;
 use std::fs;
 use std::path::Path;
@@ -14,6 +14,7 @@ const KEY: &[u8] = b"\x00\xffbinary-tls-key\n\n";
 
 #[test]
 fn secrets_reach_who_uses_them_and_nobody_else() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     let folder = platform.manifest("vault", &manifest());
     a_missing_secret_fails_the_deploy_at_once(&platform, &folder);

@@ -3,7 +3,7 @@
 use atoll_gossip::Scope;
 use atoll_model::Kind;
 use atoll_testkit::rogue::{Claim, RogueNode};
-use atoll_testkit::{Options, Platform, wait_until};
+use atoll_testkit::{Options, Platform, require, wait_until};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -21,6 +21,7 @@ fn failing(platform: &Platform) -> Vec<Value> {
 
 #[test]
 fn a_bad_record_stops_at_the_first_site() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     let atoll = |line: &str| platform.atoll().run(&line.split(' ').collect::<Vec<_>>());
     let deploy = |app: &str| platform.deploy(&platform.manifest(app, &shop_manifest(app, &[("fra", 1)])));

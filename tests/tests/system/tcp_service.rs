@@ -1,8 +1,7 @@
 //! A service that speaks TCP: a real redis, called by address through the mesh, in the region and beyond.
 
-use atoll_testkit::{Options, Platform, Ran, probe_words, processes, wait_until, write_probe};
+use atoll_testkit::{Options, Platform, Ran, probe_words, processes, require, wait_until, write_probe};
 use std::fs;
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 const SOON: Duration = Duration::from_secs(30);
@@ -78,11 +77,7 @@ open("ended", "w").write(end)
 
 #[test]
 fn a_real_redis_is_called() {
-    let redis = Command::new("redis-server").arg("--version").stdout(Stdio::null()).status();
-    assert!(
-        redis.is_ok_and(|status| status.success()),
-        "redis-server is not installed: apt-get install redis-server"
-    );
+    require!("basics", "redis");
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     deploy(&platform);
     commands_are_answered(&platform);

@@ -4,7 +4,7 @@
 mod explain;
 mod otlp;
 
-use atoll_testkit::{CurlAnswer, Options, Platform, wait_for};
+use atoll_testkit::{CurlAnswer, Options, Platform, require, wait_for};
 use atoll_tests::python_with_grpc;
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
@@ -49,6 +49,7 @@ struct Observed {
 
 #[test]
 fn requests_can_be_followed_counted_and_explained() {
+    require!("basics");
     let Some(python) = python_with_grpc() else { return };
     let folder = tempfile::tempdir().unwrap();
     let (file, script) =

@@ -1,7 +1,7 @@
 //! Two organizations on one platform: each deploys and serves, neither sees, changes or guesses anything of the
 //! other; what a token may do; who did what.
 
-use atoll_testkit::{Atoll, Curl, Options, Platform, wait_until};
+use atoll_testkit::{Atoll, Curl, Options, Platform, require, wait_until};
 use atoll_tests::shop_manifest;
 use serde_json::Value;
 use std::fs;
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 #[test]
 fn organizations_share_a_platform_and_nothing_else() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
     let _made = platform.atoll().run(&["orgs", "create", "acme"]).expect_code(0);

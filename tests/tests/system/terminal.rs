@@ -4,7 +4,7 @@
 mod getting_started;
 mod importing;
 
-use atoll_testkit::{Atoll, CliOutput, Options, Platform, atoll_binary, processes, wait_until};
+use atoll_testkit::{Atoll, CliOutput, Options, Platform, atoll_binary, processes, require, wait_until};
 use rustix::process::Signal;
 use std::io::Write;
 use std::path::Path;
@@ -15,6 +15,7 @@ const SOON: Duration = Duration::from_secs(20);
 
 #[test]
 fn the_cli_as_it_is_typed() {
+    require!("basics", "script");
     let platform = Platform::start(Options::regions(&["fra", "was"]).arguments(&["--demo"]));
     continuous_integration_has_no_home(&platform);
     tables_fit_a_terminal(&platform);
@@ -31,6 +32,7 @@ fn the_cli_as_it_is_typed() {
 
 #[test]
 fn a_port_that_another_program_takes_meanwhile_is_no_obstacle() {
+    require!("basics", "script");
     let mut platform = Platform::prepare(Options::regions(&["fra"]));
     platform.start_dev();
     // Written before control starts; the gateway comes after that.

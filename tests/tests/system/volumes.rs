@@ -1,6 +1,6 @@
 //! Volumes: data outlives instances, deploys and the app, until somebody removes it.
 
-use atoll_testkit::{Edge, Options, Platform, wait_until};
+use atoll_testkit::{Edge, Options, Platform, require, wait_until};
 use std::fs;
 use std::io::Write;
 use std::path::PathBuf;
@@ -59,6 +59,7 @@ pub(crate) fn deploy_diary(platform: &Platform) -> (String, PathBuf) {
 
 #[test]
 fn data_outlives_instances_deploys_and_the_app() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     let (manifest, folder) = deploy_diary(&platform);
     let edge = platform.edges().remove(0);

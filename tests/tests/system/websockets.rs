@@ -1,6 +1,6 @@
 //! WebSockets, by a client and a server that nobody here wrote: over HTTP/1.1 and HTTP/2, and between services.
 
-use atoll_testkit::{Edge, Options, Platform, wait_until};
+use atoll_testkit::{Edge, Options, Platform, require, wait_until};
 use atoll_tests::{client_script, python_with_clients};
 use rustix::process::Signal;
 use std::fs::{self, File};
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 #[test]
 fn websockets_pass_and_outlive_other_deploys() {
+    require!("basics");
     let Some(python) = python_with_clients() else { return };
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     deploy(&platform, &python, "1", "1");
@@ -37,6 +38,7 @@ fn websockets_pass_and_outlive_other_deploys() {
 /// Each process that passes its bytes on is replaced, the next one while those before still do so.
 #[test]
 fn a_websocket_outlives_the_restart_of_every_node() {
+    require!("basics");
     let Some(python) = python_with_clients() else { return };
     let platform = Platform::start(Options::regions(&["fra"]));
     platform.set("fra1-host", "host", "stop_instances_on_exit", "false");

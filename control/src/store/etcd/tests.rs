@@ -1,10 +1,11 @@
-//! With real etcd servers on loopback; skipped where there is none.
+//! With real etcd servers on loopback.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::{EtcdConfig, Leader};
 use crate::store::objects::Node;
 use crate::store::tests::{node, put};
 use crate::store::{DesiredFeed, Store, StoreError};
+use atoll_testkit::require;
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 use rustix::process::{Pid, Signal, kill_process};
 use std::net::TcpListener;
@@ -23,18 +24,11 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn start(count: usize) -> Option<Self> {
+    fn start(count: usize) -> Self {
         Self::start_with(count, tempfile::tempdir().unwrap(), "http", &[])
     }
 
-    /// Returns `None` if there is no `etcd`.
-    fn start_with(
-        count: usize,
-        folder: tempfile::TempDir,
-        scheme: &str,
-        arguments: &[String],
-    ) -> Option<Self> {
-        Command::new("etcd").arg("--version").output().ok()?;
+    fn start_with(count: usize, folder: tempfile::TempDir, scheme: &str, arguments: &[String]) -> Self {
         let sockets: Vec<_> = (0..2 * count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
         let ports: Vec<u16> = sockets.iter().map(|socket| socket.local_addr().unwrap().port()).collect();
         drop(sockets);
@@ -58,7 +52,7 @@ impl Cluster {
         };
         let servers = (0..count).map(server).collect();
         let (clients, config, operator) = (clients.to_vec(), EtcdConfig::default(), Vec::new());
-        Some(Self { folder, servers, clients, config, operator })
+        Self { folder, servers, clients, config, operator }
     }
 
     async fn open(
@@ -74,16 +68,15 @@ impl Cluster {
         Store::open_in_etcd(&store, &self.config, &own, platform, 5_000, &leader).await
     }
 
-    /// Returns `None` if there is no `etcdctl`.
-    fn etcdctl(&self, arguments: &[&str]) -> Option<String> {
+    fn etcdctl(&self, arguments: &[&str]) -> String {
         let scheme = if self.config.ca.is_some() { "https" } else { "http" };
         let server = format!("{scheme}://127.0.0.1:{}", self.clients[0]);
         let mut etcdctl = Command::new("etcdctl");
         etcdctl.env("ETCDCTL_API", "3").args(["--endpoints", &server]).args(arguments);
         etcdctl.envs(self.operator.iter().map(|(name, value)| (name, value)));
-        let done = etcdctl.output().ok()?;
+        let done = etcdctl.output().unwrap();
         assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
-        Some(String::from_utf8(done.stdout).unwrap())
+        String::from_utf8(done.stdout).unwrap()
     }
 
     fn signal(&self, n: usize, signal: Signal) {
@@ -103,7 +96,8 @@ impl Drop for Cluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_node_goes_on_and_the_first_can_write_no_more() {
-    let Some(cluster) = Cluster::start(1) else { return eprintln!("skipped: there is no `etcd`") };
+    require!("etcd");
+    let cluster = Cluster::start(1);
     let (first, _feed, mut lost) = cluster.open("one", "platform").await.unwrap();
     let revision = put(&first, "a").await.unwrap();
     let waiting = async { cluster.open("two", "platform").await.unwrap() };
@@ -114,9 +108,7 @@ async fn another_node_goes_on_and_the_first_can_write_no_more() {
     assert!(matches!(other, StoreError::OtherPlatform(_)), "it does not wait for the place: {other}");
 
     // What a long pause does: etcd gives up the lease.
-    if cluster.etcdctl(&["del", "/atoll/control/leader"]).is_none() {
-        return eprintln!("skipped: there is no `etcdctl`");
-    }
+    cluster.etcdctl(&["del", "/atoll/control/leader"]);
     let (second, _feed, _) = waiting.await;
     assert_eq!(second.get::<Node>("default/a"), Some(node("a")));
     assert!(matches!(put(&first, "late").await, Err(StoreError::Replaced)));
@@ -166,12 +158,11 @@ async fn put_many(store: &Store, seed: u64, count: u64) -> Result<(), StoreError
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_has_the_place_anew_is_not_replaced() {
-    let Some(cluster) = Cluster::start(1) else { return eprintln!("skipped: there is no `etcd`") };
+    require!("etcd");
+    let cluster = Cluster::start(1);
     let (store, _feed, _) = cluster.open("one", "p").await.unwrap();
     let leader = "/atoll/control/leader";
-    let Some(fields) = cluster.etcdctl(&["get", leader, "-w", "fields"]) else {
-        return eprintln!("skipped: there is no `etcdctl`");
-    };
+    let fields = cluster.etcdctl(&["get", leader, "-w", "fields"]);
     let lease = fields.lines().find_map(|line| line.strip_prefix("\"Lease\" : ")).unwrap();
     // As between etcd's answer to the lease's keeper and the keeper's note of it.
     cluster.etcdctl(&["del", leader]);
@@ -184,7 +175,8 @@ async fn a_node_that_has_the_place_anew_is_not_replaced() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_of_any_size_is_there_whole_and_the_log_is_shortened() {
-    let Some(cluster) = Cluster::start(1) else { return eprintln!("skipped: there is no `etcd`") };
+    require!("etcd");
+    let cluster = Cluster::start(1);
     let (store, _feed, _) = cluster.open("one", "p").await.unwrap();
     // Beyond the limits of a transaction, in operations and in bytes.
     in_the_end(|| put_many(&store, 1, 20_000)).await.unwrap();
@@ -201,7 +193,8 @@ async fn a_change_of_any_size_is_there_whole_and_the_log_is_shortened() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn nothing_is_lost_with_a_server_and_nothing_is_half_done_without_a_quorum() {
-    let Some(cluster) = Cluster::start(3) else { return eprintln!("skipped: there is no `etcd`") };
+    require!("etcd");
+    let cluster = Cluster::start(3);
     let (store, _feed, _) = cluster.open("one", "p").await.unwrap();
     let (mut kept, mut longest) = (Vec::new(), Duration::ZERO);
     for n in 0..30 {
@@ -232,7 +225,8 @@ async fn nothing_is_lost_with_a_server_and_nothing_is_half_done_without_a_quorum
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_start_needs_a_quorum_but_not_every_server() {
-    let Some(cluster) = Cluster::start(3) else { return eprintln!("skipped: there is no `etcd`") };
+    require!("etcd");
+    let cluster = Cluster::start(3);
     cluster.signal(0, Signal::STOP);
     cluster.signal(1, Signal::STOP);
     let refused = cluster.open("one", "another platform").await.map(|_| ()).unwrap_err().to_string();
@@ -245,10 +239,11 @@ async fn a_start_needs_a_quorum_but_not_every_server() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_change_is_made_on_a_head_that_has_moved() {
-    let Some(cluster) = Cluster::start(1) else { return eprintln!("skipped: there is no `etcd`") };
+    require!("etcd");
+    let cluster = Cluster::start(1);
     let (store, _feed, _) = cluster.open("one", "p").await.unwrap();
     put_in_the_end(&store, "a").await;
-    let Some(head) = cluster.etcdctl(&["get", "--print-value-only", "/atoll/control/head"]) else { return };
+    let head = cluster.etcdctl(&["get", "--print-value-only", "/atoll/control/head"]);
     cluster.etcdctl(&["put", "/atoll/control/head", head.trim()]);
     assert!(matches!(put(&store, "late").await, Err(StoreError::Broken(_))));
     put_in_the_end(&store, "b").await;
@@ -276,6 +271,7 @@ fn certificates(folder: &Path) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcd_wants_tls_a_certificate_and_a_password_and_has_a_quota() {
+    require!("etcd");
     let folder = tempfile::tempdir().unwrap();
     certificates(folder.path());
     std::fs::write(folder.path().join("password"), "correct-horse\r\n").unwrap();
@@ -303,9 +299,7 @@ async fn etcd_wants_tls_a_certificate_and_a_password_and_has_a_quota() {
         ("ETCDCTL_CERT", path("control.pem")),
         ("ETCDCTL_KEY", path("control.key")),
     ];
-    let Some(mut cluster) = Cluster::start_with(1, folder, "https", &arguments) else {
-        return eprintln!("skipped: there is no `etcd`");
-    };
+    let mut cluster = Cluster::start_with(1, folder, "https", &arguments);
     (cluster.config, cluster.operator) = (config.clone(), operator);
     for words in [
         "user add root:secret",
@@ -316,9 +310,7 @@ async fn etcd_wants_tls_a_certificate_and_a_password_and_has_a_quota() {
         "auth enable",
     ] {
         let words: Vec<&str> = words.split(' ').collect();
-        if cluster.etcdctl(&words).is_none() {
-            return eprintln!("skipped: there is no `etcdctl`");
-        }
+        cluster.etcdctl(&words);
     }
     cluster.operator.push(("ETCDCTL_USER", "root:secret".to_owned()));
 

@@ -53,10 +53,8 @@ fn generated_traffic() {
 #[test]
 fn recorded_traffic() {
     let path = std::env::var("ATOLL_ACCESS_LOG").unwrap_or_else(|_| PACKAGED_LOG.into());
-    if path == PACKAGED_LOG && !std::path::Path::new(&path).exists() {
-        return println!(
-            "skipped: install the Debian package logstalgia, or name an access log in ATOLL_ACCESS_LOG"
-        );
+    if path == PACKAGED_LOG {
+        atoll_testkit::require!("access-log");
     }
     let log = std::fs::read(&path).unwrap_or_else(|error| panic!("cannot read {path}: {error}"));
     let lines = traffic::parse(&String::from_utf8_lossy(&log));

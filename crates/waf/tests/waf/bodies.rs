@@ -1,3 +1,4 @@
+use atoll_testkit::require;
 use atoll_waf::{Limit, Tuning};
 
 use crate::sample::*;
@@ -5,6 +6,7 @@ use crate::{CORE, ids, own};
 
 #[test]
 fn an_ordinary_body_may_be_cut_anywhere() {
+    require!("crs");
     for sample in [form, json, xml, multipart].map(|place| place("Café for two, 東京")) {
         for bytes in 0..sample.body.len() {
             let verdict = sample.clone().cut(bytes).judge(&CORE);
@@ -15,6 +17,7 @@ fn an_ordinary_body_may_be_cut_anywhere() {
 
 #[test]
 fn a_value_that_is_cut_is_inspected() {
+    require!("crs");
     for place in [form, json, xml, multipart] {
         let verdict = place(&format!("<script>alert(1)</script>{}", "a".repeat(500))).cut(300).judge(&CORE);
         assert!(verdict.blocks && ids(&verdict).contains(&941_100), "{verdict:?}");
@@ -43,6 +46,7 @@ fn syntax_hides_nothing() {
 
 #[test]
 fn what_servers_read_in_different_ways_is_blocked() {
+    require!("crs");
     for sample in [
         post(JSON, r#"{"a":"#),
         post(XML, "<a><b></a>"),

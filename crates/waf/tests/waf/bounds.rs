@@ -1,3 +1,4 @@
+use atoll_testkit::require;
 use atoll_waf::{Limit, Tuning};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -8,6 +9,7 @@ use crate::{CORE, ids, own};
 
 #[test]
 fn a_request_past_a_limit_is_blocked_unless_that_is_excepted() {
+    require!("crs");
     let rules = own(r#"SecRule ARGS "@streq evil" "id:1,deny""#);
     for (sample, limit) in [
         (get("/?").with("cookie", &"a=b; ".repeat(10_000)), Limit::Fields),
@@ -75,14 +77,15 @@ fn bytes() -> impl Strategy<Value = Vec<u8>> {
     vec(prop_oneof![6 => pieces, 1 => vec(any::<u8>(), 1..4)], 0..30).prop_map(|pieces| pieces.concat())
 }
 
-proptest! {
-    #[test]
-    fn any_request_gets_a_clean_verdict(
+#[test]
+fn any_request_gets_a_clean_verdict() {
+    require!("crs");
+    proptest!(|(
         (target, field, body) in (bytes(), bytes(), bytes()),
         content_type in select(&[FORM, JSON, XML, MULTIPART, "text/plain"][..]),
         name in select(&["cookie", "referer", "content-type"][..]),
-        (is_whole, paranoia) in (any::<bool>(), 0..6_u8),
-    ) {
+        (is_whole, paranoia) in (any::<bool>(), 0..6_u8)
+    )| {
         let target = format!("/?{}", String::from_utf8_lossy(&target));
         let mut sample = Sample { target, is_whole, ..post(content_type, body) };
         if let Ok(value) = field.try_into() {
@@ -95,5 +98,5 @@ proptest! {
         for line in verdict.findings.iter().map(ToString::to_string) {
             prop_assert!(line.len() < 350 && !line.contains(char::is_control), "{line}");
         }
-    }
+    });
 }

@@ -1,5 +1,6 @@
 //! How many probes and ordinary requests are blocked. `--nocapture` shows the mistakes at the first level.
 
+use atoll_testkit::require;
 use atoll_waf::Tuning;
 
 use crate::sample::Sample;
@@ -7,11 +8,13 @@ use crate::{CORE, checkout, ids, ordinary, probes};
 
 #[test]
 fn probes_blocked_at_each_level() {
+    require!("crs");
     check(&probes::all(), true, (184, [156, 167, 174, 180]));
 }
 
 #[test]
 fn ordinary_requests_blocked_at_each_level() {
+    require!("crs");
     check(&ordinary::all(), false, (139, [16, 36, 68, 103]));
 }
 

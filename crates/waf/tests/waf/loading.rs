@@ -1,3 +1,4 @@
+use atoll_testkit::require;
 use atoll_waf::RuleSet;
 
 use crate::sample::*;
@@ -5,6 +6,7 @@ use crate::{folder, ids, own};
 
 #[test]
 fn of_debians_rules_about_attacks_two_are_skipped() {
+    require!("crs");
     let rules = RuleSet::load(None).unwrap();
     let skipped = rules.skipped().iter().map(|line| &line[5..11]);
     // The others are about the reputation and the rate of addresses, and off by default.
@@ -31,6 +33,7 @@ fn a_folder_from_windows_is_read_in_order() {
 
 #[test]
 fn an_operator_adjusts_the_core_rules() {
+    require!("crs");
     let rules = own(r#"
         SecAction "id:1,phase:1,setvar:tx.paranoia_level=4,setvar:'tx.allowed_methods=GET POST'"
         SecRule REQUEST_FILENAME "@beginsWith /posts" "id:2,phase:1,ctl:ruleRemoveTargetByTag=attack-xss;ARGS:html"
@@ -74,6 +77,7 @@ fn rules_that_can_not_be_used_are_named() {
 
 #[test]
 fn errors_say_where_and_what() {
+    require!("crs");
     for (line, what) in [
         ("SecRul ARGS a id:2", "spelling"),
         ("SecRule ARGS \"a id:2", "quote"),

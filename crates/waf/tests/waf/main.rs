@@ -1,4 +1,4 @@
-//! These tests need Debian's `modsecurity-crs`.
+//! Most of these tests need Debian's `modsecurity-crs`.
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 

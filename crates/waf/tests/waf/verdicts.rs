@@ -1,3 +1,4 @@
+use atoll_testkit::require;
 use atoll_waf::Tuning;
 
 use crate::sample::*;
@@ -5,6 +6,7 @@ use crate::{CORE, ids, own};
 
 #[test]
 fn a_finding_names_the_attack() {
+    require!("crs");
     let verdict = query("1' OR '1'='1").judge(&CORE);
     assert_eq!((verdict.blocks, verdict.score, verdict.findings.len()), (true, 5, 1));
     let line = "rule 942100 in ARGS:q: SQL Injection Attack Detected via libinjection: 1' OR '1'='1";
@@ -13,6 +15,7 @@ fn a_finding_names_the_attack() {
 
 #[test]
 fn scores_add_up_to_the_threshold() {
+    require!("crs");
     let tuning = Tuning { threshold: 10, ..Tuning::default() };
     let verdict = get("/dump.sql").tuned(&CORE, tuning);
     assert_eq!((verdict.blocks, verdict.score, ids(&verdict)), (false, 5, vec![920_440]));
@@ -22,6 +25,7 @@ fn scores_add_up_to_the_threshold() {
 
 #[test]
 fn exceptions_leave_other_rules_working() {
+    require!("crs");
     let tuning = Tuning { except: &[1..=941_999], ..Tuning::default() };
     let verdict = query("<script>a</script>").tuned(&CORE, tuning);
     assert_eq!((verdict.blocks, verdict.score, ids(&verdict)), (false, 0, vec![]));

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::supervisor::DesiredState;
+use atoll_testkit::require;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
@@ -14,6 +15,7 @@ fn program() -> Vec<u8> {
 
 #[tokio::test]
 async fn a_program_runs_in_a_folder_of_its_own_that_is_made_anew() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     let bundle = bench.control.bundle(&[("bin/web", &program())], &[("web", "bin/web")]);
@@ -42,6 +44,7 @@ async fn a_program_runs_in_a_folder_of_its_own_that_is_made_anew() {
 
 #[tokio::test]
 async fn a_host_that_ends_takes_its_instance_over_with_its_folder() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     let bundle = bench.control.bundle(&[("web", &program())], &[]);
@@ -60,6 +63,7 @@ async fn a_host_that_ends_takes_its_instance_over_with_its_folder() {
 
 #[tokio::test]
 async fn an_instance_that_waits_for_its_files_says_so_and_can_go() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     let bundle = bench.control.bundle(&[("web", &program())], &[]);
@@ -80,6 +84,7 @@ async fn an_instance_that_waits_for_its_files_says_so_and_can_go() {
 
 #[tokio::test]
 async fn files_that_cannot_be_had_fail_the_start_at_once() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     let bundle = bench.control.bundle(&[("web", &program())], &[]);
@@ -95,6 +100,7 @@ async fn files_that_cannot_be_had_fail_the_start_at_once() {
 /// What an instance does to its own folder, the host undoes without following it.
 #[tokio::test]
 async fn an_instance_that_plays_with_links_harms_nobody() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     let outside = bench.path("outside");

@@ -3,12 +3,14 @@
 use super::bench::{Bench, LISTENER};
 use super::run;
 use atoll_model::{SecretUse, ServiceSpec};
+use atoll_testkit::require;
 use atoll_wire::record::instance::State;
 use rustix::process::{Pid, Signal, kill_process};
 use std::sync::atomic::Ordering;
 
 #[tokio::test]
 async fn they_are_waited_for_once_and_last_without_control() {
+    require!("python");
     let mut bench = Bench::new();
     bench.begin();
     bench.control.away.store(true, Ordering::Relaxed);

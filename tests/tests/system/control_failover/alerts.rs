@@ -1,12 +1,13 @@
 //! The control node that takes over knows which alerts were sent.
 
 use super::{Platform, SOON, control_config};
-use atoll_testkit::wait_until;
+use atoll_testkit::{require, wait_until};
 use std::fs;
 
 #[test]
 fn an_alert_is_not_repeated_by_the_next_leader() {
-    let Some(mut platform) = Platform::new("alerts") else { return };
+    require!("basics", "namespaces", "ip", "etcd");
+    let mut platform = Platform::new("alerts");
     let (folder, mailbox) = (platform.folder.path().to_owned(), platform.path("mails"));
     let mut etcd = platform.machine.command("etcd");
     etcd.arg("--data-dir").arg(folder.join("etcd"));

@@ -2,7 +2,9 @@
 //! quorum is lost, and the root is replaced meanwhile. No request to the edge fails, and no change is lost or made twice.
 
 use super::{Platform, SOON, control_config};
-use atoll_testkit::{Curl, Load, LoadTarget, Turn, Version, processes, shop_binary, wait_for, wait_until};
+use atoll_testkit::{
+    Curl, Load, LoadTarget, Turn, Version, processes, require, shop_binary, wait_for, wait_until,
+};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -22,8 +24,9 @@ struct Cluster {
 
 #[test]
 fn leaders_fail_in_the_midst_of_deploys() {
+    require!("basics", "namespaces", "ip", "etcd");
     let _turn = Turn::wait();
-    let Some(platform) = Platform::new("three") else { return };
+    let platform = Platform::new("three");
     let mut cluster = Cluster { platform, etcd: [0; 3], control: [None; 3], faults: 0 };
     cluster.start();
     let target = LoadTarget {

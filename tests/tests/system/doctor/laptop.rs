@@ -1,7 +1,7 @@
 //! `atoll doctor` without a platform that works.
 
 use super::{SOON, find};
-use atoll_testkit::{Atoll, Origin, free_port, wait_until};
+use atoll_testkit::{Atoll, Origin, free_port, require, wait_until};
 use atoll_tests::certificates::Ca;
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::process::{Child, Command, Stdio};
@@ -18,6 +18,7 @@ impl Drop for Started {
 
 #[test]
 fn it_says_why_dev_can_not_run() {
+    require!("basics");
     let home = tempfile::tempdir().unwrap();
     let (https, http) = (free_port(), free_port());
     let run = |data: &str| {
@@ -38,6 +39,7 @@ fn it_says_why_dev_can_not_run() {
 
 #[test]
 fn it_names_the_step_that_fails() {
+    require!("basics");
     let (home, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (ca, other_ca) = (Ca::new(home.path().to_owned()), Ca::new(other.path().to_owned()));
     let _made = ca.make("api", &["localhost"], "ec -pkeyopt ec_paramgen_curve:P-256", "1");

@@ -2,7 +2,7 @@
 
 use super::SOON;
 use super::laptop::Started;
-use atoll_testkit::{Curl, Load, Platform, free_port, wait_until};
+use atoll_testkit::{Curl, Load, Platform, free_port, require, wait_until};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
@@ -25,20 +25,14 @@ fn read(file: &str) -> String {
     fs::read_to_string(path(file)).unwrap()
 }
 
-fn is_installed() -> bool {
-    let found = Command::new("promtool").arg("--version").output();
-    found.inspect_err(|_| println!("skipped: there is no `promtool` (Debian: prometheus)")).is_ok()
-}
-
 #[test]
 fn every_rule_passes_its_test() {
+    require!("basics");
     for rule in read(RULES).lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         assert!(read(RULE_TESTS).contains(&format!("- alertname: {rule}\n")), "{rule} has no test");
         assert!(read("docs/alerts.md").contains(&format!("`{rule}`")), "{rule} is not in the manual");
     }
-    if !is_installed() {
-        return;
-    }
+    require!("prometheus");
     for (verb, what, file) in
         [("check", "rules", RULES), ("check", "config", CONFIG), ("test", "rules", RULE_TESTS)]
     {
@@ -49,9 +43,7 @@ fn every_rule_passes_its_test() {
 
 /// The platform has the app `shop`, and an alert about its error rate.
 pub(super) fn sees(platform: &Platform) {
-    if !is_installed() {
-        return;
-    }
+    require!("prometheus");
     let prometheus = Prometheus::start(platform);
     let unknown_host =
         Curl::new(format!("http://{}/", platform.edges()[0].http)).header("Host: nobody.localhost");

@@ -1,7 +1,7 @@
 //! Lists, access rules and tags, with a GeoIP database that PyPI's `mmdb_writer` makes.
 
 use super::Shop;
-use atoll_testkit::{Options, Platform};
+use atoll_testkit::{Options, Platform, require};
 use atoll_tests::python_with_clients;
 use rustix::process::Signal;
 use std::net::Ipv4Addr;
@@ -34,6 +34,7 @@ respond = 202
 
 #[test]
 fn clients_are_told_apart_by_their_addresses() {
+    require!("basics");
     let Some(python) = python_with_clients() else { return };
     let shop = Shop(Platform::start(Options::regions(&["fra", "was"])));
     let file = shop.manifest(RULES).join("geo.mmdb");

@@ -1,7 +1,7 @@
 //! Every way in: with `htpasswd`, OpenSSL, tokens of npm's `jose`, and Chromium at npm's `oidc-provider`.
 
 use super::{Running, Shop, node};
-use atoll_testkit::{Curl, Options, Platform};
+use atoll_testkit::{Curl, Options, Platform, require};
 use atoll_tests::certificates::Ca;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -43,9 +43,10 @@ cors = ["https://app.example.com"]
 
 #[test]
 fn passwords_keys_certificates_and_a_service_let_clients_in() {
+    require!("basics", "htpasswd");
     let htpasswd =
         |flags| Command::new("htpasswd").args([flags, "ann", "pä:ss"]).output().map(|done| done.stdout);
-    let Ok(users) = htpasswd("-nbB") else { return println!("skipped: htpasswd is not installed") };
+    let users = htpasswd("-nbB").unwrap();
     let shop = Shop(Platform::start(Options::regions(&["fra", "was"])));
     shop.deploy("");
     shop.expect("/admin/a", &[], "200");
@@ -187,6 +188,7 @@ rate = "1/h"
 
 #[test]
 fn a_provider_lets_clients_in_by_tokens_and_by_sign_in() {
+    require!("basics");
     let Some(mut provider) = node("provider.js") else { return };
     let shop = Shop(Platform::start(Options::regions(&["fra", "was"])));
     let ca = Ca::new(shop.0.scratch("ca"));

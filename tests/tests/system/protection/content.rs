@@ -1,9 +1,8 @@
 //! The firewall with Debian's rules, and the adaptive defense under a flood of h2load's.
 
 use super::{Running, SOON, Shop, outcome};
-use atoll_testkit::{Options, Platform, wait_until};
+use atoll_testkit::{Options, Platform, require, wait_until};
 use rustix::process::Signal;
-use std::path::Path;
 use std::process::Command;
 
 const INJECTION: &str = "1%27%20OR%20%271%27%3D%271";
@@ -21,9 +20,7 @@ firewall = [
 
 #[test]
 fn the_firewall_blocks_attacks_and_passes_bodies_on_whole() {
-    if !Path::new("/usr/share/modsecurity-crs").exists() {
-        return println!("skipped: modsecurity-crs is not installed");
-    }
+    require!("basics", "crs");
     let shop = Shop(Platform::start(Options::regions(&["fra", "was"])));
     shop.deploy(FIREWALL);
     for (path, expected) in [
@@ -82,6 +79,7 @@ fn the_firewall_blocks_attacks_and_passes_bodies_on_whole() {
 
 #[test]
 fn a_flood_is_shed_and_a_browser_works_its_way_in() {
+    require!("basics", "h2load");
     let shop = Shop(Platform::start(Options::regions(&["fra"])));
     shop.deploy("[[host]]\nadaptive = { learn = '8s', factor = 2, floor = '10/s', challenge = true }\n");
     let phase = || shop.0.api("/v1/apps/shop/protection")[0]["protection"]["adaptive"]["phase"].clone();

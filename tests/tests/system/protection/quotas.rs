@@ -1,13 +1,14 @@
 //! An organization meets each of its quotas, and others don't feel it.
 
 use super::{SOON, Shop, outcome};
-use atoll_testkit::{Options, Platform, wait_until};
+use atoll_testkit::{Options, Platform, require, wait_until};
 use atoll_tests::certificates::Ca;
 use atoll_tests::shop_manifest;
 use serde_json::json;
 
 #[test]
 fn an_organization_stays_within_its_quotas() {
+    require!("basics");
     let shop = Shop(Platform::start(Options::regions(&["fra"])));
     let platform = &shop.0;
     shop.deploy("");

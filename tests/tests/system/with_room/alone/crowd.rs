@@ -4,7 +4,7 @@
 //! `ATOLL_CROWD_NODES` says how many there are. With `ATOLL_CROWD_OLDER=PROGRAM`, every third one, control included,
 //! starts with that version, and is upgraded in the end.
 
-use atoll_testkit::{Machine, Turn, atoll_binary, wait_until};
+use atoll_testkit::{Machine, Turn, atoll_binary, require, wait_until};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -80,7 +80,7 @@ impl Crowd {
             fs::write(&token, output(&mut self.atoll("tokens create --role host --site fra1 --region fra")))
                 .unwrap();
             fs::set_permissions(&token, fs::Permissions::from_mode(0o600)).unwrap();
-            // Version 0.1.0 refuses the key.
+            // The first release refuses the key.
             let sandbox = if program == atoll_binary() { "sandbox = 'off'" } else { "" };
             format!(
                 "roles = ['host']\n[host]\n{sandbox}\n[join]\ncontrol = ['{control}:7401']\ntoken_file = {token:?}"
@@ -228,15 +228,13 @@ fn print(what: &str, times_ms: impl Iterator<Item = Option<u64>>) {
 
 #[test]
 fn real_nodes_are_killed_cut_apart_and_healed() {
+    require!("basics", "namespaces", "ip", "nft");
     let _turn = Turn::wait();
     let count = std::env::var("ATOLL_CROWD_NODES").map_or(20, |count| count.parse().unwrap());
     let older = std::env::var_os("ATOLL_CROWD_OLDER").map(PathBuf::from);
     let program =
         |node: usize| older.as_deref().filter(|_| node.is_multiple_of(3)).unwrap_or_else(|| atoll_binary());
-    let mut crowd = match Crowd::new(count) {
-        Ok(crowd) => crowd,
-        Err(why) => return eprintln!("skipped: machines need network namespaces, which need root: {why}"),
-    };
+    let mut crowd = Crowd::new(count).unwrap();
     (0..count).for_each(|node| crowd.join(node, program(node)));
     crowd.agree("all have joined", |_| true);
     if count >= 100 {

@@ -3,7 +3,7 @@
 //! the lost one again once it is back.
 
 use atoll_testkit::network::{self, BlackHole};
-use atoll_testkit::{Load, LoadTarget, Options, Platform, processes, wait_until};
+use atoll_testkit::{Load, LoadTarget, Options, Platform, processes, require, wait_until};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
@@ -15,6 +15,7 @@ const SOON: Duration = Duration::from_secs(30);
 
 #[test]
 fn a_region_that_vanishes_is_left_and_taken_back() {
+    require!("basics");
     if !network::inside_own() {
         return;
     }

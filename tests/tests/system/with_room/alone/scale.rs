@@ -4,7 +4,7 @@
 //! `cargo test --profile dist -p atoll-tests --test system scale:: -- --ignored --nocapture`; `ATOLL_SCALE_SERVICES` and
 //! `ATOLL_SCALE_HOSTS` say how many (10000, 100000).
 
-use atoll_testkit::{Options, Platform, processes, wait_for};
+use atoll_testkit::{Options, Platform, processes, require, wait_for};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -21,6 +21,7 @@ const LONG: Duration = Duration::from_secs(600);
 #[test]
 #[ignore = "it measures; minutes long"]
 fn figures() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     println!("empty platform: {}", memory(&platform));
     let services = number("ATOLL_SCALE_SERVICES", 10_000);

@@ -1,6 +1,6 @@
 //! Programs in virtual machines of their own, emulated: that takes both cores.
 
-use atoll_testkit::{Options, Platform, wait_for};
+use atoll_testkit::{Options, Platform, require, wait_for};
 use rustix::process::Signal;
 use std::fs;
 use std::path::Path;
@@ -31,17 +31,13 @@ to   = "web"
 
 #[test]
 fn a_program_runs_in_a_virtual_machine() {
+    require!("basics", "root", "qemu", "kernel", "busybox");
     let images = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/vm");
-    let made =
-        Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../infra/vm/build")).arg(&images).output();
-    let has_qemu = Command::new("qemu-system-x86_64").arg("--version").output().is_ok();
-    if !rustix::process::geteuid().is_root()
-        || !has_qemu
-        || !made.as_ref().is_ok_and(|made| made.status.success())
-    {
-        println!("skipped: it needs root, qemu-system-x86, and a kernel below /boot: {made:?}");
-        return;
-    }
+    let made = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../infra/vm/build"))
+        .arg(&images)
+        .output()
+        .unwrap();
+    assert!(made.status.success(), "{made:?}");
     let platform = Platform::start(Options::regions(&["fra"]));
     let config = platform.data().join("nodes/fra1-host.toml");
     let text = fs::read_to_string(&config).unwrap();

@@ -1,7 +1,7 @@
 //! The mesh CA's keys are replaced under load, with one node that misses all of it and one that is cut off for a part.
 
 use atoll_testkit::{
-    CliOutput, Load, MeshClient, MeshFailure, Options, Platform, processes, wait_for, wait_until,
+    CliOutput, Load, MeshClient, MeshFailure, Options, Platform, processes, require, wait_for, wait_until,
 };
 use atoll_tests::shop_manifest_with_api;
 use rustix::process::Signal;
@@ -19,6 +19,7 @@ const PAUSED: &str = "was1-host";
 
 #[test]
 fn keys_are_replaced_and_no_request_fails() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     deploy(&platform, "shop");
     let first = all_pass(&platform);

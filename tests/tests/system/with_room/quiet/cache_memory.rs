@@ -1,7 +1,7 @@
 //! The cache's memory in a real process: what it counts against what the kernel counts, and what it gives back.
 
 use crate::caching::app::{FRESH, SOON, asked, by_name, is_hit, manifest};
-use atoll_testkit::{Edge, Options, Platform, processes, wait_until};
+use atoll_testkit::{Edge, Options, Platform, processes, require, wait_until};
 use rustix::process::Signal;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -11,6 +11,7 @@ const MIB: u64 = 1 << 20;
 
 #[test]
 fn memory_is_bounded_and_given_back() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     platform.deploy(&manifest(&platform, ""));
     what_is_counted_is_what_it_takes(&platform);

@@ -1,7 +1,7 @@
 //! Edges that share what they keep: two at each of two sites, an instance in one region.
 
 use crate::caching::app::{Rig, SOON, asked, by_name as at, count, get, is_hit, manifest, status};
-use atoll_testkit::{Edge, Options, Platform, processes, wait_until};
+use atoll_testkit::{Edge, Options, Platform, processes, require, wait_until};
 use rustix::process::Signal;
 use std::thread;
 
@@ -21,6 +21,7 @@ tags = \"Surrogate-Key\"
 
 #[test]
 fn instances_see_one_fetch_whichever_edge_is_asked() {
+    require!("basics", "h2load");
     let platform =
         Platform::start(Options::regions(&["fra", "sin"]).arguments(&["--edges", "2", "--workers", "2"]));
     platform.deploy(&manifest(&platform, RULES));

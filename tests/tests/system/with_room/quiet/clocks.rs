@@ -2,7 +2,7 @@
 //! requests do not notice, deploys go on, and the node whose clock it is says so.
 
 use atoll_testkit::clock::{at_time, faketime};
-use atoll_testkit::{Load, Options, OwnNode, Platform, wait_until};
+use atoll_testkit::{Load, Options, OwnNode, Platform, require, wait_until};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -14,10 +14,8 @@ const DAY_MS: i64 = 86_400_000;
 
 #[test]
 fn a_wrong_clock_is_named_and_harms_nobody() {
-    let Some(library) = faketime() else {
-        println!("skipped: there is no libfaketime (Debian: faketime)");
-        return;
-    };
+    require!("basics", "faketime");
+    let library = faketime();
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     platform.deploy(&platform.manifest("shop", &manifest("0")));
     platform.set("fra1-host", "host", "stop_instances_on_exit", "false");

@@ -1,7 +1,7 @@
 //! Control is away for most of the time that certificates leave it: meanwhile every other node is
 //! restarted. No request fails, and when control is back all renew, not at once, and changes go on.
 
-use atoll_testkit::{Load, Options, Platform, processes, wait_until};
+use atoll_testkit::{Load, Options, Platform, processes, require, wait_until};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use std::collections::BTreeMap;
@@ -18,6 +18,7 @@ const WHOLE: [(&str, usize); 2] = [("fra", 1), ("was", 1)];
 
 #[test]
 fn nothing_waits_for_control() {
+    require!("basics");
     let life = format!("{}s", LIFE.as_secs());
     let arguments = ["--node-certificate-life", &life, "--workload-certificate-life", &life];
     let platform = Platform::start(Options::regions(&["fra", "was"]).arguments(&arguments));

@@ -1,6 +1,6 @@
 //! The example app through every hop, in three regions: regions, headers, refusals, large bodies.
 
-use atoll_testkit::{Curl, CurlAnswer, Edge, Options, Platform, processes, shop_binary, wait_until};
+use atoll_testkit::{Curl, CurlAnswer, Edge, Options, Platform, processes, require, shop_binary, wait_until};
 use aws_lc_rs::digest::{Context, SHA256};
 use std::fs::{self, File};
 use std::io::{BufWriter, Read, Write};
@@ -15,6 +15,7 @@ const GROWTH_MAX: u64 = 32 * MIB;
 
 #[test]
 fn the_example_answers_through_every_hop() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&REGIONS));
     let deployed = platform.deploy(&example(&platform));
     assert!(deployed.stdout.contains("https://shop.localhost:"), "{deployed:?}");

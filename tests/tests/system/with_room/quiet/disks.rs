@@ -2,7 +2,7 @@
 //! fail loudly or wait, and all goes on without a restart once the disk is good again. Then nodes are killed
 //! in the middle of their writes, and every file is whole.
 
-use atoll_testkit::{Disk, Disks, Load, Options, Platform, processes, wait_until};
+use atoll_testkit::{Disk, Disks, Load, Options, Platform, processes, require, wait_until};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use std::fs;
@@ -18,6 +18,7 @@ const WHOLE: [(&str, usize); 1] = [("fra", 2)];
 
 #[test]
 fn a_bad_disk_harms_no_request_and_no_file() {
+    require!("basics");
     let life = format!("{}s", LIFE.as_secs());
     let arguments = ["--node-certificate-life", &life, "--workload-certificate-life", &life];
     let mut platform = Platform::prepare(Options::regions(&["fra"]).arguments(&arguments));

@@ -1,7 +1,7 @@
 //! Simulated distances (`atoll dev --wan`): each edge is served by its own region, then by the next
 //! nearest, and by its own again.
 
-use atoll_testkit::{Edge, Load, Options, Platform, processes, wait_until};
+use atoll_testkit::{Edge, Load, Options, Platform, processes, require, wait_until};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
@@ -12,6 +12,7 @@ const FRA_WAS: Duration = Duration::from_millis(90);
 
 #[test]
 fn the_nearest_region_serves() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra", "was", "sin"]).arguments(&["--wan"]));
     let everywhere = [("fra", 1), ("was", 1), ("sin", 1)];
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &everywhere)));

@@ -1,6 +1,6 @@
 //! Nodes and regions are drained under load: what they served others do, and it holds over restarts.
 
-use atoll_testkit::{CliOutput, Curl, Load, LoadReport, Options, Platform, processes, wait_until};
+use atoll_testkit::{CliOutput, Curl, Load, LoadReport, Options, Platform, processes, require, wait_until};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -109,6 +109,7 @@ fn addresses(platform: &Platform) -> Vec<String> {
 
 #[test]
 fn a_drain_costs_no_request_and_holds() {
+    require!("basics", "dig");
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 2), ("was", 1)])));
     let extra = ExtraHost::join(&platform, "fra1-extra");

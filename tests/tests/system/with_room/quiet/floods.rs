@@ -1,7 +1,7 @@
 //! Clients that abuse HTTP/2 or QUIC lose their connection, and nobody else notices. A flood takes all of the edge's
 //! time, and new connections come last. So beside platforms that start, those wait for longer than the load allows.
 
-use atoll_testkit::{Load, Options, Platform, processes};
+use atoll_testkit::{Load, Options, Platform, processes, require};
 use atoll_tests::{client_script, python_with_clients, shop_manifest};
 use std::process::Command;
 
@@ -10,6 +10,7 @@ const MEMORY_MAX: u64 = 64 * 1024 * 1024;
 
 #[test]
 fn a_flood_ends_its_own_connection() {
+    require!("basics");
     let Some(python) = python_with_clients() else { return };
     let platform = Platform::start(Options::regions(&["fra"]));
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));

@@ -1,6 +1,6 @@
 //! What each hop does with a request when the next one is not ready, slow, or new.
 
-use atoll_testkit::{Load, Options, Platform, processes, wait_until};
+use atoll_testkit::{Load, Options, Platform, processes, require, wait_until};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use std::time::Duration;
@@ -9,6 +9,7 @@ const PER_SECOND: u32 = 60;
 
 #[test]
 fn what_is_not_ready_costs_no_request() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
 

@@ -1,7 +1,7 @@
 //! What operators install: configurations are usable, units are well-formed, and the lab comes up, loses a
 //! region, and goes down without a trace.
 
-use atoll_testkit::{Atoll, Turn, atoll_binary, wait_until};
+use atoll_testkit::{Atoll, Turn, atoll_binary, require, wait_until};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -19,6 +19,7 @@ fn files(folder: &str, extension: &str) -> Vec<PathBuf> {
 
 #[test]
 fn example_configurations_are_usable() {
+    require!("basics");
     let folder = tempfile::tempdir().unwrap();
     let atoll = Atoll::new(folder.path());
     for file in files("examples", "toml") {
@@ -34,10 +35,7 @@ fn example_configurations_are_usable() {
 /// systemd's own opinion of the units, alone and with their drop-ins, as if `atoll` were installed.
 #[test]
 fn units_are_well_formed() {
-    if Command::new("systemd-analyze").arg("--version").output().is_err() {
-        eprintln!("skipped: systemd-analyze is not installed");
-        return;
-    }
+    require!("basics", "systemd");
     let folder = tempfile::tempdir().unwrap();
     let verify = |unit: &Path| {
         let (status, said) = systemd_analyze(&["verify", "--man=no"], unit);
@@ -115,9 +113,9 @@ impl Drop for Lab {
 
 #[test]
 fn the_lab_comes_up_loses_a_region_and_goes_down() {
-    if let Some(why) = why_no_lab() {
-        eprintln!("skipped: the lab needs root and network namespaces: {why}");
-        return;
+    require!("basics", "namespaces", "ip", "tun", "bird");
+    if is_a_lab_up() {
+        return require::unmet("a machine on which no other lab is up");
     }
     let lab = Lab { folder: tempfile::tempdir().unwrap(), _turn: Turn::wait() };
     let up = lab.run(&["up", "--atoll", atoll_binary().to_str().unwrap(), "--regions", "fra,was"]);
@@ -138,37 +136,18 @@ fn the_lab_comes_up_loses_a_region_and_goes_down() {
     wait_until("was serves itself again", Duration::from_secs(20), || {
         lab.served_by("was").as_deref() == Some("was")
     });
-    if Command::new("bird").arg("--version").output().is_ok() {
-        let moved = String::from_utf8(lab.run(&["move", "was"]).stdout).unwrap();
-        let lines = moved.lines().filter(|line| line.contains("answers"));
-        let sites: Vec<&str> = lines.filter_map(|line| line.split_whitespace().nth(2)).collect();
-        assert_eq!(sites, ["was1", "fra1", "was1"], "{moved}");
-    }
+    let moved = String::from_utf8(lab.run(&["move", "was"]).stdout).unwrap();
+    let lines = moved.lines().filter(|line| line.contains("answers"));
+    let sites: Vec<&str> = lines.filter_map(|line| line.split_whitespace().nth(2)).collect();
+    assert_eq!(sites, ["was1", "fra1", "was1"], "{moved}");
     assert!(lab.run(&["cut", "fra"]).status.success());
     assert_eq!(lab.served_by("was").as_deref(), Some("was"), "control's region is gone, without a word");
     assert!(lab.run(&["mend", "fra"]).status.success());
     assert!(lab.run(&["down"]).status.success());
-    let left = Command::new("ip").args(["netns", "list"]).output().unwrap().stdout;
-    let left = String::from_utf8_lossy(&left);
-    assert!(!left.lines().any(|line| line.starts_with("atl-")), "{left}");
+    assert!(!is_a_lab_up());
 }
 
-fn why_no_lab() -> Option<String> {
-    if !rustix::process::geteuid().is_root() {
-        return Some("not root".to_owned());
-    }
-    if !Path::new("/dev/net/tun").exists() {
-        return Some("no /dev/net/tun".to_owned());
-    }
-    let listed = Command::new("ip").args(["netns", "list"]).output();
-    match listed {
-        Ok(output)
-            if String::from_utf8_lossy(&output.stdout).lines().any(|line| line.starts_with("atl-")) =>
-        {
-            Some("a lab is up on this machine".to_owned())
-        }
-        Ok(output) if output.status.success() => None,
-        Ok(output) => Some(String::from_utf8_lossy(&output.stderr).into_owned()),
-        Err(error) => Some(format!("`ip`: {error}")),
-    }
+fn is_a_lab_up() -> bool {
+    let listed = Command::new("ip").args(["netns", "list"]).output().unwrap().stdout;
+    String::from_utf8_lossy(&listed).lines().any(|line| line.starts_with("atl-"))
 }

@@ -1,6 +1,6 @@
 //! Nodes that are copied, moved, stopped, or told to listen everywhere.
 
-use atoll_testkit::{Options, Platform, wait_until};
+use atoll_testkit::{Options, Platform, require, wait_until};
 use serde_json::Value;
 use std::fs;
 use std::process::{Child, Command, Stdio};
@@ -54,6 +54,7 @@ fn listed(platform: &Platform, name: &str) -> Value {
 
 #[test]
 fn a_cloned_machine_is_named_and_takes_nobodys_place_for_long() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
     let name = "fra1-gateway";
     let genuine = platform.node_named(name);

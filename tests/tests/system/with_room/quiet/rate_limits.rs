@@ -1,7 +1,7 @@
 //! Rate limits at four edges in two regions, with curl and h2load.
 
 use crate::protection::{SOON, Shop, outcome};
-use atoll_testkit::{Options, Platform, wait_until};
+use atoll_testkit::{Options, Platform, require, wait_until};
 use std::time::{Duration, Instant};
 
 const LIMITS: &str = r#"
@@ -18,6 +18,7 @@ limit = [
 
 #[test]
 fn limits_hold_at_an_edge_in_a_region_and_everywhere() {
+    require!("basics", "h2load");
     let shop = Shop(Platform::start(Options::regions(&["fra", "was"]).arguments(&["--edges", "2"])));
     shop.deploy(LIMITS);
     let first = shop.ask("/login", &[]);

@@ -1,7 +1,7 @@
 //! Every node of the platform is restarted, one after the other, under load: no request fails, and the
 //! programs that run do not notice that their hosts were away.
 
-use atoll_testkit::{Load, LoadReport, Options, Platform};
+use atoll_testkit::{Load, LoadReport, Options, Platform, require};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use std::time::Instant;
@@ -11,6 +11,7 @@ const PER_SECOND: u32 = 60;
 
 #[test]
 fn every_node_is_restarted_and_no_request_fails() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 2), ("was", 2)])));
     instances_outlive_their_hosts(&platform);

@@ -2,7 +2,7 @@
 
 use atoll_testkit::{
     ForeignCa, Load, MeshClient, MeshFailure, Options, Platform, Ran, Version, probe_words, processes,
-    wait_until, write_probe,
+    require, wait_until, write_probe,
 };
 use atoll_tests::shop_manifest;
 use std::fs;
@@ -17,6 +17,7 @@ const API_ID: &str = "spiffe://atoll.internal/org/default/app/shop/service/api";
 
 #[test]
 fn services_call_services() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["fra", "was"]));
     deploy_shop(&platform);
     deploy_other(&platform);

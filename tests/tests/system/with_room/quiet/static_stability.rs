@@ -1,7 +1,7 @@
 //! Control stands still: health changes, failover and restarts of nodes go on from what is known. Then
 //! the whole platform is stopped, and comes back with what was deployed.
 
-use atoll_testkit::{Edge, Load, Options, Platform, processes, wait_until};
+use atoll_testkit::{Edge, Load, Options, Platform, processes, require, wait_until};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use std::time::Duration;
@@ -10,6 +10,7 @@ const SOON: Duration = Duration::from_secs(30);
 
 #[test]
 fn traffic_does_not_wait_for_control() {
+    require!("basics");
     let mut platform = Platform::start(Options::regions(&["fra", "was"]));
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1), ("was", 1)])));
     for (edge, region) in platform.edges().iter().zip(["fra", "was"]) {

@@ -1,6 +1,6 @@
 //! Constant load over both versions of HTTP, through every edge, while things are replaced and killed.
 
-use atoll_testkit::{Load, LoadReport, Options, Platform, processes, wait_for, wait_until};
+use atoll_testkit::{Load, LoadReport, Options, Platform, processes, require, wait_for, wait_until};
 use atoll_tests::shop_manifest;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ const WHOLE_AGAIN: Duration = Duration::from_secs(60);
 
 #[test]
 fn requests_do_not_notice() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&REGIONS));
     let folder = platform.manifest("shop", &shop_manifest("shop", &[("fra", 2), ("was", 2)]));
     platform.deploy(&folder);

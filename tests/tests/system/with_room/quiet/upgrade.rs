@@ -1,7 +1,7 @@
 //! A platform of an earlier version is upgraded node by node, under load. At every step nodes of both versions serve,
 //! call and deploy together, and no request fails. `tests/upgrade/run` builds that version and runs these tests.
 
-use atoll_testkit::{Load, Options, Platform, atoll_binary, processes, wait_until};
+use atoll_testkit::{Load, Options, Platform, atoll_binary, processes, require, wait_until};
 use atoll_tests::shop_manifest_with_api;
 use rustix::process::Signal;
 use std::fs;
@@ -16,12 +16,14 @@ const PER_SECOND: u32 = 60;
 #[test]
 #[ignore = "needs an earlier version: tests/upgrade/run"]
 fn control_goes_first() {
+    require!("basics");
     upgrade(["control", "edge", "gateway", "host"]);
 }
 
 #[test]
 #[ignore = "needs an earlier version: tests/upgrade/run"]
 fn control_goes_last() {
+    require!("basics");
     upgrade(["host", "gateway", "edge", "control"]);
 }
 
