@@ -1,0 +1,1 @@
+../../tests/grpc/install.sh
