@@ -188,6 +188,10 @@ impl BackupLoop {
             keep: spec.keep.unwrap_or(BackupSpec::KEEP_DEFAULT),
             instance: user.map(|placement| placement.instance.to_string()).unwrap_or_default(),
             before: spec.before,
+            has_backups: self
+                .store
+                .get::<Backups>(&Backups::tail(&set.cluster, &set.id))
+                .is_some_and(|backups| !backups.kept.is_empty()),
         };
         let made = self.attached.back_up_volumes(&set.host, question, WITHIN).await;
         drop(permit);

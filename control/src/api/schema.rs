@@ -46,6 +46,8 @@ pub(super) struct ServiceSpec {
     public: bool,
     /// How long a replaced instance may finish its open requests, ms; an hour at most.
     drain_ms: u64,
+    /// Time between SIGTERM and SIGKILL, ms; an hour at most. Default: the host's, which is usually 5 s.
+    stop_timeout_ms: Option<u64>,
     /// Health checks. Without any, the instance is healthy when its port accepts connections.
     checks: Vec<Check>,
     /// The regions where it runs, with their instance counts.
@@ -561,6 +563,7 @@ mod tests {
             "sort_query": true, "tags": "tags", "show_tags": true, "stale_while_revalidate_s": 1, "stale_if_error_s": 1,
             "tier": "none", "bypass": "request.path == \"/\"", "compress": false,
         }] }] });
+        app["services"]["web"]["stop_timeout_ms"] = 1.into();
         app["services"]["web"]["balance"] = balance;
         app["services"]["web"]["telemetry"] = json!({
             "endpoint": "https://a", "protocol": "grpc", "headers": "a", "signals": ["logs"], "sample": "5%", "slow_ms": 1,

@@ -143,6 +143,7 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
         ("protocol", old.protocol != new.protocol),
         ("public", old.public != new.public),
         ("drain", old.drain_ms != new.drain_ms),
+        ("stop_timeout", old.stop_timeout_ms != new.stop_timeout_ms),
         ("check", old.checks != new.checks),
         ("regions", old.regions != new.regions),
         ("calls", old.calls != new.calls),

@@ -139,6 +139,9 @@ fn service(name: &ServiceName, spec: &ServiceSpec, context: &Context, faults: &m
     if spec.drain_ms > DRAIN_MS_MAX {
         faults.add(at("drain_ms"), "an instance may drain for an hour at most");
     }
+    if spec.stop_timeout_ms.is_some_and(|ms| ms > ServiceSpec::STOP_TIMEOUT_MS_MAX) {
+        faults.add(at("stop_timeout_ms"), "a program may take an hour at most to stop");
+    }
     if spec.min_healthy_ms.is_some_and(|ms| ms > ServiceSpec::MIN_HEALTHY_MS_MAX) {
         faults.add(at("min_healthy_ms"), "a deploy may wait for ten minutes at most");
     }

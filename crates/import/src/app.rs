@@ -123,7 +123,7 @@ pub(crate) struct Service {
     pub(crate) sleep_after_ms: Option<u64>,
     pub(crate) limits: Option<Limits>,
     pub(crate) volumes: Vec<Volume>,
-    pub(crate) drain_ms: Option<u64>,
+    pub(crate) stop_timeout_ms: Option<u64>,
     pub(crate) strategy: Option<&'static str>,
     pub(crate) remarks: Vec<Remark>,
 }

@@ -167,7 +167,7 @@ fn stopping(root: &mut Fields, services: &mut [Service], notes: &mut Notes) {
     if let Some(timeout) = root.text("kill_timeout")
         && let Some(ms) = parse_ms(&timeout.text, 1_000)
     {
-        services.iter_mut().for_each(|service| service.drain_ms = Some(ms));
+        services.iter_mut().for_each(|service| service.stop_timeout_ms = Some(ms));
     }
     if let Some(signal) = root.text("kill_signal").filter(|signal| signal.text != "SIGTERM") {
         notes.lost(signal.line, "kill_signal", "Atoll ends programs with SIGTERM");

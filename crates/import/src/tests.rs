@@ -71,7 +71,7 @@ fn fly_toml_becomes_a_manifest() {
     let app = service(&manifest, "app");
     assert_eq!((manifest.app.as_str(), manifest.services.len()), ("my-shop", 2));
     assert_eq!(app.run, ["bin/server", "-b", "127.0.0.1:$PORT"]);
-    assert!(app.public && app.env["LOG"] == "debug" && app.drain_ms == 60_000);
+    assert!(app.public && app.env["LOG"] == "debug" && app.stop_timeout_ms == Some(60_000));
     assert_eq!(
         app.regions.iter().map(|(name, scale)| (name.as_str(), scale.min)).collect::<Vec<_>>(),
         [("was", 2)]

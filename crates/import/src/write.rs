@@ -115,8 +115,8 @@ fn of_service(service: &Service, app: &App, common: (u32, u32)) -> String {
     if !service.calls.is_empty() {
         let _ = writeln!(text, "calls = {}", list(&service.calls));
     }
-    if let Some(drain_ms) = service.drain_ms {
-        let _ = writeln!(text, "drain = \"{}\"", duration::text(drain_ms.min(3_600_000)));
+    if let Some(ms) = service.stop_timeout_ms {
+        let _ = writeln!(text, "stop_timeout = \"{}\"", duration::text(ms.min(3_600_000)));
     }
     if let Some(strategy) = service.strategy {
         let _ = writeln!(text, "release = {{ strategy = \"{strategy}\" }}");

@@ -99,6 +99,13 @@ impl RequestLimits {
         ms(self.hold_ms, &Self::HOLD_MS).unwrap_or_default()
     }
 
+    /// Maximum time that a request waits while an instance takes over the volumes of another. It is within
+    /// [`Self::response`], so that the hops before the instance need not know of the handover.
+    #[must_use]
+    pub fn handover_hold(&self) -> Duration {
+        self.headers().max(self.hold())
+    }
+
     /// Maximum wait for the head of the response, from the hops before the instance: it may have to start first.
     #[must_use]
     pub fn response(&self) -> Duration {

@@ -231,6 +231,9 @@ pub struct ServiceSpec {
     pub public: bool,
     /// How long a replaced instance may finish its open requests, ms.
     pub drain_ms: u64,
+    /// Time between SIGTERM and SIGKILL, ms; `None`: the host's default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_timeout_ms: Option<u64>,
     /// Health checks. Without any, the port must accept connections; without a port, the program must run.
     pub checks: Vec<Check>,
     /// The regions where it runs, with their instance counts.
@@ -321,6 +324,8 @@ pub struct ServiceSpec {
 impl ServiceSpec {
     /// The maximum of [`Self::min_healthy_ms`].
     pub const MIN_HEALTHY_MS_MAX: u64 = 600_000;
+    /// The maximum of [`Self::stop_timeout_ms`].
+    pub const STOP_TIMEOUT_MS_MAX: u64 = 3_600_000;
 
     /// The secrets that are in no variable, each with the field that names it.
     pub fn further_secrets(&self) -> impl Iterator<Item = (&'static str, &SecretName)> {
@@ -362,6 +367,7 @@ impl ServiceSpec {
             protocol,
             public: _,
             drain_ms,
+            stop_timeout_ms,
             checks,
             regions: _,
             calls,
@@ -399,6 +405,7 @@ impl ServiceSpec {
             && *labels == other.labels
             && *protocol == other.protocol
             && *drain_ms == other.drain_ms
+            && *stop_timeout_ms == other.stop_timeout_ms
             && *checks == other.checks
             && *calls == other.calls
             && *proxy_env == other.proxy_env

@@ -60,6 +60,7 @@ impl From<&ServiceSpec> for record::Spec {
             protocol: spec.protocol.as_str().to_owned(),
             public: spec.public,
             drain_ms: spec.drain_ms,
+            stop_timeout_ms: spec.stop_timeout_ms,
             checks: spec.checks.iter().map(record::Check::from).collect(),
             // What the names mean depends on the app: control fills them in.
             calls: Vec::new(),
@@ -109,6 +110,7 @@ impl TryFrom<record::Spec> for ServiceSpec {
             protocol,
             public: spec.public,
             drain_ms: spec.drain_ms,
+            stop_timeout_ms: spec.stop_timeout_ms,
             checks: spec.checks.into_iter().map(Check::try_from).collect::<Result<_, _>>()?,
             proxy_env: spec.proxy_env,
             bundle: spec.bundle.map(|bundle| Bundle { digest: bundle.digest, size: bundle.size }),

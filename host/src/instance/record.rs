@@ -27,6 +27,7 @@ pub(crate) fn record(saved: &Saved, view: &View, zone: &str) -> record::Instance
             None => saved.separated.clone(),
         },
         zone: zone.to_owned(),
+        ..record::Instance::default()
     }
 }
 

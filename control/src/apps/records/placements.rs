@@ -30,6 +30,7 @@ fn placement_body(change: &Change<'_>, placement: &Placement, spec: &ServiceSpec
         cluster: placement.cluster.to_string(),
         revision: placement.revision.to_string(),
         state: record::placement::State::Run.into(),
+        volumes_origin: record::placement::VolumesOrigin::Unspecified.into(),
         spec: Some(record::Spec {
             calls: calls_of(change, placement, spec),
             volume_set: placement.volumes.as_ref().map(ToString::to_string).unwrap_or_default(),

@@ -65,7 +65,7 @@ pub(super) fn read(mut fields: Fields, name: &str, notes: &mut Notes) -> Service
         notes.lost(restart.line, &fields.path_of("restart"), "Atoll starts a program again when it ends");
     }
     if let Some(grace) = fields.text("stop_grace_period") {
-        service.drain_ms = parse_ms(&grace.text, 1_000);
+        service.stop_timeout_ms = parse_ms(&grace.text, 1_000);
     }
     fields.finish_except("x-", KEYS, notes);
     service

@@ -32,6 +32,7 @@ const OF_PROGRAMS: &[&str] = &[
     "egress",
     "egress_via",
     "drain",
+    "stop_timeout",
     "min_healthy_time",
     "schedule",
     "time_zone",

@@ -32,6 +32,7 @@ pub(super) const KEYS: &[&str] = &[
     "env",
     "regions",
     "drain",
+    "stop_timeout",
     "min_healthy_time",
     "check",
     "protocol",
@@ -132,6 +133,12 @@ pub(super) fn read(
     };
     let labels = table.table("labels", problems).map(|section| read_labels(&section, problems));
     let drain_ms = table.duration_ms("drain", DRAIN_DEFAULT_MS, 0, HOUR_MS, problems);
+    let stop_timeout_ms = table
+        .get("stop_timeout")
+        .and_then(|_| table.duration_ms("stop_timeout", 0, 0, ServiceSpec::STOP_TIMEOUT_MS_MAX, problems));
+    // A worker has no requests to finish, and learns only by SIGTERM that it is to finish its jobs.
+    let stop_timeout_ms =
+        stop_timeout_ms.or_else(|| drain_ms.filter(|_| !port && table.get("drain").is_some()));
     let min_healthy_ms = table
         .get("min_healthy_time")
         .and_then(|_| table.duration_ms("min_healthy_time", 0, 0, ServiceSpec::MIN_HEALTHY_MS_MAX, problems));
@@ -157,6 +164,7 @@ pub(super) fn read(
         protocol: if port { protocol? } else { Protocol::None },
         public: public?,
         drain_ms: drain_ms?,
+        stop_timeout_ms,
         checks,
         regions,
         calls,

@@ -322,6 +322,11 @@ fn a_service_without_a_port_can_be_neither_public_nor_called_nor_asked() {
     let manifest = read(&text("min_healthy_time = \"3s\"")).unwrap();
     let worker = &manifest.services["worker"];
     assert_eq!((worker.protocol, worker.min_healthy_ms), (Protocol::None, Some(3_000)));
+    assert_eq!(worker.stop_timeout_ms, None);
+    for keys in ["stop_timeout = \"2m\"", "drain = \"2m\"", "drain = \"1s\"\nstop_timeout = \"2m\""] {
+        assert_eq!(read(&text(keys)).unwrap().services["worker"].stop_timeout_ms, Some(120_000), "{keys}");
+    }
+    assert!(read(&text("stop_timeout = \"2h\"")).is_err());
     for (more, expected) in [
         ("public = true", "atoll.toml:8:1: service.worker.public: `port = false`"),
         ("protocol = \"http\"", "atoll.toml:8:1: service.worker.protocol: `port = false`"),

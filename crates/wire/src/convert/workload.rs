@@ -99,6 +99,7 @@ mod tests {
             resources: Resources { cpu_millis: Some(500), memory_bytes: Some(1 << 30), processes: None },
             volumes: vec![Volume { name: "data".parse().unwrap(), path: Some("/data".to_owned()) }],
             scaling: scaling(vec!["./length".to_owned()]),
+            stop_timeout_ms: Some(0),
             ..ServiceSpec::default()
         };
         let sent = record::Spec::from(&spec);

@@ -239,7 +239,7 @@ pub struct ControlMessage {
     pub id: u64,
     #[prost(
         oneof = "control_message::Ask",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 30"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 30"
     )]
     pub ask: ::core::option::Option<control_message::Ask>,
 }
@@ -271,6 +271,8 @@ pub mod control_message {
         RestoreVolumes(super::RestoreVolumes),
         #[prost(message, tag = "23")]
         CheckCertificates(super::CheckCertificates),
+        #[prost(message, tag = "24")]
+        ListVolumes(super::ListVolumes),
         #[prost(message, tag = "30")]
         ReadHealth(super::ReadHealth),
     }
@@ -419,6 +421,26 @@ pub struct RemoveVolumes {
     #[prost(string, tag = "1")]
     pub set: ::prost::alloc::string::String,
 }
+/// Asks the host which volumes it has on disk. The answer is a VolumesAnswer.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListVolumes {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct VolumesAnswer {
+    #[prost(message, repeated, tag = "1")]
+    pub sets: ::prost::alloc::vec::Vec<HostVolumes>,
+}
+/// The volumes of one instance, as their identity on disk describes them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HostVolumes {
+    /// Spec.volume_set
+    #[prost(string, tag = "1")]
+    pub set: ::prost::alloc::string::String,
+    /// org/app/service; empty if no instance has used them since they got their identity.
+    #[prost(string, tag = "2")]
+    pub cluster: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 /// Tells the host to back up an instance's volumes. The answer is a BackupAnswer.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackUpVolumes {
@@ -439,6 +461,9 @@ pub struct BackUpVolumes {
     /// A command that runs beside the instance first, as in Spec.run.
     #[prost(string, repeated, tag = "6")]
     pub before: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Earlier backups are kept. Volumes that have become empty must not push them out.
+    #[prost(bool, tag = "7")]
+    pub has_backups: bool,
 }
 /// Tells the host to write the files of a backup into new volumes. The answer is a ServeAnswer.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -745,7 +770,7 @@ pub struct NodeMessage {
     /// This is the last answer to the ask.
     #[prost(bool, tag = "5")]
     pub last: bool,
-    #[prost(oneof = "node_message::Answer", tags = "3, 4, 6, 7, 8, 9, 10, 30")]
+    #[prost(oneof = "node_message::Answer", tags = "3, 4, 6, 7, 8, 9, 10, 11, 30")]
     pub answer: ::core::option::Option<node_message::Answer>,
 }
 /// Nested message and enum types in `NodeMessage`.
@@ -766,6 +791,8 @@ pub mod node_message {
         Backup(super::BackupAnswer),
         #[prost(message, tag = "10")]
         Certificates(super::CertificatesAnswer),
+        #[prost(message, tag = "11")]
+        Volumes(super::VolumesAnswer),
         #[prost(message, tag = "30")]
         Health(super::Health),
     }

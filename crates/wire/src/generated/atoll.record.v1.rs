@@ -944,6 +944,8 @@ pub struct Placement {
     pub state: i32,
     #[prost(message, optional, tag = "6")]
     pub spec: ::core::option::Option<Spec>,
+    #[prost(enumeration = "placement::VolumesOrigin", tag = "7")]
+    pub volumes_origin: i32,
 }
 /// Nested message and enum types in `Placement`.
 pub mod placement {
@@ -980,6 +982,49 @@ pub mod placement {
             match value {
                 "RUN" => Some(Self::Run),
                 "DRAIN" => Some(Self::Drain),
+                _ => None,
+            }
+        }
+    }
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum VolumesOrigin {
+        /// There are no volumes, or control is of version 0.1. The host creates what is missing.
+        Unspecified = 0,
+        /// No host has reported these volumes yet. The host creates them.
+        New = 1,
+        /// They have data. The program starts only if the host finds their identity on disk. Another instance may still use
+        /// them: this one prepares meanwhile, and its sidecar holds requests until the program serves.
+        Existing = 2,
+    }
+    impl VolumesOrigin {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "UNSPECIFIED",
+                Self::New => "NEW",
+                Self::Existing => "EXISTING",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "UNSPECIFIED" => Some(Self::Unspecified),
+                "NEW" => Some(Self::New),
+                "EXISTING" => Some(Self::Existing),
                 _ => None,
             }
         }
@@ -1049,6 +1094,9 @@ pub struct Spec {
     /// Connections there leave by the region's gateways.
     #[prost(bool, tag = "22")]
     pub egress_by_gateway: bool,
+    /// Time between SIGTERM and SIGKILL. Absent: the host's default.
+    #[prost(uint64, optional, tag = "23")]
+    pub stop_timeout_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EgressField {
@@ -1211,6 +1259,18 @@ pub struct Instance {
     /// The zone within the region; empty: unknown.
     #[prost(string, tag = "16")]
     pub zone: ::prost::alloc::string::String,
+    #[prost(enumeration = "instance::Volumes", tag = "17")]
+    pub volumes: i32,
+    /// The instance takes over volumes, and its sidecar holds requests until the program serves. The state is HEALTHY and
+    /// `asleep` is set, so that gateways send it the requests that no other instance takes.
+    #[prost(bool, tag = "18")]
+    pub holding: bool,
+    /// The last time that the program had to be killed.
+    #[prost(message, optional, tag = "19")]
+    pub last_kill: ::core::option::Option<Kill>,
+    /// What its developer should know, each in one line.
+    #[prost(string, repeated, tag = "20")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `Instance`.
 pub mod instance {
@@ -1263,6 +1323,66 @@ pub mod instance {
             }
         }
     }
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Volumes {
+        /// It has none, or its host is of version 0.1.
+        Unreported = 0,
+        /// The host fetches what the program needs.
+        Preparing = 1,
+        /// Files, image, secrets and volumes are on the host. The previous instance still uses the volumes.
+        Prepared = 2,
+        /// This instance uses the volumes.
+        Mounted = 3,
+        /// The host does not have the volumes' data, so the program is not started.
+        Missing = 4,
+    }
+    impl Volumes {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unreported => "UNREPORTED",
+                Self::Preparing => "PREPARING",
+                Self::Prepared => "PREPARED",
+                Self::Mounted => "MOUNTED",
+                Self::Missing => "MISSING",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "UNREPORTED" => Some(Self::Unreported),
+                "PREPARING" => Some(Self::Preparing),
+                "PREPARED" => Some(Self::Prepared),
+                "MOUNTED" => Some(Self::Mounted),
+                "MISSING" => Some(Self::Missing),
+                _ => None,
+            }
+        }
+    }
+}
+/// A program got SIGKILL, because it did not end after SIGTERM.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Kill {
+    /// ms since 1970.
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    /// The time that it was given.
+    #[prost(uint64, tag = "2")]
+    pub stop_timeout_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Exit {

@@ -81,6 +81,9 @@ pub struct SidecarState {
     /// Present if a collector wants the service's spans.
     #[prost(message, optional, tag = "32")]
     pub sampling: ::core::option::Option<Sampling>,
+    /// The instance takes over volumes: requests wait until this is unset.
+    #[prost(bool, tag = "33")]
+    pub holding: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Sampling {
