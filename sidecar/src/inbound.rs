@@ -15,7 +15,7 @@ use crate::telemetry::Telemetry;
 use atoll_identity::{PeerIdentity, SpiffeId};
 use atoll_model::{Hop, Reason, RequestLimits};
 use atoll_process::network::connect_udp;
-use atoll_proxy::backend::{Backend, BackendConfig, NoResponse};
+use atoll_proxy::backend::{Backend, BackendConfig, NoResponse, SourceAddress};
 use atoll_proxy::counts::Counts;
 use atoll_proxy::datagrams;
 use atoll_proxy::headers::{self, Hops, printable};
@@ -28,12 +28,16 @@ use atoll_proxy::{Body, Exchange, Handler, LoggedRequest, ProxyMetrics, answer};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use std::any::Any;
 use std::cell::{Cell, RefCell};
+use std::net::Ipv4Addr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tracing::warn;
 
 /// The only platform fields that the instance gets, and only on public requests.
 const SHOWN: [HeaderName; 3] = [headers::EDGE, headers::REGION, headers::CLIENT_IP];
+/// Where connections and datagrams from the edges' public ports come from, as in Istio. Programs trust 127.0.0.1:
+/// PostgreSQL asks it for no password. HTTP keeps that address, from which servers accept `X-Forwarded-*`.
+const PUBLIC_SOURCE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 6);
 
 /// Answers requests from gateways and other sidecars.
 #[derive(Debug)]
@@ -211,10 +215,13 @@ impl Inbound {
             Source::Service(_) => own_limits,
         };
         let upgrade = head.headers.get(headers::UPGRADE).cloned().map(Upgrade);
-        let request = for_instance(Request::from_parts(head, body), &source);
+        let mut request = for_instance(Request::from_parts(head, body), &source);
         let started = Instant::now();
         if carried == Carried::Datagrams {
             return boxed(|| self.pass_flow(request, &limits, in_flight)).await;
+        }
+        if carried == Carried::Bytes && source == Source::Public {
+            request.extensions_mut().insert(SourceAddress(PUBLIC_SOURCE));
         }
         let backend = self.backend.borrow().clone().ok_or(unsent(Reason::InstanceUnreachable))?;
         let mut response = backend.send(request, upgrade, &limits, &exchange.interim, in_flight).await?;
@@ -250,7 +257,7 @@ impl Inbound {
             let serving = self.serving.borrow();
             (serving.address.ok_or(unsent(Reason::InstanceUnreachable))?, serving.network.clone())
         };
-        let socket = connect_udp(network.as_ref(), address).await;
+        let socket = connect_udp(network.as_ref(), PUBLIC_SOURCE, address).await;
         let socket = socket.map_err(|_no_way| unsent(Reason::InstanceUnreachable))?;
         let answer = datagrams::exchange(request.into_body(), socket, limits.idle(), &self.metrics, held);
         let mut response = Response::new(answer);

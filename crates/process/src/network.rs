@@ -13,7 +13,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::File;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -110,7 +110,6 @@ enum SocketKind {
     Tcp4,
     Tcp6,
     Udp4,
-    Udp6,
 }
 
 impl SocketKind {
@@ -119,22 +118,25 @@ impl SocketKind {
             Self::Tcp4 => (AddressFamily::INET, SocketType::STREAM),
             Self::Tcp6 => (AddressFamily::INET6, SocketType::STREAM),
             Self::Udp4 => (AddressFamily::INET, SocketType::DGRAM),
-            Self::Udp6 => (AddressFamily::INET6, SocketType::DGRAM),
         };
         Ok(socket_with(family, kind, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC, None)?)
     }
 }
 
-/// Opens a UDP socket that exchanges datagrams with one address, in another network if one is given.
+/// Opens a UDP socket at `source` that exchanges datagrams with one address, in another network if one is given.
 ///
 /// # Errors
 /// When the namespace can't be entered, or there is no way to the address.
-pub async fn connect_udp(network: Option<&Network>, address: SocketAddr) -> io::Result<UdpSocket> {
-    let kind = if address.is_ipv6() { SocketKind::Udp6 } else { SocketKind::Udp4 };
+pub async fn connect_udp(
+    network: Option<&Network>,
+    source: Ipv4Addr,
+    address: SocketAddr,
+) -> io::Result<UdpSocket> {
     let socket = match network {
-        Some(network) => network.socket_of(kind)?,
-        None => kind.make()?,
+        Some(network) => network.socket_of(SocketKind::Udp4)?,
+        None => SocketKind::Udp4.make()?,
     };
+    rustix::net::bind(&socket, &SocketAddr::from((source, 0)))?;
     let socket = UdpSocket::from_std(socket.into())?;
     socket.connect(address).await?;
     Ok(socket)
@@ -178,7 +180,9 @@ mod tests {
         assert_eq!(connect(None, address).await.unwrap().peer_addr().unwrap(), address);
         for network in [None, Some(&network)] {
             let listener = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-            let socket = connect_udp(network, listener.local_addr().unwrap()).await.unwrap();
+            let source = Ipv4Addr::new(127, 0, 0, 6);
+            let socket = connect_udp(network, source, listener.local_addr().unwrap()).await.unwrap();
+            assert_eq!(socket.local_addr().unwrap().ip(), source);
             socket.send(b"hello").await.unwrap();
             let from = listener.recv_from(&mut [0; 8]).await.unwrap();
             assert_eq!(from, (5, socket.local_addr().unwrap()));

@@ -19,9 +19,10 @@ use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use std::any::Any;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::net::{TcpSocket, TcpStream};
 use tracing::debug;
 
 /// An address outside of the mesh, and the connections to it. Clones share them. Stays on its worker.
@@ -54,6 +55,11 @@ pub struct BackendConfig {
     /// Longest wait for a connection.
     pub connect_timeout: Duration,
 }
+
+/// An extension of a request for a byte stream: the address that its connection comes from. A backend with an IPv6
+/// address is then unreachable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SourceAddress(pub Ipv4Addr);
 
 /// Why there is no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,7 +116,8 @@ impl Backend {
             let is_head = request.method() == Method::HEAD;
             let answered = match &self.speaks {
                 Speaks::Bytes(address, network, tls) => {
-                    let connecting = || ends(*address, network.as_ref(), tls.as_ref());
+                    let source = request.extensions().get::<SourceAddress>().copied();
+                    let connecting = || ends(source, *address, network.as_ref(), tls.as_ref());
                     return boxed(|| self.carry(request, connecting(), limits, held)).await;
                 }
                 Speaks::Http1(pool) => match upgrade {
@@ -193,11 +200,15 @@ impl Backend {
 
 /// Connects for a byte stream.
 async fn ends(
+    source: Option<SourceAddress>,
     address: SocketAddr,
     network: Option<&Network>,
     tls: Option<&TlsTo>,
 ) -> io::Result<(ReadEnd, WriteEnd)> {
-    let stream = connect(network, address).await?;
+    let stream = match source {
+        Some(source) => connect_from(source, address, network).await?,
+        None => connect(network, address).await?,
+    };
     // Fails only for a socket that is gone, which its first use will show.
     let _gone = stream.set_nodelay(true);
     let Some(tls) = tls else {
@@ -206,6 +217,21 @@ async fn ends(
     };
     let (read, write) = tokio::io::split(tls.connect(stream).await?);
     Ok((ReadEnd::Tls(read), WriteEnd::Tls(write)))
+}
+
+async fn connect_from(
+    SourceAddress(source): SourceAddress,
+    address: SocketAddr,
+    network: Option<&Network>,
+) -> io::Result<TcpStream> {
+    let socket = match network {
+        Some(network) => TcpSocket::from_std_stream(network.socket(false)?.into()),
+        None => TcpSocket::new_v4()?,
+    };
+    // Lets `connect` choose the port. One that `bind` chooses is lost to all other connections, also in TIME_WAIT.
+    nix::sys::socket::setsockopt(&socket, nix::sys::socket::sockopt::IpBindAddressNoPort, &true)?;
+    socket.bind((source, 0).into())?;
+    socket.connect(address).await
 }
 
 /// Whether only the end of the connection marks the end of an HTTP/1 response body (RFC 9112, section 6.3). Transfer

@@ -30,8 +30,7 @@ fn service(name: &str, run: &str, more: &str) -> String {
 }
 
 fn manifest(ports: &str) -> String {
-    let redis =
-        r#"["redis-server", "--port", "$PORT", "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"]"#;
+    let redis = r#"["redis-server", "--port", "$PORT", "--bind", "127.0.0.1", "--save", "", "--protected-mode", "no"]"#;
     let tls = r#"["openssl", "s_server", "-accept", "127.0.0.1:$PORT", "-cert", "own.pem", "-key", "own.key", "-www", "-quiet"]"#;
     "manifest = 1\napp = \"data\"\n[regions]\nfra = { min = 1 }\n".to_owned()
         + &format!("[service.web]\nrun = {}\npublic = true\n", probe_words())

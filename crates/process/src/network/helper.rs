@@ -23,8 +23,8 @@ use std::time::Duration;
 /// How long a socket may take. The first one waits for the helper's start.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
 /// What the helper is asked for.
-const KINDS: [(u8, SocketKind); 4] =
-    [(b'4', SocketKind::Tcp4), (b'6', SocketKind::Tcp6), (b'u', SocketKind::Udp4), (b'U', SocketKind::Udp6)];
+const KINDS: [(u8, SocketKind); 3] =
+    [(b'4', SocketKind::Tcp4), (b'6', SocketKind::Tcp6), (b'u', SocketKind::Udp4)];
 
 /// The helper for one container. It starts with its first socket, and ends when this value is dropped.
 #[derive(Debug)]
