@@ -37,12 +37,14 @@ impl Backups {
         Self { node_plane, backing_up: one(), restoring: one() }
     }
 
-    /// Backs up the volumes in `folder`. `instance` uses them. It ends soon after this future is dropped.
+    /// Backs up the volumes in `folder`. `instance` uses them. `check` says whether they are fit for a backup; it runs
+    /// after the command `before`, which may write their only file. It ends soon after this future is dropped.
     pub(crate) async fn back_up(
         self,
         folder: PathBuf,
         instance: Option<Surroundings>,
         question: BackUpVolumes,
+        check: impl Future<Output = Result<(), String>>,
     ) -> Result<Vec<KeptBackup>, String> {
         let _place = self.backing_up.acquire().await;
         // Without a program, its files are at rest.
@@ -55,6 +57,7 @@ impl Backups {
                 .await
                 .map_err(|error| format!("the command `before`: {error}"))?;
         }
+        check.await?;
         let keep = usize::try_from(question.keep).unwrap_or(usize::MAX);
         let kept = self
             .work(question.ticket, question.password, move |repository| repository.back_up(&folder, keep));

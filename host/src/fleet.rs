@@ -46,6 +46,8 @@ pub(crate) struct Assignment {
     pub is_job: bool,
     /// The folders that it gets of its service's volumes.
     pub volumes: Option<ObjectId>,
+    /// Whether they have data already, so that the host must find them instead of creating them.
+    pub volumes_exist: bool,
 }
 
 /// The host's instances and their tasks.
@@ -66,6 +68,7 @@ impl Fleet {
     /// it at once.
     pub(crate) fn open(ground: Arc<HostContext>, known: Vec<Order>) -> io::Result<Self> {
         let (saved, unreadable) = state::load(&ground.data_dir)?;
+        ground.volumes.upgrade();
         for folder in unreadable {
             clear_unreadable(&folder);
         }
@@ -144,12 +147,15 @@ impl Fleet {
             return;
         }
         let saved = match (self.dormant.remove(&instance), assignment.spec) {
-            (Some(saved), _) => saved,
+            (Some(saved), _) => {
+                Saved { has_new_volumes: saved.has_new_volumes && !assignment.volumes_exist, ..saved }
+            }
             (None, spec) => {
                 let why = spec.as_ref().err().cloned();
-                let Assignment { cluster, revision, calls, is_job, volumes, .. } = *assignment;
+                let Assignment { cluster, revision, calls, is_job, volumes, volumes_exist, .. } = *assignment;
                 let new = Saved::new(instance, cluster, revision, spec.unwrap_or_default(), calls);
-                let saved = Saved { is_job, volumes, ..new };
+                let has_new_volumes = volumes.is_some() && !volumes_exist;
+                let saved = Saved { is_job, volumes, has_new_volumes, takes_over: volumes_exist, ..new };
                 if let Some(why) = why {
                     self.refuse(&saved, why);
                     return;

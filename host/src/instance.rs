@@ -6,6 +6,8 @@ mod container;
 mod files;
 mod queue;
 mod record;
+mod stop;
+mod volumes;
 
 use crate::bundles::Bundles;
 use crate::check::Target;
@@ -24,7 +26,7 @@ use crate::sidecars::{Sidecars, Slot};
 use crate::state::{Saved, SavedProcess, instances_dir};
 use crate::streams::{Enclosure, Surroundings};
 use crate::supervisor::{
-    Action, Adopted, DesiredState, Event, Exit, Millis, Policy, State, Supervisor, Timing, View,
+    Action, Adopted, DesiredState, Event, Exit, HoldTimes, Millis, Policy, State, Supervisor, Timing, View,
 };
 use crate::telemetry::Source;
 use crate::volumes::{VolumeLock, Volumes};
@@ -144,6 +146,8 @@ pub(crate) struct Instance {
     container: FirstProcess,
     /// When its processes are killed, after they were asked to end.
     stop_until: Option<Instant>,
+    /// Whether the program that runs has got SIGKILL.
+    is_killed: bool,
     sidecar: Option<Process>,
     sidecar_state: watch::Sender<SidecarState>,
     /// The status of the current sidecar. Messages of an earlier one are ignored.
@@ -185,6 +189,7 @@ impl Instance {
             restarts: saved.restarts,
             last_exit: saved.last_exit.clone(),
             sleep: saved.sleep,
+            takes_over: saved.takes_over,
         };
         let core = Supervisor::adopt(policy_of(&saved, &checks, &ground.config), want, 0, left);
         let log = Arc::new(LogFile::new(folder.join("output.log"), ground.config.log_bytes_max));
@@ -224,6 +229,7 @@ impl Instance {
             container,
             enclosure: Enclosure::None,
             stop_until: None,
+            is_killed: false,
             mark: Mark::default(),
             asked: JoinSet::new(),
             queue: QueueLength::default(),
@@ -294,6 +300,7 @@ impl Instance {
                 }
             }
             self.give_up_files();
+            self.release_volumes().await;
         }
     }
 
@@ -312,9 +319,9 @@ impl Instance {
             }
         };
         tokio::select! {
-            ended = ended(&mut self.program) => self.program_ended(ended).await,
+            ended = ended(&mut self.program, self.stop_until) => self.program_ended(ended).await,
             files = Preparing::next(&mut self.preparing) => self.take_files(files).await,
-            ended = ended(&mut self.sidecar) => self.sidecar_ended(ended),
+            ended = ended(&mut self.sidecar, None) => self.sidecar_ended(ended),
             Some(event) = self.inbox.recv() => event,
             Some(Ok(event)) = self.asked.join_next() => {
                 // Tell the sidecar before the instance is reported as healthy.
@@ -355,10 +362,11 @@ impl Instance {
         let (sandboxes, limit) = (Arc::clone(&self.ground.sandboxes), self.saved.spec.resources.memory_bytes);
         let limit = limit.filter(|_| !self.saved.separated.is_empty());
         let family = self.target.take().map(|target| target.family().clone());
-        let grace = self
-            .stop_until
-            .take()
-            .map_or(Duration::ZERO, |until| until.saturating_duration_since(Instant::now()));
+        let stop_until = self.stop_until.take();
+        let is_overdue = || stop_until.is_some_and(|until| until <= Instant::now());
+        let is_killed = std::mem::take(&mut self.is_killed) || is_overdue();
+        let grace =
+            stop_until.map_or(Duration::ZERO, |until| until.saturating_duration_since(Instant::now()));
         let look = move || {
             let known = family.map_or(0, |family| end_strays(&family, grace));
             let strays = known + kill_strays(INSTANCE_VARIABLE, instance.as_str());
@@ -370,6 +378,9 @@ impl Instance {
             (tail, !was_well && procfs::is_taken(port), strays)
         };
         let (tail, port_taken, strays) = tokio::task::spawn_blocking(look).await.unwrap_or_default();
+        if is_killed || (strays > 0 && is_overdue()) {
+            self.note_kill().await;
+        }
         if self.saved.is_job {
             // Nothing follows: who reads the output is told so.
             self.log.close();
@@ -449,10 +460,22 @@ impl Instance {
         let port = if sleep.is_asleep() { 0 } else { u32::from(self.saved.port) };
         let ipv6 = self.target.as_ref().is_some_and(|target| target.ip().is_ipv6());
         self.sidecar_state.send_if_modified(|state| {
-            let told = (state.instance_port, state.draining, state.instance_ipv6, state.woken);
-            let now = (port, draining, ipv6, sleep.woken());
-            (state.instance_port, state.draining, state.instance_ipv6, state.woken) = now;
+            let told = (state.instance_port, state.draining, state.instance_ipv6, state.woken, state.holding);
+            let now = (port, draining, ipv6, sleep.woken(), self.core.takes_over());
+            (state.instance_port, state.draining, state.instance_ipv6, state.woken, state.holding) = now;
             told != now
+        });
+    }
+
+    /// Gives the program as long to start as the sidecar holds requests for it.
+    fn take_hold_times(&mut self) {
+        let state = self.sidecar_state.borrow();
+        let limits = state.policy.as_ref().and_then(|policy| policy.limits.as_ref());
+        let limits = atoll_wire::request_limits(state.response_timeout_ms, limits);
+        let ms = |time: Duration| Millis::try_from(time.as_millis()).unwrap_or(Millis::MAX);
+        self.core.set_hold_times(HoldTimes {
+            wake_ms: ms(limits.hold()),
+            handover_ms: ms(limits.handover_hold()),
         });
     }
 
@@ -484,6 +507,9 @@ impl Instance {
         if let Some(said) = self.preparing.as_ref().map(Preparing::said).filter(|said| !said.is_empty()) {
             view.detail = said;
         }
+        if self.lacks_volumes() && !self.core.is_draining() {
+            (view.state, view.asleep, view.holding) = (State::Unhealthy, false, false);
+        }
         view
     }
 
@@ -508,10 +534,10 @@ impl Instance {
     }
 }
 
-/// Waits for a process to end; forever if there is none. Cancel-safe.
-async fn ended(process: &mut Option<Process>) -> Ended {
+/// Waits for a process to end, and until `deadline` for its group; forever if there is none. Cancel-safe.
+async fn ended(process: &mut Option<Process>, deadline: Option<Instant>) -> Ended {
     match process {
-        Some(process) => process.ended().await,
+        Some(process) => process.ended_by(deadline).await,
         None => std::future::pending().await,
     }
 }
@@ -534,7 +560,8 @@ fn policy_of(saved: &Saved, checks: &[Check], config: &Config) -> Policy {
     Policy {
         drain_ms: saved.spec.drain_ms,
         drain_min_ms: config.drain_min_ms,
-        stop_grace_ms: config.stop_grace_ms,
+        stop_grace_ms: saved.spec.stop_timeout_ms.unwrap_or(config.stop_grace_ms),
+        sidecar_grace_ms: config.stop_grace_ms,
         checks: checks.iter().map(timing).collect(),
         calls: !saved.calls.is_empty() || saved.spec.has_proxy(),
         once: saved.is_job,

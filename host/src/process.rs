@@ -1,7 +1,7 @@
 //! A process that leads its own group, started here or by an earlier run of the host.
 
 use crate::procfs;
-use atoll_process::Stat;
+use atoll_process::stat::{Stat, pids};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -9,7 +9,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{debug, warn};
 
@@ -90,6 +90,21 @@ impl Process {
         if self.child.is_some() || Stat::of(self.pid).is_some_and(|stat| stat.start_time == self.start_time) {
             signal_group(self.pid, signal);
         }
+    }
+
+    /// Like [`Self::ended`], but the rest of the group has until `deadline`: a shell ends at SIGTERM, and does not wait
+    /// for the program that it has started. Cancel-safe.
+    pub(crate) async fn ended_by(&mut self, deadline: Option<Instant>) -> Ended {
+        self.leader_ended().await;
+        let group = self.pid;
+        let lives =
+            move || pids().into_iter().filter_map(Stat::of).any(|stat| stat.group == group && !stat.ended);
+        while deadline.is_some_and(|deadline| Instant::now() < deadline)
+            && tokio::task::spawn_blocking(lives).await.unwrap_or(false)
+        {
+            tokio::time::sleep(POLL).await;
+        }
+        self.ended().await
     }
 
     /// Waits for the leader to end, kills the rest of its group, and collects the exit status. Cancel-safe.

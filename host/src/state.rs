@@ -32,6 +32,15 @@ pub(crate) struct SavedCall {
     pub port: u16,
 }
 
+/// A program got SIGKILL, because it did not end after SIGTERM.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SavedKill {
+    /// ms since 1970.
+    pub at_ms: u64,
+    /// The time that it was given.
+    pub stop_timeout_ms: u64,
+}
+
 /// The content of a state file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Saved {
@@ -76,6 +85,18 @@ pub(crate) struct Saved {
     /// The folders that it has of its service's volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volumes: Option<ObjectId>,
+    /// Whether its volumes have no data yet, so that the host may create them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_new_volumes: bool,
+    /// Whether it takes over existing volumes, and has not served yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub takes_over: bool,
+    /// The last time that its program had to be killed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_kill: Option<SavedKill>,
+    /// Paths that its image declares as `VOLUME`, and at which it has none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ephemeral_paths: Vec<String>,
     /// What separates its program from others: `sandbox`, `container`, or nothing.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub separated: String,
@@ -114,6 +135,10 @@ impl Saved {
             is_job: false,
             sleep: Sleep::default(),
             volumes: None,
+            has_new_volumes: false,
+            takes_over: false,
+            last_kill: None,
+            ephemeral_paths: Vec::new(),
             separated: String::new(),
         }
     }

@@ -3,10 +3,12 @@
 //! The caller reports events with [`Supervisor::handle`], carries out the actions that it returns, and calls it with
 //! [`Event::Tick`] at [`Supervisor::timeout`]. The supervisor keeps two processes running: the program and its sidecar.
 
+mod handover;
 mod health;
 mod sidecar;
 mod sleep;
 
+use handover::Handover;
 use health::Health;
 pub(crate) use health::Timing;
 use serde::{Deserialize, Serialize};
@@ -32,14 +34,25 @@ pub(crate) struct Policy {
     pub drain_ms: Millis,
     /// Minimum time between announcing the drain and stopping.
     pub drain_min_ms: Millis,
-    /// Time between SIGTERM and SIGKILL.
+    /// Time between SIGTERM and SIGKILL for the program.
     pub stop_grace_ms: Millis,
+    /// The same for the sidecar.
+    pub sidecar_grace_ms: Millis,
     /// The checks. Without any, the program is healthy while it runs.
     pub checks: Vec<Timing>,
     /// Whether the program makes calls: it then starts only after its sidecar listens for them.
     pub calls: bool,
     /// Whether the program is a job, which runs once to its end.
     pub once: bool,
+}
+
+/// How long the sidecar holds a request while the program starts. The program gets as long.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct HoldTimes {
+    /// After a sleep.
+    pub wake_ms: Millis,
+    /// When the instance takes over volumes.
+    pub handover_ms: Millis,
 }
 
 /// The state that control wants for the instance.
@@ -78,6 +91,8 @@ pub(crate) enum Event {
         /// Time between SIGTERM and SIGKILL.
         grace_ms: Millis,
     },
+    /// Everything that the program needs is on the host, though another instance may still use its volumes.
+    Prepared,
     /// The program was started: an answer to [`Action::StartProgram`].
     Started {
         /// The process id, which is also that of its group.
@@ -197,6 +212,8 @@ pub(crate) struct View {
     pub detail: String,
     /// Whether the program is stopped until a request comes. The instance counts as healthy then.
     pub asleep: bool,
+    /// Whether the instance takes over volumes, and requests wait for that. It counts as healthy and asleep then.
+    pub holding: bool,
     /// 0 while it does not run.
     pub pid: u32,
     /// 0 while it does not run.
@@ -228,6 +245,8 @@ pub(crate) struct Adopted {
     /// How the program ended last.
     pub last_exit: Option<Exit>,
     pub sleep: Sleep,
+    /// Whether the instance takes over existing volumes, and has not served yet.
+    pub takes_over: bool,
 }
 
 #[derive(Debug)]
@@ -269,6 +288,8 @@ pub(crate) struct Supervisor {
     started_ms: u64,
     last_exit: Option<Exit>,
     sleep: Sleep,
+    handover: Handover,
+    hold: HoldTimes,
     /// Whether the program ended to sleep: its next start is no restart.
     rested: bool,
     /// The last start whose program was healthy, or is known not to be.
@@ -297,6 +318,8 @@ impl Supervisor {
             started_ms: 0,
             last_exit: None,
             sleep: Sleep::default(),
+            handover: Handover::Over,
+            hold: HoldTimes::default(),
             rested: false,
             judged: 0,
             reported: None,
@@ -313,6 +336,9 @@ impl Supervisor {
         core.last_exit = left.last_exit;
         core.sleep = left.sleep;
         core.rested = left.sleep.is_asleep();
+        if left.takes_over {
+            core.handover = Handover::Preparing;
+        }
         core.done = core.policy.once && core.last_exit.is_some() && left.program.is_none();
         if let Some((pid, port, started_ms)) = left.program {
             (core.run, core.judged) = (1, u32::from(left.healthy));
@@ -324,6 +350,11 @@ impl Supervisor {
             core.sidecar = Sidecar::adopt(now, pid, address);
         }
         core
+    }
+
+    /// Sets how long requests are held. The service's limits can change while the instance runs.
+    pub(crate) fn set_hold_times(&mut self, hold: HoldTimes) {
+        self.hold = hold;
     }
 
     /// Processes an event. Returns the actions to carry out, in this order.
@@ -358,13 +389,18 @@ impl Supervisor {
                 DesiredState::Gone => None,
             },
         };
-        [program, self.sidecar.timeout(self.sidecar_wanted())].into_iter().flatten().min()
+        [program, self.handover.timeout(), self.sidecar.timeout(self.sidecar_wanted())]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// The view that is published.
     #[must_use]
     pub(crate) fn view(&self) -> View {
         let (state, detail) = self.state();
+        let holding = self.handover.takes_requests() && self.sidecar.is_listening() && !self.is_draining();
+        let state = if holding { State::Healthy } else { state };
         let (pid, port) = match &self.program {
             Program::Running(running) | Program::Stopping { running, .. } => (running.pid, running.port),
             Program::Idle | Program::Starting | Program::Waiting { .. } => (0, 0),
@@ -372,7 +408,8 @@ impl Supervisor {
         View {
             state,
             detail,
-            asleep: state == State::Healthy && self.sleep.is_asleep(),
+            asleep: holding || (state == State::Healthy && self.sleep.is_asleep()),
+            holding,
             pid,
             port,
             started_ms: self.started_ms,
@@ -401,6 +438,12 @@ impl Supervisor {
         self.sleep
     }
 
+    /// Whether the instance is still taking over volumes, so that its sidecar must hold requests.
+    #[must_use]
+    pub(crate) fn takes_over(&self) -> bool {
+        self.handover != Handover::Over
+    }
+
     fn goal(&self) -> DesiredState {
         if self.halted { DesiredState::Gone } else { self.want }
     }
@@ -415,15 +458,24 @@ impl Supervisor {
             Event::Halt { grace_ms } => {
                 self.halted = true;
                 self.policy.stop_grace_ms = grace_ms.min(self.policy.stop_grace_ms);
+                self.policy.sidecar_grace_ms = grace_ms.min(self.policy.sidecar_grace_ms);
             }
+            Event::Prepared => self.handover.prepared(),
             Event::Started { pid, port, at_ms } => {
                 self.run += 1;
                 self.started_ms = at_ms;
-                let health = Health::new(&self.policy.checks, now, false);
+                // Failed checks must not end the wait of requests that are held for longer than the checks' grace.
+                let held_ms = if self.sleep.is_waking() { self.hold.wake_ms } else { 0 };
+                let health = Health::new(&self.policy.checks, now, false).with_grace(held_ms);
                 self.program = Program::Running(Running { pid, port, health });
                 actions.push(Action::TellSidecar);
             }
-            Event::StartFailed(exit) => self.ended(now, exit, false, actions),
+            Event::StartFailed(exit) => {
+                if self.handover.takes_requests() {
+                    self.handover.started(now + self.hold.handover_ms);
+                }
+                self.ended(now, exit, false, actions);
+            }
             Event::Exited { exit, port_taken } => self.ended(now, exit, port_taken, actions),
             Event::Checked { check, run, outcome } => {
                 if let Program::Running(running) = &mut self.program
@@ -479,6 +531,12 @@ impl Supervisor {
 
     /// Moves both processes towards the desired state, as far as time allows.
     fn settle(&mut self, now: Millis, actions: &mut Vec<Action>) {
+        if matches!(self.program, Program::Running(_)) {
+            self.handover.started(now + self.hold.handover_ms);
+        }
+        if self.handover.settle(now, self.checks_pass()) {
+            actions.push(Action::TellSidecar);
+        }
         match self.goal() {
             DesiredState::Run => self.settle_running(now, actions),
             DesiredState::Drain => self.settle_drain(now, actions),
@@ -490,7 +548,7 @@ impl Supervisor {
             *kill_at = now + KILL_AGAIN_MS;
             actions.push(Action::Kill(Who::Program));
         }
-        self.sidecar.settle(now, self.sidecar_wanted(), self.policy.stop_grace_ms, actions);
+        self.sidecar.settle(now, self.sidecar_wanted(), self.policy.sidecar_grace_ms, actions);
     }
 
     fn settle_running(&mut self, now: Millis, actions: &mut Vec<Action>) {

@@ -1,22 +1,65 @@
 //! The folders of instances that stay on the host when the instance is replaced. One instance uses them at a time.
+//!
+//! Each set of volumes has an identity on disk. Only a set that control calls new is created: any other that lacks its
+//! identity has lost its data, and is neither given to a program nor backed up.
 
-use atoll_model::{InstanceId, ObjectId, Volume};
-use atoll_process::files::private_dir;
+mod identity;
+
+use atoll_model::{ClusterName, InstanceId, ObjectId, Volume};
+use atoll_process::files::{private_dir, write_atomic};
+use atoll_wire::node::HostVolumes;
+use identity::Identity;
 use std::collections::HashMap;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::{Mutex as Lock, OwnedMutexGuard, watch};
+use tokio::sync::{Mutex as Lock, OwnedMutexGuard};
 
 /// How often to look whether an instance has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// A file in the data folder that says that the volumes of version 0.1 have got their identities.
+const UPGRADED: &str = "volumes-have-identities";
+/// Maximum sets that are reported to control.
+const LISTED_MAX: usize = 4_096;
+
+/// Why volumes can't be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum VolumeError {
+    /// The data is not on this host.
+    #[error("the data of volumes {set} is not on this host ({cause})")]
+    Missing { set: ObjectId, cause: String },
+    /// A backup of them would push out backups with data.
+    #[error(
+        "they are empty, and their backups are not: restore one, or remove them with `atoll backups remove {0}` if \
+         the data is meant to be gone"
+    )]
+    Emptied(ObjectId),
+    /// The disk failed.
+    #[error("cannot write to {}: {cause}", path.display())]
+    Disk { path: PathBuf, cause: io::Error },
+}
+
+/// The volumes that an instance needs.
+#[derive(Debug, Clone)]
+pub(crate) struct Claim {
+    pub set: ObjectId,
+    pub cluster: ClusterName,
+    pub volumes: Vec<Volume>,
+    /// Whether the set has no data yet, and may be created.
+    pub is_new: bool,
+    /// In a container, programs run as any user.
+    pub is_for_container: bool,
+}
 
 /// The volumes of a host. Nothing is removed unless a person says so.
 #[derive(Debug)]
 pub(crate) struct Volumes {
     folder: PathBuf,
+    upgraded: PathBuf,
+    /// Held while an identity is read and changed: a backup and a new instance may do so at once.
+    identities: Mutex<()>,
     /// The sets that an instance has used since the host's start.
     locks: Mutex<HashMap<ObjectId, Arc<Lock<()>>>>,
     /// Sets of instances whose program runs, until the host has taken these over.
@@ -31,7 +74,110 @@ impl Volumes {
     /// The volumes in a node's data folder.
     #[must_use]
     pub(crate) fn new(data_dir: &Path) -> Self {
-        Self { folder: data_dir.join("volumes"), locks: Mutex::default(), reserved: Mutex::default() }
+        Self {
+            folder: data_dir.join("volumes"),
+            upgraded: data_dir.join(UPGRADED),
+            identities: Mutex::default(),
+            locks: Mutex::default(),
+            reserved: Mutex::default(),
+        }
+    }
+
+    /// Gives the volumes of version 0.1 their identities, once. A failure is logged, and the next use tries again.
+    /// Blocks.
+    pub(crate) fn upgrade(&self) {
+        let _alone = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
+        let identify_all = || {
+            for set in self.sets()? {
+                let folder = self.folder_of(&set);
+                if !folder.join(identity::FILE).exists() {
+                    Identity::of_folder(&set, &folder)?.write(&folder)?;
+                }
+            }
+            write_atomic(&self.upgraded, b"", 0o600)
+        };
+        if !self.upgraded.exists()
+            && let Err(cause) = identify_all()
+        {
+            tracing::warn!(folder = %self.folder.display(), %cause, "volumes could not get their identities");
+        }
+    }
+
+    /// Checks that the data is there, and creates the folders of volumes that never had one. Blocks.
+    pub(crate) fn provide(&self, claim: &Claim) -> Result<(), VolumeError> {
+        self.upgrade();
+        let _alone = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
+        let folder = self.folder_of(&claim.set);
+        let found = match claim.is_new && !folder.join(identity::FILE).exists() {
+            true => None,
+            false => Some(self.identity_of(&claim.set)?),
+        };
+        let mut names = found.as_ref().map(|found| found.names.clone()).unwrap_or_default();
+        for volume in &claim.volumes {
+            let path = self.path(&claim.set, volume);
+            if !names.insert(volume.name.clone()) && !path.is_dir() {
+                return Err(missing(&claim.set, format!("{} is gone", path.display())));
+            }
+            create(&path, claim.is_for_container)?;
+        }
+        let had_files = found.as_ref().is_some_and(|found| found.had_files);
+        let identity =
+            Identity { set: claim.set.clone(), cluster: Some(claim.cluster.clone()), names, had_files };
+        match found.as_ref() == Some(&identity) {
+            true => Ok(()),
+            false => identity.write(&folder).map_err(disk(&folder)),
+        }
+    }
+
+    /// Checks that a backup would not replace data with nothing. Blocks.
+    pub(crate) fn check_for_backup(&self, set: &ObjectId, has_backups: bool) -> Result<(), VolumeError> {
+        self.upgrade();
+        let _alone = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
+        let (folder, found) = (self.folder_of(set), self.identity_of(set)?);
+        match (found.had_files, found.has_files(&folder)) {
+            (true, false) if has_backups => Err(VolumeError::Emptied(set.clone())),
+            (before, now) if before == now => Ok(()),
+            (_, had_files) => Identity { had_files, ..found }.write(&folder).map_err(disk(&folder)),
+        }
+    }
+
+    /// Gives restored volumes their identity. Blocks.
+    pub(crate) fn identify_restored(&self, set: &ObjectId) -> Result<(), VolumeError> {
+        let _alone = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
+        let folder = self.folder_of(set);
+        Identity::of_folder(set, &folder).and_then(|identity| identity.write(&folder)).map_err(disk(&folder))
+    }
+
+    /// The sets whose data is on this host. Blocks.
+    pub(crate) fn list(&self) -> io::Result<Vec<HostVolumes>> {
+        self.upgrade();
+        let listed = |identity: Identity| HostVolumes {
+            set: identity.set.to_string(),
+            cluster: identity.cluster.map(|cluster| cluster.to_string()).unwrap_or_default(),
+            names: identity.names.iter().map(ToString::to_string).collect(),
+        };
+        let sets = self.sets()?;
+        Ok(sets.iter().filter_map(|set| self.identity_of(set).ok()).take(LISTED_MAX).map(listed).collect())
+    }
+
+    fn sets(&self) -> io::Result<Vec<ObjectId>> {
+        let entries = match std::fs::read_dir(&self.folder) {
+            Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?.collect::<io::Result<Vec<_>>>()?,
+        };
+        let folders = entries.iter().filter(|entry| entry.path().is_dir());
+        Ok(folders.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect())
+    }
+
+    fn identity_of(&self, set: &ObjectId) -> Result<Identity, VolumeError> {
+        let folder = self.folder_of(set);
+        let file = folder.join(identity::FILE);
+        match Identity::read(&folder) {
+            Ok(Some(identity)) if identity.set == *set => Ok(identity),
+            Ok(Some(other)) => Err(missing(set, format!("{} has volumes {}", folder.display(), other.set))),
+            Ok(None) => Err(missing(set, format!("there is no {}", file.display()))),
+            Err(cause) => Err(missing(set, format!("{} can't be read: {cause}", file.display()))),
+        }
     }
 
     /// The folder with all volumes of a set.
@@ -46,19 +192,15 @@ impl Volumes {
         self.folder_of(set).join(volume.name.as_str())
     }
 
+    /// Takes the set, unless another instance uses it.
+    #[must_use]
+    pub(crate) fn try_hold(&self, set: &ObjectId) -> Option<VolumeLock> {
+        self.lock_of(set).try_lock_owned().ok().map(VolumeLock)
+    }
+
     /// Waits until no other instance uses the set.
-    pub(crate) async fn hold(&self, set: &ObjectId, say: &watch::Sender<String>) -> VolumeLock {
-        let lock = self.lock_of(set);
-        let held = match Arc::clone(&lock).try_lock_owned() {
-            Ok(held) => held,
-            Err(_) => {
-                say.send_replace(
-                    "it waits for the instance before it to end, which still has its volumes".to_owned(),
-                );
-                lock.lock_owned().await
-            }
-        };
-        VolumeLock(held)
+    pub(crate) async fn hold(&self, set: &ObjectId) -> VolumeLock {
+        VolumeLock(self.lock_of(set).lock_owned().await)
     }
 
     /// Keeps the set for an instance whose program has run on without the host. Must come before any other instance starts:
@@ -114,49 +256,24 @@ pub(crate) fn id(text: &str) -> Result<ObjectId, String> {
     text.parse().map_err(|_| format!("`{}` is no id of volumes", text.escape_debug()))
 }
 
-/// Creates the folders of volumes that are missing. In a container, programs run as any user.
-pub(crate) fn create(folders: &[PathBuf], is_for_container: bool) -> Result<(), String> {
-    let make = |path: &PathBuf| {
-        private_dir(path)?;
-        if is_for_container {
-            crate::sandbox::is_shared(path);
-            // On the host, nobody else gets into the folder above.
-            std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o777))?;
-        }
-        Ok(())
-    };
-    folders.iter().try_for_each(|path| {
-        make(path).map_err(|cause: io::Error| format!("cannot create the volume {}: {cause}", path.display()))
-    })
+/// Creates the folder of a volume, if it is missing. In a container, programs run as any user.
+pub(crate) fn create(path: &Path, is_for_container: bool) -> Result<(), VolumeError> {
+    private_dir(path).map_err(disk(path))?;
+    if is_for_container {
+        crate::sandbox::is_shared(path);
+        // On the host, nobody else gets into the folder above.
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o777)).map_err(disk(path))?;
+    }
+    Ok(())
+}
+
+fn missing(set: &ObjectId, cause: String) -> VolumeError {
+    VolumeError::Missing { set: set.clone(), cause }
+}
+
+fn disk(path: &Path) -> impl FnOnce(io::Error) -> VolumeError {
+    move |cause| VolumeError::Disk { path: path.to_owned(), cause }
 }
 
 #[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-    use super::*;
-
-    #[tokio::test]
-    async fn one_instance_has_a_volume_at_a_time_and_data_stays() {
-        let data_dir = tempfile::tempdir().unwrap();
-        let volumes = Volumes::new(data_dir.path());
-        let (set, data) = (ObjectId::from_parts(1, 1), Volume { name: "data".parse().unwrap(), path: None });
-        let (say, said) = watch::channel(String::new());
-        let path = volumes.path(&set, &data);
-        let first = volumes.hold(&set, &say).await;
-        create(std::slice::from_ref(&path), false).unwrap();
-        std::fs::write(volumes.path(&set, &data).join("rows"), "1").unwrap();
-        assert!(volumes.remove(&set, Duration::ZERO).unwrap_err().contains("uses it"));
-        let next = volumes.hold(&set, &say);
-        let end = async {
-            tokio::task::yield_now().await;
-            assert!(said.borrow().contains("waits"));
-            drop(first);
-        };
-        let (next, ()) = tokio::join!(next, end);
-        assert_eq!(std::fs::read_to_string(volumes.path(&set, &data).join("rows")).unwrap(), "1");
-        drop(next);
-        volumes.remove(&set, Duration::ZERO).unwrap();
-        assert!(!volumes.path(&set, &data).exists());
-        volumes.remove(&set, Duration::ZERO).unwrap();
-    }
-}
+mod tests;

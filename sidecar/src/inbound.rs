@@ -166,7 +166,10 @@ impl Inbound {
         if self.is_draining.get() {
             return Err(unsent(Reason::Draining));
         }
-        let hold = self.serving.borrow().limits.hold();
+        let hold = {
+            let serving = self.serving.borrow();
+            if serving.rest.takes_over { serving.limits.handover_hold() } else { serving.limits.hold() }
+        };
         self.rest.until_awake(hold).await.map_err(unsent)?;
         let is_last_resort = fields.contains_key(headers::LAST_RESORT);
         self.load.admit(is_last_resort, self.rest.patience(hold)).await.map_err(unsent)

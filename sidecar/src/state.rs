@@ -104,7 +104,13 @@ pub(crate) fn serving(state: &SidecarState) -> Result<InboundConfig, StateError>
         Place::Nowhere => (false, None),
     };
     Ok(InboundConfig {
-        rest: RestConfig { after, woken: state.woken, has_program: is_there, is_ending: state.draining },
+        rest: RestConfig {
+            after,
+            woken: state.woken,
+            has_program: is_there,
+            is_ending: state.draining,
+            takes_over: state.holding,
+        },
         region: state.region.parse()?,
         protocol: protocol(&state.protocol)?,
         policy: state.policy.as_ref().and_then(|told| policy(&cluster, told)),

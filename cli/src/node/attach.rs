@@ -219,7 +219,9 @@ impl Question {
                 let answer = ServeAnswer { serves: why_not.is_none(), why_not: why_not.unwrap_or_default() };
                 tell(&send, id, Answer::Serve(answer), true).await;
             }
-            (ask @ (Ask::BackUpVolumes(_) | Ask::RestoreVolumes(_)), ..) if answers.backup.is_some() => {
+            (ask @ (Ask::BackUpVolumes(_) | Ask::RestoreVolumes(_) | Ask::ListVolumes(_)), ..)
+                if answers.backup.is_some() =>
+            {
                 let Some(backup) = &answers.backup else { return };
                 tell(&send, id, backup(ask).await, true).await;
             }

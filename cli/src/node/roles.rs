@@ -254,6 +254,10 @@ fn answers(
                         let (serves, why_not) = (why_not.is_none(), why_not.unwrap_or_default());
                         Answer::Serve(ServeAnswer { serves, why_not })
                     }
+                    Ask::ListVolumes(_) => match host.list_volumes().await {
+                        Ok(sets) => Answer::Volumes(atoll_wire::node::VolumesAnswer { sets }),
+                        Err(why) => Answer::Error(why),
+                    },
                     _ => Answer::Error("this is about no backup".to_owned()),
                 }
             }

@@ -16,4 +16,5 @@ pub use folder::{Folder, NewFile};
 pub use http::{Http, HttpError};
 pub use repository::{BackupError, Kept, Repository};
 pub use s3::{Bucket, BucketAddress, Signed};
+pub use source::IDENTITY_FILE;
 pub use storage::{FileName, Kind, Range, Storage};

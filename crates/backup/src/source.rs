@@ -118,12 +118,17 @@ impl ReadSource for Source {
 
     fn entries(&self) -> Entries {
         let (root, unreadable) = (Arc::clone(&self.root), self.unreadable.clone());
-        Entries { files: self.files.entries(), root, unreadable }
+        Entries { files: self.files.entries(), identity: root.path.join(IDENTITY_FILE), root, unreadable }
     }
 }
 
+/// The file at the top of a folder in which a host notes whose volumes these are. It is not backed up: restored volumes
+/// get their own.
+pub const IDENTITY_FILE: &str = ".identity.json";
+
 pub(crate) struct Entries {
     files: <LocalSource as ReadSource>::Iter,
+    identity: PathBuf,
     root: Arc<Root>,
     unreadable: Unreadable,
 }
@@ -132,7 +137,9 @@ impl Iterator for Entries {
     type Item = RusticResult<ReadSourceEntry<File>>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let entry = self.files.next()?.inspect_err(|error| self.unreadable.note_error(error, None));
+        let identity = &self.identity;
+        let entry = self.files.find(|entry| !entry.as_ref().is_ok_and(|entry| entry.path == *identity))?;
+        let entry = entry.inspect_err(|error| self.unreadable.note_error(error, None));
         Some(entry.map(|ReadSourceEntry { path, node, open }| {
             let file = |_by_path| File {
                 root: Arc::clone(&self.root),

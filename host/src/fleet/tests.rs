@@ -3,6 +3,7 @@
 mod bench;
 mod files;
 mod secrets;
+mod volumes;
 
 use super::*;
 use crate::family::marked;

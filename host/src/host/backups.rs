@@ -1,27 +1,42 @@
-//! Finds what a backup is about.
+//! Answers control's questions about volumes and their backups.
 
 use super::HostView;
 use crate::volumes;
-use atoll_wire::node::{BackUpVolumes, KeptBackup, RestoreVolumes};
-use tokio::sync::watch;
+use atoll_wire::node::{BackUpVolumes, HostVolumes, KeptBackup, RestoreVolumes};
+use std::fmt::Display;
+use std::sync::Arc;
 
 impl HostView {
     /// Backs up an instance's volumes. Returns the backups that are kept. The error is for the app's developer.
     pub async fn back_up_volumes(&self, question: BackUpVolumes) -> Result<Vec<KeptBackup>, String> {
-        let folder = self.volumes.folder_of(&volumes::id(&question.set)?);
-        if !folder.is_dir() {
-            return Err("its host does not have them yet".to_owned());
-        }
+        let set = volumes::id(&question.set)?;
+        let (folder, volumes) = (self.volumes.folder_of(&set), Arc::clone(&self.volumes));
+        let has_backups = question.has_backups;
+        let check = blocking(move || volumes.check_for_backup(&set, has_backups));
         let instance = self.running(&question.instance).ok().map(|running| running.surroundings);
-        self.backups.clone().back_up(folder, instance, question).await
+        self.backups.clone().back_up(folder, instance, question, check).await
     }
 
     /// Writes the files of a backup into new volumes.
     pub async fn restore_volumes(&self, question: RestoreVolumes) -> Result<(), String> {
         let set = volumes::id(&question.set)?;
-        let folder = self.volumes.folder_of(&set);
+        let (folder, volumes) = (self.volumes.folder_of(&set), Arc::clone(&self.volumes));
         // If somebody gives them up meanwhile, their removal waits.
-        let _held = self.volumes.hold(&set, &watch::Sender::new(String::new())).await;
-        self.backups.clone().restore(folder, question).await
+        let _held = self.volumes.hold(&set).await;
+        self.backups.clone().restore(folder, question).await?;
+        blocking(move || volumes.identify_restored(&set)).await
     }
+
+    /// Lists the volumes whose data is on this host.
+    pub async fn list_volumes(&self) -> Result<Vec<HostVolumes>, String> {
+        let volumes = Arc::clone(&self.volumes);
+        blocking(move || volumes.list()).await
+    }
+}
+
+async fn blocking<T: Send + 'static, E: Display + Send + 'static>(
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, String> {
+    let done = tokio::task::spawn_blocking(work).await.map_err(|cause| cause.to_string())?;
+    done.map_err(|error| error.to_string())
 }

@@ -103,6 +103,7 @@ fn assignment(instance: InstanceId, placement: Placement) -> Result<Assignment, 
     let older = |cause: String| {
         format!("this host does not understand the specification ({cause}); it may be older than control")
     };
+    let volumes_exist = placement.volumes_origin() == placement::VolumesOrigin::Existing;
     let mut spec = placement.spec;
     let calls = spec.as_mut().map(|spec| std::mem::take(&mut spec.calls)).unwrap_or_default();
     let calls: Result<Vec<SavedCall>, String> = calls.into_iter().map(call).collect();
@@ -127,6 +128,7 @@ fn assignment(instance: InstanceId, placement: Placement) -> Result<Assignment, 
         calls,
         is_job: false,
         volumes,
+        volumes_exist,
     })
 }
 

@@ -1,6 +1,5 @@
 //! Carries out the supervisor's decisions.
 
-use super::record::record;
 use super::{INSTANCE_VARIABLE, Instance, Report, SIDECAR_VARIABLE, remove_folder, saved_process};
 use crate::check::{CheckError, Target, exec};
 use crate::container;
@@ -17,7 +16,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tracing::{info, warn};
 
 /// How long the removal of an instance waits until its output is queued for collectors.
@@ -42,7 +41,7 @@ impl Instance {
             }
             Action::Kill(who) => {
                 if who == Who::Program {
-                    self.stop_until = None;
+                    (self.stop_until, self.is_killed) = (None, true);
                 }
                 self.ground.metrics.kills.inc();
                 self.signal(who, Signal::KILL);
@@ -252,17 +251,6 @@ impl Instance {
         self.enclosure.around(command).map_err(ProgramError::Enclosed)
     }
 
-    /// Records the program's processes before it is asked to end. Some may only be recognizable as children of the
-    /// program.
-    async fn note_family(&mut self) {
-        let config = &self.ground.config;
-        let grace_ms = if self.halted { config.exit_grace_ms } else { config.stop_grace_ms };
-        self.stop_until = Some(Instant::now() + Duration::from_millis(grace_ms));
-        if let Some(family) = self.target.as_ref().map(|target| target.family().clone()) {
-            let _seen = tokio::task::spawn_blocking(move || family.members()).await;
-        }
-    }
-
     fn signal(&self, who: Who, signal: Signal) {
         let process = match who {
             Who::Program => &self.program,
@@ -276,16 +264,13 @@ impl Instance {
     /// Publishes the state first, since others wait for it, and then saves it for a restart of the host.
     pub(super) async fn report(&mut self) {
         let view = self.view();
-        let report = Report::Instance(
-            self.saved.report_kind(),
-            Box::new(record(&self.saved, &view, &self.ground.zone)),
-        );
-        (self.ground.reporter)(report);
+        (self.ground.reporter)(Report::Instance(self.saved.report_kind(), Box::new(self.record(&view))));
         self.saved.program = saved_process(self.program.as_ref());
         self.saved.sidecar = saved_process(self.sidecar.as_ref());
         self.saved.sidecar_address.clone_from(&view.sidecar_address);
         self.saved.healthy = self.core.checks_pass();
         self.saved.sleep = self.core.sleep();
+        self.saved.takes_over = self.core.takes_over();
         if let Some(target) = &self.target {
             self.saved.ip = target.ip();
         }

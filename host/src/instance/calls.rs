@@ -141,6 +141,7 @@ impl Instance {
             changed
         });
         self.follow_collectors();
+        self.take_hold_times();
     }
 
     fn call(&self, cluster: &ClusterName, protocol: &str, port: u16) -> Call {

@@ -10,9 +10,11 @@ use crate::secrets;
 use crate::supervisor::Event;
 use atoll_model::{ClusterName, ServiceSpec};
 use atoll_wire::sidecar::{SidecarState, SidecarStatus};
+use http::Method;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +22,9 @@ use tokio::sync::watch;
 
 /// How long the sidecar may take to open its ports in a container.
 const LISTENS_WAIT: Duration = Duration::from_secs(20);
+/// Maximum paths of an image that are reported, and the length of each: the instance's record is small.
+const EPHEMERAL_PATHS_MAX: usize = 4;
+const PATH_CHARS_MAX: usize = 200;
 
 /// What the preparation of a container needs of its instance.
 pub(super) struct Plan {
@@ -106,8 +111,9 @@ impl Instance {
 }
 
 impl Plan {
-    /// Makes the container, and waits until the sidecar listens in it. The instance's secrets are there.
-    pub(super) async fn carry_out(mut self, say: &Say) -> Result<(), String> {
+    /// Makes the container, and waits until the sidecar listens in it. The instance's secrets are there. Returns the
+    /// paths that the image declares as `VOLUME`, and at which the service has none.
+    pub(super) async fn carry_out(mut self, say: &Say) -> Result<Vec<String>, String> {
         self.first.set(None);
         self.tell();
         let instance = self.instance.clone();
@@ -129,14 +135,17 @@ impl Plan {
         let first = self.ground.containers.prepare(&name, &self.spec, &files, around, password, say).await?;
         // The engine has the image now.
         let _removed = tokio::task::spawn_blocking(move || atoll_bundle::remove_tree(&files)).await;
-        let Some(first) = first else { return Ok(()) };
+        let path = format!("/containers/{name}/json");
+        let facts = self.ground.containers.engine()?.ask(Method::GET, &path, None).await;
+        let ephemeral = ephemeral_paths(&facts.map_err(|error| error.to_string())?, &self.spec);
+        let Some(first) = first else { return Ok(ephemeral) };
         self.first.set(Some(first));
         self.tell();
         say.send_replace(String::new());
         let ports = &self.ports;
         let is_open = |said: &SidecarStatus| ports.iter().all(|port| said.ports_open.contains(port));
         match tokio::time::timeout(LISTENS_WAIT, self.said.wait_for(is_open)).await {
-            Ok(Ok(_)) => Ok(()),
+            Ok(Ok(_)) => Ok(ephemeral),
             Ok(Err(_gone)) => Err("its sidecar ended before it listened in the container".to_owned()),
             Err(_late) => {
                 Err("its sidecar can't listen in the container; the host's log says why".to_owned())
@@ -167,5 +176,36 @@ impl Plan {
         environment.extend(self.own.clone());
         let mounts = self.mounts.iter().cloned().chain(files).collect();
         Ok(Surroundings { environment, mounts, cluster: self.cluster.to_string(), ..Surroundings::default() })
+    }
+}
+
+/// Finds the anonymous volumes in the engine's facts about a container. They look persistent, and are removed with it.
+fn ephemeral_paths(facts: &Value, spec: &ServiceSpec) -> Vec<String> {
+    let mounts = facts["Mounts"].as_array().into_iter().flatten();
+    let anonymous = mounts.filter(|mount| mount["Type"] == "volume");
+    // Nobody expects temporary files to stay.
+    let is_temporary =
+        |path: &str| ["/tmp", "/run", "/var/run"].iter().any(|top| Path::new(path).starts_with(top));
+    let is_volume =
+        |path: &str| spec.volumes.iter().any(|own| Path::new(&own.path_in_container()) == Path::new(path));
+    let paths = anonymous.filter_map(|mount| mount["Destination"].as_str());
+    let paths = paths.filter(|path| !is_temporary(path) && !is_volume(path));
+    paths.take(EPHEMERAL_PATHS_MAX).map(|path| path.chars().take(PATH_CHARS_MAX).collect()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_anonymous_volumes_are_ephemeral() {
+        let facts = json!({ "Mounts": [
+            { "Type": "bind", "Destination": "/volumes/data" },
+            { "Type": "volume", "Destination": "/var/lib/postgresql/data" },
+            { "Type": "volume", "Destination": "/run/postgresql" },
+        ]});
+        assert_eq!(ephemeral_paths(&facts, &ServiceSpec::default()), ["/var/lib/postgresql/data"]);
+        assert!(ephemeral_paths(&json!({}), &ServiceSpec::default()).is_empty());
     }
 }

@@ -1,5 +1,6 @@
 //! Prepares what an instance needs before its program starts: its secrets, and the working directory of a service with
-//! a bundle. Each start gets a new directory.
+//! a bundle. Each start gets a new directory. The volumes are locked last, so that their previous instance serves until
+//! nothing else is missing.
 
 use super::{INSTANCE_VARIABLE, Instance};
 use crate::family::kill_strays;
@@ -9,6 +10,7 @@ use crate::volumes::{self, VolumeLock};
 use atoll_model::Volume;
 use atoll_model::outside::EgressField;
 use atoll_process::clock;
+use atoll_wire::record::instance::Volumes as VolumeState;
 use atoll_wire::sidecar::EgressValue;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,8 +25,9 @@ const OWN_VOLUMES: &str = "volumes";
 
 /// What is being prepared.
 pub(super) struct Preparing {
-    done: JoinHandle<Result<Option<VolumeLock>, String>>,
+    done: JoinHandle<Result<Preparation, String>>,
     said: watch::Receiver<String>,
+    volumes: watch::Receiver<VolumeState>,
     stop: CancellationToken,
 }
 
@@ -34,11 +37,19 @@ impl Drop for Preparing {
     }
 }
 
+/// The result of the preparation.
+pub(super) struct Preparation {
+    /// `None` if the instance has no volumes, or has them already.
+    lock: Option<VolumeLock>,
+    /// Paths that its image declares as `VOLUME`, and at which it has none.
+    ephemeral_paths: Vec<String>,
+}
+
 /// Progress of the preparation.
 pub(super) enum Files {
     /// The files are complete, or can't be provided.
-    Done(Result<Option<VolumeLock>, String>),
-    /// The status text has changed.
+    Done(Result<Preparation, String>),
+    /// The status text or the state of the volumes has changed.
     News,
 }
 
@@ -51,6 +62,7 @@ impl Preparing {
                 Files::Done(done.unwrap_or_else(|_panicked| Err("the host failed".to_owned())))
             }
             Ok(()) = preparing.said.changed() => Files::News,
+            Ok(()) = preparing.volumes.changed() => Files::News,
         }
     }
 
@@ -82,7 +94,8 @@ impl Instance {
         {
             return false;
         }
-        let set = self.saved.volumes.clone().filter(|_| self.volumes.is_none());
+        let (mounting, progress) = self.mounting().unzip();
+        let volumes = progress.unwrap_or_else(|| watch::channel(VolumeState::Unreported).1);
         let folders: Vec<PathBuf> = of_service.iter().map(|volume| self.volume_folder(volume)).collect();
         let is_shared = self.has_container();
         let (say, said) = watch::channel(String::new());
@@ -98,12 +111,13 @@ impl Instance {
                         .await?;
                 }
             }
-            let held = match set {
-                Some(set) => Some(ground.volumes.hold(&set, &say).await),
-                None => None,
-            };
-            say.send_if_modified(|said| !std::mem::take(said).is_empty());
-            volumes::create(&folders, is_shared)?;
+            match &mounting {
+                Some(mounting) => mounting.find(&say).await?,
+                None => {
+                    let created = folders.iter().try_for_each(|folder| volumes::create(folder, is_shared));
+                    created.map_err(|error| error.to_string())?;
+                }
+            }
             if let Some(bundle) = bundle {
                 // Processes that an earlier start left behind must not write into the new folder.
                 let before = move || {
@@ -111,10 +125,15 @@ impl Instance {
                 };
                 ground.bundles.prepare(&cluster, &bundle, &say, &folder, FOLDER, before).await?;
             }
-            if let Some(container) = container {
-                container.carry_out(&say).await?;
-            }
-            Ok(held)
+            let ephemeral_paths = match container {
+                Some(container) => container.carry_out(&say).await?,
+                None => Vec::new(),
+            };
+            let lock = match &mounting {
+                Some(mounting) => mounting.lock(&say).await?,
+                None => None,
+            };
+            Ok(Preparation { lock, ephemeral_paths })
         };
         let done = tokio::spawn(async move {
             tokio::select! {
@@ -122,8 +141,13 @@ impl Instance {
                 () = stopped.cancelled() => Err("it was stopped before its files were there".to_owned()),
             }
         });
-        self.preparing = Some(Preparing { done, said, stop });
+        self.preparing = Some(Preparing { done, said, volumes, stop });
         true
+    }
+
+    /// How far the start that is being prepared is with its volumes.
+    pub(super) fn volume_progress(&self) -> Option<VolumeState> {
+        self.preparing.as_ref().map(|preparing| *preparing.volumes.borrow())
     }
 
     /// Stops the preparation for an instance that is about to end.
@@ -137,12 +161,18 @@ impl Instance {
     pub(super) async fn take_files(&mut self, files: Files) -> Event {
         match files {
             Files::News => {
+                let is_prepared =
+                    matches!(self.volume_progress(), Some(VolumeState::Prepared | VolumeState::Mounted));
+                self.saved.has_new_volumes &= !is_prepared;
                 self.report().await;
-                Event::Tick
+                if is_prepared { Event::Prepared } else { Event::Tick }
             }
             Files::Done(done) => {
                 self.preparing = None;
-                let done = done.map(|volumes| self.volumes = volumes.or_else(|| self.volumes.take()));
+                let done = done.map(|Preparation { lock, ephemeral_paths }| {
+                    self.volumes = lock.or_else(|| self.volumes.take());
+                    (self.saved.has_new_volumes, self.saved.ephemeral_paths) = (false, ephemeral_paths);
+                });
                 match done {
                     Ok(()) if self.take_secrets() => self.start_program().await,
                     Ok(()) => self.start_failed("its secrets can't be read on this host".to_owned()),

@@ -1,33 +1,62 @@
 //! Converts an instance's state into the record that is published.
 
-use crate::state::Saved;
+use super::Instance;
 use crate::supervisor::{Exit, State, View};
+use atoll_model::Protocol;
 use atoll_wire::record;
 
-/// The body of the INSTANCE record.
-pub(crate) fn record(saved: &Saved, view: &View, zone: &str) -> record::Instance {
-    record::Instance {
-        instance: saved.instance.to_string(),
-        cluster: saved.cluster.to_string(),
-        revision: saved.revision.clone(),
-        state: wire_state(view.state).into(),
-        sidecar_address: view.sidecar_address.clone(),
-        pid: view.pid,
-        port: u32::from(view.port),
-        restarts: view.restarts,
-        started_ms: view.started_ms,
-        last_exit: view.last_exit.as_ref().map(exit),
-        detail: view.detail.clone(),
-        sidecar_pid: view.sidecar_pid,
-        labels: saved.spec.labels.clone(),
-        asleep: view.asleep,
-        separated: match saved.spec.image {
-            Some(_) => "container".to_owned(),
-            None if saved.separated.is_empty() => "none".to_owned(),
-            None => saved.separated.clone(),
-        },
-        zone: zone.to_owned(),
-        ..record::Instance::default()
+impl Instance {
+    /// The body of the INSTANCE record.
+    pub(super) fn record(&self, view: &View) -> record::Instance {
+        let saved = &self.saved;
+        record::Instance {
+            instance: saved.instance.to_string(),
+            cluster: saved.cluster.to_string(),
+            revision: saved.revision.clone(),
+            state: wire_state(view.state).into(),
+            sidecar_address: view.sidecar_address.clone(),
+            pid: view.pid,
+            port: u32::from(view.port),
+            restarts: view.restarts,
+            started_ms: view.started_ms,
+            last_exit: view.last_exit.as_ref().map(exit),
+            detail: view.detail.clone(),
+            sidecar_pid: view.sidecar_pid,
+            labels: saved.spec.labels.clone(),
+            asleep: view.asleep,
+            separated: match saved.spec.image {
+                Some(_) => "container".to_owned(),
+                None if saved.separated.is_empty() => "none".to_owned(),
+                None => saved.separated.clone(),
+            },
+            zone: self.ground.zone.clone(),
+            volumes: self.volume_state(view).into(),
+            holding: view.holding,
+            last_kill: saved
+                .last_kill
+                .map(|kill| record::Kill { at_ms: kill.at_ms, stop_timeout_ms: kill.stop_timeout_ms }),
+            warnings: self.warnings(),
+        }
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let ephemeral = |path: &String| {
+            format!(
+                "its image declares `VOLUME {path}`, and no volume has that path: what it writes there is lost at each \
+                 start. To keep it, add a volume with `path = \"{path}\"`"
+            )
+        };
+        let mut warnings: Vec<String> = self.saved.ephemeral_paths.iter().map(ephemeral).collect();
+        let is_public = self.sidecar_state.borrow().policy.as_ref().is_some_and(|policy| policy.public);
+        let only_ipv6 = self.target.as_ref().is_some_and(|target| target.ip().is_ipv6());
+        if is_public && only_ipv6 && self.saved.spec.protocol == Protocol::Tcp {
+            warnings.push(
+                "it listens only on ::1, where connections from the edges' ports are refused, since they would look \
+                 local: let it listen on 127.0.0.1"
+                    .to_owned(),
+            );
+        }
+        warnings
     }
 }
 

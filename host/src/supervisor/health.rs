@@ -34,6 +34,8 @@ struct Check {
 #[derive(Debug)]
 pub(super) struct Health {
     since: Millis,
+    /// The least grace time of all checks.
+    grace_ms: Millis,
     healthy_since: Option<Millis>,
     checks: Vec<Check>,
 }
@@ -49,10 +51,16 @@ impl Health {
         };
         Self {
             since: now,
+            grace_ms: 0,
             // Without checks, a running program is healthy.
             healthy_since: (healthy || timings.is_empty()).then_some(now),
             checks: timings.iter().map(check).collect(),
         }
+    }
+
+    /// Lets no failure count for this long, even if a check's own grace time is shorter.
+    pub(super) fn with_grace(self, grace_ms: Millis) -> Self {
+        Self { grace_ms, ..self }
     }
 
     /// The checks to run now. Each is due again only after its result.
@@ -74,7 +82,7 @@ impl Health {
         outcome: Result<(), String>,
     ) {
         let (Some(check), Some(timing)) = (self.checks.get_mut(index), timings.get(index)) else { return };
-        let in_grace = now < self.since + timing.grace_ms;
+        let in_grace = now < self.since + timing.grace_ms.max(self.grace_ms);
         match outcome {
             Ok(()) => check.succeeded(timing),
             Err(why) => check.failed(timing, why, in_grace),

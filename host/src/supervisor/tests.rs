@@ -10,6 +10,7 @@ fn policy() -> Policy {
         drain_ms: DRAIN_MS,
         drain_min_ms: 500,
         stop_grace_ms: 5_000,
+        sidecar_grace_ms: 5_000,
         checks: vec![timing],
         calls: false,
         once: false,
@@ -313,6 +314,7 @@ fn an_adopted_instance_stays_healthy_unless_a_check_says_otherwise() {
         restarts: 2,
         last_exit: None,
         sleep: Sleep::default(),
+        takes_over: false,
     };
     let core = Supervisor::adopt(policy(), DesiredState::Run, 0, left);
     let mut world = World::of(core);
@@ -494,4 +496,69 @@ fn a_slow_start_is_not_followed_by_sleep() {
     world.demand(2, false);
     assert_eq!(world.last_at(Action::TellSidecar), Some(world.now), "another sidecar must hold requests too");
     assert_eq!(world.count(Action::Terminate(Who::Program)), 1);
+}
+
+#[test]
+fn a_program_that_wakes_has_as_long_as_requests_are_held() {
+    let woken_by_a_request = || {
+        let mut world = World::healthy();
+        world.core.set_hold_times(HoldTimes { wake_ms: 40_000, handover_ms: 0 });
+        world.demand(1, false);
+        world.exit(0);
+        world.well = false;
+        world.demand(1, true);
+        world.pass(39_000);
+        assert_eq!((world.state(), world.core.sleep().woken()), (State::Healthy, 0), "requests still wait");
+        world
+    };
+    let mut slow = woken_by_a_request();
+    slow.well = true;
+    slow.pass(200);
+    assert_eq!((slow.state(), slow.core.sleep().woken()), (State::Healthy, 1));
+    let mut stuck = woken_by_a_request();
+    stuck.pass(2_000);
+    assert_eq!((stuck.state(), stuck.core.sleep().woken()), (State::Unhealthy, 1));
+}
+
+/// An instance that takes over volumes, and waits for them.
+fn prepared_successor() -> World {
+    let left = Adopted { takes_over: true, ..Adopted::default() };
+    let mut core = Supervisor::adopt(policy(), DesiredState::Run, 0, left);
+    core.set_hold_times(HoldTimes { wake_ms: 0, handover_ms: 60_000 });
+    // Its start is not answered before it has the volumes.
+    assert!(core.handle(0, Event::Tick).contains(&Action::StartProgram));
+    let mut world = World::of(core);
+    world.tell(Event::SidecarStarted { pid: 7 });
+    world.listening();
+    assert_eq!(world.state(), State::Starting, "no requests before its files are there");
+    world.tell(Event::Prepared);
+    world.pass(3_600_000);
+    let view = world.core.view();
+    assert_eq!((view.state, view.asleep, view.holding), (State::Healthy, true, true));
+    world.tell(Event::Started { pid: 8, port: 4000, at_ms: world.now });
+    world
+}
+
+#[test]
+fn requests_are_held_until_a_successor_serves() {
+    let mut world = prepared_successor();
+    world.pass(30_000);
+    assert!(world.core.view().holding && world.core.takes_over());
+    world.well = true;
+    world.pass(1_100);
+    let view = world.core.view();
+    assert_eq!((view.state, view.asleep, view.holding), (State::Healthy, false, false));
+    assert!(!world.core.takes_over() && world.last_at(Action::TellSidecar) > Some(3_630_000));
+    world.exit(1);
+    assert_eq!(world.state(), State::Exited, "only its first start is a handover");
+}
+
+#[test]
+fn a_successor_that_never_serves_holds_requests_for_a_limited_time() {
+    let mut world = prepared_successor();
+    world.exit(1);
+    world.pass(59_000);
+    assert!(world.core.view().holding && world.core.view().last_exit.is_some());
+    world.pass(2_000);
+    assert_eq!((world.state(), world.core.takes_over()), (State::Unhealthy, false));
 }

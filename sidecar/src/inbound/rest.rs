@@ -71,6 +71,8 @@ pub(crate) struct RestConfig {
     pub(crate) has_program: bool,
     /// Whether the instance is about to end: it does not wake any more.
     pub(crate) is_ending: bool,
+    /// Whether the instance takes over volumes, and its program does not serve yet.
+    pub(crate) takes_over: bool,
 }
 
 /// The sleep of the instance.
@@ -123,7 +125,8 @@ impl Rest {
         let before = self.config.get();
         let woken = config.woken.max(before.woken);
         self.config.set(RestConfig { woken, ..config });
-        if woken > before.woken || (config.has_program && !before.has_program) {
+        let has_taken_over = before.takes_over && !config.takes_over;
+        if woken > before.woken || (config.has_program && !before.has_program) || has_taken_over {
             self.awake_since.set(Instant::now());
         }
         if !self.holds() || config.is_ending {
@@ -143,7 +146,9 @@ impl Rest {
 
     fn holds(&self) -> bool {
         let config = self.config.get();
-        self.sleeps.get() > config.woken || (config.after.is_some() && !config.has_program)
+        config.takes_over
+            || self.sleeps.get() > config.woken
+            || (config.after.is_some() && !config.has_program)
     }
 
     /// The numbers of sleeps, and whether the instance has to wake.
@@ -207,8 +212,13 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
 
-    const AWAKE: RestConfig =
-        RestConfig { after: Some(Duration::from_secs(60)), woken: 0, has_program: true, is_ending: false };
+    const AWAKE: RestConfig = RestConfig {
+        after: Some(Duration::from_secs(60)),
+        woken: 0,
+        has_program: true,
+        is_ending: false,
+        takes_over: false,
+    };
 
     #[tokio::test]
     async fn requests_wait_for_the_host_to_wake_the_instance() {
@@ -241,6 +251,22 @@ mod tests {
         rest.update(RestConfig { woken: 1, has_program: false, ..AWAKE });
         let moment = Duration::from_millis(10);
         assert_eq!(rest.until_awake(moment).await, Err(Reason::InstanceUnreachable));
+    }
+
+    #[tokio::test]
+    async fn requests_wait_for_a_handover_and_go_elsewhere_if_it_is_given_up() {
+        let serving = RestConfig { after: None, ..AWAKE };
+        let holding = RestConfig { takes_over: true, ..serving };
+        for (next, expected) in
+            [(serving, Ok(())), (RestConfig { is_ending: true, ..holding }, Err(Reason::Draining))]
+        {
+            let rest = Rest::new(holding, 2);
+            let host = async {
+                rest.changed().await;
+                rest.update(next);
+            };
+            assert_eq!(tokio::join!(rest.until_awake(Duration::from_secs(30)), host).0, expected);
+        }
     }
 
     #[test]

@@ -14,7 +14,7 @@ use crate::sandbox::Sandboxes;
 use crate::sidecars::Sidecars;
 use crate::state::SavedCall;
 use crate::workload::{Issue, Workloads};
-use atoll_model::{Bundle, Check, CheckKind, Kind, Protocol};
+use atoll_model::{Bundle, Check, CheckKind, Kind, ObjectId, Protocol};
 use atoll_process::{DrainTrigger, Metrics, drain};
 use atoll_wire::node::IdentityReply;
 use futures_util::FutureExt;
@@ -243,6 +243,16 @@ impl Bench {
     }
 
     pub(super) fn place_spec(&mut self, spec: ServiceSpec, calls: Vec<SavedCall>) -> InstanceId {
+        self.place_on(spec, calls, None, false)
+    }
+
+    pub(super) fn place_on(
+        &mut self,
+        spec: ServiceSpec,
+        calls: Vec<SavedCall>,
+        volumes: Option<ObjectId>,
+        volumes_exist: bool,
+    ) -> InstanceId {
         let instance = InstanceId::from_parts(clock::unix_ms(), rand::random());
         let assignment = Assignment {
             instance: instance.clone(),
@@ -252,7 +262,8 @@ impl Bench {
             spec: Ok(spec),
             calls,
             is_job: false,
-            volumes: None,
+            volumes,
+            volumes_exist,
         };
         self.placed.insert(instance.clone(), assignment);
         self.place_again(&instance);

@@ -1,0 +1,116 @@
+//! Gets an instance its volumes: checks that their data is there, waits for the previous instance, and gives them back.
+
+use super::Instance;
+use crate::bundles::Say;
+use crate::container;
+use crate::supervisor::View;
+use crate::volumes::{Claim, VolumeError, VolumeLock, Volumes};
+use atoll_wire::record::instance::Volumes as VolumeState;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How often to look for missing data: its disk may be mounted late, or an operator may copy it back.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// The steps by which one start of the program gets its volumes.
+pub(super) struct Mounting {
+    volumes: Arc<Volumes>,
+    claim: Claim,
+    /// Whether the instance has the volumes from an earlier start.
+    is_held: bool,
+    state: watch::Sender<VolumeState>,
+}
+
+impl Mounting {
+    /// Waits until the volumes' data is on this host.
+    pub(super) async fn find(&self, say: &Say) -> Result<(), String> {
+        loop {
+            let (volumes, claim) = (Arc::clone(&self.volumes), self.claim.clone());
+            let provided = tokio::task::spawn_blocking(move || volumes.provide(&claim)).await;
+            match provided.map_err(|cause| cause.to_string())? {
+                Ok(()) => break,
+                Err(error @ VolumeError::Missing { .. }) => {
+                    self.enter(VolumeState::Missing, say, error.to_string())
+                }
+                Err(error) => return Err(error.to_string()),
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        if *self.state.borrow() == VolumeState::Missing {
+            self.enter(first_state(self.is_held), say, String::new());
+        }
+        Ok(())
+    }
+
+    /// Waits until the previous instance has ended. Returns the lock, unless the instance has it already.
+    pub(super) async fn lock(&self, say: &Say) -> Result<Option<VolumeLock>, String> {
+        if self.is_held {
+            return Ok(None);
+        }
+        let mut lock = self.volumes.try_hold(&self.claim.set);
+        if lock.is_none() {
+            let detail = "it is ready, and waits for the previous instance to give up the volumes";
+            self.enter(VolumeState::Prepared, say, detail.to_owned());
+            lock = Some(self.volumes.hold(&self.claim.set).await);
+            // The wait may have been long.
+            self.find(say).await?;
+        }
+        self.enter(VolumeState::Mounted, say, String::new());
+        Ok(lock)
+    }
+
+    fn enter(&self, state: VolumeState, say: &Say, detail: String) {
+        self.state.send_if_modified(|before| std::mem::replace(before, state) != state);
+        say.send_if_modified(|before| std::mem::replace(before, detail.clone()) != detail);
+    }
+}
+
+const fn first_state(is_held: bool) -> VolumeState {
+    if is_held { VolumeState::Mounted } else { VolumeState::Preparing }
+}
+
+impl Instance {
+    /// The steps that get the volumes, and their progress; `None` if the instance has none that outlive it.
+    pub(super) fn mounting(&self) -> Option<(Mounting, watch::Receiver<VolumeState>)> {
+        let claim = Claim {
+            set: self.saved.volumes.clone()?,
+            cluster: self.saved.cluster.clone(),
+            volumes: self.saved.spec.volumes.clone(),
+            is_new: self.saved.has_new_volumes,
+            is_for_container: self.has_container(),
+        };
+        let is_held = self.volumes.is_some();
+        let (state, progress) = watch::channel(first_state(is_held));
+        Some((Mounting { volumes: Arc::clone(&self.ground.volumes), claim, is_held, state }, progress))
+    }
+
+    /// Whether the program can't start because the data of its volumes is not on this host.
+    pub(super) fn lacks_volumes(&self) -> bool {
+        self.volume_progress() == Some(VolumeState::Missing)
+    }
+
+    /// What control is told about the volumes.
+    pub(super) fn volume_state(&self, view: &View) -> VolumeState {
+        match self.volume_progress() {
+            _ if self.saved.volumes.is_none() => VolumeState::Unreported,
+            // Control would stop the previous instance before requests can wait here.
+            Some(VolumeState::Prepared) if self.core.takes_over() && !view.holding => VolumeState::Preparing,
+            Some(state) => state,
+            None => first_state(self.volumes.is_some()),
+        }
+    }
+
+    /// Gives up the volumes as soon as the program has ended for good, so that its successor does not wait for control.
+    pub(super) async fn release_volumes(&mut self) {
+        let has_ended = self.core.is_draining() && self.program.is_none() && self.preparing.is_none();
+        if !has_ended || self.volumes.is_none() {
+            return;
+        }
+        if self.has_container() {
+            // It may have outlived its carrier.
+            self.ground.containers.remove(&container::name(&self.saved.instance)).await;
+        }
+        self.volumes = None;
+    }
+}

@@ -1,0 +1,57 @@
+//! The file that says whose data a folder holds. Without it, an empty folder looks like a database without rows.
+
+use atoll_model::{ClusterName, ObjectId, VolumeName};
+use atoll_process::files::write_atomic;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+
+/// The file's name, beside the volumes' folders, where programs don't see it. No volume's name starts with a dot.
+pub(super) const FILE: &str = atoll_backup::IDENTITY_FILE;
+
+/// The identity of an instance's volumes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Identity {
+    pub set: ObjectId,
+    /// The service, so that a control that was restored can find out whose data this is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterName>,
+    /// The volumes that were created. A folder that is gone is not created again.
+    #[serde(default)]
+    pub names: BTreeSet<VolumeName>,
+    /// Whether the volumes had files at their last backup.
+    #[serde(default)]
+    pub had_files: bool,
+}
+
+impl Identity {
+    /// Describes the volumes that are in `folder` now.
+    pub(super) fn of_folder(set: &ObjectId, folder: &Path) -> io::Result<Self> {
+        let mut names = BTreeSet::new();
+        for entry in std::fs::read_dir(folder)? {
+            names.extend(entry?.file_name().to_str().and_then(|name| name.parse::<VolumeName>().ok()));
+        }
+        let identity = Self { set: set.clone(), cluster: None, names, had_files: false };
+        Ok(Self { had_files: identity.has_files(folder), ..identity })
+    }
+
+    /// Reads the identity in a folder; `None` if there is none.
+    pub(super) fn read(folder: &Path) -> io::Result<Option<Self>> {
+        match std::fs::read(folder.join(FILE)) {
+            Ok(json) => Ok(Some(serde_json::from_slice(&json)?)),
+            Err(cause) if cause.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(cause) => Err(cause),
+        }
+    }
+
+    pub(super) fn write(&self, folder: &Path) -> io::Result<()> {
+        write_atomic(&folder.join(FILE), &serde_json::to_vec(self)?, 0o600)
+    }
+
+    /// Whether any of the volumes has something in it.
+    pub(super) fn has_files(&self, folder: &Path) -> bool {
+        let entries = |name: &VolumeName| std::fs::read_dir(folder.join(name.as_str())).ok();
+        self.names.iter().filter_map(entries).any(|mut entries| entries.next().is_some())
+    }
+}

@@ -1,0 +1,93 @@
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+use super::*;
+use std::fs;
+
+fn volume(name: &str) -> Volume {
+    Volume { name: name.parse().unwrap(), path: None }
+}
+
+fn claim(number: u64, is_new: bool) -> Claim {
+    Claim {
+        set: ObjectId::from_parts(number, 1),
+        cluster: "default/shop/db".parse().unwrap(),
+        volumes: vec![volume("data")],
+        is_new,
+        is_for_container: false,
+    }
+}
+
+fn is_missing(result: Result<(), VolumeError>) -> bool {
+    matches!(result, Err(VolumeError::Missing { .. }))
+}
+
+#[tokio::test]
+async fn one_instance_has_a_volume_at_a_time_and_data_stays() {
+    let data_dir = tempfile::tempdir().unwrap();
+    let (volumes, claim) = (Volumes::new(data_dir.path()), claim(1, true));
+    let (set, rows) = (&claim.set, volumes.path(&claim.set, &volume("data")).join("rows"));
+    let first = volumes.hold(set).await;
+    volumes.provide(&claim).unwrap();
+    fs::write(&rows, "1").unwrap();
+    assert!(volumes.remove(set, Duration::ZERO).unwrap_err().contains("uses it"));
+    assert!(volumes.try_hold(set).is_none());
+    let (next, ()) = tokio::join!(volumes.hold(set), async { drop(first) });
+    volumes.provide(&claim).unwrap();
+    assert_eq!(fs::read_to_string(&rows).unwrap(), "1");
+    drop(next);
+    volumes.remove(set, Duration::ZERO).unwrap();
+    assert!(!volumes.folder_of(set).exists());
+    volumes.remove(set, Duration::ZERO).unwrap();
+}
+
+#[test]
+fn volumes_without_their_identity_are_neither_used_nor_backed_up() {
+    let data_dir = tempfile::tempdir().unwrap();
+    let (volumes, existing) = (Volumes::new(data_dir.path()), claim(1, false));
+    let (folder, data) = (volumes.folder_of(&existing.set), volumes.path(&existing.set, &volume("data")));
+    assert!(is_missing(volumes.provide(&existing)) && !folder.exists(), "a new machine");
+    fs::create_dir_all(&data).unwrap();
+    assert!(is_missing(volumes.provide(&existing)), "a mount point without its disk");
+    assert!(is_missing(volumes.check_for_backup(&existing.set, false)));
+    assert_eq!(volumes.list().unwrap(), []);
+
+    volumes.provide(&claim(1, true)).unwrap();
+    volumes.provide(&Claim { volumes: vec![volume("data"), volume("added")], ..claim(1, false) }).unwrap();
+    assert_eq!(volumes.list().unwrap()[0].names, ["added", "data"]);
+    fs::remove_dir(&data).unwrap();
+    assert!(is_missing(volumes.provide(&existing)), "one volume of the set is gone");
+
+    fs::rename(&folder, volumes.folder_of(&claim(2, false).set)).unwrap();
+    assert!(is_missing(volumes.provide(&claim(2, true))), "the data of another set");
+}
+
+#[test]
+fn volumes_of_the_previous_version_get_their_identity_once() {
+    let data_dir = tempfile::tempdir().unwrap();
+    let volumes = Volumes::new(data_dir.path());
+    let folder_of = |number| volumes.path(&claim(number, false).set, &volume("data"));
+    fs::create_dir_all(folder_of(1)).unwrap();
+    volumes.upgrade();
+    fs::create_dir_all(folder_of(2)).unwrap();
+    let restarted = Volumes::new(data_dir.path());
+    restarted.provide(&claim(1, false)).unwrap();
+    assert!(is_missing(restarted.provide(&claim(2, false))));
+}
+
+#[test]
+fn emptied_volumes_do_not_push_out_backups() {
+    let data_dir = tempfile::tempdir().unwrap();
+    let (volumes, claim) = (Volumes::new(data_dir.path()), claim(1, true));
+    let rows = volumes.path(&claim.set, &volume("data")).join("rows");
+    volumes.provide(&claim).unwrap();
+    // Their backups are as empty as they are.
+    volumes.check_for_backup(&claim.set, true).unwrap();
+    fs::write(&rows, "1").unwrap();
+    volumes.check_for_backup(&claim.set, true).unwrap();
+    fs::remove_file(&rows).unwrap();
+    volumes.provide(&claim).unwrap();
+    assert!(matches!(volumes.check_for_backup(&claim.set, true), Err(VolumeError::Emptied(_))));
+    // The owner has removed the backups.
+    volumes.check_for_backup(&claim.set, false).unwrap();
+    volumes.check_for_backup(&claim.set, true).unwrap();
+}
