@@ -2,6 +2,7 @@
 
 mod health;
 mod streams;
+mod volumes;
 
 pub(crate) use streams::Link;
 

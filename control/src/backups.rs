@@ -4,7 +4,7 @@
 
 mod repositories;
 
-pub(crate) use repositories::{InBucket, Place, Repositories, repository};
+pub(crate) use repositories::{InBucket, Place, Repositories, repository, unshared_folder};
 
 use crate::apps::records;
 use crate::attach::Attached;
@@ -13,6 +13,7 @@ use crate::store::objects::{
     App, Backup, Backups, Placement, PlacementState, Restoring, Revision, Service, VolumeSet,
 };
 use crate::store::{Change, Store, StoreError};
+use crate::volumes;
 use atoll_model::{BackupSpec, NodeName, ObjectId};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
@@ -179,8 +180,7 @@ impl BackupLoop {
     async fn back_up(&self, set: VolumeSet, spec: BackupSpec) -> Result<bool, StoreError> {
         let tried_ms = unix_ms();
         let permit = self.repositories.permit(&set.host, &repository(&set.cluster, &set.id));
-        let placed = self.store.list::<Placement>(&format!("{}/", set.cluster));
-        let user = placed.into_iter().find(|placement| placement.volumes.as_ref() == Some(&set.id));
+        let user = volumes::users(self.store.list(&format!("{}/", set.cluster)), &set.id).into_iter().next();
         let question = BackUpVolumes {
             set: set.id.to_string(),
             ticket: permit.ticket,
@@ -248,6 +248,14 @@ impl BackupLoop {
                 tracing::warn!(volumes = %set.id, cluster = %set.cluster, host = %set.host, %why, "volumes are not restored")
             }
         }
+        let hint = match unshared_folder(self.repositories.place.folder(), &self.store) {
+            Some(folder) => format!(
+                " (the backup may be in {} of another control node, which led when it was made: the operator can copy \
+                 it to the one that leads now)",
+                folder.display()
+            ),
+            None => String::new(),
+        };
         let stored = self.store.change(move |change| {
             // Somebody may have given it up meanwhile.
             let now = change.get::<VolumeSet>(&VolumeSet::tail(&set.cluster, &set.id));
@@ -255,7 +263,7 @@ impl BackupLoop {
                 (None, _) => Ok(()),
                 (Some(now), Ok(())) => take_over(change, now, Some(&restoring.of), unix_ms()),
                 (Some(now), Err(why)) => {
-                    let restoring = Restoring { failure: why.to_string(), ..restoring };
+                    let restoring = Restoring { failure: format!("{why}{hint}"), ..restoring };
                     change.put(&VolumeSet { restoring: Some(restoring), ..now })
                 }
             }
@@ -316,12 +324,9 @@ pub(crate) fn take_over(
     }
     let restored_of = Some(own).filter(|own| *own != new.id);
     change.put(&VolumeSet { restoring: None, replaced: false, restored_of, used_ms: now_ms, ..new })?;
-    let Some(placement) = user.filter(|placement| placement.state == PlacementState::Run) else {
-        return Ok(());
-    };
-    let revision = change.get::<Revision>(&Revision::tail(&cluster, &placement.revision));
-    let placement = Placement { state: PlacementState::Drain, state_ms: now_ms, ..placement };
-    revision.map_or(Ok(()), |revision| records::place(change, &placement, &revision.spec))
+    let users = given_up.map(|id| volumes::users(placed.clone(), id)).unwrap_or_default();
+    let mut running = users.into_iter().filter(|placement| placement.state == PlacementState::Run);
+    running.try_for_each(|placement| records::drain(change, placement, now_ms))
 }
 
 impl From<KeptBackup> for Backup {
@@ -335,7 +340,34 @@ impl From<KeptBackup> for Backup {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use atoll_model::Schedule;
+    use crate::config::BackupsConfig;
+    use crate::store::objects::Node;
+    use crate::testing::Platform;
+    use atoll_doctor::Severity;
+    use atoll_model::{OrgName, Role, Roles, Schedule};
+
+    #[tokio::test]
+    async fn a_folder_on_one_of_several_control_nodes_is_a_warning() {
+        // No machine shares this one, wherever the test runs.
+        let folder = Some("/proc/backups".into());
+        let backups = Some(BackupsConfig { folder, ..BackupsConfig::default() });
+        let platform = Platform::with(|config| config.backups = backups).await;
+        for (name, expected) in [("one", Severity::Ok), ("two", Severity::Warning)] {
+            let node = Node {
+                org: OrgName::default_org(),
+                name: name.parse().unwrap(),
+                site: "fra1".parse().unwrap(),
+                region: "fra".parse().unwrap(),
+                roles: Roles::NONE.with(Role::Control),
+                epoch: 1,
+                joined_ms: 1,
+                removed: false,
+            };
+            platform.store.change(move |change| change.put(&node)).await.unwrap();
+            let findings = crate::doctor::apps::examine(&platform.parts, String::new()).await.findings;
+            assert!(matches!(&findings[..], [finding] if finding.severity == expected), "{findings:?}");
+        }
+    }
 
     #[test]
     fn backups_follow_their_plan_and_failed_ones_are_repeated() {
@@ -348,6 +380,7 @@ mod tests {
             names: Vec::new(),
             created_ms: HOUR,
             used_ms: 0,
+            is_new: false,
             removing: false,
             restoring: None,
             replaced: false,

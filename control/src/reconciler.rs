@@ -24,3 +24,5 @@ pub(crate) use run::Reconciler;
 mod scenarios;
 #[cfg(test)]
 mod simulation;
+#[cfg(test)]
+mod volume_scenarios;

@@ -124,9 +124,15 @@ pub(crate) struct NodeSeen {
 impl Observed {
     /// Reads the body of an `Instance` record.
     #[must_use]
-    pub(crate) fn from_record(host: NodeName, region: &str, facts: record::Instance) -> Self {
+    pub(crate) fn from_record(host: NodeName, region: &str, mut facts: record::Instance) -> Self {
         use record::instance::State;
+        facts.asleep &= !facts.holding;
         let state = match facts.state() {
+            // It is healthy only to gateways, so that requests wait for it.
+            State::Healthy if facts.holding && facts.pid == 0 && facts.last_exit.is_some() => {
+                InstanceState::Exited
+            }
+            State::Healthy if facts.holding => InstanceState::Starting,
             State::Starting => InstanceState::Starting,
             State::Healthy => InstanceState::Healthy,
             State::Unhealthy => InstanceState::Unhealthy,
@@ -135,6 +141,12 @@ impl Observed {
             State::Stopped => InstanceState::Stopped,
         };
         Self { host, region: region.to_owned(), state, facts }
+    }
+
+    /// Whether its host does not have the data of its volumes, so that it does not start.
+    #[must_use]
+    pub(crate) fn lacks_volumes(&self) -> bool {
+        self.facts.volumes() == record::instance::Volumes::Missing
     }
 }
 

@@ -164,21 +164,14 @@ pub(super) async fn restore(
             let text = format!("region {} has no live host that could take the data", backups.region);
             Problem::conflict("no-host", "No host", text)
         })?;
+        let (id, place) =
+            (ObjectId::from_parts(now_ms, rand::random()), (&backups.cluster, &backups.region, &host));
         let set = VolumeSet {
-            id: ObjectId::from_parts(now_ms, rand::random()),
-            cluster: backups.cluster,
-            region: backups.region,
-            host,
-            names: backups.names,
-            created_ms: now_ms,
-            used_ms: now_ms,
-            removing: false,
             restoring: Some(Restoring { of: backups.set, backup, failure: String::new() }),
-            replaced: false,
-            restored_of: None,
+            ..VolumeSet::existing(id, place, backups.names, now_ms)
         };
         change.put(&set)?;
-        Ok((StatusCode::ACCEPTED, view(set, None, None)))
+        Ok((StatusCode::ACCEPTED, view(set, None, None, None)))
     })
     .await
 }

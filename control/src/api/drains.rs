@@ -37,7 +37,7 @@ pub(super) struct DrainedNode {
     heard: bool,
     /// Instances that are still moving to other hosts or finishing their open requests.
     moving: usize,
-    /// Instances that can't move, because their region has no other host.
+    /// Instances that can't move, because they have volumes or their region has no other host.
     stay: Vec<Staying>,
     /// Whether the node can be stopped: others serve what it served, except for what stays.
     safe: bool,
@@ -51,6 +51,8 @@ pub(super) struct Staying {
     cluster: String,
     /// Whether its service has healthy instances on hosts that are not drained.
     elsewhere: bool,
+    /// The id of its volumes, which are on this host; null if it has none.
+    volumes: Option<String>,
 }
 
 /// The answer to a request to drain, or to end a drain.
@@ -127,13 +129,15 @@ impl Picture {
         let takes = |name: &NodeName| !self.drained.contains(name);
         let mut hosts = self.world.nodes.iter().filter(|(_, seen)| seen.region == node.region);
         let other_host = hosts.any(|(name, seen)| seen.takes_instances() && takes(name));
-        let (stay, move_): (Vec<&Placement>, Vec<&Placement>) =
-            here.iter().partition(|placement| !other_host && placement.state == PlacementState::Run);
+        let (stay, move_): (Vec<&Placement>, Vec<&Placement>) = here.iter().partition(|placement| {
+            placement.state == PlacementState::Run && (!other_host || placement.volumes.is_some())
+        });
         let alive = seen.is_some_and(|seen| seen.alive);
         let heard = seen.is_some_and(|seen| seen.facts.draining);
         let staying = |placement: &Placement| Staying {
             instance: placement.instance.to_string(),
             cluster: placement.cluster.to_string(),
+            volumes: placement.volumes.as_ref().map(ToString::to_string),
             elsewhere: self.elsewhere.contains(&placement.cluster.to_string()),
         };
         DrainedNode {

@@ -5,7 +5,7 @@ use super::{Api, Problem};
 use crate::apps::Caller;
 use crate::apps::plan::changed_fields;
 use crate::apps::release::is_released;
-use crate::store::objects::{Domain, Placement, PlacementState, Revision, Service};
+use crate::store::objects::{Domain, Kill, Placement, PlacementState, Revision, Service};
 use crate::world::Observed;
 use atoll_process::clock::unix_ms;
 use atoll_wire::record;
@@ -32,6 +32,8 @@ pub(super) struct ServiceView {
     pub(super) url: Option<String>,
     /// Wanted instances by region.
     pub(super) regions: std::collections::BTreeMap<String, RegionView>,
+    /// The last time that one of its programs had to be killed.
+    pub(super) last_kill: Option<Kill>,
 }
 
 /// A service in a region.
@@ -92,6 +94,10 @@ pub(super) struct InstanceView {
     /// `none`, or null if the host has not said.
     pub(super) separated: Option<String>,
     pub(super) last_exit: Option<ExitView>,
+    /// Whether its host does not have the data of its volumes, so that it does not start.
+    pub(super) volumes_missing: bool,
+    /// What its developer should know, such as a path whose files look persistent and are not.
+    pub(super) warnings: Vec<String>,
     /// Set while the program keeps exiting: more than once, and again within the last minute.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) crashing: Option<CrashView>,
@@ -153,7 +159,9 @@ fn service_view(api: &Api) -> impl FnMut(Service) -> ServiceView {
             let view = RegionView { min: scale.min, max: scale.max, wanted, ..RegionView::default() };
             regions.insert(region.to_string(), view);
         }
+        let mut kills: Vec<Kill> = service.last_kill.iter().cloned().collect();
         for placement in api.store.list::<Placement>(&format!("{}/", service.cluster)) {
+            kills.extend(Kill::of(&placement, &world));
             let region = regions.entry(placement.region.to_string()).or_default();
             let seen = world.instances.get(&placement.instance);
             region.placed += 1;
@@ -177,6 +185,7 @@ fn service_view(api: &Api) -> impl FnMut(Service) -> ServiceView {
             public: revision.is_some_and(|revision| revision.spec.public),
             url: domain.map(|domain| api.config.url(domain)),
             regions,
+            last_kill: kills.into_iter().max_by_key(|kill| kill.at_ms),
         }
     }
 }
@@ -220,6 +229,8 @@ fn instance_view(placement: Placement, seen: Option<&Observed>, state: &'static 
         detail: facts.map_or_else(String::new, |facts| facts.detail.clone()),
         asleep: facts.is_some_and(|facts| facts.asleep),
         separated: facts.map(|facts| facts.separated.clone()).filter(|kind| !kind.is_empty()),
+        volumes_missing: seen.is_some_and(Observed::lacks_volumes),
+        warnings: facts.map(|facts| facts.warnings.clone()).unwrap_or_default(),
         crashing: facts.and_then(|facts| crash(facts, unix_ms())),
         last_exit: exit.map(|exit| ExitView {
             status: exit.status,

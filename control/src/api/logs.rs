@@ -6,8 +6,8 @@ mod reader;
 use super::{Api, Problem};
 use crate::attach::Reading;
 use crate::caller::Caller;
-use crate::store::objects::{App, Deploy, Job, KeptLine, Placement, Service};
-use atoll_model::{AppName, InstanceId, RegionName, ServiceName};
+use crate::store::objects::{App, Deploy, Job, KeptLine, Kill, Placement, Service};
+use atoll_model::{AppName, ClusterName, InstanceId, RegionName, ServiceName};
 use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::sse::{Event, KeepAlive, Sse};
@@ -55,6 +55,23 @@ impl LogQuery {
         let region = self.region.as_ref().is_none_or(|region| placement.region == *region);
         let instance = self.instance.as_ref().is_none_or(|instance| placement.instance == *instance);
         service && region && instance
+    }
+
+    /// The last kill of each selected service, oldest first, if the killed instance's own output is gone.
+    fn kills(&self, api: &Api) -> Vec<(ClusterName, Kill)> {
+        let is_meant = |(cluster, kill): &(ClusterName, Kill)| {
+            self.service.as_ref().is_none_or(|service| cluster.service == *service)
+                && self.region.as_ref().is_none_or(|region| kill.region == *region)
+                && (self.instance.is_none() && self.tail > 0 && kill.at_ms >= self.since_ms)
+                && kill.log_line().contains(&self.grep)
+        };
+        let services = api.store.list::<Service>(&self.prefix).into_iter();
+        let mut kills: Vec<_> = services
+            .filter_map(|service| Some((service.cluster, service.last_kill?)))
+            .filter(is_meant)
+            .collect();
+        kills.sort_by_key(|(_, kill)| kill.at_ms);
+        kills
     }
 
     /// The selected instances that exist now, sorted by service, region and id.

@@ -3,7 +3,7 @@
 use super::changes::{ChangeRequest, change};
 use super::{Api, Problem};
 use crate::apps::{Caller, drains, records};
-use crate::store::objects::{Drained, Node};
+use crate::store::objects::{Drained, Node, VolumeSet};
 use crate::store::{Change, StoreError};
 use atoll_identity::{SpiffeId, TrustDomain};
 use atoll_model::{NodeName, RegionName, Role, Roles};
@@ -220,7 +220,7 @@ impl States {
 }
 
 #[utoipa::path(delete, path = "/v1/nodes/{name}", params(("name" = String, Path,)),
-    responses((status = 200, description = "it gets no new certificate and is denied everywhere"),
+    responses((status = 200, description = "it gets no new certificate and is denied everywhere; `volumes` lists the `id` and `cluster` of those on it"),
         (status = 404, body = Problem), (status = 409, body = Problem)))]
 pub(super) async fn remove(
     State(api): State<Api>,
@@ -241,7 +241,13 @@ pub(super) async fn remove(
             return Err(Problem::new(StatusCode::CONFLICT, "control-node", "Not removable", detail));
         }
         expel(change, node, &trust_domain, &regions, &by)?;
-        Ok((StatusCode::OK, serde_json::json!({ "name": name, "removed": true })))
+        let sets = change.list::<VolumeSet>("");
+        let volumes: Vec<serde_json::Value> = sets
+            .iter()
+            .filter(|set| set.host == name && !set.removing)
+            .map(|set| serde_json::json!({ "id": set.id, "cluster": set.cluster.to_string() }))
+            .collect();
+        Ok((StatusCode::OK, serde_json::json!({ "name": name, "removed": true, "volumes": volumes })))
     })
     .await?;
     api.attached.detach(&removed);

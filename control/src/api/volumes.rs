@@ -7,14 +7,14 @@ use crate::backups::take_over;
 use crate::caller::Caller;
 use crate::store::Change;
 use crate::store::objects::{Backups, Placement, VolumeSet};
-use crate::volumes::give_up;
-use atoll_model::{ClusterName, ObjectId, OrgName, Role};
+use crate::volumes::{give_up, users, why_missing};
+use crate::world::Observed;
+use atoll_model::{ClusterName, OrgName, Role};
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use axum::{Extension, Json};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// The volumes of one instance.
 #[derive(Debug, Serialize, utoipa::ToSchema)]
@@ -28,8 +28,10 @@ pub(super) struct VolumesView {
     volumes: Vec<String>,
     /// The instance that uses them; `null` if there is none.
     instance: Option<String>,
-    /// `used`, `free`, `removing`, `restoring` while a backup is written into them, or `replaced` by restored ones.
+    /// `used`, `free`, `missing` if their host does not have the data or was removed, `removing`, `restoring` while a backup is written into them, or `replaced` by restored ones.
     state: &'static str,
+    /// Why they are missing; empty if they are not.
+    detail: String,
     created_ms: u64,
     /// When the last backup was made, ms since 1970.
     backup_ms: Option<u64>,
@@ -58,7 +60,12 @@ pub(super) struct Removal {
     lost: bool,
 }
 
-pub(super) fn view(set: VolumeSet, instance: Option<String>, backups: Option<Backups>) -> VolumesView {
+pub(super) fn view(
+    set: VolumeSet,
+    instance: Option<String>,
+    backups: Option<Backups>,
+    missing: Option<String>,
+) -> VolumesView {
     let restoring = set.restoring.as_ref().map(|restoring| restoring.failure.clone());
     VolumesView {
         id: set.id.to_string(),
@@ -71,9 +78,11 @@ pub(super) fn view(set: VolumeSet, instance: Option<String>, backups: Option<Bac
             _ if set.removing => "removing",
             _ if set.restoring.is_some() => "restoring",
             _ if set.replaced => "replaced",
+            _ if missing.is_some() => "missing",
             Some(_) => "used",
             None => "free",
         },
+        detail: missing.unwrap_or_default(),
         instance,
         created_ms: set.created_ms,
         backup_ms: backups.as_ref().and_then(|backups| backups.kept.last()).map(|backup| backup.at_ms),
@@ -90,17 +99,17 @@ pub(super) async fn list(
     Query(of): Query<OfApp>,
 ) -> Json<Vec<VolumesView>> {
     let prefix = format!("{}/", caller.org);
-    let used = api.store.list::<Placement>(&prefix).into_iter();
-    let used: BTreeMap<ObjectId, String> =
-        used.filter_map(|placement| Some((placement.volumes?, placement.instance.to_string()))).collect();
+    let world = api.world();
     let all = api.store.list::<VolumeSet>(&prefix).into_iter();
     let wanted = all.filter(|set| of.is_of(&set.cluster));
     Json(
         wanted
             .map(|set| {
-                let instance = used.get(&set.id).cloned();
+                let users = users(api.store.list(&format!("{}/", set.cluster)), &set.id);
+                let instance = users.first().map(|user| user.instance.to_string());
+                let missing = why_missing(&api.store, &world, &set, &users);
                 let backups = api.store.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
-                view(set, instance, backups)
+                view(set, instance, backups, missing)
             })
             .collect(),
     )
@@ -120,18 +129,21 @@ pub(super) async fn remove(
     let (org, world, attached) = (request.caller.org.clone(), api.world(), api.attached.clone());
     change(&api, request, move |change| {
         let set = find(change, &org, &id)?;
-        if lost && (attached.is_attached(&set.host) || world.is_alive(&set.host)) {
+        let users = users(change.list(&format!("{}/", set.cluster)), &set.id);
+        let lacks =
+            |user: &Placement| world.instances.get(&user.instance).is_some_and(Observed::lacks_volumes);
+        let is_missing = users.first().is_some_and(lacks);
+        if lost && !is_missing && (attached.is_attached(&set.host) || world.is_alive(&set.host)) {
             let text =
                 format!("host {} is there, with the data: remove the volumes without `lost`", set.host);
             return Err(Problem::conflict("volumes-not-lost", "The volumes are not lost", text));
         }
-        match user(change, &set) {
-            // It waits for its host, which will not come back. The next one begins without data.
-            Some(placement) if lost => records::displace(change, &placement),
-            Some(placement) => return Err(in_use(&set, &placement)),
-            None => {}
+        if let Some(user) = users.first().filter(|_| !lost) {
+            return Err(in_use(&set, user));
         }
-        let answer = view(VolumeSet { removing: true, ..set.clone() }, None, None);
+        // They wait for data that will not come back. The next one begins without it.
+        users.iter().for_each(|user| records::displace(change, user));
+        let answer = view(VolumeSet { removing: true, ..set.clone() }, None, None, None);
         match lost {
             true => change.remove::<VolumeSet>(&VolumeSet::tail(&set.cluster, &set.id)),
             false => give_up(change, set)?,
@@ -157,11 +169,12 @@ pub(super) async fn make_used(
             let text = format!("host {} has the data, and takes no instances now", set.host);
             return Err(Problem::conflict("no-host", "No host", text));
         }
-        if !set.replaced || set.removing {
-            let text = "only volumes in the state `replaced` can be taken back".to_owned();
+        let is_used = !users(change.list(&format!("{}/", set.cluster)), &set.id).is_empty();
+        if set.removing || set.restoring.is_some() || (is_used && !set.replaced) {
+            let text = "only volumes in the state `replaced` or `free` can be taken back".to_owned();
             return Err(Problem::conflict("volumes-not-replaced", "The volumes are not replaced", text));
         }
-        let answer = view(VolumeSet { replaced: false, ..set.clone() }, None, None);
+        let answer = view(VolumeSet { replaced: false, ..set.clone() }, None, None, None);
         take_over(change, set, None, now_ms)?;
         Ok((StatusCode::OK, answer))
     })
@@ -176,14 +189,9 @@ fn find(change: &Change<'_>, org: &OrgName, id: &str) -> Result<VolumeSet, Probl
 
 fn in_use(set: &VolumeSet, placement: &Placement) -> Problem {
     let text = format!(
-        "instance {} uses them: remove the service, or lower its number of instances; if host {} will not come back, say so \
-         with `lost=true`",
+        "instance {} uses them: remove the service, or lower its number of instances; if the data on host {} is gone for good, say so \
+         with `--lost` (`lost=true`)",
         placement.instance, set.host
     );
     Problem::conflict("volumes-in-use", "The volumes are in use", text)
-}
-
-fn user(change: &Change<'_>, set: &VolumeSet) -> Option<Placement> {
-    let placements = change.list::<Placement>(&format!("{}/", set.cluster));
-    placements.into_iter().find(|placement| placement.volumes.as_ref() == Some(&set.id))
 }

@@ -488,6 +488,7 @@ fn new_revision(
         release: None,
         ended: None,
         scheduled_ms: None,
+        last_kill: None,
     });
     // Without instances, there is nothing to judge.
     let runs = spec.regions.keys().any(|region| service.wanted(region, spec) > 0);

@@ -6,7 +6,7 @@ mod placements;
 
 pub(crate) use clusters::publish_region_clusters;
 pub(crate) use hosts::{certificate_version, host_version};
-pub(crate) use placements::{displace, displace_job, place, place_job};
+pub(crate) use placements::{displace, displace_job, drain, place, place_job, republish};
 
 use super::{Context, domains, edge_secrets, routes};
 use crate::store::objects::{App, Deploy, Domain, Revision, Service};

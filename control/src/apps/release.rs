@@ -369,6 +369,7 @@ mod tests {
                 release: None,
                 ended: None,
                 scheduled_ms: None,
+                last_kill: None,
             };
             Ok::<_, StoreError>(shares(change, &service))
         });

@@ -2,11 +2,13 @@
 
 use super::dns::Name;
 use crate::api::Api;
+use crate::backups::unshared_folder;
 use crate::certificates::{EXPIRING_MS, overdue_ms};
 use crate::store::objects::{
-    Backups, CertificateOrder, Domain, Placement, PlacementState, StoredCertificate,
+    Backups, CertificateOrder, Domain, Placement, PlacementState, StoredCertificate, VolumeSet,
 };
 use crate::store::{Store, Stored};
+use crate::volumes;
 use crate::world::InstanceState;
 use atoll_doctor::Finding;
 use atoll_doctor::apps::{self as judge, Certificate};
@@ -35,7 +37,13 @@ pub(crate) async fn examine(api: &Api, prefix: String) -> Apps {
         apps.domains(&api, &prefix);
         apps.error_rates(&api, &prefix);
         let volumes = apps.instances(&api, &prefix);
+        apps.volumes(&api, &volumes);
         apps.backups(&api.store, &volumes);
+        if let Some(folder) = api.config.backups.as_ref().and_then(|backups| backups.folder.as_deref())
+            && prefix.is_empty()
+        {
+            apps.findings.push(judge::backup_folder(unshared_folder(Some(folder), &api.store)));
+        }
         apps
     });
     // It is cancelled only when the process ends.
@@ -69,7 +77,7 @@ impl Apps {
         }
     }
 
-    /// Returns the keys of the backups whose volumes are in use.
+    /// Returns the keys of the volumes that are in use, which are also those of their backups.
     fn instances(&mut self, api: &Api, prefix: &str) -> BTreeSet<String> {
         let world = api.world.borrow().clone();
         let (mut services, mut volumes) = (BTreeMap::<ClusterName, (u64, u64)>::new(), BTreeSet::new());
@@ -90,6 +98,19 @@ impl Apps {
             services.iter().map(|(cluster, (placed, failing))| judge::instances(cluster, *placed, *failing)),
         );
         volumes
+    }
+
+    fn volumes(&mut self, api: &Api, in_use: &BTreeSet<String>) {
+        let world = api.world.borrow().clone();
+        let mut services = BTreeMap::<ClusterName, Option<String>>::new();
+        for set in in_use.iter().filter_map(|tail| api.store.get::<VolumeSet>(tail)) {
+            let users = volumes::users(api.store.list(&format!("{}/", set.cluster)), &set.id);
+            let missing = volumes::why_missing(&api.store, &world, &set, &users);
+            let first = services.entry(set.cluster).or_default();
+            *first = first.take().or(missing);
+        }
+        self.findings
+            .extend(services.iter().map(|(cluster, missing)| judge::volumes(cluster, missing.as_deref())));
     }
 
     /// Volumes that nobody uses get no further backup, so their last failure would never end.

@@ -17,6 +17,9 @@ use atoll_model::{
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
 
+/// How long an instance may take to end if a restored store lacks its revision. Its host knows, and reports the end.
+const UNKNOWN_DRAIN_MS: u64 = 600_000;
+
 /// The desired state, as last read from the store.
 #[derive(Debug, Default)]
 pub(super) struct Desired {
@@ -180,7 +183,9 @@ impl Desired {
             .list::<Placement>(&prefix)
             .into_iter()
             .map(|placement| {
-                let drain_ms = find(&placement.revision).map_or(0, |revision| revision.spec.drain_ms);
+                let to_end =
+                    |revision: &Revision| revision.spec.drain_ms + revision.spec.stop_timeout_ms.unwrap_or(0);
+                let drain_ms = find(&placement.revision).map_or(UNKNOWN_DRAIN_MS, to_end);
                 Placed { placement, drain_ms }
             })
             .collect();

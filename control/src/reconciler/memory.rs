@@ -3,6 +3,7 @@
 use crate::store::objects::Placement;
 use crate::world::{InstanceState, Observed, World};
 use atoll_model::{InstanceId, NodeName};
+use atoll_wire::record::instance::Volumes;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long an instance may be on its way to its first start.
@@ -15,6 +16,8 @@ pub(crate) struct Memory {
     /// The first observation. Whatever happened earlier was not seen.
     started_ms: Option<u64>,
     healthy_since: BTreeMap<InstanceId, u64>,
+    /// Since when an instance needs nothing more than that the previous one gives up its volumes.
+    prepared_since: BTreeMap<InstanceId, u64>,
     /// The last process seen of each instance: its pid and restart count.
     runs: BTreeMap<InstanceId, (u32, u32)>,
     dead_since: BTreeMap<NodeName, u64>,
@@ -59,6 +62,7 @@ impl Memory {
     /// Drops an instance whose placement was removed.
     pub(crate) fn forget(&mut self, id: &InstanceId) {
         self.healthy_since.remove(id);
+        self.prepared_since.remove(id);
         self.runs.remove(id);
         self.exits.remove(id);
         self.steps.remove(id);
@@ -79,6 +83,14 @@ impl Memory {
             self.healthy_since.entry(id.clone()).or_insert(now_ms);
         } else {
             self.healthy_since.remove(id);
+        }
+        if placement.volumes.is_some()
+            && seen.is_some_and(is_prepared)
+            && !self.dead_since.contains_key(&placement.host)
+        {
+            self.prepared_since.entry(id.clone()).or_insert(now_ms);
+        } else {
+            self.prepared_since.remove(id);
         }
         let is_first = |seen: &&Observed| seen.state == InstanceState::Starting && seen.facts.restarts == 0;
         if let Some(seen) = seen.filter(is_first) {
@@ -101,7 +113,8 @@ impl Memory {
     pub(crate) fn clock_was_set(&mut self, now_ms: u64, by_ms: i64) {
         self.started_ms = Some(now_ms);
         let steps = self.steps.values_mut().map(|(_, since)| since);
-        for since in self.healthy_since.values_mut().chain(self.dead_since.values_mut()).chain(steps) {
+        let states = self.healthy_since.values_mut().chain(self.prepared_since.values_mut());
+        for since in states.chain(self.dead_since.values_mut()).chain(steps) {
             *since = since.saturating_add_signed(by_ms);
         }
     }
@@ -133,6 +146,13 @@ impl Memory {
         self.healthy_since.get(id).is_some_and(|since| now_ms.saturating_sub(*since) >= settle_ms)
     }
 
+    /// Whether the instance has been ready to take over volumes for `settle_ms`: by then every gateway lets requests
+    /// wait for it.
+    #[must_use]
+    pub(crate) fn is_prepared(&self, id: &InstanceId, now_ms: u64, settle_ms: u64) -> bool {
+        self.prepared_since.get(id).is_some_and(|since| now_ms.saturating_sub(*since) >= settle_ms)
+    }
+
     /// How long the host has been dead, in ms; `None` while it is alive.
     #[must_use]
     pub(crate) fn dead_for(&self, host: &NodeName, now_ms: u64) -> Option<u64> {
@@ -143,6 +163,15 @@ impl Memory {
     #[must_use]
     pub(crate) fn exits(&self, id: &InstanceId) -> u32 {
         self.exits.get(id).map_or(0, |exits| exits.count)
+    }
+}
+
+fn is_prepared(seen: &Observed) -> bool {
+    match seen.facts.volumes() {
+        Volumes::Prepared | Volumes::Mounted => true,
+        // A host of version 0.1 fetches files only once it has the volumes, so there is nothing to wait for.
+        Volumes::Unreported => matches!(seen.state, InstanceState::Starting | InstanceState::Healthy),
+        Volumes::Preparing | Volumes::Missing => seen.state == InstanceState::Healthy,
     }
 }
 

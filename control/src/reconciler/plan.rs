@@ -61,7 +61,7 @@ impl Target {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Placed {
     pub placement: Placement,
-    /// How long the instance may drain, in ms.
+    /// How long the instance may take to drain and to stop, in ms.
     pub drain_ms: u64,
 }
 
@@ -74,9 +74,11 @@ pub(crate) enum Action {
         revision: RevisionId,
         region: RegionName,
         host: NodeName,
-        /// The volumes that it gets; `None`: new ones, if it has any.
+        /// The volumes that it gets, perhaps from an instance that still runs; `None`: new ones, if it has any.
         volumes: Option<ObjectId>,
     },
+    /// Note that the host of an instance has created its volumes. From now on they are never created again.
+    ConfirmVolumes { placement: Placement },
     /// Drain an instance: it finishes its open requests.
     Drain {
         placement: Placement,
@@ -128,6 +130,7 @@ pub(crate) fn is_at_rest(service: &Wanted, situation: &Situation<'_>) -> bool {
         let stays = placement.state == PlacementState::Run
             && target.is_run_by(placement)
             && situation.is_settled(placement)
+            && !data::has_new_volumes(service, placement)
             && situation.world.is_alive(&placement.host)
             && situation.memory.dead_for(&placement.host, situation.now_ms).is_none()
             && !situation.removed_nodes.contains(&placement.host)
@@ -157,7 +160,7 @@ fn plan_service(service: &Wanted, situation: &Situation<'_>, load: &mut Planned<
     let can_serve = |want: u32, here: &InRegion<'_>| {
         want == 0 || (here.settled(situation) >= want as usize && here.is_proven(service, situation))
     };
-    let stops_first = service.target.as_ref().is_some_and(|target| target.stops_first);
+    let stops_first = stops_first(service);
     let may_leave = stops_first || sorted.iter().all(|(_, want, here)| can_serve(*want, here));
     // Of some programs, only one revision may run, in whatever region.
     let must_wait =
@@ -165,7 +168,7 @@ fn plan_service(service: &Wanted, situation: &Situation<'_>, load: &mut Planned<
     // Without hosts for the new ones, the old ones stay.
     let has_hosts =
         regions.iter().all(|(region, want)| *want == 0 || situation.hosts(region).next().is_some());
-    let mut actions = Vec::new();
+    let mut actions = data::confirmations(service, situation);
     for (region, want, here) in sorted {
         here.end_what_is_over(&mut actions);
         if want == 0 {
@@ -178,7 +181,7 @@ fn plan_service(service: &Wanted, situation: &Situation<'_>, load: &mut Planned<
         let has_placed = match service.target.as_ref().filter(|_| !must_wait) {
             Some(target) if has_volumes => {
                 let region = (region, want as usize);
-                here.place_with_data((service, target), region, situation, load, &mut actions)
+                data::place_with_data((service, target), region, situation, load, &mut actions)
             }
             Some(target) => {
                 here.place(service, target, region, want as usize, situation, load, &mut actions);
@@ -188,7 +191,7 @@ fn plan_service(service: &Wanted, situation: &Situation<'_>, load: &mut Planned<
         };
         if has_volumes && !stops_first {
             if !has_placed {
-                here.replace_with_data(service, situation, &mut actions);
+                here.replace_with_data(service, want as usize, situation, &mut actions);
             }
         } else if stops_first {
             if has_hosts {
@@ -202,12 +205,20 @@ fn plan_service(service: &Wanted, situation: &Situation<'_>, load: &mut Planned<
     actions
 }
 
+/// Whether old instances stop before new ones are placed. A single instance with volumes needs no such rule: its host
+/// starts the next program only when the previous one has ended.
+fn stops_first(service: &Wanted) -> bool {
+    service.target.as_ref().is_some_and(|target| target.stops_first && !data::is_single(service, target))
+}
+
 /// A service's placements in one region.
 #[derive(Debug, Default)]
 struct InRegion<'a> {
     new: Vec<&'a Placement>,
     old: Vec<&'a Placement>,
     draining: usize,
+    /// Instances that wait for volumes, and are not wanted any more. They count as draining.
+    superseded: Vec<&'a Placement>,
     over: Vec<(&'a Placement, &'static str)>,
 }
 
@@ -215,10 +226,13 @@ impl<'a> InRegion<'a> {
     fn sort(service: &'a Wanted, region: &RegionName, want: u32, situation: &Situation<'_>) -> Self {
         let mut here = Self::default();
         let target = service.target.as_ref();
-        let stops_first = target.is_some_and(|target| target.stops_first);
+        let stops_first = stops_first(service);
+        let has_volumes = want > 0 && target.is_some_and(|target| target.has_volumes);
         for placed in service.placed.iter().filter(|placed| placed.placement.region == *region) {
             let placement = &placed.placement;
             let healthy = situation.memory.is_healthy(&placement.instance);
+            // Its sidecar may hold requests, which its successor can still serve.
+            let hands_over = has_volumes && placement.volumes.is_some();
             // Without another host to move to, the instance waits for its own to come back. One with data always does.
             let replaceable = || {
                 let is_elsewhere = |host: &NodeName| *host != placement.host;
@@ -234,7 +248,14 @@ impl<'a> InRegion<'a> {
                     Some(why) => here.over.push((placement, why)),
                     None => here.draining += 1,
                 }
-            } else if service.condemned.contains(&placement.revision) && !healthy && !stops_first {
+            } else if data::is_superseded(service, placement, situation) {
+                here.superseded.push(placement);
+                here.draining += 1;
+            } else if service.condemned.contains(&placement.revision)
+                && !healthy
+                && !stops_first
+                && !hands_over
+            {
                 here.over.push((placement, "its deploy failed"));
             } else if target.is_some_and(|target| target.is_run_by(placement)) && !situation.moves(placement)
             {
@@ -257,6 +278,10 @@ impl<'a> InRegion<'a> {
     fn end_what_is_over(&self, actions: &mut Vec<Action>) {
         actions.extend(
             self.over.iter().map(|(placement, why)| Action::Remove { placement: (*placement).clone(), why }),
+        );
+        let why = "it will not take over the volumes";
+        actions.extend(
+            self.superseded.iter().map(|placement| Action::Drain { placement: (*placement).clone(), why }),
         );
     }
 

@@ -15,14 +15,13 @@ use crate::attach::Attached;
 use crate::config::{Config, Timing};
 use crate::metrics::ControlMetrics;
 use crate::store::objects::{
-    Cause, Deploy, DeployState, Domain, KeptLine, Placement, PlacementState, Revision, Service, VolumeSet,
+    Cause, Deploy, DeployState, Domain, KeptLine, Kill, Placement, PlacementState, Revision, Service,
+    VolumeSet,
 };
 use crate::store::{Change, Store, StoreError};
 use crate::volumes;
 use crate::world::{NodeSeen, World};
-use atoll_model::{
-    ClusterName, InstanceId, Kind, NodeName, ObjectId, OrgName, RegionName, Role, ServiceSpec,
-};
+use atoll_model::{ClusterName, InstanceId, Kind, NodeName, ObjectId, OrgName, RegionName, Role};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
 use atoll_wire::node::CanServe;
@@ -98,6 +97,8 @@ enum Step {
     Scale(ClusterName, BTreeMap<RegionName, u32>),
     /// The previous revisions of a service end, whose pages have been open for long enough.
     EndPages(ClusterName),
+    /// An instance that is being removed had to be killed.
+    NoteKill(ClusterName, Kill),
 }
 
 impl Step {
@@ -105,7 +106,7 @@ impl Step {
     fn deploy(&self) -> Option<&ObjectId> {
         match self {
             Self::Promote(_, deploy) | Self::Finish(_, deploy) | Self::Fail(_, deploy, ..) => Some(deploy),
-            Self::Release(..) | Self::Scale(..) | Self::EndPages(_) => None,
+            Self::Release(..) | Self::Scale(..) | Self::EndPages(_) | Self::NoteKill(..) => None,
         }
     }
 }
@@ -198,6 +199,7 @@ impl Reconciler {
         let changing = changing.map(|deploy| (deploy.org.clone(), deploy.app.clone())).collect();
         let mut actions = view.plan(timing, now_ms, &changing);
         actions.truncate(ACTIONS_MAX);
+        steps.extend(actions.iter().filter_map(|action| kill_before(action, &view.world)));
         self.metrics.services_looked_at.inc_by(view.looked_at as u64);
         self.metrics.revision.set(view.desired.revision.unwrap_or(0).try_into().unwrap_or(i64::MAX));
         self.metrics.placements.set(view.desired.instances.len().try_into().unwrap_or(i64::MAX));
@@ -371,9 +373,20 @@ fn apply(
             Step::Release(cluster, next) => go_on(change, context, &cluster, next)?,
             Step::Scale(cluster, regions) => scale(change, &cluster, regions)?,
             Step::EndPages(cluster) => release::end_pages(change, context, &cluster)?,
+            Step::NoteKill(cluster, kill) => {
+                if let Some(service) = change.get::<Service>(&cluster.to_string()) {
+                    change.put(&Service { last_kill: Some(kill), ..service })?;
+                }
+            }
         }
     }
     actions.into_iter().try_for_each(|action| act(change, context, action))
+}
+
+/// Keeps the report of a kill, which the host withdraws with the instance.
+fn kill_before(action: &Action, world: &World) -> Option<Step> {
+    let Action::Remove { placement, .. } = action else { return None };
+    Some(Step::NoteKill(placement.cluster.clone(), Kill::of(placement, world)?))
 }
 
 /// Notes how many instances a service needs. They start or stop by the next plan.
@@ -430,7 +443,7 @@ fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(),
             };
             let chosen =
                 volumes.as_ref().and_then(|id| change.get::<VolumeSet>(&VolumeSet::tail(&cluster, id)));
-            if volumes.is_some() && !chosen.is_some_and(|set| set.is_usable()) {
+            if volumes.is_some() && !chosen.as_ref().is_some_and(VolumeSet::is_usable) {
                 // Others have taken their place since the decision. The next one knows.
                 return Ok(());
             }
@@ -440,7 +453,7 @@ fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(),
             let state = PlacementState::Run;
             let restart = service.restart;
             let place = (&cluster, &region, &host);
-            let volumes = volumes_for(change, context, place, volumes, &stored.spec)?;
+            let volumes = volumes::assign(change, place, chosen, &stored.spec, context.now_ms)?;
             let placement = Placement {
                 instance,
                 cluster,
@@ -455,14 +468,11 @@ fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(),
             };
             records::place(change, &placement, &stored.spec)
         }
+        Action::ConfirmVolumes { placement } => volumes::confirm(change, &placement),
         Action::Drain { placement, why } => {
-            let Some(mut placement) = change.get::<Placement>(&placement.tail()) else { return Ok(()) };
-            let tail = Revision::tail(&placement.cluster, &placement.revision);
-            let Some(stored) = change.get::<Revision>(&tail) else { return Ok(()) };
+            let Some(placement) = change.get::<Placement>(&placement.tail()) else { return Ok(()) };
             tracing::info!(instance = %placement.instance, cluster = %placement.cluster, why, "draining an instance");
-            placement.state = PlacementState::Drain;
-            placement.state_ms = context.now_ms;
-            records::place(change, &placement, &stored.spec)
+            records::drain(change, placement, context.now_ms)
         }
         Action::Remove { placement, why } => {
             tracing::info!(instance = %placement.instance, cluster = %placement.cluster, why, "removing an instance");
@@ -473,42 +483,6 @@ fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(),
             apps::collect(change, &placement.cluster.org, &placement.cluster.app)
         }
     }
-}
-
-/// The volumes of a new instance: those that are on its host already, or new ones. `None` if it has none.
-fn volumes_for(
-    change: &mut Change<'_>,
-    context: &Context,
-    (cluster, region, host): (&ClusterName, &RegionName, &NodeName),
-    chosen: Option<ObjectId>,
-    spec: &ServiceSpec,
-) -> Result<Option<ObjectId>, StoreError> {
-    if spec.volumes.is_empty() {
-        return Ok(None);
-    }
-    let names = spec.volumes.iter().map(|volume| volume.name.clone()).collect();
-    let placements = change.list::<Placement>(&format!("{cluster}/"));
-    let is_free = |id: &ObjectId| placements.iter().all(|placement| placement.volumes.as_ref() != Some(id));
-    let known = chosen.filter(is_free).and_then(|id| change.get::<VolumeSet>(&VolumeSet::tail(cluster, &id)));
-    let used_ms = context.now_ms;
-    let set = match known {
-        Some(known) if known.is_usable() => VolumeSet { names, used_ms, ..known },
-        _ => VolumeSet {
-            id: ObjectId::from_parts(context.now_ms, rand::random()),
-            cluster: cluster.clone(),
-            region: region.clone(),
-            host: host.clone(),
-            names,
-            created_ms: context.now_ms,
-            used_ms,
-            removing: false,
-            restoring: None,
-            replaced: false,
-            restored_of: None,
-        },
-    };
-    change.put(&set)?;
-    Ok(Some(set.id))
 }
 
 /// Asks edges whether they serve a deploy, and keeps their answers.

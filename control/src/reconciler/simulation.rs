@@ -9,7 +9,7 @@ use crate::config::Timing;
 use crate::store::objects::{Deploy, DeployState, Placement, PlacementState, ServiceChange, VolumeSet};
 use crate::world::{NodeSeen, Observed, World};
 use atoll_model::{ClusterName, InstanceId, NodeName, ObjectId, RegionName, RevisionId, Role, Roles};
-use atoll_wire::record::{self, NodeFacts, instance::State};
+use atoll_wire::record::{self, NodeFacts, instance::State, instance::Volumes};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const STEP_MS: u64 = 100;
@@ -44,7 +44,15 @@ pub(super) struct Simulation {
     pub(super) stops_first: bool,
     pub(super) has_volumes: bool,
     pub(super) grace_ms: u64,
-    volumes: Vec<VolumeSet>,
+    pub(super) volumes: Vec<VolumeSet>,
+    /// The volumes whose data is on a host's disk.
+    pub(super) on_disk: BTreeSet<ObjectId>,
+    /// The instance that has each set of volumes, and since when.
+    pub(super) mounted: BTreeMap<ObjectId, (InstanceId, u64)>,
+    /// Whether hosts are of version 0.1, and report nothing about volumes.
+    pub(super) has_old_hosts: bool,
+    /// How long an instance takes to drain and stop.
+    pub(super) drain_ms: u64,
     ids: u128,
 }
 
@@ -91,6 +99,10 @@ impl Simulation {
             has_volumes: false,
             grace_ms: 0,
             volumes: Vec::new(),
+            on_disk: BTreeSet::new(),
+            mounted: BTreeMap::new(),
+            has_old_hosts: false,
+            drain_ms: DRAIN_MS,
             ids: 0,
         }
     }
@@ -117,7 +129,7 @@ impl Simulation {
             placed: self
                 .placements
                 .values()
-                .map(|placement| Placed { placement: placement.clone(), drain_ms: 10_000 })
+                .map(|placement| Placed { placement: placement.clone(), drain_ms: self.drain_ms.max(10_000) })
                 .collect(),
         }
     }
@@ -139,11 +151,15 @@ impl Simulation {
         for action in actions {
             self.act(action);
         }
-        let mut used: Vec<_> = self.placements.values().filter_map(|one| one.volumes.as_ref()).collect();
-        let all = used.len();
-        used.sort_unstable();
-        used.dedup();
-        assert_eq!(used.len(), all, "two instances share their data: {:#?}", self.log);
+        for set in &self.volumes {
+            let runs =
+                |one: &&Placement| one.volumes.as_ref() == Some(&set.id) && one.state == PlacementState::Run;
+            assert!(
+                self.placements.values().filter(runs).count() <= 3,
+                "successors pile up: {:#?}",
+                self.log
+            );
+        }
     }
 
     pub(super) fn situation<'a>(&'a self, removed_nodes: &'a BTreeSet<NodeName>) -> Situation<'a> {
@@ -243,6 +259,10 @@ impl Simulation {
                 };
                 self.placements.insert(instance, placement);
             }
+            Action::ConfirmVolumes { placement } => {
+                let own = self.volumes.iter_mut().filter(|set| Some(&set.id) == placement.volumes.as_ref());
+                own.for_each(|set| set.is_new = false);
+            }
             Action::Drain { placement, why } => {
                 self.log
                     .push((self.now_ms, format!("drain {} {}: {why}", placement.region, placement.revision)));
@@ -276,19 +296,9 @@ impl Simulation {
         }
         let id = chosen.unwrap_or_else(|| ObjectId::from_parts(self.now_ms, self.ids));
         if !self.volumes.iter().any(|set| set.id == id) {
-            let (cluster, region, host) = (cluster.clone(), region.clone(), host.clone());
             let set = VolumeSet {
-                id: id.clone(),
-                cluster,
-                region,
-                host,
-                names: Vec::new(),
-                created_ms: 0,
-                used_ms: 0,
-                removing: false,
-                restoring: None,
-                replaced: false,
-                restored_of: None,
+                is_new: true,
+                ..VolumeSet::existing(id.clone(), (cluster, region, host), Vec::new(), self.now_ms)
             };
             self.volumes.push(set);
         }
@@ -306,21 +316,71 @@ impl Simulation {
         };
         let gone: Vec<InstanceId> = self.world.instances.iter().filter_map(gone).collect();
         gone.iter().for_each(|id| self.world.instances.remove(id));
+        self.mounted.retain(|_, (instance, _)| placements.contains_key(instance));
         for (id, placement) in placements.iter().filter(|(_, placement)| alive.contains(&placement.host)) {
             let number = (1..100).find(|number| revision(*number) == placement.revision).unwrap();
             let behaviour = self.behaviour.get(&number).copied().unwrap_or(Behaviour::Works);
-            let facts = instance(behaviour, placement, now_ms);
+            let mut facts = match &placement.volumes {
+                Some(id) => {
+                    let is_new = self.volumes.iter().any(|set| set.id == *id && set.is_new);
+                    self.on_disk.extend(is_new.then(|| id.clone()));
+                    let lock = self.on_disk.contains(id).then_some((&mut self.mounted, id));
+                    with_volumes(behaviour, placement, lock, (now_ms, self.drain_ms))
+                }
+                None => instance(behaviour, placement, now_ms, self.drain_ms),
+            };
+            if self.has_old_hosts {
+                facts.set_volumes(Volumes::Unreported);
+            }
             let seen = Observed::from_record(placement.host.clone(), placement.region.as_str(), facts);
             self.world.instances.insert(id, seen);
         }
     }
 }
 
-fn instance(behaviour: Behaviour, placement: &Placement, now_ms: u64) -> record::Instance {
+/// An instance whose program starts once it has fetched its image and has the lock of its volumes. Without `lock`, their
+/// data is not on the host.
+fn with_volumes(
+    behaviour: Behaviour,
+    placement: &Placement,
+    lock: Option<(&mut BTreeMap<ObjectId, (InstanceId, u64)>, &ObjectId)>,
+    (now_ms, drain_ms): (u64, u64),
+) -> record::Instance {
+    let runs = placement.state == PlacementState::Run;
+    let waiting = |volumes: Volumes, state: State| record::Instance {
+        state: if runs { state } else { State::Stopped }.into(),
+        volumes: volumes.into(),
+        detail: format!("its volumes are {}", volumes.as_str_name()),
+        ..Default::default()
+    };
+    let Some((mounted, set)) = lock else { return waiting(Volumes::Missing, State::Unhealthy) };
+    let (pull_ms, behaviour) = match behaviour {
+        Behaviour::Pulls(takes) => (takes, Behaviour::Works),
+        other => (0, other),
+    };
+    if now_ms - placement.placed_ms < pull_ms {
+        return waiting(Volumes::Preparing, State::Starting);
+    }
+    if runs {
+        mounted.entry(set.clone()).or_insert_with(|| (placement.instance.clone(), now_ms));
+    }
+    let Some((_, since_ms)) = mounted.get(set).filter(|(holder, _)| *holder == placement.instance) else {
+        return waiting(Volumes::Prepared, State::Starting);
+    };
+    let mut facts =
+        instance(behaviour, &Placement { placed_ms: *since_ms, ..placement.clone() }, now_ms, drain_ms);
+    facts.set_volumes(Volumes::Mounted);
+    if facts.state() == State::Stopped {
+        mounted.remove(set);
+    }
+    facts
+}
+
+fn instance(behaviour: Behaviour, placement: &Placement, now_ms: u64, drain_ms: u64) -> record::Instance {
     let age = now_ms - placement.placed_ms;
     let mut facts = record::Instance { started_ms: placement.placed_ms, ..Default::default() };
     if placement.state == PlacementState::Drain {
-        let over = now_ms - placement.state_ms >= DRAIN_MS;
+        let over = now_ms - placement.state_ms >= drain_ms;
         facts.set_state(if over { State::Stopped } else { State::Draining });
         return facts;
     }

@@ -62,7 +62,9 @@ pub(crate) fn judge(deploy: &Deploy, wanted: &[&Wanted], situation: &Situation<'
         || changed(deploy, wanted).filter(move |service| !deploy.leaves_alone(&service.cluster.service));
     for service in judged() {
         if let Some(cause) = failure(deploy, service, situation) {
-            return Verdict::Failed(cause);
+            let stopped = judged().filter(|service| has_stopped_old(deploy, service));
+            let stopped = stopped.map(|service| service.cluster.service.clone()).collect();
+            return Verdict::Failed(Cause { stopped, ..cause });
         }
     }
     match judged().all(|service| is_settled(service, deploy, situation)) {
@@ -148,6 +150,24 @@ fn was_there(deploy: &Deploy, service: &Wanted, placement: &Placement) -> bool {
     change.is_some_and(|change| change.from.is_some()) && placement.placed_ms < deploy.started_ms
 }
 
+/// Whether the deploy has stopped instances before their replacements served.
+fn has_stopped_old(deploy: &Deploy, service: &Wanted) -> bool {
+    let name = &service.cluster.service;
+    let replaces = deploy.services.get(name).is_some_and(|change| change.from.is_some())
+        && (!only_scales(deploy, service) || deploy.restart_before.contains_key(name));
+    let Some(target) = service.target.as_ref().filter(|_| replaces) else { return false };
+    let runs = |placement: &Placement| placement.state == PlacementState::Run;
+    let mut placed = service.placed.iter().map(|placed| &placed.placement);
+    if target.stops_first {
+        return !placed.any(|placement| runs(placement) && was_there(deploy, service, placement));
+    }
+    placed.filter(|placement| !was_there(deploy, service, placement)).any(|placement| {
+        let set = service.volumes.iter().find(|set| Some(&set.id) == placement.volumes.as_ref());
+        set.is_some_and(|set| set.created_ms < deploy.started_ms)
+            && !service.predecessors(placement).any(runs)
+    })
+}
+
 fn is_settled(service: &Wanted, deploy: &Deploy, situation: &Situation<'_>) -> bool {
     let settle_ms = situation.timing.settle_ms;
     let gone = deploy.delete;
@@ -210,6 +230,9 @@ fn instance_failure(service: &Wanted, placement: &Placement, situation: &Situati
         return None;
     }
     let seen = situation.world.instances.get(&placement.instance);
+    if let Some(seen) = seen.filter(|seen| seen.lacks_volumes()) {
+        return Some(format!("host {}: {}", placement.host, seen.facts.detail));
+    }
     let exit = seen.and_then(|seen| seen.facts.last_exit.as_ref());
     if let Some(exit) = exit.filter(|exit| !exit.start_error.is_empty()) {
         return Some(format!("the program could not be started: {}", exit.start_error));
@@ -222,10 +245,13 @@ fn instance_failure(service: &Wanted, placement: &Placement, situation: &Situati
             signal => format!("the instance was ended by signal {signal}"),
         });
     }
-    if healthy {
+    // The time that the previous instance takes to drain and stop has a limit of its own.
+    if healthy || service.predecessors(placement).any(|old| old.state == PlacementState::Drain) {
         return None;
     }
-    let waited_ms = situation.memory.waited_for(placement, situation.now_ms);
+    let set = service.volumes.iter().find(|set| Some(&set.id) == placement.volumes.as_ref());
+    let since_release_ms = situation.memory.watched_for(set.map_or(0, |set| set.used_ms), situation.now_ms);
+    let waited_ms = situation.memory.waited_for(placement, situation.now_ms).min(since_release_ms);
     let grace_ms = service.target.as_ref().map_or(0, |target| target.grace_ms);
     let deadline_ms = situation.timing.healthy_deadline_ms.max(grace_ms);
     (waited_ms > deadline_ms).then(|| unhealthy(seen, placement, waited_ms))
@@ -305,5 +331,6 @@ fn cause(message: String, service: &Wanted, placement: &Placement, situation: &S
             .iter()
             .map(|&line| line.to_owned())
             .collect(),
+        stopped: Vec::new(),
     }
 }

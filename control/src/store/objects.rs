@@ -5,19 +5,21 @@ mod ca;
 mod certificates;
 mod deploy;
 mod job;
+mod kill;
 mod protection;
 mod purges;
 mod release;
 mod secret;
 mod volume;
 
-pub(crate) use backup::{Backup, Backups};
+pub(crate) use backup::{Backup, Backups, Restored};
 pub(crate) use ca::{NodeKeys, Revocation, SealedCa, Signing};
 pub(crate) use certificates::{
     AcmeAccount, CertificateOrder, CertificateWish, DomainKey, KeyKind, StoredCertificate, ZoneCertificate,
 };
 pub(crate) use deploy::{Cause, Deploy, DeployState, KeptLine, ServiceChange};
 pub(crate) use job::{Job, JobEnd, JobOutput, JobPlace};
+pub(crate) use kill::Kill;
 pub(crate) use protection::{AddressList, ChunkFacts, OrgQuotas, Quotas};
 pub(crate) use purges::{AppPurges, Purged};
 pub(crate) use release::{EndedRelease, OpenPages, Release};
@@ -92,6 +94,9 @@ pub(crate) struct Service {
     /// The time up to which its schedule has been followed, ms since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scheduled_ms: Option<u64>,
+    /// The last of its ended instances whose program had to be killed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_kill: Option<Kill>,
 }
 
 impl Service {
@@ -592,6 +597,7 @@ stored!(Job, "job", |o| o.tail());
 stored!(JobOutput, "job-output", |o| o.job);
 stored!(Backups, "backups", |o| Self::tail(&o.cluster, &o.set));
 stored!(VolumeSet, "volume-set", |o| Self::tail(&o.cluster, &o.id));
+stored!(Restored, "restored", |_o| Self::TAIL);
 stored!(Secret, "secret", |o| Self::tail(&o.org, &o.name));
 stored!(Org, "org", |o| format!("{}", o.org));
 stored!(AuditEntry, "audit", |o| Self::tail(&o.org, o.seq));

@@ -114,6 +114,35 @@ pub fn error_rate(cluster: &ClusterName, requests: u64, failures: u64, percent_m
     )
 }
 
+/// The volumes that a service's instances use. `missing` says why the data of some is out of reach.
+#[must_use]
+pub fn volumes(cluster: &ClusterName, missing: Option<&str>) -> Finding {
+    let advice = format!(
+        "bring the disk back, restore a backup (`atoll backups {}`), or begin without the data (`atoll volumes remove ID \
+         --lost`)",
+        cluster.app
+    );
+    let summary = format!("an instance waits for its data: {}", missing.unwrap_or_default());
+    Check::Volumes.graded(
+        grade(missing.is_some(), missing.is_some()),
+        &cluster.to_string(),
+        &summary,
+        &advice,
+    )
+}
+
+/// The folder for backups of volumes. `unshared` is its path if other control nodes can't see it.
+#[must_use]
+pub fn backup_folder(unshared: Option<&std::path::Path>) -> Finding {
+    let Some(folder) = unshared else { return Check::BackupFolder.pass("control") };
+    let summary = format!(
+        "{} is on a disk of the control node that leads: once another one leads, its backups can't be restored",
+        folder.display()
+    );
+    let advice = "use `[control.backups.s3]`, or mount one share at that path on all control nodes";
+    Check::BackupFolder.warning("control", &summary, advice)
+}
+
 /// The last backup of a service's volumes.
 #[must_use]
 pub fn backup(cluster: &ClusterName, failure: Option<&str>) -> Finding {

@@ -68,7 +68,9 @@ checks! {
     Dns "dns" false "domains lead to the edges",
     Instances "instances" false "services have no failing instance",
     ErrorRate "error-rate" true "services have few failed requests",
+    Volumes "volumes" true "hosts have the data of the volumes in use",
     Backup "backup" true "the last backups of volumes were made",
+    BackupFolder "backup-folder" true "all control nodes see the backups of volumes",
     Alerts "alerts" false "alerts have a receiver, and no delivery is failing",
 }
 

@@ -1,10 +1,12 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use crate::store::objects::{Node, Placement};
-use crate::testing::{Platform, healthy, shop};
-use atoll_model::{Kind, OrgName, Role, Roles};
+use crate::store::objects::{Node, Placement, PlacementState};
+use crate::testing::{Platform, healthy, node, shop};
+use crate::world::World;
+use atoll_model::{InstanceId, Kind, ObjectId, OrgName, RevisionId, Role, Roles};
 use http::Method;
 use serde_json::{Value, json};
+use std::sync::Arc;
 use std::time::Duration;
 
 async fn with_nodes() -> Platform {
@@ -105,4 +107,35 @@ async fn without_another_host_instances_stay_and_it_is_said() {
     call(&platform, Method::PUT, "/v1/regions/was/drain").await;
     let (_, drains) = platform.get("/v1/drains").await;
     assert_eq!(drains[0]["nodes"][0]["stay"][0]["elsewhere"], false, "nothing is left that is not drained");
+}
+
+#[tokio::test]
+async fn an_instance_with_volumes_stays_although_there_is_another_host() {
+    let platform = with_nodes().await;
+    let (name, mut drained) = node("fra1-host", "fra", Role::Host);
+    drained.facts.draining = true;
+    let nodes = [(name.clone(), drained), node("fra1-other", "fra", Role::Host)].into();
+    platform.world.send_replace(Arc::new(World { nodes, ..World::default() }));
+    let set = ObjectId::from_parts(1, 1);
+    let placement = Placement {
+        instance: InstanceId::from_parts(1, 1),
+        cluster: "acme/shop/db".parse().unwrap(),
+        revision: RevisionId::from_parts(1, 1),
+        region: "fra".parse().unwrap(),
+        host: name,
+        state: PlacementState::Run,
+        placed_ms: 1,
+        state_ms: 1,
+        restart: None,
+        volumes: Some(set.clone()),
+    };
+    platform.store.change(move |change| change.put(&placement)).await.unwrap();
+    call(&platform, Method::PUT, "/v1/nodes/fra1-host/drain").await;
+    let (_, drains) = platform.get("/v1/drains").await;
+    let node = &drains[0]["nodes"][0];
+    assert_eq!((&node["moving"], &node["safe"]), (&json!(0), &json!(true)));
+    assert_eq!(
+        (&node["stay"][0]["cluster"], &node["stay"][0]["volumes"]),
+        (&json!("acme/shop/db"), &json!(set))
+    );
 }

@@ -5,8 +5,8 @@ use super::LogQuery;
 use super::merge::Merge;
 use crate::attach::{Answers, AskError, ReadingPermit};
 use crate::caller::Caller;
-use crate::store::objects::Placement;
-use atoll_model::InstanceId;
+use crate::store::objects::{Kill, Placement};
+use atoll_model::{ClusterName, InstanceId};
 use atoll_wire::node::{LogLine, LogLines, NodeMessage, ReadLogs, node_message::Answer};
 use axum::response::sse::Event;
 use futures_util::StreamExt;
@@ -79,6 +79,8 @@ pub(super) struct Reader {
     /// Open answers of instances whose lines still wait in `merge`.
     idle: BTreeMap<InstanceId, Answers>,
     ready: VecDeque<LogEvent>,
+    /// Kills of instances that are gone, to be told among the past lines.
+    kills: VecDeque<(ClusterName, Kill)>,
     look: Interval,
     ended: bool,
     _place: ReadingPermit,
@@ -90,6 +92,7 @@ impl Reader {
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         look.reset();
         let mut reader = Self {
+            kills: asked.kills(&api).into(),
             api,
             caller,
             asked,
@@ -102,6 +105,10 @@ impl Reader {
             ended: false,
             _place: place,
         };
+        if reader.asked.follow {
+            // No later line may come to take them along.
+            reader.tell_kills(u64::MAX);
+        }
         let placements = reader.asked.placements(&reader.api);
         if placements.len() > INSTANCES_MAX {
             let detail = format!(
@@ -123,19 +130,36 @@ impl Reader {
                 return Some(said);
             }
             if let Some((instance, line)) = self.merge.next() {
-                return Some(self.line(&instance, line));
+                self.tell_kills(line.at_ms);
+                let place = self.ready.len();
+                let line = self.line(&instance, line);
+                self.ready.insert(place, line);
+                continue;
             }
             if self.ended {
                 return None;
             }
             if self.is_over() {
                 self.ended = true;
-                return Some(LogEvent { name: "end", fields: json!({ "instances": self.met.len() }) });
+                self.tell_kills(u64::MAX);
+                self.ready
+                    .push_back(LogEvent { name: "end", fields: json!({ "instances": self.met.len() }) });
+                continue;
             }
             tokio::select! {
                 Some((instance, answers, heard)) = self.asking.next() => self.take(instance, answers, heard),
                 _ = self.look.tick(), if self.asked.follow => self.look_again(),
             }
+        }
+    }
+
+    fn tell_kills(&mut self, until_ms: u64) {
+        while let Some((cluster, kill)) = self.kills.pop_front_if(|(_, kill)| kill.at_ms <= until_ms) {
+            let fields = json!({
+                "instance": kill.instance, "app": cluster.app, "service": cluster.service, "region": kill.region,
+                "at_ms": kill.at_ms, "line": kill.log_line(),
+            });
+            self.ready.push_back(LogEvent { name: "line", fields });
         }
     }
 

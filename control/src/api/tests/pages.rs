@@ -30,6 +30,7 @@ async fn filled() -> Platform {
                     release: None,
                     ended: None,
                     scheduled_ms: None,
+                    last_kill: None,
                 })?;
             }
             change.put(&App {

@@ -1,10 +1,10 @@
 //! The records of placements: they tell a host what to run.
 
 use super::target_of;
-use crate::store::objects::{Placement, PlacementState, Service};
+use crate::store::objects::{Placement, PlacementState, Service, VolumeSet};
 use crate::store::{Change, StoreError};
 use atoll_model::{CallTarget, Kind, ServiceSpec};
-use atoll_wire::record;
+use atoll_wire::record::{self, placement::VolumesOrigin};
 
 /// Stores a placement and publishes it to its host.
 pub(crate) fn place(
@@ -12,15 +12,43 @@ pub(crate) fn place(
     placement: &Placement,
     spec: &ServiceSpec,
 ) -> Result<(), StoreError> {
-    use record::placement::State;
     let mut body = placement_body(change, placement, spec);
-    body.set_state(match placement.state {
-        PlacementState::Run => State::Run,
-        PlacementState::Drain => State::Drain,
-    });
+    body.set_state(wire_state(placement.state));
     change.put(placement)?;
     change.desire(Kind::PLACEMENT, placement.region.as_str(), &placement.record_key(), &body);
     Ok(())
+}
+
+/// Tells an instance's host to drain it. Needs no revision: a restored store may lack that.
+pub(crate) fn drain(change: &mut Change<'_>, placement: Placement, now_ms: u64) -> Result<(), StoreError> {
+    let placement = Placement { state: PlacementState::Drain, state_ms: now_ms, ..placement };
+    change.put(&placement)?;
+    republish(change, &placement);
+    Ok(())
+}
+
+/// Updates what can change in a placement's record: its state, and whether its volumes exist.
+pub(crate) fn republish(change: &mut Change<'_>, placement: &Placement) {
+    let (scope, key) = (placement.region.as_str(), placement.record_key());
+    let Some(mut body) = change.desired::<record::Placement>(Kind::PLACEMENT, scope, &key) else { return };
+    body.set_state(wire_state(placement.state));
+    body.set_volumes_origin(volumes_origin(change, placement));
+    change.desire(Kind::PLACEMENT, scope, &key, &body);
+}
+
+const fn wire_state(state: PlacementState) -> record::placement::State {
+    match state {
+        PlacementState::Run => record::placement::State::Run,
+        PlacementState::Drain => record::placement::State::Drain,
+    }
+}
+
+fn volumes_origin(change: &Change<'_>, placement: &Placement) -> VolumesOrigin {
+    let Some(id) = &placement.volumes else { return VolumesOrigin::Unspecified };
+    match change.get::<VolumeSet>(&VolumeSet::tail(&placement.cluster, id)) {
+        Some(set) if set.is_new => VolumesOrigin::New,
+        _ => VolumesOrigin::Existing,
+    }
 }
 
 fn placement_body(change: &Change<'_>, placement: &Placement, spec: &ServiceSpec) -> record::Placement {
@@ -30,7 +58,7 @@ fn placement_body(change: &Change<'_>, placement: &Placement, spec: &ServiceSpec
         cluster: placement.cluster.to_string(),
         revision: placement.revision.to_string(),
         state: record::placement::State::Run.into(),
-        volumes_origin: record::placement::VolumesOrigin::Unspecified.into(),
+        volumes_origin: volumes_origin(change, placement).into(),
         spec: Some(record::Spec {
             calls: calls_of(change, placement, spec),
             volume_set: placement.volumes.as_ref().map(ToString::to_string).unwrap_or_default(),

@@ -146,6 +146,7 @@ impl Platform {
                         release: None,
                         ended: None,
                         scheduled_ms: None,
+                        last_kill: None,
                     });
                     stored.target = Some(revision(service, number));
                     change.put(&stored)
@@ -233,6 +234,7 @@ impl Platform {
                         volumes: None,
                     })
                 }
+                Action::ConfirmVolumes { .. } => unreachable!("these services have no volumes"),
                 Action::Drain { mut placement, .. } => {
                     placement.state = PlacementState::Drain;
                     placement.state_ms = now_ms;
@@ -333,6 +335,7 @@ async fn one_change_among_many_services_is_one_service_looked_at() {
                     release: None,
                     ended: None,
                     scheduled_ms: None,
+                    last_kill: None,
                 })?;
                 change.put(&revision)?;
             }

@@ -51,3 +51,12 @@ impl Backups {
         format!("{cluster}/{set}")
     }
 }
+
+/// Says that the store comes from a backup of control, and has not been compared with what runs yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Restored {}
+
+impl Restored {
+    /// The tail of its key: there is only one.
+    pub(crate) const TAIL: &'static str = "store";
+}

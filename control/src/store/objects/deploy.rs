@@ -54,6 +54,9 @@ pub(crate) struct Cause {
     pub signal: Option<i32>,
     /// The last lines that it wrote.
     pub output: Vec<String>,
+    /// Services whose previous instances had been stopped to make room. They are started again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stopped: Vec<ServiceName>,
 }
 
 /// A line of an instance's output.

@@ -19,6 +19,9 @@ pub(crate) struct VolumeSet {
     /// When an instance was placed with them last, or gave them back, ms since 1970.
     #[serde(default)]
     pub used_ms: u64,
+    /// Whether no host has reported their folders yet. Only then may the host create them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_new: bool,
     /// Whether its data is being removed: no instance gets it any more.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub removing: bool,
@@ -46,6 +49,30 @@ pub(crate) struct Restoring {
 }
 
 impl VolumeSet {
+    /// Volumes whose data is on `host`.
+    #[must_use]
+    pub(crate) fn existing(
+        id: ObjectId,
+        (cluster, region, host): (&ClusterName, &RegionName, &NodeName),
+        names: Vec<VolumeName>,
+        now_ms: u64,
+    ) -> Self {
+        Self {
+            id,
+            cluster: cluster.clone(),
+            region: region.clone(),
+            host: host.clone(),
+            names,
+            created_ms: now_ms,
+            used_ms: now_ms,
+            is_new: false,
+            removing: false,
+            restoring: None,
+            replaced: false,
+            restored_of: None,
+        }
+    }
+
     /// Whether an instance can get them.
     #[must_use]
     pub(crate) fn is_usable(&self) -> bool {
