@@ -14,6 +14,7 @@ use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
 /// Files and folders in control's data folder that belong to the platform. The node's own identity, and what other
@@ -226,8 +227,8 @@ async fn unpack(
     let store = File::open(new.join(STORE)).map_err(|_| ArchiveError::Format("it has no store"))?;
     let mut snapshot = Snapshot::read(BufReader::new(store))?;
     let now = if keys_only { None } else { present(config, data_dir, &new.join(FILES)).await? };
-    let differences = now.as_ref().map(|now| snapshot.compared_with(now));
     snapshot.succeed(now.as_ref());
+    let differences = now.as_ref().map(|now| snapshot.compared_with(now));
     Ok(Restoration {
         config: config.clone(),
         data_dir: data_dir.to_owned(),
@@ -245,6 +246,22 @@ fn keep_later_ca(data_dir: &Path, unpacked: &Path) -> io::Result<()> {
         std::fs::copy(&own, &theirs)?;
     }
     Ok(())
+}
+
+/// Gives `path` and all below it to the owner of the data folder, as whom control runs: root may have made it.
+///
+/// # Errors
+/// A file can't be read, or given away.
+pub fn give_to_owner_of(data_dir: &Path, path: &Path) -> io::Result<()> {
+    let (owner, found) = (data_dir.metadata()?, path.symlink_metadata()?);
+    // From the inside out: once a folder is theirs, they could exchange what is in it for links.
+    if found.is_dir() {
+        path.read_dir()?.try_for_each(|entry| give_to_owner_of(data_dir, &entry?.path()))?;
+    }
+    match found.uid() == owner.uid() {
+        true => Ok(()),
+        false => lchown(path, Some(owner.uid()), Some(owner.gid())),
+    }
 }
 
 impl Restoration {
@@ -266,6 +283,9 @@ impl Restoration {
             }
         }
         private_dir(&old).map_err(failed(&old))?;
+        for made in [&files, &old] {
+            give_to_owner_of(&self.data_dir, made).map_err(failed(made))?;
+        }
         for name in KEPT.iter().copied().chain([UPLOADS, "control.redb"]) {
             let (from, to) = (files.join(name), self.data_dir.join(name));
             // What the backup lacks stays: uploads may have been left out.

@@ -290,6 +290,10 @@ impl Bound {
         let tasks = Tasks::new(Handle::current());
         let open_store = store.clone();
         let gossip = handles.gossip.clone();
+        tokio::select! {
+            () = crate::restore::reconcile(&store, &gossip, &context) => {}
+            () = drain.draining() => return open_store.close().await,
+        }
         bring_up_to_date(&store, &context).await;
         tasks.spawn_vital(
             "control observer",
@@ -475,6 +479,7 @@ async fn bring_up_to_date(store: &Store, context: &Context) {
     let context = context.clone();
     let published = store.change(move |change| {
         records::publish_region_clusters(change, &context);
+        crate::volumes::upgrade_placements(change);
         Ok::<_, StoreError>(())
     });
     if let Err(error) = published.await {

@@ -34,6 +34,7 @@ mod publish;
 mod publisher;
 mod quotas;
 mod reconciler;
+mod restore;
 mod rollout;
 mod standby;
 mod store;

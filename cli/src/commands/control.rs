@@ -120,14 +120,18 @@ async fn running_store(socket: &Path) -> Outcome<Option<Vec<u8>>> {
 fn stopped(config: &NodeConfig) -> Outcome<files::FileLock> {
     files::private_dir(&config.data_dir)
         .map_err(|error| io_failure(format!("cannot open {}", config.data_dir.display()), &error))?;
-    files::lock(&config.data_dir.join("lock")).map_err(|error| match error {
+    let path = config.data_dir.join("lock");
+    let lock = files::lock(&path).map_err(|error| match error {
         LockError::Held { .. } => {
             // With hot restart, the process that serves outlives the service manager's stop.
             Failure::failed(format!("the node `{}` runs", config.name))
                 .fix("stop it first; if you just did, try again in a few seconds, when it has drained")
         }
         other => Failure::failed(chain(&other)),
-    })
+    })?;
+    archive::give_to_owner_of(&config.data_dir, &path)
+        .map_err(|error| io_failure(format!("cannot change the owner of {}", path.display()), &error))?;
+    Ok(lock)
 }
 
 async fn restore(args: ControlRestoreArgs, global: &Global) -> Outcome {
@@ -195,9 +199,7 @@ fn show(restoration: &archive::Restoration, global: &Global) {
             }
         }),
     }
-    if differences.unwrap_or_default().iter().any(|one| one.kind == "node" && !one.goes.is_empty()) {
-        out::note("nodes that go must join again, with new tokens");
-    }
+    out::note("nodes and volumes stay as they are; services that change are replaced instance by instance");
 }
 
 fn few(names: &[String]) -> String {

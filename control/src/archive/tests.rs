@@ -69,3 +69,19 @@ async fn a_backup_that_does_not_fit_is_refused_and_nothing_is_touched() {
         assert!(content() == before, "{why}");
     }
 }
+
+#[tokio::test]
+async fn restored_files_belong_to_the_owner_of_the_data_folder() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = backup_after(folder.path(), &[]).await;
+    // Root restores for the unit's user. Anybody else can only restore for themselves.
+    if rustix::process::geteuid().is_root() {
+        lchown(folder.path(), Some(65_534), Some(65_534)).unwrap();
+    }
+    let restoration = read(&Config::default(), folder.path(), &backup[..], false).await.unwrap();
+    let before = restoration.apply().await.unwrap();
+    let owner = |path: &Path| path.metadata().unwrap().uid();
+    for path in ["control.redb", SEAL_KEY_FILE, "mesh-ca/root.pem"].map(|name| folder.path().join(name)) {
+        assert_eq!((owner(&path), owner(&before)), (owner(folder.path()), owner(folder.path())), "{path:?}");
+    }
+}

@@ -5,7 +5,7 @@ use super::disk::{Disk, FileBacking};
 use super::engine::{Counters, Engine};
 use super::etcd::{EtcdEngine, Leader};
 use super::image::Image;
-use super::objects::{SealedCa, Signing};
+use super::objects::{Backups, Node, NodeKeys, Restored, SealedCa, Signing, VolumeSet};
 use super::{EtcdConfig, SCHEMA_VERSION, Store, StoreError, Stored, Value};
 use atoll_process::clock::unix_ms;
 use data_encoding::BASE64;
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// Kinds that change by themselves, or say what was done: nobody decides by them.
-const SILENT: [&str; 12] = [
+const SILENT: [&str; 13] = [
     "alert",
     "desired",
     "idempotency",
@@ -33,7 +33,10 @@ const SILENT: [&str; 12] = [
     "node-keys",
     "signing",
     "mesh-ca",
+    Restored::KIND,
 ];
+/// Kinds that describe machines and disks, which a backup does not turn back.
+const PHYSICAL: [&str; 4] = [Node::KIND, NodeKeys::KIND, VolumeSet::KIND, Backups::KIND];
 
 /// How long the lease of a control node that was stopped may last, and an answer of etcd take.
 const STOPPED_WITHIN: Duration = Duration::from_secs(15);
@@ -185,7 +188,7 @@ impl Snapshot {
     }
 
     /// Prepares it to replace a store, if there is one. Keeps what can't go back: nodes trust only the latest keys of the
-    /// CA, and take only records of a later epoch than any before.
+    /// CA, and take only records of a later epoch than any before. Nodes, volumes and their backups stay as they are.
     pub(crate) fn succeed(&mut self, present: Option<&Self>) {
         self.epoch = self.last_epoch().max(present.map_or(0, Self::last_epoch));
         let own = self.objects.get(SealedCa::KEY).and_then(|json| SealedCa::generation_of(json));
@@ -193,6 +196,15 @@ impl Snapshot {
         if let Some(later) = theirs.filter(|json| SealedCa::generation_of(json) > own) {
             self.objects.insert(SealedCa::KEY.to_owned(), Arc::clone(later));
         }
+        // A store that was begun anew knows less than the backup.
+        let is_later = present.is_some_and(|present| present.revision >= self.revision);
+        for (key, value) in present.iter().flat_map(|present| &present.objects) {
+            let is_physical = key.split_once('/').is_some_and(|(kind, _)| PHYSICAL.contains(&kind));
+            if is_physical && (is_later || !self.objects.contains_key(key)) {
+                self.objects.insert(key.clone(), Arc::clone(value));
+            }
+        }
+        self.objects.insert(Restored {}.key(), b"{}"[..].into());
     }
 
     fn last_epoch(&self) -> u64 {
@@ -279,6 +291,24 @@ mod tests {
         before.create(folder.path(), 0).unwrap();
         let after = Snapshot::of_folder(folder.path()).unwrap().unwrap();
         assert_eq!((after.epoch, after.revision, after.objects), (8, 12, before.objects));
+    }
+
+    #[test]
+    fn nodes_and_volumes_are_not_turned_back() {
+        let backup = snapshot(5, &[("app/o/a", "old"), ("node/o/n", "old"), ("volume-set/o/a/db/1", "old")]);
+        let now = [("app/o/a", "new"), ("app/o/b", "new"), ("node/o/n", "new"), ("backups/o/b/db/2", "new")];
+        for (revision, node) in [(9, "new"), (1, "old")] {
+            let mut restored = backup.clone();
+            restored.succeed(Some(&snapshot(revision, &now)));
+            let expected = [
+                ("app/o/a", "old"),
+                ("backups/o/b/db/2", "new"),
+                ("node/o/n", node),
+                ("restored/store", "{}"),
+                ("volume-set/o/a/db/1", "old"),
+            ];
+            assert_eq!(restored, snapshot(5, &expected));
+        }
     }
 
     #[test]
