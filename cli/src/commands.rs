@@ -51,6 +51,7 @@ mod status;
 mod top;
 mod upload;
 mod volumes;
+mod warnings;
 pub(crate) mod watch;
 
 pub(crate) use completions::complete;

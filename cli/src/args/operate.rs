@@ -440,7 +440,7 @@ pub(crate) enum VolumesCommand {
     Remove {
         /// Their id, as `atoll volumes` shows it
         id: String,
-        /// The host will not come back, and the data is gone already
+        /// The data is gone already: its host will not come back, or has lost it
         #[arg(long)]
         lost: bool,
     },

@@ -159,7 +159,8 @@ pub(super) async fn wait_to_the_end(
         return Ok(());
     }
     let last = wait(api, &id, app).await?;
-    watch::outcome(&last, app)?;
+    watch::conclude(api, &last, app).await?;
+    super::warnings::note_after_deploy(api, app, last["started_ms"].as_u64().unwrap_or(0)).await;
     if global.output == Format::Json {
         out::json(&last);
         return Ok(());

@@ -160,7 +160,7 @@ fn consequences(node: &Value) -> Vec<String> {
         );
     }
     let stay = || node["stay"].as_array().into_iter().flatten();
-    let count = stay().count();
+    let count = stay().filter(|stays| stays["volumes"].is_null()).count();
     if count > 0 {
         let region = out::cell(&node["region"]);
         let what = match count {
@@ -168,6 +168,13 @@ fn consequences(node: &Value) -> Vec<String> {
             _ => format!("{count} instances stay"),
         };
         lines.push(format!("{what}: region {region} has no other host"));
+    }
+    for stays in stay().filter(|stays| !stays["volumes"].is_null()) {
+        let (cluster, volumes) = (out::cell(&stays["cluster"]), out::cell(&stays["volumes"]));
+        lines.push(format!(
+            "WARNING: an instance of {cluster} stays with its volumes {volumes}; their data is out of reach while this \
+             machine is stopped"
+        ));
     }
     let mut alone: Vec<&str> = stay()
         .filter(|stays| stays["elsewhere"] != true)
@@ -233,6 +240,9 @@ mod tests {
         assert!(lines[0].contains("DNS"));
         assert!(lines[1].starts_with("2 instances stay: region fra"));
         assert!(lines[2].contains("default/blog/web runs nowhere else"));
+        let stay = json!([{ "cluster": "default/shop/db", "elsewhere": true, "volumes": "o-1" }]);
+        let lines = consequences(&json!({ "roles": ["host"], "stay": stay }));
+        assert!(matches!(&lines[..], [line] if line.contains("default/shop/db stays with its volumes o-1")));
         assert!(consequences(&json!({ "roles": ["gateway"], "stay": [] })).is_empty());
     }
 

@@ -44,10 +44,25 @@ async fn remove(name: &str, yes: bool, global: &Global) -> Outcome {
     }
     let answer = api.change(Method::DELETE, &format!("/v1/nodes/{}", encode(name)), None).await?;
     out::note(&format!("removed {shown}; every other node refuses it, and it gets no new certificates"));
+    note_volumes(&shown, answer["volumes"].as_array().map_or(&[], Vec::as_slice));
     if global.output == Format::Json {
         out::json(&answer);
     }
     Ok(())
+}
+
+/// Names the volumes whose data has left the platform with a host.
+fn note_volumes(shown: &str, volumes: &[Value]) {
+    for set in volumes {
+        let (id, cluster) = (out::cell(&set["id"]), out::cell(&set["cluster"]));
+        out::note(&format!("warning: {shown} has the volumes {id} of {cluster}"));
+    }
+    if !volumes.is_empty() {
+        out::note(&format!(
+            "their instances wait until {shown} joins again with its disk, or until their owners run `atoll backups restore \
+             BACKUP`, or `atoll volumes remove ID --lost` to begin without data"
+        ));
+    }
 }
 
 /// Asks the user to type the node's name. Scripts use `--yes`.

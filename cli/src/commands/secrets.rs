@@ -94,7 +94,11 @@ async fn set(name: &SecretName, restart: bool, wait: bool, global: &Global) -> O
             continue;
         }
         let last = deploy::wait(&api, id, app).await?;
-        watch::outcome(&last, app).map_err(|failure| {
+        watch::conclude(&api, &last, app).await.map_err(|failure| {
+            if last["cause"]["stopped"].is_array() {
+                // Its new instances have the new value too, and the failure says whether they run.
+                return failure;
+            }
             failure.fix(format!(
                 "{shown} keeps running with the previous value; set another one, or try this one again with `atoll restart {shown}`"
             ))

@@ -45,6 +45,7 @@ pub(super) fn manifest_of_this_folder() -> Option<Manifest> {
 }
 
 fn show(app: &str, mut status: Value) {
+    let warnings = super::warnings::recent(&status);
     out::data(&format!("app     {}", out::harmless(app)));
     out::data(&format!("deploy  {}", out::cell(&status["deploy"]["state"])));
     if let Some(cause) = out::lookup(&status, "deploy.cause.message").as_str() {
@@ -72,6 +73,7 @@ fn show(app: &str, mut status: Value) {
         "edges",
         &[Column("EDGE", "node"), Column("HTTPS", "https_address"), Column("HTTP", "http_address")],
     );
+    warnings.iter().for_each(|line| out::note(line));
     if let Some(text) = separation(&status) {
         out::note(&format!("note: {text}"));
     }

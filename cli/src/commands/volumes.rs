@@ -39,16 +39,26 @@ pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
             let id = whole_id(&api, &id).await?;
             let path = format!("/v1/volumes/{}?lost={lost}", encode(&id));
             let removed = api.change(Method::DELETE, &path, None).await?;
-            out::note(&format!(
-                "the data of {} is being removed; `atoll volumes` shows when it is gone",
-                out::harmless(&id)
-            ));
+            let shown = out::harmless(&id);
+            out::note(&match lost {
+                true => format!("{shown} is given up; an instance that waited for it begins without data"),
+                false => {
+                    format!("the data of {shown} is being removed; `atoll volumes` shows when it is gone")
+                }
+            });
             if global.output == Format::Json {
                 out::json(&removed);
             }
             Ok(())
         }
     }
+}
+
+/// What the owner of missing volumes can do.
+pub(super) fn missing_advice(app: &str) -> String {
+    format!(
+        "restore a backup (`atoll backups {app}`), or begin without the data (`atoll volumes remove ID --lost`)"
+    )
 }
 
 async fn whole_id(api: &Api, begins: &str) -> Outcome<String> {
@@ -73,5 +83,12 @@ async fn list(app: Option<String>, global: &Global) -> Outcome {
         .into();
     }
     out::table(&COLUMNS, &rows, "no volumes; `[[service.NAME.volume]]` in atoll.toml makes one");
+    for row in rows.iter().filter(|row| row["state"] == "missing") {
+        out::note(&format!(
+            "error: {}; {}",
+            out::cell(&row["detail"]),
+            missing_advice(&out::cell(&row["app"]))
+        ));
+    }
     Ok(())
 }

@@ -13,6 +13,8 @@ use tokio::time::Instant;
 
 /// How long control may be unreachable while a deploy is followed.
 const AWAY_MAX: Duration = Duration::from_secs(60);
+/// How long to wait for instances that a failed deploy had stopped.
+const RESTART_WAIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(300);
 /// How often progress is shown if there are no new events.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
@@ -157,6 +159,43 @@ pub(crate) async fn delete_quietly(api: &Api, app: &AppName) -> Outcome {
     let answer = api.change(Method::DELETE, &format!("/v1/apps/{app}"), None).await?;
     let last = follow(api, &deploy_id(&answer)?, None).await?;
     outcome(&last, app.as_str())
+}
+
+/// Like [`outcome`]. If the deploy had stopped instances to make room, waits until they run again: the exit status says
+/// whether they do.
+pub(crate) async fn conclude(api: &Api, deploy: &Value, app: &str) -> Outcome {
+    let Err(mut failure) = outcome(deploy, app) else { return Ok(()) };
+    let stopped = deploy["cause"]["stopped"].as_array().filter(|_| failure.exit == Exit::RolledBack);
+    let Some(stopped) = stopped else { return Err(failure) };
+    let names = stopped.iter().map(out::cell).collect::<Vec<_>>().join(", ");
+    out::note(&format!("the deploy had stopped {names} to make room; starting the previous revision again"));
+    let deadline = Instant::now() + RESTART_WAIT;
+    while Instant::now() < deadline {
+        let status = api.get(&format!("/v1/status/{}", encode(app))).await;
+        if status.is_ok_and(|status| stopped.iter().all(|service| is_back(&status, service))) {
+            return Err(failure.fix(format!(
+                "correct the cause and deploy again; {names} was stopped meanwhile, and its previous revision runs again"
+            )));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    failure.exit = Exit::NotRolledBack;
+    Err(failure.fix(format!(
+        "{names} was stopped, and its previous revision does not run again yet; `atoll status {app}` shows why"
+    )))
+}
+
+/// Whether a service has all its instances, in the revision that it should run.
+fn is_back(status: &Value, name: &Value) -> bool {
+    let rows = |key: &str| status[key].as_array().into_iter().flatten().filter(|row| row["service"] == *name);
+    rows("services").all(|service| {
+        let regions = service["regions"].as_object().into_iter().flatten();
+        let wanted: u64 = regions.filter_map(|(_, region)| region["wanted"].as_u64()).sum();
+        let serves = |one: &&Value| {
+            one["revision"] == service["revision"] && one["state"] == "healthy" && one["draining"] != true
+        };
+        rows("instances").filter(serves).count() as u64 >= wanted
+    })
 }
 
 /// Turns a deploy's last state into the result of the command that waited for it.
