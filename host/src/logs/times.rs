@@ -1,6 +1,6 @@
 //! Remembers when output was written: an index of (position, time) next to each output file.
 //!
-//! Programs write to their files themselves, so nobody sees each line arrive. The janitor looks often, and at most
+//! The host does not write the output itself, so it does not see each line arrive. The janitor looks often, and at most
 //! every 250 ms notes a file's length and the time of its last write. A line gets the time of the first note at or
 //! after its end. That is exact for the last line before a pause, and up to 250 ms late for others. Old notes are
 //! thinned out: times may then be late by up to 1/256 of the line's age. Lines that are written while no host runs get
@@ -72,13 +72,15 @@ pub(super) struct TimesFile {
     path: PathBuf,
     count: usize,
     last: Option<Note>,
+    /// The latest write that came too soon after `last` for a note. It gets one when later output follows.
+    pending: Option<Note>,
 }
 
 impl TimesFile {
     /// Opens the index at `path`. Also returns the position where the file begins, if known.
     pub(super) fn open(path: PathBuf) -> (Self, Option<u64>) {
         let (base, times) = load(&path).unwrap_or_default();
-        (Self { path, count: times.0.len(), last: times.last() }, base)
+        (Self { path, count: times.0.len(), last: times.last(), pending: None }, base)
     }
 
     /// The position of the last note.
@@ -90,15 +92,27 @@ impl TimesFile {
         load(&self.path).map(|(_, times)| times).unwrap_or_default()
     }
 
-    /// Adds a note, unless the last one is recent or nothing was written since.
+    /// Takes the file's length and the time of its last write. Writes at most one note for each [`NOTE_EVERY_MS`], and
+    /// one before each pause.
     pub(super) fn note(&mut self, base: u64, position: u64, at_ms: u64) -> io::Result<()> {
-        if self
-            .last
-            .is_some_and(|last| position <= last.position || at_ms.abs_diff(last.at_ms) < NOTE_EVERY_MS)
-        {
+        if self.pending.or(self.last).is_some_and(|known| position <= known.position) {
             return Ok(());
         }
+        let is_due = |last: Option<Note>| last.is_none_or(|last| at_ms.abs_diff(last.at_ms) >= NOTE_EVERY_MS);
+        if is_due(self.last)
+            && let Some(pending) = self.pending.take()
+        {
+            self.append(base, pending)?;
+        }
         let note = Note { position, at_ms };
+        if !is_due(self.last) {
+            self.pending = Some(note);
+            return Ok(());
+        }
+        self.append(base, note)
+    }
+
+    fn append(&mut self, base: u64, note: Note) -> io::Result<()> {
         if self.count == 0 || self.count >= NOTES_MAX {
             let mut times = self.read();
             times.0.push(note);
@@ -169,6 +183,25 @@ mod tests {
             [Some(1_000), Some(1_000), Some(2_000), Some(3_000), None]
         );
         assert_eq!([0, 1_000, 1_001, 2_000, 3_001].map(|since| times.since(since)), [0, 0, 10, 10, 30]);
+    }
+
+    #[test]
+    fn no_line_gets_the_time_of_output_after_a_pause() {
+        let folder = tempfile::tempdir().unwrap();
+        let (mut file, _) = TimesFile::open(folder.path().join("times"));
+        let pauses_ms = [25, 200, 6_000, 25, 25, 249, 1, 300_000, 200, 200, 200, 250, 100, 9_000];
+        let mut written: Vec<(u64, u64)> = Vec::new();
+        for (position, pause_ms) in (1..).zip(pauses_ms) {
+            let at_ms = written.last().map_or(0, |(_, at_ms)| at_ms + pause_ms);
+            written.push((position, at_ms));
+            // The janitor also looks while nothing is written.
+            (0..2).for_each(|_| file.note(0, position, at_ms).unwrap());
+        }
+        let times = file.read();
+        for (position, at_ms) in written {
+            let dated = times.of(position).unwrap();
+            assert!((at_ms..at_ms + NOTE_EVERY_MS).contains(&dated), "written at {at_ms}, dated {dated}");
+        }
     }
 
     #[test]
