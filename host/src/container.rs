@@ -89,6 +89,8 @@ pub(crate) struct Containers {
     config: Config,
     kept: Kept,
     pulls: Semaphore,
+    /// The engine's kind of isolated network. Debian's podman 4 takes seconds to tell its version, so it is asked once.
+    isolated_network: tokio::sync::Mutex<Option<&'static str>>,
 }
 
 impl fmt::Debug for Containers {
@@ -124,7 +126,12 @@ impl Patience {
 
 impl Containers {
     pub(crate) fn new(config: &Config, data_dir: &Path) -> Self {
-        Self { config: config.clone(), kept: Kept::new(data_dir), pulls: Semaphore::new(PULLS_MAX) }
+        Self {
+            config: config.clone(),
+            kept: Kept::new(data_dir),
+            pulls: Semaphore::new(PULLS_MAX),
+            isolated_network: tokio::sync::Mutex::default(),
+        }
     }
 
     /// The host's container engine.
@@ -177,15 +184,19 @@ impl Containers {
         let made = spec::creation(spec, &image.reference, &around).map_err(|cause| cause.to_string())?;
         // One of an earlier start, whose carrier was killed.
         engine.remove(name).await.map_err(said)?;
-        let failed = |error| format!("its container can't be made: {error}");
-        engine
-            .ask(Method::POST, &format!("/containers/create?name={name}"), Some(&made))
-            .await
-            .map_err(failed)?;
-        if !engine.initialize(name).await.map_err(failed)? {
-            return Ok(None);
+        let create = async {
+            engine.ask(Method::POST, &format!("/containers/create?name={name}"), Some(&made)).await?;
+            engine.initialize(name).await
+        };
+        match create.await {
+            Ok(true) => first_process(&engine, name).await.map_err(said),
+            Ok(false) => Ok(None),
+            Err(error) => {
+                // The engine may have been upgraded to one with another kind of network.
+                *self.isolated_network.lock().await = None;
+                Err(format!("its container can't be made: {error}"))
+            }
         }
-        first_process(&engine, name).await.map_err(said)
     }
 
     /// The network of containers, as the engine names it. Isolated ones by podman need no firewall rules. Those of Docker
@@ -194,7 +205,13 @@ impl Containers {
         if let Some(network) = &self.config.container_network {
             return Ok(network.clone());
         }
-        Ok(isolated_network(&engine.ask(Method::GET, "/version", None).await?).to_owned())
+        let mut known = self.isolated_network.lock().await;
+        let network = match *known {
+            Some(network) => network,
+            None => isolated_network(&engine.ask(Method::GET, "/version", None).await?),
+        };
+        *known = Some(network);
+        Ok(network.to_owned())
     }
 
     /// Notes that instances here have these images, also while they sleep.
@@ -266,6 +283,25 @@ mod tests {
         let stuck = patience.wait(&say, "it loads", std::future::pending::<()>()).await;
         assert!(stuck.is_err_and(|why| why.starts_with("it loads: ")));
         assert_eq!(*say.borrow(), "it loads (0 s)");
+    }
+
+    #[tokio::test]
+    async fn the_engine_is_asked_for_its_version_once() {
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("engine.sock");
+        let listener = tokio::net::UnixListener::bind(&socket).unwrap();
+        let (containers, engine) = (Containers::new(&Config::default(), folder.path()), Engine::new(socket));
+        let answer_once = async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+            let body = json!({ "Components": [{ "Name": "Podman Engine", "Version": "4.3.1" }] }).to_string();
+            let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+            stream.write_all(response.as_bytes()).await.unwrap();
+        };
+        let (first, ()) = tokio::join!(containers.network(&engine), answer_once);
+        assert_eq!(first.unwrap(), "slirp4netns");
+        assert_eq!(containers.network(&engine).await.unwrap(), "slirp4netns", "nothing listens any more");
     }
 
     #[test]
