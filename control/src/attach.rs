@@ -22,6 +22,8 @@ use tonic::Status;
 const TO_NODE_MAX: usize = 64;
 /// Queue capacity for answers. An ask whose reader falls further behind is cancelled.
 const ANSWERS_MAX: usize = 256;
+/// Maximum connections of one node that are kept besides its newest.
+const DISPLACED_MAX: usize = 4;
 /// Maximum open asks at one node.
 const ASKS_MAX: usize = 256;
 /// Flow control for logs: answers that a host may send ahead, each about 16 KiB. Every answer that is read lets the
@@ -78,6 +80,9 @@ pub(crate) struct ReadingPermit(Attached, Reading, OrgName);
 #[derive(Debug, Default)]
 struct NodeConnections {
     lines: BTreeMap<NodeName, Arc<NodeConnection>>,
+    /// Connections that are still open although a newer one has their node's name, oldest first: a copy of the node may
+    /// have displaced the original, which has no reason to reconnect when the copy stops.
+    displaced: BTreeMap<NodeName, Vec<Arc<NodeConnection>>>,
     next: u64,
     reading: BTreeMap<Reading, BTreeMap<OrgName, usize>>,
     /// Streams that hosts were asked to open, by their tickets.
@@ -147,7 +152,7 @@ pub(crate) struct Answers {
 }
 
 impl Attached {
-    /// Registers a node's new connection, and closes its previous one.
+    /// Registers a node's new connection. Its previous one gets no more questions while this one is open.
     #[must_use]
     pub(crate) fn attach(&self, node: NodeName) -> (LineEnd, mpsc::Receiver<Result<ControlMessage, Status>>) {
         let (to_node, receiver) = mpsc::channel(TO_NODE_MAX);
@@ -156,6 +161,11 @@ impl Attached {
         let line = Arc::new(NodeConnection { number: lines.next, to_node, asks: Mutex::default() });
         if let Some(before) = lines.lines.insert(node.clone(), line.clone()) {
             lock(&before.asks).open.clear();
+            let displaced = lines.displaced.entry(node.clone()).or_default();
+            displaced.push(before);
+            if displaced.len() > DISPLACED_MAX {
+                displaced.remove(0).close(Status::aborted("the node has too many connections"));
+            }
         }
         (LineEnd { attached: self.clone(), node, line }, receiver)
     }
@@ -180,9 +190,10 @@ impl Attached {
 
     /// Closes a node's connection.
     pub(crate) fn detach(&self, node: &NodeName) {
-        if let Some(line) = lock(&self.0).lines.remove(node) {
-            lock(&line.asks).open.clear();
-            let _full = line.to_node.try_send(Err(Status::permission_denied("removed"))).is_err();
+        let mut lines = lock(&self.0);
+        let displaced = lines.displaced.remove(node).unwrap_or_default();
+        for line in lines.lines.remove(node).into_iter().chain(displaced) {
+            line.close(Status::permission_denied("removed"));
         }
     }
 
@@ -376,6 +387,11 @@ impl LineEnd {
 }
 
 impl NodeConnection {
+    fn close(&self, why: Status) {
+        lock(&self.asks).open.clear();
+        let _full = self.to_node.try_send(Err(why)).is_err();
+    }
+
     fn cancel(&self, id: u64) {
         let message = ControlMessage { id, ask: Some(Ask::Cancel(Cancel {})) };
         // This fails only if the node has stopped reading. Its connection ends soon, and the ask with it.
@@ -393,8 +409,14 @@ impl Drop for LineEnd {
     fn drop(&mut self) {
         lock(&self.line.asks).open.clear();
         let mut lines = lock(&self.attached.0);
+        let mut displaced = lines.displaced.remove(&self.node).unwrap_or_default();
+        displaced.retain(|line| line.number != self.line.number);
         if lines.lines.get(&self.node).is_some_and(|line| line.number == self.line.number) {
             lines.lines.remove(&self.node);
+            lines.lines.extend(displaced.pop().map(|line| (self.node.clone(), line)));
+        }
+        if !displaced.is_empty() {
+            lines.displaced.insert(self.node.clone(), displaced);
         }
     }
 }
@@ -514,5 +536,19 @@ mod tests {
         drop(attached.read_logs(&node, ReadLogs::default()).unwrap());
         assert!(matches!(asked.recv().await.unwrap().unwrap().ask, Some(Ask::ReadLogs(_))));
         assert!(matches!(asked.recv().await.unwrap().unwrap().ask, Some(Ask::Cancel(_))));
+    }
+
+    #[tokio::test]
+    async fn a_node_is_attached_again_when_its_copy_stops() {
+        let attached = Attached::default();
+        let node: NodeName = "fra1-host".parse().unwrap();
+        let (original, mut asked) = attached.attach(node.clone());
+        drop(attached.attach(node.clone()));
+        let _answers = attached.read_logs(&node, ReadLogs::default()).unwrap();
+        assert!(matches!(asked.recv().await.unwrap().unwrap().ask, Some(Ask::ReadLogs(_))));
+        let copies: Vec<_> = (0..=DISPLACED_MAX).map(|_| attached.attach(node.clone())).collect();
+        assert!(asked.recv().await.unwrap().is_err(), "the oldest is told to reconnect");
+        drop((original, copies));
+        assert!(!attached.is_attached(&node) && lock(&attached.0).displaced.is_empty());
     }
 }
