@@ -2,6 +2,7 @@
 //! CA unless control is on loopback.
 
 pub(crate) mod doctor;
+mod endpoints;
 mod events;
 mod job;
 mod problem;
@@ -53,11 +54,12 @@ const PATIENCE: Patience = Patience { silence: Duration::from_secs(2), sign: Dur
 pub(crate) struct Api {
     patience: Patience,
     name: String,
+    /// The first of the context's addresses.
     base: Uri,
     token: Option<String>,
     /// The token of this CI job, if there is no other.
     job: Option<Arc<JobToken>>,
-    transport: transport::Transport,
+    endpoints: endpoints::Endpoints,
 }
 
 impl Api {
@@ -68,13 +70,15 @@ impl Api {
                 .place(format!("context {}", chosen.name))
                 .fix("use https://HOST:PORT, or http://127.0.0.1:PORT on this machine")
         };
-        let base: Uri = chosen.context.api.parse().map_err(|_| wrong("the API's address is not a URL"))?;
-        let transport =
-            transport::Transport::new(&base, chosen.context.ca.as_deref()).map_err(|error| wrong(&error))?;
+        let urls: Result<Vec<Uri>, _> = chosen.context.api.split(',').map(|url| url.trim().parse()).collect();
+        let urls = urls.map_err(|_| wrong("the API's address is not a URL"))?;
+        let endpoints =
+            endpoints::Endpoints::new(&urls, chosen.context.ca.as_deref()).map_err(|error| wrong(&error))?;
+        let base = urls.into_iter().next().unwrap_or_default();
         let token = chosen.context.token.clone();
         let job = if token.is_none() { JobToken::of(|name| std::env::var(name).ok()) } else { None };
         let (name, job) = (chosen.name.clone(), job.map(Arc::new));
-        Ok(Self { patience: PATIENCE, name, base, token, job, transport })
+        Ok(Self { patience: PATIENCE, name, base, token, job, endpoints })
     }
 
     /// The API's address.
@@ -266,7 +270,7 @@ impl Api {
 
     /// Sends a request as it is.
     async fn transmit(&self, request: Request<Full<Bytes>>) -> Outcome<http::Response<Incoming>> {
-        let mut sender = self.transport.connect().await.map_err(|error| self.not_connected(&error))?;
+        let mut sender = self.endpoints.connect().await.map_err(|error| self.not_connected(&error))?;
         match tokio::time::timeout(ANSWER_WAIT, sender.send_request(request)).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(error)) => Err(self.unreachable(&error.to_string())),

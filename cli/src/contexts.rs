@@ -21,7 +21,7 @@ const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Context {
-    /// The API's address: `https://…`, or `http://…` on loopback.
+    /// The API's address: `https://…`, or `http://…` on loopback. Those of several control nodes have commas between them.
     pub api: String,
     /// Bearer token.
     #[serde(default, skip_serializing_if = "Option::is_none")]

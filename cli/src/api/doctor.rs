@@ -52,8 +52,9 @@ impl Api {
     }
 
     async fn examine_connection(&self, findings: &mut Vec<Finding>) -> Result<TcpStream, Finding> {
-        let host = &self.transport.host;
-        let addresses = resolve(host, self.transport.port).await.map_err(|error| {
+        self.endpoints.select_reachable().await;
+        let host = &self.endpoints.current().host;
+        let addresses = resolve(host, self.endpoints.current().port).await.map_err(|error| {
             let advice = "check the address in `atoll context show`, and this machine's DNS and VPN";
             Check::Name.error(host, &error.to_string(), advice)
         })?;
@@ -83,7 +84,7 @@ impl Api {
         stream: TcpStream,
         findings: &mut Vec<Finding>,
     ) -> Result<SendRequest<Full<Bytes>>, Finding> {
-        let Some((connector, name)) = &self.transport.tls else {
+        let Some((connector, name)) = &self.endpoints.current().tls else {
             return speak(TokioIo::new(stream)).await.map_err(|why| self.no_api(&why));
         };
         let stream = in_time(connector.connect(name.clone(), stream)).await.map_err(|error| {

@@ -46,7 +46,7 @@ impl Uploader {
         self.api.authorize(request.headers_mut()).await?;
         let mut connection = match self.connection.take().filter(|connection| !connection.is_closed()) {
             Some(connection) => connection,
-            None => self.api.transport.connect().await.map_err(|error| self.api.not_connected(&error))?,
+            None => self.api.endpoints.connect().await.map_err(|error| self.api.not_connected(&error))?,
         };
         connection.ready().await.map_err(|error| self.api.unreachable(&error.to_string()))?;
         let answer = self.watched(connection.send_request(request)).await?;
