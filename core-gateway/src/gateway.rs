@@ -104,10 +104,10 @@ impl Gateway {
 }
 
 fn bind(config: &Config, parts: Handles) -> Result<Bound, BindError> {
-    let records = parts.gossip.subscribe(&records::KINDS);
     let (address, sockets) = bind_workers(&parts.sockets, config.listen, workers::count(config.workers))
         .map_err(|cause| ListenError::new("the gateway", config.listen, cause))?;
     sockets.iter().for_each(prepare_for_long_line);
+    let records = parts.gossip.subscribe(&records::KINDS).in_region(&parts.region);
     let metrics = ProxyMetrics::register(&parts.metrics, "gateway");
     let wan = config.wan.iter().map(|(region, ms)| (region.clone(), Duration::from_millis(*ms)));
     let tunnel_facts = TunnelFacts {

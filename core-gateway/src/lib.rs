@@ -12,6 +12,7 @@ mod gateway;
 mod inspect;
 mod metrics;
 mod outside;
+mod peers;
 mod records;
 mod request;
 mod shared;

@@ -2,10 +2,11 @@
 //! capacity bucket changes, and only by the gateway that rendezvous hashing selects.
 
 use crate::outside::PointState;
+use crate::peers::PeerGateways;
 use crate::shared::Shared;
 use crate::views::Snapshot;
 use atoll_gossip::{Gossip, Scope};
-use atoll_model::{Kind, NodeName, RegionName, Role};
+use atoll_model::{Kind, NodeName, RegionName};
 use atoll_routing::endpoint::State;
 use atoll_routing::region::Health;
 use atoll_routing::summary::{Summary, writer};
@@ -95,14 +96,9 @@ pub(crate) async fn publish(gossip: Gossip, region: RegionName, shared: Arc<Shar
     let own = gossip.entries(Kind::SUMMARY).into_iter().filter(|entry| entry.signer.node == shared.name);
     let said = own.filter_map(|entry| entry.key.strip_prefix(&prefix).map(str::to_owned));
     let mut book = Book::new(shared.name.clone(), said.collect::<Vec<_>>());
-    let mut members = gossip.members();
-    let scope = Scope::Region(region.clone());
+    let mut peers = PeerGateways::new(&gossip, &region);
     loop {
-        let news = {
-            let members = members.borrow_and_update();
-            let alive = members.alive(&scope).iter().filter(|member| member.roles.has(Role::Gateway));
-            book.alive(alive.map(|member| member.name.clone()))
-        };
+        let news = book.alive(peers.serving());
         let mut clusters = touched.take();
         if news {
             clusters.extend(shared.views.load().endpoints.iter().map(|(name, _)| name.to_owned()));
@@ -123,7 +119,7 @@ pub(crate) async fn publish(gossip: Gossip, region: RegionName, shared: Arc<Shar
         tokio::select! {
             () = touched.changed() => {}
             () = shared.reach.changed() => touched.add(all_with_endpoints(&shared)),
-            changed = members.changed() => if changed.is_err() { return },
+            goes_on = peers.changed() => if !goes_on { return },
         }
         tokio::time::sleep(GATHER).await;
     }

@@ -229,11 +229,11 @@ impl ViewWriter {
     fn node(&self, entry: &Entry) -> Result<(), ApplyError> {
         let signer = &entry.signer;
         let is_far = signer.roles.has(Role::Gateway) && signer.region != self.own_region;
-        let gateway = if entry.deleted || !is_far {
-            None
-        } else {
-            Some(Gateway::of(&signer.node, &signer.region, &entry.decode()?)?)
-        };
+        let facts: Option<record::NodeFacts> =
+            (is_far && !entry.deleted).then(|| entry.decode()).transpose()?;
+        // A gateway that could not start has no address.
+        let serving = facts.filter(|facts| !facts.gateway_address.is_empty());
+        let gateway = serving.map(|facts| Gateway::of(&signer.node, &signer.region, &facts)).transpose()?;
         self.views.gateways.set(&entry.key, gateway);
         Ok(())
     }

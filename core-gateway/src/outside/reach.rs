@@ -5,11 +5,12 @@ use super::logins::{AskSecrets, Login, Logins};
 use super::names::{Found, Located, Names};
 use super::report;
 use super::{Outside, Point, PointState, Trust};
+use crate::peers::PeerGateways;
 use crate::shared::Shared;
 use crate::summaries::Touched;
 use arc_swap::ArcSwap;
 use atoll_gossip::{Gossip, Scope};
-use atoll_model::{Kind, NodeName, Protocol, Role};
+use atoll_model::{Kind, NodeName, Protocol};
 use atoll_routing::guard::Guard;
 use atoll_routing::summary::writer;
 use atoll_wire::record::OutsideState;
@@ -86,18 +87,10 @@ pub(crate) struct Region {
 }
 
 impl Region {
-    /// The gateways that are alive, with this one.
-    fn gateways(&self) -> BTreeSet<NodeName> {
-        let members = self.gossip.members();
-        let members = members.borrow();
-        let others = members.alive(&self.scope).iter().filter(|member| member.roles.has(Role::Gateway));
-        others.map(|member| member.name.clone()).chain([self.own.clone()]).collect()
-    }
-
     /// What the gateways have last said of each cluster: the one that looks after it, or another one before.
     fn told(&self, gateways: &BTreeSet<NodeName>) -> HashMap<Arc<str>, (NodeName, OutsideState)> {
         let mut told = HashMap::<_, (NodeName, OutsideState)>::new();
-        for entry in self.gossip.entries(Kind::OUTSIDE) {
+        for entry in self.gossip.entries(Kind::OUTSIDE).iter().filter(|entry| entry.scope == self.scope) {
             let Ok(state) = entry.decode() else { continue };
             let from = entry.signer.node.clone();
             if writer(&entry.key, gateways) == Some(&from) || !told.contains_key(&entry.key) {
@@ -111,8 +104,8 @@ impl Region {
 /// Keeps [`Reached`] up to date.
 pub(crate) async fn follow(shared: Arc<Shared>, ask: AskSecrets, region: Region, touched: Touched) {
     let mut changes = shared.views.changes();
-    let mut news = region.gossip.subscribe(&[Kind::OUTSIDE]);
-    let mut members = region.gossip.members();
+    let mut news = region.gossip.subscribe(&[Kind::OUTSIDE]).in_region(&shared.region);
+    let mut peers = PeerGateways::new(&region.gossip, &shared.region);
     let access = shared.access.clone();
     let mut logins = Logins::new(ask, access.trust.clone());
     let (names, guard) = (access.names.clone(), access.guard.clone());
@@ -127,7 +120,7 @@ pub(crate) async fn follow(shared: Arc<Shared>, ask: AskSecrets, region: Region,
             due = Instant::now() + EVERY;
         }
         logins.renew(&wanted);
-        let gateways = region.gateways();
+        let gateways: BTreeSet<NodeName> = peers.serving().into_iter().chain([region.own.clone()]).collect();
         let told = region.told(&gateways);
         let is_own = |cluster: &str| writer(cluster, &gateways) == Some(&region.own);
         let followed = wanted.iter().filter(|(name, _)| is_own(name)).flat_map(|(name, outside)| {
@@ -200,7 +193,7 @@ pub(crate) async fn follow(shared: Arc<Shared>, ask: AskSecrets, region: Region,
                     return;
                 }
             }
-            changed = members.changed() => if changed.is_err() { return },
+            goes_on = peers.changed() => if !goes_on { return },
             entries = news.next() => if entries.is_none() { return },
             () = catalogs.changed() => {}
             () = logins.changed() => {}

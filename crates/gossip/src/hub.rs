@@ -5,7 +5,7 @@ use crate::gate::STAGED;
 use crate::quarantine::Applier;
 use crate::records::Verified;
 use crate::scope::{Entry, Owner, Scope};
-use atoll_model::Kind;
+use atoll_model::{Kind, RegionName};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use tokio::sync::Notify;
@@ -29,6 +29,8 @@ struct Waiting {
     /// there may be many.
     first: Vec<Verified>,
     entries: BTreeMap<EntryId, Arc<Entry>>,
+    /// The only regional scope whose entries are delivered; `None`: all that the node is in.
+    region: Option<Scope>,
     closed: bool,
     on_trial: bool,
     /// Whether staged records wait for the subscriber, and whether it is applying some.
@@ -45,6 +47,9 @@ impl Mailbox {
         let mut waiting = self.waiting();
         let before = waiting.entries.len();
         for entry in entries.filter(|entry| self.kinds.contains(&entry.kind)) {
+            if waiting.region.as_ref().is_some_and(|region| !is_visible_in(region, &entry.scope)) {
+                continue;
+            }
             let id = (entry.kind, entry.scope.clone(), Arc::clone(&entry.key), entry.owner.clone());
             waiting.entries.insert(id, Arc::clone(entry));
             waiting.untried |= STAGED.contains(&entry.kind);
@@ -53,6 +58,10 @@ impl Mailbox {
             self.wake.notify_one();
         }
     }
+}
+
+fn is_visible_in(region: &Scope, scope: &Scope) -> bool {
+    *scope == Scope::Global || scope == region
 }
 
 /// A stream of changes to some kinds.
@@ -95,6 +104,19 @@ impl Subscription {
     #[must_use]
     pub fn applier(&self) -> &Applier {
         &self.applier
+    }
+
+    /// Leaves out the entries of other regions. A node with the role control is in the scopes of all regions, so its
+    /// other roles must say which one is theirs.
+    #[must_use]
+    pub fn in_region(self, region: &RegionName) -> Self {
+        let region = Scope::Region(region.clone());
+        let mut waiting = self.mailbox.waiting();
+        waiting.first.retain(|record| is_visible_in(&region, &record.log().scope));
+        waiting.entries.retain(|(_, scope, ..), _| is_visible_in(&region, scope));
+        waiting.region = Some(region);
+        drop(waiting);
+        self
     }
 
     /// Makes this one of the subscribers that try staged records for other sites. Records count as tried when it asks
