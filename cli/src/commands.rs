@@ -173,15 +173,23 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
     }
 }
 
+fn check_node(args: &crate::args::NodeArgs) -> Outcome {
+    let config =
+        node::config::NodeConfig::load(&args.config).map_err(|error| Failure::usage(chain(&error)))?;
+    let path = args.config.display();
+    let problems = if args.file_only { Vec::new() } else { node::check::problems(&config) };
+    if !problems.is_empty() {
+        return Err(Failure::usage(format!("the node of {path} would not start completely"))
+            .details(problems)
+            .fix("correct that; for a file of another machine, add --file-only"));
+    }
+    out::note(&format!("{path} is valid"));
+    Ok(())
+}
+
 fn node(args: crate::args::NodeArgs) -> Outcome<ExitCode> {
     if args.check {
-        return match node::config::NodeConfig::load(&args.config) {
-            Ok(_) => {
-                out::note(&format!("{} is valid", args.config.display()));
-                Ok(ExitCode::SUCCESS)
-            }
-            Err(error) => Err(Failure::usage(chain(&error))),
-        };
+        return block_on(async { check_node(&args) }).map(|()| ExitCode::SUCCESS);
     }
     let run = match args.hot_restart {
         true => node::main_process::run(&args.config),

@@ -18,6 +18,9 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    if let Some(ended) = atoll_process::relay::run_if_asked() {
+        return ended;
+    }
     // Answers a shell that asks for completions, and exits.
     commands::complete();
     commands::run(args::Cli::read())

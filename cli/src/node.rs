@@ -4,6 +4,7 @@ pub(crate) mod admin;
 pub(crate) mod anycast;
 mod attach;
 mod certificates;
+pub(crate) mod check;
 pub(crate) mod config;
 mod context;
 mod control;

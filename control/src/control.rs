@@ -23,7 +23,7 @@ use crate::publish::Publication;
 use crate::publisher::{Held, Publisher};
 use crate::reconciler::Reconciler;
 use crate::reconciler::progress::Progresses;
-use crate::standby::{copy_bundles, follow_ca, pass_on};
+use crate::standby::{addresses, copy_bundles, follow_ca, pass_on};
 use crate::store::objects::{App, Deploy, JoinToken, Node, SealedCa};
 use crate::store::seal::Sealer;
 use crate::store::{CaReader, DesiredFeed, Leader, Store, StoreError};
@@ -42,7 +42,7 @@ use rustls::pki_types::ServerName;
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
@@ -164,6 +164,32 @@ struct BoundParts {
 }
 
 impl Control {
+    /// Checks the files and settings that [`Self::bind`] needs, and changes nothing. `node_ip` is the address that the
+    /// node advertises in gossip. Does not contact etcd.
+    ///
+    /// # Errors
+    /// Why the role could not start, or could not write backups.
+    pub fn check(config: &Config, data_dir: &Path, node_ip: IpAddr) -> Result<(), BindError> {
+        let prepare = |what| move |source| BindError::Prepare { what, source };
+        if !config.store.is_empty() {
+            reachable("control.api_listen", config.api_listen, node_ip)?;
+            reachable("control.node_plane_listen", config.node_plane_listen, node_ip)?;
+            CaReader::new(&config.store, &config.etcd)?;
+        }
+        if let Some(update) = &config.dns_update {
+            dns_updates::server(update, &config.zone).map_err(prepare("the key for updates of DNS"))?;
+        }
+        if let Some(publish) = &config.publish {
+            Publication::open(publish).map_err(prepare("where `control.publish` leads"))?;
+        }
+        if let Some(backups) = &config.backups {
+            let checked = Repositories::check(backups, data_dir).map_err(io::Error::other);
+            checked.map_err(prepare("the place for backups"))?;
+        }
+        config.git.then(git::check_version).transpose().map_err(prepare("what `git push` needs"))?;
+        Ok(())
+    }
+
     /// Opens or creates the store, and binds both listeners. Serves nothing yet. With the store in etcd, it passes
     /// connections on until this node leads.
     pub async fn bind(config: Config, handles: Handles) -> Result<Bound, BindError> {
@@ -187,12 +213,15 @@ impl Control {
                 name: handles.name.to_string(),
                 api: reachable("control.api_listen", api_addr, ip)?,
                 node_plane: reachable("control.node_plane_listen", node_plane_addr, ip)?,
+                advertised_ip: Some(ip),
             };
             let platform = handles.mesh_ca.state().platform();
             let reader = CaReader::new(&config.store, &config.etcd)?;
             let leader = watch::Sender::new(None);
             let opened = Store::open_in_etcd(&config.store, &config.etcd, &own, &platform, now_ms, &leader);
-            let reach = |address| (handles.reach)(vec![address], &handles.identity);
+            let reach = |leader: &Leader| {
+                (handles.reach)(addresses(leader, leader.node_plane, node_plane_addr), &handles.identity)
+            };
             tokio::select! {
                 opened = opened => opened.map(|(store, feed, replaced)| (store, feed, Some(replaced)))?,
                 never = pass_on(&api_listener, leader.subscribe(), |leader| leader.api) => match never {},
@@ -212,8 +241,12 @@ impl Control {
         let tls = match api_addr.ip().is_loopback() {
             true => None,
             false => Some(
-                ServerTls::new(handles.mesh_ca.clone(), api_names(&config, api_addr), now_ms)
-                    .map_err(prepare("the API's certificate"))?,
+                ServerTls::new(
+                    handles.mesh_ca.clone(),
+                    api_names(&config, api_addr, handles.gossip.advertised_addr().ip()),
+                    now_ms,
+                )
+                .map_err(prepare("the API's certificate"))?,
             ),
         };
         let dns_server = config.dns_update.as_ref().map(|update| dns_updates::server(update, &config.zone));
@@ -621,7 +654,7 @@ fn reachable(key: &'static str, address: SocketAddr, node: IpAddr) -> Result<Soc
 }
 
 /// The names and addresses in the API's certificate.
-fn api_names(config: &Config, address: SocketAddr) -> Vec<ServerName<'static>> {
+fn api_names(config: &Config, address: SocketAddr, advertised: IpAddr) -> Vec<ServerName<'static>> {
     let listed = config.api_names.iter().filter_map(|name| {
         let parsed = ServerName::try_from(name.clone());
         parsed
@@ -629,7 +662,8 @@ fn api_names(config: &Config, address: SocketAddr) -> Vec<ServerName<'static>> {
             .ok()
     });
     let own = (!address.ip().is_unspecified()).then(|| ServerName::from(address.ip()));
-    listed.chain(own).chain(ServerName::try_from("localhost")).collect()
+    let advertised = (advertised != address.ip()).then(|| ServerName::from(advertised));
+    listed.chain(own).chain(advertised).chain(ServerName::try_from("localhost")).collect()
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ pub(crate) async fn examine(api: &Api) -> (Report, Vec<dns::Name>) {
     let now_ms = api.leading_ca.clock.now_ms();
     let (_, standings) = api.leading_ca.standings(atoll_process::clock::unix_ms());
     let contacts =
-        join_all(standings.iter().map(|(node, _)| ask(api, &node.name, world.is_alive(&node.name)))).await;
+        join_all(standings.iter().map(|(node, _)| ask(api, &node.name, world.is_member(&node.name)))).await;
     let nodes = standings.into_iter().zip(contacts).map(|((node, standing), contact)| Node {
         name: node.name.to_string(),
         region: node.region.to_string(),

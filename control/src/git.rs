@@ -180,7 +180,7 @@ impl Repositories {
     }
 }
 
-fn check_version() -> io::Result<()> {
+pub(crate) fn check_version() -> io::Result<()> {
     let (major, minor) = GIT_LEAST;
     let needed = || {
         io::Error::other(format!("`control.git` needs the program `git`, version {major}.{minor} or later"))

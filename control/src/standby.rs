@@ -8,6 +8,7 @@ pub(crate) use copies::copy_bundles;
 use crate::ca::CaKeys;
 use crate::store::{CaReader, Leader};
 use std::convert::Infallible;
+use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::copy_bidirectional;
@@ -19,6 +20,8 @@ use tokio::time::timeout;
 /// Most connections at a time, for each of the two listeners.
 const CONNECTIONS_MAX: usize = 4_096;
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
+/// The head start of each address of the leader over the next: the Connection Attempt Delay of RFC 8305.
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 const FOLLOW_CA_EVERY: Duration = Duration::from_secs(1);
 
 /// Keeps this node's CA the same as the leader's. It reads etcd, and does not ask the leader: after a rotation that this
@@ -41,6 +44,37 @@ pub(crate) async fn follow_ca(
     }
 }
 
+/// Where a listener of the leader may be reached: at its own address, or else at the one that the leader advertises.
+/// Machines behind different NATs can have the same private address, so `own`, this node's listener, is left out.
+pub(crate) fn addresses(leader: &Leader, listener: SocketAddr, own: SocketAddr) -> Vec<SocketAddr> {
+    let advertised = leader.advertised_ip.map(|ip| SocketAddr::new(ip, listener.port()));
+    let mut all: Vec<_> =
+        [listener].into_iter().chain(advertised).filter(|address| *address != own).collect();
+    all.dedup();
+    all
+}
+
+/// Connects to the address that accepts first. A private address in another network does not even refuse.
+async fn connect_first(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+    let mut attempts = JoinSet::new();
+    for (turn, address) in (0..).zip(addresses.iter().copied()) {
+        attempts.spawn(async move {
+            if turn > 0 {
+                tokio::time::sleep(ATTEMPT_DELAY * turn).await;
+            }
+            TcpStream::connect(address).await
+        });
+    }
+    let mut failure = io::Error::from(io::ErrorKind::AddrNotAvailable);
+    while let Some(attempt) = attempts.join_next().await {
+        match attempt? {
+            Ok(stream) => return Ok(stream),
+            Err(error) => failure = error,
+        }
+    }
+    Err(failure)
+}
+
 /// Passes connections on until it is dropped, and then ends them: their callers connect again.
 pub(crate) async fn pass_on(
     listener: &TcpListener,
@@ -52,11 +86,12 @@ pub(crate) async fn pass_on(
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((mut stream, _)) if connections.len() < CONNECTIONS_MAX => {
-                    let leader = leader.borrow().as_ref().map(place);
+                    let own = stream.local_addr().ok();
+                    let leader = leader.borrow().as_ref().zip(own).map(|(leader, own)| addresses(leader, place(leader), own));
                     connections.spawn(async move {
                         // Without a leader, the connection is closed: the caller tries another node, or again.
                         let Some(leader) = leader else { return };
-                        if let Ok(Ok(mut to)) = timeout(CONNECT_WITHIN, TcpStream::connect(leader)).await {
+                        if let Ok(Ok(mut to)) = timeout(CONNECT_WITHIN, connect_first(&leader)).await {
                             let _either_end_has_closed = copy_bidirectional(&mut stream, &mut to).await;
                         }
                     });

@@ -22,7 +22,7 @@ impl World {
     /// The addresses at which clients reach the live edges that take new ones, in order.
     #[must_use]
     pub(crate) fn edge_addresses(&self) -> Vec<IpAddr> {
-        let edges = self.nodes.values().filter(|seen| seen.roles.has(Role::Edge) && seen.alive);
+        let edges = self.nodes.values().filter(|seen| seen.serves(Role::Edge));
         let addresses = edges.filter(|seen| !seen.facts.draining).flat_map(|seen| seen.facts.public_ips());
         let addresses: BTreeSet<IpAddr> = addresses.collect();
         addresses.into_iter().collect()
@@ -151,22 +151,40 @@ impl Observed {
 }
 
 impl NodeSeen {
+    /// Whether the node is alive, has the role, and could start it.
+    #[must_use]
+    pub(crate) fn serves(&self, role: Role) -> bool {
+        self.alive && self.roles.has(role) && !self.has_failed(role)
+    }
+
+    /// Whether the node reports that it could not start the role.
+    #[must_use]
+    pub(crate) fn has_failed(&self, role: Role) -> bool {
+        atoll_doctor::roles::has_failed(&self.facts, role.as_str())
+    }
+
     /// Whether new instances may be placed here.
     #[must_use]
     pub(crate) fn takes_instances(&self) -> bool {
-        self.alive && self.roles.has(Role::Host) && !self.facts.draining
+        self.serves(Role::Host) && !self.facts.draining
     }
 }
 
 impl World {
+    /// Whether a host is alive. One that could not start that role looks after no instance, whatever else its node does.
+    #[must_use]
+    pub(crate) fn is_alive(&self, host: &NodeName) -> bool {
+        self.nodes.get(host).is_some_and(|seen| seen.alive && !seen.has_failed(Role::Host))
+    }
+
     /// Whether gossip considers the node alive.
     #[must_use]
-    pub(crate) fn is_alive(&self, node: &NodeName) -> bool {
+    pub(crate) fn is_member(&self, node: &NodeName) -> bool {
         self.nodes.get(node).is_some_and(|seen| seen.alive)
     }
 
-    /// Live nodes with a role.
+    /// The nodes that serve in a role.
     pub(crate) fn alive_with(&self, role: Role) -> impl Iterator<Item = (&NodeName, &NodeSeen)> {
-        self.nodes.iter().filter(move |(_, seen)| seen.alive && seen.roles.has(role))
+        self.nodes.iter().filter(move |(_, seen)| seen.serves(role))
     }
 }

@@ -159,10 +159,21 @@ impl Edge {
     pub fn bind(config: Config, handles: Handles) -> Result<Bound, BindError> {
         bind(config, handles)
     }
+
+    /// Checks the files that the configuration names, as [`Self::bind`] does, and changes nothing.
+    ///
+    /// # Errors
+    /// Why the role could not start.
+    pub fn check(config: &Config) -> Result<(), BindError> {
+        if let Some(path) = config.access_log.as_deref().filter(|path| *path != Path::new("-")) {
+            let checked = atoll_process::files::check_writable_file(path);
+            checked.map_err(|source| BindError::AccessLog { path: path.to_owned(), source })?;
+        }
+        Protections::check(config).map_err(BindError::Protection)
+    }
 }
 
 fn bind(config: Config, handles: Handles) -> Result<Bound, BindError> {
-    let records = handles.gossip.subscribe(&records::KINDS);
     let count = workers::count(config.workers);
     let mut sockets: Vec<Listeners> = (0..count).map(|_| Listeners::default()).collect();
     let http =
@@ -254,6 +265,7 @@ fn bind(config: Config, handles: Handles) -> Result<Bound, BindError> {
         shares_cache: peers.is_some(),
         shows_cache_keys: config.cache_status_key,
     });
+    let records = shared.gossip.subscribe(&records::KINDS);
     let keeper = Keeper { certificates: certificates.clone(), changed: changed.clone(), journal };
     let cache_memory = CacheMemory { bytes_max: config.cache_bytes_max, limit: config.memory_limit_bytes };
     let wanted = Wanted::default();

@@ -94,6 +94,12 @@ impl Protections {
         })
     }
 
+    /// Loads the operator's files as [`Self::open`] does, and keeps nothing.
+    pub(crate) fn check(config: &Config) -> Result<(), String> {
+        geoip::GeoIp::open(&config.geoip)?;
+        firewall::Engine::open(config.firewall_rules.as_deref()).map(drop)
+    }
+
     /// The time for counters.
     fn now_ns(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX)

@@ -358,7 +358,9 @@ impl ViewWriter {
         if let Some(edges) = peers::updated(&self.working.edges, &entry.key, edge) {
             self.working.edges = edges;
         }
-        let gateway = facts.filter(|_| signer.roles.has(Role::Gateway));
+        // A gateway that could not start has no address.
+        let gateway =
+            facts.filter(|facts| signer.roles.has(Role::Gateway) && !facts.gateway_address.is_empty());
         let gateway = gateway.map(|facts| Gateway::of(&signer.node, &signer.region, &facts)).transpose()?;
         self.views.gateways.set(&entry.key, gateway);
         Ok(())

@@ -62,6 +62,8 @@ pub enum SandboxMode {
     /// Where the host may make them: it has to run as root.
     #[default]
     Auto,
+    /// Always: a host that can't make them does not start.
+    On,
     /// A virtual machine for each program, within its sandbox. Needs `[host.vm]`.
     Vm,
     /// Programs run as the host's user.

@@ -37,7 +37,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::UnixListener;
@@ -80,6 +80,8 @@ pub struct Handles {
     pub launcher: PathBuf,
     /// The command that starts a sidecar, such as `["/path/atoll", "sidecar"]`; `--socket PATH --instance ID` is added.
     pub sidecar_command: Vec<String>,
+    /// A program that runs [`atoll_process::relay`], for the output of programs.
+    pub relay_program: PathBuf,
 }
 
 /// Why the host can't start.
@@ -103,6 +105,9 @@ pub enum BindError {
         #[source]
         source: io::Error,
     },
+    /// Programs can't be separated as the configuration demands.
+    #[error("the host cannot prepare sandboxes")]
+    Sandbox(#[source] io::Error),
     /// The thread that limits output files could not be started.
     #[error("the host cannot start a thread")]
     Thread(#[source] io::Error),
@@ -116,6 +121,14 @@ pub enum BindError {
 pub struct Host;
 
 impl Host {
+    /// Checks what the configuration asks of the machine, as [`Self::bind`] does, and changes nothing.
+    ///
+    /// # Errors
+    /// Why the role could not start.
+    pub fn check(config: &Config, data_dir: &Path) -> Result<(), BindError> {
+        Sandboxes::check(config, data_dir).map_err(BindError::Sandbox)
+    }
+
     /// Creates the folders and the sidecars' socket. Starts or adopts nothing before [`Bound::run`].
     pub fn bind(config: Config, handles: Handles) -> Result<Bound, BindError> {
         if handles.sidecar_command.is_empty() {
@@ -140,8 +153,8 @@ impl Host {
         let issue = node_plane::issue(handles.node_plane, handles.identity);
         let volumes = Arc::new(Volumes::new(&handles.data_dir));
         let containers = Containers::new(&config, &handles.data_dir);
-        let sandboxes = Sandboxes::open(&config, &handles.data_dir, &handles.launcher)
-            .map_err(|source| BindError::Folder { path: handles.data_dir.clone(), source })?;
+        let sandboxes =
+            Sandboxes::open(&config, &handles.data_dir, &handles.launcher).map_err(BindError::Sandbox)?;
         let sandboxes = Arc::new(sandboxes);
         let mut base_environment = base_environment();
         if !sandboxes.kind().is_empty() {
@@ -163,7 +176,8 @@ impl Host {
             telemetry: handles.telemetry,
             workloads: Arc::new(Workloads::new(workloads, issue, metrics.clone(), clock)),
             ports: Ports::default(),
-            janitor: Janitor::start(metrics.clone()).map_err(BindError::Thread)?,
+            janitor: Janitor::start(metrics.clone(), Some(handles.relay_program))
+                .map_err(BindError::Thread)?,
             reporter: reporter(handles.gossip.clone(), handles.name.clone(), Scope::Region(handles.region)),
             metrics,
             board: Arc::default(),
@@ -217,16 +231,17 @@ impl Bound {
     /// # Errors
     /// The folder of instances can't be read.
     pub async fn run(self, drain: Drain, leaving: Drain) -> io::Result<()> {
-        let mut subscription = self.gossip.subscribe(&[Kind::PLACEMENT, Kind::JOB]);
+        let subscribe = |kinds: &[Kind]| self.gossip.subscribe(kinds).in_region(&self.ground.region);
+        let mut subscription = subscribe(&[Kind::PLACEMENT, Kind::JOB]);
         let known = placements::known(&mut subscription, &self.name).await;
-        let mut of_region = self.gossip.subscribe(&region::KINDS);
+        let mut of_region = subscribe(&region::KINDS);
         let neighbourhood = Arc::clone(&self.ground.neighbourhood);
         neighbourhood.begin(&mut of_region).await;
         let fleet = Fleet::open(Arc::clone(&self.ground), known)?;
         placements::withdraw_stale(&self.gossip, &self.name, &self.view);
         let (orders, inbox) = mpsc::channel(ORDERS);
         let sidecars = Arc::clone(&self.ground.sidecars).serve(self.listener);
-        let denials = denials::follow(self.gossip.subscribe(&denials::KINDS), self.denied);
+        let denials = denials::follow(subscribe(&denials::KINDS), self.denied);
         let sweeping = sweep_bundles(Arc::clone(&self.ground));
         let following = placements::follow(subscription, self.name, orders);
         tokio::select! {
@@ -297,6 +312,12 @@ impl HostView {
     pub fn remove_volumes(&self, set: &str) -> Result<(), String> {
         let id = volumes::id(set)?;
         self.volumes.remove(&id, REMOVE_PATIENCE)
+    }
+
+    /// Whether programs without a container get a sandbox.
+    #[must_use]
+    pub fn has_sandboxes(&self) -> bool {
+        !self.sandboxes.kind().is_empty()
     }
 
     /// The host's state as JSON, for `/state`.

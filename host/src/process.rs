@@ -11,12 +11,17 @@ use std::path::Path;
 use std::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::Instant;
 use tracing::{debug, warn};
 
 /// How often to check for the end of a process that is not a child. There is no signal for it.
 const POLL: Duration = Duration::from_millis(50);
 /// How often to check for the end of a child. SIGCHLD reports it; this covers lost signals.
 const POLL_CHILD: Duration = Duration::from_secs(1);
+
+/// How long the end of a program waits for the rest of its output. A process that has left its group can keep the pipe
+/// open.
+const RELAY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running process and its group.
 #[derive(Debug)]
@@ -25,6 +30,15 @@ pub(crate) struct Process {
     start_time: u64,
     /// `None` if an earlier run of the host started the process: its exit status is then unavailable.
     child: Option<Child>,
+    relay: Option<Relay>,
+}
+
+/// The process that copies a program's output to its file. It ends by itself when nobody can write any more.
+#[derive(Debug)]
+struct Relay {
+    child: tokio::process::Child,
+    /// Set when the program has ended.
+    deadline: Option<Instant>,
 }
 
 /// The pipes of a process: its standard input, output and error.
@@ -47,6 +61,27 @@ impl Process {
         Ok(Self::of(child))
     }
 
+    /// The same through a pipe and `relay_program`, so that the program can open `/dev/stdout` and `/dev/stderr` by name
+    /// without truncating `output`. Needs a Tokio runtime.
+    pub(crate) fn start_relayed(
+        command: &mut Command,
+        output: &Path,
+        relay_program: &Path,
+    ) -> io::Result<Self> {
+        let (child, pipe) = match start_relay(relay_program, output) {
+            Ok(started) => started,
+            Err(cause) => {
+                warn!(program = %relay_program.display(), %cause, "no relay: the program writes to its log file itself");
+                return Self::start(command, output);
+            }
+        };
+        let started =
+            command.stdin(Stdio::null()).stdout(pipe.try_clone()?).stderr(pipe).process_group(0).spawn();
+        // The command holds the pipe, which would keep the relay from ending.
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        Ok(Self { relay: Some(Relay { child, deadline: None }), ..Self::of(started?) })
+    }
+
     /// Starts `command` as the leader of a new group. Returns the pipes that it was given too.
     pub(crate) fn spawn(command: &mut Command) -> io::Result<(Self, Pipes)> {
         Self::spawn_session(command.process_group(0))
@@ -63,13 +98,13 @@ impl Process {
         let pid = child.id();
         // The process still has its pid, even if it has ended: nobody has collected its status.
         let start_time = Stat::of(pid).map_or(0, |stat| stat.start_time);
-        Self { pid, start_time, child: Some(child) }
+        Self { pid, start_time, child: Some(child), relay: None }
     }
 
     /// Adopts the process with this pid, if its start time matches.
     #[must_use]
     pub(crate) fn adopt(pid: u32, start_time: u64) -> Option<Self> {
-        procfs::is_alive(pid, start_time).then_some(Self { pid, start_time, child: None })
+        procfs::is_alive(pid, start_time).then_some(Self { pid, start_time, child: None, relay: None })
     }
 
     /// The pid, which is also that of its group.
@@ -112,6 +147,11 @@ impl Process {
         self.leader_ended().await;
         // Kill before the status is collected: until then the kernel does not reuse the pid.
         signal_group(self.pid, Signal::KILL);
+        if let Some(Relay { child, deadline }) = &mut self.relay {
+            // Reports of the exit quote the last lines.
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + RELAY_TIMEOUT);
+            let _still_open = tokio::time::timeout_at(deadline, child.wait()).await.is_err();
+        }
         let unknown = Ended { status: -1, signal: 0 };
         let Some(child) = &mut self.child else { return unknown };
         match child.wait() {
@@ -159,6 +199,14 @@ pub(crate) fn signal_group(group: u32, signal: Signal) {
     if let Err(cause) = kill_process_group(group, signal) {
         debug!(?group, ?signal, %cause, "no process was signalled");
     }
+}
+
+/// Starts a relay in a group of its own, so that it outlives the signals that end the program. Returns its input.
+fn start_relay(program: &Path, output: &Path) -> io::Result<(tokio::process::Child, io::PipeWriter)> {
+    let (reader, writer) = io::pipe()?;
+    let mut relay = tokio::process::Command::new(program);
+    relay.arg(atoll_process::relay::ARGUMENT).env_clear().current_dir("/").process_group(0);
+    Ok((relay.stdin(reader).stdout(outputs(output).0).stderr(Stdio::null()).spawn()?, writer))
 }
 
 /// Opens the output file for stdout and stderr. If that fails, output is dropped, so that the program can still start.

@@ -147,15 +147,16 @@ impl Sandboxes {
     pub(crate) fn open(config: &Config, data_dir: &Path, launcher: &Path) -> io::Result<Self> {
         let tried = match config.sandbox {
             SandboxMode::Off => Err("`host.sandbox` is off".to_owned()),
-            SandboxMode::Auto if !rustix::process::geteuid().is_root() => {
-                Err("the host does not run as root".to_owned())
+            SandboxMode::Auto => check_root().and_then(|()| try_one(data_dir, launcher)),
+            SandboxMode::On => {
+                check_root().and_then(|()| try_one(data_dir, launcher)).map_err(cannot_sandbox)?;
+                Ok(())
             }
-            SandboxMode::Auto => try_one(data_dir, launcher),
             SandboxMode::Vm => {
                 // Programs that need a machine of their own must not run without one.
-                check_vm(config.vm.as_ref()).and_then(|()| try_one(data_dir, launcher)).map_err(|why| {
-                    io::Error::other(format!("`host.sandbox` is \"vm\", which this host can't do: {why}"))
-                })?;
+                check_vm(config.vm.as_ref())
+                    .and_then(|()| try_one(data_dir, launcher))
+                    .map_err(cannot_run_vms)?;
                 Ok(())
             }
         };
@@ -182,7 +183,8 @@ impl Sandboxes {
         };
         let users: BTreeMap<String, u32> = known.unwrap_or_default();
         if is_on {
-            write_atomic(&file, &serde_json::to_vec(&users).map_err(io::Error::other)?, 0o600)?;
+            // A restart on a full disk must need no room.
+            atoll_process::files::keep(&file, &serde_json::to_vec(&users).map_err(io::Error::other)?, 0o600)?;
         }
         Ok(Self {
             launcher: launcher.to_owned(),
@@ -193,6 +195,18 @@ impl Sandboxes {
             mode: config.sandbox,
             vm: config.vm.clone().filter(|_| config.sandbox == SandboxMode::Vm),
         })
+    }
+
+    /// Checks what [`Self::open`] needs, as far as that is possible without making a sandbox.
+    pub(crate) fn check(config: &Config, data_dir: &Path) -> io::Result<()> {
+        match config.sandbox {
+            SandboxMode::Vm => {
+                check_vm(config.vm.as_ref()).and_then(|()| check_root()).map_err(cannot_run_vms)
+            }
+            SandboxMode::On => check_root().map_err(cannot_sandbox),
+            SandboxMode::Auto if data_dir.join(USERS_FILE).exists() => check_root().map_err(cannot_sandbox),
+            SandboxMode::Auto | SandboxMode::Off => Ok(()),
+        }
     }
 
     /// What separates the programs here, for people; empty if nothing does.
@@ -315,6 +329,23 @@ impl Sandboxes {
         *users = with_new;
         Ok(user)
     }
+}
+
+fn check_root() -> Result<(), String> {
+    rustix::process::geteuid()
+        .is_root()
+        .then_some(())
+        .ok_or_else(|| "the host does not run as root".to_owned())
+}
+
+fn cannot_sandbox(why: String) -> io::Error {
+    io::Error::other(format!(
+        "programs must have sandboxes here, but {why}. `host.sandbox = \"off\"` does without"
+    ))
+}
+
+fn cannot_run_vms(why: String) -> io::Error {
+    io::Error::other(format!("`host.sandbox` is \"vm\", which this host can't do: {why}"))
 }
 
 fn check_vm(vm: Option<&VmConfig>) -> Result<(), String> {

@@ -56,7 +56,7 @@ part of the cache key.";
 pub(super) const NODE: &str = "\
 Examples:
   atoll node --config /etc/atoll/edge.toml
-  atoll node --config /etc/atoll/edge.toml --check    check the file and exit
+  atoll node --config /etc/atoll/edge.toml --check    check that it could start, and exit
 
 docs/configuration.md lists the configuration's keys. SIGTERM drains and stops the node. SIGHUP reloads
 the file.";
@@ -177,6 +177,7 @@ States:
   draining   is stopping, or has not received the drain yet
   drained    takes no new work (`atoll drain`)
   conflict   two machines run with this node's identity
+  degraded   could not start one of its roles; `atoll doctor` says why
   stale      has not applied the latest state from control
   detached   other nodes see it, but it is not connected to control
   gone       no other node sees it

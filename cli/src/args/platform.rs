@@ -96,9 +96,12 @@ pub(crate) struct NodeArgs {
     /// Path of the node's configuration file
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
-    /// Check the file and exit
+    /// Check that the node could start here, and exit
     #[arg(long)]
     pub check: bool,
+    /// With --check: check only the file, not this machine
+    #[arg(long, requires = "check")]
+    pub file_only: bool,
     /// Run the node in a process of its own, so that a restart refuses no connection
     #[arg(long)]
     pub hot_restart: bool,
@@ -201,7 +204,7 @@ pub(crate) enum ContextCommand {
     Add {
         /// The context's name
         name: String,
-        /// URL of the API
+        /// URL of the API; with several control nodes, their URLs with commas between them
         #[arg(long)]
         api: String,
         /// File with the token; `-` for stdin [default: ATOLL_TOKEN]

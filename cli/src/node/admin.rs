@@ -1,9 +1,9 @@
 //! The admin interface: readiness, metrics and the node's state.
 
 use super::context::NodeContext;
-use super::roles::Roles;
+use super::roles::{Component, Roles};
 use atoll_gossip::Gossip;
-use atoll_model::Kind;
+use atoll_model::{Kind, Role};
 use atoll_process::{Admin, Drain};
 use tokio::sync::watch;
 
@@ -32,9 +32,17 @@ pub(super) fn admin(
             true => Ok(()),
             false => Err("the node's certificate has expired".to_owned()),
         });
-    for (name, check) in roles.ready_checks() {
-        admin = admin.ready_check(name, check);
-    }
+    let (status, has_edge) = (roles.status(), context.config.roles.has(Role::Edge));
+    admin = admin.ready_check("roles", move || {
+        // A load balancer must keep an edge that serves, whatever else its node lacks.
+        let counts = |component: &Component| !has_edge || *component == Component::Role(Role::Edge);
+        let status = status.borrow();
+        status
+            .failures
+            .iter()
+            .find(|(component, _)| counts(component))
+            .map_or(Ok(()), |(_, error)| Err(error.clone()))
+    });
     let (config, own, gossip) = (context.config.clone(), context.identity.clone(), context.gossip.clone());
     admin = admin.state("node", move || {
         serde_json::json!({
@@ -50,14 +58,18 @@ pub(super) fn admin(
     });
     let known = gossip.clone();
     admin = admin.state("gossip", move || gossip_state(&known));
-    for (name, view) in roles.views() {
-        admin = admin.state(name, view);
+    for role in context.config.roles.iter() {
+        let (checked, shown) = (roles.clone(), roles.clone());
+        admin = match role {
+            Role::Control => admin.file(STORE_PAGE, move || shown.store_text()),
+            _ => admin
+                .ready_check(role.as_str(), move || checked.ready(role))
+                .state(role.as_str(), move || shown.state(role)),
+        };
     }
-    if let Some(text) = roles.store_text() {
-        admin = admin.file(STORE_PAGE, text);
-    }
-    for explain in roles.explainers() {
-        admin = admin.explain(explain);
+    if has_edge || context.config.roles.has(Role::Gateway) {
+        let roles = roles.clone();
+        admin = admin.explain(move |asked| roles.explain(asked));
     }
     admin
 }

@@ -2,6 +2,7 @@
 
 use super::config::NodeConfig;
 use super::context::NodeContext;
+use super::roles::Roles;
 use atoll_anycast::node::Surroundings;
 use atoll_anycast::{Announcement, Others, Seen, SharedAddress, SiteEdge, State};
 use atoll_edge::Inspector;
@@ -75,18 +76,17 @@ pub(super) struct Phases {
 }
 
 /// Starts to decide about the node's shared addresses. Returns what is decided: nothing, if it has none.
-pub(super) fn start(
-    context: &NodeContext,
-    edge: Option<&Inspector>,
-    phases: Phases,
-) -> watch::Receiver<Vec<State>> {
+pub(super) fn start(context: &NodeContext, roles: &Roles, phases: Phases) -> watch::Receiver<Vec<State>> {
     let (states, decided) = watch::channel(Vec::new());
-    if let Some(edge) = edge.filter(|_| !context.config.anycast.addresses.is_empty()) {
-        let drain = context.drain.clone();
-        let metrics = context.metrics.clone();
-        let run =
-            run(context.config.clone(), edge.clone(), context.gossip.clone(), states, phases, drain, metrics);
-        context.tasks.spawn_vital("anycast", run);
+    if !context.config.anycast.addresses.is_empty() {
+        let (NodeContext { config, gossip, drain, metrics, .. }, roles) = (context.clone(), roles.clone());
+        context.tasks.spawn_vital("anycast", async move {
+            let edge = tokio::select! {
+                Some(edge) = roles.started_edge() => edge,
+                () = drain.draining() => return,
+            };
+            run(config, edge, gossip, states, phases, drain, metrics).await;
+        });
     }
     decided
 }

@@ -94,7 +94,13 @@ impl fmt::Debug for Answers {
 }
 
 /// Keeps the connection open until the node drains. Tells `failed` of each failure.
-pub(super) async fn run(channel: Channel, answers: Answers, failed: Arc<Notify>, drain: Drain) {
+/// `answers` is called for each question, because a role may start late.
+pub(super) async fn run(
+    channel: Channel,
+    answers: impl Fn() -> Answers + Sync,
+    failed: Arc<Notify>,
+    drain: Drain,
+) {
     let mut pause = PAUSE_MIN;
     loop {
         let ended = tokio::select! {
@@ -120,7 +126,7 @@ fn jittered(pause: Duration) -> Duration {
     pause.mul_f64(0.5 + rand::random::<f64>() / 2.0)
 }
 
-async fn attach_once(channel: Channel, answers: &Answers) -> Result<(), tonic::Status> {
+async fn attach_once(channel: Channel, answers: &(impl Fn() -> Answers + Sync)) -> Result<(), tonic::Status> {
     let (send, receive) = mpsc::channel(ANSWERS_MAX);
     // The server sends its headers only after it receives the first message.
     let hello = NodeMessage { id: 0, answer: None, last: true };
@@ -150,7 +156,7 @@ async fn attach_once(channel: Channel, answers: &Answers) -> Result<(), tonic::S
                 }
             }
             Some(ask) if handles.len() < QUESTIONS_MAX => {
-                let (send, answers) = (send.clone(), answers.clone());
+                let (send, answers) = (send.clone(), answers());
                 let window = Arc::new(Semaphore::new(window_of(&ask)));
                 let question = Question { id, answers, send, window: Arc::clone(&window) };
                 let handle = under_way.spawn(async move {

@@ -3,7 +3,6 @@
 
 use super::renewal::Renewal;
 use atoll_control::stale_signers;
-use atoll_host::HostView;
 use atoll_identity::{PeerPolicy, trial};
 use atoll_model::{Role, Roles};
 use atoll_process::Drain;
@@ -25,7 +24,7 @@ pub(super) struct Certificates {
     pub renewal: Arc<Renewal>,
     /// The addresses of the node plane.
     pub control: Vec<SocketAddr>,
-    pub host: Option<HostView>,
+    pub roles: super::roles::Roles,
 }
 
 impl Certificates {
@@ -33,7 +32,7 @@ impl Certificates {
         // The node's own come first: it adds the roots that it trusts to those of its workloads.
         let own = self.check_own(wanted).await;
         let mut results = vec![own.map_err(|why| format!("the node's certificate: {why}"))];
-        if let Some(host) = &self.host {
+        if let Some(host) = self.roles.host() {
             results.extend(host.check_certificates(wanted).await);
         }
         let stale = wanted.roots.first().map(|root| stale_signers(&self.renewal.gossip, root));

@@ -4,6 +4,7 @@
 
 pub(crate) mod dns;
 
+use atoll_host::SandboxMode;
 use atoll_model::manifest::nearest;
 use atoll_model::{NodeName, RegionName, Role, Roles, SiteName};
 use atoll_process::text;
@@ -28,6 +29,8 @@ pub(crate) use atoll_host::Config as HostConfig;
 /// `[telemetry]`
 pub(crate) use atoll_telemetry::Config as TelemetryConfig;
 
+/// The environment variable that turns `host.sandbox = "auto"` into `"on"`.
+const REQUIRE_SANDBOX: &str = "ATOLL_REQUIRE_SANDBOX";
 /// Maximum size of the file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// Keys that a running node applies when it reloads its configuration.
@@ -203,11 +206,17 @@ impl NodeConfig {
     pub(crate) fn load(path: &Path) -> Result<Self, ConfigError> {
         let text = text::read_file(path, FILE_BYTES_MAX)
             .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-        let config: Self = toml::from_str(&text).map_err(|cause| ConfigError::Parse {
+        let mut config: Self = toml::from_str(&text).map_err(|cause| ConfigError::Parse {
             path: path.to_owned(),
             message: with_nearest_key(&cause.to_string()),
         })?;
         config.check().map_err(|message| ConfigError::Rule { path: path.to_owned(), message })?;
+        // The units run hosts as root for the sake of sandboxes. Without one, a program would be root too.
+        if config.host.sandbox == SandboxMode::Auto
+            && std::env::var_os(REQUIRE_SANDBOX).is_some_and(|value| value == "1")
+        {
+            config.host.sandbox = SandboxMode::On;
+        }
         Ok(config)
     }
 
@@ -234,6 +243,11 @@ impl NodeConfig {
         self.check_advertised()?;
         if self.ca.node_certificate_s < 2 || self.ca.workload_certificate_s < 2 {
             return Err("certificates must live for at least 2 seconds".to_owned());
+        }
+        if self.roles.has(Role::Control) {
+            let name = &self.ca.trust_domain;
+            atoll_identity::TrustDomain::new(name)
+                .map_err(|why| format!("`ca.trust_domain` = {name:?}: {why}"))?;
         }
         dns::check(self)
     }

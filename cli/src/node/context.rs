@@ -5,9 +5,7 @@ use atoll_gossip::Gossip;
 use atoll_identity::Identity;
 use atoll_process::{Drain, Metrics, Sockets, Tasks};
 
-/// Returns the records (`kind/key`) that could not be applied, and why.
-pub(super) type ApplyErrors = Box<dyn Fn() -> Vec<(String, String)> + Send + Sync>;
-
+#[derive(Clone)]
 pub(super) struct NodeContext {
     pub config: NodeConfig,
     pub identity: Identity,

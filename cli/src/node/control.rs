@@ -6,12 +6,18 @@ use super::node_plane;
 use anyhow::Context;
 use atoll_control::{Bound, Control, Handles};
 use atoll_mesh_ca::MeshCa;
+use atoll_model::Role;
 use atoll_process::Drain;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::sync::watch;
+use tracing::warn;
+
+/// How long the node's other roles wait for etcd to say who leads.
+const ETCD_WAIT: Duration = Duration::from_secs(5);
 
 type StoreText = Box<dyn Fn() -> Vec<u8> + Send + Sync>;
 
@@ -25,8 +31,8 @@ pub(super) struct ControlRole {
 }
 
 impl ControlRole {
-    /// Returns once this node leads, or another one does.
-    pub(super) async fn bind(context: &NodeContext, ca: Arc<MeshCa>) -> anyhow::Result<Self> {
+    /// Returns once this node leads, or another one does, or etcd has kept the node's other roles waiting for too long.
+    pub(super) async fn bind(context: NodeContext, ca: Arc<MeshCa>) -> anyhow::Result<Self> {
         let config = &context.config;
         let (standby, mut stands_by) = watch::channel(None);
         let handles = Handles {
@@ -47,6 +53,10 @@ impl ControlRole {
         let binding = Control::bind(config.control.clone(), handles);
         let mut binding = async { binding.await.context("the role control cannot start") }.boxed();
         let text = Arc::default();
+        let has_other_roles = config.roles.iter().any(|role| role != Role::Control);
+        let may_go_on = has_other_roles
+            && !config.control.store.is_empty()
+            && config.control.node_plane_listen.port() != 0;
         tokio::select! {
             biased;
             bound = &mut binding => {
@@ -55,6 +65,10 @@ impl ControlRole {
                 Ok(Self { node_plane, bound: std::future::ready(Ok(bound)).boxed(), text })
             }
             node_plane = another_leads(&mut stands_by) => Ok(Self { node_plane, bound: binding, text }),
+            () = tokio::time::sleep(ETCD_WAIT), if may_go_on => {
+                warn!("the role control still waits for etcd; the node's other roles start meanwhile");
+                Ok(Self { node_plane: config.control.node_plane_listen, bound: binding, text })
+            }
         }
     }
 

@@ -32,10 +32,10 @@ pub(super) struct Dns {
 }
 
 impl Dns {
-    /// Opens the sockets. Returns `None` if DNS is not configured.
-    pub(super) fn bind(context: &NodeContext, node_plane: Channel) -> anyhow::Result<Option<Self>> {
+    /// Opens the sockets.
+    pub(super) fn bind(context: &NodeContext, node_plane: Channel) -> anyhow::Result<Self> {
         let config = &context.config;
-        let Some(zone) = zone(config).filter(|_| config.dns.is_on()) else { return Ok(None) };
+        let zone = zone(config).context("`dns.zone` is missing")?;
         let zone =
             atoll_dns::origin(zone).with_context(|| format!("cannot serve DNS for the zone {zone:?}"))?;
         let bound = atoll_dns::bind(config.dns.clone(), &context.metrics, &context.sockets)?;
@@ -51,7 +51,7 @@ impl Dns {
             tasks: context.tasks.clone(),
             drain: context.drain.clone(),
         };
-        Ok(Some(Self { bound, handles, key, node_plane }))
+        Ok(Self { bound, handles, key, node_plane })
     }
 
     pub(super) fn addresses(&self) -> &[SocketAddr] {

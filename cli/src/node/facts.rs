@@ -2,8 +2,8 @@
 //! it has applied.
 
 use super::config::NodeConfig;
-use super::context::ApplyErrors;
 use super::reload::Live;
+use super::roles::{Component, Roles, Status};
 use atoll_anycast::Announcement;
 use atoll_gossip::{Gossip, IdentityConflict, Scope};
 use atoll_identity::Identity;
@@ -43,8 +43,6 @@ pub(super) struct Addresses {
     pub dns: Vec<IpAddr>,
     /// The port there.
     pub dns_port: u16,
-    /// Admin (loopback).
-    pub admin: Option<SocketAddr>,
 }
 
 /// Signals that change the facts.
@@ -63,26 +61,28 @@ pub(super) struct Phases {
 /// Publishes the facts until the drain is forced.
 pub(super) async fn run(
     live: Live,
-    addresses: Addresses,
+    admin: SocketAddr,
     gossip: Gossip,
     identity: Identity,
-    apply_errors: ApplyErrors,
+    roles: Roles,
     phases: Phases,
 ) {
     let Phases { leaving, mut drain_requested, drain, mut anycast } = phases;
-    let config = live.load();
-    let base = facts(&config, &addresses, &gossip);
+    let started_with = live.load();
+    let (base, mut status) = (facts(&started_with, admin, &gossip), roles.status());
     let mut said: Vec<(Kind, Scope, NodeFacts)> = gossip
         .scopes()
         .iter()
-        .filter_map(|scope| kind_for(&config, scope))
+        .filter_map(|scope| kind_for(&started_with, scope))
         .map(|(kind, scope)| (kind, scope, base.clone()))
         .collect();
     let mut said_draining = false;
     // Nodes begin anywhere, so that they don't all report at once.
     for look in u128::from(rand::random::<u16>()).. {
         let config = live.load();
+        let serving = status.borrow_and_update().clone();
         for (kind, scope, facts) in &mut said {
+            describe_roles(facts, &started_with, &serving);
             (facts.latitude, facts.longitude) = (config.latitude, config.longitude);
             facts.certificate_not_after_ms = identity.not_after_ms();
             facts.clock_correction_ms = identity.clock().correction_ms();
@@ -91,9 +91,12 @@ pub(super) async fn run(
             // Roles apply new state within milliseconds, and report what they could not apply.
             let applied = gossip.applied_version(scope);
             let errors: BTreeMap<String, String> =
-                apply_errors().into_iter().chain(gossip.apply_errors()).collect();
-            facts.apply_errors =
-                errors.into_iter().take(16).map(|(record, error)| ApplyError { record, error }).collect();
+                roles.apply_errors().chain(gossip.apply_errors()).collect();
+            let errors = errors.into_iter().map(|(record, error)| ApplyError { record, error });
+            let failures = serving.failures.iter();
+            let failures =
+                failures.map(|(component, error)| atoll_doctor::roles::failure(component.name(), error));
+            facts.apply_errors = failures.chain(errors).take(16).collect();
             facts.identity_conflicts =
                 gossip.identity_conflicts().iter().take(CONFLICTS_MAX).map(conflict_fact).collect();
             facts.held_removals = gossip.held_removals() as u64;
@@ -114,6 +117,7 @@ pub(super) async fn run(
             // The sender ends with the node. After that, only the timer wakes this loop.
             Ok(()) = drain_requested.changed() => {}
             Ok(()) = anycast.changed() => {}
+            Ok(()) = status.changed() => {}
             () = drain.forced() => return,
         }
     }
@@ -170,22 +174,36 @@ fn processor() -> &'static str {
     }
 }
 
-fn facts(config: &NodeConfig, addresses: &Addresses, gossip: &Gossip) -> NodeFacts {
+/// Names only the roles that serve, and their addresses, so that nobody sends traffic to the others.
+fn describe_roles(facts: &mut NodeFacts, config: &NodeConfig, Status { addresses, failures }: &Status) {
     let text = |address: Option<SocketAddr>| address.map(|a| a.to_string()).unwrap_or_default();
+    let serves = |role: &Role| config.roles.has(*role) && !failures.contains_key(&Component::Role(*role));
+    facts.roles = config.roles.iter().filter(serves).map(|role| role.to_string()).collect();
+    facts.gateway_address = text(addresses.gateway);
+    facts.edge_http_address = text(addresses.edge_http);
+    facts.edge_peer_address = text(addresses.edge_peers);
+    facts.edge_https_address = text(addresses.edge_https);
+    facts.public_addresses = addresses.public.iter().map(ToString::to_string).collect();
+    facts.dns_addresses = addresses.dns.iter().map(ToString::to_string).collect();
+    facts.dns_port = addresses.dns_port.into();
+    let networks = config.edge.networks.iter().filter(|_| serves(&Role::Edge));
+    facts.edge_networks = networks
+        .map(|(name, addresses)| EdgeNetwork {
+            name: name.clone(),
+            addresses: addresses.iter().map(ToString::to_string).collect(),
+        })
+        .collect();
+    let of_site = config.anycast.site_addresses.iter().filter(|_| serves(&Role::Edge));
+    facts.anycast_site_addresses = of_site.map(ToString::to_string).collect();
+}
+
+fn facts(config: &NodeConfig, admin: SocketAddr, gossip: &Gossip) -> NodeFacts {
     NodeFacts {
         name: config.name.to_string(),
         site: config.site.to_string(),
         region: config.region.to_string(),
-        roles: config.roles.iter().map(|role| role.to_string()).collect(),
         gossip_address: gossip.advertised_addr().to_string(),
-        gateway_address: text(addresses.gateway),
-        edge_http_address: text(addresses.edge_http),
-        edge_peer_address: text(addresses.edge_peers),
-        edge_https_address: text(addresses.edge_https),
-        public_addresses: addresses.public.iter().map(ToString::to_string).collect(),
-        dns_addresses: addresses.dns.iter().map(ToString::to_string).collect(),
-        dns_port: addresses.dns_port.into(),
-        admin_address: text(addresses.admin),
+        admin_address: admin.to_string(),
         http3: config.roles.has(Role::Edge) && config.edge.http3,
         host_routes: config.roles.has(Role::Edge),
         edge_protection: config.roles.has(Role::Edge).then(|| config.edge.protection()),
@@ -195,16 +213,6 @@ fn facts(config: &NodeConfig, addresses: &Addresses, gossip: &Gossip) -> NodeFac
         started_ms: unix_ms(),
         pid: std::process::id(),
         processor: processor().to_owned(),
-        edge_networks: config
-            .edge
-            .networks
-            .iter()
-            .map(|(name, addresses)| EdgeNetwork {
-                name: name.clone(),
-                addresses: addresses.iter().map(ToString::to_string).collect(),
-            })
-            .collect(),
-        anycast_site_addresses: config.anycast.site_addresses.iter().map(ToString::to_string).collect(),
         latitude: config.latitude,
         longitude: config.longitude,
         ..NodeFacts::default()

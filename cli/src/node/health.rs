@@ -18,8 +18,7 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct HealthReader {
     data_dir: PathBuf,
     instances_max: u64,
-    edge: Option<atoll_edge::Inspector>,
-    gateway: Option<atoll_core_gateway::Inspector>,
+    roles: Roles,
     /// One measurement at a time: a disk that hangs then holds one thread, not one for each question.
     turn: Arc<Semaphore>,
 }
@@ -29,8 +28,7 @@ impl HealthReader {
         Self {
             data_dir: config.data_dir.clone(),
             instances_max: config.host.instances_max as u64,
-            edge: roles.edge().cloned(),
-            gateway: roles.gateway().cloned(),
+            roles: roles.clone(),
             turn: Arc::new(Semaphore::new(1)),
         }
     }
@@ -41,8 +39,8 @@ impl HealthReader {
             Some(Machine { folder: self.data_dir.display().to_string(), write_error, ..Machine::default() })
         });
         let mut unreachable = BTreeSet::new();
-        unreachable.extend(self.edge.iter().flat_map(|edge| edge.unreachable_gateways()));
-        unreachable.extend(self.gateway.iter().flat_map(|gateway| gateway.unreachable_gateways()));
+        unreachable.extend(self.roles.edge().iter().flat_map(|edge| edge.unreachable_gateways()));
+        unreachable.extend(self.roles.gateway().iter().flat_map(|gateway| gateway.unreachable_gateways()));
         Health {
             clock_ms: unix_ms(),
             machine,

@@ -144,9 +144,31 @@ fn check_is_ours(config: &NodeConfig, material: &Material) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Joins with a token. A control node also gets the platform's keys.
-pub(super) async fn join(config: &NodeConfig) -> anyhow::Result<Membership> {
-    let dir = &config.data_dir.join("identity");
+/// Checks that the node has its own identity on disk, or can get one. Changes nothing.
+pub(super) fn check(config: &NodeConfig) -> anyhow::Result<()> {
+    let dir = config.data_dir.join("identity");
+    match (load_material(&dir)?, load_record(&dir)?) {
+        _ if config.roles.has(Role::Control) => match joins_as_control(config)? {
+            true => read_token(config).map(drop),
+            false => Ok(()),
+        },
+        (Some(material), Some(_)) => check_is_ours(config, &material),
+        _ => read_token(config).map(drop),
+    }
+}
+
+/// Whether a control node must get the platform's CA from another one.
+pub(super) fn joins_as_control(config: &NodeConfig) -> anyhow::Result<bool> {
+    let may_join = !config.control.store.is_empty() && config.join.token_file.is_some();
+    let joins = may_join && !atoll_control::has_ca(&config.data_dir);
+    anyhow::ensure!(
+        !joins || !config.join.control.is_empty(),
+        "`join.control` is empty: name the node-plane address of a control node"
+    );
+    Ok(joins)
+}
+
+fn read_token(config: &NodeConfig) -> anyhow::Result<(String, JoinToken)> {
     let Some(token_file) = &config.join.token_file else {
         bail!(
             "{} has no identity yet and `join.token_file` is not set: create a token with `atoll tokens create \
@@ -161,6 +183,13 @@ pub(super) async fn join(config: &NodeConfig) -> anyhow::Result<Membership> {
         .trim()
         .parse()
         .with_context(|| format!("{} does not contain a join token", token_file.display()))?;
+    Ok((text, token))
+}
+
+/// Joins with a token. A control node also gets the platform's keys.
+pub(super) async fn join(config: &NodeConfig) -> anyhow::Result<Membership> {
+    let dir = &config.data_dir.join("identity");
+    let (text, token) = read_token(config)?;
     let channel =
         anonymous_channel(config.join.control.clone(), join_client_config(token.ca_fingerprint, &[b"h2"]));
     let JoinKeys { tls: key, record: record_key } = JoinKeys::generate()?;

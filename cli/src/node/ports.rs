@@ -32,8 +32,7 @@ impl Ports {
     /// Reads the saved ports. An unreadable file counts as empty.
     pub(super) fn load(data_dir: &Path, sockets: Sockets) -> Self {
         let path = data_dir.join("ports.json");
-        let known = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        Self { path, known: known.unwrap_or_default(), sockets }
+        Self { known: read(&path), path, sockets }
     }
 
     /// Returns `wanted`. Replaces port 0 by the last port for `purpose`, if that port is free or this process has inherited
@@ -48,6 +47,8 @@ impl Ports {
 
     /// Saves the port for `purpose`.
     pub(super) fn remember(&mut self, purpose: &str, address: SocketAddr) {
+        // A role that starts late has a `Ports` of its own.
+        self.known = read(&self.path);
         if self.known.0.insert(purpose.to_owned(), address.port()) == Some(address.port()) {
             return;
         }
@@ -58,6 +59,10 @@ impl Ports {
             warn!(%cause, path = %self.path.display(), "cannot save the node's ports; they may change at the next start");
         }
     }
+}
+
+fn read(path: &Path) -> Known {
+    std::fs::read(path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
 }
 
 fn is_free(address: SocketAddr, transport: Transport) -> bool {

@@ -1,208 +1,151 @@
-//! The roles of a node. All are bound before any of them runs.
+//! The roles of a node, as its other parts see them. A role that can't start is absent until a retry succeeds.
+
+mod bind;
+mod launch;
+
+pub(super) use launch::{Launch, Running, bind_all};
 
 use super::attach::Answers;
-use super::context::{ApplyErrors, NodeContext};
-use super::control::ControlRole;
-use super::dns::{self, Dns};
+use super::config::NodeConfig;
 use super::facts::Addresses;
-use super::node_plane;
-use super::ports::{Ports, Transport};
-use super::sidecar_program;
-use super::telemetry;
-use anyhow::Context;
-use atoll_core_gateway::Gateway;
-use atoll_edge::{Edge, Inspector};
-use atoll_host::{Host, HostView};
-use atoll_mesh_ca::MeshCa;
+use atoll_edge::Inspector;
+use atoll_host::HostView;
 use atoll_model::Role;
-use atoll_process::Drain;
 use atoll_process::admin::Parameters;
 use atoll_routing::sample::SampleRequest;
-use atoll_telemetry::Telemetry;
 use atoll_wire::node::ask_cache::What;
 use atoll_wire::node::control_message::Ask;
 use atoll_wire::node::node_message::Answer;
 use atoll_wire::node::{AskCache, BackupAnswer, CacheField, CanServe, ProcessStats, ServeAnswer, Stats};
 use futures_util::{FutureExt, StreamExt};
-use std::net::SocketAddr;
-use std::sync::Arc;
-use tokio::task::JoinSet;
-use tonic::transport::Channel;
-use tracing::error;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::watch;
 
-type ReadyCheck = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
-type View = Box<dyn Fn() -> serde_json::Value + Send + Sync>;
-/// Answers one kind of question of `/explain`.
-type Explainer = Box<dyn Fn(&Parameters) -> Option<Result<serde_json::Value, String>> + Send + Sync>;
+type StoreText = Box<dyn Fn() -> Vec<u8> + Send + Sync>;
 
-/// Bound roles that do not serve yet.
-pub(super) struct Roles {
+/// What starts, or fails to start, by itself: a role, or the name server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Component {
+    Role(Role),
+    Dns,
+}
+
+impl Component {
+    /// Those of a node, in the order in which they start.
+    fn all_of(config: &NodeConfig) -> impl Iterator<Item = Self> {
+        let roles = [Role::Control, Role::Gateway, Role::Host, Role::Edge].into_iter();
+        roles
+            .filter(|role| config.roles.has(*role))
+            .map(Self::Role)
+            .chain(config.dns.is_on().then_some(Self::Dns))
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Role(role) => role.as_str(),
+            Self::Dns => "dns",
+        }
+    }
+
+    /// Whether it goes on during a hot restart, and tries changes for other sites.
+    pub(super) fn is_data_path(self) -> bool {
+        matches!(self, Self::Role(Role::Edge | Role::Gateway))
+    }
+}
+
+/// What serves, and what does not.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Status {
+    /// Only those of components that have started.
     pub addresses: Addresses,
-    /// The channel to control's node plane.
-    pub node_plane: Channel,
-    /// Where that channel leads.
-    pub control_addresses: Vec<SocketAddr>,
+    /// The components that could not start, with the last error.
+    pub failures: BTreeMap<Component, String>,
+}
+
+/// Handles to the roles that have started. Clones share them.
+#[derive(Clone, Default)]
+pub(super) struct Roles(Arc<Views>);
+
+#[derive(Default)]
+struct Views {
+    edge: OnceLock<Inspector>,
+    gateway: OnceLock<atoll_core_gateway::Inspector>,
+    host: OnceLock<HostView>,
+    store_text: OnceLock<StoreText>,
+    status: watch::Sender<Status>,
+}
+
+impl Roles {
+    pub(super) fn status(&self) -> watch::Receiver<Status> {
+        self.0.status.subscribe()
+    }
+
+    /// Control's store as text; empty unless this node leads.
+    pub(super) fn store_text(&self) -> Vec<u8> {
+        self.0.store_text.get().map(|text| text()).unwrap_or_default()
+    }
+
+    pub(super) fn host(&self) -> Option<&HostView> {
+        self.0.host.get()
+    }
+
+    pub(super) fn gateway(&self) -> Option<&atoll_core_gateway::Inspector> {
+        self.0.gateway.get()
+    }
+
+    pub(super) fn edge(&self) -> Option<&Inspector> {
+        self.0.edge.get()
+    }
+
+    /// Waits until the edge has started.
+    pub(super) async fn started_edge(&self) -> Option<Inspector> {
+        self.status().wait_for(|_| self.edge().is_some()).await.ok()?;
+        self.edge().cloned()
+    }
+
     /// Answers to control's questions.
-    pub answers: Answers,
-    drain: Drain,
-    control: Option<ControlRole>,
-    gateway: Option<atoll_core_gateway::Bound>,
-    edge: Option<atoll_edge::Bound>,
-    host: Option<atoll_host::Bound>,
-    dns: Option<Dns>,
-    edge_inspector: Option<Inspector>,
-    gateway_view: Option<atoll_core_gateway::Inspector>,
-    host_view: Option<HostView>,
-}
+    pub(super) fn answers(&self) -> Answers {
+        answers(self.edge(), self.host(), self.gateway().cloned())
+    }
 
-/// Binds every role of the node.
-pub(super) async fn bind(
-    context: &NodeContext,
-    ca: Option<Arc<MeshCa>>,
-    ports: &mut Ports,
-) -> anyhow::Result<Roles> {
-    let config = &context.config;
-    let control = match ca {
-        Some(ca) => Some(ControlRole::bind(context, ca).await?),
-        None => None,
-    };
-    let control_addresses =
-        control.as_ref().map_or_else(|| config.join.control.clone(), |control| vec![control.node_plane]);
-    let node_plane = node_plane::channel(control_addresses.clone(), &context.identity);
-    let telemetry = telemetry::start(context, node_plane.clone())?;
-    let gateway = if config.roles.has(Role::Gateway) {
-        Some(bind_gateway(context, ports, &telemetry, node_plane.clone())?)
-    } else {
-        None
-    };
-    let host = if config.roles.has(Role::Host) {
-        Some(bind_host(context, &telemetry, node_plane.clone())?)
-    } else {
-        None
-    };
-    let edge = if config.roles.has(Role::Edge) {
-        Some(bind_edge(context, &telemetry, node_plane.clone())?)
-    } else {
-        None
-    };
-    let (edge_inspector, host_view) =
-        (edge.as_ref().map(atoll_edge::Bound::inspector), host.as_ref().map(atoll_host::Bound::view));
-    let dns = Dns::bind(context, node_plane.clone())?;
-    let addresses = Addresses {
-        gateway: gateway.as_ref().map(|gateway| config.gateway.advertise.unwrap_or(gateway.address)),
-        edge_http: edge.as_ref().and_then(|edge| edge.http.first().copied()),
-        edge_https: edge.as_ref().and_then(|edge| edge.https.first().copied()),
-        edge_peers: edge.as_ref().and_then(|edge| edge.peers),
-        public: edge.as_ref().map(|edge| dns::advertised_edge(config, &edge.https)).unwrap_or_default(),
-        dns: dns.as_ref().map(|dns| dns::advertised(config, dns.addresses())).unwrap_or_default(),
-        dns_port: dns
-            .as_ref()
-            .and_then(|dns| dns.addresses().first().map(SocketAddr::port))
-            .unwrap_or_default(),
-        admin: None,
-    };
-    Ok(Roles {
-        addresses,
-        node_plane,
-        control_addresses,
-        answers: answers(
-            edge_inspector.as_ref(),
-            host_view.as_ref(),
-            gateway.as_ref().map(atoll_core_gateway::Bound::inspector),
-        ),
-        drain: context.drain.clone(),
-        control,
-        gateway_view: gateway.as_ref().map(atoll_core_gateway::Bound::inspector),
-        gateway,
-        edge,
-        host,
-        dns,
-        edge_inspector,
-        host_view,
-    })
-}
+    /// Why a role is not ready, if it has started and is not.
+    pub(super) fn ready(&self, role: Role) -> Result<(), String> {
+        match role {
+            Role::Edge => self.edge().map_or(Ok(()), Inspector::ready),
+            Role::Gateway => self.gateway().map_or(Ok(()), atoll_core_gateway::Inspector::ready),
+            Role::Host | Role::Control => Ok(()),
+        }
+    }
 
-fn bind_gateway(
-    context: &NodeContext,
-    ports: &Ports,
-    telemetry: &Telemetry,
-    node_plane: Channel,
-) -> anyhow::Result<atoll_core_gateway::Bound> {
-    let config = &context.config;
-    let mut gateway = config.gateway.clone();
-    gateway.listen = ports.prefer("gateway", gateway.listen, Transport::Tcp);
-    let handles = atoll_core_gateway::Handles {
-        exporter: telemetry.exporter.clone(),
-        name: config.name.clone(),
-        region: config.region.clone(),
-        zone: config.availability_zone.clone(),
-        identity: context.identity.clone(),
-        gossip: context.gossip.clone(),
-        metrics: context.metrics.clone(),
-        drain: context.data_path.drain.clone(),
-        tasks: context.data_path.tasks.clone(),
-        sockets: context.sockets.clone(),
-        node_plane,
-    };
-    Gateway::bind(gateway, handles).context("the role gateway cannot start")
-}
+    /// The desired state (`kind/key`) that could not be applied, and why.
+    pub(super) fn apply_errors(&self) -> impl Iterator<Item = (String, String)> {
+        let edge = self.edge().into_iter().flat_map(Inspector::apply_errors);
+        edge.chain(self.gateway().into_iter().flat_map(atoll_core_gateway::Inspector::apply_errors))
+    }
 
-fn bind_host(
-    context: &NodeContext,
-    telemetry: &Telemetry,
-    node_plane: Channel,
-) -> anyhow::Result<atoll_host::Bound> {
-    let config = &context.config;
-    let executable =
-        std::env::current_exe().context("cannot find the atoll executable, which sidecars run from")?;
-    let handles = atoll_host::Handles {
-        telemetry: telemetry.clone(),
-        name: config.name.clone(),
-        site: config.site.clone(),
-        region: config.region.clone(),
-        zone: config.availability_zone.clone(),
-        data_dir: config.data_dir.clone(),
-        identity: context.identity.clone(),
-        gossip: context.gossip.clone(),
-        metrics: context.metrics.clone(),
-        node_plane,
-        launcher: executable.clone(),
-        sidecar_command: vec![
-            sidecar_program::beside(&executable).to_string_lossy().into_owned(),
-            "sidecar".to_owned(),
-            "--listen".to_owned(),
-            config.host.sidecar_listen.to_string(),
-        ],
-    };
-    Host::bind(config.host.clone(), handles).context("the role host cannot start")
-}
+    /// A role's part of `/state`; null while it has not started.
+    pub(super) fn state(&self, role: Role) -> serde_json::Value {
+        let state = match role {
+            Role::Edge => self.edge().map(Inspector::state),
+            Role::Gateway => self.gateway().map(atoll_core_gateway::Inspector::state),
+            Role::Host => self.host().map(HostView::state),
+            Role::Control => None,
+        };
+        state.unwrap_or_default()
+    }
 
-fn bind_edge(
-    context: &NodeContext,
-    telemetry: &Telemetry,
-    node_plane: Channel,
-) -> anyhow::Result<atoll_edge::Bound> {
-    let config = &context.config;
-    let handles = atoll_edge::Handles {
-        telemetry: telemetry.clone(),
-        name: config.name.clone(),
-        site: config.site.clone(),
-        region: config.region.clone(),
-        site_number: config.anycast.site_edge().number(),
-        data_dir: config.data_dir.clone(),
-        identity: context.identity.clone(),
-        gossip: context.gossip.clone(),
-        metrics: context.metrics.clone(),
-        drain: context.data_path.drain.clone(),
-        released: context.drain.clone(),
-        tasks: context.data_path.tasks.clone(),
-        sockets: context.sockets.clone(),
-        node_plane,
-    };
-    Edge::bind(config.edge.clone(), handles).context(match config.anycast.addresses.as_slice() {
-        [] => "the role edge cannot start",
-        _ => "the role edge cannot start (this machine has the addresses of `[anycast]` once `atoll anycast` runs)",
-    })
+    /// Answers `/explain?host=…&path=…` (edge) and `/explain?cluster=…` (gateway).
+    pub(super) fn explain(&self, asked: &Parameters) -> Option<Result<serde_json::Value, String>> {
+        let Some((edge, host)) = self.edge().zip(asked.get("host")) else {
+            return Some(Ok(self.gateway()?.explain(asked.get("cluster")?)));
+        };
+        let path = asked.get("path").map_or("/", String::as_str);
+        Some(match path.starts_with('/') {
+            true => Ok(edge.explain(host, path)),
+            false => Err(format!("`path` must begin with a slash; {path:?} does not")),
+        })
+    }
 }
 
 fn answers(
@@ -303,158 +246,4 @@ fn look_into_cache(edge: &Inspector, question: &AskCache) -> Result<String, Stri
         None => return Err("this node does not know the question".to_owned()),
     };
     Ok(said.to_string())
-}
-
-impl Roles {
-    /// Gives control's store as text, if the node has that role.
-    pub(super) fn store_text(&self) -> Option<impl Fn() -> Vec<u8> + Send + Sync + 'static> {
-        self.control.as_ref().map(ControlRole::store_text)
-    }
-
-    /// The host, if the node has one.
-    pub(super) fn host(&self) -> Option<&HostView> {
-        self.host_view.as_ref()
-    }
-
-    /// The gateway, if the node has one.
-    pub(super) fn gateway(&self) -> Option<&atoll_core_gateway::Inspector> {
-        self.gateway_view.as_ref()
-    }
-
-    /// The edge, if the node has one.
-    pub(super) fn edge(&self) -> Option<&Inspector> {
-        self.edge_inspector.as_ref()
-    }
-
-    /// Returns the roles' checks for `/readyz`.
-    pub(super) fn ready_checks(&self) -> Vec<(&'static str, ReadyCheck)> {
-        let mut checks: Vec<(&'static str, ReadyCheck)> = Vec::new();
-        if let Some(edge_inspector) = self.edge_inspector.clone() {
-            checks.push(("edge", Box::new(move || edge_inspector.ready())));
-        }
-        if let Some(view) = self.gateway_view.clone() {
-            checks.push(("gateway", Box::new(move || view.ready())));
-        }
-        checks
-    }
-
-    /// Returns a function that lists the desired state that could not be applied.
-    pub(super) fn apply_errors(&self) -> ApplyErrors {
-        let (edge, gateway) = (self.edge_inspector.clone(), self.gateway_view.clone());
-        Box::new(move || {
-            let edge = edge.iter().flat_map(|edge| edge.apply_errors());
-            edge.chain(gateway.iter().flat_map(|gateway| gateway.apply_errors())).collect()
-        })
-    }
-
-    /// Returns the roles' parts of `/state`.
-    pub(super) fn views(&self) -> Vec<(&'static str, View)> {
-        let mut views: Vec<(&'static str, View)> = Vec::new();
-        if let Some(edge_inspector) = self.edge_inspector.clone() {
-            views.push(("edge", Box::new(move || edge_inspector.state())));
-        }
-        if let Some(view) = self.gateway_view.clone() {
-            views.push(("gateway", Box::new(move || view.state())));
-        }
-        if let Some(view) = self.host_view.clone() {
-            views.push(("host", Box::new(move || view.state())));
-        }
-        views
-    }
-
-    /// Returns the handlers of `/explain?host=…&path=…` (edge) and `/explain?cluster=…` (gateway).
-    pub(super) fn explainers(&self) -> Vec<Explainer> {
-        let mut explainers: Vec<Explainer> = Vec::new();
-        if let Some(edge_inspector) = self.edge_inspector.clone() {
-            explainers.push(Box::new(move |asked| {
-                let host = asked.get("host")?;
-                let path = asked.get("path").map_or("/", String::as_str);
-                Some(match path.starts_with('/') {
-                    true => Ok(edge_inspector.explain(host, path)),
-                    false => Err(format!("`path` must begin with a slash; {path:?} does not")),
-                })
-            }));
-        }
-        if let Some(view) = self.gateway_view.clone() {
-            explainers.push(Box::new(move |asked| Some(Ok(view.explain(asked.get("cluster")?)))));
-        }
-        explainers
-    }
-
-    /// Starts to serve requests.
-    pub(super) fn run(self, leaving: Drain) -> Running {
-        let (mut single, mut data_path) = (JoinSet::new(), JoinSet::new());
-        let drain = self.drain;
-        if let Some(control) = self.control {
-            let drain = drain.clone();
-            single.spawn(control.run(drain));
-        }
-        if let Some(gateway) = self.gateway {
-            data_path.spawn(async move { ended("gateway", gateway.run().await) });
-        }
-        if let Some(host) = self.host {
-            let drain = drain.clone();
-            single.spawn(async move { ended("host", host.run(drain, leaving).await) });
-        }
-        if let Some(edge) = self.edge {
-            // Now, so that it takes the sockets of the process before.
-            let edge = edge.run();
-            data_path.spawn(async move { ended("edge", edge.await) });
-        }
-        if let Some(dns) = self.dns {
-            dns.run();
-        }
-        Running { single, data_path }
-    }
-}
-
-fn ended<E: Into<anyhow::Error>>(role: &'static str, result: Result<(), E>) -> String {
-    match result {
-        Ok(()) => format!("the role {role} ended"),
-        Err(cause) => {
-            let cause: anyhow::Error = cause.into();
-            format!("the role {role} failed: {cause:#}")
-        }
-    }
-}
-
-pub(super) struct Running {
-    /// The roles that only one process of the node may run.
-    single: JoinSet<String>,
-    /// The edge and the gateway.
-    data_path: JoinSet<String>,
-}
-
-impl Running {
-    /// Waits for the first role to end. Before the drain, a role ends only if it fails.
-    /// Cancel-safe.
-    pub(super) async fn first_end(&mut self) -> String {
-        let first = tokio::select! {
-            Some(ended) = self.single.join_next() => Some(ended),
-            Some(ended) = self.data_path.join_next() => Some(ended),
-            else => None,
-        };
-        match first {
-            Some(Ok(why)) => {
-                error!(why, "a role ended; the node stops");
-                why
-            }
-            Some(Err(cause)) => {
-                error!(%cause, "a role panicked; the node stops");
-                "a role panicked".to_owned()
-            }
-            None => std::future::pending().await,
-        }
-    }
-
-    /// Waits until the roles that only one process may run have ended. Cancel-safe.
-    pub(super) async fn single_ended(&mut self) {
-        while self.single.join_next().await.is_some() {}
-    }
-
-    /// Waits until all roles have ended. Cancel-safe.
-    pub(super) async fn all_ended(&mut self) {
-        self.single_ended().await;
-        while self.data_path.join_next().await.is_some() {}
-    }
 }

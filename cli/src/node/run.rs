@@ -59,7 +59,7 @@ async fn node(args: NodeArgs, config: NodeConfig) -> anyhow::Result<()> {
     let sockets = Sockets::new(inherited, supervisor.is_some());
     info!(node = %config.name, roles = %config.roles, site = %config.site, "starting");
     let mut started = tokio::select! {
-        started = start(args, config, hangups, sockets.clone()) => started?,
+        started = start(args, config, hangups, sockets.clone(), predecessor.is_some()) => started?,
         signal = terminations.next() => {
             info!(signal, "asked to stop before the node had started");
             return Ok(());

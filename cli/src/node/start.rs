@@ -9,13 +9,13 @@ use super::config::NodeConfig;
 use super::context::{DataPath, NodeContext};
 use super::denials;
 use super::drains;
-use super::facts::{self, Addresses};
+use super::facts;
 use super::health::HealthReader;
 use super::identity::{self, Membership};
 use super::ports::{Ports, Transport};
 use super::reload::{self, Live};
 use super::renewal::{self, Issuer, Renewal};
-use super::roles::{self, Roles, Running};
+use super::roles::{self, Launch, Running};
 use anyhow::Context;
 use atoll_gossip::{Gossip, Scope};
 use atoll_identity::{Identity, RecordIdentity, TrustDomain};
@@ -25,13 +25,13 @@ use atoll_process::clock::unix_ms;
 use atoll_process::drain::{self, Drain, DrainTrigger};
 use atoll_process::signals::Hangups;
 use atoll_process::{ListenError, Metrics, Sockets, Tasks};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tonic::transport::Channel;
 use tracing::info;
 
 pub(super) struct Started {
@@ -54,12 +54,13 @@ pub(super) struct Started {
     pub is_ready: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
-/// Starts all parts, each after those that it depends on.
+/// Starts all parts, each after those that it depends on. `replaces`: an earlier process of the node still serves.
 pub(super) async fn start(
     args: NodeArgs,
     config: NodeConfig,
     hangups: Hangups,
     sockets: Sockets,
+    replaces: bool,
 ) -> anyhow::Result<Started> {
     let (trigger, drain) = drain::channel();
     let (data_path_trigger, data_path_drain) = drain::channel();
@@ -71,26 +72,33 @@ pub(super) async fn start(
     let (context, record) =
         join(config, ca.as_deref(), &mut ports, drain.clone(), data_path, sockets.clone()).await?;
     let NodeContext { config, gossip, tasks, .. } = &context;
+    if replaces {
+        // The node serves all the time, so others must not miss it.
+        gossip.connect();
+    }
 
     tasks.spawn_vital("denials", denials::follow(gossip.clone(), context.identity.clone(), drain.clone()));
     let (drain_requested, following) = drains::follow(gossip, config, drain.clone());
     tasks.spawn_vital("drain requests", following);
 
-    let roles = roles::bind(&context, ca.clone(), &mut ports).await?;
+    let launch = roles::bind_all(&context, ca.clone(), replaces).await?;
+    let roles = launch.roles.clone();
     let admin_listener = listen_admin(config, &ports, &sockets)?;
-    let addresses = Addresses { admin: Some(admin_listener.local_addr()?), ..roles.addresses.clone() };
-    remember_ports(&mut ports, gossip.local_addr(), &addresses);
+    let admin_address = admin_listener.local_addr()?;
+    // For the next start, if the system chose them.
+    ports.remember("gossip", gossip.local_addr());
+    ports.remember("admin", admin_address);
 
     let live = Live::new(config.clone());
     let reload = reload::run(args.config, live.clone(), hangups, context.metrics.clone(), drain.clone());
     tasks.spawn_vital("reload", reload);
-    let renewal = spawn_renewal(&context, ca, record, &roles);
+    let renewal = spawn_renewal(&context, ca, record, &launch.node_plane);
     let stops = anycast::Phases {
         data_path: Arc::clone(&data_path_trigger),
         leaving: leaving.clone(),
         drain_requested: drain_requested.clone(),
     };
-    let anycast = anycast::start(&context, roles.edge(), stops);
+    let anycast = anycast::start(&context, &roles, stops);
     let phases = facts::Phases {
         leaving: leaving.clone(),
         drain_requested: drain_requested.clone(),
@@ -98,9 +106,9 @@ pub(super) async fn start(
         anycast: anycast.clone(),
     };
     let (known, identity) = (gossip.clone(), context.identity.clone());
-    let facts = facts::run(live.clone(), addresses, known, identity, roles.apply_errors(), phases);
+    let facts = facts::run(live.clone(), admin_address, known, identity, roles.clone(), phases);
     tasks.spawn_vital("facts", facts);
-    spawn_attach(&context, renewal, &roles);
+    spawn_attach(&context, renewal, &launch);
     let started = context.metrics.gauge("atoll_node_started_ms", "When this process started, ms since 1970");
     started.set(i64::try_from(unix_ms()).unwrap_or(i64::MAX));
     let alone = Arc::new(AtomicBool::new(false));
@@ -118,9 +126,10 @@ pub(super) async fn start(
     }
     let socket = config.data_dir.join("admin.sock");
     tasks.spawn_vital("admin", admin.serve(admin_listener, Some(socket), drain));
-    let checks = roles.ready_checks();
-    let is_ready = Box::new(move || checks.iter().all(|(_role, check)| check().is_ok()));
-    let running = roles.run(leaving);
+    let is_ready = Box::new(move || Role::ALL.into_iter().all(|role| roles.ready(role).is_ok()));
+    // Only now, so that a node that fails at every start is taken for gone.
+    gossip.connect();
+    let running = launch.run(&leaving);
     // What is left belongs to addresses that are no longer configured.
     sockets.close_unused();
     info!(node = %config.name, "running");
@@ -167,28 +176,17 @@ fn listen_admin(config: &NodeConfig, ports: &Ports, sockets: &Sockets) -> anyhow
         .map_err(|cause| ListenError::new("`admin.listen`", address, cause))?)
 }
 
-/// Saves the ports that the system chose, for the next start.
-fn remember_ports(ports: &mut Ports, gossip: SocketAddr, addresses: &Addresses) {
-    for (purpose, address) in
-        [("gossip", Some(gossip)), ("gateway", addresses.gateway), ("admin", addresses.admin)]
-    {
-        if let Some(address) = address {
-            ports.remember(purpose, address);
-        }
-    }
-}
-
 /// Starts the renewal of the node's certificate.
 fn spawn_renewal(
     context: &NodeContext,
     ca: Option<Arc<MeshCa>>,
     record: RecordIdentity,
-    roles: &Roles,
+    node_plane: &Channel,
 ) -> Arc<Renewal> {
     let NodeContext { config, identity, metrics, drain, tasks, .. } = context;
     let issuer = match ca {
         Some(ca) => Issuer::Own(ca),
-        None => Issuer::Control(roles.node_plane.clone()),
+        None => Issuer::Control(node_plane.clone()),
     };
     let counters = renewal::Counters {
         renewed: metrics.counter("atoll_node_certificate_renewals", "Renewals of the node's certificate"),
@@ -208,29 +206,28 @@ fn spawn_renewal(
 }
 
 /// Starts the connection on which control asks.
-fn spawn_attach(context: &NodeContext, renewal: Arc<Renewal>, roles: &Roles) {
+fn spawn_attach(context: &NodeContext, renewal: Arc<Renewal>, launch: &Launch) {
     let NodeContext { drain, tasks, .. } = context;
     let failed = Arc::default();
     tasks.spawn_vital(
         "missed rotations",
         certificates::catch_up(Arc::clone(&renewal), Arc::clone(&failed), drain.clone()),
     );
+    let roles = launch.roles.clone();
     let certificates =
-        Certificates { renewal, control: roles.control_addresses.clone(), host: roles.host().cloned() };
-    let health = Some(Arc::new(HealthReader::new(&context.config, roles)));
-    let answers =
-        attach::Answers { health, certificates: Some(Arc::new(certificates)), ..roles.answers.clone() };
-    tasks.spawn_vital("attach", attach::run(roles.node_plane.clone(), answers, failed, drain.clone()));
+        Arc::new(Certificates { renewal, control: launch.control_addresses.clone(), roles: roles.clone() });
+    let health = Arc::new(HealthReader::new(&context.config, &roles));
+    let answers = move || attach::Answers {
+        health: Some(Arc::clone(&health)),
+        certificates: Some(Arc::clone(&certificates)),
+        ..roles.answers()
+    };
+    tasks.spawn_vital("attach", attach::run(launch.node_plane.clone(), answers, failed, drain.clone()));
 }
 
 /// Opens a control node's CA. A new node gets that of the platform if it has a join token, and else makes one.
 async fn open_ca(config: &NodeConfig) -> anyhow::Result<Arc<MeshCa>> {
-    let may_join = !config.control.store.is_empty() && config.join.token_file.is_some();
-    if may_join && !atoll_control::has_ca(&config.data_dir) {
-        anyhow::ensure!(
-            !config.join.control.is_empty(),
-            "`join.control` is empty: name the node-plane address of a control node"
-        );
+    if identity::joins_as_control(config)? {
         identity::join(config).await?;
     }
     let trust_domain = TrustDomain::new(&config.ca.trust_domain)
@@ -255,6 +252,7 @@ async fn start_gossip(
     let dir = config.data_dir.join("gossip");
     let mut gossip = atoll_gossip::Config::new(config.name.clone(), scopes(config), listen, dir, record);
     gossip.advertise = config.gossip.advertise;
+    gossip.defers_connect = true;
     gossip.seeds = config.gossip.seeds.clone();
     gossip.interval = Duration::from_millis(config.gossip.interval_ms.max(10));
     Ok(Gossip::start(gossip, identity.clone(), metrics, drain.clone()).await?)

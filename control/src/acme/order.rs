@@ -248,7 +248,7 @@ async fn publish(store: &Store, tail: String, body: record::Challenge) -> Result
 fn behind(world: &World, version: u64, is_dns: bool, may_join: bool) -> Vec<String> {
     let is_asked = |seen: &NodeSeen| match is_dns {
         true => !seen.facts.dns_addresses.is_empty(),
-        false => seen.roles.has(Role::Edge),
+        false => seen.roles.has(Role::Edge) && !seen.has_failed(Role::Edge),
     };
     let asked: Vec<(&NodeName, &NodeSeen)> = world.nodes.iter().filter(|(_, seen)| is_asked(seen)).collect();
     if !asked.iter().any(|(_, seen)| seen.alive) {

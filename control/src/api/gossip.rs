@@ -81,7 +81,9 @@ pub(super) async fn status(State(api): State<Api>) -> Json<GossipView> {
     for (name, seen) in &api.world().nodes {
         let (node, facts) = (|| name.to_string(), &seen.facts);
         // Also those of a node that is gone: they may be why it is.
-        for failure in facts.apply_errors.iter().cloned() {
+        for failure in
+            facts.apply_errors.iter().filter(|one| atoll_doctor::roles::role_of(one).is_none()).cloned()
+        {
             view.failures.push(FailureView { node: node(), record: failure.record, error: failure.error });
         }
         if seen.alive && facts.held_removals > 0 {

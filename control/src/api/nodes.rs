@@ -27,7 +27,7 @@ pub(super) struct NodeView {
     /// The node's state in one word: `alive`; `conflict` (two machines run with its identity); `drained` (by an
     /// operator); `draining` (it is stopping, or has not followed the operator yet); `stale` (it has not applied the
     /// latest desired state); `detached` (gossip reaches it, but it has no connection to control); `gone`
-    /// (unreachable); `removed`.
+    /// (unreachable); `degraded` (it could not start a role, which `apply_errors` names); `removed`.
     pub(super) state: &'static str,
     /// Whether gossip considers it alive.
     alive: bool,
@@ -45,7 +45,7 @@ pub(super) struct NodeView {
     desired_version: u64,
     /// Whether it is not alive, or has not applied the newest desired state.
     stale: bool,
-    /// Records that it failed to apply.
+    /// Records that it failed to apply, and roles that it could not start (`role/NAME`).
     apply_errors: Vec<String>,
     gossip_address: String,
     gateway_address: String,
@@ -138,6 +138,7 @@ pub(super) fn views(api: &Api) -> Vec<NodeView> {
             removed,
             conflict: !identity_conflict.is_empty(),
             alive,
+            degraded: atoll_doctor::roles::failures(&facts).next().is_some(),
             draining: facts.draining,
             drained: drained.contains_key(name),
             stale,
@@ -198,6 +199,7 @@ struct States {
     removed: bool,
     conflict: bool,
     alive: bool,
+    degraded: bool,
     draining: bool,
     drained: bool,
     stale: bool,
@@ -212,6 +214,7 @@ impl States {
             () if !self.alive => "gone",
             () if self.drained && self.draining => "drained",
             () if self.drained || self.draining => "draining",
+            () if self.degraded => "degraded",
             () if self.stale => "stale",
             () if needs_line && !attached => "detached",
             () => "alive",
@@ -280,6 +283,7 @@ mod tests {
             removed: false,
             conflict: false,
             alive: true,
+            degraded: false,
             draining: false,
             drained: false,
             stale: false,
@@ -293,6 +297,7 @@ mod tests {
             (States { draining: true, ..well() }, "draining"),
             (States { drained: true, ..well() }, "draining"),
             (States { drained: true, draining: true, stale: true, ..well() }, "drained"),
+            (States { degraded: true, stale: true, ..well() }, "degraded"),
             (States { stale: true, ..well() }, "stale"),
         ] {
             assert_eq!(is.in_one_word(true, edge), expected);

@@ -116,9 +116,9 @@ pub(super) async fn ready(State(api): State<Api>) -> Response {
         api.config.regions.iter().map(|region| (region.to_string(), RegionReady::default())).collect();
     for (name, seen) in world.nodes.iter().filter(|(_, seen)| seen.alive && !seen.facts.draining) {
         let Some(region) = regions.get_mut(seen.region.as_str()) else { continue };
-        region.edge |= seen.roles.has(Role::Edge) && api.attached.is_attached(name);
+        region.edge |= seen.serves(Role::Edge) && api.attached.is_attached(name);
         region.gateway |= seen.roles.has(Role::Gateway) && !seen.facts.gateway_address.is_empty();
-        region.host |= seen.roles.has(Role::Host) && api.attached.is_attached(name);
+        region.host |= seen.serves(Role::Host) && api.attached.is_attached(name);
     }
     let edges = world.alive_with(Role::Edge).filter(|(name, _)| api.attached.is_attached(name)).count();
     for region in regions.values_mut() {

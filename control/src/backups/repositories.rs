@@ -92,18 +92,48 @@ impl Drop for Permit {
 impl Repositories {
     /// Reads the key, and creates one if there is none. The error is for the operator.
     pub(crate) fn open(config: &BackupsConfig, data_dir: &Path) -> Result<Self, String> {
-        let place = match (&config.folder, &config.s3) {
-            (Some(folder), None) if folder.is_absolute() => Place::Folder(folder.clone()),
-            (Some(_), None) => return Err("`control.backups.folder` must be an absolute path".to_owned()),
-            (None, Some(s3)) => Place::Bucket(Arc::new(in_bucket(s3)?)),
-            _ => return Err("`control.backups` needs either `folder` or `s3`".to_owned()),
-        };
+        let place = Self::place(config)?;
+        if let Err(why) = Self::check_writable(&place) {
+            // Control is of use without backups, and the folder may be mounted later.
+            tracing::error!(why, "backups of volumes will fail");
+        }
         let path = config.key_file.clone().unwrap_or_else(|| data_dir.join(KEY_FILE));
         let key = read_key(&path).map_err(|error| format!("{}: {error}", path.display()))?;
         Ok(Self {
             place,
             key: Arc::new(hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes())),
             permits: Arc::default(),
+        })
+    }
+
+    /// Checks what [`Self::open`] needs, and that backups can be written. Changes nothing.
+    pub(crate) fn check(config: &BackupsConfig, data_dir: &Path) -> Result<(), String> {
+        Self::check_writable(&Self::place(config)?)?;
+        let checked = match config.key_file.clone().unwrap_or_else(|| data_dir.join(KEY_FILE)) {
+            path if path.exists() => read_key(&path).map(drop).map_err(|error| (path, error)),
+            path if path.parent() == Some(data_dir) => Ok(()),
+            path => atoll_process::files::check_writable_file(&path).map_err(|error| (path, error)),
+        };
+        checked.map_err(|(path, error)| format!("{}: {error}", path.display()))
+    }
+
+    fn place(config: &BackupsConfig) -> Result<Place, String> {
+        Ok(match (&config.folder, &config.s3) {
+            (Some(folder), None) if folder.is_absolute() => Place::Folder(folder.clone()),
+            (Some(_), None) => return Err("`control.backups.folder` must be an absolute path".to_owned()),
+            (None, Some(s3)) => Place::Bucket(Arc::new(in_bucket(s3)?)),
+            _ => return Err("`control.backups` needs either `folder` or `s3`".to_owned()),
+        })
+    }
+
+    fn check_writable(place: &Place) -> Result<(), String> {
+        let Place::Folder(folder) = place else { return Ok(()) };
+        atoll_process::files::check_writable_dir(folder).map_err(|error| {
+            format!(
+                "`control.backups.folder`: cannot write to {}: {error}. Under systemd, create it before the unit \
+                 starts, and name it in `ReadWritePaths=` unless it is /var/backups/atoll",
+                folder.display()
+            )
         })
     }
 

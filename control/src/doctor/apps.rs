@@ -27,6 +27,8 @@ pub(crate) struct Apps {
     pub names: Vec<Name>,
     /// The number of instances on each host.
     pub on_hosts: BTreeMap<NodeName, u64>,
+    /// The hosts that have instances of a service and don't serve.
+    lost_hosts: BTreeMap<ClusterName, BTreeSet<NodeName>>,
 }
 
 /// Examines the services whose names start with `prefix`: empty, `org/` or `org/app/`.
@@ -35,9 +37,9 @@ pub(crate) async fn examine(api: &Api, prefix: String) -> Apps {
     let examined = tokio::task::spawn_blocking(move || {
         let mut apps = Apps::default();
         apps.domains(&api, &prefix);
-        apps.error_rates(&api, &prefix);
         let volumes = apps.instances(&api, &prefix);
         apps.volumes(&api, &volumes);
+        apps.error_rates(&api, &prefix);
         apps.backups(&api.store, &volumes);
         if let Some(folder) = api.config.backups.as_ref().and_then(|backups| backups.folder.as_deref())
             && prefix.is_empty()
@@ -67,11 +69,14 @@ impl Apps {
     fn error_rates(&mut self, api: &Api, prefix: &str) {
         for (cluster, requests, failures) in api.traffic.recent(unix_ms()) {
             if cluster.to_string().starts_with(prefix) {
+                let lost_hosts = self.lost_hosts.get(&cluster).into_iter().flatten();
+                let lost_hosts: Vec<&str> = lost_hosts.map(NodeName::as_str).collect();
                 self.findings.push(judge::error_rate(
                     &cluster,
                     requests,
                     failures,
                     api.config.alerts.error_percent,
+                    &lost_hosts,
                 ));
             }
         }
@@ -89,6 +94,9 @@ impl Apps {
                 Some(InstanceState::Unhealthy | InstanceState::Exited | InstanceState::Stopped)
             );
             volumes.extend(placement.volumes.map(|set| Backups::tail(&placement.cluster, &set)));
+            if !world.is_alive(&placement.host) {
+                self.lost_hosts.entry(placement.cluster.clone()).or_default().insert(placement.host.clone());
+            }
             let (placed, failing) = services.entry(placement.cluster).or_default();
             *placed += 1;
             *failing += u64::from(fails || !world.is_alive(&placement.host));

@@ -123,6 +123,7 @@ fn count(counts: &mut Counts, service: &Wanted, placement: &Placement, situation
     let seen = situation.world.instances.get(&placement.instance);
     counts.starting += u32::from(seen.is_some());
     let why = match seen {
+        _ if !situation.world.is_alive(&placement.host) => host_is_lost(placement),
         None => format!("host {} has not reported it", placement.host),
         Some(seen) => seen.facts.detail.clone(),
     };
@@ -254,7 +255,7 @@ fn instance_failure(service: &Wanted, placement: &Placement, situation: &Situati
     let waited_ms = situation.memory.waited_for(placement, situation.now_ms).min(since_release_ms);
     let grace_ms = service.target.as_ref().map_or(0, |target| target.grace_ms);
     let deadline_ms = situation.timing.healthy_deadline_ms.max(grace_ms);
-    (waited_ms > deadline_ms).then(|| unhealthy(seen, placement, waited_ms))
+    (waited_ms > deadline_ms).then(|| unhealthy(seen, placement, waited_ms, situation))
 }
 
 /// Exits that control observed or that the host counted: an exit between two looks shows only in the host's count.
@@ -263,8 +264,19 @@ fn failed_starts(placement: &Placement, seen: &Observed, situation: &Situation<'
     situation.memory.exits(&placement.instance).max(seen.facts.restarts.saturating_add(last))
 }
 
-fn unhealthy(seen: Option<&Observed>, placement: &Placement, waited_ms: u64) -> String {
+/// Takes the place of a lost host's last report, which is outdated and would blame the program.
+fn host_is_lost(placement: &Placement) -> String {
+    format!("control has lost contact with host {}; `atoll doctor` says more", placement.host)
+}
+
+fn unhealthy(
+    seen: Option<&Observed>,
+    placement: &Placement,
+    waited_ms: u64,
+    situation: &Situation<'_>,
+) -> String {
     let detail = match seen {
+        _ if !situation.world.is_alive(&placement.host) => host_is_lost(placement),
         None => format!("host {} has not reported it", placement.host),
         Some(seen) if seen.facts.detail.is_empty() => format!("it is {}", seen.state.as_str()),
         Some(seen) => seen.facts.detail.clone(),

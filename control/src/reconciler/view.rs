@@ -65,7 +65,7 @@ impl View {
             changed.filter_map(|id| self.desired.instances.get(&id).cloned()).collect();
         let state = |world: &World, host: &NodeName| {
             let seen = world.nodes.get(host);
-            seen.map(|seen| (seen.alive, seen.takes_instances(), seen.region.clone()))
+            seen.map(|seen| (world.is_alive(host), seen.takes_instances(), seen.region.clone()))
         };
         for host in self.desired.load.hosts().filter(|host| state(before, host) != state(&self.world, host)) {
             touched.extend(self.desired.on_host(host).cloned());

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -37,17 +36,17 @@ enum CopyError {
     Other,
 }
 
-/// Copies bundles until it is dropped. `reach` opens a channel to the node plane at an address.
+/// Copies bundles until it is dropped. `reach` opens a channel to a leader's node plane.
 pub(crate) async fn copy_bundles(
     bundles: &Bundles,
     mut leader: watch::Receiver<Option<Leader>>,
-    reach: impl Fn(SocketAddr) -> Channel,
+    reach: impl Fn(&Leader) -> Channel,
 ) -> Infallible {
     loop {
-        let address = leader.borrow_and_update().as_ref().map(|leader| leader.node_plane);
+        let channel = leader.borrow_and_update().as_ref().map(&reach);
         let copying = async {
-            let Some(address) = address else { return std::future::pending().await };
-            let client = NodePlaneClient::new(reach(address)).max_decoding_message_size(MESSAGE_BYTES_MAX);
+            let Some(channel) = channel else { return std::future::pending().await };
+            let client = NodePlaneClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
             let copies = Copies { bundles, client };
             loop {
                 if let Err(error) = copies.follow().await {

@@ -76,7 +76,12 @@ pub(crate) struct EtcdPlace<'a> {
 impl EtcdPlace<'_> {
     async fn open(&self) -> Result<(EtcdEngine, Image, Counters), StoreError> {
         let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
-        let own = Leader { name: "atoll control".to_owned(), api: nowhere, node_plane: nowhere };
+        let own = Leader {
+            name: "atoll control".to_owned(),
+            api: nowhere,
+            node_plane: nowhere,
+            advertised_ip: None,
+        };
         let leader = watch::Sender::new(None);
         let opened = EtcdEngine::open(self.store, self.config, &own, self.platform, unix_ms(), &leader);
         match timeout(STOPPED_WITHIN, opened).await {

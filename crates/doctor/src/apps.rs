@@ -96,16 +96,30 @@ pub fn instances(cluster: &ClusterName, placed: u64, failing: u64) -> Finding {
 }
 
 /// A service's recent requests: a warning if `percent_max` of them fail, and an error if also half of them do.
+/// `lost_hosts` have instances of the service, and are not reached.
 #[must_use]
-pub fn error_rate(cluster: &ClusterName, requests: u64, failures: u64, percent_max: f64) -> Finding {
+pub fn error_rate(
+    cluster: &ClusterName,
+    requests: u64,
+    failures: u64,
+    percent_max: f64,
+    lost_hosts: &[&str],
+) -> Finding {
     let percent = failures as f64 * 100.0 / requests.max(1) as f64;
     let is_high = failures >= FAILURES_MIN && percent >= percent_max;
     let summary =
         format!("{failures} of {requests} requests ({percent:.1} %) failed in the last five minutes");
-    let advice = format!(
-        "`atoll explain --app {0}` shows where they fail; `atoll rollback {0}` undoes a bad deploy",
-        cluster.app
-    );
+    let app = &cluster.app;
+    let advice = match lost_hosts {
+        [] => format!(
+            "`atoll explain --app {app}` shows where they fail; if a deploy caused it, `atoll rollback {app}` undoes that"
+        ),
+        hosts => format!(
+            "the platform has lost contact with its instances on {}, which an operator must look into (`atoll nodes`); \
+             `atoll instances {app}` shows them",
+            crate::words::listed(hosts)
+        ),
+    };
     Check::ErrorRate.graded(
         grade(is_high, is_high && percent >= 50.0),
         &cluster.to_string(),
@@ -177,11 +191,20 @@ mod tests {
     }
 
     #[test]
+    fn a_lost_host_is_no_reason_to_roll_back() {
+        let cluster = "acme/shop/web".parse().unwrap();
+        let finding = |lost_hosts| format!("{:?}", error_rate(&cluster, 100, 60, 5.0, lost_hosts));
+        assert!(finding(&[]).contains("atoll rollback shop"));
+        let cut_off = finding(&["was1-a"]);
+        assert!(cut_off.contains("was1-a") && !cut_off.contains("rollback"), "{cut_off}");
+    }
+
+    #[test]
     fn few_failures_are_no_error_rate() {
         let cluster = "acme/shop/web".parse().unwrap();
         let counts = [(0, 0), (9, 9), (1_000, 49), (1_000, 50), (20, 10)];
         let severities =
-            counts.map(|(requests, failures)| error_rate(&cluster, requests, failures, 5.0).severity);
+            counts.map(|(requests, failures)| error_rate(&cluster, requests, failures, 5.0, &[]).severity);
         assert_eq!(severities, [Ok, Ok, Ok, Warning, Error]);
     }
 }

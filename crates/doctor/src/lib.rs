@@ -10,6 +10,7 @@ pub mod machine;
 pub mod message;
 pub mod platform;
 mod report;
+pub mod roles;
 pub mod words;
 
 pub use finding::{Check, Finding, Severity};

@@ -119,6 +119,8 @@ pub(crate) struct Core {
     outbox: Mutex<Outbox>,
     /// Whether another process has this node's name, so that own records wait.
     silent: AtomicBool,
+    /// Whether this node reports how far it has tried changes.
+    pub(crate) tries_changes: AtomicBool,
     pub(crate) verifier: Arc<Verifier>,
     check: Box<dyn CertificateCheck>,
     pub(crate) stats: Arc<Stats>,
@@ -173,6 +175,7 @@ impl Core {
             desired_turn: Mutex::default(),
             outbox: Mutex::new(Outbox::new(next_version)),
             silent: AtomicBool::new(false),
+            tries_changes: AtomicBool::new(true),
             verifier: Arc::default(),
             check,
             stats,

@@ -64,6 +64,9 @@ pub struct Config {
     pub interval: Duration,
     /// The timing with which lost members are detected.
     pub pace: Pace,
+    /// Whether the node talks to no peer before [`Gossip::connect`]. A process that fails before then is never taken
+    /// for alive, however often it is restarted.
+    pub defers_connect: bool,
 }
 
 impl Config {
@@ -86,6 +89,7 @@ impl Config {
             record,
             interval: Duration::from_millis(200),
             pace: Pace::default(),
+            defers_connect: false,
         }
     }
 }
@@ -132,6 +136,7 @@ struct Shared {
     quarantine: Arc<Quarantine>,
     transport: Arc<Transport>,
     stop: Arc<Stop>,
+    may_connect: watch::Sender<bool>,
     driven: Mutex<Option<oneshot::Receiver<()>>>,
     writer: Mutex<Option<Writer>>,
     tasks: Tasks,
@@ -206,9 +211,14 @@ impl Gossip {
         let driver =
             Driver::new(Arc::clone(&transport), plan, members_in, findings_in, Arc::clone(&standing));
         let stop = Arc::new(Stop::default());
-        tasks.spawn_vital("gossip accept", Arc::clone(&transport).accept());
+        let may_connect = watch::Sender::new(!config.defers_connect);
+        tasks.spawn_vital(
+            "gossip accept",
+            once_allowed(may_connect.subscribe(), Arc::clone(&transport).accept()),
+        );
         let (over, driven) = oneshot::channel();
-        let driving = driver.run(inbox, drain.clone(), Arc::clone(&stop));
+        let driving =
+            once_allowed(may_connect.subscribe(), driver.run(inbox, drain.clone(), Arc::clone(&stop)));
         tasks.spawn_vital("gossip driver", async move {
             driving.await;
             // This fails only if nobody waits for the driver any more.
@@ -229,6 +239,7 @@ impl Gossip {
             quarantine,
             transport,
             stop,
+            may_connect,
             driven: Mutex::new(Some(driven)),
             writer: Mutex::new(Some(writer)),
             tasks: tasks.clone(),
@@ -239,6 +250,17 @@ impl Gossip {
             at_end.close().await;
         });
         Ok(gossip)
+    }
+
+    /// Starts to talk to peers, if [`Config::defers_connect`] has put that off.
+    pub fn connect(&self) {
+        self.0.may_connect.send_replace(true);
+    }
+
+    /// Says whether other sites may wait for this node to try changes. They must not while its edge or gateway is down.
+    pub fn set_tries_changes(&self, tries: bool) {
+        self.0.core.tries_changes.store(tries, Ordering::Relaxed);
+        self.0.core.review.notify_one();
     }
 
     /// The UDP address where it listens.
@@ -435,6 +457,8 @@ impl Gossip {
         let shared = &self.0;
         while shared.core.flush(unix_ms()) {}
         shared.stop.now.notify_one();
+        // So that the tasks that still wait for it see the end.
+        self.connect();
         let driven = shared.driven.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(driven) = driven {
             let _gave_up = tokio::time::timeout(CLOSE_TIMEOUT, driven).await;
@@ -483,6 +507,12 @@ async fn load(
     match loaded.await {
         Ok(result) => result,
         Err(why) => Err(StartError::DataDir { path: in_dir, source: std::io::Error::other(why) }),
+    }
+}
+
+async fn once_allowed(mut is_allowed: watch::Receiver<bool>, work: impl Future<Output = ()>) {
+    if is_allowed.wait_for(|is_allowed| *is_allowed).await.is_ok() {
+        work.await;
     }
 }
 

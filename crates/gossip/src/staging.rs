@@ -10,6 +10,7 @@ use atoll_process::drain::Drain;
 use atoll_wire::Message;
 use atoll_wire::gossip::Trial;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -47,7 +48,12 @@ pub(crate) fn turn(
     members: &Members,
     report: &mut Trial,
 ) {
-    let Some((tried, is_first)) = core.review(now, members) else { return };
+    let reviewed = core.review(now, members);
+    if !core.tries_changes.load(Ordering::Relaxed) {
+        // A node without a report is not waited for.
+        return core.withdraw(Kind::TRIAL, &Scope::Global, core.name.as_str());
+    }
+    let Some((tried, is_first)) = reviewed else { return };
     let mut failures = quarantine.failures(&STAGED);
     // Failures that don't fit must not pass for successes.
     let unlisted = failures.get(FAILURES_MAX).map(|first| (first.epoch, first.version.saturating_sub(1)));

@@ -1,6 +1,6 @@
 //! Files that are written completely or not at all, and locks.
 
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{Access, FlockOperation, flock};
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
@@ -60,6 +60,36 @@ fn write_synced(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
 pub fn private_dir(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     std::fs::set_permissions(path, Permissions::from_mode(0o700))
+}
+
+/// Checks that this process could create a folder with those above it, and write in it. Changes nothing.
+pub fn check_writable_dir(path: &Path) -> io::Result<()> {
+    for folder in std::path::absolute(path)?.ancestors() {
+        match std::fs::metadata(folder) {
+            Err(cause) if cause.kind() == io::ErrorKind::NotFound => {}
+            found if !found.as_ref().is_ok_and(std::fs::Metadata::is_dir) => {
+                return Err(found.err().unwrap_or_else(|| io::ErrorKind::NotADirectory.into()));
+            }
+            _ => return may(folder, Access::WRITE_OK | Access::EXEC_OK),
+        }
+    }
+    Err(io::ErrorKind::NotFound.into())
+}
+
+/// Checks that this process could append to a file, or create it in a folder that exists. Changes nothing.
+pub fn check_writable_file(path: &Path) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    match (may(&path, Access::WRITE_OK), path.parent()) {
+        (Err(cause), Some(folder)) if cause.kind() == io::ErrorKind::NotFound => {
+            may(folder, Access::WRITE_OK | Access::EXEC_OK)
+        }
+        (Ok(()), _) if path.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
+        (checked, _) => checked,
+    }
+}
+
+fn may(path: &Path, access: Access) -> io::Result<()> {
+    Ok(rustix::fs::access(path, access)?)
 }
 
 /// A lock that is held until it is dropped, or until the process ends in any way.

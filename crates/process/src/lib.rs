@@ -13,6 +13,7 @@ pub mod logging;
 pub mod memory;
 pub mod metrics;
 pub mod network;
+pub mod relay;
 pub mod service;
 pub mod signals;
 pub mod sockets;

@@ -5,7 +5,7 @@
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::EncodeLabelSet;
-use prometheus_client::encoding::text::encode;
+use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -18,7 +18,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// The registry. Clones share it. Keep the handles that `counter` and the other methods return: the registry is locked
 /// only to register and to encode.
 #[derive(Debug, Clone, Default)]
-pub struct Metrics(Arc<Mutex<Registry>>);
+pub struct Metrics(Arc<Mutex<Registries>>);
+
+#[derive(Debug, Default)]
+struct Registries {
+    own: Registry,
+    included: Vec<Metrics>,
+}
 
 impl Metrics {
     /// Creates an empty registry.
@@ -29,12 +35,12 @@ impl Metrics {
 
     /// Registers any metric under its full name.
     pub fn register(&self, name: &str, help: &str, metric: impl Metric) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).register(name, help, metric);
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).own.register(name, help, metric);
     }
 
     /// Registers metrics that are computed when they are read.
     pub fn register_collector(&self, collector: impl Collector) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).register_collector(Box::new(collector));
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).own.register_collector(Box::new(collector));
     }
 
     /// Registers a counter; `_total` is appended to `name`.
@@ -87,12 +93,25 @@ impl Metrics {
     #[must_use]
     pub fn encode(&self) -> String {
         let mut text = String::new();
-        let registry = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // Writing to a String fails only when a metric's own formatter does.
-        if encode(&mut text, &registry).is_err() {
-            text.push_str("# EOF\n");
-        }
+        self.encode_into(&mut text);
+        text.push_str(
+            "# EOF
+",
+        );
         text
+    }
+
+    fn encode_into(&self, text: &mut String) {
+        let registries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        // Writing to a String fails only when a metric's own formatter does.
+        let _incomplete = encode_registry(text, &registries.own).is_err();
+        registries.included.iter().for_each(|included| included.encode_into(text));
+    }
+
+    /// Shows the metrics of another registry too. A part that may fail to start registers in one of its own, so that
+    /// its next attempt adds no duplicates.
+    pub fn include(&self, other: Self) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).included.push(other);
     }
 }
 

@@ -9,6 +9,11 @@ pub fn ready() {
     tell(&[NotifyState::Ready]);
 }
 
+/// Sets the line that `systemctl status` shows.
+pub fn status(text: &str) {
+    tell(&[NotifyState::Status(text)]);
+}
+
 /// Reports that the process drains, and will end by itself.
 pub fn stopping() {
     tell(&[NotifyState::Stopping]);

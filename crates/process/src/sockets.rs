@@ -2,20 +2,27 @@
 
 use rustix::net::sockopt::{socket_acceptconn, socket_type};
 use rustix::net::{SocketType, getsockname};
+use std::collections::HashMap;
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The sockets that this process has inherited, and copies of its own for a successor. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct Sockets(Arc<Mutex<State>>);
+pub struct Sockets {
+    state: Arc<Mutex<State>>,
+    /// The part of the process that opens sockets through this handle.
+    owner: &'static str,
+}
 
 #[derive(Debug, Default)]
 struct State {
     inherited: Handover,
     /// `None` if the process has no successor: a copy would keep a closed port open.
     own: Option<Handover>,
+    /// The owner of each copy in `own`.
+    owners: HashMap<RawFd, &'static str>,
 }
 
 /// What one process hands to the next.
@@ -40,7 +47,20 @@ impl Sockets {
     #[must_use]
     pub fn new(inherited: Handover, may_have_successor: bool) -> Self {
         let own = may_have_successor.then(Handover::default);
-        Self(Arc::new(Mutex::new(State { inherited, own })))
+        Self { state: Arc::new(Mutex::new(State { inherited, own, owners: HashMap::new() })), owner: "" }
+    }
+
+    /// A handle whose copies [`Self::forget_owned`] closes.
+    #[must_use]
+    pub fn owned_by(&self, owner: &'static str) -> Self {
+        Self { state: Arc::clone(&self.state), owner }
+    }
+
+    /// Closes the copies of this handle's owner, which has failed to start. Nobody would accept connections on them.
+    pub fn forget_owned(&self) {
+        if let State { own: Some(own), owners, .. } = &mut *self.state() {
+            own.sockets.retain(|socket| owners.get(&socket.as_raw_fd()) != Some(&self.owner));
+        }
     }
 
     /// Takes the inherited listeners on `address`, one for each worker of the process before.
@@ -90,8 +110,10 @@ impl Sockets {
     /// # Errors
     /// There are too many open files.
     pub fn keep(&self, socket: impl AsFd) -> io::Result<()> {
-        if let Some(own) = &mut self.state().own {
-            own.sockets.push(socket.as_fd().try_clone_to_owned()?);
+        if let State { own: Some(own), owners, .. } = &mut *self.state() {
+            let copy = socket.as_fd().try_clone_to_owned()?;
+            owners.insert(copy.as_raw_fd(), self.owner);
+            own.sockets.push(copy);
         }
         Ok(())
     }
@@ -138,7 +160,7 @@ impl Sockets {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -186,5 +208,17 @@ mod tests {
         let address = stopping.listen(address).unwrap().local_addr().unwrap();
         stopping.close();
         assert!(TcpStream::connect(address).is_err());
+    }
+
+    #[test]
+    fn a_part_that_failed_leaves_no_port_open() {
+        let all = Sockets::new(Handover::default(), true);
+        let (edge, gateway) = (all.owned_by("edge"), all.owned_by("gateway"));
+        let open =
+            |sockets: &Sockets| sockets.listen(([127, 0, 0, 1], 0).into()).unwrap().local_addr().unwrap();
+        let (of_edge, of_gateway) = (open(&edge), open(&gateway));
+        edge.forget_owned();
+        let successor = Sockets::new(all.for_successor().unwrap(), false);
+        assert!(!successor.has_tcp(of_edge) && successor.has_tcp(of_gateway));
     }
 }

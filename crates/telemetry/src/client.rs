@@ -51,13 +51,18 @@ pub(crate) struct Access {
 impl Access {
     /// Reads the operator's files, so that a wrong one is noticed at the start.
     pub(crate) fn new(config: &Config, guard: Guard, node_plane: Channel) -> Result<Self, String> {
+        Ok(Self { guard, node_plane, ca: Self::read_files(config)?, tls: OnceCell::new() })
+    }
+
+    /// Checks the file of headers, and returns the operator's CA.
+    pub(crate) fn read_files(config: &Config) -> Result<Option<String>, String> {
         config.headers_file.as_deref().map(headers::read_file).transpose()?;
         let ca = config.ca.as_ref().map(|path| {
             let wrong = |why: String| format!("`telemetry.ca`: {} can't be used: {why}", path.display());
             let pem = text::read_file(path, CA_BYTES_MAX).map_err(|error| wrong(error.to_string()))?;
             atoll_identity::outside_client_config(Some(pem.as_bytes())).map(|_| pem).map_err(wrong)
         });
-        Ok(Self { guard, node_plane, ca: ca.transpose()?, tls: OnceCell::new() })
+        ca.transpose()
     }
 
     async fn tls(&self, protocol: OtlpProtocol) -> Result<Arc<ClientConfig>, String> {

@@ -99,6 +99,14 @@ impl Exporter {
         })))
     }
 
+    /// Reads the files that [`Self::start`] reads, and starts nothing.
+    ///
+    /// # Errors
+    /// Why one can't be used.
+    pub fn check(config: &Config) -> Result<(), String> {
+        Access::read_files(config).map(drop)
+    }
+
     /// The node's `[telemetry]`.
     #[must_use]
     pub fn config(&self) -> &Config {

@@ -85,6 +85,8 @@ impl Instance {
         let (spec, folder, output) =
             (self.saved.spec.clone(), self.working_dir(), self.log.path().to_owned());
         let sandbox = self.sandbox_maker();
+        // In a virtual machine, the program's output is a console.
+        let relay = self.ground.janitor.relay_program().filter(|_| self.ground.sandboxes.kind() != "vm");
         let start = move || {
             kill_strays(INSTANCE_VARIABLE, instance.as_str());
             let mut command =
@@ -93,8 +95,12 @@ impl Instance {
             if let Some(door) = &door {
                 command = door.of_program(&command);
             }
-            let process = Process::start(&mut command, &output)
-                .map_err(|cause| program::start_fault(Path::new(command.get_program()), &cause))?;
+            let process = match &relay {
+                Some(relay) => Process::start_relayed(&mut command, &output, relay),
+                None => Process::start(&mut command, &output),
+            };
+            let process =
+                process.map_err(|cause| program::start_fault(Path::new(command.get_program()), &cause))?;
             Ok((process, door))
         };
         let started: Result<_, String> =

@@ -3,6 +3,7 @@
 use super::LogFile;
 use crate::metrics::HostMetrics;
 use std::io;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 use tracing::warn;
@@ -19,11 +20,12 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct Janitor {
     files: Arc<Mutex<Vec<Weak<LogFile>>>>,
+    relay_program: Option<PathBuf>,
 }
 
 impl Janitor {
     /// Starts the thread, which ends when the last handle is dropped.
-    pub(crate) fn start(metrics: HostMetrics) -> io::Result<Self> {
+    pub(crate) fn start(metrics: HostMetrics, relay_program: Option<PathBuf>) -> io::Result<Self> {
         let files: Arc<Mutex<Vec<Weak<LogFile>>>> = Arc::default();
         let seen = Arc::downgrade(&files);
         let look = move || {
@@ -35,7 +37,12 @@ impl Janitor {
             }
         };
         std::thread::Builder::new().name("host-logs".to_owned()).spawn(look)?;
-        Ok(Self { files })
+        Ok(Self { files, relay_program })
+    }
+
+    /// The program that copies output from a pipe to its file; `None`: programs write to the file themselves.
+    pub(crate) fn relay_program(&self) -> Option<PathBuf> {
+        self.relay_program.clone()
     }
 
     /// Keeps `file` within its limit for as long as it is in use elsewhere.

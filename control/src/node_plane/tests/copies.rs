@@ -57,10 +57,15 @@ async fn another_control_node_copies_what_there_is_and_what_comes() {
     let only_here = upload(&copies, &own, &[b"from when it led"]).await;
 
     let leader = watch::Sender::new(None);
-    let copying = copy_bundles(&copies, leader.subscribe(), reach);
+    let copying = copy_bundles(&copies, leader.subscribe(), |leader: &Leader| reach(leader.node_plane));
     let checks = async {
         let at = plane.address;
-        leader.send_replace(Some(Leader { name: "control".to_owned(), api: at, node_plane: at }));
+        leader.send_replace(Some(Leader {
+            name: "control".to_owned(),
+            api: at,
+            node_plane: at,
+            advertised_ip: None,
+        }));
         until("what there was", || copies.list(&own, &early).is_some()).await;
         assert_eq!(copies.content(&own, &Digest::of(&large)).unwrap().metadata().unwrap().len(), 600_000);
         until("an organization that is gone", || copies.list(&"gone".parse().unwrap(), &gone).is_none())

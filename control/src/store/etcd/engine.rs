@@ -51,6 +51,9 @@ pub(crate) struct Leader {
     pub(crate) name: String,
     pub(crate) api: SocketAddr,
     pub(crate) node_plane: SocketAddr,
+    /// The address that it advertises in gossip. Behind 1:1 NAT, its ports are reached only there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) advertised_ip: Option<std::net::IpAddr>,
 }
 
 /// Says what counts.

@@ -63,7 +63,7 @@ impl Cluster {
         let servers: Vec<String> = self.clients.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         let store = format!("etcd://{}", servers.join(","));
         let nowhere = "127.0.0.1:1".parse().unwrap();
-        let own = Leader { name: name.to_owned(), api: nowhere, node_plane: nowhere };
+        let own = Leader { name: name.to_owned(), api: nowhere, node_plane: nowhere, advertised_ip: None };
         let leader = watch::Sender::new(None);
         Store::open_in_etcd(&store, &self.config, &own, platform, 5_000, &leader).await
     }

@@ -3,7 +3,7 @@
 use super::{Contact, DAY_MS, Node, Platform};
 use crate::finding::grade;
 use crate::words::{expiry, listed};
-use crate::{Check, Finding, machine};
+use crate::{Check, Finding, machine, roles};
 use atoll_model::Role;
 
 /// Edges report ports that they can't open among the records, with this prefix.
@@ -28,7 +28,7 @@ impl Node {
             }
         };
         let mut findings = vec![
-            Check::Node.pass(name),
+            self.started_roles(),
             link,
             self.version(platform),
             self.certificate(platform),
@@ -44,6 +44,16 @@ impl Node {
             }
         }
         findings
+    }
+
+    fn started_roles(&self) -> Finding {
+        let errors: Vec<_> = roles::failures(&self.facts).map(|(_, error)| error).collect();
+        if errors.is_empty() {
+            return Check::Node.pass(&self.name);
+        }
+        let advice =
+            "remove the cause, and the node starts it within seconds; a change of its file needs a restart";
+        Check::Node.error(&self.name, &errors.join("; "), advice)
     }
 
     fn gone(&self) -> Finding {
@@ -92,7 +102,11 @@ impl Node {
     }
 
     fn records(&self) -> Finding {
-        let refused = self.facts.apply_errors.iter().filter(|one| !one.record.starts_with(PORT));
+        let refused = self
+            .facts
+            .apply_errors
+            .iter()
+            .filter(|one| !one.record.starts_with(PORT) && roles::role_of(one).is_none());
         let refused: Vec<_> = refused.map(|one| format!("{} ({})", one.record, one.error)).collect();
         if refused.is_empty() {
             return Check::Records.pass(&self.name);

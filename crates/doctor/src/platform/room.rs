@@ -3,7 +3,7 @@
 use super::Node;
 use crate::finding::grade;
 use crate::words::listed;
-use crate::{Check, Finding, Severity, machine};
+use crate::{Check, Finding, Severity, machine, roles};
 use atoll_model::Role;
 use std::collections::BTreeMap;
 
@@ -39,6 +39,9 @@ fn region(name: &str, hosts: &[&Node]) -> Finding {
 fn free_places(host: &Node) -> Result<u64, String> {
     if !host.is_alive() {
         return Err("is gone".to_owned());
+    }
+    if roles::has_failed(&host.facts, Role::Host.as_str()) {
+        return Err("could not start the role host".to_owned());
     }
     // Other checks report that it does not say.
     let Some(health) = host.health() else { return Ok(u64::MAX) };

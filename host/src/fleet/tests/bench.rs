@@ -173,7 +173,7 @@ impl Bench {
                 atoll_identity::Clock::default(),
             )),
             ports: Ports::default(),
-            janitor: Janitor::start(metrics.clone()).unwrap(),
+            janitor: Janitor::start(metrics.clone(), None).unwrap(),
             reporter: self.reporter(),
             metrics,
             board: Arc::default(),
