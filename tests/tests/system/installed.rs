@@ -84,8 +84,35 @@ fn the_package_is_installed_and_purged(folder: &Path, package: &Path) {
         assert!(names.iter().any(|name| name == file), "{file} is installed: {names:?}");
     }
     let _version = Atoll::installed(&root.join("usr/bin/atoll"), folder).run(&["--version"]).expect_code(0);
+    an_upgrade_keeps_the_user_of_programs(&root);
     dpkg("--purge", Path::new("atoll"));
     // The user stays, as Debian's policy has it, in files that systemd-sysusers makes where there are none.
     let left: Vec<String> = installed().filter(|file| !file.starts_with("etc/")).collect();
     assert!(left.is_empty(), "{left:?}");
+}
+
+fn an_upgrade_keeps_the_user_of_programs(root: &Path) {
+    let drop_ins = root.join("etc/systemd/system/atoll-host.service.d");
+    let upgrade_from = |version: &str| {
+        let kept = drop_ins.join("00-shared-user.conf");
+        let _absent = fs::remove_file(&kept);
+        run(Command::new(root.join("var/lib/dpkg/info/atoll.postinst"))
+            .args(["configure", version])
+            .env("DPKG_ROOT", root));
+        fs::read_to_string(kept).unwrap_or_default()
+    };
+    assert_eq!(upgrade_from("0.1.0"), "", "no host has run here");
+    fs::create_dir_all(root.join("var/lib/atoll/host")).unwrap();
+    assert_eq!(upgrade_from("0.2.0"), "");
+    let kept = upgrade_from("0.1.0");
+    assert!(
+        kept.contains("\nUser=atoll\n") && kept.contains("\nInaccessiblePaths=-/var/lib/atoll/control "),
+        "{kept}"
+    );
+    fs::write(drop_ins.join("own.conf"), "[Service]\nStateDirectory=atoll/control\n").unwrap();
+    let kept = upgrade_from("0.1.0");
+    assert!(
+        kept.contains("\nUser=atoll\n") && !kept.contains("InaccessiblePaths"),
+        "the node needs that folder: {kept}"
+    );
 }

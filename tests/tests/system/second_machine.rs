@@ -27,7 +27,7 @@ impl Machines {
         Ok(machines)
     }
 
-    /// Where a machine's `/etc/atoll` and `/var/lib/atoll` are.
+    /// Where a machine's `/etc/atoll` and `/var/lib/atoll/node` are.
     fn root(&self, n: usize) -> PathBuf {
         self.folder.path().join(["first", "second"][n])
     }
@@ -36,7 +36,7 @@ impl Machines {
     fn localized(&self, n: usize, text: &str) -> String {
         let root = self.root(n);
         let etc = text.replace("/etc/atoll", &root.join("etc").display().to_string());
-        etc.replace("/var/lib/atoll", &root.join("var").display().to_string())
+        etc.replace("/var/lib/atoll/node", &root.join("var").display().to_string())
     }
 
     /// A shell line on a machine, in its folder.

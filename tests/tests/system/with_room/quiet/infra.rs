@@ -23,7 +23,8 @@ fn example_configurations_are_usable() {
     let folder = tempfile::tempdir().unwrap();
     let atoll = Atoll::new(folder.path());
     for file in files("examples", "toml") {
-        let _usable = atoll.run(&["node", "--check", "--config", file.to_str().unwrap()]).expect_code(0);
+        let _usable =
+            atoll.run(&["node", "--check", "--file-only", "--config", file.to_str().unwrap()]).expect_code(0);
     }
     let broken = folder.path().join("broken.toml");
     let text = std::fs::read_to_string(infra("examples/fra-edge.toml")).unwrap();
@@ -61,6 +62,14 @@ fn units_are_well_formed() {
     std::fs::copy(infra("systemd/atoll-control.service.d/dns.conf"), drop_in.join("dns.conf")).unwrap();
     verify(&control);
     assert!(!confined("PrivateUsers=") && !confined("AmbientCapabilities="));
+    // Programs that tenants deploy must not share a user with the other roles.
+    for unit in ["systemd/atoll-host.service", "systemd/atoll-node.service"] {
+        let text = std::fs::read_to_string(infra(unit)).unwrap();
+        assert!(
+            text.contains("\nUser=root\n") && text.contains("\nEnvironment=ATOLL_REQUIRE_SANDBOX=1\n"),
+            "{unit}"
+        );
+    }
     // What containers take.
     let host = folder.path().join("atoll-host.service");
     let drop_in = folder.path().join("atoll-host.service.d");
