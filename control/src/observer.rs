@@ -1,8 +1,8 @@
 //! Builds the [`World`], control's view of nodes and instances, from gossip's records and membership.
 
 use crate::world::{Instances, NodeSeen, Observed, World};
-use atoll_gossip::{Entry, Gossip, Members, Owner};
-use atoll_model::{InstanceId, Kind, NodeName};
+use atoll_gossip::{Entry, Gossip, Members, Owner, Scope};
+use atoll_model::{InstanceId, Kind, NodeName, Role};
 use atoll_process::Drain;
 use atoll_wire::record::{self, NodeFacts};
 use std::sync::Arc;
@@ -33,8 +33,16 @@ pub(crate) async fn run(gossip: Gossip, own: NodeName, sender: watch::Sender<Arc
 }
 
 fn set_alive(world: &mut World, members: &Members, own: &NodeName) {
+    world.cut_off.clear();
     for (name, seen) in &mut world.nodes {
         seen.alive = name == own || members.find(name).is_some();
+        let is_in_region = || {
+            let of_region = members.alive(&Scope::Region(seen.region.clone()));
+            of_region.binary_search_by(|member| member.name.cmp(name)).is_ok()
+        };
+        if seen.serves(Role::Host) && name != own && !is_in_region() {
+            world.cut_off.insert(name.clone());
+        }
     }
 }
 

@@ -16,6 +16,9 @@ pub(crate) struct World {
     pub jobs: Instances,
     /// Nodes, as they report themselves.
     pub nodes: BTreeMap<NodeName, NodeSeen>,
+    /// Hosts that other regions reach, but control does not. Reports of instances stay within a region's scope, so no
+    /// other region passes them on.
+    pub cut_off: BTreeSet<NodeName>,
 }
 
 impl World {
@@ -175,6 +178,12 @@ impl World {
     #[must_use]
     pub(crate) fn is_alive(&self, host: &NodeName) -> bool {
         self.nodes.get(host).is_some_and(|seen| seen.alive && !seen.has_failed(Role::Host))
+    }
+
+    /// Whether what a host has reported of its instances is current.
+    #[must_use]
+    pub(crate) fn hears_from(&self, host: &NodeName) -> bool {
+        self.is_alive(host) && !self.cut_off.contains(host)
     }
 
     /// Whether gossip considers the node alive.

@@ -94,7 +94,7 @@ impl Apps {
                 Some(InstanceState::Unhealthy | InstanceState::Exited | InstanceState::Stopped)
             );
             volumes.extend(placement.volumes.map(|set| Backups::tail(&placement.cluster, &set)));
-            if !world.is_alive(&placement.host) {
+            if !world.hears_from(&placement.host) {
                 self.lost_hosts.entry(placement.cluster.clone()).or_default().insert(placement.host.clone());
             }
             let (placed, failing) = services.entry(placement.cluster).or_default();

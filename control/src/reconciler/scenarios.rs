@@ -145,6 +145,24 @@ fn an_image_that_comes_slowly_fails_no_deploy() {
 }
 
 #[test]
+fn a_deploy_does_not_blame_the_program_for_a_host_that_is_not_heard() {
+    for is_cut_off in [false, true] {
+        let mut simulation = Simulation::new(TWO_REGIONS);
+        simulation.behaviour.insert(1, Behaviour::NeverHealthy);
+        simulation.target = Some((1, regions(&[("was", 1)])));
+        let start = simulation.now_ms;
+        simulation.until(10_000, |s| s.world.instances.iter().next().is_some());
+        match is_cut_off {
+            true => simulation.world.cut_off.extend(["was1-host".parse().unwrap()]),
+            false => simulation.kill_host("was1-host"),
+        }
+        simulation.until(100_000, |s| matches!(s.verdict(Some(1), start), Verdict::Failed(_)));
+        let verdict = format!("{:?}", simulation.verdict(Some(1), start));
+        assert!(verdict.contains("control has lost contact with host was1-host"), "{verdict}");
+    }
+}
+
+#[test]
 fn a_deploy_waits_as_long_as_checks_may_fail() {
     let mut simulation = Simulation::new(TWO_REGIONS);
     simulation.grace_ms = 3 * simulation.timing.healthy_deadline_ms;

@@ -123,7 +123,7 @@ fn count(counts: &mut Counts, service: &Wanted, placement: &Placement, situation
     let seen = situation.world.instances.get(&placement.instance);
     counts.starting += u32::from(seen.is_some());
     let why = match seen {
-        _ if !situation.world.is_alive(&placement.host) => host_is_lost(placement),
+        _ if !situation.world.hears_from(&placement.host) => host_is_lost(placement),
         None => format!("host {} has not reported it", placement.host),
         Some(seen) => seen.facts.detail.clone(),
     };
@@ -276,7 +276,7 @@ fn unhealthy(
     situation: &Situation<'_>,
 ) -> String {
     let detail = match seen {
-        _ if !situation.world.is_alive(&placement.host) => host_is_lost(placement),
+        _ if !situation.world.hears_from(&placement.host) => host_is_lost(placement),
         None => format!("host {} has not reported it", placement.host),
         Some(seen) if seen.facts.detail.is_empty() => format!("it is {}", seen.state.as_str()),
         Some(seen) => seen.facts.detail.clone(),
