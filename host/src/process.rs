@@ -11,7 +11,6 @@ use std::path::Path;
 use std::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::Instant;
 use tracing::{debug, warn};
 
 /// How often to check for the end of a process that is not a child. There is no signal for it.
@@ -150,7 +149,7 @@ impl Process {
         if let Some(Relay { child, deadline }) = &mut self.relay {
             // Reports of the exit quote the last lines.
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + RELAY_TIMEOUT);
-            let _still_open = tokio::time::timeout_at(deadline, child.wait()).await.is_err();
+            let _still_open = tokio::time::timeout_at(deadline.into(), child.wait()).await.is_err();
         }
         let unknown = Ended { status: -1, signal: 0 };
         let Some(child) = &mut self.child else { return unknown };

@@ -1,5 +1,6 @@
 //! Nodes with several roles, as operators run them: each on a machine of its own, and without `atoll dev`.
 
+mod clones;
 mod failing_roles;
 mod nat;
 mod regions;

@@ -2,6 +2,7 @@
 
 use super::{Network, SOON, ip};
 use atoll_testkit::{processes, require, wait_until};
+use rustix::process::Signal;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
@@ -55,7 +56,7 @@ fn edge_and_host_fail_beside_a_gateway(network: &mut Network) -> u32 {
     });
     wait_until("the app answers", SOON, || network.get(1, "/call") == "fra fra");
 
-    processes::signal(other_program, rustix::process::Signal::KILL);
+    processes::signal(other_program, Signal::KILL);
     fs::remove_file(obstacle).unwrap();
     wait_until("the same process has started both roles", SOON, || network.node(2)["state"] == "alive");
     assert_eq!(network.node(2)["pid"], node);
@@ -183,4 +184,51 @@ fn edge_and_gateway_start_on_a_full_disk() {
     wait_until("the edge serves", SOON, || network.get(2, "/") == "fra");
     wait_until("the gateway is ready too", SOON, || network.admin(2, "/readyz") == "ready\n");
     assert_ne!(network.run(2, "ss", &["-Hltn", "sport = 7403"]), "");
+}
+
+#[test]
+fn a_broken_edge_replaces_no_working_one_and_holds_up_no_change() {
+    require!("basics", "namespaces", "ip");
+    let mut network = Network::new("restart", 2);
+    network.configure(1, "was", &["control", "edge", "gateway", "host"], "");
+    network.start(1, "alive");
+    network.configure(2, "fra", &["edge", "host"], "");
+    let restartable = |network: &Network| {
+        let mut command = network.node_command(2);
+        command.arg("--hot-restart");
+        command
+    };
+    let main_process = network.spawn(2, restartable(&network));
+    // The first site by name tries changes, and the others wait for it.
+    let is_first_site = |network: &Network| {
+        let gossip: Value = serde_json::from_str(&network.atoll(&["gossip", "-o", "json"])).unwrap();
+        gossip["first_sites"].as_array().unwrap().contains(&"fra1".into())
+    };
+    wait_until("its edge tries changes first", SOON, || is_first_site(&network));
+    network.deploy(&["was"]);
+
+    let config = fs::read_to_string(network.path(2, ".toml")).unwrap();
+    fs::write(network.path(2, ".toml"), config.replace("10.9.2.2:80'", "192.0.2.9:80'")).unwrap();
+    processes::signal(main_process, Signal::TERM);
+    wait_until("the main process has ended", SOON, || !processes::is_alive(main_process));
+    let successor = network.spawn(2, restartable(&network));
+    wait_until("the successor has given up", SOON, || !processes::is_alive(successor));
+    assert_eq!(network.get(2, "/"), "was", "the earlier process still serves");
+
+    network.switch_off(2, main_process);
+    network.start(2, "degraded");
+    wait_until("nobody waits for its edge", SOON, || !is_first_site(&network));
+    assert_eq!(network.node(2)["state"], "degraded");
+}
+
+#[test]
+fn other_roles_do_not_wait_for_etcd() {
+    require!("basics", "namespaces", "ip");
+    let mut network = Network::new("no-etcd", 1);
+    network.configure(1, "fra", &["control", "edge"], "store = 'etcd://127.0.0.1:2379'");
+    network.spawn(1, network.node_command(1));
+    let url = format!("http://{}/", ip(1));
+    wait_until("the edge answers", SOON, || {
+        network.run(1, "curl", &["-si", "-m", "2", "--noproxy", "*", &url]).starts_with("HTTP/1.1")
+    });
 }
