@@ -52,7 +52,7 @@ pub fn overrides_method(fields: &HeaderMap) -> bool {
     fields.keys().any(|name| may_override_method(name.as_str()))
 }
 
-/// Maximum concurrent direct fetches after a shared fetch fails.
+/// Maximum concurrent direct fetches after a shared fetch fails, and again of those that stop waiting for one.
 const DIRECT_FETCHES_MAX: usize = 64;
 
 /// The cache, shared by all workers.
@@ -67,6 +67,8 @@ pub struct Cache {
     pub changed: Changed,
     /// Permits for direct fetches after a shared fetch fails.
     pub(crate) direct_fetches: Semaphore,
+    /// Permits for requests that stop waiting for a shared fetch.
+    pub(crate) early_fetches: Semaphore,
     /// Permits for compressing stored bodies.
     pub(crate) compressing: Arc<Semaphore>,
 }
@@ -81,6 +83,7 @@ impl Cache {
             counts: Counts::default(),
             changed: Changed::default(),
             direct_fetches: Semaphore::new(DIRECT_FETCHES_MAX),
+            early_fetches: Semaphore::new(DIRECT_FETCHES_MAX),
             compressing: Arc::new(Semaphore::new(compressing::CONCURRENT_MAX)),
         })
     }

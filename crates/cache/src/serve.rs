@@ -15,7 +15,7 @@ use super::rfc9111::directives::RequestDirectives;
 use super::rfc9111::freshness::Use;
 use super::rfc9111::storing::NotStored;
 use super::rfc9111::vary;
-use super::status::{CacheStatus, Forwarded};
+use super::status::{CacheStatus, Forwarded, NOT_AWAITED, NOT_SHARED};
 use atoll_model::{Hop, Reason};
 use atoll_process::clock::unix_ms;
 use atoll_proxy::answer::LocalReply;
@@ -23,15 +23,20 @@ use atoll_proxy::in_place::boxed;
 use atoll_proxy::workers::spawn_task;
 use atoll_proxy::{Body, ProxyMetrics};
 use http::header::{
-    AUTHORIZATION, HeaderMap, HeaderName, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE,
-    RANGE,
+    AUTHORIZATION, COOKIE, HeaderMap, HeaderName, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH,
+    IF_UNMODIFIED_SINCE, RANGE,
 };
 use http::{Method, Response};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// Maximum number of attempts, including the first. A request tries again if the fetch that it had joined failed.
 const ATTEMPTS_MAX: usize = 2;
+
+/// How long a request with cookies waits for another one, if nothing says that the response will be shared. Most slow
+/// pages are personal, and the wait would be added to the request's own time.
+const UNPROVEN_WAIT: Duration = Duration::from_millis(250);
 
 /// A response, and how the cache produced it.
 #[derive(Debug)]
@@ -130,7 +135,9 @@ impl<O: Origin> CacheExchange<'_, O> {
     async fn attempt(&self) -> Attempt {
         let CacheRequest { head, key, .. } = self.request;
         let now_ms = unix_ms();
-        let (why, prior) = match self.cache.index.find(key, &head.headers, now_ms) {
+        let found = self.cache.index.find(key, &head.headers, now_ms);
+        let was_shared = matches!(found, Found::Object(_));
+        let (why, prior) = match found {
             Found::Unshareable => (Forwarded::UriMiss, PriorState::Unshareable),
             Found::Passed if !self.directives.only_if_cached => {
                 return Attempt::Direct(Forwarded::UriMiss, Some("pass"));
@@ -170,6 +177,9 @@ impl<O: Origin> CacheExchange<'_, O> {
             // That fetch began before the change that the asking edge knows of.
             Join::Follower(_) if self.request.is_edge && self.directives.no_cache => {
                 Attempt::Direct(why, Some("no-cache"))
+            }
+            Join::Follower(in_flight) if !was_shared && self.may_be_personal() => {
+                Box::pin(self.follow_briefly(&in_flight, why)).await
             }
             Join::Follower(in_flight) => self.follow(&in_flight, why).await,
             Join::Leader(leader) => {
@@ -253,9 +263,26 @@ impl<O: Origin> CacheExchange<'_, O> {
         }
     }
 
+    fn may_be_personal(&self) -> bool {
+        let has_ttl = self.request.rule.as_ref().is_some_and(|rule| rule.ttl_s.is_some());
+        !has_ttl && self.request.head.headers.contains_key(COOKIE)
+    }
+
+    /// Follows a fetch for a moment, and then asks the origin itself. Only so many requests do that at a time: the
+    /// response may be a popular one that is not stored yet.
+    async fn follow_briefly(&self, in_flight: &Arc<InFlightResponse>, why: Forwarded) -> Attempt {
+        if tokio::time::timeout(UNPROVEN_WAIT, in_flight.progressed()).await.is_err()
+            && let Ok(_permit) = self.cache.early_fetches.try_acquire()
+        {
+            let fetched = direct(self.origin, self.request.for_fetch(), why, Some(NOT_AWAITED)).await;
+            return fetched.map_or_else(Attempt::Refused, Attempt::Served);
+        }
+        self.follow(in_flight, why).await
+    }
+
     async fn follow(&self, in_flight: &Arc<InFlightResponse>, why: Forwarded) -> Attempt {
         match in_flight.progressed().await {
-            Progress::Pending | Progress::Unshareable => Attempt::Direct(why, Some("not-shared")),
+            Progress::Pending | Progress::Unshareable => Attempt::Direct(why, Some(NOT_SHARED)),
             Progress::Failed(refusal) => Attempt::Failed(refusal),
             Progress::Streaming(..) | Progress::Validated(_) | Progress::StaleIfError(_) => {
                 self.shared(in_flight, why, None, None).await
@@ -317,7 +344,7 @@ impl<O: Origin> CacheExchange<'_, O> {
                 self.stored(&object, why, private, status)
             }
             Progress::Failed(refusal) => Attempt::Failed(refusal),
-            Progress::Pending | Progress::Unshareable => Attempt::Direct(why, Some("not-shared")),
+            Progress::Pending | Progress::Unshareable => Attempt::Direct(why, Some(NOT_SHARED)),
         }
     }
 

@@ -4,6 +4,11 @@ use super::key::Key;
 use atoll_proxy::headers::ShortValue;
 use http::header::HeaderValue;
 
+/// The detail of a request that waited for another one, whose response was for that client alone.
+pub(crate) const NOT_SHARED: &str = "not-shared";
+/// The detail of a request that waited for another one, but not until its response came.
+pub(crate) const NOT_AWAITED: &str = "wait-timeout";
+
 /// Why a request was forwarded (RFC 9211, section 2.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Forwarded {
@@ -69,6 +74,12 @@ impl CacheStatus {
     #[must_use]
     pub const fn forwarded(why: Forwarded) -> Self {
         Self { forwarded: Some(why), ttl_s: None, ..Self::hit(0) }
+    }
+
+    /// Whether the request waited for another one, and was then forwarded itself.
+    #[must_use]
+    pub fn has_waited_in_vain(&self) -> bool {
+        matches!(self.detail, Some(NOT_SHARED | NOT_AWAITED))
     }
 
     /// The value of `Cache-Status`, with the key if it is to be shown.

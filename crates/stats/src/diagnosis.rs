@@ -10,6 +10,10 @@ use atoll_model::{Hop, Reason};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
+const COLLAPSING: &str =
+    " Its time at the edge was a wait for another request for the same URL (request collapsing).";
+const COLLAPSING_ADVICE: &str = "If this URL's responses are personal, give it a `[[host.cache]]` rule with `off = true`: nobody waits then.";
+
 /// A part of a request's way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "lowercase")]
@@ -98,6 +102,8 @@ pub struct Outcome {
     pub reason: Option<(Place, Reason)>,
     /// Whether a route of the app made the response at the edge.
     pub is_from_route: bool,
+    /// Whether it waited for another request for the same URL, and was then forwarded itself.
+    pub has_waited_in_vain: bool,
     /// Where its time went.
     pub times: Times,
     /// The time from which the service's requests are slow.
@@ -171,7 +177,12 @@ impl Outcome {
             (_, _, Some(place)) => {
                 let (there_ms, phrase) = (self.times.longest().1.as_millis(), place.phrase());
                 let start = if is_gone { "The client gave up after" } else { "The request took" };
-                at(place, format!("{start} {total_ms} ms, {there_ms} of them {phrase}."), place.advice())
+                let mut summary = format!("{start} {total_ms} ms, {there_ms} of them {phrase}.");
+                if self.has_waited_in_vain {
+                    summary.push_str(COLLAPSING);
+                }
+                let is_cause = self.has_waited_in_vain && place == Place::Edge;
+                at(place, summary, if is_cause { COLLAPSING_ADVICE } else { place.advice() })
             }
             _ => Verdict {
                 hop: None,

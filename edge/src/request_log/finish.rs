@@ -144,6 +144,7 @@ impl RequestLog {
                 status: head.status,
                 reason,
                 is_from_route: !head.is_from_app,
+                has_waited_in_vain: self.cache_status().has_waited_in_vain(),
                 times: measured.into(),
                 slow,
             },

@@ -138,6 +138,7 @@ impl Record {
                 status,
                 reason: None,
                 is_from_route: false,
+                has_waited_in_vain: false,
                 times,
                 slow: std::time::Duration::MAX,
             },

@@ -179,10 +179,10 @@ async fn settle() {
 async fn until(mut holds: impl FnMut() -> bool) {
     let waiting = async {
         while !holds() {
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(std::time::Duration::from_secs(60), waiting).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(60), waiting).await.unwrap();
 }
 
 const FRESH: &str = "cache-control: max-age=60\netag: \"a\"";
@@ -323,7 +323,7 @@ async fn readers_of_a_fetch_that_is_cut_off_hear_of_it() {
     drop(tasks);
     let mut body = answered.response.into_body();
     let read = async { while let Some(Ok(_)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {} };
-    tokio::time::timeout(std::time::Duration::from_secs(60), read).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(60), read).await.unwrap();
 }
 
 #[tokio::test]

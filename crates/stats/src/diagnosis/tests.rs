@@ -17,9 +17,20 @@ fn outcome(status: u16, measured: Measured) -> Outcome {
         status,
         reason: None,
         is_from_route: false,
+        has_waited_in_vain: false,
         times: measured.into(),
         slow: Duration::from_secs(1),
     }
+}
+
+#[test]
+fn a_wait_for_another_request_is_named() {
+    let waited = |ms| Outcome { has_waited_in_vain: true, ..outcome(200, answered(ms)) }.verdict();
+    let long_wait = waited([3500, 10, 10, 10, 2000]);
+    assert!(long_wait.summary.contains("request collapsing"), "{long_wait:?}");
+    assert!(long_wait.advice.is_some_and(|advice| advice.contains("off = true")));
+    let slow_app = waited([250, 10, 10, 10, 4000]);
+    assert!(slow_app.hop == Some(Place::Instance) && slow_app.summary.contains("request collapsing"));
 }
 
 #[test]

@@ -188,3 +188,22 @@ async fn conditions_reach_the_origin_of_what_is_not_stored() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_request_with_cookies_does_not_wait_long_for_an_unknown_page() {
+    local(async {
+        let private = |body| Script::Answer(200, "cache-control: private", body);
+        let (cache, stand) = (cache(), Stand::with([private("one"), private("two")]).gated());
+        let asks = |cookie: &'static str| {
+            let (cache, stand) = (Arc::clone(&cache), stand.clone());
+            tokio::task::spawn_local(async move { ask(&cache, &stand, get(&[("cookie", cookie)])).await })
+        };
+        let (ann, bob) = (asks("session=ann"), asks("session=bob"));
+        // Nothing has been answered yet.
+        until(|| stand.asked() == 2).await;
+        stand.0.gate.notify_waiters();
+        let (ann, bob) = (ann.await.unwrap().unwrap(), bob.await.unwrap().unwrap());
+        assert!(bob.1.contains("detail=wait-timeout") && ann.2 != bob.2, "{ann:?} {bob:?}");
+    })
+    .await;
+}

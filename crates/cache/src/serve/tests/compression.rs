@@ -24,7 +24,7 @@ async fn bodies_are_compressed_behind_the_first_hit_that_would_like_it() {
                 coded = of(&[("accept-encoding", "gzip")]).await;
             }
         };
-        tokio::time::timeout(std::time::Duration::from_secs(60), compressed).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(60), compressed).await.unwrap();
         assert_eq!(coded.headers()["etag"], "W/\"a\"");
         assert!(coded.headers()["content-length"].to_str().unwrap().parse::<usize>().unwrap() < 300);
         let plain = of(&[]).await;
