@@ -90,7 +90,12 @@ impl Source {
             app,
             fallback_app: &fallback_app,
             regions,
-            guess: guess.as_ref().map(|guess| atoll_import::Guess { run: &guess.run, what: &guess.what }),
+            guess: guess.as_ref().map(|guess| atoll_import::Guess {
+                run: &guess.run,
+                files: &guess.files,
+                env: &guess.env,
+                what: &guess.what,
+            }),
         };
         atoll_import::import(&self.text, self.format, &options, &|path| self.read_beside(path)).map_err(
             |error| {

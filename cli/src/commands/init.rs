@@ -12,7 +12,7 @@ use guess::Program;
 use std::collections::BTreeSet;
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const FILE: &str = "atoll.toml";
@@ -38,6 +38,7 @@ pub(super) async fn run(args: InitArgs, global: &Global) -> Outcome {
                 write(Path::new(FILE), &import.manifest, false, fix)?;
                 out::note(&format!("wrote {FILE} from {}", source.name));
                 import::tell(&source.name, &import.notes);
+                note_what_stays(&folder);
                 out::note("\nthen run `atoll deploy`");
                 return Ok(());
             }
@@ -59,8 +60,28 @@ pub(super) async fn run(args: InitArgs, global: &Global) -> Outcome {
         let file = compose.display();
         out::note(&format!("for the services of {file} instead, run `atoll import {file} --force`"));
     }
+    note_what_stays(&folder);
     out::note("then run `atoll deploy`");
     Ok(())
+}
+
+/// Names the files that a program on this machine relies on, and an instance can't.
+fn note_what_stays(folder: &Path) {
+    if folder.join(".env").is_file() {
+        out::note(
+            "note: .env is not uploaded: put its values under `[env]`, and passwords into `atoll secrets set`",
+        );
+    }
+    let names = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let is_database = |path: &PathBuf| {
+        path.extension().is_some_and(|end| end == "sqlite3" || end == "sqlite" || end == "db")
+    };
+    if let Some(name) = names.filter(is_database).min().as_deref().and_then(Path::file_name) {
+        let name = out::harmless(&name.to_string_lossy());
+        out::note(&format!(
+            "warning: each start of an instance gets a fresh copy of {name}, so what it writes there is lost: keep the database in a `[[service.NAME.volume]]`"
+        ));
+    }
 }
 
 /// Writes a manifest. Overwrites one only with `force`; otherwise, `fix` says what to do.
@@ -121,10 +142,16 @@ fn service(program: &Program, explains: bool) -> String {
         true => "# There is no shell. The program must listen on $PORT, which is in its environment too.\n",
         false => "",
     };
-    let files =
-        if guess.files.is_empty() { String::new() } else { format!("files = {}\n", list(&guess.files)) };
+    let variable =
+        |(name, value): &(String, String)| format!("{name} = {}", toml::Value::from(value.as_str()));
+    let env: Vec<String> = guess.env.iter().map(variable).collect();
+    let env = if env.is_empty() { String::new() } else { format!("env = {{ {} }}\n", env.join(", ")) };
     let public = if *public { "public = true\n" } else { "" };
-    format!("\n[service.{name}]\n{hint}run = {}\n{files}{public}", list(&guess.run))
+    format!(
+        "\n[service.{name}]\n{hint}run = {}\nfiles = {}\n{env}{public}",
+        list(&guess.run),
+        list(&guess.files)
+    )
 }
 
 #[cfg(test)]

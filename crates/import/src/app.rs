@@ -91,6 +91,8 @@ pub(crate) struct Service {
     pub(crate) line: usize,
     /// In the manifest's syntax; empty if the source leaves it to a container image.
     pub(crate) run: Vec<String>,
+    /// What is uploaded if it runs on hosts; empty: [`crate::PROGRAM_FILES`].
+    pub(crate) files: Vec<String>,
     /// The line that has the command.
     pub(crate) run_line: usize,
     /// Runs once before instances of a new revision start. In the manifest's syntax; empty if nothing does.

@@ -57,9 +57,16 @@ pub struct Options<'a> {
 pub struct Guess<'a> {
     /// `run` of the manifest.
     pub run: &'a [String],
+    /// Its `files`.
+    pub files: &'a [String],
+    /// The variables that it needs.
+    pub env: &'a [(String, String)],
     /// What it is based on, such as `Node`.
     pub what: &'a str,
 }
+
+/// `files` of a program that runs on hosts: its folder, without local secrets and what works only on this machine.
+pub const PROGRAM_FILES: &[&str] = &["./", "!.env*", "!atoll.toml", "!.venv/", "!venv/", "!__pycache__/"];
 
 /// A manifest made of another platform's file.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -71,7 +71,8 @@ pub(crate) fn find(app: &mut App, options: &Options<'_>, read_file: ReadFile<'_>
     if let ([(service, line, _, origin)], Some(guess)) = (missing.as_mut_slice(), options.guess)
         && is_here(origin)
     {
-        service.run = guess.run.to_vec();
+        service.set_command(Command { env: guess.env.to_vec(), run: guess.run.to_vec() }, *line);
+        service.files = guess.files.to_vec();
         let what = format!(
             "`run` is a guess by what is in the folder ({}): {} does not say it",
             guess.what, options.file

@@ -95,6 +95,14 @@ fn of_service(service: &Service, app: &App, common: (u32, u32)) -> String {
     if !service.run.is_empty() {
         let _ = writeln!(text, "run = {}", list(&service.run));
     }
+    if service.container.is_none() {
+        let usual: Vec<String> = crate::PROGRAM_FILES.iter().map(|entry| (*entry).to_owned()).collect();
+        let _ = writeln!(
+            text,
+            "files = {}",
+            list(if service.files.is_empty() { &usual } else { &service.files })
+        );
+    }
     if !service.release_command.is_empty() {
         let _ = writeln!(text, "release_command = {}", list(&service.release_command));
     }

@@ -31,6 +31,8 @@ const PARTS: &[&str] = &[
 const FRONTS: &[&str] = &["web", "frontend", "client", "site", "www", "ui", "app"];
 /// Maximum length of a service's name: it is a part of a host name, beside the app's.
 const NAME_CHARS_MAX: usize = 29;
+/// `files` for a folder of which every file can be downloaded.
+const DOCUMENT_ROOT: &[&str] = &["./", "!atoll.toml", "!.*"];
 /// Maximum programs of a folder.
 const PROGRAMS_MAX: usize = 16;
 
@@ -43,12 +45,20 @@ pub(in crate::commands) struct Guess {
     pub(in crate::commands) first: Option<String>,
     pub(in crate::commands) run: Vec<String>,
     pub(in crate::commands) files: Vec<String>,
+    pub(in crate::commands) env: Vec<(String, String)>,
+    /// Whether it may load files from above its own folder, as in a workspace with one `node_modules`.
+    uses_parent: bool,
 }
 
 impl Guess {
     fn new(what: &str, run: &[&str]) -> Self {
         let run = run.iter().map(|word| (*word).to_owned()).collect();
-        Self { what: what.to_owned(), run, ..Self::default() }
+        Self { what: what.to_owned(), run, ..Self::default() }.files(atoll_import::PROGRAM_FILES)
+    }
+
+    fn files(mut self, files: &[&str]) -> Self {
+        self.files = files.iter().map(|entry| (*entry).to_owned()).collect();
+        self
     }
 
     fn first(mut self, first: impl Into<String>) -> Self {
@@ -60,6 +70,9 @@ impl Guess {
     fn below(mut self, folder: &str) -> Self {
         self.run = atoll_import::in_folder(&self.run, folder);
         self.first = self.first.map(|first| format!("{first}, in {folder}/"));
+        for entry in self.files.iter_mut().filter(|entry| !self.uses_parent && !entry.starts_with('!')) {
+            *entry = format!("{folder}/{}", entry.trim_start_matches("./"));
+        }
         self
     }
 }
@@ -149,15 +162,11 @@ fn words(command: &str) -> Option<Vec<&str>> {
     (simple && !words.is_empty()).then_some(words)
 }
 
-/// Static files. Excludes the manifest.
 fn site(folder: &Path) -> Option<Guess> {
     let below = ["", "public", "dist", "build", "out", "site", "_site", "www"];
     let found = below.into_iter().find(|name| folder.join(name).join("index.html").is_file())?;
     Some(match found {
-        "" => {
-            let files = ["./", "!atoll.toml", "!.*"].map(str::to_owned).to_vec();
-            Guess { files, ..files_of("static files", None) }
-        }
+        "" => files_of("static files", None),
         name => files_of(&format!("static files in {name}/"), Some(name)),
     })
 }
@@ -167,7 +176,10 @@ fn files_of(what: &str, folder: Option<&str>) -> Guess {
     let mut run = vec!["python3", "-m", "http.server", "--bind", "127.0.0.1"];
     run.extend(folder.into_iter().flat_map(|folder| ["--directory", folder]));
     run.push("$PORT");
-    Guess::new(what, &run)
+    match folder {
+        Some(folder) => Guess::new(what, &run).files(&[&format!("{folder}/"), "!.env*", "!atoll.toml"]),
+        None => Guess::new(what, &run).files(DOCUMENT_ROOT),
+    }
 }
 
 #[cfg(test)]

@@ -21,9 +21,7 @@ pub(super) fn go(folder: &Path) -> Option<Guess> {
 pub(super) fn rust(folder: &Path) -> Option<Guess> {
     let cargo: toml::Table = read(folder, "Cargo.toml")?.parse().ok()?;
     if let Some(name) = binary(folder, &cargo) {
-        return Some(
-            Guess::new("Rust", &[&format!("./target/release/{name}")]).first("`cargo build --release`"),
-        );
+        return Some(built_by_cargo("Rust", folder, &name).first("`cargo build --release`"));
     }
     let members = cargo.get("workspace")?.get("members")?.as_array()?;
     let members =
@@ -37,8 +35,20 @@ pub(super) fn rust(folder: &Path) -> Option<Guess> {
         let member = folder.join(member);
         binary(&member, &read(&member, "Cargo.toml")?.parse().ok()?)
     })?;
-    let run = format!("./target/release/{name}");
-    Some(Guess::new("a Rust workspace", &[&run]).first(format!("`cargo build --release --bin {name}`")))
+    Some(
+        built_by_cargo("a Rust workspace", folder, &name)
+            .first(format!("`cargo build --release --bin {name}`")),
+    )
+}
+
+/// The rest of `target/` is far too large to upload.
+fn built_by_cargo(what: &str, folder: &Path, name: &str) -> Guess {
+    let program = format!("target/release/{name}");
+    let assets = ["assets/", "config/", "migrations/", "public/", "static/", "templates/"];
+    let assets = assets.into_iter().filter(|name| folder.join(name).is_dir());
+    let files: Vec<&str> =
+        [program.as_str()].into_iter().chain(assets).chain(["!.env*", "!atoll.toml"]).collect();
+    Guess::new(what, &[&format!("./{program}")]).files(&files)
 }
 
 /// The name of a package's program, if it has one.

@@ -32,6 +32,7 @@ pub(super) fn server(folder: &Path) -> Option<Guess> {
             Guess::new("Node", &["node", package["main"].as_str().into_iter().chain(usual).find(there)?])
         }
     };
+    let guess = Guess { uses_parent: true, ..guess };
     Some(match install(folder, &package) {
         Some(install) => guess.first(format!("`{install}`")),
         None => guess,

@@ -19,14 +19,18 @@ const FILES: &[&str] = &[
 ];
 
 pub(super) fn guess(folder: &Path) -> Option<Guess> {
-    let own = [".venv/bin/python", "venv/bin/python"].into_iter().find(|path| folder.join(path).exists());
-    let requirements = folder.join("requirements.txt").is_file();
-    // Packages of the system rarely suffice, and often can't be added to.
-    let make = own.is_none() && requirements;
-    let python = own.unwrap_or(if make { ".venv/bin/python" } else { "python3" });
-    let guess = program(folder, python)?;
-    let first = "`python3 -m venv .venv && .venv/bin/pip install -r requirements.txt`";
-    Some(if make { guess.first(first) } else { guess })
+    let guess = program(folder, "python3")?;
+    // A virtual environment works only where it was made, so the packages are uploaded in a plain folder.
+    let venv = [".venv", "venv"].into_iter().find(|name| folder.join(name).join("bin/python").exists());
+    let install = match venv {
+        _ if folder.join("requirements.txt").is_file() => {
+            "pip install --target=packages -r requirements.txt".to_owned()
+        }
+        Some(venv) => format!("cp -r {venv}/lib/python3*/site-packages packages"),
+        None => return Some(guess),
+    };
+    let env = vec![("PYTHONPATH".to_owned(), "packages".to_owned())];
+    Some(Guess { env, ..guess.first(format!("`{install}`")) })
 }
 
 fn program(folder: &Path, python: &str) -> Option<Guess> {

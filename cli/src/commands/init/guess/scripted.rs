@@ -1,6 +1,6 @@
 //! Ruby and PHP.
 
-use super::{Guess, read};
+use super::{DOCUMENT_ROOT, Guess, read};
 use std::path::Path;
 
 pub(super) fn ruby(folder: &Path) -> Option<Guess> {
@@ -19,5 +19,7 @@ pub(super) fn ruby(folder: &Path) -> Option<Guess> {
 
 pub(super) fn php(folder: &Path) -> Option<Guess> {
     let below = ["public", "."].into_iter().find(|name| folder.join(name).join("index.php").is_file())?;
-    Some(Guess::new("PHP, with its development server", &["php", "-S", "127.0.0.1:$PORT", "-t", below]))
+    let guess =
+        Guess::new("PHP, with its development server", &["php", "-S", "127.0.0.1:$PORT", "-t", below]);
+    Some(if below == "." { guess.files(DOCUMENT_ROOT) } else { guess })
 }

@@ -35,11 +35,11 @@ fn a_folder_says_how_its_program_starts() {
         ),
         (
             &[("main.py", "api = FastAPI()"), (".venv/bin/python", "")],
-            ".venv/bin/python -m uvicorn main:api --host 127.0.0.1 --port $PORT",
+            "python3 -m uvicorn main:api --host 127.0.0.1 --port $PORT",
         ),
         (
             &[("app/__init__.py", ""), ("app/main.py", "app: FastAPI = FastAPI()"), ("requirements.txt", "")],
-            ".venv/bin/python -m uvicorn app.main:app --host 127.0.0.1 --port $PORT",
+            "python3 -m uvicorn app.main:app --host 127.0.0.1 --port $PORT",
         ),
         (&[("server.py", "")], "python3 server.py"),
         (&[("Gemfile", ""), ("bin/rails", "")], "bin/rails server -b 127.0.0.1 -p $PORT"),
@@ -83,4 +83,42 @@ fn a_folder_with_several_programs_has_a_service_for_each() {
     let api = "api false sh -c cd apps/api && exec python3 -m uvicorn main:app --host 127.0.0.1 --port $PORT";
     assert_eq!(shown, [api, "web true sh -c cd apps/web && exec npm start"]);
     assert_eq!(programs[1].guess.first.as_deref(), Some("`npm install`, in apps/web/"));
+}
+
+#[test]
+fn what_is_uploaded_has_the_program_and_no_secret() {
+    let node = r#"{ "scripts": { "start": "node app.js" } }"#;
+    for (below, program, more) in [
+        ("", "app.js", &[("package.json", node)][..]),
+        ("", "app.py", &[("requirements.txt", ""), (".venv/pyvenv.cfg", "")]),
+        ("", "index.php", &[]),
+        ("", "public/index.php", &[]),
+        ("", "index.html", &[]),
+        ("", "public/index.html", &[("public/.env", "")]),
+        ("", "config.ru", &[("Gemfile", "")]),
+        ("", "main.go", &[("go.mod", "module shop")]),
+        ("", "target/release/shop", &[("Cargo.toml", "[package]\nname = \"shop\"")]),
+        ("", "server", &[]),
+        ("apps/web/", "app.js", &[("package.json", node)]),
+        ("apps/web/", "index.php", &[]),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let secrets = [".env", ".env.local", ".git/config", "atoll.toml"];
+        let files = more.iter().copied().chain([(program, "")]).chain(secrets.map(|name| (name, "")));
+        for (name, text) in files {
+            let path = folder.path().join(below).join(name);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        }
+        let mut found = programs(folder.path());
+        found.extend(found.is_empty().then(nothing));
+        let text = super::super::text(&"shop".parse().unwrap(), &["fra".parse().unwrap()], &found);
+        let manifest = atoll_model::manifest::parse(&text, "atoll.toml", folder.path()).unwrap();
+        let packed = atoll_bundle::pack(folder.path(), manifest.files.values().next().unwrap(), &mut |_| {});
+        let list = packed.unwrap().list;
+        assert!(list.file(&format!("{below}{program}")).is_some(), "{text}");
+        for name in secrets.into_iter().chain(["public/.env", ".venv/pyvenv.cfg"]) {
+            assert!(list.file(&format!("{below}{name}")).is_none(), "{name} is uploaded by\n{text}");
+        }
+    }
 }
