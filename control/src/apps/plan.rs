@@ -1,7 +1,10 @@
 //! Lists what a deploy would change.
 
+mod fields;
 mod hosts;
 mod values;
+
+pub(crate) use fields::changed_fields;
 
 use super::accept::{DeployRejection, free};
 use super::cancel::gives_way;
@@ -11,7 +14,7 @@ use super::{Context, records};
 use crate::store::Change;
 use crate::store::objects::{App, Domain, Service};
 use atoll_model::manifest::CompiledApp;
-use atoll_model::{OrgName, RegionName, RequestLimits, Scale, ServiceSpec};
+use atoll_model::{OrgName, RegionName, Scale, ServiceSpec};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -125,50 +128,4 @@ fn scale_change(region: &RegionName, count: u32, bounds: Option<Scale>) -> (&'st
         }
         None => ("remove", format!("{count} in {region} by `atoll scale`: it does not run there any more")),
     }
-}
-
-fn timeouts(limits: &RequestLimits) -> RequestLimits {
-    RequestLimits { concurrency: None, request_body_bytes: None, ..*limits }
-}
-
-/// Names the fields in which two specifications differ.
-#[must_use]
-pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'static str> {
-    let all = [
-        ("image", old.image != new.image),
-        ("run", old.run != new.run),
-        ("folder", old.working_dir != new.working_dir),
-        ("env", old.env != new.env || old.secrets != new.secrets),
-        ("labels", old.labels != new.labels),
-        ("protocol", old.protocol != new.protocol),
-        ("public", old.public != new.public),
-        ("drain", old.drain_ms != new.drain_ms),
-        ("stop_timeout", old.stop_timeout_ms != new.stop_timeout_ms),
-        ("check", old.checks != new.checks),
-        ("regions", old.regions != new.regions),
-        ("calls", old.calls != new.calls),
-        ("allow", old.allow != new.allow),
-        ("proxy_env", old.proxy_env != new.proxy_env),
-        ("egress", old.egress != new.egress || old.egress_fields != new.egress_fields),
-        ("egress_via", old.egress_by_gateway != new.egress_by_gateway),
-        ("files", old.bundle != new.bundle),
-        ("resources", old.resources != new.resources),
-        ("volume", old.volumes != new.volumes),
-        ("program", old.program != new.program),
-        ("min_healthy_time", old.min_healthy_ms != new.min_healthy_ms),
-        ("concurrency", old.limits.concurrency != new.limits.concurrency),
-        ("limits", old.limits.request_body_bytes != new.limits.request_body_bytes),
-        ("timeout", timeouts(&old.limits) != timeouts(&new.limits)),
-        ("release", old.release != new.release),
-        ("schedule", old.schedule != new.schedule),
-        ("release_command", old.release_command != new.release_command),
-        ("endpoints", old.endpoints != new.endpoints),
-        ("discover", old.catalogs != new.catalogs),
-        ("tls", old.endpoint_tls != new.endpoint_tls),
-        ("tcp", old.listeners != new.listeners),
-        ("balance", old.balance != new.balance),
-        ("traffic", old.traffic != new.traffic),
-        ("telemetry", old.telemetry != new.telemetry),
-    ];
-    all.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name).collect()
 }

@@ -44,12 +44,14 @@ pub(super) fn changes(old: &[HostSpec], new: &[HostSpec]) -> Vec<HostChange> {
 }
 
 fn change(old: &HostSpec, new: &HostSpec) -> String {
-    let http3 = (old.http3 != new.http3).then(|| "http3".to_owned());
-    let rules = (old.cache != new.cache).then(|| rules_change(&old.cache, &new.cache));
-    let tls = (old.tls != new.tls).then(|| "tls".to_owned());
-    let https = (old.plain_http != new.plain_http).then(|| "https".to_owned());
-    let routes = (old.routes != new.routes).then(|| routes_change(&old.routes, &new.routes));
-    let advertise = (old.advertise != new.advertise).then(|| "advertise".to_owned());
+    // Lists every field, so that a new one does not compile until a plan names it.
+    let HostSpec { domains: _, advertise, cache, routes, http3, tls, plain_http, protection } = new;
+    let http3 = (old.http3 != *http3).then(|| "http3".to_owned());
+    let rules = (old.cache != *cache).then(|| rules_change(&old.cache, cache));
+    let tls = (old.tls != *tls).then(|| "tls".to_owned());
+    let https = (old.plain_http != *plain_http).then(|| "https".to_owned());
+    let routes = (old.routes != *routes).then(|| routes_change(&old.routes, routes));
+    let advertise = (old.advertise != *advertise).then(|| "advertise".to_owned());
     advertise
         .into_iter()
         .chain(http3)
@@ -57,7 +59,7 @@ fn change(old: &HostSpec, new: &HostSpec) -> String {
         .chain(https)
         .chain(routes)
         .chain(rules)
-        .chain(protections(&old.protection, &new.protection))
+        .chain(protections(&old.protection, protection))
         .collect::<Vec<_>>()
         .join("; ")
 }
@@ -67,12 +69,13 @@ fn protections(old: &Protection, new: &Protection) -> impl Iterator<Item = Strin
     fn change<R: PartialEq>(key: &str, old: &[R], new: &[R]) -> Option<String> {
         (old != new).then(|| format!("{key}{}", if new.len() < old.len() { " removed" } else { "" }))
     }
+    let Protection { access, limits, auth, firewall, adaptive } = new;
     [
-        change("access", &old.access, &new.access),
-        change("limit", &old.limits, &new.limits),
-        change("auth", &old.auth, &new.auth),
-        change("firewall", &old.firewall, &new.firewall),
-        change("adaptive", old.adaptive.as_slice(), new.adaptive.as_slice()),
+        change("access", &old.access, access),
+        change("limit", &old.limits, limits),
+        change("auth", &old.auth, auth),
+        change("firewall", &old.firewall, firewall),
+        change("adaptive", old.adaptive.as_slice(), adaptive.as_slice()),
     ]
     .into_iter()
     .flatten()
@@ -148,18 +151,34 @@ fn rules_change(old: &[CacheRule], new: &[CacheRule]) -> String {
 
 /// The manifest keys in which two rules differ.
 fn changed_keys(old: &CacheRule, new: &CacheRule) -> Vec<&'static str> {
+    let CacheRule {
+        path: _,
+        off,
+        ttl_s,
+        force,
+        browser_ttl_s,
+        query,
+        sort_query,
+        tags,
+        show_tags,
+        stale_while_revalidate_s,
+        stale_if_error_s,
+        tier,
+        bypass,
+        compress,
+    } = new;
     let all = [
-        ("off", old.off != new.off),
-        ("ttl", old.ttl_s != new.ttl_s),
-        ("force", old.force != new.force),
-        ("browser_ttl", old.browser_ttl_s != new.browser_ttl_s),
-        ("key", old.query != new.query || old.sort_query != new.sort_query),
-        ("tags", old.tags != new.tags || old.show_tags != new.show_tags),
-        ("stale_while_revalidate", old.stale_while_revalidate_s != new.stale_while_revalidate_s),
-        ("stale_if_error", old.stale_if_error_s != new.stale_if_error_s),
-        ("tier", old.tier != new.tier),
-        ("bypass", old.bypass != new.bypass),
-        ("compress", old.compress != new.compress),
+        ("off", old.off != *off),
+        ("ttl", old.ttl_s != *ttl_s),
+        ("force", old.force != *force),
+        ("browser_ttl", old.browser_ttl_s != *browser_ttl_s),
+        ("key", old.query != *query || old.sort_query != *sort_query),
+        ("tags", old.tags != *tags || old.show_tags != *show_tags),
+        ("stale_while_revalidate", old.stale_while_revalidate_s != *stale_while_revalidate_s),
+        ("stale_if_error", old.stale_if_error_s != *stale_if_error_s),
+        ("tier", old.tier != *tier),
+        ("bypass", old.bypass != *bypass),
+        ("compress", old.compress != *compress),
     ];
     all.into_iter().filter(|(_, differs)| *differs).map(|(key, _)| key).collect()
 }

@@ -1,0 +1,102 @@
+//! Names the manifest keys in which two specifications of a service differ.
+
+use atoll_model::balance::BalanceSpec;
+use atoll_model::{Listener, RequestLimits, ServiceSpec};
+
+/// The keys that differ. The patterns list every field, so that a new one does not compile until it has a name here.
+#[must_use]
+pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'static str> {
+    let ServiceSpec {
+        run,
+        working_dir,
+        env,
+        secrets,
+        labels,
+        protocol,
+        public,
+        drain_ms,
+        stop_timeout_ms,
+        checks,
+        regions,
+        calls,
+        allow,
+        proxy_env,
+        bundle,
+        program,
+        min_healthy_ms,
+        limits,
+        release,
+        schedule,
+        release_command,
+        image,
+        resources,
+        volumes,
+        sleep_after_ms,
+        scaling,
+        backup,
+        balance,
+        endpoints,
+        catalogs,
+        endpoint_tls,
+        listeners,
+        egress,
+        egress_fields,
+        egress_by_gateway,
+        traffic,
+        telemetry,
+    } = new;
+    let RequestLimits { concurrency, request_body_bytes, hold_ms, .. } = limits;
+    let BalanceSpec { algorithm, slow_start_ms, outlier, breaker } = balance;
+    let timeouts = |limits: &RequestLimits| RequestLimits {
+        concurrency: None,
+        request_body_bytes: None,
+        hold_ms: None,
+        ..*limits
+    };
+    let ports =
+        |all: &[Listener], udp: bool| all.iter().filter(|one| one.udp == udp).cloned().collect::<Vec<_>>();
+    let all = [
+        ("image", old.image != *image),
+        ("run", old.run != *run),
+        ("folder", old.working_dir != *working_dir),
+        ("env", old.env != *env || old.secrets != *secrets),
+        ("labels", old.labels != *labels),
+        ("protocol", old.protocol != *protocol),
+        ("public", old.public != *public),
+        ("drain", old.drain_ms != *drain_ms),
+        ("stop_timeout", old.stop_timeout_ms != *stop_timeout_ms),
+        ("check", old.checks != *checks),
+        ("regions", old.regions != *regions),
+        ("calls", old.calls != *calls),
+        ("allow", old.allow != *allow),
+        ("proxy_env", old.proxy_env != *proxy_env),
+        ("egress", old.egress != *egress || old.egress_fields != *egress_fields),
+        ("egress_via", old.egress_by_gateway != *egress_by_gateway),
+        ("files", old.bundle != *bundle),
+        ("resources", old.resources != *resources),
+        ("volume", old.volumes != *volumes),
+        ("backup", old.backup != *backup),
+        ("program", old.program != *program),
+        ("min_healthy_time", old.min_healthy_ms != *min_healthy_ms),
+        ("concurrency", old.limits.concurrency != *concurrency),
+        ("limits", old.limits.request_body_bytes != *request_body_bytes),
+        ("timeout", timeouts(&old.limits) != timeouts(limits)),
+        ("sleep", old.sleep_after_ms != *sleep_after_ms || old.limits.hold_ms != *hold_ms),
+        ("scale", old.scaling != *scaling),
+        ("release", old.release != *release),
+        ("schedule", old.schedule != *schedule),
+        ("release_command", old.release_command != *release_command),
+        ("endpoints", old.endpoints != *endpoints),
+        ("discover", old.catalogs != *catalogs),
+        ("tls", old.endpoint_tls != *endpoint_tls),
+        ("tcp", ports(&old.listeners, false) != ports(listeners, false)),
+        ("udp", ports(&old.listeners, true) != ports(listeners, true)),
+        ("balance", old.balance.algorithm != *algorithm),
+        ("slow_start", old.balance.slow_start_ms != *slow_start_ms),
+        ("outlier", old.balance.outlier != *outlier),
+        ("breaker", old.balance.breaker != *breaker),
+        ("traffic", old.traffic != *traffic),
+        ("telemetry", old.telemetry != *telemetry),
+    ];
+    all.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name).collect()
+}
