@@ -9,7 +9,9 @@ use crate::store::objects::Secret;
 use atoll_model::manifest::CompiledApp;
 use atoll_model::protection::AuthRule;
 use atoll_model::route::RouteMatch;
-use atoll_model::{AppName, HostSpec, HostTls, OrgName, Protocol, RouteSpec, Scale, Scaling, SecretName};
+use atoll_model::{
+    AppName, HostSpec, HostTls, OrgName, Protocol, RouteSpec, Scale, Scaling, SecretName, ServiceName,
+};
 use std::ops::RangeInclusive;
 
 /// How long a preview may exist after its last deploy, ms.
@@ -55,7 +57,8 @@ pub(crate) fn adapt(change: &Change<'_>, context: &Context, org: &OrgName, app: 
     };
     let own = domain_of(&app, &services, &context.zone);
     let main = format!("{app}.{}", context.zone);
-    let main = own.values().find(|domain| **domain == main).or_else(|| own.values().next()).cloned();
+    let main = own.iter().find(|(_, domain)| **domain == main).or_else(|| own.iter().next());
+    let main = main.map(|(service, domain)| (service.clone(), domain.clone()));
     // The real app keeps its domains. What it says of them applies to the preview's main one.
     let (of_all, of_domains): (Vec<_>, Vec<_>) = hosts.into_iter().partition(|host| host.domains.is_empty());
     // Which of the preview's names stands for which domain is not known, so each gets the protections of all.
@@ -67,11 +70,13 @@ pub(crate) fn adapt(change: &Change<'_>, context: &Context, org: &OrgName, app: 
             guard.protection.limits.push(limit);
         }
     }
-    let of_main = main.filter(|_| !of_domains.is_empty()).map(|main| {
+    let of_main = main.filter(|_| !of_domains.is_empty()).map(|(main_service, main)| {
         let begin = HostSpec { domains: vec![main], ..HostSpec::default() };
         of_domains.into_iter().fold(begin, |mut all, host| {
-            all.routes.extend(host.routes.into_iter().filter(|route| !leads_away(route)));
-            all.cache.extend(host.cache);
+            if !is_side_domain(&host, &main_service) {
+                all.routes.extend(host.routes.into_iter().filter(|route| !leads_away(route)));
+                all.cache.extend(host.cache);
+            }
             all.plain_http |= host.plain_http;
             all.http3 = all.http3.or(host.http3);
             all.advertise = all.advertise.or(host.advertise);
@@ -112,6 +117,20 @@ pub(crate) fn check(app: &CompiledApp) -> Result<(), DeployRejection> {
     other.map_or(Ok(()), |(i, _)| {
         let message = "a preview has one name for all domains, and these let different clients in: deploy it from a manifest with one `[[host]]`";
         Err(DeployRejection::Invalid(vec![Fault { field: format!("hosts[{i}].protection.auth"), message: message.to_owned() }]))
+    })
+}
+
+/// Whether a host gives its domains to something else than the app's main service: to an API, or to a response for a
+/// retired domain. Its routes would take the preview's only name.
+fn is_side_domain(host: &HostSpec, main_service: &ServiceName) -> bool {
+    let takes_all = |route: &&RouteSpec| {
+        let others = RouteMatch { path: None, ..route.matched.clone() };
+        others.is_default() && route.matched.path.as_ref().is_none_or(|path| path.as_str() == "/**")
+    };
+    host.routes.iter().find(takes_all).is_some_and(|route| {
+        // A mirror gets copies, and answers nobody.
+        let served = RouteSpec { mirror: None, ..route.clone() };
+        served.targets().all(|(service, _)| service != main_service)
     })
 }
 
