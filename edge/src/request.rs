@@ -9,6 +9,7 @@ pub(crate) mod origin;
 pub(crate) mod pages;
 mod protect;
 mod query;
+pub(crate) mod release;
 pub(crate) mod route;
 mod sticky;
 
@@ -35,7 +36,7 @@ use atoll_process::clock::unix_ms;
 use atoll_proxy::admission::Admission;
 use atoll_proxy::answer::LocalReply;
 use atoll_proxy::exchange::Handler;
-use atoll_proxy::headers::{self, ClientFacts, set};
+use atoll_proxy::headers::{self, ClientFacts};
 use atoll_proxy::in_place::boxed;
 use atoll_proxy::upgrade::Upgrade;
 use atoll_proxy::{Body, Exchange, Outgoing};
@@ -204,7 +205,7 @@ impl ClientRequests {
             log.note_debug(debug::describe(shared, host, fields, &decided));
         }
         let facts = RequestFacts::of(shared, exchange, host);
-        let routed = match decided {
+        let mut routed = match decided {
             Decided::Answer(route) => {
                 log.note_route(&route);
                 let (response, edits) = edits::answer(&route, &facts);
@@ -214,6 +215,7 @@ impl ClientRequests {
             }
             Decided::Forward(routed) => routed,
         };
+        routed.choose_track();
         log.note_cluster(&routed.cluster, fields);
         let is_secure = exchange.connection.tls.is_some();
         if let Some(pages) = &routed.cluster.pages {
@@ -421,9 +423,7 @@ impl ClientRequests {
         if let Some(way) = &routed.way {
             way.announce(fields);
         }
-        if let Some(revision) = &routed.page {
-            set(fields, headers::REVISIONS, revision);
-        }
+        routed.announce_revisions(fields);
         if let Some(edits) = edits {
             edits.finish(&mut head)?;
         }

@@ -9,6 +9,7 @@ use crate::places::Places;
 use crate::ports::{Ports, ports_of};
 use crate::protection::{HostRules, Protections, TableError, Tables};
 use crate::request::pages::OpenPages;
+use crate::request::release::ReleaseSplit;
 use arc_swap::ArcSwap;
 use atoll_cache::counts::{AppCounts, Counts};
 use atoll_cache::shareable::Shareable;
@@ -40,6 +41,8 @@ pub(crate) struct Cluster {
     pub(crate) shareable: Arc<Shareable>,
     /// The revisions whose pages are still open, if the service wants that.
     pub(crate) pages: Option<Arc<OpenPages>>,
+    /// How requests divide while a release is under way.
+    pub(crate) release: Option<Arc<ReleaseSplit>>,
 }
 
 /// What selects the addresses at which domains are served.
@@ -324,6 +327,7 @@ impl ViewWriter {
         };
         let listeners = body.listeners.iter().filter_map(record::Listener::read).filter(is_here).collect();
         let pages = body.open_pages.take().map(|pages| Arc::new(OpenPages::from(pages)));
+        let release = ReleaseSplit::of(&body).map(Arc::new);
         let policy = body.policy_of(&entry.key)?;
         let known = self.working.clusters.get(&entry.key);
         let regions = self.regions.share(policy.regions.as_slice().into());
@@ -332,7 +336,7 @@ impl ViewWriter {
         let name = Arc::clone(&to.text);
         let shareable = known.map(|known| Arc::clone(&known.shareable)).unwrap_or_default();
         let counts = self.counts.of(&app);
-        let cluster = Cluster { regions, to, app, counts, shareable, pages };
+        let cluster = Cluster { regions, to, app, counts, shareable, pages, release };
         self.working.clusters.insert_shared(&name, Arc::new(cluster));
         self.listen(&entry.key, listeners);
         Ok(())

@@ -69,6 +69,25 @@ pub(crate) fn shares(change: &Change<'_>, service: &Service) -> Vec<RevisionShar
     others.chain(released).collect()
 }
 
+/// The revisions that get the requests which `shares` leaves; none if there are no shares. Edges name them, so that they
+/// know before a request whether a canary will answer it.
+pub(crate) fn default_revisions(
+    change: &Change<'_>,
+    service: &Service,
+    shares: &[RevisionShare],
+) -> Vec<String> {
+    if shares.is_empty() {
+        return Vec::new();
+    }
+    let prefix = format!("{}/", service.cluster);
+    let placed = change.list::<Placement>(&prefix).into_iter();
+    let running =
+        placed.filter(|placement| placement.state == PlacementState::Run).map(|placement| placement.revision);
+    let all: BTreeSet<RevisionId> = running.chain(service.target.clone()).collect();
+    let ids = all.into_iter().map(String::from);
+    ids.filter(|id| shares.iter().all(|share| share.revision != *id)).collect()
+}
+
 /// Keeps the target for its open pages, because another revision is about to take its place.
 pub(crate) fn keep_pages(service: &mut Service, spec: &ReleaseSpec) {
     let Some(ttl_ms) = spec.open_pages_ms else { return service.pages.clear() };

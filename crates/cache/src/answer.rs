@@ -9,7 +9,7 @@ use super::rfc9111::conditional::{self, Precondition};
 use super::rfc9111::range::{self, Selection};
 use super::tags;
 use atoll_model::CacheRule;
-use atoll_proxy::headers::{CDN_CACHE_CONTROL, PURGED, number, set};
+use atoll_proxy::headers::{CDN_CACHE_CONTROL, PURGED, REVISION, number, set};
 use atoll_proxy::{Body, BodyError, Side};
 use bytes::Bytes;
 use http::header::{
@@ -92,6 +92,9 @@ fn adapt_fields(fields: &mut HeaderMap, head: &Head, request: RequestView<'_>, v
     if request.is_edge {
         tags::write(fields, &tags::CACHE_TAG, &head.tags);
         fields.insert(PURGED, HeaderValue::from(head.last_purge));
+        if let Some(revision) = &head.revision {
+            set(fields, REVISION, revision);
+        }
         return;
     }
     fields.remove(CDN_CACHE_CONTROL);

@@ -17,7 +17,7 @@ use atoll_model::{CacheRule, Hop, Reason};
 use atoll_process::clock::unix_ms;
 use atoll_proxy::Body;
 use atoll_proxy::answer::LocalReply;
-use atoll_proxy::headers::UNTIL_CLOSE;
+use atoll_proxy::headers::{REVISION, UNTIL_CLOSE};
 use http::header::{CONTENT_LENGTH, HeaderMap, RANGE, SET_COOKIE};
 use http::{Method, Response, StatusCode, request};
 use http_body::Body as _;
@@ -326,8 +326,8 @@ impl<O: Origin> Fetch<O> {
         let Fetched { response, hop_fields, from_edge, .. } = fetched;
         let (parts, body) = response.into_parts();
         let fields = private_fields(&parts.headers, directives);
-        let head =
-            Arc::new(stored_head(&request, parts.status, parts.headers, from_edge, directives, requested_at));
+        let head = stored_head(&request, parts.status, parts.headers, from_edge, directives, requested_at);
+        let head = Arc::new(Head { revision: revision_of(&hop_fields), ..head });
         let variant = vary::variant(&head.vary, &request.head.headers).unwrap_or_default();
         // Taken before the fetch goes on, or the body would seem to have no readers.
         let reader = leader_reply.as_ref().and_then(|_| leader.response().reader());
@@ -372,8 +372,9 @@ impl<O: Origin> Fetch<O> {
     fn validated(self, stale: Option<Arc<Object>>, fetched: Fetched, requested_at: RequestedAt) {
         let Fetched { response, hop_fields, from_edge, .. } = fetched;
         let received = response.headers();
-        let Some(object) = stale.and_then(|stale| self.updated(&stale, received, from_edge, requested_at))
-        else {
+        let updated =
+            |stale: Arc<Object>| self.updated(&stale, (received, &hop_fields), from_edge, requested_at);
+        let Some(object) = stale.and_then(updated) else {
             // The 304 is about another stored response, or makes this one private. Remove it; waiting requests
             // ask again.
             self.cache.index.remove(&self.request.key);
@@ -396,7 +397,7 @@ impl<O: Origin> Fetch<O> {
     fn updated(
         &self,
         stale: &Object,
-        received: &HeaderMap,
+        (received, hop_fields): (&HeaderMap, &HeaderMap),
         from_edge: bool,
         requested_at: RequestedAt,
     ) -> Option<Arc<Object>> {
@@ -413,7 +414,9 @@ impl<O: Origin> Fetch<O> {
         let head = stored_head(&self.request, status, headers, from_edge, &directives, requested_at);
         // A 304 need not repeat them (RFC 9110, section 15.4.5).
         let tags = if head.tags.is_empty() { stale.head.tags.clone() } else { head.tags };
-        Some(Arc::new(stale.with_head(Head { vary: Arc::clone(&stale.head.vary), tags, ..head })))
+        // With the body of one revision and the fields of another, it must go when either is purged.
+        let revision = revision_of(hop_fields).filter(|id| stale.head.revision.as_ref() == Some(id));
+        Some(Arc::new(stale.with_head(Head { vary: Arc::clone(&stale.head.vary), tags, revision, ..head })))
     }
 
     /// Answers all waiting requests from a stored response.
@@ -442,6 +445,10 @@ async fn nobody_waits(
     in_flight.abandoned().await;
 }
 
+fn revision_of(hop_fields: &HeaderMap) -> Option<Box<str>> {
+    Some(hop_fields.get(REVISION)?.to_str().ok()?.into())
+}
+
 fn stored_head(
     request: &CacheRequest,
     status: StatusCode,
@@ -465,6 +472,7 @@ fn stored_head(
         headers,
         freshness,
         tags,
+        revision: None,
         last_purge: requested_at.last_purge,
         compressible,
     }

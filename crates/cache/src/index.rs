@@ -450,6 +450,7 @@ mod tests {
             freshness,
             vary: vary.iter().map(|name| HeaderName::from_static(name)).collect(),
             tags: Box::default(),
+            revision: None,
             last_purge: 0,
             compressible: false,
         };

@@ -54,6 +54,8 @@ pub struct Head {
     pub vary: Arc<[HeaderName]>,
     /// The tags that it can be purged by.
     pub tags: Box<[Box<str>]>,
+    /// The revision that made it, if that is known.
+    pub revision: Option<Box<str>>,
     /// The app's last purge that was known when the response was requested.
     pub last_purge: u64,
     /// Whether clients may get the response compressed if its length is worth it.
@@ -75,6 +77,7 @@ impl Head {
             host: &self.resource.host,
             target: &self.resource.target,
             tags: &self.tags,
+            revision: self.revision.as_deref(),
             last_purge: self.last_purge,
         }
     }
@@ -82,7 +85,7 @@ impl Head {
     pub(super) fn bytes(&self) -> usize {
         let fields: usize =
             self.headers.iter().map(|(name, value)| name.as_str().len() + value.len() + FIELD_BYTES).sum();
-        let tags: usize = self.tags.iter().map(|tag| tag.len() + 16).sum();
+        let tags: usize = self.tags.iter().chain(&self.revision).map(|tag| tag.len() + 16).sum();
         let resource = &self.resource;
         fields + tags + resource.app.len() + resource.host.len() + resource.target.len()
     }

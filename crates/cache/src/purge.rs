@@ -18,6 +18,8 @@ pub(crate) enum PurgeTarget {
     Url(Box<str>, Box<str>),
     /// Paths that start like this, on every domain of the app.
     Prefix(Box<str>),
+    /// Responses that this revision made, or may have made.
+    Revision(Box<str>),
 }
 
 /// The properties of an entry that purges are matched against.
@@ -30,6 +32,8 @@ pub(crate) struct Entry<'a> {
     /// Path with query.
     pub(crate) target: &'a str,
     pub(crate) tags: &'a [Box<str>],
+    /// The revision that made the response, if that is known.
+    pub(crate) revision: Option<&'a str>,
     /// The app's last mark that was known when the response was requested from the origin.
     pub(crate) last_purge: u64,
 }
@@ -64,6 +68,8 @@ struct AppMarks {
 #[derive(Debug, Clone, Default)]
 struct Marks {
     all: u64,
+    /// The last mark of any revision.
+    any_revision: u64,
     exact: HashMap<PurgeTarget, u64>,
     prefixes: Vec<(Box<str>, u64)>,
 }
@@ -107,6 +113,7 @@ impl Purges {
                     PurgeTarget::Url(url.host.as_str().into(), url.target.as_str().into())
                 }
                 Some(ReceivedTarget::Prefix(prefix)) => PurgeTarget::Prefix(prefix.as_str().into()),
+                Some(ReceivedTarget::Revision(id)) => PurgeTarget::Revision(id.as_str().into()),
                 // `None` is a target from a later version. Purge too much rather than too little.
                 Some(ReceivedTarget::All(_)) | None => PurgeTarget::All,
             };
@@ -137,6 +144,9 @@ impl Purges {
 
 impl Marks {
     fn add(&mut self, what: PurgeTarget, seq: u64) {
+        if matches!(what, PurgeTarget::Revision(_)) {
+            self.any_revision = self.any_revision.max(seq);
+        }
         match what {
             PurgeTarget::All => self.all = self.all.max(seq),
             PurgeTarget::Prefix(prefix) => match self.prefixes.iter_mut().find(|(known, _)| *known == prefix)
@@ -177,6 +187,10 @@ impl Marks {
                 last = last.max(self.exact.get(&PurgeTarget::Tag(tag.clone())).copied().unwrap_or(0));
             }
         }
+        if self.any_revision > last {
+            let of = |id: &str| self.exact.get(&PurgeTarget::Revision(id.into())).copied().unwrap_or(0);
+            last = last.max(entry.revision.map_or(self.any_revision, of));
+        }
         let matching = self.prefixes.iter().filter(|(prefix, _)| entry.target.starts_with(&**prefix));
         matching.map(|(_, seq)| *seq).max().unwrap_or(0).max(last)
     }
@@ -193,7 +207,14 @@ mod tests {
     fn entry(last_purge: u64) -> Entry<'static> {
         static TAGS: std::sync::LazyLock<Vec<Box<str>>> =
             std::sync::LazyLock::new(|| vec!["red".into(), "42".into()]);
-        Entry { app: APP, host: "shop.example", target: "/p/1?x=2", tags: &TAGS, last_purge }
+        Entry {
+            app: APP,
+            host: "shop.example",
+            target: "/p/1?x=2",
+            tags: &TAGS,
+            revision: Some("r-1"),
+            last_purge,
+        }
     }
 
     fn with(marks: &[(u64, PurgeTarget, bool)]) -> Purges {
@@ -205,11 +226,20 @@ mod tests {
     }
 
     #[test]
+    fn a_response_of_an_unknown_revision_goes_with_any_revision() {
+        let purges = with(&[(5, PurgeTarget::Revision("r-2".into()), false)]);
+        assert_eq!(purges.fate(Entry { revision: None, ..entry(4) }), Fate::Gone);
+        assert_eq!(purges.fate(Entry { revision: None, ..entry(5) }), Fate::Kept);
+    }
+
+    #[test]
     fn each_form_names_its_own() {
         for (what, named) in [
             (PurgeTarget::All, true),
             (PurgeTarget::Tag("42".into()), true),
             (PurgeTarget::Tag("4".into()), false),
+            (PurgeTarget::Revision("r-1".into()), true),
+            (PurgeTarget::Revision("r-2".into()), false),
             (PurgeTarget::Url("shop.example".into(), "/p/1?x=2".into()), true),
             (PurgeTarget::Url("shop.example".into(), "/p/1".into()), false),
             (PurgeTarget::Url("other.example".into(), "/p/1?x=2".into()), false),

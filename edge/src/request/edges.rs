@@ -94,6 +94,7 @@ impl EdgeConnection {
             head.headers.remove(name);
         }
         headers::set(&mut head.headers, headers::CLUSTER, &routed.cluster.to.text);
+        routed.announce_revisions(&mut head.headers);
         let origin = RegionalOrigin::new(&self.worker, &routed, Rc::default(), asker, interim);
         if is_behind {
             let Fetched { response, hop_fields, .. } = origin.fetch(head).await?;

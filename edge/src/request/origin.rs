@@ -32,6 +32,9 @@ pub(crate) struct RegionalOrigin {
     subset: Option<Arc<Subset>>,
     /// Whether only edges that know the app's routes can be asked.
     needs_routes: bool,
+    /// Whether a response is stored whichever revision made it. A canary may not run in the nearest region yet, and its
+    /// share of the requests must not go past the cache for that.
+    stores_any_revision: bool,
     /// Counts the attempts made for the client's request.
     pub(crate) tries: Rc<Tries>,
     /// Which other edges may be asked before the regions.
@@ -54,7 +57,8 @@ impl RegionalOrigin {
         asker: Asker,
         interim: Interim,
     ) -> Self {
-        let is_plain = routed.page.is_none() && routed.way.as_ref().is_none_or(Way::is_plain);
+        let is_plain =
+            routed.page.is_none() && !routed.is_for_canary() && routed.way.as_ref().is_none_or(Way::is_plain);
         let tier = routed.rule.as_ref().map_or_else(Tier::default, |rule| rule.tier);
         Self {
             worker: Rc::clone(worker),
@@ -63,6 +67,7 @@ impl RegionalOrigin {
             tries,
             tier: if is_plain { tier } else { Tier::None },
             needs_routes: routed.way.is_some(),
+            stores_any_revision: routed.is_for_canary(),
             asker,
             interim,
             query: None,
@@ -78,6 +83,7 @@ impl RegionalOrigin {
             tries: Rc::default(),
             tier: Tier::None,
             needs_routes: false,
+            stores_any_revision: false,
             asker: Asker::Client,
             interim: Interim::default(),
             query: None,
@@ -107,7 +113,7 @@ impl RegionalOrigin {
             revision
                 .is_some_and(|revision| !wanted.as_bytes().split(|b| *b == b',').any(|one| one == revision))
         });
-        Ok(Fetched { is_stand_in, ..fetched })
+        Ok(Fetched { is_stand_in: is_stand_in && !self.stores_any_revision, ..fetched })
     }
 
     /// Asks another edge. Returns `None` if there is none to ask or it gave no usable response; the regions are asked

@@ -1,5 +1,6 @@
 //! Decides where a request goes: virtual host, route, cluster and cache rule.
 
+use super::release::Track;
 use super::sticky;
 use crate::protection::Client;
 use crate::request_log::edge_reply;
@@ -32,6 +33,8 @@ pub(crate) struct Routed {
     pub(crate) way: Option<Way>,
     /// The revision of the page that makes the request.
     pub(super) page: Option<Arc<str>>,
+    /// Its side of a release, unless a route or a page decides about the revision.
+    pub(super) track: Option<Track>,
 }
 
 /// The way of a request that a route of the app's own has taken.
@@ -285,10 +288,30 @@ fn routed(
     let is_selected = way.as_ref().is_some_and(|way| way.subset.is_some());
     let pages = cluster.pages.as_ref().filter(|_| !is_selected);
     let page = pages.and_then(|pages| pages.revision_for(facts).cloned());
-    Ok(Routed { host: Arc::clone(found), cluster, rule, way, page })
+    let release = cluster.release.as_ref().filter(|_| !is_selected && page.is_none());
+    let track = release.map(|release| release.stable());
+    Ok(Routed { host: Arc::clone(found), cluster, rule, way, page, track })
 }
 
 impl Routed {
+    /// Gives a client's request its chance to reach a canary. Other edges only ask for stable responses.
+    pub(super) fn choose_track(&mut self) {
+        if let (Some(track), Some(release)) = (&mut self.track, &self.cluster.release) {
+            *track = release.choose(rand::random());
+        }
+    }
+
+    pub(super) const fn is_for_canary(&self) -> bool {
+        matches!(self.track, Some(Track::Canary(_)))
+    }
+
+    /// Tells the gateway which revisions the request's page or track stands for.
+    pub(super) fn announce_revisions(&self, fields: &mut HeaderMap) {
+        if let Some(revisions) = self.page.as_deref().or_else(|| self.track.as_ref().map(Track::revisions)) {
+            headers::set(fields, headers::REVISIONS, revisions);
+        }
+    }
+
     /// How long the whole exchange may take.
     pub(super) fn total(&self) -> Option<Duration> {
         let spec = self.way.as_ref().and_then(|way| way.route.spec.as_deref());
@@ -314,9 +337,10 @@ impl Routed {
             Some(way) => key_host(&self.host, &way.route, way.part).into(),
             None => (*self.host.id).into(),
         };
-        match &self.page {
-            Some(page) => of_page(&host, page).into(),
-            None => host,
+        match (&self.page, &self.track) {
+            (Some(page), _) => of_page(&host, page).into(),
+            (None, Some(Track::Canary(revision))) => of_canary(&host, revision).into(),
+            (None, _) => host,
         }
     }
 
@@ -349,6 +373,11 @@ fn of_page(host: &str, revision: &str) -> String {
     format!("{host}@{revision}")
 }
 
+/// The first part of cache keys for the share of a canary.
+fn of_canary(host: &str, revision: &str) -> String {
+    format!("{host}#{revision}")
+}
+
 /// Every first part that cache keys for an address may have.
 pub(crate) fn key_hosts(routed: &Routed, authority: &str, name: &str, path: &str) -> Vec<String> {
     let host = &routed.host;
@@ -362,7 +391,10 @@ pub(crate) fn key_hosts(routed: &Routed, authority: &str, name: &str, path: &str
     let revisions = routed.cluster.pages.iter().flat_map(|pages| pages.revisions());
     let of_pages: Vec<String> =
         revisions.flat_map(|revision| all.iter().map(|host| of_page(host, revision))).collect();
-    all.extend(of_pages);
+    let canaries = routed.cluster.release.iter().flat_map(|release| release.canaries());
+    let of_canaries: Vec<String> =
+        canaries.flat_map(|revision| all.iter().map(|host| of_canary(host, revision))).collect();
+    all.extend(of_pages.into_iter().chain(of_canaries));
     all
 }
 

@@ -29,6 +29,7 @@ pub(super) fn cluster(
 ) -> u64 {
     let regions = regions_of(change, service, revision);
     let name = service.cluster.to_string();
+    let shares = release::shares(change, service);
     let body = record::Cluster {
         name: name.clone(),
         public: is_public,
@@ -37,7 +38,8 @@ pub(super) fn cluster(
         revision: revision.id.to_string(),
         response_timeout_ms: revision.spec.limits.headers().as_millis() as u64,
         limits: limits_of(revision),
-        shares: release::shares(change, service),
+        default_revisions: release::default_revisions(change, service, &shares),
+        shares,
         open_pages: release::open_pages(change, service, &revision.spec.release),
         balance: balance_of(revision),
         telemetry: revision.spec.telemetry.as_deref().map(record::Telemetry::from),

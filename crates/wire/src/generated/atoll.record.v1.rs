@@ -535,6 +535,9 @@ pub struct Cluster {
     pub listeners: ::prost::alloc::vec::Vec<Listener>,
     #[prost(message, optional, tag = "15")]
     pub telemetry: ::core::option::Option<Telemetry>,
+    /// The revisions that get what `shares` leaves. Empty without `shares`.
+    #[prost(string, repeated, tag = "16")]
+    pub default_revisions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// An app's own OpenTelemetry collector, as in the API.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -878,7 +881,7 @@ pub struct Purge {
     /// Marks responses as stale instead of removing them.
     #[prost(bool, tag = "6")]
     pub soft: bool,
-    #[prost(oneof = "purge::What", tags = "2, 3, 4, 5")]
+    #[prost(oneof = "purge::What", tags = "2, 3, 4, 5, 7")]
     pub what: ::core::option::Option<purge::What>,
 }
 /// Nested message and enum types in `Purge`.
@@ -894,6 +897,9 @@ pub mod purge {
         /// Prefix of the paths.
         #[prost(string, tag = "5")]
         Prefix(::prost::alloc::string::String),
+        /// The id of the revision that made the responses. Edges that don't know this field purge all of the app.
+        #[prost(string, tag = "7")]
+        Revision(::prost::alloc::string::String),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -44,6 +44,7 @@ fn with(freshness: Freshness, vary: &[&'static str], stored_for: &HeaderMap) -> 
         freshness,
         vary: vary.iter().map(|name| HeaderName::from_static(name)).collect(),
         tags: ["red".into()].into(),
+        revision: None,
         last_purge: 0,
         compressible: false,
     };
@@ -133,6 +134,7 @@ fn nothing_is_said_of_what_is_another_apps() {
         counts: Arc::default(),
         shareable: Arc::default(),
         pages: None,
+        release: None,
     };
     snapshot.clusters.insert("o/shop/web", Arc::new(cluster));
     let of = |app, host, target| resolve_request(&snapshot, app, host, target, &[]);

@@ -158,3 +158,21 @@ async fn what_was_purged_meanwhile_does_not_stand_in() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_purge_of_a_revision_leaves_the_responses_of_others() {
+    local(async {
+        let answer = |body| Script::Answer(200, FRESH, body);
+        let (cache, stand) = (cache(), Stand::with([answer("of r-1"), answer("anew")]));
+        stand.0.hop_fields.borrow_mut().insert("atoll-revision", HeaderValue::from_static("r-1"));
+        ask(&cache, &stand, get(&[])).await.unwrap();
+        settle().await;
+        for (seq, revision, body) in [(1, "r-2", "of r-1"), (2, "r-1", "anew")] {
+            let what = Some(record::purge::What::Revision(revision.to_owned()));
+            let marks = vec![record::Purge { seq, what, soft: false }];
+            cache.purge("o/a", &record::Purges { floor: 0, marks }, |_, _| None);
+            assert_eq!(ask(&cache, &stand, get(&[])).await.unwrap().2, body);
+        }
+    })
+    .await;
+}
