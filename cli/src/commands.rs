@@ -21,6 +21,7 @@ mod drain;
 mod endpoints;
 mod exec;
 mod explain;
+mod external;
 mod forward;
 mod gossip;
 mod help;

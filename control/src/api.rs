@@ -24,6 +24,7 @@ mod domains;
 mod drains;
 mod endpoints;
 mod explain;
+mod external;
 mod git;
 mod gossip;
 mod jobs;

@@ -1,6 +1,6 @@
 //! Builds the [`World`], control's view of nodes and instances, from gossip's records and membership.
 
-use crate::world::{Instances, NodeSeen, Observed, World};
+use crate::world::{EndpointReport, Instances, NodeSeen, Observed, World};
 use atoll_gossip::{Entry, Gossip, Members, Owner, Scope};
 use atoll_model::{InstanceId, Kind, NodeName, Role};
 use atoll_process::Drain;
@@ -14,7 +14,8 @@ const GATHER: Duration = Duration::from_millis(10);
 
 /// Follows gossip until the drain starts or gossip ends.
 pub(crate) async fn run(gossip: Gossip, own: NodeName, sender: watch::Sender<Arc<World>>, drain: Drain) {
-    let mut records = gossip.subscribe(&[Kind::NODE, Kind::REGION_NODE, Kind::INSTANCE, Kind::JOB_STATE]);
+    let kinds = [Kind::NODE, Kind::REGION_NODE, Kind::INSTANCE, Kind::JOB_STATE, Kind::OUTSIDE];
+    let mut records = gossip.subscribe(&kinds);
     let mut members = gossip.members();
     let mut world = World::default();
     loop {
@@ -51,6 +52,7 @@ fn apply(world: &mut World, entry: &Arc<Entry>) {
     match entry.kind {
         Kind::INSTANCE => apply_instance(&mut world.instances, owner, entry),
         Kind::JOB_STATE => apply_instance(&mut world.jobs, owner, entry),
+        Kind::OUTSIDE => apply_endpoints(world, owner, entry),
         _ => apply_node(world, owner, entry),
     }
 }
@@ -70,6 +72,23 @@ fn apply_instance(instances: &mut Instances, host: &NodeName, entry: &Arc<Entry>
             instances.insert(&id, Observed::from_record(host.clone(), entry.scope.as_str(), facts));
         }
         Err(error) => tracing::warn!(key = %entry.key, %error, "an instance's record cannot be read"),
+    }
+}
+
+fn apply_endpoints(world: &mut World, gateway: &NodeName, entry: &Arc<Entry>) {
+    let key = format!("{}/{}", entry.scope.as_str(), entry.key);
+    if entry.deleted {
+        // A gateway withdraws its report after another one has taken over.
+        if world.endpoints.get(&key).is_some_and(|report| report.gateway == *gateway) {
+            world.endpoints.remove(&key);
+        }
+        return;
+    }
+    match entry.decode() {
+        Ok(state) => {
+            drop(world.endpoints.insert(&key, Arc::new(EndpointReport { gateway: gateway.clone(), state })))
+        }
+        Err(error) => tracing::warn!(key, %error, "a report about endpoints cannot be read"),
     }
 }
 

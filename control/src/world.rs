@@ -14,6 +14,8 @@ pub(crate) struct World {
     pub instances: Instances,
     /// Jobs, as their hosts report them.
     pub jobs: Instances,
+    /// The endpoints of external services, as gateways report them, by `region/org/app/service`.
+    pub endpoints: ShardedMap<Arc<EndpointReport>>,
     /// Nodes, as they report themselves.
     pub nodes: BTreeMap<NodeName, NodeSeen>,
     /// Hosts that other regions reach, but control does not. Reports of instances stay within a region's scope, so no
@@ -30,6 +32,13 @@ impl World {
         let addresses: BTreeSet<IpAddr> = addresses.collect();
         addresses.into_iter().collect()
     }
+}
+
+/// What a gateway says about the endpoints of an external service.
+#[derive(Debug, Clone)]
+pub(crate) struct EndpointReport {
+    pub gateway: NodeName,
+    pub state: record::OutsideState,
 }
 
 /// Instances by id. Copies, single changes and the comparison of two copies are all cheap.

@@ -161,6 +161,7 @@ pub(super) async fn wait_to_the_end(
     let last = wait(api, &id, app).await?;
     watch::conclude(api, &last, app).await?;
     super::warnings::note_after_deploy(api, app, last["started_ms"].as_u64().unwrap_or(0)).await;
+    super::external::note_endpoints(api, app).await;
     if global.output == Format::Json {
         out::json(&last);
         return Ok(());

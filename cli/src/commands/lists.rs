@@ -269,6 +269,11 @@ fn announcements(node: &Value) -> Vec<String> {
 /// Formats rows for tables: times as ages, counts by region as text.
 pub(super) fn for_people(rows: &mut [Value]) {
     let now = unix_ms();
+    for row in rows.iter_mut() {
+        if let Some((healthy, all)) = super::external::counts(row) {
+            row["regions"] = format!("{healthy}/{all} endpoints").into();
+        }
+    }
     for row in rows.iter_mut().filter_map(Value::as_object_mut) {
         if let Some(crash) = row.get("crashing").filter(|crash| crash.is_object()) {
             let ago = out::age(now, crash["at_ms"].as_u64().unwrap_or(now));

@@ -125,6 +125,7 @@ impl Progress {
     fn news(&mut self, deploy: &Value) -> Vec<String> {
         let delete = deploy["delete"].as_bool().unwrap_or(false);
         let regions = deploy["regions"].as_object().into_iter().flatten();
+        let regions = regions.filter(|(region, _)| rows(deploy).any(|row| row.region == *region));
         let texts = regions.map(|(region, services)| {
             let services = services.as_object().into_iter().flat_map(|services| services.values());
             (region.clone(), format!("{region}  {}", step(&counts_of(services), delete)))
@@ -142,12 +143,16 @@ impl Progress {
     }
 }
 
+/// Jobs and external services have no instances, and so no progress.
 fn rows(deploy: &Value) -> impl Iterator<Item = Row<'_>> {
     let regions = deploy["regions"].as_object().into_iter().flatten();
-    regions.flat_map(|(region, services)| {
+    let all = regions.flat_map(|(region, services)| {
         let services = services.as_object().into_iter().flatten();
         services.map(move |(service, counts)| Row { region, service, counts })
-    })
+    });
+    let has_instances =
+        |row: &Row<'_>| ["wanted", "placed", "old"].iter().any(|key| row.counts[key].as_u64() > Some(0));
+    all.filter(move |row| deploy["delete"] == true || has_instances(row))
 }
 
 /// Returns how many edges serve the deploy, once its instances are ready.
@@ -237,6 +242,12 @@ mod tests {
         let serving =
             json!({ "state": "serving", "edges": { "a": { "serves": true }, "b": { "serves": false } } });
         assert_eq!(progress.news(&serving), ["shop  edges that serve it: 1/2"]);
+    }
+
+    #[test]
+    fn a_service_without_instances_is_not_called_healthy() {
+        let deploy = json!({ "state": "running", "regions": { "fra": { "db": { "wanted": 0, "placed": 0, "old": 0 } } } });
+        assert!(plain().news(&deploy).is_empty() && plain().lines(&deploy, Instant::now()).is_empty());
     }
 
     #[test]

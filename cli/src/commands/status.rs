@@ -64,7 +64,20 @@ fn show(app: &str, mut status: Value) {
         Column("PUBLIC", "public"),
         Column("HEALTHY/WANTED", "regions"),
     ];
+    let endpoints = super::external::rows(&status["services"]);
     section(&mut status, "services", &services);
+    if !endpoints.is_empty() {
+        let columns = [
+            Column("SERVICE", "service"),
+            Column("REGION", "region"),
+            Column("ENDPOINT", "endpoint"),
+            Column("ADDRESS", "address"),
+            Column("STATE", "state"),
+            Column("DETAIL", "detail"),
+        ];
+        out::data("");
+        out::table(&columns, &endpoints, "");
+    }
     let instances: Vec<Column> =
         std::iter::once(Column("INSTANCE", "id")).chain(lists::INSTANCE_COLUMNS).collect();
     section(&mut status, "instances", &instances);

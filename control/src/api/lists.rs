@@ -1,5 +1,6 @@
 //! Lists services, revisions and instances.
 
+use super::external::{ExternalEndpoint, endpoints_of};
 use super::pages::Part;
 use super::{Api, Problem};
 use crate::apps::Caller;
@@ -34,6 +35,10 @@ pub(super) struct ServiceView {
     pub(super) regions: std::collections::BTreeMap<String, RegionView>,
     /// The last time that one of its programs had to be killed.
     pub(super) last_kill: Option<Kill>,
+    /// Where it is, if Atoll does not run it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    endpoints: Vec<ExternalEndpoint>,
 }
 
 /// A service in a region.
@@ -175,6 +180,7 @@ fn service_view(api: &Api) -> impl FnMut(Service) -> ServiceView {
         let mut names = domains.iter().filter_map(|tail| Some(tail.split_once('/')?.1));
         let domain = names.find(|name| name.ends_with(&zone));
         ServiceView {
+            endpoints: spec.map(|spec| endpoints_of(&world, &service.cluster, spec)).unwrap_or_default(),
             id: service.id.to_string(),
             app: service.cluster.app.to_string(),
             service: service.cluster.service.to_string(),
