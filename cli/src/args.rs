@@ -115,7 +115,7 @@ pub(crate) enum Command {
     /// Open the dashboard in the browser: a live map, apps, logs and deploys
     #[command(after_help = examples::DASHBOARD)]
     Dashboard(DashboardArgs),
-    /// Roll back to an earlier revision
+    /// Take back the last deploy of an app, or run an earlier revision
     #[command(after_help = examples::ROLLBACK)]
     Rollback(RollbackArgs),
     /// List apps

@@ -44,6 +44,7 @@ mod received;
 mod release;
 mod remote;
 mod restart;
+mod rollback;
 mod routes;
 mod scale;
 mod secrets;
@@ -118,7 +119,7 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Import(args) => block_on(import::run(args, global)).map(done),
         Command::Open(args) => block_on(open::run(args, global)).map(done),
         Command::Dashboard(args) => block_on(dashboard::run(args, global)).map(done),
-        Command::Rollback(args) => block_on(deploy::rollback(args, global)).map(done),
+        Command::Rollback(args) => block_on(rollback::run(args, global)).map(done),
         Command::Status(args) => block_on(status::run(args, global)).map(done),
         Command::Apps(_) => block_on(lists::run(&lists::APPS, None, global)).map(done),
         Command::Services(args) => block_on(lists::run(&lists::SERVICES, args.app(), global)).map(done),

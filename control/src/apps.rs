@@ -9,20 +9,25 @@ pub(crate) mod domains;
 pub(crate) mod drains;
 pub(crate) mod edge_secrets;
 pub(crate) mod effect;
+mod history;
 pub(crate) mod jobs;
 pub(crate) mod plan;
 pub(crate) mod preview;
+pub(crate) mod purges;
 pub(crate) mod records;
 pub(crate) mod release;
+mod rollback;
 pub(crate) mod routes;
 pub(crate) mod secrets;
+mod start_order;
 pub(crate) mod validate;
 
 pub(crate) use crate::caller::Caller;
 pub(crate) use accept::{Accepted, DeployRejection, accept, accept_delete};
-pub(crate) use again::{Which, accept_restart, accept_revision, accept_scale};
+pub(crate) use again::{accept_restart, accept_scale};
 pub(crate) use cancel::accept_cancel;
 pub(crate) use plan::{PlannedChange, plan_changes};
+pub(crate) use rollback::{Which, accept_rollback, plan_rollback};
 
 use crate::certificates::Certificates;
 use crate::store::objects::{
@@ -30,7 +35,8 @@ use crate::store::objects::{
 };
 use crate::store::{Change, StoreError};
 use crate::volumes;
-use atoll_model::{AppName, Kind, ObjectId, OrgName};
+use atoll_model::{AppName, ClusterName, Kind, ObjectId, OrgName, RevisionId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// What changes of apps need besides the store.
@@ -50,6 +56,25 @@ pub(crate) struct Context {
 #[must_use]
 pub(crate) fn object_id(now_ms: u64) -> ObjectId {
     ObjectId::from_parts(now_ms, rand::random())
+}
+
+/// A service without a revision.
+fn new_service(cluster: ClusterName, now_ms: u64) -> Service {
+    Service {
+        id: object_id(now_ms),
+        cluster,
+        target: None,
+        current: None,
+        scale: BTreeMap::new(),
+        needed: BTreeMap::new(),
+        restart: None,
+        kept: Vec::new(),
+        pages: Vec::new(),
+        release: None,
+        ended: None,
+        scheduled_ms: None,
+        last_kill: None,
+    }
 }
 
 /// Makes the deployed revisions the app's current ones, once every instance is as wanted. Services that the app no
@@ -90,9 +115,30 @@ pub(crate) fn promote(
     // The app's new routes apply from now on: what they lead to serves.
     change.put(&deploy)?;
     let published = records::publish(change, context, &deploy.org, &deploy.app)?;
-    (deploy.version, deploy.region_versions) = (published.global, published.regions);
+    let purged = purge_replaced(change, &deploy, context.now_ms)?;
+    (deploy.version, deploy.region_versions) = (published.global.max(purged), published.regions);
     tracing::info!(app = %deploy.app, deploy = %deploy.id, version = deploy.version, "instances are as wanted");
     change.put(&deploy)
+}
+
+/// Purges what a rollback has taken back, and what a release has taken over from: its clients have had the new responses,
+/// and must not return to the old ones. Other deploys leave the cache alone. Returns the version that edges must have.
+fn purge_replaced(change: &mut Change<'_>, deploy: &Deploy, now_ms: u64) -> Result<u64, StoreError> {
+    let reverted = deploy.rollback.iter().flat_map(|rollback| &rollback.reverted);
+    let mut revisions: Vec<RevisionId> = reverted.map(|(_, id)| id.clone()).collect();
+    for (name, service) in deploy.services.iter().filter(|(_, service)| service.from != service.to) {
+        let tail = format!("{}/{}/{name}", deploy.org, deploy.app);
+        let ended = change.get::<Service>(&tail).and_then(|stored| stored.ended);
+        if deploy.rollback.is_none()
+            && ended.is_some_and(|ended| ended.promoted && Some(ended.revision) == service.to)
+        {
+            let all = change.list::<Revision>(&format!("{tail}/")).into_iter().map(|revision| revision.id);
+            revisions.extend(all.filter(|id| Some(id) != service.to.as_ref()));
+        }
+    }
+    // Routes and cache rules decide what is stored under a URL, whichever revision made it.
+    let all = deploy.rollback.is_some() && deploy.hosts_before.is_some();
+    purges::of_revisions(change, (&deploy.org, &deploy.app), revisions, all, now_ms)
 }
 
 /// Drops a scale that the new revision's bounds don't allow, so that it can't come back with a later revision.
@@ -170,30 +216,31 @@ pub(crate) fn collect(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> 
         return Ok(());
     }
     let prefix = format!("{org}/{app}/");
-    let mut left = 0;
+    // What a rollback needs stays, also of services that the app no longer has.
+    let mut used = history::collect(change, org, app);
+    let mut left = BTreeSet::new();
     for service in change.list::<Service>(&prefix) {
-        let placed = change.list::<Placement>(&format!("{}/", service.cluster));
-        let gone = service.target.is_none() && service.current.is_none() && placed.is_empty();
-        let revisions = change.list::<Revision>(&format!("{}/", service.cluster));
-        let jobs = change.list::<Job>(&format!("{}/", service.cluster));
-        for revision in &revisions {
-            let released = service.release.as_ref().map(|release| &release.revision);
-            let wanted = [&service.target, &service.current].into_iter().flatten().chain(&service.kept);
-            let used = wanted.chain(released).any(|id| *id == revision.id)
-                || placed.iter().any(|placement| placement.revision == revision.id)
-                || jobs.iter().any(|job| job.end.is_none() && job.revision == revision.id);
-            if gone || (!used && is_old(&revisions, revision)) {
-                change.remove::<Revision>(&Revision::tail(&service.cluster, &revision.id));
-            }
-        }
-        if gone {
-            jobs::forget(change, &format!("{}/", service.cluster));
+        let of_service = format!("{}/", service.cluster);
+        let placed = change.list::<Placement>(&of_service);
+        if service.target.is_none() && service.current.is_none() && placed.is_empty() {
+            jobs::forget(change, &of_service);
             change.remove::<Service>(&service.cluster.to_string());
-        } else {
-            left += 1;
+            continue;
+        }
+        let released = service.release.map(|release| release.revision);
+        used.extend([service.target, service.current, released].into_iter().flatten().chain(service.kept));
+        used.extend(placed.into_iter().map(|placement| placement.revision));
+        let jobs = change.list::<Job>(&of_service).into_iter();
+        used.extend(jobs.filter(|job| job.end.is_none()).map(|job| job.revision));
+        left.insert(service.cluster);
+    }
+    let revisions = change.list::<Revision>(&prefix);
+    for revision in revisions.iter().filter(|revision| !used.contains(&revision.id)) {
+        if !left.contains(&revision.cluster) || is_old(&revisions, revision) {
+            change.remove::<Revision>(&Revision::tail(&revision.cluster, &revision.id));
         }
     }
-    if left == 0 {
+    if left.is_empty() {
         purge(change, org, app)?;
     }
     Ok(())
@@ -207,7 +254,8 @@ const FAILED_KEPT: usize = 3;
 /// Whether a revision is beyond the number to keep. Failed ones are counted separately, so they can't push out those
 /// that can run.
 fn is_old(all: &[Revision], revision: &Revision) -> bool {
-    let alike = all.iter().filter(|other| other.failed == revision.failed);
+    let alike =
+        all.iter().filter(|other| other.cluster == revision.cluster && other.failed == revision.failed);
     let newer = alike.filter(|other| other.number > revision.number).count();
     newer >= if revision.failed { FAILED_KEPT } else { REVISIONS_KEPT }
 }
@@ -222,6 +270,7 @@ fn purge(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Result<(), St
         change.remove::<Revision>(&Revision::tail(&revision.cluster, &revision.id));
     }
     jobs::forget(change, &prefix);
+    history::forget(change, org, app);
     for domain in domains::of_app(change, org, app) {
         domains::forget(change, &domain);
     }

@@ -147,7 +147,7 @@ impl Known {
     fn read(&mut self, store: &Store, cluster: ClusterName) {
         let jobs = store.list::<Job>(&format!("{cluster}/"));
         self.open.retain(|_, job| job.cluster != cluster);
-        let open = jobs.iter().filter(|job| job.end.is_none() || job.is_on_host);
+        let open = jobs.iter().filter(|job| (job.end.is_none() && !job.is_held) || job.is_on_host);
         self.open.extend(open.map(|job| (job.id.clone(), job.clone())));
         self.due.remove(&cluster);
         let Some(service) = store.get::<Service>(&cluster.to_string()) else { return };

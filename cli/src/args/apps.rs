@@ -9,7 +9,7 @@ pub(crate) struct DeployArgs {
     #[arg(value_name = "APP[/SERVICE]")]
     pub of: Option<String>,
     /// Deploy an earlier revision instead of the manifest: its number, or `previous`
-    #[arg(long, value_name = "N", conflicts_with_all = ["file", "dry_run", "confirm"])]
+    #[arg(long, value_name = "N", conflicts_with_all = ["file", "confirm"])]
     pub revision: Option<String>,
     /// Deploy only this service; leave other services and the domains as they are
     #[arg(long, value_name = "NAME", conflicts_with = "revision")]
@@ -121,12 +121,15 @@ pub(crate) struct RollbackArgs {
     /// The app or service to roll back [default: the app in ./atoll.toml]
     #[arg(value_name = "APP[/SERVICE]")]
     pub of: Option<String>,
-    /// Revision to go back to, from `atoll revisions` [default: the previous one]
+    /// Revision of one service to go back to, from `atoll revisions`
     #[arg(long, value_name = "N")]
     pub revision: Option<String>,
     /// Don't wait for the rollback to finish
     #[arg(long)]
     pub no_wait: bool,
+    /// Only show what would change
+    #[arg(long)]
+    pub dry_run: bool,
 }
 
 #[derive(Debug, Clone, Args)]

@@ -142,12 +142,13 @@ never reaches the browser.";
 
 pub(super) const ROLLBACK: &str = "\
 Examples:
-  atoll rollback                roll back the app in ./atoll.toml
-  atoll rollback shop/web       roll back one service
+  atoll rollback                restore the app in ./atoll.toml as it was before its last deploy
+  atoll rollback --dry-run      show what that would change
+  atoll rollback shop/web       roll back one service; routes and other services stay
   atoll rollback shop/web --revision 3
 
-A rollback is a deploy of an earlier revision, like `atoll deploy --revision`, and has the exit codes of
-a deploy.";
+A rollback restores code, environment, routes, cache rules and protections, and skips deploys that were
+rolled back. Secrets and data stay as they are. It has the exit codes of a deploy.";
 
 pub(super) const PLAN: &str = "\
 Examples:

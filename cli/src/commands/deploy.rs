@@ -1,13 +1,13 @@
 //! `atoll deploy`, `plan`, `delete`.
 
 use super::progress::Progress;
-use super::{api_to_change, chosen, host_files, interrupted, restart, upload, watch};
+use super::{api_to_change, chosen, host_files, interrupted, restart, rollback, upload, watch};
 use crate::api::{Api, encode};
 use crate::args::{DeployArgs, Global, PlanArgs, RollbackArgs};
 use crate::failure::{self, Exit, Failure, Outcome};
 use crate::out::{self, Column, Format};
 use crate::program::program_fault;
-use atoll_model::manifest::{self, Manifest, ManifestError};
+use atoll_model::manifest::{self, CompiledApp, Manifest, ManifestError};
 use atoll_model::{RegionName, ServiceName};
 use atoll_process::text;
 use http::Method;
@@ -22,8 +22,9 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
     if args.cancel {
         return restart::cancel(args.of, global).await;
     }
-    if let Some(revision) = &args.revision {
-        return again(revision, &args, global).await;
+    if args.revision.is_some() {
+        let DeployArgs { of, revision, no_wait, dry_run, .. } = args;
+        return rollback::run(RollbackArgs { of, revision, no_wait, dry_run }, global).await;
     }
     let mut manifest = read_manifest(&args.file)?;
     let service = one_service(&manifest, args.of.as_deref(), args.service.as_deref())?;
@@ -45,7 +46,47 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
         .await
         .map_err(|failure| in_file(&manifest, failure))
         .map_err(|failure| busy_fix(failure, manifest.app.as_str()))?;
+    note_unseen_files(&app, &answer);
     wait_to_the_end(&api, answer, manifest.app.as_str(), args.no_wait, "deployed", global).await
+}
+
+/// Warns that a service counts as unchanged although most of its files were not looked at.
+fn note_unseen_files(app: &CompiledApp, answer: &Value) {
+    let is_unchanged =
+        |name: &ServiceName| answer["unchanged"].as_array().is_some_and(|all| all.contains(&json!(name)));
+    let in_folder = app
+        .services
+        .iter()
+        .filter(|(_, spec)| !spec.working_dir.is_empty() && !spec.is_outside() && spec.schedule.is_none());
+    for (name, _) in in_folder.filter(|(name, _)| is_unchanged(name)) {
+        let name = format!("{}/{name}", app.app);
+        out::note(&format!(
+            "warning: {name} has no `files`, so a deploy sees only changes to what `run` names; after other edits, \
+             add `files` or run `atoll restart {name}`"
+        ));
+    }
+}
+
+fn note_warnings(answer: &Value) {
+    for warning in answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        out::note(&format!("warning: {}", out::harmless(warning)));
+    }
+}
+
+/// Fails if a release was aborted before its deploy had ended: the rest of the deploy then goes on without it.
+fn check_not_aborted(accepted: &Value, ended: &Value, app: &str) -> Outcome {
+    let mut wanted = accepted["revisions"].as_object().into_iter().flatten();
+    match wanted.find(|(service, id)| ended["services"].get(service).is_some_and(|deployed| deployed != *id))
+    {
+        None => Ok(()),
+        Some((service, _)) => {
+            let what = format!(
+                "the release of {app}/{} was aborted; its previous revision serves",
+                out::harmless(service)
+            );
+            Err(Failure::new(Exit::RolledBack, what).fix(format!("`atoll release status {app}` says why")))
+        }
+    }
 }
 
 /// Gives the app the name of its preview. Returns the request's parameter.
@@ -93,41 +134,6 @@ fn query(parts: impl Iterator<Item = String>) -> String {
     if parts.is_empty() { String::new() } else { format!("?{}", parts.join("&")) }
 }
 
-/// Deploys an earlier revision again.
-async fn again(revision: &str, args: &DeployArgs, global: &Global) -> Outcome {
-    let number = match revision {
-        "previous" => Value::Null,
-        number => json!(number.parse::<u64>().map_err(|_| {
-            Failure::usage(format!("`{}` is not a revision", out::harmless(number)))
-                .fix("use a number from `atoll revisions`, or `previous`")
-        })?),
-    };
-    let of = match &args.of {
-        Some(of) => of.clone(),
-        None => super::status::app_of_this_folder().ok_or_else(|| {
-            Failure::usage("which app's revision?")
-                .fix("name the app, such as `atoll deploy --revision 3 shop/web`")
-        })?,
-    };
-    let (app, service) = match of.split_once('/') {
-        Some(_) => super::scale::app_and_service(&of).map(|(app, service)| (app, json!(service)))?,
-        None => (of.as_str(), Value::Null),
-    };
-    let api = api_to_change(global)?;
-    let path = format!("/v1/apps/{}/rollback", encode(app));
-    let body = json!({ "service": service, "revision": number });
-    let answer =
-        api.change(Method::POST, &path, Some(&body)).await.map_err(|failure| busy_fix(failure, app))?;
-    // If the numbers can't be read, ids are shown: the deploy continues either way.
-    let revisions = api.list(&format!("/v1/revisions?app={}", encode(app))).await.unwrap_or_default();
-    for (service, id) in answer["revisions"].as_object().into_iter().flatten() {
-        let number = revisions.iter().find(|row| row["id"] == *id).map_or(id, |row| &row["number"]);
-        let (app, service) = (out::harmless(app), out::harmless(service));
-        out::note(&format!("{app}/{service}  switching to revision {}", out::cell(number)));
-    }
-    wait_to_the_end(&api, answer, app, args.no_wait, "deployed", global).await
-}
-
 /// Waits until an accepted deploy has ended. `done` completes the sentence "APP is …".
 pub(super) async fn wait_to_the_end(
     api: &Api,
@@ -142,10 +148,17 @@ pub(super) async fn wait_to_the_end(
     if answer["replaces"].is_string() {
         out::note(&format!("this replaces the running deploy of {shown}"));
     }
+    note_warnings(&answer);
     let unchanged: Vec<&str> =
         answer["unchanged"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     for service in &unchanged {
         out::note(&format!("{shown}/{}  unchanged, its instances keep running", out::harmless(service)));
+    }
+    for service in answer["starts_first"].as_array().into_iter().flatten() {
+        out::note(&format!(
+            "{shown}/{}  starts first, because a release command calls it",
+            out::cell(service)
+        ));
     }
     for (service, job) in answer["waits_for"].as_object().into_iter().flatten() {
         let (service, job) = (out::harmless(service), out::cell(job));
@@ -160,6 +173,7 @@ pub(super) async fn wait_to_the_end(
     }
     let last = wait(api, &id, app).await?;
     watch::conclude(api, &last, app).await?;
+    check_not_aborted(&answer, &last, &shown)?;
     super::warnings::note_after_deploy(api, app, last["started_ms"].as_u64().unwrap_or(0)).await;
     super::external::note_endpoints(api, app).await;
     if global.output == Format::Json {
@@ -237,43 +251,37 @@ async fn show_plan(
     let answer = watch::send(&api, &upload::planned(manifest).await?, &query)
         .await
         .map_err(|failure| in_file(manifest, failure))?;
-    let none = Vec::new();
-    let changes =
-        out::lookup(&answer, "changes|plan").as_array().or_else(|| answer.as_array()).unwrap_or(&none);
-    match global.output {
-        Format::Json => out::json(&answer),
-        Format::Table => out::table(
-            &[
-                Column("ACTION", "action"),
-                Column("OBJECT", "object"),
-                Column("NAME", "name"),
-                Column("DETAIL", "detail"),
-            ],
-            changes,
-            "no changes",
-        ),
-    }
-    if global.output == Format::Table {
-        super::protection::of_plan(&answer).iter().for_each(|line| out::data(line));
-    }
-    if exit_code && changes.iter().any(changes_desired_state) {
+    print_plan(&answer, global);
+    if exit_code && changes_of(&answer).iter().any(changes_desired_state) {
         Err(Failure::silent(Exit::Changes))
     } else {
         Ok(())
     }
 }
 
+fn changes_of(plan: &Value) -> &[Value] {
+    out::lookup(plan, "changes|plan").as_array().or_else(|| plan.as_array()).map_or(&[], Vec::as_slice)
+}
+
+pub(super) fn print_plan(plan: &Value, global: &Global) {
+    if global.output == Format::Json {
+        return out::json(plan);
+    }
+    let columns = [
+        Column("ACTION", "action"),
+        Column("OBJECT", "object"),
+        Column("NAME", "name"),
+        Column("DETAIL", "detail"),
+    ];
+    out::table(&columns, changes_of(plan), "no changes");
+    super::protection::of_plan(plan).iter().for_each(|line| out::data(line));
+    note_warnings(plan);
+}
+
 /// Whether a change affects the desired state. Restarts of unchanged services don't: a script that
 /// asks whether the manifest is deployed gets a yes.
 fn changes_desired_state(change: &Value) -> bool {
     change["action"] != "restart" && change["action"] != "keep"
-}
-
-/// `atoll rollback`: the familiar name for deploying an earlier revision.
-pub(super) async fn rollback(args: RollbackArgs, global: &Global) -> Outcome {
-    let revision = args.revision.unwrap_or_else(|| "previous".to_owned());
-    let args = DeployArgs { of: args.of, no_wait: args.no_wait, ..DeployArgs::default() };
-    again(&revision, &args, global).await
 }
 
 /// Deletes an app and waits until all its instances have stopped.
@@ -379,7 +387,7 @@ fn place_of(manifest: &Manifest, field: &str, message: &str) -> Option<ManifestE
         }
         let error = manifest.host_error(number, message);
         return match key {
-            "tls.client.ca" => Some(ManifestError { key: format!("host.{key}"), ..error }),
+            "tls.client.ca" | "advertise" => Some(ManifestError { key: format!("host.{key}"), ..error }),
             _ if key.starts_with("protection") => {
                 let rule =
                     key.split(['.', '[']).nth(1).map(|kind| format!(".{}", kind.replace("limits", "limit")));

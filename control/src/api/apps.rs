@@ -46,17 +46,21 @@ pub(super) struct AppDetail {
 }
 
 /// The changes that a deploy would make.
-#[derive(Debug, Serialize, utoipa::ToSchema)]
+#[derive(Debug, Default, Serialize, utoipa::ToSchema)]
 pub(super) struct Plan {
-    changes: Vec<PlannedChange>,
+    pub(super) changes: Vec<PlannedChange>,
     /// How exactly the app's rate limits would hold.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
-    limits: Vec<LimitBound>,
+    pub(super) limits: Vec<LimitBound>,
     /// Names of the app that no rule protects, although its other domains have rules.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
-    unprotected: Vec<String>,
+    pub(super) unprotected: Vec<String>,
+    /// What may not be as the caller expects.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub(super) warnings: Vec<String>,
 }
 
 /// The deploy that removes an app.
@@ -216,6 +220,7 @@ pub(super) async fn deploy(
                 changes: plan_changes(change, &context, &org, &compiled)?,
                 limits: protection::limit_bounds(&world, &compiled),
                 unprotected: protection::unprotected(&compiled, &context.zone),
+                warnings: Vec::new(),
             })
         });
         let (plan, _) = planned.await?;

@@ -66,6 +66,8 @@ pub(super) struct RevisionView {
     state: &'static str,
     /// Fields that differ from the previous revision; empty for the oldest one that is kept.
     changed: Vec<&'static str>,
+    /// Whether it was rolled back, so that later rollbacks skip it.
+    reverted: bool,
     #[schema(value_type = Object)]
     spec: atoll_model::ServiceSpec,
 }
@@ -294,6 +296,7 @@ pub(super) async fn revisions(
             number: revision.number,
             created_ms: revision.created_ms,
             by: revision.by,
+            reverted: revision.reverted,
             changed: same_service.map(|old| changed_fields(&old.spec, &revision.spec)).unwrap_or_default(),
             state: match (revision.failed, is_target) {
                 (_, true) => "running",

@@ -229,7 +229,11 @@ impl From<DeployRejection> for Problem {
             DeployRejection::NameTaken(_) => Self::conflict("name-taken", "The name is taken", text),
             DeployRejection::NoApp(_)
             | DeployRejection::NoService { .. }
+            | DeployRejection::NoCheckpoint(_)
             | DeployRejection::NoRevision { .. } => Self::not_found(text),
+            DeployRejection::NotRestorable(_) => {
+                Self::conflict("not-restorable", "It can't be restored", text)
+            }
             DeployRejection::WhichService { .. } => Self::invalid("service", text),
             DeployRejection::NotInRegion { region, .. } => Self::invalid(format!("regions.{region}"), text),
             DeployRejection::OutOfBounds { region, .. } => {

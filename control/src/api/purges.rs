@@ -7,12 +7,12 @@ use super::apps::app_name;
 use super::changes::{ChangeRequest, change, decode};
 use super::logs::too_many;
 use super::{Api, Problem};
-use crate::apps::domains;
+use crate::apps::{domains, purges};
 use crate::attach::Reading;
 use crate::caller::Caller;
 use crate::store::Change;
 use crate::store::objects::{App, AppPurges, Purged};
-use atoll_model::{AppName, Kind, NodeName, OrgName, Role};
+use atoll_model::{AppName, NodeName, OrgName, Role};
 use atoll_process::clock::unix_ms;
 use atoll_routing::hosts::{normalize_host, wildcard_of};
 use atoll_routing::path::normalize;
@@ -96,14 +96,13 @@ pub(super) async fn create(
     change(&api, request, move |change| {
         let tail = format!("{}/{app}", caller.org);
         change.get::<App>(&tail).ok_or_else(|| Problem::not_found(format!("there is no app `{app}`")))?;
-        let none = || AppPurges { org: caller.org.clone(), app: app.clone(), floor: 0, marks: Vec::new() };
-        let mut purges = change.get::<AppPurges>(&tail).unwrap_or_else(none);
         refuse_strange(change, &caller.org, &app, &named)?;
         let how = if soft { "purge softly" } else { "purge" };
         named.iter().for_each(|what| caller.asked.note(&format!("{how} {what}")));
-        let seq = purges.add(named, soft, unix_ms());
-        change.put(&purges)?;
-        change.desire(Kind::PURGES, "", &tail, &purges.to_record());
+        let published = purges::publish(change, (&caller.org, &app), |purges| {
+            purges.add(named, soft, unix_ms());
+        });
+        let seq = published?.seq;
         Ok((StatusCode::ACCEPTED, AcceptedPurge { seq }))
     })
     .await

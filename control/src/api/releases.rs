@@ -1,17 +1,21 @@
 //! Deploys what is stored already: an earlier revision, a restart, or another number of instances.
 
-use super::apps::app_name;
+use super::apps::{Plan, app_name};
 use super::changes::{ChangeRequest, change, decode};
-use super::{Api, Problem};
-use crate::apps::{Accepted, Which, accept_cancel, accept_restart, accept_revision, accept_scale};
+use super::{Api, Problem, protection};
+use crate::apps::{
+    Accepted, Which, accept_cancel, accept_restart, accept_rollback, accept_scale, plan_rollback,
+};
+use crate::store::Change;
 use atoll_model::{NameError, RegionName, ServiceName};
+use axum::Json;
 use axum::extract::{Path, State};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The revision to run again.
+/// What to go back to. Without `service` and `revision`: the whole app, as it was before its last deploy.
 #[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RollbackWish {
@@ -19,9 +23,13 @@ pub(super) struct RollbackWish {
     #[schema(value_type = Option<String>)]
     #[serde(default)]
     service: Option<ServiceName>,
-    /// The revision's number. Default: the newest one before the current revision that did not fail.
+    /// The revision's number. Default: the newest one before the current revision that neither failed nor was rolled back.
     #[serde(default)]
     revision: Option<u64>,
+    /// Only say what would change.
+    // Not in the query, where an older control would ignore it and roll back.
+    #[serde(default)]
+    dry_run: bool,
 }
 
 /// The services to restart.
@@ -52,7 +60,8 @@ pub(super) struct ScaleWish {
 #[utoipa::path(post, path = "/v1/apps/{app}/rollback",
     params(("app" = String, Path,), ("Idempotency-Key" = Option<String>, Header,)),
     request_body = RollbackWish,
-    responses((status = 202, body = Accepted), (status = 404, body = Problem), (status = 409, body = Problem)))]
+    responses((status = 202, body = Accepted), (status = 200, body = Plan, description = "with dry_run"),
+        (status = 404, body = Problem), (status = 409, body = Problem)))]
 pub(super) async fn rollback(
     State(api): State<Api>,
     Path(app): Path<String>,
@@ -60,11 +69,29 @@ pub(super) async fn rollback(
 ) -> Result<Response, Problem> {
     let caller = request.caller.clone();
     let app = app_name(&app)?;
-    let RollbackWish { service, revision } = decode(&request.body)?;
+    let RollbackWish { service, revision, dry_run } = decode(&request.body)?;
     let which = revision.map_or(Which::Previous, Which::Number);
-    let (context, metrics) = (api.context(), api.metrics.clone());
+    let (context, metrics, world) = (api.context(), api.metrics.clone(), api.world());
+    let plan = {
+        let (context, caller) = (context.clone(), caller.clone());
+        move |change: &mut Change<'_>| {
+            let plan = plan_rollback(change, &context, &caller, &app, service.as_ref(), which)?;
+            if service.is_none() {
+                protection::check_edges(&world, &plan.app)?;
+            }
+            Ok::<_, Problem>(plan)
+        }
+    };
+    if dry_run {
+        let (plan, _) = api.store.change(plan).await?;
+        caller.asked.settle();
+        return Ok(
+            Json(Plan { changes: plan.changes, warnings: plan.warnings, ..Plan::default() }).into_response()
+        );
+    }
     change(&api, request, move |change| {
-        let accepted = accept_revision(change, &context, &caller, &app, service.as_ref(), which)?;
+        let plan = plan(change)?;
+        let accepted = accept_rollback(change, &context, &caller, plan)?;
         metrics.deploys.inc();
         let to = accepted.revisions.iter().map(|(name, id)| format!("{name} to {id}"));
         caller.asked.note(&to.collect::<Vec<_>>().join(", "));

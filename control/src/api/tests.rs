@@ -5,6 +5,7 @@ mod deploys;
 mod hosts;
 mod pages;
 mod roles;
+mod rollbacks;
 
 use crate::testing::{Platform, healthy, shop};
 use atoll_wire::record::{Exit, instance::State};

@@ -4,13 +4,15 @@ use super::cancel::{gives_way, make_way};
 use super::domains::{self, Certificate, DomainRefusal, Right};
 use super::effect::{Effect, effect, standing};
 use super::jobs::{self, JobRefusal, JobWish};
+use super::plan::PlannedChange;
 use super::validate::{Fault, all_faults};
-use super::{Context, object_id, records, release, routes};
+use super::{Context, history, object_id, records, release, routes, start_order};
 use crate::caller::Caller;
 use crate::quotas::{self, OverQuota};
 use crate::reconciler::guard::must_confirm;
 use crate::store::objects::{
-    App, Cause, Deploy, DeployState, Domain, Org, Release, Revision, Service, ServiceChange, TokenRole,
+    App, Cause, Deploy, DeployState, Domain, Org, Release, Revision, Rollback, Service, ServiceChange,
+    TokenRole,
 };
 use crate::store::{Change, StoreError};
 use atoll_model::manifest::CompiledApp;
@@ -19,7 +21,7 @@ use atoll_model::{
     ServiceName, ServiceSpec,
 };
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Deploys that are kept for each app.
 const DEPLOYS_KEPT: usize = 20;
@@ -48,6 +50,18 @@ pub(crate) struct Accepted {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(required = false, value_type = std::collections::BTreeMap<String, String>)]
     pub waits_for: BTreeMap<ServiceName, InstanceId>,
+    /// The services that start before the release commands, because these call them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    #[schema(required = false, value_type = Vec<String>)]
+    pub starts_first: BTreeSet<ServiceName>,
+    /// What a rollback changes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub changes: Vec<PlannedChange>,
+    /// What may not be as the caller expects.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub warnings: Vec<String>,
 }
 
 /// Why a deploy was not accepted.
@@ -76,6 +90,13 @@ pub(crate) enum DeployRejection {
         /// The services that the app has.
         known: Vec<String>,
     },
+    #[error(
+        "{0} has no earlier deploy to go back to; `atoll revisions {0}` lists the revisions that can run"
+    )]
+    NoCheckpoint(AppName),
+    /// A rollback would bring back only a part of what it names.
+    #[error("nothing was rolled back: {0}")]
+    NotRestorable(String),
     /// A revision number was given without a service, though each service counts its own revisions.
     #[error("each service of {app} counts its own revisions: say which one, {}", listed(services))]
     WhichService { app: AppName, services: Vec<String> },
@@ -154,8 +175,10 @@ pub(crate) fn accept(
 ) -> Result<Accepted, DeployRejection> {
     let org = &caller.org;
     check(change, context, org, app, confirmed)?;
+    history::migrate(change, org, &app.app)?;
     let restarts = undone_restarts(change, org, &app.app);
     let replaces = make_way(change, context, org, &app.app)?;
+    let before = history::current(change, org, &app.app, context.now_ms);
     let mut changes = BTreeMap::new();
     for stored in change.list::<Service>(&format!("{org}/{}/", app.app)) {
         // Services that the deploy leaves out are removed only after the rest has settled: see `promote`.
@@ -163,7 +186,8 @@ pub(crate) fn accept(
         changes.insert(stored.cluster.service.clone(), gone);
     }
     let effects: Vec<_> = app.services.iter().map(|service| effect_on(change, org, app, service)).collect();
-    let (mut restart_before, mut commands) = (BTreeMap::new(), Vec::new());
+    let unreachable = unreachable_services(change, org, app);
+    let (mut restart_before, mut commands) = (BTreeMap::new(), BTreeMap::new());
     for ((name, spec), (effect, same)) in app.services.iter().zip(effects) {
         let service = changes.entry(name.clone()).or_insert(ServiceChange { from: None, to: None });
         let under_way = released_spec(change, org, app, name);
@@ -190,12 +214,32 @@ pub(crate) fn accept(
             restart_before.insert(name.clone(), restart(change, context, &cluster)?);
         }
     }
-    let hosts = Some(app.hosts.clone());
-    let mut work = Work { services: changes, hosts, restart_before, commands, ..Work::default() };
+    let is_changed = changes.values().any(|service| service.from != service.to);
+    let before = before.filter(|before| is_changed || before.hosts != app.hosts);
+    let mut work = Work {
+        history: before.map(|before| history::push(change, &before)).transpose()?,
+        needs: start_order::needs(org, app, &commands.keys().cloned().collect(), &unreachable),
+        hosts: Some(app.hosts.clone()),
+        services: changes,
+        restart_before,
+        commands,
+        ..Work::default()
+    };
     restart_again(change, context, (org, &app.app), restarts, &mut work)?;
     let accepted = begin(change, context, caller, &app.app, work)?;
     add_domains(change, context, caller, app)?;
     Ok(Accepted { replaces, version: change.revision(), ..accepted })
+}
+
+/// The services that a release command could not call as they are now: new ones, and those that only get other rules for
+/// their callers.
+fn unreachable_services(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> BTreeSet<ServiceName> {
+    let is_unreachable = |(name, spec): &(&ServiceName, &ServiceSpec)| {
+        let stored = change.get::<Service>(&format!("{org}/{}/{name}", app.app));
+        let before = stored.and_then(|service| standing(change, &service, None));
+        before.is_none_or(|before| before.spec.allow != spec.allow && before.spec.runs_like(spec))
+    };
+    app.services.iter().filter(is_unreachable).map(|(name, _)| name.clone()).collect()
 }
 
 /// Starts the release commands of new revisions. The deploy waits for them.
@@ -204,7 +248,7 @@ fn start_commands(
     context: &Context,
     caller: &Caller,
     deploy: Deploy,
-    commands: Vec<(ServiceName, RevisionId)>,
+    commands: BTreeMap<ServiceName, RevisionId>,
 ) -> Result<Deploy, DeployRejection> {
     if commands.is_empty() {
         return Ok(deploy);
@@ -213,7 +257,8 @@ fn start_commands(
     for (service, revision) in commands {
         let (org, app) = (deploy.org.clone(), deploy.app.clone());
         let cluster = ClusterName { org, app, service: service.clone() };
-        let wish = JobWish { deploy: Some((deploy.id.clone(), revision)), ..JobWish::default() };
+        let is_held = deploy.needs.contains_key(&service);
+        let wish = JobWish { deploy: Some((deploy.id.clone(), revision)), is_held, ..JobWish::default() };
         let job = jobs::start(change, context.now_ms, Some(caller), &cluster, wish);
         let job = job.map_err(|refusal| match refusal {
             JobRefusal::Store(error) => DeployRejection::Store(error),
@@ -260,7 +305,7 @@ pub(super) fn restart_again(
 
 /// Adds the custom domains that the manifest names and that the app does not have yet. They wait for their proof,
 /// unless an operator deploys.
-fn add_domains(
+pub(super) fn add_domains(
     change: &mut Change<'_>,
     context: &Context,
     caller: &Caller,
@@ -300,7 +345,7 @@ fn add_domains(
 }
 
 /// Returns what happens to a service's instances, and whether its specification stays the same.
-fn effect_on(
+pub(super) fn effect_on(
     change: &Change<'_>,
     org: &OrgName,
     app: &CompiledApp,
@@ -348,6 +393,9 @@ pub(super) fn begin(
         version,
         domains,
         waits_for: deploy.waits_for,
+        starts_first: deploy.starts_first,
+        changes: Vec::new(),
+        warnings: Vec::new(),
     })
 }
 
@@ -381,7 +429,7 @@ pub(crate) fn accept_delete(
         change.put(&service)?;
         changes.insert(service.cluster.service.clone(), ServiceChange { from, to: None });
     }
-    let work = Work { services: changes, delete: true, ..Work::default() };
+    let work = Work { services: changes, delete: true, history: Some(Vec::new()), ..Work::default() };
     let deploy = start(change, context, caller, app, work)?;
     records::publish(change, context, org, app)?;
     Ok(deploy.id)
@@ -449,7 +497,7 @@ fn forget_release(
     let service = change.get::<Service>(&format!("{org}/{}/{name}", app.app));
     match service.filter(|service| service.release.is_some()) {
         Some(mut service) => {
-            release::give_up(&mut service, context.now_ms, "a newer deploy has taken its place");
+            release::give_up(change, &mut service, context.now_ms, "a newer deploy has taken its place")?;
             change.put(&service)
         }
         None => Ok(()),
@@ -473,23 +521,11 @@ fn new_revision(
         spec: spec.clone(),
         created_ms: context.now_ms,
         failed: false,
+        reverted: false,
         by: caller.name.clone(),
     };
-    let mut service = change.get::<Service>(&cluster.to_string()).unwrap_or_else(|| Service {
-        id: object_id(context.now_ms),
-        cluster,
-        target: None,
-        current: None,
-        scale: BTreeMap::new(),
-        needed: BTreeMap::new(),
-        restart: None,
-        kept: Vec::new(),
-        pages: Vec::new(),
-        release: None,
-        ended: None,
-        scheduled_ms: None,
-        last_kill: None,
-    });
+    let stored = change.get::<Service>(&cluster.to_string());
+    let mut service = stored.unwrap_or_else(|| super::new_service(cluster, context.now_ms));
     // Without instances, there is nothing to judge.
     let runs = spec.regions.keys().any(|region| service.wanted(region, spec) > 0);
     if replaces && runs && spec.release.is_side_by_side() {
@@ -528,7 +564,13 @@ pub(super) struct Work {
     /// The previous restart of each service that is restarted.
     pub(super) restart_before: BTreeMap<ServiceName, Option<ObjectId>>,
     /// The new revisions whose release commands come first.
-    pub(super) commands: Vec<(ServiceName, RevisionId)>,
+    pub(super) commands: BTreeMap<ServiceName, RevisionId>,
+    /// The services that each of these waits for.
+    pub(super) needs: BTreeMap<ServiceName, BTreeSet<ServiceName>>,
+    /// The new history; `None` keeps the current one.
+    pub(super) history: Option<Vec<ObjectId>>,
+    /// Set if earlier revisions are deployed.
+    pub(super) rollback: Option<Rollback>,
 }
 
 /// Stores a deploy and makes it the app's running one.
@@ -539,7 +581,8 @@ fn start(
     app: &AppName,
     work: Work,
 ) -> Result<Deploy, StoreError> {
-    let Work { services, delete, scale_before, hosts, restart_before, commands: _ } = work;
+    let Work { services, delete, scale_before, hosts, restart_before, commands: _, needs, history, rollback } =
+        work;
     let org = &caller.org;
     let id = object_id(context.now_ms);
     let mut stored = change.get::<App>(&format!("{org}/{app}")).unwrap_or_else(|| App {
@@ -549,6 +592,7 @@ fn start(
         created_ms: context.now_ms,
         deploy: id.clone(),
         past: Vec::new(),
+        history: Some(Vec::new()),
         hosts: Vec::new(),
         cookie_key: String::new(),
         expires_ms: None,
@@ -562,6 +606,7 @@ fn start(
     }
     let hosts_before =
         hosts.filter(|hosts| *hosts != stored.hosts).map(|hosts| std::mem::replace(&mut stored.hosts, hosts));
+    let history_before = history.and_then(|history| stored.history.replace(history));
     change.put(&stored)?;
     tracing::info!(%app, deploy = %id, by = caller.name, delete, services = services.len(), "deploy accepted");
     let deploy = Deploy {
@@ -582,6 +627,10 @@ fn start(
         hosts_before,
         restart_before,
         waits_for: BTreeMap::new(),
+        starts_first: needs.values().flatten().cloned().collect(),
+        needs,
+        history_before,
+        rollback,
     };
     change.put(&deploy)?;
     Ok(deploy)

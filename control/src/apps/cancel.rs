@@ -1,11 +1,11 @@
 //! Ends an unfinished deploy, because somebody cancels it or a newer one replaces it.
 
 use super::accept::{DeployRejection, unfinished};
-use super::{Context, collect, jobs, records, release};
+use super::{Context, collect, history, jobs, purges, records, release};
 use crate::caller::Caller;
 use crate::store::objects::{App, Cause, Deploy, DeployState, Revision, Service};
 use crate::store::{Change, StoreError};
-use atoll_model::{AppName, ObjectId, OrgName, RevisionId};
+use atoll_model::{AppName, HostSpec, ObjectId, OrgName, RevisionId};
 
 /// The deploy that a newer one would undo: its instances are still being replaced.
 #[must_use]
@@ -94,19 +94,38 @@ pub(super) fn undo(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), Store
         if let Some(restart) = deploy.restart_before.get(name) {
             stored.restart.clone_from(restart);
         }
-        if service.to != service.from {
+        // An earlier revision has proven itself: that it can't start now may have any cause.
+        if service.to != service.from && deploy.rollback.is_none() {
             condemn(change, &stored, service.to.as_ref())?;
         }
         change.put(&stored)?;
     }
-    let stored = change.get::<App>(&format!("{}/{}", deploy.org, deploy.app));
-    match (stored, &deploy.hosts_before) {
-        (Some(mut stored), Some(before)) => {
-            stored.hosts.clone_from(before);
-            change.put(&stored)
-        }
-        _ => Ok(()),
+    let app = (&deploy.org, &deploy.app);
+    if let Some(rollback) = &deploy.rollback {
+        history::set_reverted(change, app, &rollback.reverted, false)?;
+        history::set_reverted(change, app, &rollback.restored, true)?;
     }
+    let Some(mut stored) = change.get::<App>(&format!("{}/{}", deploy.org, deploy.app)) else {
+        return Ok(());
+    };
+    let changed = deploy.services.values().filter(|service| service.to != service.from);
+    let revisions = changed.filter_map(|service| service.to.clone()).collect();
+    let purges_all =
+        deploy.hosts_before.as_ref().is_some_and(|before| has_applied(deploy, before, &stored.hosts));
+    purges::of_revisions(change, app, revisions, purges_all, deploy.state_ms)?;
+    if let Some(before) = &deploy.hosts_before {
+        stored.hosts.clone_from(before);
+    }
+    if let Some(before) = &deploy.history_before {
+        stored.history = Some(before.clone());
+    }
+    change.put(&stored)
+}
+
+/// Whether a deploy's hosts have decided what edges stored. Cache rules apply at once, routes when its instances serve.
+fn has_applied(deploy: &Deploy, before: &[HostSpec], new: &[HostSpec]) -> bool {
+    let rules = |hosts: &[HostSpec]| hosts.iter().flat_map(|host| host.cache.clone()).collect::<Vec<_>>();
+    deploy.state == DeployState::Serving || rules(before) != rules(new)
 }
 
 fn condemn(change: &mut Change<'_>, service: &Service, id: Option<&RevisionId>) -> Result<(), StoreError> {

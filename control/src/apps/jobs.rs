@@ -5,7 +5,9 @@ use super::{Context, records};
 use crate::caller::Caller;
 use crate::store::objects::{Cause, Deploy, Job, JobEnd, JobOutput, JobPlace, KeptLine, Revision, Service};
 use crate::store::{Change, StoreError};
-use atoll_model::{ClusterName, InstanceId, ObjectId, Protocol, RegionName, RevisionId, ServiceSpec};
+use atoll_model::{
+    ClusterName, InstanceId, ObjectId, OrgName, Protocol, RegionName, RevisionId, ServiceName, ServiceSpec,
+};
 use std::collections::BTreeMap;
 
 /// Ended jobs that are kept of each service.
@@ -47,6 +49,8 @@ pub(crate) struct JobWish {
     pub due_ms: Option<u64>,
     /// The deploy that waits for it, and the revision that it deploys.
     pub deploy: Option<(ObjectId, RevisionId)>,
+    /// Whether it waits for [`start_held`].
+    pub is_held: bool,
 }
 
 /// Creates a job, with the service's current revision unless a deploy waits for it. It is placed later.
@@ -86,6 +90,7 @@ pub(crate) fn start(
         due_ms: wish.due_ms,
         by: by.map(|caller| caller.name.clone()).unwrap_or_default(),
         created_ms: now_ms,
+        is_held: wish.is_held,
         place: None,
         end: None,
         is_on_host: false,
@@ -93,6 +98,23 @@ pub(crate) fn start(
     change.put(&job)?;
     tracing::info!(%cluster, job = %job.id, by = job.by, "job created");
     Ok(job)
+}
+
+/// Lets a release command start: the services that it calls serve.
+pub(crate) fn start_held(
+    change: &mut Change<'_>,
+    org: &OrgName,
+    deploy: &ObjectId,
+    service: &ServiceName,
+) -> Result<(), StoreError> {
+    let Some(mut deploy) = super::running(change, org, deploy) else { return Ok(()) };
+    deploy.needs.remove(service);
+    change.put(&deploy)?;
+    let tail = deploy.waits_for.get(service).map(|id| format!("{org}/{}/{service}/{id}", deploy.app));
+    match tail.and_then(|tail| change.get::<Job>(&tail)) {
+        Some(job) => change.put(&Job { is_held: false, ..job }),
+        None => Ok(()),
+    }
 }
 
 /// Assigns a job to a host.
@@ -181,9 +203,7 @@ fn tell_deploy(
     deploy.waits_for.retain(|_, id| *id != job.id);
     change.put(&deploy)?;
     if end.status == 0 && end.signal == 0 {
-        if deploy.waits_for.is_empty() {
-            records::publish(change, context, org, &deploy.app)?;
-        }
+        records::publish(change, context, org, &deploy.app)?;
         return Ok(());
     }
     let how = match (end.why.as_str(), end.signal) {

@@ -72,8 +72,10 @@ pub(crate) fn publish(
 ) -> Result<Published, StoreError> {
     let mut services = Vec::new();
     let mut specs = BTreeMap::new();
-    let waits = waits_for_commands(change, org, app);
+    let deploy = latest_deploy(change, org, app);
     for service in change.list::<Service>(&format!("{org}/{app}/")) {
+        // What held before the deploy still holds while it waits for release commands.
+        let waits = deploy.as_ref().is_some_and(|deploy| deploy.holds_back(&service.cluster.service));
         let revision = if waits { current_of(change, &service) } else { target_of(change, &service) };
         match revision {
             Some(revision) => {
@@ -153,11 +155,9 @@ pub(crate) fn publish(
     Ok(Published { global: newest, regions })
 }
 
-/// Whether the app's deploy waits for release commands, so that what held before it still holds.
-fn waits_for_commands(change: &Change<'_>, org: &OrgName, app: &AppName) -> bool {
-    let stored = change.get::<App>(&format!("{org}/{app}"));
-    let deploy = stored.and_then(|stored| change.get::<Deploy>(&format!("{org}/{}", stored.deploy)));
-    deploy.is_some_and(|deploy| !deploy.state.is_final() && !deploy.waits_for.is_empty())
+fn latest_deploy(change: &Change<'_>, org: &OrgName, app: &AppName) -> Option<Deploy> {
+    let stored = change.get::<App>(&format!("{org}/{app}"))?;
+    change.get::<Deploy>(&format!("{org}/{}", stored.deploy))
 }
 
 fn current_of(change: &Change<'_>, service: &Service) -> Option<Revision> {

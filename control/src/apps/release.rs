@@ -4,7 +4,7 @@
 //! requests; the release goes on by itself. When the new revision takes over, that is a deploy of its own.
 
 use super::accept::{DeployRejection, Work, begin, unfinished};
-use super::{Caller, Context, collect, records};
+use super::{Caller, Context, collect, history, purges, records};
 use crate::caller::AuditedRequest;
 use crate::store::objects::{
     App, EndedRelease, OpenPages, Placement, PlacementState, Release, Revision, Service, ServiceChange,
@@ -299,6 +299,7 @@ fn abort(
         change.put(&revision)?;
     }
     let (revision, ended_ms) = (release.revision, context.now_ms);
+    purges::of_revisions(change, (&org, &app), vec![revision.clone()], false, ended_ms)?;
     service.ended = Some(EndedRelease { revision, ended_ms, promoted: false, why });
     change.put(&service)?;
     publish(change, context, &service.cluster)?;
@@ -306,11 +307,21 @@ fn abort(
 }
 
 /// Ends a release without a verdict, because other revisions are deployed.
-pub(crate) fn give_up(service: &mut Service, now_ms: u64, why: &str) {
-    if let Some(release) = service.release.take() {
-        let (revision, why) = (release.revision, why.to_owned());
-        service.ended = Some(EndedRelease { revision, ended_ms: now_ms, promoted: false, why });
+pub(crate) fn give_up(
+    change: &mut Change<'_>,
+    service: &mut Service,
+    now_ms: u64,
+    why: &str,
+) -> Result<(), StoreError> {
+    let Some(Release { revision, .. }) = service.release.take() else { return Ok(()) };
+    // Somebody may name the release's own revision, which then takes over.
+    if service.target.as_ref() != Some(&revision) {
+        let ClusterName { org, app, service: name } = &service.cluster;
+        history::set_reverted(change, (org, app), &[(name.clone(), revision.clone())], true)?;
+        purges::of_revisions(change, (org, app), vec![revision.clone()], false, now_ms)?;
     }
+    service.ended = Some(EndedRelease { revision, ended_ms: now_ms, promoted: false, why: why.to_owned() });
+    Ok(())
 }
 
 /// Whether the deploy began the release of this revision.
@@ -356,6 +367,7 @@ mod tests {
                     spec: ServiceSpec { run, regions, ..ServiceSpec::default() },
                     created_ms: 0,
                     failed: number == 2,
+                    reverted: false,
                     by: String::new(),
                 })?;
             }

@@ -160,7 +160,8 @@ pub(crate) fn keep_selected(
     Ok(())
 }
 
-/// The revisions of a service with some labels: those that are being deployed or replaced, or else the newest one.
+/// The revisions of a service with some labels: those that are being deployed or replaced, or else the newest one
+/// that was not rolled back.
 pub(crate) fn selected_by(change: &Change<'_>, cluster: &ClusterName, select: &Selector) -> Vec<Revision> {
     let mut revisions = change.list::<Revision>(&format!("{cluster}/"));
     revisions.retain(|revision| !revision.failed && select.selects(&revision.spec.labels));
@@ -172,6 +173,9 @@ pub(crate) fn selected_by(change: &Change<'_>, cluster: &ClusterName, select: &S
     match revisions.iter().any(is_in_use) {
         true => revisions.retain(is_in_use),
         false => {
+            if revisions.iter().any(|revision| !revision.reverted) {
+                revisions.retain(|revision| !revision.reverted);
+            }
             let newest = revisions.iter().map(|revision| revision.number).max();
             revisions.retain(|revision| Some(revision.number) == newest);
         }

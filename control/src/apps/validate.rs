@@ -124,14 +124,6 @@ fn unreachable(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Vec<Fau
     faults.collect()
 }
 
-/// Faults of a single service.
-#[must_use]
-pub(crate) fn faults_of(name: &ServiceName, spec: &ServiceSpec, context: &Context) -> Vec<Fault> {
-    let mut faults = Faults::default();
-    service(name, spec, context, &mut faults);
-    faults.0
-}
-
 fn service(name: &ServiceName, spec: &ServiceSpec, context: &Context, faults: &mut Faults) {
     let at = |field: &str| format!("services.{name}.{field}");
     images::check(name, spec, context.now_ms, faults);

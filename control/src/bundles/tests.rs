@@ -133,6 +133,7 @@ async fn what_no_revision_uses_goes_after_a_while() {
         spec,
         created_ms: 1,
         failed: false,
+        reverted: false,
         by: String::new(),
     };
     store.change(move |change| change.put(&revision)).await.unwrap();

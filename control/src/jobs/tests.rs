@@ -18,6 +18,7 @@ fn job(due_ms: Option<u64>) -> Job {
         due_ms,
         by: String::new(),
         created_ms: 0,
+        is_held: false,
         place: None,
         end: None,
         is_on_host: false,

@@ -351,6 +351,7 @@ async fn a_host_gets_the_bundles_of_what_is_placed_on_it() {
         spec: serde_json::from_value(spec).unwrap(),
         created_ms: 0,
         failed: false,
+        reverted: false,
         by: String::new(),
     };
     revision.spec.bundle = Some(Bundle { digest: list.digest().to_string(), size: list.size() });

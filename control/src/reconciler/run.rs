@@ -10,7 +10,7 @@ use super::releases::Releases;
 use super::verdict::{OUTPUT_LINES_MAX, Verdict, judge, progress};
 use super::view::View;
 use crate::apps::release::{Order, OrderRefusal};
-use crate::apps::{self, Context, DeployRejection, domains, records, release};
+use crate::apps::{self, Context, DeployRejection, domains, jobs, purges, records, release};
 use crate::attach::Attached;
 use crate::config::{Config, Timing};
 use crate::metrics::ControlMetrics;
@@ -21,7 +21,9 @@ use crate::store::objects::{
 use crate::store::{Change, Store, StoreError};
 use crate::volumes;
 use crate::world::{NodeSeen, World};
-use atoll_model::{ClusterName, InstanceId, Kind, NodeName, ObjectId, OrgName, RegionName, Role};
+use atoll_model::{
+    ClusterName, InstanceId, Kind, NodeName, ObjectId, OrgName, RegionName, Role, ServiceName,
+};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
 use atoll_wire::node::CanServe;
@@ -88,10 +90,12 @@ impl Clock {
 }
 
 #[derive(Debug)]
-enum Step {
+pub(super) enum Step {
     Promote(OrgName, ObjectId),
     Finish(OrgName, ObjectId),
     Fail(OrgName, ObjectId, Cause, Vec<KeptLine>),
+    /// The services serve that a service's release command calls.
+    StartCommand(OrgName, ObjectId, ServiceName),
     Release(ClusterName, Next),
     /// The load of a service needs another number of instances.
     Scale(ClusterName, BTreeMap<RegionName, u32>),
@@ -106,7 +110,11 @@ impl Step {
     fn deploy(&self) -> Option<&ObjectId> {
         match self {
             Self::Promote(_, deploy) | Self::Finish(_, deploy) | Self::Fail(_, deploy, ..) => Some(deploy),
-            Self::Release(..) | Self::Scale(..) | Self::EndPages(_) | Self::NoteKill(..) => None,
+            Self::StartCommand(..)
+            | Self::Release(..)
+            | Self::Scale(..)
+            | Self::EndPages(_)
+            | Self::NoteKill(..) => None,
         }
     }
 }
@@ -193,9 +201,6 @@ impl Reconciler {
         // The next look handles the rest.
         steps.truncate(STEPS_MAX);
         let changing = steps.iter().filter_map(|step| view.desired.deploys.get(step.deploy()?));
-        // A release command comes before new instances.
-        let waiting = view.desired.deploys.values().filter(|deploy| !deploy.waits_for.is_empty());
-        let changing = changing.chain(waiting);
         let changing = changing.map(|deploy| (deploy.org.clone(), deploy.app.clone())).collect();
         let mut actions = view.plan(timing, now_ms, &changing);
         actions.truncate(ACTIONS_MAX);
@@ -224,19 +229,12 @@ impl Reconciler {
         edges.forget_all_but(&desired.deploys);
         outputs.forget_all_but(&desired.deploys);
         let of = |deploy: &Deploy| match deploy.state {
-            // Nothing is placed yet.
-            DeployState::Running if !deploy.waits_for.is_empty() => None,
-            DeployState::Running => match judge(deploy, &desired.services_of(deploy), situation) {
-                Verdict::Failed(cause) => {
+            DeployState::Running => match running_step(deploy, desired, situation)? {
+                Step::Fail(org, id, cause, _) => {
                     let output = outputs.of(&self.attached, situation.world, deploy, &cause)?;
-                    let cause = with_output(cause, &output);
-                    Some(Step::Fail(deploy.org.clone(), deploy.id.clone(), cause, output))
+                    Some(Step::Fail(org, id, with_output(cause, &output), output))
                 }
-                Verdict::Settled if deploy.delete => {
-                    Some(Step::Finish(deploy.org.clone(), deploy.id.clone()))
-                }
-                Verdict::Settled => Some(Step::Promote(deploy.org.clone(), deploy.id.clone())),
-                Verdict::Underway => None,
+                step => Some(step),
             },
             DeployState::Serving => self.serving(deploy, desired, situation, edges),
             DeployState::Done | DeployState::RolledBack | DeployState::Failed => None,
@@ -338,6 +336,33 @@ impl Reconciler {
     }
 }
 
+/// The next step of a deploy whose instances are being replaced. A failure has no output yet.
+pub(super) fn running_step(deploy: &Deploy, desired: &Desired, situation: &Situation<'_>) -> Option<Step> {
+    let (org, id) = (deploy.org.clone(), deploy.id.clone());
+    let services = desired.services_of(deploy);
+    if deploy.waits_for.is_empty() {
+        return match judge(deploy, &services, situation) {
+            Verdict::Failed(cause) => Some(Step::Fail(org, id, cause, Vec::new())),
+            Verdict::Settled if deploy.delete => Some(Step::Finish(org, id)),
+            Verdict::Settled => Some(Step::Promote(org, id)),
+            Verdict::Underway => None,
+        };
+    }
+    // A called service without instances is settled at once, but gateways must hear of it too.
+    let is_known =
+        situation.memory.watched_for(deploy.started_ms, situation.now_ms) >= situation.timing.settle_ms;
+    let is_free = |needed: &BTreeSet<ServiceName>| needed.iter().all(|name| !deploy.holds_back(name));
+    deploy.needs.iter().filter(|(_, needed)| is_known && is_free(needed)).find_map(|(owner, needed)| {
+        let called: Vec<_> =
+            services.iter().copied().filter(|one| needed.contains(&one.cluster.service)).collect();
+        match judge(deploy, &called, situation) {
+            Verdict::Failed(cause) => Some(Step::Fail(org.clone(), id.clone(), cause, Vec::new())),
+            Verdict::Settled => Some(Step::StartCommand(org.clone(), id.clone(), owner.clone())),
+            Verdict::Underway => None,
+        }
+    })
+}
+
 /// Adds the instance's last lines to the cause: the host's report of the exit may hold fewer.
 fn with_output(cause: Cause, output: &[KeptLine]) -> Cause {
     let last = &output[output.len().saturating_sub(OUTPUT_LINES_MAX)..];
@@ -357,7 +382,7 @@ fn hosts_behind(deploy: &Deploy, world: &World) -> Vec<String> {
     world.alive_with(Role::Host).filter(behind).map(|(name, _)| name.to_string()).collect()
 }
 
-fn apply(
+pub(super) fn apply(
     change: &mut Change<'_>,
     context: &Context,
     steps: Vec<Step>,
@@ -370,6 +395,7 @@ fn apply(
             Step::Fail(org, deploy, cause, output) => {
                 apps::fail(change, context, &org, &deploy, cause, output)?;
             }
+            Step::StartCommand(org, deploy, service) => jobs::start_held(change, &org, &deploy, &service)?,
             Step::Release(cluster, next) => go_on(change, context, &cluster, next)?,
             Step::Scale(cluster, regions) => scale(change, &cluster, regions)?,
             Step::EndPages(cluster) => release::end_pages(change, context, &cluster)?,
@@ -477,6 +503,7 @@ fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(),
         Action::Remove { placement, why } => {
             tracing::info!(instance = %placement.instance, cluster = %placement.cluster, why, "removing an instance");
             records::displace(change, &placement);
+            purges::after_removal(change, &placement, context.now_ms)?;
             if let Some(id) = &placement.volumes {
                 volumes::released(change, &placement.cluster, id, context.now_ms)?;
             }

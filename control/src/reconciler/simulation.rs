@@ -201,6 +201,10 @@ impl Simulation {
             hosts_before: None,
             restart_before: BTreeMap::new(),
             waits_for: BTreeMap::new(),
+            needs: BTreeMap::new(),
+            starts_first: BTreeSet::new(),
+            history_before: None,
+            rollback: None,
         };
         judge(&deploy, &[&self.wanted()], &self.situation(&BTreeSet::new()))
     }

@@ -9,6 +9,7 @@ use super::memory::Memory;
 use super::plan::{Action, Situation, Wanted, is_at_rest, plan};
 use crate::config::Timing;
 use crate::store::Store;
+use crate::store::objects::Deploy;
 use crate::world::World;
 use atoll_model::{AppName, ClusterName, NodeName, OrgName};
 use std::collections::BTreeSet;
@@ -94,8 +95,15 @@ impl View {
     ) -> Vec<Action> {
         let mut names = std::mem::take(&mut self.desired.dirty);
         names.append(&mut self.restless);
+        // A release command comes before new instances.
+        let with_commands: Vec<&Deploy> =
+            self.desired.deploys.values().filter(|deploy| !deploy.waits_for.is_empty()).collect();
         let wait = |name: &&ClusterName| {
-            !changing.is_empty() && changing.contains(&(name.org.clone(), name.app.clone()))
+            let holds_back = |deploy: &&Deploy| {
+                (&deploy.org, &deploy.app) == (&name.org, &name.app) && deploy.holds_back(&name.service)
+            };
+            with_commands.iter().any(holds_back)
+                || (!changing.is_empty() && changing.contains(&(name.org.clone(), name.app.clone())))
         };
         let waiting: BTreeSet<ClusterName> = names.iter().filter(wait).cloned().collect();
         names.retain(|name| !waiting.contains(name));

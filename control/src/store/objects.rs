@@ -3,6 +3,7 @@
 mod backup;
 mod ca;
 mod certificates;
+mod checkpoint;
 mod deploy;
 mod job;
 mod kill;
@@ -17,6 +18,7 @@ pub(crate) use ca::{NodeKeys, Revocation, SealedCa, Signing};
 pub(crate) use certificates::{
     AcmeAccount, CertificateOrder, CertificateWish, DomainKey, KeyKind, StoredCertificate, ZoneCertificate,
 };
+pub(crate) use checkpoint::{Checkpoint, Rollback};
 pub(crate) use deploy::{Cause, Deploy, DeployState, KeptLine, ServiceChange};
 pub(crate) use job::{Job, JobEnd, JobOutput, JobPlace};
 pub(crate) use kill::Kill;
@@ -50,6 +52,9 @@ pub(crate) struct App {
     pub deploy: ObjectId,
     /// Earlier deploys that are kept, oldest first.
     pub past: Vec<ObjectId>,
+    /// The [`Checkpoint`]s to which it can be rolled back, oldest first; `None` if version 0.1 wrote it last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<Vec<ObjectId>>,
     /// The settings of its domains.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<HostSpec>,
@@ -130,6 +135,9 @@ pub(crate) struct Revision {
     pub created_ms: u64,
     /// Whether its deploy failed. Its instances are then removed.
     pub failed: bool,
+    /// Whether it was rolled back, or its release never took over. It runs again only if somebody names it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reverted: bool,
     /// The name of the token that deployed it.
     #[serde(default)]
     pub by: String,
@@ -575,6 +583,7 @@ stored!(AddressList, "address-list", |o| o.tail());
 stored!(OrgQuotas, "quotas", |o| o.org.to_string());
 stored!(AppPurges, "purges", |o| format!("{}/{}", o.org, o.app));
 stored!(App, "app", |o| format!("{}/{}", o.org, o.app));
+stored!(Checkpoint, "checkpoint", |o| Self::tail(&o.org, &o.app, &o.id));
 stored!(Service, "service", |o| o.cluster.to_string());
 stored!(Revision, "revision", |o| format!("{}/{}", o.cluster, o.id));
 stored!(Deploy, "deploy", |o| format!("{}/{}", o.org, o.id));

@@ -52,6 +52,7 @@ mod pushes;
 mod releases;
 mod releasing;
 mod resumption;
+mod rollbacks;
 mod routes;
 mod sandbox;
 mod scaling;

@@ -40,6 +40,7 @@ async fn filled() -> Platform {
                 app,
                 created_ms: 0,
                 past: vec![],
+                history: None,
                 hosts: vec![],
                 cookie_key: String::new(),
                 expires_ms: None,

@@ -98,6 +98,7 @@ fn stored_revision(service: u64, number: u64, min: u32, failed: bool) -> Revisio
         spec: ServiceSpec { drain_ms: 1_000, regions: regions.into(), ..ServiceSpec::default() },
         created_ms: 0,
         failed,
+        reverted: false,
         by: String::new(),
     }
 }

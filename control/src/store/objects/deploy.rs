@@ -1,8 +1,9 @@
 //! Deploys: their state, and why they failed.
 
+use super::Rollback;
 use atoll_model::{AppName, HostSpec, InstanceId, ObjectId, OrgName, RegionName, RevisionId, ServiceName};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of a deploy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,9 +107,28 @@ pub(crate) struct Deploy {
     /// The jobs that must succeed before anything is placed: release commands, by service.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub waits_for: BTreeMap<ServiceName, InstanceId>,
+    /// For each release command that has not started yet: the services that must serve first, because it calls them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub needs: BTreeMap<ServiceName, BTreeSet<ServiceName>>,
+    /// The services that don't wait for the release commands of others.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub starts_first: BTreeSet<ServiceName>,
+    /// The previous [`super::App::history`], if the deploy changes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history_before: Option<Vec<ObjectId>>,
+    /// Set if it deploys earlier revisions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<Rollback>,
 }
 
 impl Deploy {
+    /// Whether a service must stay as it is until release commands have ended.
+    #[must_use]
+    pub(crate) fn holds_back(&self, service: &ServiceName) -> bool {
+        let goes_first = self.starts_first.contains(service) && !self.waits_for.contains_key(service);
+        !self.state.is_final() && !self.waits_for.is_empty() && !goes_first
+    }
+
     /// Whether it leaves a service alone: same revision, same instances.
     #[must_use]
     pub(crate) fn leaves_alone(&self, service: &ServiceName) -> bool {

@@ -25,6 +25,9 @@ pub(crate) struct Job {
     pub by: String,
     /// When it was created, ms since 1970.
     pub created_ms: u64,
+    /// Whether it is a release command that waits for the services that it calls.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_held: bool,
     /// Where it runs or ran; `None` until a host is chosen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub place: Option<JobPlace>,

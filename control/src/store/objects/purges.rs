@@ -1,6 +1,6 @@
 //! What the store keeps of purges.
 
-use atoll_model::{AppName, OrgName};
+use atoll_model::{AppName, OrgName, RevisionId};
 use serde::{Deserialize, Serialize};
 
 /// Stored responses of an app that edges must no longer use.
@@ -21,6 +21,9 @@ pub(crate) struct StoredPurge {
     pub what: Purged,
     /// Whether responses become stale instead of being removed.
     pub soft: bool,
+    /// Limits [`Purged::All`] to the responses of one revision. Version 0.1 ignores it, and so purges more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<RevisionId>,
 }
 
 /// The target of a purge.
@@ -68,10 +71,25 @@ impl AppPurges {
     pub(crate) fn add(&mut self, named: Vec<Purged>, soft: bool, now_ms: u64) -> u64 {
         for what in named {
             let seq = now_ms.max(self.last() + 1);
-            self.marks.push(StoredPurge { seq, what, soft });
+            self.marks.push(StoredPurge { seq, what, soft, revision: None });
         }
+        self.trim()
+    }
+
+    /// Like [`Self::add`], for the responses of a revision.
+    pub(crate) fn add_revision(&mut self, revision: RevisionId, now_ms: u64) -> u64 {
+        let (seq, revision) = (now_ms.max(self.last() + 1), Some(revision));
+        // The new mark covers all that an earlier one did.
+        self.marks.retain(|mark| mark.revision != revision);
+        self.marks.push(StoredPurge { seq, what: Purged::All, soft: false, revision });
+        self.trim()
+    }
+
+    fn trim(&mut self) -> u64 {
         // A bit more than each one takes in the record.
-        let bytes = |mark: &StoredPurge| mark.what.to_string().len() + 24;
+        let bytes = |mark: &StoredPurge| {
+            mark.what.to_string().len() + mark.revision.as_ref().map_or(0, |id| id.as_str().len()) + 24
+        };
         let (mut left, mut kept) = (PURGE_BYTES_MAX, 0);
         for mark in self.marks.iter().rev() {
             let Some(rest) = left.checked_sub(bytes(mark)) else { break };
@@ -91,7 +109,9 @@ impl AppPurges {
         let mark = |mark: &StoredPurge| Purge {
             seq: mark.seq,
             what: Some(match &mark.what {
-                Purged::All => What::All(true),
+                Purged::All => {
+                    mark.revision.as_ref().map_or(What::All(true), |id| What::Revision(id.to_string()))
+                }
                 Purged::Tag(tag) => What::Tag(tag.clone()),
                 Purged::Url { host, target } => {
                     What::Url(PurgedUrl { host: host.clone(), target: target.clone() })

@@ -1,0 +1,62 @@
+//! `atoll rollback`, and `atoll deploy --revision`.
+
+use super::deploy::{busy_fix, print_plan, wait_to_the_end};
+use super::{api_to_change, scale, status};
+use crate::api::encode;
+use crate::args::{Global, RollbackArgs};
+use crate::failure::{Failure, Outcome};
+use crate::out;
+use http::Method;
+use serde_json::{Value, json};
+
+pub(super) async fn run(args: RollbackArgs, global: &Global) -> Outcome {
+    let RollbackArgs { of, revision, no_wait, dry_run } = args;
+    let number = match revision.as_deref() {
+        None | Some("previous") => Value::Null,
+        Some(number) => json!(number.parse::<u64>().map_err(|_| {
+            Failure::usage(format!("`{}` is not a revision", out::harmless(number)))
+                .fix("use a number from `atoll revisions`, or `previous`")
+        })?),
+    };
+    let of = of.or_else(status::app_of_this_folder).ok_or_else(|| {
+        Failure::usage("which app's revision?").fix("name the app, such as `atoll rollback shop`")
+    })?;
+    let (app, service) = match of.split_once('/') {
+        Some(_) => scale::app_and_service(&of).map(|(app, service)| (app, json!(service)))?,
+        None => (of.as_str(), Value::Null),
+    };
+    let api = api_to_change(global)?;
+    let path = format!("/v1/apps/{}/rollback", encode(app));
+    let mut body = json!({ "service": service, "revision": number });
+    if dry_run {
+        body["dry_run"] = true.into();
+    }
+    let answer =
+        api.change(Method::POST, &path, Some(&body)).await.map_err(|failure| busy_fix(failure, app))?;
+    if dry_run {
+        print_plan(&answer, global);
+        return Ok(());
+    }
+    let shown = out::harmless(app);
+    for change in answer["changes"].as_array().into_iter().flatten() {
+        let [action, object, name] = ["action", "object", "name"].map(|key| out::cell(&change[key]));
+        let detail = change["detail"].as_str().filter(|detail| !detail.is_empty());
+        let detail = detail.map(|detail| format!(": {}", out::harmless(detail))).unwrap_or_default();
+        out::note(&format!("{shown}  {action} {object} {name}{detail}"));
+    }
+    // If the numbers can't be read, ids are shown: the deploy continues either way.
+    let revisions = api.list(&format!("/v1/revisions?app={}", encode(app))).await.unwrap_or_default();
+    let is_unchanged =
+        |service: &str| answer["unchanged"].as_array().is_some_and(|all| all.contains(&json!(service)));
+    for (service, id) in
+        answer["revisions"].as_object().into_iter().flatten().filter(|(name, _)| !is_unchanged(name))
+    {
+        let number = revisions.iter().find(|row| row["id"] == *id).map_or(id, |row| &row["number"]);
+        out::note(&format!(
+            "{shown}/{}  switching to revision {}",
+            out::harmless(service),
+            out::cell(number)
+        ));
+    }
+    wait_to_the_end(&api, answer, app, no_wait, "deployed", global).await
+}

@@ -1,0 +1,107 @@
+//! The history of an app: a stack of checkpoints. A deploy pushes the state that it replaces, and a rollback pops it, so
+//! that what was rolled back is never returned to.
+
+mod migration;
+
+pub(super) use migration::migrate;
+
+use super::object_id;
+use crate::store::objects::{App, Checkpoint, Revision, Rollback, Service};
+use crate::store::{Change, StoreError};
+use atoll_model::{AppName, ObjectId, OrgName, RevisionId, ServiceName};
+use std::collections::BTreeSet;
+
+/// With the current state, these are as many as the revisions that are kept of a service.
+const CHECKPOINTS_KEPT: usize = super::REVISIONS_KEPT - 1;
+
+/// The app as it is wanted now; `None` if it has no service.
+pub(super) fn current(change: &Change<'_>, org: &OrgName, app: &AppName, now_ms: u64) -> Option<Checkpoint> {
+    let stored = change.get::<App>(&format!("{org}/{app}"))?;
+    let mut checkpoint = Checkpoint {
+        id: object_id(now_ms),
+        org: org.clone(),
+        app: app.clone(),
+        replaced_ms: now_ms,
+        services: Default::default(),
+        kept: Vec::new(),
+        hosts: stored.hosts,
+    };
+    for service in change.list::<Service>(&format!("{org}/{app}/")) {
+        checkpoint.services.extend(service.target.map(|target| (service.cluster.service, target)));
+        checkpoint.kept.extend(service.kept);
+    }
+    Some(checkpoint).filter(|checkpoint| !checkpoint.services.is_empty())
+}
+
+/// The app's checkpoints, oldest first.
+pub(super) fn checkpoints(change: &Change<'_>, org: &OrgName, app: &AppName) -> Vec<Checkpoint> {
+    ids(change, org, app).iter().filter_map(|id| change.get(&Checkpoint::tail(org, app, id))).collect()
+}
+
+fn ids(change: &Change<'_>, org: &OrgName, app: &AppName) -> Vec<ObjectId> {
+    change.get::<App>(&format!("{org}/{app}")).and_then(|stored| stored.history).unwrap_or_default()
+}
+
+/// Stores a checkpoint. Returns the history that ends with it, for the deploy that replaces this state.
+pub(super) fn push(change: &mut Change<'_>, checkpoint: &Checkpoint) -> Result<Vec<ObjectId>, StoreError> {
+    change.put(checkpoint)?;
+    let mut history = ids(change, &checkpoint.org, &checkpoint.app);
+    history.push(checkpoint.id.clone());
+    history.drain(..history.len().saturating_sub(CHECKPOINTS_KEPT));
+    Ok(history)
+}
+
+/// Removes the checkpoints that have left the history. Returns the revisions that the others need.
+pub(super) fn collect(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> BTreeSet<RevisionId> {
+    let history = ids(change, org, app);
+    let mut needed = BTreeSet::new();
+    for checkpoint in change.list::<Checkpoint>(&format!("{org}/{app}/")) {
+        match history.contains(&checkpoint.id) {
+            true => needed.extend(checkpoint.revisions().cloned()),
+            false => change.remove::<Checkpoint>(&Checkpoint::tail(org, app, &checkpoint.id)),
+        }
+    }
+    needed
+}
+
+/// Removes every checkpoint of an app.
+pub(super) fn forget(change: &mut Change<'_>, org: &OrgName, app: &AppName) {
+    for checkpoint in change.list::<Checkpoint>(&format!("{org}/{app}/")) {
+        change.remove::<Checkpoint>(&Checkpoint::tail(org, app, &checkpoint.id));
+    }
+}
+
+/// Marks the revisions of a service that are newer than all of `restored` as reverted; with none, all of them.
+pub(super) fn revert_newer(
+    change: &mut Change<'_>,
+    revisions: Vec<Revision>,
+    restored: &[&RevisionId],
+    rollback: &mut Rollback,
+) -> Result<(), StoreError> {
+    let is_restored = |revision: &Revision| restored.contains(&&revision.id);
+    let newest = revisions.iter().filter(|one| is_restored(one)).map(|one| one.number).max().unwrap_or(0);
+    for revision in revisions {
+        let reverted = !is_restored(&revision) && (revision.reverted || revision.number > newest);
+        if reverted != revision.reverted && !revision.failed {
+            let changed = if reverted { &mut rollback.reverted } else { &mut rollback.restored };
+            changed.push((revision.cluster.service.clone(), revision.id.clone()));
+            change.put(&Revision { reverted, ..revision })?;
+        }
+    }
+    Ok(())
+}
+
+/// Sets [`Revision::reverted`] of some revisions that are still kept.
+pub(super) fn set_reverted(
+    change: &mut Change<'_>,
+    (org, app): (&OrgName, &AppName),
+    revisions: &[(ServiceName, RevisionId)],
+    reverted: bool,
+) -> Result<(), StoreError> {
+    for (service, id) in revisions {
+        if let Some(revision) = change.get::<Revision>(&format!("{org}/{app}/{service}/{id}")) {
+            change.put(&Revision { reverted, ..revision })?;
+        }
+    }
+    Ok(())
+}

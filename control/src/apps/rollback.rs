@@ -1,0 +1,253 @@
+//! Deploys what ran before: the whole app as a checkpoint has it, or an earlier revision of one service.
+
+mod caveats;
+
+use super::accept::{
+    Accepted, DeployRejection, Work, add_domains, begin, effect_on, restart, restart_again, undone_restarts,
+};
+use super::again::{names, one, services_of};
+use super::cancel::{gives_way, make_way};
+use super::effect::{self, Effect};
+use super::plan::{PlannedChange, plan_changes};
+use super::{Context, history, release};
+use crate::caller::Caller;
+use crate::store::Change;
+use crate::store::objects::{App, Checkpoint, Revision, Rollback, Service, ServiceChange};
+use atoll_model::manifest::CompiledApp;
+use atoll_model::{AppName, ClusterName, ObjectId, OrgName, RevisionId, ServiceName};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The revision to run again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Which {
+    /// The revision with this number.
+    Number(u64),
+    /// What ran before the last change that was not rolled back.
+    Previous,
+}
+
+/// A rollback that has passed all checks.
+#[derive(Debug)]
+pub(crate) struct RollbackPlan {
+    /// The app afterwards.
+    pub app: CompiledApp,
+    pub changes: Vec<PlannedChange>,
+    /// What a rollback never restores, and has changed since.
+    pub warnings: Vec<String>,
+    revisions: BTreeMap<ServiceName, Revision>,
+    /// For the whole app: the state to restore, and the history before it.
+    checkpoint: Option<(Checkpoint, Vec<ObjectId>)>,
+}
+
+/// Finds what to go back to, and checks that all of it can be restored.
+pub(crate) fn plan_rollback(
+    change: &mut Change<'_>,
+    context: &Context,
+    caller: &Caller,
+    app: &AppName,
+    service: Option<&ServiceName>,
+    which: Which,
+) -> Result<RollbackPlan, DeployRejection> {
+    let org = &caller.org;
+    let mut services = services_of(change, caller, app)?;
+    history::migrate(change, org, app)?;
+    let running =
+        change.get::<App>(&format!("{org}/{app}")).and_then(|stored| gives_way(change, org, &stored));
+    // Whoever repeats the command while it is at work does not mean to go back twice.
+    if let Some(running) =
+        running.as_ref().filter(|running| running.rollback.is_some() && which == Which::Previous)
+    {
+        return Err(DeployRejection::Running(running.id.clone()));
+    }
+    let mut plan = match (service, which) {
+        (None, Which::Previous) => {
+            let is_changing = running.is_some_and(|running| running.history_before.is_some())
+                || services.iter().any(|service| service.release.is_some());
+            of_app(change, org, app, is_changing)?
+        }
+        (Some(name), _) => {
+            services = vec![one(services, app, name)?];
+            of_service(change, &services[0], which)?
+        }
+        (None, Which::Number(_)) => match services.as_slice() {
+            [only] => of_service(change, only, which)?,
+            // Each service counts its own revisions.
+            _ => return Err(DeployRejection::WhichService { app: app.clone(), services: names(&services) }),
+        },
+    };
+    plan.changes = plan_changes(change, context, org, &plan.app)?;
+    plan.changes.retain(|planned| {
+        let is_meant =
+            plan.checkpoint.is_some() || plan.revisions.keys().any(|name| name.as_str() == planned.name);
+        is_meant && planned.action != "keep"
+    });
+    plan.changes.extend(services.iter().filter(|service| service.release.is_some()).map(|service| {
+        PlannedChange {
+            action: "remove",
+            object: "release",
+            name: service.cluster.service.to_string(),
+            detail: "its new revision gets no more requests".to_owned(),
+        }
+    }));
+    plan.warnings = caveats::check(change, org, &plan)?;
+    Ok(plan)
+}
+
+/// Chooses the newest checkpoint that differs from the app, and has nothing that was rolled back. `is_changing`: the app
+/// is on its way to a state that its services don't show yet.
+fn of_app(
+    change: &Change<'_>,
+    org: &OrgName,
+    app: &AppName,
+    is_changing: bool,
+) -> Result<RollbackPlan, DeployRejection> {
+    let now = history::current(change, org, app, 0).filter(|_| !is_changing);
+    let mut checkpoints = history::checkpoints(change, org, app);
+    while let Some(checkpoint) = checkpoints.pop() {
+        if now
+            .as_ref()
+            .is_some_and(|now| now.services == checkpoint.services && now.hosts == checkpoint.hosts)
+        {
+            continue;
+        }
+        let find = |(name, id): (&ServiceName, &RevisionId)| {
+            let revision = change.get::<Revision>(&format!("{org}/{app}/{name}/{id}"));
+            revision.map(|revision| (name.clone(), revision)).ok_or_else(|| {
+                DeployRejection::NotRestorable(format!(
+                    "the revision that `{name}` had then is not kept any more: deploy that version's manifest, or roll \
+                     back single services with `atoll rollback {app}/SERVICE`"
+                ))
+            })
+        };
+        let revisions: BTreeMap<_, _> = checkpoint.services.iter().map(find).collect::<Result<_, _>>()?;
+        if revisions.values().any(|revision| revision.reverted || revision.failed) {
+            continue;
+        }
+        let services =
+            revisions.iter().map(|(name, revision)| (name.clone(), revision.spec.clone())).collect();
+        let app = CompiledApp { app: app.clone(), services, hosts: checkpoint.hosts.clone() };
+        let history = checkpoints.into_iter().map(|earlier| earlier.id).collect();
+        let checkpoint = Some((checkpoint, history));
+        return Ok(RollbackPlan { app, changes: Vec::new(), warnings: Vec::new(), revisions, checkpoint });
+    }
+    Err(DeployRejection::NoCheckpoint(app.clone()))
+}
+
+fn of_service(change: &Change<'_>, service: &Service, which: Which) -> Result<RollbackPlan, DeployRejection> {
+    let ClusterName { org, app, service: name } = &service.cluster;
+    let revision = find(change, service, which)?;
+    let services = [(name.clone(), revision.spec.clone())].into();
+    let app =
+        effect::only(change, org, &CompiledApp { app: app.clone(), services, hosts: Vec::new() }, name)?;
+    let revisions = [(name.clone(), revision)].into();
+    Ok(RollbackPlan { app, changes: Vec::new(), warnings: Vec::new(), revisions, checkpoint: None })
+}
+
+fn find(change: &Change<'_>, service: &Service, which: Which) -> Result<Revision, DeployRejection> {
+    let kept = change.list::<Revision>(&format!("{}/", service.cluster));
+    let name = service.cluster.service.clone();
+    let numbers =
+        || kept.iter().filter(|revision| !revision.failed).map(|revision| revision.number).collect();
+    let running = kept.iter().find(|revision| Some(&revision.id) == service.target.as_ref());
+    let found = match which {
+        Which::Number(number) => kept.iter().find(|revision| revision.number == number),
+        // With a release under way, that is the revision that serves.
+        Which::Previous if service.release.is_some() => running,
+        Which::Previous => {
+            let before = running.map_or(u64::MAX, |running| running.number);
+            let usable = kept.iter().filter(|one| !one.failed && !one.reverted && one.number < before);
+            usable.max_by_key(|revision| revision.number)
+        }
+    };
+    match found {
+        Some(revision) if revision.failed => {
+            Err(DeployRejection::RevisionFailed { service: name, number: revision.number, known: numbers() })
+        }
+        Some(revision) => Ok(revision.clone()),
+        None => Err(DeployRejection::NoRevision { service: name, known: numbers() }),
+    }
+}
+
+/// Accepts a rollback that was planned in the same change of the store.
+pub(crate) fn accept_rollback(
+    change: &mut Change<'_>,
+    context: &Context,
+    caller: &Caller,
+    plan: RollbackPlan,
+) -> Result<Accepted, DeployRejection> {
+    let (org, app) = (&caller.org, &plan.app.app);
+    let restarts = undone_restarts(change, org, app);
+    let replaces = make_way(change, context, org, app)?;
+    let before = history::current(change, org, app, context.now_ms);
+    let mut names: BTreeSet<ServiceName> = plan.revisions.keys().cloned().collect();
+    if plan.checkpoint.is_some() {
+        let stored = change.list::<Service>(&format!("{org}/{app}/"));
+        names.extend(stored.into_iter().map(|service| service.cluster.service));
+    }
+    let (mut work, mut rollback) = (Work::default(), Rollback::default());
+    for name in names {
+        let cluster = ClusterName { org: org.clone(), app: app.clone(), service: name };
+        let is_failed = |revision: &Revision| {
+            change.get::<Revision>(&Revision::tail(&cluster, &revision.id)).is_some_and(|now| now.failed)
+        };
+        // It is the revision of the deploy that was just undone.
+        if let Some(running) =
+            replaces.as_ref().filter(|_| plan.revisions.get(&cluster.service).is_some_and(is_failed))
+        {
+            return Err(DeployRejection::Running(running.clone()));
+        }
+        restore_service(change, (context, caller), &plan, cluster, (&mut work, &mut rollback))?;
+    }
+    match (&plan.checkpoint, before) {
+        (Some((checkpoint, history)), _) => {
+            (work.hosts, work.history) = (Some(checkpoint.hosts.clone()), Some(history.clone()));
+        }
+        // Going forward again is a change like any other, which the next rollback takes back.
+        (None, Some(before)) if !rollback.restored.is_empty() && rollback.reverted.is_empty() => {
+            work.history = Some(history::push(change, &before)?);
+        }
+        (None, _) => {}
+    }
+    work.rollback = Some(rollback);
+    restart_again(change, context, (org, app), restarts, &mut work)?;
+    let accepted = begin(change, context, caller, app, work)?;
+    if plan.checkpoint.is_some() {
+        add_domains(change, context, caller, &plan.app)?;
+    }
+    let RollbackPlan { changes, warnings, .. } = plan;
+    Ok(Accepted { replaces, version: change.revision(), changes, warnings, ..accepted })
+}
+
+/// Gives a service the revision of the plan. One that the plan lacks is removed when the others serve.
+fn restore_service(
+    change: &mut Change<'_>,
+    (context, caller): (&Context, &Caller),
+    plan: &RollbackPlan,
+    cluster: ClusterName,
+    (work, rollback): (&mut Work, &mut Rollback),
+) -> Result<(), DeployRejection> {
+    let (name, tail) = (cluster.service.clone(), cluster.to_string());
+    let revision = plan.revisions.get(&name);
+    let effect =
+        revision.map(|revision| effect_on(change, &caller.org, &plan.app, (&name, &revision.spec)).0);
+    let to = revision.map(|revision| revision.id.clone());
+    let kept = plan.checkpoint.iter().flat_map(|(checkpoint, _)| &checkpoint.kept);
+    let restored: Vec<&RevisionId> = to.iter().chain(kept).collect();
+    history::revert_newer(change, change.list(&format!("{tail}/")), &restored, rollback)?;
+    let mut service =
+        change.get::<Service>(&tail).unwrap_or_else(|| super::new_service(cluster, context.now_ms));
+    let from = service.target.clone();
+    service.target = to.clone().or_else(|| from.clone());
+    service.pages.retain(|pages| rollback.reverted.iter().all(|(_, id)| *id != pages.revision));
+    let why = match revision {
+        Some(revision) => format!("{} went back to revision {}", caller.name, revision.number),
+        None => format!("{} rolled the app back", caller.name),
+    };
+    release::give_up(change, &mut service, context.now_ms, &why)?;
+    change.put(&service)?;
+    if let Some(Effect::Restart(_)) = effect {
+        work.restart_before.insert(name.clone(), restart(change, context, &tail)?);
+    }
+    work.services.insert(name, ServiceChange { from, to });
+    Ok(())
+}

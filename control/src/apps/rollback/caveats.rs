@@ -1,0 +1,83 @@
+//! Finds what a rollback can't bring back: code that was never uploaded, values of secrets, and migrated data.
+
+use super::RollbackPlan;
+use crate::apps::accept::DeployRejection;
+use crate::store::Change;
+use crate::store::objects::{App, Revision, Secret};
+use atoll_model::protection::AuthRule;
+use atoll_model::{OrgName, SecretName, ServiceSpec};
+use std::collections::BTreeSet;
+
+/// Refuses a rollback that would start other code than it names. Returns warnings about the rest.
+pub(super) fn check(
+    change: &Change<'_>,
+    org: &OrgName,
+    plan: &RollbackPlan,
+) -> Result<Vec<String>, DeployRejection> {
+    let mut warnings = Vec::new();
+    let mut replaced_ms = plan.checkpoint.as_ref().map(|(checkpoint, _)| checkpoint.replaced_ms);
+    for (name, revision) in &plan.revisions {
+        let mut newer = change.list::<Revision>(&format!("{}/", revision.cluster));
+        newer.retain(|other| other.number > revision.number);
+        newer.sort_by_key(|other| other.number);
+        replaced_ms = replaced_ms.or_else(|| newer.first().map(|next| next.created_ms));
+        let starts_instances = plan.changes.iter().any(|planned| {
+            planned.object == "service" && planned.name == name.as_str() && planned.action != "update"
+        });
+        if starts_instances && runs_in_folder(&revision.spec) {
+            warnings.push(folder_warning(revision, &newer)?);
+        }
+        let has_migrated = |other: &Revision| {
+            !other.reverted && !other.spec.release_command.is_empty() && !other.spec.runs_like(&revision.spec)
+        };
+        if newer.iter().any(has_migrated) {
+            warnings.push(format!(
+                "what the release command of {name} has done since revision {} is not undone",
+                revision.number
+            ));
+        }
+    }
+    let is_newer = |name: &&SecretName| {
+        let secret = change.get::<Secret>(&Secret::tail(org, name));
+        secret.is_some_and(|secret| replaced_ms.is_some_and(|replaced_ms| secret.set_ms > replaced_ms))
+    };
+    for name in secrets_of(plan).into_iter().filter(is_newer) {
+        warnings.push(format!("the secret `{name}` was set since, and keeps its new value: `atoll secrets set {name}` changes it"));
+    }
+    let app = &plan.app.app;
+    let has_hosts = change.get::<App>(&format!("{org}/{app}")).is_some_and(|stored| !stored.hosts.is_empty());
+    if plan.checkpoint.is_none() && has_hosts {
+        warnings.push(format!("routes, cache rules and protections stay as they are; `atoll rollback {app}` restores the whole app"));
+    }
+    Ok(warnings)
+}
+
+fn runs_in_folder(spec: &ServiceSpec) -> bool {
+    spec.bundle.is_none() && spec.image.is_none() && !spec.is_outside()
+}
+
+/// The newest revision with the same command shows what its files hold now.
+fn folder_warning(revision: &Revision, newer: &[Revision]) -> Result<String, DeployRejection> {
+    let (name, ServiceSpec { working_dir, run, program, .. }) = (&revision.cluster.service, &revision.spec);
+    let is_same_command =
+        |other: &&Revision| other.spec.working_dir == *working_dir && other.spec.run == *run;
+    match newer.iter().rev().find(is_same_command) {
+        Some(last) if last.spec.program != *program => Err(DeployRejection::NotRestorable(format!(
+            "revision {} of `{name}` has no `files`, and its program in {working_dir} has changed since: check out the \
+             earlier code and deploy it. With `files` in the manifest, Atoll keeps the code of each revision",
+            revision.number
+        ))),
+        _ => Ok(format!("{name} has no `files`: it starts with what is in {working_dir} now")),
+    }
+}
+
+fn secrets_of(plan: &RollbackPlan) -> BTreeSet<&SecretName> {
+    let of_services = plan.revisions.values().flat_map(|Revision { spec, .. }| {
+        let further = spec.further_secrets().chain(spec.collector_secret()).map(|(_, name)| name);
+        spec.secrets.values().map(|used| &used.secret).chain(further)
+    });
+    let hosts = plan.checkpoint.iter().flat_map(|(checkpoint, _)| &checkpoint.hosts);
+    let of_edges =
+        hosts.flat_map(|host| &host.protection.auth).flat_map(AuthRule::secrets).map(|(name, _)| name);
+    of_services.chain(of_edges).collect()
+}
