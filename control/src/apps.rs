@@ -3,6 +3,7 @@
 //! Every function runs inside one store change, so it applies as a whole or not at all.
 
 pub(crate) mod accept;
+pub(crate) mod advertise;
 pub(crate) mod again;
 pub(crate) mod cancel;
 pub(crate) mod domains;

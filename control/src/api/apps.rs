@@ -4,8 +4,9 @@ use super::changes::{ChangeRequest, change, decode};
 use super::pages::Part;
 use super::protection::{self, LimitBound};
 use super::{Api, Problem};
+use crate::apps::validate::{ineffective_settings, unused_hosts};
 use crate::apps::{Accepted, Caller, DeployRejection, PlannedChange, accept, accept_delete, plan_changes};
-use crate::apps::{Context, effect, preview};
+use crate::apps::{Context, advertise, effect, preview};
 use crate::images::Deploying;
 use crate::store::Change;
 use crate::store::objects::{App, Revision, Service};
@@ -207,11 +208,17 @@ pub(super) async fn deploy(
         let what = "a preview is deployed as a whole, and exists for 1 s to 90 days after its last deploy";
         return Err(Problem::invalid("preview_ttl_ms", what));
     }
+    let ineffective = ineffective_settings(&compiled);
+    if !ineffective.is_empty() {
+        return Err(DeployRejection::Invalid(ineffective).into());
+    }
     let compiled = pinned(&api, &caller.org, options.service.as_ref(), compiled).await?;
     let (context, world) = (api.context(), api.world());
     if options.service.is_none() {
         protection::check_edges(&world, &compiled)?;
     }
+    let mut warnings = advertise::check(&world, &compiled, options.service.as_ref())?;
+    warnings.extend(unused_hosts(&compiled).filter(|_| options.service.is_none()));
     if options.dry_run {
         let org = caller.org.clone();
         let planned = api.store.change(move |change| {
@@ -220,7 +227,7 @@ pub(super) async fn deploy(
                 changes: plan_changes(change, &context, &org, &compiled)?,
                 limits: protection::limit_bounds(&world, &compiled),
                 unprotected: protection::unprotected(&compiled, &context.zone),
-                warnings: Vec::new(),
+                warnings,
             })
         });
         let (plan, _) = planned.await?;
@@ -251,7 +258,7 @@ pub(super) async fn deploy(
             caller.asked.note(&format!("{action} {object} {name}{sep}{detail}"));
         }
         metrics.deploys.inc();
-        Ok((StatusCode::ACCEPTED, accepted))
+        Ok((StatusCode::ACCEPTED, Accepted { warnings, ..accepted }))
     })
     .await
 }

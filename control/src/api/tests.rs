@@ -6,6 +6,7 @@ mod hosts;
 mod pages;
 mod roles;
 mod rollbacks;
+mod settings;
 
 use crate::testing::{Platform, healthy, shop};
 use atoll_wire::record::{Exit, instance::State};

@@ -3,9 +3,12 @@
 
 mod hosts;
 mod images;
+mod ineffective;
 mod listeners;
 mod protection;
 mod routes;
+
+pub(crate) use ineffective::{ineffective_settings, unused_hosts};
 
 use super::{Context, secrets};
 use crate::apps::effect::standing;

@@ -34,7 +34,7 @@ pub(crate) struct DeployStatus {
     /// Instance counts by region and service.
     #[schema(value_type = std::collections::BTreeMap<String, std::collections::BTreeMap<String, super::verdict::Counts>>)]
     pub regions: Regions,
-    /// Whether each live edge serves the deploy.
+    /// Whether each live edge serves the deploy, but for those that `advertise` leaves out.
     #[schema(value_type = std::collections::BTreeMap<String, EdgeStatus>)]
     pub edges: BTreeMap<NodeName, EdgeStatus>,
     /// URLs of the public services.

@@ -10,12 +10,12 @@ use super::releases::Releases;
 use super::verdict::{OUTPUT_LINES_MAX, Verdict, judge, progress};
 use super::view::View;
 use crate::apps::release::{Order, OrderRefusal};
-use crate::apps::{self, Context, DeployRejection, domains, jobs, purges, records, release};
+use crate::apps::{self, Context, DeployRejection, advertise, domains, jobs, purges, records, release};
 use crate::attach::Attached;
 use crate::config::{Config, Timing};
 use crate::metrics::ControlMetrics;
 use crate::store::objects::{
-    Cause, Deploy, DeployState, Domain, KeptLine, Kill, Placement, PlacementState, Revision, Service,
+    App, Cause, Deploy, DeployState, Domain, KeptLine, Kill, Placement, PlacementState, Revision, Service,
     VolumeSet,
 };
 use crate::store::{Change, Store, StoreError};
@@ -289,10 +289,13 @@ impl Reconciler {
 
     fn report(&self, desired: &Desired, situation: &Situation<'_>, edges: &Edges) {
         for deploy in desired.deploys.values() {
-            let urls = self.domains_of(deploy).iter().map(|domain| self.config.url(domain)).collect();
+            let domains = self.domains_of(deploy);
+            let urls = domains.iter().map(|domain| self.config.url(domain)).collect();
+            let mut said = edges.said.get(&deploy.id).cloned().unwrap_or_default();
+            self.keep_advertised(&mut said, deploy, &domains, situation.world);
             self.progresses.report(DeployStatus {
                 regions: progress(deploy, &desired.services_of(deploy), situation),
-                edges: edges.said.get(&deploy.id).cloned().unwrap_or_default(),
+                edges: said,
                 ..DeployStatus::of(deploy, urls)
             });
         }
@@ -305,6 +308,23 @@ impl Reconciler {
                 }
             }
         }
+    }
+
+    /// Leaves out the edges that have applied a deploy, but serve none of its domains because of `advertise`.
+    fn keep_advertised(
+        &self,
+        edges: &mut BTreeMap<NodeName, EdgeStatus>,
+        deploy: &Deploy,
+        domains: &[String],
+        world: &World,
+    ) {
+        if edges.is_empty() {
+            return;
+        }
+        let Some(app) = self.store.get::<App>(&format!("{}/{}", deploy.org, deploy.app)) else { return };
+        let has_domain =
+            |seen| domains.iter().any(|domain| advertise::is_advertised(&app.hosts, domain, seen));
+        edges.retain(|edge, status| !status.serves || world.nodes.get(edge).is_none_or(has_domain));
     }
 
     /// Finds a deploy in any organization. Scans only keys, once for each deploy that begins or ends.

@@ -25,6 +25,7 @@ mod control_backup;
 mod control_failover;
 mod dashboard;
 mod datagrams;
+mod deploy_reports;
 mod deploying;
 mod dns;
 mod docs;

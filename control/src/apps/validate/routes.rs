@@ -50,7 +50,7 @@ pub(super) fn check(app: &CompiledApp, faults: &mut Faults) {
     }
 }
 
-fn numbered(hosts: &[HostSpec]) -> impl Iterator<Item = (String, &HostSpec, &RouteSpec)> {
+pub(super) fn numbered(hosts: &[HostSpec]) -> impl Iterator<Item = (String, &HostSpec, &RouteSpec)> {
     hosts.iter().enumerate().flat_map(|(i, host)| {
         host.routes.iter().enumerate().map(move |(j, route)| (format!("hosts[{i}].routes[{j}]"), host, route))
     })

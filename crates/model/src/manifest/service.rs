@@ -198,6 +198,9 @@ pub(super) fn read(
         let key = if field == "volumes" { "volume" } else { field };
         problems.add(table.span_of(key).unwrap_or_else(|| table.span()), &table.path_of(key), what);
     }
+    for (key, why) in spec.ineffective_keys() {
+        problems.add(table.span_of(key).unwrap_or_else(|| table.span()), &table.path_of(key), why);
+    }
     Some(spec)
 }
 
