@@ -32,6 +32,7 @@ mod docs;
 mod doctor;
 mod domains;
 mod exec;
+mod explain_agrees;
 mod grpc_service;
 mod hot_restart;
 mod http3;
