@@ -21,6 +21,8 @@ pub(crate) use output::last_output;
 pub(crate) use run::Reconciler;
 
 #[cfg(test)]
+mod lifecycle;
+#[cfg(test)]
 mod scenarios;
 #[cfg(test)]
 mod simulation;

@@ -13,6 +13,8 @@ mod image;
 pub(crate) mod objects;
 pub(crate) mod seal;
 pub(crate) mod snapshot;
+#[cfg(test)]
+mod volatile;
 mod writer;
 
 pub(crate) use change::{Change, DesiredRecord};

@@ -37,7 +37,7 @@ impl View {
         self.update_without_sweep(now_ms, store, world);
     }
 
-    fn update_without_sweep(&mut self, now_ms: u64, store: &Store, world: Arc<World>) {
+    pub(super) fn update_without_sweep(&mut self, now_ms: u64, store: &Store, world: Arc<World>) {
         self.looked_at = 0;
         self.desired.refresh(store);
         let before = std::mem::replace(&mut self.world, world);
