@@ -176,7 +176,7 @@ pub(crate) fn accept(
     let org = &caller.org;
     check(change, context, org, app, confirmed)?;
     history::migrate(change, org, &app.app)?;
-    let restarts = undone_restarts(change, org, &app.app);
+    let undone = undone_deploy(change, org, &app.app);
     let replaces = make_way(change, context, org, &app.app)?;
     let before = history::current(change, org, &app.app, context.now_ms);
     let mut changes = BTreeMap::new();
@@ -225,7 +225,7 @@ pub(crate) fn accept(
         commands,
         ..Work::default()
     };
-    restart_again(change, context, (org, &app.app), restarts, &mut work)?;
+    inherit(change, context, undone, &mut work)?;
     let accepted = begin(change, context, caller, &app.app, work)?;
     add_domains(change, context, caller, app)?;
     Ok(Accepted { replaces, version: change.revision(), ..accepted })
@@ -274,30 +274,32 @@ fn start_commands(
     Ok(deploy)
 }
 
-/// The services that an unfinished deploy restarts. When a newer one takes its place, they still need that: a secret
-/// may have changed.
-pub(super) fn undone_restarts(change: &Change<'_>, org: &OrgName, app: &AppName) -> Vec<ServiceName> {
-    let stored = change.get::<App>(&format!("{org}/{app}"));
-    let undone = stored.and_then(|stored| gives_way(change, org, &stored));
-    undone.into_iter().flat_map(|deploy| deploy.restart_before.into_keys()).collect()
+/// The deploy that a newer one is about to undo.
+pub(super) fn undone_deploy(change: &Change<'_>, org: &OrgName, app: &AppName) -> Option<Deploy> {
+    gives_way(change, org, &change.get::<App>(&format!("{org}/{app}"))?)
 }
 
-/// Requests restarts that were undone, as part of the new deploy.
-pub(super) fn restart_again(
+/// Gives a new deploy what the undone one leaves. Its restarts are still needed, since a secret may have changed, and the
+/// instances that it has replaced must come back before the new deploy is done.
+pub(super) fn inherit(
     change: &mut Change<'_>,
     context: &Context,
-    (org, app): (&OrgName, &AppName),
-    services: Vec<ServiceName>,
+    undone: Option<Deploy>,
     work: &mut Work,
 ) -> Result<(), StoreError> {
-    for name in services {
-        let cluster = format!("{org}/{app}/{name}");
+    let Some(undone) = undone else { return Ok(()) };
+    for (name, service) in undone.services {
+        let cluster = format!("{}/{}/{name}", undone.org, undone.app);
         let target = change.get::<Service>(&cluster).and_then(|service| service.target);
-        if target.is_none() || work.restart_before.contains_key(&name) {
+        let is_restarted = undone.restart_before.contains_key(&name);
+        let is_replaced = service.to.is_some() && service.to != service.from;
+        if target.is_none() || !(is_restarted || is_replaced) {
             continue;
         }
-        let before = restart(change, context, &cluster)?;
-        work.restart_before.insert(name.clone(), before);
+        if is_restarted && !work.restart_before.contains_key(&name) {
+            work.restart_before.insert(name.clone(), restart(change, context, &cluster)?);
+        }
+        work.repairs.extend(is_replaced.then(|| name.clone()));
         work.services.entry(name).or_insert_with(|| ServiceChange { from: target.clone(), to: target });
     }
     Ok(())
@@ -567,6 +569,8 @@ pub(super) struct Work {
     pub(super) commands: BTreeMap<ServiceName, RevisionId>,
     /// The services that each of these waits for.
     pub(super) needs: BTreeMap<ServiceName, BTreeSet<ServiceName>>,
+    /// The services whose instances an undone deploy has begun to replace.
+    pub(super) repairs: BTreeSet<ServiceName>,
     /// The new history; `None` keeps the current one.
     pub(super) history: Option<Vec<ObjectId>>,
     /// Set if earlier revisions are deployed.
@@ -581,8 +585,18 @@ fn start(
     app: &AppName,
     work: Work,
 ) -> Result<Deploy, StoreError> {
-    let Work { services, delete, scale_before, hosts, restart_before, commands: _, needs, history, rollback } =
-        work;
+    let Work {
+        services,
+        delete,
+        scale_before,
+        hosts,
+        restart_before,
+        commands: _,
+        needs,
+        repairs,
+        history,
+        rollback,
+    } = work;
     let org = &caller.org;
     let id = object_id(context.now_ms);
     let mut stored = change.get::<App>(&format!("{org}/{app}")).unwrap_or_else(|| App {
@@ -629,6 +643,7 @@ fn start(
         waits_for: BTreeMap::new(),
         starts_first: needs.values().flatten().cloned().collect(),
         needs,
+        repairs,
         history_before,
         rollback,
     };

@@ -3,16 +3,16 @@
 mod caveats;
 
 use super::accept::{
-    Accepted, DeployRejection, Work, add_domains, begin, effect_on, restart, restart_again, undone_restarts,
+    Accepted, DeployRejection, Work, add_domains, begin, effect_on, inherit, restart, undone_deploy,
 };
 use super::again::{names, one, services_of};
-use super::cancel::{gives_way, make_way};
+use super::cancel::make_way;
 use super::effect::{self, Effect};
 use super::plan::{PlannedChange, plan_changes};
 use super::{Context, history, release};
 use crate::caller::Caller;
 use crate::store::Change;
-use crate::store::objects::{App, Checkpoint, Revision, Rollback, Service, ServiceChange};
+use crate::store::objects::{Checkpoint, Revision, Rollback, Service, ServiceChange};
 use atoll_model::manifest::CompiledApp;
 use atoll_model::{AppName, ClusterName, ObjectId, OrgName, RevisionId, ServiceName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,8 +51,7 @@ pub(crate) fn plan_rollback(
     let org = &caller.org;
     let mut services = services_of(change, caller, app)?;
     history::migrate(change, org, app)?;
-    let running =
-        change.get::<App>(&format!("{org}/{app}")).and_then(|stored| gives_way(change, org, &stored));
+    let running = undone_deploy(change, org, app);
     // Whoever repeats the command while it is at work does not mean to go back twice.
     if let Some(running) =
         running.as_ref().filter(|running| running.rollback.is_some() && which == Which::Previous)
@@ -176,7 +175,7 @@ pub(crate) fn accept_rollback(
     plan: RollbackPlan,
 ) -> Result<Accepted, DeployRejection> {
     let (org, app) = (&caller.org, &plan.app.app);
-    let restarts = undone_restarts(change, org, app);
+    let undone = undone_deploy(change, org, app);
     let replaces = make_way(change, context, org, app)?;
     let before = history::current(change, org, app, context.now_ms);
     let mut names: BTreeSet<ServiceName> = plan.revisions.keys().cloned().collect();
@@ -209,7 +208,7 @@ pub(crate) fn accept_rollback(
         (None, _) => {}
     }
     work.rollback = Some(rollback);
-    restart_again(change, context, (org, app), restarts, &mut work)?;
+    inherit(change, context, undone, &mut work)?;
     let accepted = begin(change, context, caller, app, work)?;
     if plan.checkpoint.is_some() {
         add_domains(change, context, caller, &plan.app)?;

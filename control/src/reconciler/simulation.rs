@@ -203,6 +203,7 @@ impl Simulation {
             waits_for: BTreeMap::new(),
             needs: BTreeMap::new(),
             starts_first: BTreeSet::new(),
+            repairs: BTreeSet::new(),
             history_before: None,
             rollback: None,
         };

@@ -113,6 +113,9 @@ pub(crate) struct Deploy {
     /// The services that don't wait for the release commands of others.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub starts_first: BTreeSet<ServiceName>,
+    /// The services whose instances the deploy before had begun to replace, when this one took its place.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub repairs: BTreeSet<ServiceName>,
     /// The previous [`super::App::history`], if the deploy changes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_before: Option<Vec<ObjectId>>,
@@ -134,6 +137,7 @@ impl Deploy {
     pub(crate) fn leaves_alone(&self, service: &ServiceName) -> bool {
         let same = |change: &ServiceChange| change.to.is_some() && change.from == change.to;
         self.services.get(service).is_some_and(same)
+            && !self.repairs.contains(service)
             && !self.scale_before.contains_key(service)
             && !self.restart_before.contains_key(service)
     }
