@@ -92,7 +92,7 @@ pub(crate) struct Streams {
 
 /// The instance's end of a stream.
 enum End {
-    Command(command::Started),
+    Command(Box<command::Started>),
     Port(tokio::net::TcpStream),
 }
 
@@ -115,7 +115,7 @@ impl Streams {
                 ));
             }
             Some(To::Command(command)) => {
-                End::Command(command::start(instance.surroundings, command, self.launcher).await?)
+                End::Command(Box::new(command::start(instance.surroundings, command, self.launcher).await?))
             }
             Some(To::Port(_)) if !instance.protocol.accepts_connections() => {
                 return Err("the service accepts no connections".to_owned());

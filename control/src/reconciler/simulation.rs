@@ -27,6 +27,9 @@ pub(super) enum Behaviour {
     Pulls(u64),
 }
 
+/// The instance that has each set of volumes, and since when.
+type Mounts = BTreeMap<ObjectId, (InstanceId, u64)>;
+
 pub(super) struct Simulation {
     pub(super) now_ms: u64,
     pub(super) placements: BTreeMap<InstanceId, Placement>,
@@ -47,8 +50,7 @@ pub(super) struct Simulation {
     pub(super) volumes: Vec<VolumeSet>,
     /// The volumes whose data is on a host's disk.
     pub(super) on_disk: BTreeSet<ObjectId>,
-    /// The instance that has each set of volumes, and since when.
-    pub(super) mounted: BTreeMap<ObjectId, (InstanceId, u64)>,
+    pub(super) mounted: Mounts,
     /// Whether hosts are of version 0.1, and report nothing about volumes.
     pub(super) has_old_hosts: bool,
     /// How long an instance takes to drain and stop.
@@ -348,7 +350,7 @@ impl Simulation {
 fn with_volumes(
     behaviour: Behaviour,
     placement: &Placement,
-    lock: Option<(&mut BTreeMap<ObjectId, (InstanceId, u64)>, &ObjectId)>,
+    lock: Option<(&mut Mounts, &ObjectId)>,
     (now_ms, drain_ms): (u64, u64),
 ) -> record::Instance {
     let runs = placement.state == PlacementState::Run;

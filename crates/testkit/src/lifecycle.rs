@@ -1,0 +1,103 @@
+//! A reference model of deploys, releases and rollbacks: what the manual promises, without any of control's code.
+
+/// The deploys by which a rollback can go back.
+const HISTORY_MAX: usize = 9;
+
+/// A version of `web`, and whether its manifest asks for a canary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Web {
+    /// Later versions have higher numbers.
+    pub version: u32,
+    /// Whether it waits for `atoll release promote`.
+    pub is_canary: bool,
+}
+
+/// What a manifest says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Manifest {
+    /// The service that gets the requests.
+    pub web: Web,
+    /// The version of the service with the volume.
+    pub db: u32,
+    /// The name of its route.
+    pub route: u32,
+}
+
+/// The state of one app.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Model {
+    /// What serves, apart from a canary.
+    pub now: Manifest,
+    /// The version in a running release.
+    pub canary: Option<Web>,
+    /// The instances of `web`.
+    pub scale: usize,
+    /// The versions of `web` that have taken over and were not rolled back, the current one last.
+    pub lineage: Vec<Web>,
+    history: Vec<Manifest>,
+}
+
+impl Model {
+    /// The state after the first deploy.
+    #[must_use]
+    pub fn new(now: Manifest) -> Self {
+        Self { now, canary: None, scale: 1, lineage: vec![now.web], history: Vec::new() }
+    }
+
+    /// The manifest that was deployed last.
+    #[must_use]
+    pub fn manifest(&self) -> Manifest {
+        Manifest { web: self.canary.unwrap_or(self.now.web), ..self.now }
+    }
+
+    /// Another version of `web` ends a release, even if its deploy fails.
+    pub fn begin(&mut self, new: Manifest) {
+        self.canary = self.canary.filter(|canary| *canary == new.web);
+    }
+
+    /// A deploy has succeeded.
+    pub fn deployed(&mut self, new: Manifest) {
+        self.history.push(self.now);
+        self.history.drain(..self.history.len().saturating_sub(HISTORY_MAX));
+        self.now = Manifest { web: self.now.web, ..new };
+        if new.web != self.now.web {
+            self.canary = Some(new.web);
+            if !new.web.is_canary {
+                self.promote();
+            }
+        }
+    }
+
+    /// The canary takes over.
+    ///
+    /// # Panics
+    /// When there is none.
+    pub fn promote(&mut self) {
+        self.now.web = self.canary.take().unwrap();
+        self.lineage.push(self.now.web);
+    }
+
+    /// The model after a rollback of the app; `None` if there is nothing to go back to.
+    #[must_use]
+    pub fn rolled_back(&self) -> Option<Self> {
+        let mut after = self.clone();
+        let is_step = |earlier: &Manifest| {
+            self.lineage.contains(&earlier.web) && (*earlier != self.now || self.canary.is_some())
+        };
+        after.history.truncate(self.history.iter().rposition(is_step)? + 1);
+        (after.now, after.canary) = (after.history.pop()?, None);
+        after.lineage.retain(|web| web.version <= after.now.web.version);
+        Some(after)
+    }
+
+    /// The same for a rollback of `web` alone.
+    #[must_use]
+    pub fn web_rolled_back(&self) -> Option<Self> {
+        let mut after = self.clone();
+        if after.canary.take().is_none() {
+            after.lineage.pop();
+            after.now.web = *after.lineage.last()?;
+        }
+        Some(after)
+    }
+}
