@@ -5,7 +5,6 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod hosts;
-mod model;
 mod platform;
 
 use crate::apps::release::{self, Order};
@@ -13,9 +12,9 @@ use crate::apps::{self, Context, DeployRejection, Which, drains, preview, record
 use crate::store::Store;
 use crate::store::objects::{DrainRequest, Drained, Placement, Secret, VolumeSet};
 use atoll_model::{AppName, Kind};
+use atoll_testkit::lifecycle::{Manifest, Model, Web};
 use atoll_wire::record;
 use hosts::HOSTS;
-use model::{Manifest, Model, Web};
 use platform::{Platform, compile};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

@@ -12,6 +12,7 @@
 //! * [`Disks`]: disks that are full, read-only or slow.
 //! * [`containers`]: a container engine and a registry.
 //! * [`clock`]: processes with a wrong clock.
+//! * [`lifecycle`]: a reference model of deploys, releases and rollbacks.
 //! * [`Machine`]: machines of the test's own, joined by wires.
 //! * [`network`]: a network namespace of the test's own, in which packets can be dropped.
 //! * [`wait_until`], [`processes`]: conditions with a deadline, and facts from `/proc`.
@@ -31,6 +32,7 @@ pub mod containers;
 mod curl;
 mod disk;
 mod keepers;
+pub mod lifecycle;
 mod load;
 mod machine;
 mod mesh;

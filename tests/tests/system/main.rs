@@ -40,6 +40,7 @@ mod identity;
 mod images;
 mod installed;
 mod jobs;
+mod lifecycle;
 mod limits;
 mod logs;
 mod nodes;

@@ -1,7 +1,6 @@
 //! Control's store, commands and reconciler, with simulated hosts, in virtual time.
 
 use super::hosts::{Cache, HOSTS, Hosts, records};
-use super::model::Manifest;
 use crate::apps::{self, Caller, Context, DeployRejection};
 use crate::config::Timing;
 use crate::reconciler::run::{Step, apply, running_step};
@@ -11,6 +10,7 @@ use crate::store::objects::{App, Deploy, DeployState, Node};
 use crate::store::{Change, Store, StoreError};
 use atoll_model::manifest::{CompiledApp, parse};
 use atoll_model::{Bundle, Kind, OrgName, RegionName, Role, Roles};
+use atoll_testkit::lifecycle::Manifest;
 use std::path::Path;
 use std::sync::Arc;
 
