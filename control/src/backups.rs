@@ -3,8 +3,10 @@
 //! [`due`] decides about the volumes of one instance. [`BackupLoop`] asks the hosts, and keeps what they answer.
 
 mod repositories;
+mod sharing;
 
-pub(crate) use repositories::{InBucket, Place, Repositories, repository, unshared_folder};
+pub(crate) use repositories::{InBucket, Place, Repositories, repository};
+pub(crate) use sharing::unshared_folder;
 
 use crate::apps::records;
 use crate::attach::Attached;

@@ -1,10 +1,8 @@
 //! Where the repositories with backups are, and which host may use which one now.
 
 use crate::config::{BackupsConfig, S3Config};
-use crate::store::Store;
-use crate::store::objects::Node;
 use atoll_backup::{Bucket, BucketAddress, Folder, Http};
-use atoll_model::{ClusterName, NodeName, ObjectId, Role};
+use atoll_model::{ClusterName, NodeName, ObjectId};
 use aws_lc_rs::hmac;
 use data_encoding::HEXLOWER;
 use std::collections::BTreeMap;
@@ -14,20 +12,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// The file with the key, in control's data folder, unless the configuration names another.
 const KEY_FILE: &str = "backups.key";
 const KEY_BYTES: usize = 32;
-/// The types of filesystems that several machines can mount, as statfs(2) gives them: NFS, SMB (three of them), Ceph,
-/// FUSE (GlusterFS, SSHFS, virtiofs), 9P, GFS2, OCFS2 and Lustre.
-const SHARED_FILESYSTEMS: [u32; 10] = [
-    0x6969,
-    0x517b,
-    0xff53_4d42,
-    0xfe53_4d42,
-    0x00c3_6400,
-    0x6573_5546,
-    0x0102_1997,
-    0x0116_1970,
-    0x7461_636f,
-    0x0bd0_0bd0,
-];
 
 /// The place of all repositories.
 #[derive(Debug, Clone)]
@@ -180,20 +164,6 @@ impl Repositories {
 #[must_use]
 pub(crate) fn repository(cluster: &ClusterName, set: &ObjectId) -> String {
     format!("{cluster}/{set}")
-}
-
-/// Returns the folder for backups if there are several control nodes, and the others can't see it. After a failover,
-/// its backups are then out of reach.
-#[must_use]
-pub(crate) fn unshared_folder<'a>(folder: Option<&'a Path>, store: &Store) -> Option<&'a Path> {
-    let folder = folder?;
-    let nodes = store.list::<Node>("");
-    nodes.iter().filter(|node| !node.removed && node.roles.has(Role::Control)).nth(1)?;
-    // The folder itself is created with the first backup.
-    let found = folder.ancestors().find_map(|path| rustix::fs::statfs(path).ok())?;
-    let is_shared =
-        SHARED_FILESYSTEMS.iter().any(|kind| i128::from(*kind) == i128::from(found.f_type) & 0xffff_ffff);
-    (!is_shared).then_some(folder)
 }
 
 fn read_key(path: &Path) -> std::io::Result<String> {
