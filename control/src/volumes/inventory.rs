@@ -19,7 +19,7 @@ const ASK_EVERY: Duration = Duration::from_secs(600);
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
 /// Maximum hosts that are asked at a time.
 const AT_ONCE: usize = 32;
-/// Maximum sets that are taken from one answer, and names of each.
+/// Maximum sets that a host can bring into the store, and names of each.
 const SETS_MAX: usize = 4_096;
 const NAMES_MAX: usize = 64;
 
@@ -59,6 +59,8 @@ async fn ask(store: Store, attached: Attached, host: Node) {
     if unknown.is_empty() {
         return;
     }
+    let known = store.list::<VolumeSet>("").iter().filter(|set| set.host == host.name).count();
+    unknown.truncate(SETS_MAX.saturating_sub(known));
     let stored = store.change(move |change| unknown.into_iter().try_for_each(|set| add_found(change, set)));
     if let Err(error) = stored.await {
         tracing::error!(host = %host.name, %error, "the volumes that a host has could not be stored");
