@@ -84,9 +84,14 @@ impl Fleet {
         let lives = |process: &Option<SavedProcess>| {
             process.as_ref().is_some_and(|p| procfs::is_alive(p.pid, p.start_time))
         };
-        for saved in fleet.dormant.values().filter(|saved| lives(&saved.program)) {
-            if let Some(set) = &saved.volumes {
-                fleet.ground.volumes.reserve(&saved.instance, set);
+        for saved in fleet.dormant.values().filter(|saved| saved.program.is_some()) {
+            match &saved.volumes {
+                Some(set) if lives(&saved.program) => fleet.ground.volumes.reserve(&saved.instance, set),
+                // What has outlived the program's first process must not write beside a successor.
+                Some(_) => {
+                    kill_strays(INSTANCE_VARIABLE, saved.instance.as_str());
+                }
+                None => {}
             }
         }
         for order in known {
