@@ -165,14 +165,24 @@ pub(crate) async fn delete_quietly(api: &Api, app: &AppName) -> Outcome {
 /// whether they do.
 pub(crate) async fn conclude(api: &Api, deploy: &Value, app: &str) -> Outcome {
     let Err(mut failure) = outcome(deploy, app) else { return Ok(()) };
-    let stopped = deploy["cause"]["stopped"].as_array().filter(|_| failure.exit == Exit::RolledBack);
-    let Some(stopped) = stopped else { return Err(failure) };
+    if failure.exit != Exit::RolledBack {
+        return Err(failure);
+    }
+    let path = format!("/v1/status/{}", encode(app));
+    let Some(stopped) = deploy["cause"]["stopped"].as_array() else {
+        // It may have been cancelled in the midst of a handover, or the service was down before.
+        return Err(match api.get(&path).await.is_ok_and(|status| has_service_down(&status)) {
+            true => {
+                failure.fix(format!("not every service runs now; `atoll status {app}` shows which, and why"))
+            }
+            false => failure,
+        });
+    };
     let names = stopped.iter().map(out::cell).collect::<Vec<_>>().join(", ");
     out::note(&format!("the deploy had stopped {names} to make room; starting the previous revision again"));
     let deadline = Instant::now() + RESTART_WAIT;
     while Instant::now() < deadline {
-        let status = api.get(&format!("/v1/status/{}", encode(app))).await;
-        if status.is_ok_and(|status| stopped.iter().all(|service| is_back(&status, service))) {
+        if api.get(&path).await.is_ok_and(|status| stopped.iter().all(|service| is_back(&status, service))) {
             return Err(failure.fix(format!(
                 "correct the cause and deploy again; {names} was stopped meanwhile, and its previous revision runs again"
             )));
@@ -183,6 +193,13 @@ pub(crate) async fn conclude(api: &Api, deploy: &Value, app: &str) -> Outcome {
     Err(failure.fix(format!(
         "{names} was stopped, and its previous revision does not run again yet; `atoll status {app}` shows why"
     )))
+}
+
+/// Whether a service has no healthy instance in a region where it should run.
+fn has_service_down(status: &Value) -> bool {
+    let services = status["services"].as_array().into_iter().flatten();
+    let mut regions = services.filter_map(|service| service["regions"].as_object()).flatten();
+    regions.any(|(_, region)| region["wanted"].as_u64() > Some(0) && region["healthy"] == 0)
 }
 
 /// Whether a service has all its instances, in the revision that it should run.
@@ -256,6 +273,20 @@ mod tests {
         assert_eq!(exit("rolled-back"), Some(Exit::RolledBack));
         assert_eq!(exit("failed"), Some(Exit::NotRolledBack));
         assert_eq!(exit("running"), Some(Exit::TimedOut));
+    }
+
+    #[test]
+    fn a_service_is_back_only_with_its_previous_revision() {
+        let status = |revision: &str, healthy: u32| {
+            let regions = json!({ "fra": { "wanted": 1, "healthy": healthy } });
+            let state = if healthy > 0 { "healthy" } else { "starting" };
+            json!({ "services": [{ "service": "db", "revision": "r-1", "regions": regions }],
+                "instances": [{ "service": "db", "revision": revision, "state": state }] })
+        };
+        for (revision, healthy, expected) in [("r-1", 1, true), ("r-2", 1, false), ("r-1", 0, false)] {
+            let status = status(revision, healthy);
+            assert_eq!((is_back(&status, &json!("db")), has_service_down(&status)), (expected, healthy == 0));
+        }
     }
 
     #[test]
