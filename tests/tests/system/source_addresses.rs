@@ -113,7 +113,7 @@ fn a_container_sees_the_same_and_is_warned_of_a_volume_that_it_lacks() {
     assert_eq!(answer(address), "127.0.0.6 1");
 
     // As the first process of its container, it ignores SIGTERM.
-    platform.atoll().run(&["restart", "boxed"]).expect_code(0);
+    let _restarted = platform.atoll().run(&["restart", "boxed"]).expect_code(0);
     assert_eq!((answer(address).as_str(), engine.containers().len()), ("127.0.0.6 2", 1));
     assert!(platform.atoll().run(&["status", "boxed"]).stderr.contains("was killed"));
 }

@@ -74,8 +74,8 @@ fn requests_and_connections_wait_while_volumes_change_hands() {
         stream.read_to_string(&mut answer).unwrap();
         assert!(answer.ends_with(&format!("\n{connections}")), "{connections}: {answer:?}");
     };
-    meanwhile(&platform, &folder, &["restart", "count/web"], &mut request).expect_code(0);
-    meanwhile(&platform, &folder, &["restart", "count/db"], connect).expect_code(0);
+    let _restarted = meanwhile(&platform, &folder, &["restart", "count/web"], &mut request).expect_code(0);
+    let _restarted = meanwhile(&platform, &folder, &["restart", "count/db"], connect).expect_code(0);
 
     // Requests wait through a revision that does not start, too.
     drop(platform.manifest("count", &counters(port, "BROKEN = \"1\"")));
@@ -178,7 +178,7 @@ fn a_restore_of_control_rolls_instances_and_finds_younger_volumes() {
     // Nothing runs on its volumes, so only their host knows of them.
     let (_, diary) = deploy_diary(&platform);
     assert_eq!(visit(&platform, &edge), "1");
-    platform.atoll().run(&["delete", "diary", "--yes"]).expect_code(0);
+    let _deleted = platform.atoll().run(&["delete", "diary", "--yes"]).expect_code(0);
 
     // Control's disk is lost, but for the node's identity.
     let held = platform.hold_down("fra1-control", Signal::KILL);

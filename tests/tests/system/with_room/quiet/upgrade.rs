@@ -76,7 +76,7 @@ impl Diary {
 
     /// Hands the volume over between whatever versions control and the host have now.
     fn restart(&mut self, platform: &Platform) {
-        platform.atoll().run(&["restart", "diary"]).expect_code(0);
+        let _restarted = platform.atoll().run(&["restart", "diary"]).expect_code(0);
         self.0 += 1;
         assert_eq!(visit(platform, &platform.edges()[0]), self.0.to_string());
     }
