@@ -9,6 +9,8 @@ impl Instance {
     /// The body of the INSTANCE record.
     pub(super) fn record(&self, view: &View) -> record::Instance {
         let saved = &self.saved;
+        // A program that has not started yet will get what the host offers.
+        let isolation = if view.started_ms == 0 { self.ground.sandboxes.kind() } else { &saved.separated };
         record::Instance {
             instance: saved.instance.to_string(),
             cluster: saved.cluster.to_string(),
@@ -26,8 +28,8 @@ impl Instance {
             asleep: view.asleep,
             separated: match saved.spec.image {
                 Some(_) => "container".to_owned(),
-                None if saved.separated.is_empty() => "none".to_owned(),
-                None => saved.separated.clone(),
+                None if isolation.is_empty() => "none".to_owned(),
+                None => isolation.to_owned(),
             },
             zone: self.ground.zone.clone(),
             volumes: self.volume_state(view).into(),

@@ -101,4 +101,17 @@ fn programs_are_separated_from_each_other_and_from_the_host() {
     drop(platform.manifest("apart", &greedy));
     let failed = deploy(&folder, 3);
     assert!(failed.stderr.contains("it needed more than its limit of 64 MiB"), "{failed:?}");
+
+    // A program that waits for its data has not started, and is no less separated.
+    let processes = platform.instance_processes("apart");
+    let held = platform.hold_down("fra1-host", Signal::KILL);
+    processes.into_iter().for_each(atoll_testkit::processes::kill);
+    for name in ["volumes", "instances"] {
+        fs::rename(nodes.join("fra1-host").join(name), private.join(name)).unwrap();
+    }
+    drop(held);
+    wait_until("the data is missed", Duration::from_secs(60), || {
+        let said = run(&["status", "apart"], 0).stderr;
+        said.contains("waits for its data") && said.contains("a user and files of its own")
+    });
 }
