@@ -79,7 +79,10 @@ async fn create(of: &str, global: &Global) -> Outcome {
     let asked_ms = asked["asked_ms"].as_u64().unwrap_or(0);
     let sets: Vec<&str> =
         asked["volumes"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    out::note(&format!("backing up the volumes of {} instances", sets.len()));
+    out::note(&match sets.len() {
+        1 => "backing up the volumes of 1 instance".to_owned(),
+        count => format!("backing up the volumes of {count} instances"),
+    });
     for set in sets {
         let made = wait(&api, app, set, async |volumes| {
             // Both times are control's.
@@ -110,7 +113,8 @@ async fn restore(id: &str, global: &Global) -> Outcome {
     ));
     let is_sibling = |other: &Value| ["service", "region"].iter().all(|name| other[*name] == volumes[*name]);
     let all = api.list(&format!("/v1/volumes?app={}", encode(&app))).await?;
-    let runs = all.iter().any(|other| other["state"] == "used" && is_sibling(other));
+    // Also an instance that waits for missing data gets the new volumes.
+    let runs = all.iter().any(|other| other["instance"].is_string() && is_sibling(other));
     let restored = wait(&api, &app, &set, async |volumes| match volumes["state"].as_str() {
         Some("restoring") => {
             let why = volumes["backup_failure"].as_str().filter(|why| !why.is_empty());

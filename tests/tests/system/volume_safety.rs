@@ -134,7 +134,8 @@ fn a_host_that_has_lost_the_data_does_not_start_empty() {
     assert!(run(&["backups", "create", "diary/web"], 1).stderr.contains("is not on this host"));
     assert_eq!(platform.api("/v1/backups"), backups);
 
-    run(&["backups", "restore", backups[0]["id"].as_str().unwrap()], 0);
+    let said = run(&["backups", "restore", backups[0]["id"].as_str().unwrap()], 0).stderr;
+    assert!(said.contains("an instance runs with them"), "{said}");
     assert_eq!(wait_for("the restored data is served", PATIENCE, serves).text(), "3");
 
     // Only its owner's word lets it begin anew.
