@@ -171,11 +171,7 @@ impl Trial {
         assert_eq!(self.platform.wait("shop").await, succeeds, "{:?}", self.platform.deploy("shop").cause);
         if succeeds {
             self.model.deployed(new);
-            assert!(
-                !had_data || self.platform.outage.0 <= HANDOVER_TICKS,
-                "the database was away for {:?} ticks",
-                self.platform.outage
-            );
+            self.check_pause(had_data);
             self.check_serving(false);
         }
     }
@@ -333,11 +329,14 @@ impl Trial {
                 self.backup = (Store::volatile(Some(&self.platform.store)).unwrap(), self.model.clone());
             }
             Event::Restore => {
+                let had_data = self.has_data();
+                self.platform.outage = (0, 0);
                 self.platform.restore_control(&self.backup.0).await;
                 self.platform.cache = hosts::Cache::default();
                 self.model = self.backup.1.clone();
                 self.drained.clear();
                 self.platform.settle().await;
+                self.check_pause(had_data);
                 // Later revisions were not rolled back: their responses keep their lifetime, as after a deploy.
                 self.platform.cache = hosts::Cache::default();
             }
@@ -345,6 +344,11 @@ impl Trial {
         }
         self.platform.settle().await;
         self.check_serving(true);
+    }
+
+    fn check_pause(&self, had_data: bool) {
+        let ticks = self.platform.outage.0;
+        assert!(!had_data || ticks <= HANDOVER_TICKS, "the database was away for {ticks} ticks");
     }
 
     /// Compares what serves with the model. When a command returns, instances that get no requests may still run.
