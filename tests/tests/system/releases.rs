@@ -173,9 +173,10 @@ fn one_that_fails_now_is_rolled_back(platform: &Platform) {
     assert!(failed.stderr.contains("the gate is shut"), "its last words: {}", failed.stderr);
     let states: Vec<Value> =
         revisions(platform, "moody").iter().map(|revision| revision["state"].clone()).collect();
-    assert_eq!(states, ["failed", "running"]);
+    assert_eq!(states, ["previous", "running"]);
     let edge = &platform.edges()[0];
     wait_until("what ran before still runs", SOON, || platform.curl(edge, "moody", "/").run().status == 200);
-    let refused = atoll(platform, &["deploy", "--revision", "1", "moody/web"]).expect_code(1);
-    assert!(refused.stderr.contains("failed when it was deployed"), "{}", refused.stderr);
+    // The cause lay outside of the revision, so it can be tried again.
+    fs::write(&gate, "").unwrap();
+    drop(atoll(platform, &["deploy", "--revision", "1", "moody/web"]).expect_code(0));
 }
