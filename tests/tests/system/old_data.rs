@@ -115,6 +115,9 @@ fn opened(archive: &Path, library: &Path) {
     let after: Vec<Vec<u8>> = kept.iter().map(|file| fs::read(file).unwrap()).collect();
     assert!(before == after, "the CA and the identities are the ones of the folder");
 
+    // Earlier versions stored no history of the app: it is made from their deploys.
+    drop(platform.atoll().run(&["rollback", "kept"]).expect_code(0));
+    answers(&platform, "kept one");
     deploy(&platform, "and changed");
     answers(&platform, "and changed");
     for node in ["fra1-host", "fra1-gateway", "fra1-edge", "fra1-control"] {
