@@ -16,8 +16,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const COUNTER: &str = r#"
 import os, socket, sys, time
 time.sleep(1)
-if os.environ.get("BROKEN"): sys.exit(1)
 path = os.path.join(os.environ["VOLUME_DATA"], "count")
+if os.environ.get("MIGRATES"): open(path + ".new-format", "w").close()
+if os.environ.get("BROKEN") or os.path.exists(path + ".new-format"): sys.exit(1)
 server = socket.create_server(("127.0.0.1", int(os.environ["PORT"])))
 while True:
     with server.accept()[0] as stream:
@@ -84,6 +85,11 @@ fn requests_and_connections_wait_while_volumes_change_hands() {
         failed.stderr.contains("web was stopped meanwhile, and its previous revision runs again"),
         "{failed:?}"
     );
+
+    // This one leaves data with which the previous revision does not start either.
+    drop(platform.manifest("count", &counters(port, "MIGRATES = \"1\"")));
+    let failed = meanwhile(&platform, &folder, &["deploy"], || {}).expect_code(4);
+    assert!(failed.stderr.contains("its previous revision does not run again yet"), "{failed:?}");
 }
 
 fn volumes_in(platform: &Platform, state: &str) -> Vec<Value> {
