@@ -49,7 +49,11 @@ fn opening_the_output_by_name_keeps_earlier_lines(platform: &Platform) {
     drop(down);
     wait_until("the host shows it", SOON, || logs(&["--tail", "1"]).contains("fourth"));
     assert!(logs(&["--grep", "first"]).contains("first"));
-    assert_eq!(platform.instance_processes("talk"), before);
+    // The shell had a child for its pauses.
+    wait_until("the same program and sidecar run", SOON, || {
+        let after = platform.instance_processes("talk");
+        after.len() == 2 && after.iter().all(|pid| before.contains(pid))
+    });
 }
 
 fn a_wrong_port_is_named_while_the_deploy_waits(platform: &Platform) {
