@@ -93,12 +93,22 @@ fn templates_know_the_request() {
             r#"{"match":{"path":"/blog/**"},"redirect":{"to":"https://blog.example/{rest}"}}"#,
             r#"{"match":{"path":"/old/{id}"},"redirect":{"to":"/new?id={id}"}}"#,
             r#"{"match":{"path":"/x/**"},"redirect":{"to":"/{rest}"}}"#,
+            r#"{"match":{"path":"/pricing"},"redirect":{"to":"/über uns#pricing"}}"#,
+            r#"{"match":{"path":"/app/{id}"},"redirect":{"to":"/#/items?id={id}"}}"#,
+            r#"{"match":{"path":"/in/**"},"redirect":{"to":"/login?next={request.path}&{request.query}"}}"#,
         ],
     )]);
     for (target, location) in [
         ("/blog/2024/a?x=1", "https://blog.example/2024/a?x=1"),
         ("/blog", "https://blog.example/"),
         ("/old/7?x=1", "/new?id=7"),
+        ("/old/7&admin=1", "/new?id=7%26admin%3D1"),
+        ("/old/c++", "/new?id=c%2B%2B"),
+        ("/old/a%20b", "/new?id=a%20b"),
+        ("/blog/c++", "https://blog.example/c++"),
+        ("/pricing?from=mail", "/%C3%BCber%20uns?from=mail#pricing"),
+        ("/app/a&b?x=1", "/?x=1#/items?id=a%26b"),
+        ("/in/a&b?x=1&y=2", "/login?next=/in/a%26b&x=1&y=2"),
         // A path must not become a host.
         ("/x//evil.example", "/evil.example"),
     ] {
