@@ -130,6 +130,8 @@ struct Restore {
     outside: String,
     /// The host that the instance sees.
     inside: String,
+    /// Whether the client uses TLS.
+    is_secure: bool,
 }
 
 impl ResponseEdits {
@@ -174,6 +176,9 @@ impl Restore {
             if host != self.inside && host != self.outside {
                 return None;
             }
+            // The inner host's `http` describes the instance's own port, not the one in the client's authority.
+            let scheme =
+                if self.is_secure && scheme == "http" && host != self.outside { "https" } else { scheme };
             (format!("{scheme}://{}", self.outside), &rest[host.len()..])
         };
         let (path, more) = target.split_at(target.find(['?', '#']).unwrap_or(target.len()));
@@ -185,10 +190,13 @@ impl Restore {
 
     fn cookie(&self, cookie: &HeaderValue) -> HeaderValue {
         let Ok(text) = cookie.to_str() else { return cookie.clone() };
+        // Browsers drop such a cookie with any other path than `/` (RFC 6265bis, section 4.1.3.2).
+        let keeps_path =
+            text.get(.."__Host-".len()).is_some_and(|start| start.eq_ignore_ascii_case("__Host-"));
         let attribute = |part: &str| {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
             match name.trim().to_ascii_lowercase().as_str() {
-                "path" => self.path(value.trim()).map(|path| format!(" Path={path}")),
+                "path" if !keeps_path => self.path(value.trim()).map(|path| format!(" Path={path}")),
                 // A browser refuses a cookie for a host that it doesn't know.
                 "domain"
                     if value.trim().trim_start_matches('.') == host_of(&self.inside)
@@ -240,7 +248,7 @@ pub(super) fn of_way(
     let host = rewrite.and_then(|rewrite| rewrite.host.as_deref());
     if rewrite.is_some_and(|rewrite| rewrite.restore) {
         let (outside, inside) = (authority.to_owned(), host.unwrap_or(authority).to_owned());
-        response.restore = Some(Restore { route: Arc::clone(&way.route), outside, inside });
+        response.restore = Some(Restore { route: Arc::clone(&way.route), outside, inside, is_secure });
     }
     let request = RequestEdits {
         fields: FieldEdits::of(&spec.request_headers, |template| filled.fill(template)),
@@ -357,7 +365,7 @@ mod tests {
         let specs = vec![serde_json::from_str(json).unwrap()];
         let routes = Routes::new("default/shop", [(Vec::new(), specs)], &[]).unwrap();
         let route = Arc::clone(routes.of("a", None).next().unwrap());
-        Restore { route, outside: "shop.example:8443".to_owned(), inside: inside.to_owned() }
+        Restore { route, outside: "shop.example:8443".to_owned(), inside: inside.to_owned(), is_secure: true }
     }
 
     #[test]
@@ -366,7 +374,7 @@ mod tests {
         for (inside, outside) in [
             ("/v2/cart?x=1#a", Some("/shop/cart?x=1#a")),
             ("/login", Some("/login")),
-            ("http://web.internal/v2/a", Some("http://shop.example:8443/shop/a")),
+            ("http://web.internal/v2/a", Some("https://shop.example:8443/shop/a")),
             ("https://shop.example:8443/v2", Some("https://shop.example:8443/shop/")),
             ("https://else.example/v2/a", None),
             ("//else.example/v2/a", None),
@@ -378,6 +386,7 @@ mod tests {
             ("a=b=c; Path=/v2/x; Secure", "a=b=c; Path=/shop/x; Secure"),
             ("a=b; path=/other; Domain=web.internal; HttpOnly", "a=b; path=/other; HttpOnly"),
             ("a=b; Domain=example.com", "a=b; Domain=example.com"),
+            ("__Host-a=b; Path=/v2/; Secure", "__Host-a=b; Path=/v2/; Secure"),
         ] {
             assert_eq!(restore.cookie(&HeaderValue::from_static(inside)), outside);
         }
