@@ -12,7 +12,7 @@ use atoll_model::route::{PathRegex, RouteMatch, RoutePath};
 use std::borrow::Cow;
 
 /// A rule's `match`, in the form in which it is applied.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Matcher {
     path: Option<RoutePath>,
     regex: Option<PathRegex>,
@@ -56,7 +56,7 @@ impl Matcher {
         Outcome::all([self.test_path(facts.path())].into_iter().chain(method).chain(rest))
     }
 
-    fn test_path(&self, path: &str) -> Outcome {
+    pub(crate) fn test_path(&self, path: &str) -> Outcome {
         if self.path.is_none() && self.regex.is_none() {
             return Outcome::Holds;
         }

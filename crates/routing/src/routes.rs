@@ -12,6 +12,7 @@ pub use fill::{Filled, restored};
 pub use split::{Seed, Split, Target};
 
 use crate::condition::{self, Facts};
+use crate::matcher::Matcher;
 use crate::path::{as_read, has_other_readings};
 use atoll_model::condition::Test;
 use atoll_model::route::{DirectResponse, PathRegex, Redirect, RoutePath, RouteSpec};
@@ -84,7 +85,8 @@ enum Fit {
 
 impl Candidate {
     fn new(route: Route) -> Self {
-        let path = route.path.as_ref().map_or("", RoutePath::as_str);
+        // A refusal also takes paths that start in another case.
+        let path = route.path.as_ref().filter(|_| route.refusal.is_none()).map_or("", RoutePath::as_str);
         // `/a/**` also takes `/a`.
         let fixed = path.split(['*', '{']).next().unwrap_or_default().trim_end_matches('/').as_bytes();
         let is_whole =
@@ -121,6 +123,8 @@ pub struct Route {
     pub spec: Option<Box<RouteSpec>>,
     path: Option<RoutePath>,
     regex: Option<Box<PathRegex>>,
+    /// Set if the route refuses requests: it then reads paths as access rules do.
+    refusal: Option<Box<Matcher>>,
     /// Tells routes of an app apart, also those with the same name. Changes with what the route says.
     pub id: u64,
     /// Where copies of the requests go.
@@ -301,8 +305,20 @@ impl Route {
         let has_more = spec != plain && !matches!(action, Action::Redirect(_) | Action::Respond(_))
             || !spec.response_headers.is_empty()
             || spec.cors.is_some();
+        let refuses = spec.respond.as_ref().is_some_and(|respond| matches!(respond.status, 401 | 403 | 404));
+        let refusal = refuses.then(|| Box::new(Matcher::new(&spec.matched)));
         let id = Seed::of(serde_json::to_string(&spec).unwrap_or_default().as_bytes()).0;
-        Ok(Self { id, name, path, regex, test, action, mirror, spec: has_more.then(|| Box::new(spec)) })
+        Ok(Self {
+            id,
+            name,
+            path,
+            regex,
+            refusal,
+            test,
+            action,
+            mirror,
+            spec: has_more.then(|| Box::new(spec)),
+        })
     }
 
     /// Why the route does not take a request; `None` if it does.
@@ -345,7 +361,9 @@ impl Route {
     #[must_use]
     pub fn takes_path(&self, path: &str) -> bool {
         let answers = matches!(self.action, Action::Respond(_));
-        self.fits_path(path) || answers && as_read(path).is_some_and(|read| self.fits_path(&read))
+        self.fits_path(path)
+            || answers && as_read(path).is_some_and(|read| self.fits_path(&read))
+            || self.refusal.as_ref().is_some_and(|refusal| refusal.test_path(path).may_hold())
     }
 
     fn fits_path(&self, path: &str) -> bool {

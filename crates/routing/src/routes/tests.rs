@@ -86,6 +86,25 @@ fn nobody_gets_past_a_route_by_escapes() {
 }
 
 #[test]
+fn a_refusal_takes_every_spelling_of_its_path() {
+    let routes = routes(&[(
+        &[],
+        &[
+            r#"{"name":"refusal","match":{"path":"/admin/**"},"respond":{"status":403}}"#,
+            r#"{"name":"refusal","match":{"path":"/Metrics"},"respond":{"status":404}}"#,
+            r#"{"name":"refusal","match":{"regex":"/debug/[a-z]+"},"respond":{"status":403}}"#,
+            r#"{"name":"page","match":{"path":"/hello"},"respond":{"status":200}}"#,
+        ],
+    )]);
+    for path in ["/admin/users", "/Admin/users", "//ADMIN;x/users", "/metrics", "/Metrics/", "/DEBUG/vars"] {
+        assert_eq!(found(&routes, None, &get(path)), Some("refusal"), "{path}");
+    }
+    for path in ["/", "/administrator", "/metrics/a", "/Hello"] {
+        assert_eq!(found(&routes, None, &get(path)), None, "{path}");
+    }
+}
+
+#[test]
 fn templates_know_the_request() {
     let routes = routes(&[(
         &[],
