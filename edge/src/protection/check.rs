@@ -80,6 +80,8 @@ pub(crate) struct Check<'a> {
     pub(super) host: &'a str,
     pub(super) domain: Cow<'a, str>,
     rules: Option<&'a HostRules>,
+    /// Whether the request is a CORS preflight that a route answers.
+    pub(crate) is_answered_preflight: bool,
 }
 
 impl<'a> Check<'a> {
@@ -98,6 +100,7 @@ impl<'a> Check<'a> {
             host,
             domain: found.domain_of(host),
             rules,
+            is_answered_preflight: false,
         }
     }
 
@@ -123,7 +126,10 @@ impl<'a> Check<'a> {
                     .map_or(Ok(()), |why| Err(Refusal::new(Reason::AddressDenied, &rule.name, why)))?;
             }
             let waits = self.waits(rules, &facts);
-            limits::count(self, rules, |limit| !(waits && limit.needs_claims()), None, exchange, log)?;
+            // A refused preflight hides the 429 from the page, and an answered one reaches no instance.
+            if !self.is_answered_preflight {
+                limits::count(self, rules, |limit| !(waits && limit.needs_claims()), None, exchange, log)?;
+            }
             adaptive::admit(self, rules, &client, exchange, log)?;
             if waits {
                 return Ok(Screened::Waits);

@@ -10,7 +10,7 @@ use atoll_proxy::answer::LocalReply;
 use atoll_proxy::{Body, Exchange};
 use atoll_routing::hosts::VirtualHost;
 use atoll_routing::routes::{Route, preflight};
-use http::Response;
+use http::{Method, Response};
 use std::sync::Arc;
 
 /// A request that is refused, or whose checks have to wait.
@@ -31,7 +31,10 @@ impl ClientRequests {
         exchange: &mut Exchange,
         log: &mut RequestLog,
     ) -> Option<Box<Stopped>> {
-        let refusal = match Check::new(&self.worker, snapshot, found, host).screen(exchange, log) {
+        let mut check = Check::new(&self.worker, snapshot, found, host);
+        check.is_answered_preflight = exchange.request.method() == Method::OPTIONS
+            && self.answer_preflight((snapshot, found), host, exchange).is_some();
+        let refusal = match check.screen(exchange, log) {
             Ok(Screened::Passes) => return None,
             other => other.err(),
         };
@@ -41,6 +44,30 @@ impl ClientRequests {
             host: host.to_owned(),
             refusal,
         }))
+    }
+
+    fn route_of(
+        &self,
+        records: (&Snapshot, &Arc<VirtualHost>),
+        host: &str,
+        exchange: &Exchange,
+    ) -> Option<Arc<Route>> {
+        match route::decide_in(&self.worker.shared, records, exchange, host).ok()? {
+            Decided::Answer(route) => Some(route),
+            Decided::Forward(routed) => routed.way.map(|way| way.route),
+        }
+    }
+
+    /// The response to a preflight, if the request is one and its route answers it.
+    fn answer_preflight(
+        &self,
+        records: (&Snapshot, &Arc<VirtualHost>),
+        host: &str,
+        exchange: &Exchange,
+    ) -> Option<Response<Body>> {
+        let facts = RequestFacts::of(&self.worker.shared, exchange, host);
+        preflight(&facts)?;
+        edits::answer_preflight(&*self.route_of(records, host, exchange)?, &facts)
     }
 
     pub(super) async fn protected_path(
@@ -67,21 +94,12 @@ impl ClientRequests {
     ) -> Result<FastPath, LocalReply> {
         let Stopped { snapshot, found, host, refusal } = stopped;
         let shared = &self.worker.shared;
-        let route_of = |exchange: &Exchange| -> Option<Arc<Route>> {
-            match route::decide_in(shared, (&snapshot, &found), exchange, &host).ok()? {
-                Decided::Answer(route) => Some(route),
-                Decided::Forward(routed) => routed.way.map(|way| way.route),
-            }
-        };
         log.note_host(&found, &host);
         let mut refusal = if let Some(refusal) = refusal {
             refusal
         } else {
             // Browsers send no credentials with a preflight, and one that a route answers reaches no instance.
-            let facts = RequestFacts::of(shared, exchange, &host);
-            if let Some(response) =
-                preflight(&facts).and_then(|_| edits::answer_preflight(&*route_of(exchange)?, &facts))
-            {
+            if let Some(response) = self.answer_preflight((&snapshot, &found), &host, exchange) {
                 return Ok(FastPath::Done(response));
             }
             let admission = self.admit()?;
@@ -93,7 +111,7 @@ impl ClientRequests {
             }
         };
         log.note_edits(
-            route_of(exchange)
+            self.route_of((&snapshot, &found), &host, exchange)
                 .and_then(|route| edits::of_refusal(&route, &RequestFacts::of(shared, exchange, &host))),
         );
         log.note_fields(refusal.fields.drain(..));

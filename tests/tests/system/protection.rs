@@ -6,7 +6,7 @@ mod auth;
 mod content;
 mod quotas;
 
-use atoll_testkit::{CliOutput, Curl, CurlAnswer, Platform, wait_until};
+use atoll_testkit::{CliOutput, Curl, CurlAnswer, Options, Platform, require, wait_until};
 use atoll_tests::{client_script, node_with_packages, program_manifest};
 use serde_json::Value;
 use std::path::PathBuf;
@@ -107,7 +107,7 @@ impl Shop {
 
     /// Visits the first edge with Chromium; `None` if that is not installed.
     fn visit(&self, what: &str) -> Option<Value> {
-        if !atoll_testkit::require::all(&["chromium"]) {
+        if !require::all(&["chromium"]) {
             return None;
         }
         let done = node("visitor.js")?.args([what, &self.origin()]).output().unwrap();
@@ -150,4 +150,21 @@ impl Drop for Running {
     fn drop(&mut self) {
         let _ended = self.0.kill().and_then(|()| self.0.wait());
     }
+}
+
+#[test]
+fn a_limit_counts_no_preflight_that_the_edge_answers() {
+    require!("basics");
+    let shop = Shop(Platform::start(Options::regions(&["fra", "was"])));
+    shop.deploy(
+        "[[host]]\n[[host.limit]]\nmatch = { methods = [\"OPTIONS\", \"PUT\"] }\nrate = \"2/1h\"\n\
+         [[host.route]]\nmatch = { path = \"/api\" }\nrespond = 200\ncors = [\"https://app.example.com\"]\n",
+    );
+    let origin = "origin: https://app.example.com";
+    let preflight = ["-X", "OPTIONS", "-H", origin, "-H", "access-control-request-method: PUT"];
+    for expected in [200, 200, 429] {
+        assert_eq!(shop.ask("/api", &preflight).status, 204);
+        assert_eq!(shop.ask("/api", &["-X", "PUT", "-H", origin]).status, expected);
+    }
+    assert_eq!(shop.ask("/other", &preflight).status, 429, "this one would reach an instance");
 }
