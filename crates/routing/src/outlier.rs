@@ -109,9 +109,11 @@ pub struct Tally {
     pub errors: u32,
 }
 
-/// Returns the instances whose share of good responses is lower than the mean of all by more than `sigmas` standard
-/// deviations, and by `gap` at least. Only those with `least` responses count, and there must be three of them: two
-/// can't say which one is odd.
+/// Returns the instances whose share of good responses is lower than the mean of the others by more than `sigmas`
+/// standard deviations, and by `gap` at least. Only those with `least` responses count, and there must be three of them:
+/// two can't say which one is odd.
+///
+/// An instance stays out of its own mean and deviation: among `n`, it would never be more than `sqrt(n - 1)` away.
 pub fn unlike_the_others(
     tallies: &[Tally],
     sigmas: f64,
@@ -121,10 +123,17 @@ pub fn unlike_the_others(
     let share = |tally: &Tally| 1.0 - f64::from(tally.errors) / f64::from(tally.all.max(1));
     let counted = || tallies.iter().enumerate().filter(move |(_, tally)| tally.all >= least.max(1));
     let count = f64::from(u32::try_from(counted().count()).unwrap_or(u32::MAX));
-    let mean = counted().map(|(_, tally)| share(tally)).sum::<f64>() / count.max(1.0);
-    let variance = counted().map(|(_, tally)| (share(tally) - mean).powi(2)).sum::<f64>() / count.max(1.0);
-    let bound = if count >= 3.0 { mean - (sigmas * variance.sqrt()).max(gap) } else { f64::NEG_INFINITY };
-    counted().filter(move |(_, tally)| share(tally) < bound - 1e-9).map(|(index, _)| index)
+    let sum: f64 = counted().map(|(_, tally)| share(tally)).sum();
+    let squares: f64 = counted().map(|(_, tally)| share(tally).powi(2)).sum();
+    let is_odd = move |tally: &Tally| {
+        let (own, others) = (share(tally), count - 1.0);
+        let mean = (sum - own) / others;
+        let variance = (squares - own.powi(2)) / others - mean.powi(2);
+        // A few others may agree more closely than chance lets this one agree with them.
+        let by_chance = mean * (1.0 - mean) / f64::from(tally.all) * (1.0 + 1.0 / others);
+        own < mean - (sigmas * variance.max(by_chance).max(0.0).sqrt()).max(gap) - 1e-9
+    };
+    counted().filter(move |(_, tally)| count >= 3.0 && is_odd(tally)).map(|(index, _)| index)
 }
 
 #[cfg(test)]
@@ -169,6 +178,9 @@ mod tests {
             unlike_the_others(&tallies, 1.9, 0.05, 100).collect::<Vec<_>>()
         };
         assert_eq!(odd(&[1, 0, 2, 1, 40, 0], 200), [4]);
+        assert_eq!(odd(&[0, 200, 0], 200), [1], "one of three");
+        assert_eq!(odd(&[1, 0, 2, 60], 200), [3], "one of four");
+        assert_eq!(odd(&[100, 100, 113], 200), [0_usize; 0], "chance explains it");
         assert_eq!(odd(&[0, 0, 0, 0, 2, 0], 200), [0_usize; 0], "a trifle");
         assert_eq!(odd(&[90, 90, 90, 90], 200), [0_usize; 0], "all fail alike");
         assert_eq!(odd(&[0, 0, 0, 0, 40, 0], 50), [0_usize; 0], "too few requests");
