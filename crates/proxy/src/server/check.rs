@@ -64,16 +64,24 @@ pub fn check_head(head: &mut request::Parts) -> Result<(), RejectedRequest> {
     Ok(())
 }
 
+/// How many emptied slots of joined cookies a waiting request may keep.
+const COOKIE_SLOTS_MAX: usize = 32;
+
 /// Joins cookies that HTTP/2 has split, which HTTP/1.1 does not allow (RFC 9113, section 8.2.3).
 fn join_cookies(head: &mut request::Parts) -> Result<(), RejectedRequest> {
     if head.headers.len() == head.headers.keys_len() {
         return Ok(());
     }
     let pieces: Vec<&[u8]> = head.headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
-    if pieces.len() > 1 {
+    let count = pieces.len();
+    if count > 1 {
         let joined = pieces.join(&b"; "[..]);
         let joined = HeaderValue::from_bytes(&joined).map_err(|_invalid| malformed())?;
         head.headers.insert(header::COOKIE, joined);
+    }
+    if count > COOKIE_SLOTS_MAX {
+        // The map keeps its capacity, and a clone has only what it needs.
+        head.headers = head.headers.clone();
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 
 use super::limits::ServerLimits;
 use crate::heads;
-use http::HeaderMap;
+use http::{HeaderMap, header};
 use std::cell::Cell;
 
 /// Most fields of all requests that wait for their responses.
@@ -29,7 +29,7 @@ impl HeldHeads {
     /// Counts another head; `None` when it is too large, which means more than is left and more than one stream's
     /// share.
     pub(super) fn hold(&self, head: &HeaderMap, limits: &ServerLimits) -> Option<HeldHead<'_>> {
-        let (fields, bytes) = (head.len(), heads::size(head));
+        let (fields, bytes) = (count_fields(head), heads::size(head));
         let streams = limits.streams_max as usize;
         let fits =
             |held: &Cell<usize>, more: usize, max: usize| held.get() + more <= max || more <= max / streams;
@@ -41,6 +41,14 @@ impl HeldHeads {
             self.bytes.set(self.bytes.get() + bytes);
             HeldHead { all: self, fields, bytes }
         })
+    }
+}
+
+/// Browsers send each cookie as a field of its own (RFC 9113, section 8.2.3), and they are joined before the request waits.
+fn count_fields(head: &HeaderMap) -> usize {
+    match head.len() == head.keys_len() {
+        true => head.len(),
+        false => head.len() - head.get_all(header::COOKIE).iter().skip(1).count(),
     }
 }
 
@@ -60,6 +68,16 @@ mod tests {
     fn head(fields: usize, value: &str) -> HeaderMap {
         let name = |n| HeaderName::try_from(format!("x-{n}")).unwrap();
         (0..fields).map(|n| (name(n), value.parse().unwrap())).collect()
+    }
+
+    #[test]
+    fn cookies_count_as_one_field() {
+        let (held, limits, mut browser) = (HeldHeads::default(), ServerLimits::public(), head(25, "a"));
+        for n in 0..180 {
+            browser.append(header::COOKIE, format!("c{n}=v").parse().unwrap());
+        }
+        let kept: Vec<_> = (0..128).filter_map(|_| held.hold(&browser, &limits)).collect();
+        assert_eq!((kept.len(), held.fields.get()), (128, 128 * 26));
     }
 
     #[test]
