@@ -61,6 +61,10 @@ pub fn check_head(head: &mut request::Parts) -> Result<(), RejectedRequest> {
         head.uri =
             Uri::from(head.uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/")));
     }
+    // The path of `https://host?a` is `/` (RFC 9112, section 3.2.1), and later hops take no target without one.
+    if let Some(query) = head.uri.path_and_query().filter(|target| target.as_str().starts_with('?')) {
+        head.uri = format!("/{}", query.as_str()).parse().map_err(|_invalid| malformed())?;
+    }
     Ok(())
 }
 
@@ -188,6 +192,13 @@ mod tests {
             assert_eq!(head.uri.to_string(), "/a?b");
             assert!(head.headers["host"].to_str().unwrap().eq_ignore_ascii_case("x.example:81"));
         }
+    }
+
+    #[test]
+    fn a_target_without_a_path_gets_the_root() {
+        let mut head = head(Version::HTTP_11, "https://a?b=1", &[("host", "a")]);
+        check_head(&mut head).unwrap();
+        assert_eq!(head.uri.path_and_query().unwrap().as_str(), "/?b=1");
     }
 
     #[test]
