@@ -68,6 +68,7 @@ fn clients_and_apps_as_they_are() {
         an_answer_before_the_upload_was_read_arrives(odd);
         a_signed_path_arrives_as_it_was_written(odd);
         broken_framing_is_told_of_the_instance(odd);
+        old_and_terse_requests_are_served(odd);
     });
 }
 
@@ -156,6 +157,12 @@ fn a_signed_path_arrives_as_it_was_written(odd: &Odd<'_>) {
         let answer = curl.run();
         assert!(answer.text().starts_with(&format!("GET {seen} HTTP/1.1")), "{path}: {answer:?}");
     }
+}
+
+fn old_and_terse_requests_are_served(odd: &Odd<'_>) {
+    assert_eq!(odd.curl("/").arguments(["--http1.0"]).run().status, 200);
+    let answer = odd.curl("/").http1().arguments(["--request-target", "https://odd.localhost?a=1"]).run();
+    assert!(answer.text().starts_with("GET /?a=1 HTTP/1.1"), "{answer:?}");
 }
 
 fn broken_framing_is_told_of_the_instance(odd: &Odd<'_>) {
