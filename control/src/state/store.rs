@@ -407,14 +407,19 @@ impl Store {
         T: Send + 'static,
         E: From<StoreError> + Send + 'static,
     {
-        let (answer, answered) = oneshot::channel();
+        let (answer, mut answered) = oneshot::channel();
         let job = writer::job(change, answer);
         let sender = self.jobs.sender.as_ref().ok_or(StoreError::Closed)?;
         sender.try_send(job).map_err(|refused| match refused {
             mpsc::error::TrySendError::Full(_) => StoreError::Busy,
             mpsc::error::TrySendError::Closed(_) => StoreError::Closed,
         })?;
-        answered.await.map_err(|_gone| StoreError::Closed)?
+        tokio::select! {
+            biased;
+            answer = &mut answered => answer.map_err(|_gone| StoreError::Closed)?,
+            // A job that is sent while the writer drops its queue stays in it for as long as there is a sender.
+            () = sender.closed() => answered.try_recv().map_err(|_never_run| StoreError::Closed)?,
+        }
     }
 
     /// Closes the file, so that another process can open it. Later changes are refused.
