@@ -198,6 +198,7 @@ impl From<StoreError> for Problem {
             StoreError::Newer { .. }
             | StoreError::Damaged(_)
             | StoreError::OtherPlatform(_)
+            | StoreError::SeveralClusters(_)
             | StoreError::Led(_) => Self::internal(detail),
         }
     }

@@ -105,6 +105,11 @@ pub enum StoreError {
          join that platform with an empty data folder and `join.token_file`"
     )]
     OtherPlatform(String),
+    /// The endpoints in `control.store` belong to several etcd clusters.
+    #[error(
+        "the endpoints in `control.store` belong to different etcd clusters ({0}): list the members of one cluster"
+    )]
+    SeveralClusters(String),
     /// The disk failed. Whether the change was saved is known after the store has been read again.
     #[error("the control store cannot be written: {0}")]
     Broken(String),

@@ -12,6 +12,7 @@ mod ca;
 mod client;
 mod engine;
 pub(crate) mod offline;
+mod server;
 #[cfg(test)]
 mod tests;
 

@@ -112,7 +112,7 @@ impl EtcdEngine {
         now_ms: u64,
         leader: &watch::Sender<Option<Leader>>,
     ) -> Result<Opened, StoreError> {
-        let (mut etcd, prefix) = (Etcd::new(store, config)?, config.key_prefix());
+        let (mut etcd, prefix) = (Etcd::new(store, config)?.for_platform(platform), config.key_prefix());
         // Before the election: a node of another platform must neither take the place, nor pass requests on.
         read_about(&mut etcd, prefix, platform).await?;
         let key = format!("{prefix}/leader");

@@ -33,24 +33,38 @@ impl Cluster {
         let (clients, peers) = ports.split_at(count);
         let all: Vec<String> =
             peers.iter().enumerate().map(|(n, port)| format!("m{n}=http://127.0.0.1:{port}")).collect();
-        let server = |n: usize| {
-            let own = |port: u16| format!("http://127.0.0.1:{port}");
+        let start = |n: usize| {
             let for_clients = format!("{scheme}://127.0.0.1:{}", clients[n]);
-            Command::new("etcd")
-                .args(["--name", &format!("m{n}"), "--initial-cluster", &all.join(",")])
-                .args(["--listen-client-urls", &for_clients, "--advertise-client-urls", &for_clients])
-                .args(["--listen-peer-urls", &own(peers[n]), "--initial-advertise-peer-urls", &own(peers[n])])
-                .arg("--data-dir")
-                .arg(folder.path().join(n.to_string()))
-                .args(arguments)
-                .stdout(Stdio::null())
-                .stderr(Stdio::null())
-                .spawn()
-                .unwrap()
+            let mut server = server(&for_clients, peers[n], &folder.path().join(n.to_string()));
+            server.args(["--name", &format!("m{n}"), "--initial-cluster", &all.join(",")]);
+            server.args(arguments).spawn().unwrap()
         };
-        let servers = (0..count).map(server).collect();
+        let servers = (0..count).map(start).collect();
         let (clients, config, operator) = (clients.to_vec(), EtcdConfig::default(), Vec::new());
         Self { folder, servers, clients, config, operator }
+    }
+
+    /// Replaces the only server by one of a new cluster at the same address: an empty one, or from a snapshot.
+    fn replace(&mut self, snapshot: Option<&str>) {
+        self.servers[0].kill().unwrap();
+        self.servers[0].wait().unwrap();
+        // A cluster's id is derived from the addresses of its peers.
+        let peer = free_port();
+        let (data, url) = (self.folder.path().join(peer.to_string()), format!("http://127.0.0.1:{peer}"));
+        let members = format!("--initial-cluster=default={url}");
+        if let Some(snapshot) = snapshot {
+            let (data, own) =
+                (format!("--data-dir={}", data.display()), format!("--initial-advertise-peer-urls={url}"));
+            self.etcdctl(&["snapshot", "restore", snapshot, &data, &members, &own]);
+        }
+        let for_clients = format!("http://127.0.0.1:{}", self.clients[0]);
+        self.servers[0] = server(&for_clients, peer, &data).arg(members).spawn().unwrap();
+    }
+
+    /// Whether nothing was ever written, and no lease is held.
+    fn is_untouched(&self) -> bool {
+        self.etcdctl(&["get", "any", "-w", "fields"]).contains("\"Revision\" : 1\n")
+            && self.etcdctl(&["lease", "list"]).contains("found 0 leases")
     }
 
     async fn open(
@@ -80,6 +94,19 @@ impl Cluster {
     fn signal(&self, n: usize, signal: Signal) {
         processes::signal(self.servers[n].id(), signal);
     }
+}
+
+fn server(for_clients: &str, peer_port: u16, data: &Path) -> Command {
+    let for_peers = format!("http://127.0.0.1:{peer_port}");
+    let mut server = Command::new("etcd");
+    server
+        .args(["--listen-client-urls", for_clients, "--advertise-client-urls", for_clients])
+        .args(["--listen-peer-urls", &for_peers, "--initial-advertise-peer-urls", &for_peers])
+        .arg("--data-dir")
+        .arg(data)
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    server
 }
 
 impl Drop for Cluster {
@@ -244,6 +271,53 @@ async fn no_change_is_made_on_a_head_that_has_moved() {
     let head = cluster.etcdctl(&["get", "--print-value-only", "/atoll/control/head"]);
     cluster.etcdctl(&["put", "/atoll/control/head", head.trim()]);
     assert!(matches!(put(&store, "late").await, Err(StoreError::Broken(_))));
+    put_in_the_end(&store, "b").await;
+    assert_eq!(store.tails::<Node>(""), ["default/a", "default/b"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_endpoint_of_another_cluster_gets_no_write() {
+    require!("etcd");
+    let (mut own, other) = (Cluster::start(1), Cluster::start(1));
+    assert!(own.is_untouched() && other.is_untouched());
+    own.clients.push(other.clients[0]);
+    let refused = own.open("one", "p").await.map(|_| ()).unwrap_err();
+    assert!(matches!(refused, StoreError::SeveralClusters(_)), "{refused}");
+    for port in &own.clients {
+        assert!(refused.to_string().contains(&format!("127.0.0.1:{port} to ")), "{refused}");
+    }
+    assert!(own.is_untouched() && other.is_untouched());
+
+    // It does not answer at the start, and is the only one that does later.
+    other.signal(0, Signal::STOP);
+    let (store, _feed, _) = own.open("one", "p").await.unwrap();
+    put_in_the_end(&store, "a").await;
+    other.signal(0, Signal::CONT);
+    own.signal(0, Signal::STOP);
+    assert!(matches!(put(&store, "refused").await, Err(StoreError::Broken(_))));
+    own.signal(0, Signal::CONT);
+    put_in_the_end(&store, "b").await;
+    assert_eq!(store.get::<Node>("default/a"), Some(node("a")));
+    assert!(other.is_untouched());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_cluster_at_the_same_address_is_used_only_if_it_has_the_store() {
+    require!("etcd");
+    let mut cluster = Cluster::start(1);
+    let (store, _feed, _) = cluster.open("one", "p").await.unwrap();
+    put_in_the_end(&store, "a").await;
+    let snapshot = cluster.folder.path().join("snapshot").display().to_string();
+    cluster.etcdctl(&["snapshot", "save", &snapshot]);
+    put_in_the_end(&store, "after-the-snapshot").await;
+
+    cluster.replace(None);
+    let refused = put(&store, "refused").await.unwrap_err().to_string();
+    let endpoint = format!("127.0.0.1:{} in `control.store` belongs to the etcd cluster", cluster.clients[0]);
+    assert!(refused.contains(&endpoint), "{refused}");
+    assert!(cluster.is_untouched());
+
+    cluster.replace(Some(&snapshot));
     put_in_the_end(&store, "b").await;
     assert_eq!(store.tails::<Node>(""), ["default/a", "default/b"]);
 }
