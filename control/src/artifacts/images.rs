@@ -20,7 +20,7 @@ use atoll_model::image::Image;
 use atoll_model::{ClusterName, OrgName, RegionName, Role, ServiceName, ServiceSpec};
 use atoll_process::Metrics;
 use cache::ManifestCache;
-use client::Client;
+use client::{Client, RegistryTrustError};
 use futures_util::stream::{self, StreamExt};
 use reference::Reference;
 use registry::Registry;
@@ -39,7 +39,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) struct Images {
     config: Arc<Config>,
     // Made at the first use: it reads the machine's roots.
-    client: Arc<OnceLock<Result<Client, String>>>,
+    client: Arc<OnceLock<Result<Client, RegistryTrustError>>>,
     cache: Arc<ManifestCache>,
 }
 
@@ -110,7 +110,8 @@ impl Images {
         login: Option<Login>,
         processors: &BTreeSet<String>,
     ) -> Result<String, String> {
-        let client = self.client.get_or_init(|| Client::new(&self.config)).as_ref().map_err(Clone::clone)?;
+        let client = self.client.get_or_init(|| Client::new(&self.config));
+        let client = client.as_ref().map_err(ToString::to_string)?;
         let reference = Reference::parse(&image.reference)?;
         let mut registry = Registry { session: Session::new(client, &reference, login), cache: &self.cache };
         let asked = tokio::time::timeout(TIMEOUT, registry.digest(processors)).await;

@@ -6,7 +6,7 @@
 use crate::api::app_filter::app_name;
 use crate::api::problem::too_many;
 use crate::api::{Api, Problem};
-use crate::state::attach::FanOutPermit;
+use crate::state::attach::{AskError, FanOutPermit};
 use crate::state::caller::Caller;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Domain};
@@ -177,7 +177,18 @@ pub(in crate::api) fn domain_of(api: &Api, org: &OrgName, host: &str) -> Result<
 pub(in crate::api) struct EdgeAnswer {
     pub(in crate::api) edge: String,
     pub(in crate::api) site: String,
-    pub(in crate::api) said: Result<Value, String>,
+    pub(in crate::api) said: Result<Value, EdgeAnswerError>,
+}
+
+/// Why an edge's answer is missing.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(in crate::api) enum EdgeAnswerError {
+    #[error(transparent)]
+    Unanswered(#[from] AskError),
+    #[error("the other edges' answers have {} MiB already; ask for one app", ANSWERS_BYTES_MAX >> 20)]
+    NoRoom,
+    #[error("the edge's answer can't be read")]
+    Unreadable,
 }
 
 /// Asks all live edges concurrently.
@@ -192,7 +203,7 @@ pub(in crate::api) async fn ask(api: &Api, org: &OrgName, what: What) -> Result<
         let collected = &collected;
         async move {
             let said = api.attached.ask_cache(&edge, question, ANSWER_WAIT).await;
-            let said = said.map_err(|error| error.to_string()).and_then(|said| read(&said, collected));
+            let said = said.map_err(EdgeAnswerError::from).and_then(|said| read(&said, collected));
             EdgeAnswer { edge: edge.to_string(), site, said }
         }
     });
@@ -202,21 +213,20 @@ pub(in crate::api) async fn ask(api: &Api, org: &OrgName, what: What) -> Result<
 }
 
 /// Parses an edge's answer, if the size limit of all answers allows it.
-fn read(said: &str, collected: &AtomicUsize) -> Result<Value, String> {
+fn read(said: &str, collected: &AtomicUsize) -> Result<Value, EdgeAnswerError> {
     if collected.fetch_add(said.len(), Ordering::Relaxed) + said.len() > ANSWERS_BYTES_MAX {
-        let max = ANSWERS_BYTES_MAX >> 20;
-        return Err(format!("the other edges' answers have {max} MiB already; ask for one app"));
+        return Err(EdgeAnswerError::NoRoom);
     }
     match serde_json::from_str(said) {
         Ok(said @ Value::Object(_)) => Ok(said),
-        Ok(_) | Err(_) => Err("the edge's answer can't be read".to_owned()),
+        Ok(_) | Err(_) => Err(EdgeAnswerError::Unreadable),
     }
 }
 
-pub(in crate::api) fn either(said: Result<Value, String>) -> (Option<Value>, Option<String>) {
+pub(in crate::api) fn either(said: Result<Value, EdgeAnswerError>) -> (Option<Value>, Option<String>) {
     match said {
         Ok(said) => (Some(said), None),
-        Err(why_not) => (None, Some(why_not)),
+        Err(why_not) => (None, Some(why_not.to_string())),
     }
 }
 

@@ -6,6 +6,7 @@ use atoll_identity::ExternalTlsClient;
 use atoll_routing::guard::SsrfGuard;
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, StatusCode, Uri};
+use std::path::PathBuf;
 
 /// Registries refuse manifests of more than 4 MiB.
 const LIMITS: Limits = Limits { timeout: super::TIMEOUT, body_bytes_max: 4 << 20 };
@@ -20,32 +21,46 @@ pub(super) struct Answer {
     pub body: Bytes,
 }
 
+/// Why control's configuration gives no client.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RegistryTrustError {
+    #[error("`control.registry_ca` {} can't be read: {error}", path.display())]
+    UnreadableCa { path: PathBuf, error: std::io::Error },
+    #[error("control can verify no registry: {0}")]
+    Tls(String),
+}
+
 /// Connects to public servers, and to the registries that the operator allows.
 #[derive(Debug)]
 pub(super) struct Client(atoll_http_client::Client);
 
 impl Client {
-    pub(super) fn new(config: &Config) -> Result<Self, String> {
+    pub(super) fn new(config: &Config) -> Result<Self, RegistryTrustError> {
         let own = match &config.registry_ca {
-            Some(path) => Some(std::fs::read(path).map_err(|error| {
-                format!("`control.registry_ca` {} can't be read: {error}", path.display())
-            })?),
+            Some(path) => Some(
+                std::fs::read(path)
+                    .map_err(|error| RegistryTrustError::UnreadableCa { path: path.clone(), error })?,
+            ),
             None => None,
         };
         let trusts =
             ExternalTlsClient { ca: own.as_deref(), and_machine: true, ..ExternalTlsClient::default() };
-        let tls = trusts.config().map_err(|why| format!("control can verify no registry: {why}"))?;
+        let tls = trusts.config().map_err(RegistryTrustError::Tls)?;
         let client =
             atoll_http_client::Client::builder().tls(tls).plaintext(Plaintext::Denied).retries(RETRIES);
         Ok(Self(client.guard(SsrfGuard::default(), ADVICE).exempt(config.registries.clone()).build()))
     }
 
     /// Errors name the server. Redirects are left to the caller, who must know which server asks for credentials.
-    pub(super) async fn send(&self, method: Method, url: &Uri, fields: HeaderMap) -> Result<Answer, String> {
+    pub(super) async fn send(
+        &self,
+        method: Method,
+        url: &Uri,
+        fields: HeaderMap,
+    ) -> Result<Answer, atoll_http_client::Error> {
         let mut request = Request::new(Bytes::new());
         (*request.method_mut(), *request.uri_mut(), *request.headers_mut()) = (method, url.clone(), fields);
-        let (head, body) =
-            self.0.fetch(request, LIMITS).await.map_err(|error| error.to_string())?.into_parts();
+        let (head, body) = self.0.fetch(request, LIMITS).await?.into_parts();
         Ok(Answer { status: head.status, fields: head.headers, body })
     }
 }

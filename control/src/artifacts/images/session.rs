@@ -99,7 +99,7 @@ impl<'a> Session<'a> {
         self.client
             .send(method, url, fields)
             .await
-            .map_err(|why| RegistryError::Unavailable(self.failed(&why)))
+            .map_err(|error| RegistryError::Unavailable(self.failed(&error.to_string())))
     }
 
     /// Returns what to send as `Authorization`. Only the registry that the user has named decides where the password goes.

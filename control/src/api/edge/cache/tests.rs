@@ -132,6 +132,7 @@ fn addresses_are_read_as_clients_write_them() {
 #[test]
 fn no_more_is_collected_than_fits() {
     let collected = AtomicUsize::new(ANSWERS_BYTES_MAX - 4);
+    let read = |said, collected| read(said, collected).map_err(|error| error.to_string());
     assert_eq!(read("{}", &collected), Ok(json!({})));
     assert!(read("[]", &collected).unwrap_err().contains("can't be read"));
     assert!(read("{}", &collected).unwrap_err().contains("ask for one app"));
