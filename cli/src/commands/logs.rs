@@ -5,6 +5,7 @@ use crate::api::{Api, Event, encode};
 use crate::args::{Global, LogsArgs};
 use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Format, Paint};
+use atoll_routing::Backoff;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -187,7 +188,7 @@ async fn show(api: &Api, asked: &LogOptions, view: View) -> Outcome {
 /// control restarts.
 async fn follow(api: &Api, asked: &LogOptions, view: View) -> Outcome {
     let (mut seen, mut asked) = (LogProgress::default(), asked.clone());
-    let (mut pause, mut connected) = (PAUSE_MIN, false);
+    let (mut backoff, mut connected) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), false);
     loop {
         let before = seen.lines;
         let why = match read(api, &asked, view, &mut seen).await {
@@ -200,14 +201,13 @@ async fn follow(api: &Api, asked: &LogOptions, view: View) -> Outcome {
             Err(failure) => return Err(failure),
         };
         if seen.lines > before {
-            pause = PAUSE_MIN;
+            backoff.reset();
         }
-        if pause == PAUSE_MIN {
+        if backoff.attempts() == 0 {
             out::note(&out::for_stderr(Paint::Dim, &format!("{}; reconnecting", out::harmless(&why))));
         }
         connected = true;
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        tokio::time::sleep(backoff.without_jitter()).await;
         if seen.at_ms > 0 {
             let away = atoll_process::clock::unix_ms().saturating_sub(seen.at_ms);
             let overlap_ms = OVERLAP_MS + away / 128;

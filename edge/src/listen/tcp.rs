@@ -12,6 +12,7 @@ use atoll_proxy::Side;
 use atoll_proxy::http::bytes::{abort, from_socket, into_socket, reset};
 use atoll_proxy::net::activity::Activity;
 use atoll_proxy::net::listen::serve_all;
+use atoll_routing::Backoff;
 use rustls::server::Acceptor;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
@@ -102,7 +103,8 @@ pub(crate) async fn by_name(
 }
 
 async fn asked_name(stream: &TcpStream) -> Option<String> {
-    let (mut seen, mut wait, mut before) = (vec![0; HELLO_ROOM], Duration::from_millis(1), 0);
+    let (mut seen, mut before) = (vec![0; HELLO_ROOM], 0);
+    let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
     loop {
         let count = stream.peek(&mut seen).await.ok().filter(|count| *count > 0)?;
         if count > before {
@@ -111,7 +113,8 @@ async fn asked_name(stream: &TcpStream) -> Option<String> {
                 Hello::None => return None,
                 Hello::Unfinished => {}
             }
-            (before, wait) = (count, Duration::from_millis(1));
+            before = count;
+            backoff.reset();
         }
         if count == seen.len() {
             if count >= HELLO_BYTES_MAX {
@@ -121,8 +124,7 @@ async fn asked_name(stream: &TcpStream) -> Option<String> {
             continue;
         }
         // The bytes that are there keep the socket readable, so nothing signals the arrival of the rest.
-        tokio::time::sleep(wait).await;
-        wait = (wait * 2).min(Duration::from_millis(50));
+        tokio::time::sleep(backoff.without_jitter()).await;
     }
 }
 
