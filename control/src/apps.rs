@@ -43,7 +43,7 @@ pub(crate) use plan::plan_changes;
 pub(crate) use redeploy::{accept_restart, accept_scale};
 pub(crate) use rejection::DeployRejection;
 pub(crate) use rollback::{RollbackTarget, accept_rollback, plan_rollback};
-pub(crate) use start::Accepted;
+pub(crate) use start::StartedDeploy;
 
 use crate::domains::certificates::Certificates;
 use crate::state::store::keys::{AppKey, DeployKey, RevisionKey};

@@ -16,7 +16,7 @@ use crate::observe::access_log::{AccessLog, Field};
 use crate::protection::{self, Protections};
 use crate::state::records::{self, RecordWatcher};
 use crate::state::views::Views;
-use crate::state::{Shared, limit_usage};
+use crate::state::{EdgeState, limit_usage};
 use crate::tls::certificates::{CertificateWriter, Certificates, DesiredCertificates, Fetcher, SealedError};
 use arc_swap::ArcSwap;
 use atoll_cache::{Cache, pressure};
@@ -121,7 +121,7 @@ pub struct BoundEdge {
     pub https: Vec<SocketAddr>,
     /// The address that other edges use to reach this one, if it shares its cache.
     pub peers: Option<SocketAddr>,
-    shared: Arc<Shared>,
+    shared: Arc<EdgeState>,
     sockets: Vec<Listeners>,
     /// Sockets for HTTP/3, with their addresses.
     udp: Vec<(SocketAddr, UdpSocket)>,
@@ -190,7 +190,7 @@ fn bind(config: Config, handles: Handles) -> Result<BoundEdge, BindError> {
         .transpose()?;
     let (certificates, journal) = Certificates::load(&handles.data_dir)?;
     let protections = Protections::open(&config, handles.region.clone(), &handles.data_dir, &handles.metrics);
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(EdgeState {
         protections: Arc::new(protections.map_err(BindError::Protection)?),
         site: Site::new(&config, &handles.region, handles.site),
         listeners: ListenerState::new(&config, &https, !udp.is_empty(), handles.site_number),
@@ -290,7 +290,7 @@ struct ServingEdge {
     http: Vec<SocketAddr>,
     https: Vec<SocketAddr>,
     peers: Option<SocketAddr>,
-    shared: Arc<Shared>,
+    shared: Arc<EdgeState>,
     sockets: Vec<Listeners>,
     ports: PortBinder,
     udp: Vec<(SocketAddr, UdpSocket)>,
@@ -367,7 +367,7 @@ impl ServingEdge {
     }
 }
 
-async fn sweep_recent(shared: Arc<Shared>) {
+async fn sweep_recent(shared: Arc<EdgeState>) {
     loop {
         tokio::time::sleep(SWEEP_EVERY).await;
         shared.observe.recent_count.set(shared.observe.recent.sweep(unix_ms()) as i64);
@@ -376,7 +376,7 @@ async fn sweep_recent(shared: Arc<Shared>) {
 
 /// Adapts the cache to the available memory and updates its metrics; never returns. Once another process serves, the
 /// memory is for that one's cache: this process may live on for long, for the sake of a few WebSockets.
-async fn maintain_cache(shared: Arc<Shared>, cache: Arc<Cache>, memory: CacheMemory) {
+async fn maintain_cache(shared: Arc<EdgeState>, cache: Arc<Cache>, memory: CacheMemory) {
     let index = &cache.index;
     let apply = |bytes| index.set_capacity(bytes);
     let adapt = async {

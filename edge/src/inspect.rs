@@ -4,7 +4,7 @@ mod cache;
 mod probe;
 mod route;
 
-use crate::state::Shared;
+use crate::state::EdgeState;
 use atoll_model::{Kind, RegionName};
 use atoll_process::clock::unix_ms;
 use atoll_routing::region::Health;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// Answers questions about a running edge, from any thread. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Inspector {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<EdgeState>,
 }
 
 impl Inspector {

@@ -20,7 +20,7 @@ mod sticky;
 
 use crate::state::clients::ClientConnection;
 use crate::state::views::{Cluster, Snapshot};
-use crate::state::{Shared, Worker};
+use crate::state::{EdgeState, Worker};
 use crate::tls::certificates::Certificate;
 use crate::tls::host_settings::VerifiedClient;
 use atoll_cache::Cache;
@@ -298,7 +298,7 @@ impl ClientRequests {
 
 /// Removes the fields that clients may not set, and adds the edge's own.
 pub(crate) fn describe_client(
-    shared: &Shared,
+    shared: &EdgeState,
     client: ClientFacts<'_>,
     version: Version,
     cluster: &Cluster,

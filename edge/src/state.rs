@@ -38,7 +38,7 @@ use views::Views;
 
 /// State shared by all workers.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct EdgeState {
     pub(crate) site: Site,
     pub(crate) listeners: ListenerState,
     pub(crate) tls: TlsState,
@@ -57,7 +57,7 @@ pub(crate) struct Shared {
     pub(crate) drain: Drain,
 }
 
-impl Shared {
+impl EdgeState {
     /// The client's address, as the connection or a trusted proxy says.
     pub(crate) fn client_of(&self, exchange: &Exchange) -> IpAddr {
         self.listeners.trusted_proxies.client(exchange.connection.peer.ip(), exchange.request.headers())
@@ -84,7 +84,7 @@ pub(crate) struct TooMany;
 /// State shared by one worker's requests. It stays on the worker's thread.
 #[derive(Debug)]
 pub(crate) struct Worker {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<EdgeState>,
     pub(crate) index: usize,
     pub(crate) recorder: Recorder,
     pub(crate) regions: Regions,

@@ -11,7 +11,7 @@ use crate::out::{self, Format};
 use crate::program::program_fault;
 use crate::watch;
 use atoll_api_types::decode;
-use atoll_api_types::deploys::{Accepted, Plan, PlannedChange};
+use atoll_api_types::deploys::{AcceptedDeploy, Plan, PlannedChange};
 use atoll_manifest::{Manifest, ManifestError};
 use atoll_model::app::CompiledApp;
 use atoll_model::{RegionName, ServiceName};
@@ -54,7 +54,7 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
 }
 
 /// Warns that a service counts as unchanged although most of its files were not looked at.
-fn note_unseen_files(app: &CompiledApp, accepted: &Accepted) {
+fn note_unseen_files(app: &CompiledApp, accepted: &AcceptedDeploy) {
     let is_unchanged = |name: &ServiceName| accepted.unchanged.iter().any(|service| service == name.as_str());
     let in_folder = app
         .services

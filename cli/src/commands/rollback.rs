@@ -9,7 +9,7 @@ use crate::args::{Global, RollbackArgs};
 use crate::failure::{Failure, Outcome};
 use crate::out;
 use atoll_api_types::decode;
-use atoll_api_types::deploys::Accepted;
+use atoll_api_types::deploys::AcceptedDeploy;
 use http::Method;
 use serde_json::{Value, json};
 
@@ -42,7 +42,7 @@ pub(super) async fn run(args: RollbackArgs, global: &Global) -> Outcome {
         return Ok(());
     }
     let shown = out::harmless(app);
-    let accepted: Accepted = decode(&answer);
+    let accepted: AcceptedDeploy = decode(&answer);
     for change in &accepted.changes {
         let [action, object, name] = [&change.action, &change.object, &change.name].map(out::cell);
         let detail = Some(&change.detail).filter(|detail| !detail.is_empty());

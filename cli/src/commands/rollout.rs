@@ -9,14 +9,14 @@ use crate::out::{self, Format};
 use crate::watch;
 use crate::watch::progress::Progress;
 use atoll_api_types::decode;
-use atoll_api_types::deploys::{Accepted, DeployStatus};
+use atoll_api_types::deploys::{AcceptedDeploy, DeployStatus};
 use serde_json::Value;
 
 /// Maximum number of URLs shown on a terminal after a deploy.
 const URLS_MAX: usize = 5;
 
 /// Fails if a release was aborted before its deploy had ended: the rest of the deploy then goes on without it.
-fn check_not_aborted(accepted: &Accepted, ended: &DeployStatus, app: &str) -> Outcome {
+fn check_not_aborted(accepted: &AcceptedDeploy, ended: &DeployStatus, app: &str) -> Outcome {
     let mut wanted = accepted.revisions.iter();
     match wanted.find(|(service, id)| {
         ended.services.get(*service).is_some_and(|deployed| deployed.as_ref() != Some(id))
@@ -43,7 +43,7 @@ pub(super) async fn wait_to_the_end(
 ) -> Outcome {
     let id = watch::deploy_id(&answer)?;
     let shown = out::harmless(app);
-    let accepted: Accepted = decode(&answer);
+    let accepted: AcceptedDeploy = decode(&answer);
     if accepted.replaces.is_some() {
         out::note(&format!("this replaces the running deploy of {shown}"));
     }

@@ -88,7 +88,7 @@ impl Progress {
             if known.0 != step {
                 *known = (step, now);
             }
-            let Some(deploys::Waiting { instance, why }) = &row.counts.waits_for else { continue };
+            let Some(deploys::AwaitedInstance { instance, why }) = &row.counts.waits_for else { continue };
             let long = now.saturating_duration_since(known.1) >= SLOW_AFTER;
             if long && !why.is_empty() && self.reasons.insert((instance.to_owned(), why.to_owned())) {
                 let text = format!("{}/{} in {}: {why}", self.app, row.service, row.region);
@@ -108,7 +108,7 @@ impl Progress {
                 let mut line = format!("{}/{:wide$}  {}  {step}", self.app, row.service, row.region);
                 let since = self.steps.get(&(row.region.to_owned(), row.service.to_owned()));
                 let took = since.map_or(Duration::ZERO, |(_, since)| now.saturating_duration_since(*since));
-                if let Some(deploys::Waiting { why, .. }) =
+                if let Some(deploys::AwaitedInstance { why, .. }) =
                     row.counts.waits_for.as_ref().filter(|_| took >= SLOW_AFTER)
                 {
                     line.push_str(&format!("  {} s: {why}", took.as_secs()));

@@ -8,7 +8,8 @@ use utoipa::ToSchema;
 
 /// The answer to an accepted deploy.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
-pub struct Accepted {
+#[schema(as = Accepted)]
+pub struct AcceptedDeploy {
     /// The deploy's id.
     pub deploy: String,
     /// The revision that each service will run.
@@ -147,12 +148,13 @@ pub struct Counts {
     pub watched: bool,
     /// An instance that is not healthy yet, and why.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub waits_for: Option<Waiting>,
+    pub waits_for: Option<AwaitedInstance>,
 }
 
 /// An instance that a deploy waits for.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
-pub struct Waiting {
+#[schema(as = Waiting)]
+pub struct AwaitedInstance {
     /// The instance's id.
     pub instance: String,
     /// What its host reports about it.
@@ -199,7 +201,8 @@ pub struct RestartRequest {
 
 /// The deploy that was cancelled.
 #[derive(Debug, Serialize, ToSchema)]
-pub struct Cancelled {
+#[schema(as = Cancelled)]
+pub struct CancelledDeploy {
     pub deploy: String,
 }
 

@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 /// The state of gossip, as control sees it.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct GossipView {
-    pub staging: Staging,
+    pub staging: StagingPolicy,
     /// The sites whose edges or gateways try changes first at the moment.
     pub first_sites: BTreeSet<String>,
     /// Records that a node can't apply, or has set aside.
@@ -22,7 +22,8 @@ pub struct GossipView {
 /// How changes of virtual hosts and clusters reach the sites.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Staging {
+#[schema(as = Staging)]
+pub struct StagingPolicy {
     /// Whether one site tries them before the others get them.
     pub staged: bool,
     /// That site, while its nodes are alive; null: the first one by name.

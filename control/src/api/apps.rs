@@ -26,7 +26,7 @@ use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{App, Revision, Service};
 use atoll_api_types::apps::{AppDetail, AppView};
-use atoll_api_types::deploys::Accepted;
+use atoll_api_types::deploys::AcceptedDeploy;
 use atoll_api_types::deploys::{Plan, PlannedChange, Removal};
 use atoll_model::app::CompiledApp;
 use atoll_model::{OrgName, ServiceName};
@@ -132,7 +132,7 @@ async fn pinned(
         ("preview_ttl_ms" = Option<u64>, Query, minimum = 1000, maximum = 7_776_000_000_u64, description =
             "deploy a preview, which is removed so long after its last deploy; not with `service`")),
     request_body = CompiledApp,
-    responses((status = 202, body = Accepted), (status = 200, body = Plan, description = "with dry_run"),
+    responses((status = 202, body = AcceptedDeploy), (status = 200, body = Plan, description = "with dry_run"),
         (status = 409, body = Problem), (status = 422, body = Problem), (status = 507, body = Problem)))]
 pub(super) async fn deploy(
     State(api): State<Api>,
@@ -211,7 +211,7 @@ pub(super) async fn deploy(
             format!("the app also answers at {domain}, without the rules of its other domains: name it in `domains`, or leave `domains` out")
         });
         let warnings = warnings.into_iter().chain(unprotected).collect();
-        Ok((StatusCode::ACCEPTED, Accepted { warnings, ..accepted.into() }))
+        Ok((StatusCode::ACCEPTED, AcceptedDeploy { warnings, ..accepted.into() }))
     })
     .await
 }

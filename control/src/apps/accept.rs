@@ -8,7 +8,7 @@ use super::jobs;
 use super::pending::gives_way;
 use super::pending::{free, unfinished};
 use super::rejection::DeployRejection;
-use super::start::{Accepted, DeployWork, begin, restart, start};
+use super::start::{DeployWork, StartedDeploy, begin, restart, start};
 use super::validate::all_faults;
 use super::{Context, history, records, release, routes, start_order};
 use crate::apps::quotas;
@@ -30,7 +30,7 @@ pub(crate) fn accept(
     caller: &Caller,
     app: &CompiledApp,
     confirmed: Option<usize>,
-) -> Result<Accepted, DeployRejection> {
+) -> Result<StartedDeploy, DeployRejection> {
     let org = &caller.org;
     check(change, context, org, app, confirmed)?;
     history::migrate(change, org, &app.app)?;
@@ -86,7 +86,7 @@ pub(crate) fn accept(
     inherit(change, context, undone, &mut work)?;
     let accepted = begin(change, context, caller, &app.app, work)?;
     add_domains(change, context, caller, app)?;
-    Ok(Accepted { replaces, version: change.revision(), ..accepted })
+    Ok(StartedDeploy { replaces, version: change.revision(), ..accepted })
 }
 
 /// The services that a release command could not call as they are now: new ones, and those that only get other rules for

@@ -3,7 +3,7 @@
 use super::Context;
 use super::pending::unfinished;
 use super::rejection::DeployRejection;
-use super::start::{Accepted, DeployWork, begin, restart};
+use super::start::{DeployWork, StartedDeploy, begin, restart};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, RevisionKey};
@@ -18,7 +18,7 @@ pub(crate) fn accept_restart(
     caller: &Caller,
     app: &AppName,
     service: Option<&ServiceName>,
-) -> Result<Accepted, DeployRejection> {
+) -> Result<StartedDeploy, DeployRejection> {
     let services = at_rest(change, caller, app)?;
     let chosen = match service {
         Some(name) => vec![one(services, app, name)?],
@@ -40,7 +40,7 @@ pub(crate) fn accept_scale(
     app: &AppName,
     service: &ServiceName,
     regions: &BTreeMap<RegionName, Option<u32>>,
-) -> Result<Accepted, DeployRejection> {
+) -> Result<StartedDeploy, DeployRejection> {
     let mut stored = one(at_rest(change, caller, app)?, app, service)?;
     let target = stored.target.clone();
     let revision =

@@ -8,7 +8,7 @@ use super::effect::{self, Effect};
 use super::plan::{PlannedChange, plan_changes};
 use super::redeploy::{names, one, services_of};
 use super::rejection::DeployRejection;
-use super::start::{Accepted, DeployWork, begin, restart};
+use super::start::{DeployWork, StartedDeploy, begin, restart};
 use super::{Context, history, release};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
@@ -178,7 +178,7 @@ pub(crate) fn accept_rollback(
     context: &Context,
     caller: &Caller,
     plan: RollbackPlan,
-) -> Result<Accepted, DeployRejection> {
+) -> Result<StartedDeploy, DeployRejection> {
     let (org, app) = (&caller.org, &plan.app.app);
     let undone = undone_deploy(change, org, app);
     let replaces = make_way(change, context, org, app)?;
@@ -219,7 +219,7 @@ pub(crate) fn accept_rollback(
         add_domains(change, context, caller, &plan.app)?;
     }
     let RollbackPlan { changes, warnings, .. } = plan;
-    Ok(Accepted { replaces, version: change.revision(), changes, warnings, ..accepted })
+    Ok(StartedDeploy { replaces, version: change.revision(), changes, warnings, ..accepted })
 }
 
 /// Gives a service the revision of the plan. One that the plan lacks is removed when the others serve.

@@ -19,7 +19,7 @@ const DEPLOYS_KEPT: usize = 20;
 
 /// The answer to an accepted deploy.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Accepted {
+pub(crate) struct StartedDeploy {
     /// The deploy's id.
     pub deploy: ObjectId,
     /// The revision that each service will run.
@@ -97,7 +97,7 @@ pub(super) fn begin(
     caller: &Caller,
     app: &AppName,
     mut work: DeployWork,
-) -> Result<Accepted, DeployRejection> {
+) -> Result<StartedDeploy, DeployRejection> {
     let commands = std::mem::take(&mut work.commands);
     let to = |(name, service): (&ServiceName, &ServiceChange)| Some((name.clone(), service.to.clone()?));
     let revisions: BTreeMap<ServiceName, RevisionId> = work.services.iter().filter_map(to).collect();
@@ -107,7 +107,7 @@ pub(super) fn begin(
     records::publish(change, context, &caller.org, app)?;
     let domains = records::domains_now(change, context, &caller.org, app).into_values().collect();
     let version = change.revision();
-    Ok(Accepted {
+    Ok(StartedDeploy {
         deploy: deploy.id,
         revisions,
         unchanged,

@@ -27,9 +27,9 @@ type LoadTls = dyn Fn() -> Result<ClientConfig, String> + Send + Sync;
 
 /// An HTTP client. Clones share its connections.
 #[derive(Clone)]
-pub struct Client(Arc<Shared>);
+pub struct Client(Arc<ClientState>);
 
-struct Shared {
+struct ClientState {
     policy: Arc<DestinationPolicy>,
     settings: Settings,
     tls: OnceCell<ClientConfig>,
@@ -149,7 +149,7 @@ impl ClientBuilder {
     #[must_use]
     pub fn build(self) -> Client {
         let (policy, settings) = (Arc::new(self.policy), self.settings);
-        Client(Arc::new(Shared { policy, settings, tls: OnceCell::new(), pools: Mutex::default() }))
+        Client(Arc::new(ClientState { policy, settings, tls: OnceCell::new(), pools: Mutex::default() }))
     }
 }
 

@@ -4,7 +4,7 @@ use super::Inspector;
 use crate::protection::{self, Client};
 use crate::request::debug;
 use crate::request::route::{RouteDecision, RouteTarget, decide_by, port_of};
-use crate::state::Shared;
+use crate::state::EdgeState;
 use crate::state::views::Snapshot;
 use atoll_model::Reason;
 use atoll_process::clock::unix_ms;
@@ -174,7 +174,7 @@ fn explain_answer(route: &Route, request: &SampleRequest) -> Value {
 }
 
 fn explain_forward(
-    shared: &Shared,
+    shared: &EdgeState,
     snapshot: &Snapshot,
     routed: &RouteTarget,
     request: &SampleRequest,

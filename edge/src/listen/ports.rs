@@ -1,7 +1,7 @@
 //! Opens and closes the sockets of the ports for services without HTTP.
 
 use crate::config::Config;
-use crate::state::Shared;
+use crate::state::EdgeState;
 use crate::state::views::ports::Port;
 use atoll_model::Listener;
 use atoll_process::Sockets;
@@ -49,7 +49,7 @@ impl fmt::Display for Transport {
 
 /// Opens and closes sockets as the ports change.
 pub(crate) struct PortBinder {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<EdgeState>,
     /// The edge's own addresses.
     pub(crate) addresses: BTreeSet<IpAddr>,
     pub(crate) sockets: Sockets,
@@ -59,7 +59,7 @@ pub(crate) struct PortBinder {
 
 impl PortBinder {
     pub(crate) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<EdgeState>,
         addresses: BTreeSet<IpAddr>,
         sockets: Sockets,
         workers: Vec<UnboundedSender<WorkerSocket>>,

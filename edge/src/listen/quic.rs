@@ -6,7 +6,7 @@
 mod socket;
 
 use crate::request::ClientRequests;
-use crate::state::{Shared, Worker};
+use crate::state::{EdgeState, Worker};
 use crate::tls::certificates::Certificates;
 use crate::tls::reset_key::ResetKey;
 use crate::tls::tickets::Purpose;
@@ -71,7 +71,7 @@ enum EndpointError {
 
 /// Accepts connections on `socket` until the drain starts. Then waits until all have ended, or the drain is forced.
 pub(crate) async fn run(
-    shared: Arc<Shared>,
+    shared: Arc<EdgeState>,
     socket: UdpSocket,
     sockets: Sockets,
     workers: Vec<mpsc::Sender<AcceptedConnection>>,
@@ -90,7 +90,7 @@ pub(crate) async fn run(
     }
 }
 
-fn endpoint(shared: &Shared, socket: UdpSocket, sockets: &Sockets) -> Result<Endpoint, EndpointError> {
+fn endpoint(shared: &EdgeState, socket: UdpSocket, sockets: &Sockets) -> Result<Endpoint, EndpointError> {
     let mut tls = rustls::ServerConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_no_client_auth()
@@ -118,7 +118,11 @@ fn open(
     Endpoint::new_with_abstract_socket(endpoint, Some(config), socket, Arc::new(TokioRuntime))
 }
 
-async fn accept(shared: &Arc<Shared>, endpoint: &Endpoint, workers: Vec<mpsc::Sender<AcceptedConnection>>) {
+async fn accept(
+    shared: &Arc<EdgeState>,
+    endpoint: &Endpoint,
+    workers: Vec<mpsc::Sender<AcceptedConnection>>,
+) {
     let listening = shared.drain.listener();
     let mut handshakes = JoinSet::new();
     let mut turns = workers.iter().cycle();
@@ -153,7 +157,7 @@ async fn accept(shared: &Arc<Shared>, endpoint: &Endpoint, workers: Vec<mpsc::Se
 }
 
 async fn shake_hands(
-    shared: Arc<Shared>,
+    shared: Arc<EdgeState>,
     incoming: Incoming,
     permit: ConnectionPermit,
     worker: mpsc::Sender<AcceptedConnection>,

@@ -8,7 +8,7 @@ use crate::state::peers::EdgeConnections;
 use super::{https, quic, tcp};
 use crate::request::ClientRequests;
 use crate::request::edges::EdgeConnection;
-use crate::state::{Shared, Worker};
+use crate::state::{EdgeState, Worker};
 use atoll_identity::PeerPolicy;
 use atoll_model::{Hop, Role, Roles};
 use atoll_proxy::forward::regions::Regions;
@@ -40,7 +40,7 @@ pub(crate) struct Listeners {
 }
 
 /// Runs a worker until the drain is over and its connections have ended.
-pub(crate) async fn run(shared: Arc<Shared>, index: usize, sockets: Listeners) {
+pub(crate) async fn run(shared: Arc<EdgeState>, index: usize, sockets: Listeners) {
     let worker = Rc::new(Worker {
         index,
         recorder: shared.observe.telemetry.stats.recorder(),

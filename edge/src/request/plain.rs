@@ -4,7 +4,7 @@ use super::context::RequestContext;
 use super::normalize::normalize_path;
 use super::route::unknown_host;
 use super::{ClientRequests, FastPath};
-use crate::state::{Shared, Worker};
+use crate::state::{EdgeState, Worker};
 use atoll_model::Reason;
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::exchange::Handler;
@@ -61,7 +61,7 @@ impl PlainConnection {
 }
 
 /// Redirects to the same target over HTTPS. `host` is normalized.
-pub(crate) fn to_https(shared: &Shared, host: &str, exchange: &Exchange) -> Option<Response<Body>> {
+pub(crate) fn to_https(shared: &EdgeState, host: &str, exchange: &Exchange) -> Option<Response<Body>> {
     let port = match shared.listeners.https_port {
         443 => String::new(),
         port => format!(":{port}"),

@@ -5,7 +5,7 @@ use super::buffer::reason_of;
 use super::normalize::normalize_query;
 use super::route::{RequestFacts, RouteTarget, rule_allows_cache, target_of};
 use super::{CacheLookup, edge_reply};
-use crate::state::Shared;
+use crate::state::EdgeState;
 use atoll_cache::encoding::accepted::AcceptedCodings;
 use atoll_cache::key::Key;
 use atoll_cache::overrides_method;
@@ -31,7 +31,7 @@ pub(super) async fn whole(body: Body) -> Result<Bytes, LocalReply> {
 
 /// Turns a QUERY into what the cache looks up. `None` if the request bypasses the cache.
 pub(super) async fn lookup(
-    shared: &Shared,
+    shared: &EdgeState,
     exchange: &mut Exchange,
     routed: &RouteTarget,
     host: &str,

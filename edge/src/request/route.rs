@@ -3,7 +3,7 @@
 use super::edge_reply;
 use super::sticky::{Pin, Session, tag};
 use crate::protection::Client;
-use crate::state::Shared;
+use crate::state::EdgeState;
 use crate::state::views::release::Track;
 use crate::state::views::{Cluster, Snapshot};
 use atoll_cache::is_for_cache;
@@ -124,7 +124,7 @@ pub(crate) enum RouteDecision {
 }
 
 /// Why a host without a virtual host is refused: it is unknown, or this edge does not know all hosts yet.
-pub(crate) fn unknown_host(shared: &Shared) -> LocalReply {
+pub(crate) fn unknown_host(shared: &EdgeState) -> LocalReply {
     edge_reply(if shared.gossip.is_informed() { Reason::UnknownHost } else { Reason::NotReady })
 }
 
@@ -136,18 +136,18 @@ pub(crate) struct RequestFacts<'a> {
     host: &'a str,
     virtual_host: &'a VirtualHost,
     pub(crate) client: IpAddr,
-    pub(crate) shared: &'a Shared,
+    pub(crate) shared: &'a EdgeState,
     /// The method of the request to come, if this is a browser's question about it.
     asked_method: Option<String>,
 }
 
 impl<'a> RequestFacts<'a> {
-    pub(crate) fn of(shared: &'a Shared, exchange: &'a Exchange, host: &'a HostMatch<'_>) -> Self {
+    pub(crate) fn of(shared: &'a EdgeState, exchange: &'a Exchange, host: &'a HostMatch<'_>) -> Self {
         Self::new(shared, exchange, host.virtual_host(), host.name())
     }
 
     pub(crate) fn new(
-        shared: &'a Shared,
+        shared: &'a EdgeState,
         exchange: &'a Exchange,
         virtual_host: &'a VirtualHost,
         host: &'a str,
@@ -215,7 +215,7 @@ pub(crate) fn port_of(authority: &str, is_secure: bool) -> Option<u16> {
 
 /// Decides where a request for a virtual host goes.
 pub(crate) fn decide(
-    shared: &Shared,
+    shared: &EdgeState,
     snapshot: &Snapshot,
     host: &HostMatch<'_>,
     exchange: &Exchange,

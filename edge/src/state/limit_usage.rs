@@ -3,7 +3,7 @@
 //! Gossip delivers only the newest version of a record. So reports take turns in a ring of records, and none is lost
 //! unless a reader is a whole turn behind.
 
-use super::Shared;
+use super::EdgeState;
 use atoll_gossip::{Entry, Scope};
 use atoll_model::Kind;
 use atoll_model::protection::LimitScope;
@@ -17,11 +17,11 @@ use tokio::time::MissedTickBehavior;
 const SLOTS: usize = 16;
 
 /// Reports, and takes the reports of others; never returns.
-pub(crate) async fn share(shared: Arc<Shared>) {
+pub(crate) async fn share(shared: Arc<EdgeState>) {
     tokio::join!(report(&shared), listen(&shared));
 }
 
-async fn report(shared: &Shared) {
+async fn report(shared: &EdgeState) {
     let own = &shared.protections;
     let key = |slot| format!("{}/{slot}", shared.tunnel_facts.node);
     // An earlier process may have left some.
@@ -56,7 +56,7 @@ fn charges(usage: &[Usage], scope: LimitScope) -> CounterCharges {
     CounterCharges { counters, used_ns }
 }
 
-async fn listen(shared: &Shared) {
+async fn listen(shared: &EdgeState) {
     let own = &shared.protections;
     let (mut records, mut seen) = (shared.gossip.subscribe(&[Kind::LIMIT_USAGE]), HashMap::new());
     let mut unseen = |entry: &Entry| {

@@ -1,6 +1,6 @@
 //! Reads records from gossip, and keeps views and certificates up to date. Runs on the control runtime.
 
-use super::Shared;
+use super::EdgeState;
 use super::views::ViewWriter;
 use crate::tls::certificates::{DesiredCertificates, Fetcher};
 use atoll_cache::rfc9111::app_rules;
@@ -30,12 +30,12 @@ pub(crate) const KINDS: [Kind; 10] = [
 pub(crate) struct RecordWatcher {
     records: Subscription,
     writer: ViewWriter,
-    shared: Arc<Shared>,
+    shared: Arc<EdgeState>,
     wanted: DesiredCertificates,
 }
 
 impl RecordWatcher {
-    pub(crate) fn new(records: Subscription, shared: Arc<Shared>, wanted: DesiredCertificates) -> Self {
+    pub(crate) fn new(records: Subscription, shared: Arc<EdgeState>, wanted: DesiredCertificates) -> Self {
         let counts = shared.cache.store.as_ref().map(|cache| cache.counts.clone()).unwrap_or_default();
         let writer = ViewWriter::new(
             shared.views.clone(),
@@ -79,7 +79,7 @@ impl RecordWatcher {
 }
 
 /// Applies purges. The marks of a deleted app stay: its name may come back while the cache still has its entries.
-fn purges(entries: &[Arc<Entry>], shared: &Shared) {
+fn purges(entries: &[Arc<Entry>], shared: &EdgeState) {
     let Some(cache) = &shared.cache.store else { return };
     for entry in entries.iter().filter(|entry| entry.kind == Kind::PURGES && !entry.deleted) {
         match entry.decode::<Purges>() {
@@ -92,7 +92,7 @@ fn purges(entries: &[Arc<Entry>], shared: &Shared) {
 }
 
 /// Maps a host's path and query to the form that the app's rules give it in cache keys. `None` if it stays the same.
-fn key_target(shared: &Shared, host: &str, target: &str) -> Option<String> {
+fn key_target(shared: &EdgeState, host: &str, target: &str) -> Option<String> {
     let snapshot = shared.views.load();
     let path = target.split('?').next().unwrap_or(target);
     let rule = snapshot.hosts.find_normal(host)?.cache_rule(host, path)?;
@@ -102,14 +102,14 @@ fn key_target(shared: &Shared, host: &str, target: &str) -> Option<String> {
     }
 }
 
-fn challenge(entry: &Entry, shared: &Shared) {
+fn challenge(entry: &Entry, shared: &EdgeState) {
     match entry.decode::<Challenge>() {
         Ok(challenge) => shared.tls.challenges.set(&entry.key, Some(challenge).filter(|_| !entry.deleted)),
         Err(error) => warn!(key = %entry.key, %error, "a CA's challenge can't be read"),
     }
 }
 
-fn certificate(entry: &Entry, shared: &Shared, wanted: &DesiredCertificates) {
+fn certificate(entry: &Entry, shared: &EdgeState, wanted: &DesiredCertificates) {
     let set = |domain: &str, fingerprint: Option<&str>| {
         wanted.set(domain, fingerprint);
         if fingerprint.is_none() && shared.tls.certificates.of_domain(domain).is_some() {

@@ -8,8 +8,8 @@ use crate::apps::{
     RollbackTarget, accept_cancel, accept_restart, accept_rollback, accept_scale, plan_rollback,
 };
 use crate::state::store::Change;
-use atoll_api_types::deploys::Accepted;
-use atoll_api_types::deploys::{Cancelled, Plan, RestartRequest, RollbackRequest, ScaleRequest};
+use atoll_api_types::deploys::AcceptedDeploy;
+use atoll_api_types::deploys::{CancelledDeploy, Plan, RestartRequest, RollbackRequest, ScaleRequest};
 use atoll_model::{NameError, ServiceName};
 use axum::Json;
 use axum::extract::{Path, State};
@@ -20,7 +20,7 @@ use http::StatusCode;
 #[utoipa::path(post, path = "/v1/apps/{app}/rollback",
     params(("app" = String, Path,), ("Idempotency-Key" = Option<String>, Header,)),
     request_body = RollbackRequest,
-    responses((status = 202, body = Accepted), (status = 200, body = Plan, description = "with dry_run"),
+    responses((status = 202, body = AcceptedDeploy), (status = 200, body = Plan, description = "with dry_run"),
         (status = 404, body = Problem), (status = 409, body = Problem)))]
 pub(in crate::api) async fn rollback(
     State(api): State<Api>,
@@ -55,7 +55,7 @@ pub(in crate::api) async fn rollback(
         metrics.deploys.inc();
         let to = accepted.revisions.iter().map(|(name, id)| format!("{name} to {id}"));
         caller.asked.note(&to.collect::<Vec<_>>().join(", "));
-        Ok((StatusCode::ACCEPTED, Accepted::from(accepted)))
+        Ok((StatusCode::ACCEPTED, AcceptedDeploy::from(accepted)))
     })
     .await
 }
@@ -64,7 +64,7 @@ pub(in crate::api) async fn rollback(
 #[utoipa::path(post, path = "/v1/apps/{app}/restart",
     params(("app" = String, Path,), ("Idempotency-Key" = Option<String>, Header,)),
     request_body = RestartRequest,
-    responses((status = 202, body = Accepted), (status = 404, body = Problem), (status = 409, body = Problem)))]
+    responses((status = 202, body = AcceptedDeploy), (status = 404, body = Problem), (status = 409, body = Problem)))]
 pub(in crate::api) async fn restart(
     State(api): State<Api>,
     Path(app): Path<String>,
@@ -78,7 +78,7 @@ pub(in crate::api) async fn restart(
         let accepted = accept_restart(change, &context, &caller, &app, service.as_ref())?;
         let services: Vec<&str> = accepted.revisions.keys().map(ServiceName::as_str).collect();
         caller.asked.note(&services.join(", "));
-        Ok((StatusCode::ACCEPTED, Accepted::from(accepted)))
+        Ok((StatusCode::ACCEPTED, AcceptedDeploy::from(accepted)))
     })
     .await
 }
@@ -86,7 +86,7 @@ pub(in crate::api) async fn restart(
 /// Cancels the running deploy
 #[utoipa::path(post, path = "/v1/apps/{app}/cancel",
     params(("app" = String, Path,), ("Idempotency-Key" = Option<String>, Header,)),
-    responses((status = 200, body = Cancelled, description = "what ran before is wanted again"),
+    responses((status = 200, body = CancelledDeploy, description = "what ran before is wanted again"),
         (status = 404, body = Problem), (status = 409, body = Problem)))]
 pub(in crate::api) async fn cancel(
     State(api): State<Api>,
@@ -99,7 +99,7 @@ pub(in crate::api) async fn cancel(
     change(&api, request, move |change| {
         let deploy = accept_cancel(change, &context, &caller, &app)?.to_string();
         caller.asked.note(&format!("deploy {deploy}"));
-        Ok((StatusCode::OK, Cancelled { deploy }))
+        Ok((StatusCode::OK, CancelledDeploy { deploy }))
     })
     .await
 }
@@ -108,7 +108,7 @@ pub(in crate::api) async fn cancel(
 #[utoipa::path(patch, path = "/v1/apps/{app}/services/{service}/scale",
     params(("app" = String, Path,), ("service" = String, Path,), ("Idempotency-Key" = Option<String>, Header,)),
     request_body = ScaleRequest,
-    responses((status = 202, body = Accepted), (status = 404, body = Problem), (status = 409, body = Problem)))]
+    responses((status = 202, body = AcceptedDeploy), (status = 404, body = Problem), (status = 409, body = Problem)))]
 pub(in crate::api) async fn scale(
     State(api): State<Api>,
     Path((app, service)): Path<(String, String)>,
@@ -133,7 +133,7 @@ pub(in crate::api) async fn scale(
             None => format!("{region}=min"),
         });
         caller.asked.note(&asked.collect::<Vec<_>>().join(" "));
-        Ok((StatusCode::ACCEPTED, Accepted::from(accepted)))
+        Ok((StatusCode::ACCEPTED, AcceptedDeploy::from(accepted)))
     })
     .await
 }

@@ -4,7 +4,9 @@ use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
 use crate::state::store::objects::Node;
 use crate::tasks::rollout;
-use atoll_api_types::gossip::{Confirmation, DisputeView, FailureView, GossipView, HeldRemovals, Staging};
+use atoll_api_types::gossip::{
+    Confirmation, DisputeView, FailureView, GossipView, HeldRemovals, StagingPolicy,
+};
 use atoll_model::Role;
 use atoll_process::clock::unix_ms;
 use atoll_wire::gossip::Rollout;
@@ -19,7 +21,7 @@ use std::collections::BTreeSet;
 pub(in crate::api) async fn status(State(api): State<Api>) -> Json<GossipView> {
     let policy = rollout::staging(&api.store);
     let mut view = GossipView {
-        staging: Staging { staged: !policy.unstaged, first_site: policy.first_site.parse().ok() },
+        staging: StagingPolicy { staged: !policy.unstaged, first_site: policy.first_site.parse().ok() },
         first_sites: BTreeSet::new(),
         failures: Vec::new(),
         held_removals: Vec::new(),
@@ -48,14 +50,14 @@ pub(in crate::api) async fn status(State(api): State<Api>) -> Json<GossipView> {
 }
 
 /// Sets whether changes reach one site first
-#[utoipa::path(put, path = "/v1/gossip/staging", request_body = Staging,
+#[utoipa::path(put, path = "/v1/gossip/staging", request_body = StagingPolicy,
     params(("Idempotency-Key" = Option<String>, Header,)),
-    responses((status = 200, body = Staging), (status = 404, body = Problem), (status = 422, body = Problem)))]
+    responses((status = 200, body = StagingPolicy), (status = 404, body = Problem), (status = 422, body = Problem)))]
 pub(in crate::api) async fn stage(
     State(api): State<Api>,
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
-    let staging: Staging = decode(&request.body)?;
+    let staging: StagingPolicy = decode(&request.body)?;
     let tries = |node: &Node| !node.removed && (node.roles.has(Role::Edge) || node.roles.has(Role::Gateway));
     let sites: BTreeSet<_> =
         api.store.list::<Node>("").into_iter().filter(tries).map(|node| node.site).collect();

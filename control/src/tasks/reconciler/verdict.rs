@@ -3,7 +3,7 @@
 use super::plan::{DesiredService, PlacedInstance, Situation};
 use crate::state::store::objects::{Cause, Deploy, Placement, PlacementState, VolumeSet};
 use crate::state::world::{InstanceState, ObservedInstance};
-pub(crate) use atoll_api_types::deploys::{Counts, Waiting};
+pub(crate) use atoll_api_types::deploys::{AwaitedInstance, Counts};
 use atoll_model::{NodeName, RegionName, ServiceName};
 use std::collections::BTreeMap;
 
@@ -97,7 +97,7 @@ fn count(counts: &mut Counts, service: &DesiredService, placement: &Placement, s
         None => format!("host {} has not reported it", placement.host),
         Some(seen) => seen.facts.detail.clone(),
     };
-    counts.waits_for.get_or_insert_with(|| Waiting { instance: placement.instance.to_string(), why });
+    counts.waits_for.get_or_insert_with(|| AwaitedInstance { instance: placement.instance.to_string(), why });
 }
 
 fn changed<'a>(

@@ -6,7 +6,7 @@ use crate::protection::rules::HostRules;
 use crate::request::context::RequestContext;
 use crate::request::route::RequestFacts;
 use crate::state::views::Snapshot;
-use crate::state::{Shared, Worker};
+use crate::state::{EdgeState, Worker};
 use atoll_model::Reason;
 use atoll_process::clock::unix_ms;
 use atoll_proxy::{Body, Exchange};
@@ -49,7 +49,7 @@ impl Refusal {
     }
 
     /// Holds the refusal back if its rule wants that, and there is room.
-    pub(crate) async fn linger(&self, shared: &Shared) {
+    pub(crate) async fn linger(&self, shared: &EdgeState) {
         let Some(time) = self.tarpit else { return };
         match shared.protections.tarpit.take() {
             Some(_place) => drop(tokio::time::timeout(time, shared.drain.draining()).await),

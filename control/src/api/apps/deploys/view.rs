@@ -4,11 +4,11 @@ use crate::api::variant_name;
 use crate::apps;
 use crate::state::store::objects;
 use crate::tasks::reconciler::progress;
-use atoll_api_types::deploys::{Accepted, Cause, DeployStatus};
+use atoll_api_types::deploys::{AcceptedDeploy, Cause, DeployStatus};
 use std::collections::BTreeMap;
 
-impl From<apps::Accepted> for Accepted {
-    fn from(accepted: apps::Accepted) -> Self {
+impl From<apps::StartedDeploy> for AcceptedDeploy {
+    fn from(accepted: apps::StartedDeploy) -> Self {
         Self {
             deploy: accepted.deploy.into(),
             revisions: by_name(accepted.revisions, String::from),
