@@ -2,6 +2,8 @@
 
 use super::{Api, read};
 use crate::failure::{Exit, Outcome};
+use atoll_api_types::decode;
+use atoll_api_types::orgs::Whoami;
 use atoll_doctor::words::{expiry, listed};
 use atoll_doctor::{Check, Finding, Severity, machine};
 use atoll_http_client::{self as client, host};
@@ -28,7 +30,7 @@ const NEW_TOKEN: &str =
 
 impl Api {
     /// Adds a finding for each step that works. Returns who the token is, or the step that fails.
-    pub(crate) async fn examine(&self, findings: &mut Vec<Finding>) -> Result<Value, Finding> {
+    pub(crate) async fn examine(&self, findings: &mut Vec<Finding>) -> Result<Whoami, Finding> {
         self.examine_connection(findings).await?;
         self.examine_tls(findings).await?;
         let bad_token = |why: &str| Check::Token.error(&self.name, why, NEW_TOKEN);
@@ -39,8 +41,8 @@ impl Api {
         let response = self.endpoints.send_to(self.endpoints.current(), request, STEP_TIMEOUT).await;
         let response = response.map_err(|error| self.no_api(&error.cause()))?;
         let clock = clock(response.headers(), asked_ms, unix_ms());
-        let who = match read(WHOAMI, response).await {
-            Ok(who) if who["role"].is_string() => who,
+        let who = match read(WHOAMI, response).await.map(|who| decode::<Whoami>(&who)) {
+            Ok(who) if !who.role.is_empty() => who,
             Ok(_) => return Err(self.no_api("its response is another program's")),
             Err(failure) if failure.exit == Exit::NotAuthorized => return Err(bad_token(&failure.what)),
             Err(failure) => return Err(self.no_api(&failure.what)),
@@ -117,11 +119,11 @@ impl Api {
         Ok(())
     }
 
-    fn examine_token(&self, who: &Value) -> Finding {
-        let [name, role, org] = ["name", "role", "org"].map(|key| who[key].as_str().unwrap_or_default());
+    fn examine_token(&self, who: &Whoami) -> Finding {
+        let Whoami { name, role, org, .. } = who;
         let summary = format!("`{name}` has the role {role} in the organization {org}");
         // A CI job gets a new token each time.
-        let Some(expires_ms) = who["expires_ms"].as_u64().filter(|_| self.job.is_none()) else {
+        let Some(expires_ms) = who.expires_ms.filter(|_| self.job.is_none()) else {
             return Check::Token.ok(&self.name, &summary);
         };
         let now_ms = unix_ms();

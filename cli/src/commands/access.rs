@@ -6,6 +6,9 @@ use crate::api::encode;
 use crate::args::{ApiTokenArgs, ApiTokensCommand, AuditArgs, Global, OrgsCommand};
 use crate::failure::{Failure, Outcome};
 use crate::out::{self, Column, Format};
+use atoll_api_types::decode;
+use atoll_api_types::orgs::Whoami;
+use atoll_api_types::tokens::NewApiToken;
 use atoll_model::duration::parse_duration_ms;
 use atoll_process::clock::unix_ms;
 use http::Method;
@@ -17,12 +20,16 @@ pub(super) async fn whoami(global: &Global) -> Outcome {
         out::json(&who);
         return Ok(());
     }
-    for key in ["org", "name", "role", "token", "expires_ms"] {
-        let value = match who[key].as_u64() {
-            Some(at_ms) if key.ends_with("_ms") => out::date(at_ms),
-            _ => out::cell(&who[key]),
-        };
-        out::data(&format!("{:8}  {value}", key.trim_end_matches("_ms")));
+    let who: Whoami = decode(&who);
+    let lines = [
+        ("org", out::cell(&who.org)),
+        ("name", out::cell(&who.name)),
+        ("role", out::cell(&who.role)),
+        ("token", out::cell(&who.token)),
+        ("expires", out::cell(&who.expires_ms.map(out::date))),
+    ];
+    for (label, value) in lines {
+        out::data(&format!("{label:8}  {value}"));
     }
     Ok(())
 }
@@ -108,9 +115,10 @@ async fn create(args: ApiTokenArgs, global: &Global) -> Outcome {
         body["apps"] = json!(args.apps);
     }
     let made = api_to_change(global)?.change(Method::POST, "/v1/tokens/api", Some(&body)).await?;
-    match (global.output, made["token"].as_str()) {
-        (Format::Table, Some(token)) => {
-            out::data(token);
+    let NewApiToken { token, .. } = decode(&made);
+    match global.output {
+        Format::Table if !token.is_empty() => {
+            out::data(&token);
             out::note(
                 "this token is shown only once; set it as ATOLL_TOKEN, or store it with `atoll context add`",
             );

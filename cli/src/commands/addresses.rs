@@ -5,6 +5,8 @@ use super::{api, api_to_change};
 use crate::args::{AddedArgs, AddressesArgs, AddressesCommand, EntriesArgs, Global};
 use crate::failure::{Failure, Outcome, io};
 use crate::out::{self, Column};
+use atoll_api_types::decode;
+use atoll_api_types::protection::AddressListView;
 use atoll_model::tag::{ALLOW_LIST, DENY_LIST};
 use atoll_routing::addresses::{Entry, Key, NEVER, merge};
 use http::Method;
@@ -78,15 +80,12 @@ async fn edit(path: &str, verb: &str, mut body: Value, given: &EntriesArgs, glob
         });
         list =
             api.change(Method::POST, path, Some(&body)).await.map_err(|failure| failure.details(so_far))?;
-        change += list["change"].as_i64().unwrap_or(0);
+        change += decode::<AddressListView>(&list).change.unwrap_or(0);
     }
     list["change"] = change.into();
-    answer(
-        &list,
-        global,
-        &format!("entries in the list {}: {} ({change:+})", out::cell(&list["name"]), list["entries"]),
-    );
-    match (verb, list["warning"].as_str()) {
+    let AddressListView { name, entries, warning, .. } = decode(&list);
+    answer(&list, global, &format!("entries in the list {}: {entries} ({change:+})", out::cell(&name)));
+    match (verb, warning.as_deref()) {
         ("remove", _) if change == 0 => {
             out::note("the list has no such entry; a network is removed as it was added, not in parts")
         }

@@ -8,7 +8,7 @@ use crate::args::{CaCommand, CaRevokeArgs, CaWait, Global, RootStep, RotateRootA
 use crate::contexts::ContextsFile;
 use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Format};
-use atoll_api_types::ca::{CaView, CertificatesRevoked};
+use atoll_api_types::ca::{CaRoots, CaView, CertificatesRevoked, RotationResponse};
 use atoll_api_types::decode;
 use atoll_api_types::nodes::NodeView;
 use atoll_model::duration::parse_duration_ms;
@@ -61,25 +61,22 @@ async fn check(global: &Global) -> Outcome {
 
 async fn roots(wants_pin: bool, global: &Global) -> Outcome {
     let roots = api(global)?.get("/v1/ca/roots").await?;
-    if wants_pin && !pin(&roots, global).await? {
+    let CaRoots { roots_pem } = decode(&roots);
+    if wants_pin && !pin(&roots_pem, global).await? {
         return Err(Failure::failed("no context pins the CA of this API")
             .fix("write the output of `atoll ca roots` to a new file, and name that in ATOLL_CA"));
     }
     match global.output {
         Format::Json => out::json(&roots),
         Format::Table if wants_pin => {}
-        Format::Table => roots["roots_pem"]
-            .as_str()
-            .unwrap_or_default()
-            .lines()
-            .for_each(|line| out::data(&out::harmless(line))),
+        Format::Table => roots_pem.lines().for_each(|line| out::data(&out::harmless(line))),
     }
     Ok(())
 }
 
-/// Stores the roots of an answer in the chosen context. Returns false if that does not pin a CA.
-async fn pin(answer: &Value, global: &Global) -> Outcome<bool> {
-    let (mut chosen, pem) = (chosen(global)?, answer["roots_pem"].as_str().unwrap_or_default());
+/// Stores the roots in the chosen context. Returns false if that does not pin a CA.
+async fn pin(pem: &str, global: &Global) -> Outcome<bool> {
+    let mut chosen = chosen(global)?;
     trusting(pem.as_bytes()).map_err(Failure::failed)?;
     let Ok(file) = ContextsFile::of_user() else { return Ok(false) };
     let kept = file.read().ok().and_then(|mut all| all.contexts.remove(&chosen.name));
@@ -105,7 +102,8 @@ async fn rotate_root(args: RotateRootArgs, global: &Global) -> Outcome {
         confirm(args.yes, "drop the old root for good?")?;
     }
     let input = json!({ "step": args.step, "without": args.without });
-    let taken = api.change(Method::POST, "/v1/ca/rotate-root", Some(&input)).await?;
+    let taken: RotationResponse =
+        decode(&api.change(Method::POST, "/v1/ca/rotate-root", Some(&input)).await?);
     out::note(match args.step {
         RootStep::Start => {
             "there is a new root; give `atoll ca roots` to other clients of the API before you switch"
@@ -116,7 +114,7 @@ async fn rotate_root(args: RotateRootArgs, global: &Global) -> Outcome {
         }
         RootStep::Abort => "the new root is dropped",
     });
-    if let Err(failure) = pin(&taken, global).await {
+    if let Err(failure) = pin(&taken.roots_pem, global).await {
         out::note(&format!(
             "the context still pins the roots from before; run `atoll ca roots --pin` ({failure})"
         ));

@@ -5,6 +5,7 @@ use crate::api::encode;
 use crate::args::{CiCommand, CiTrustArgs, Global};
 use crate::failure::Outcome;
 use crate::out::{self, Column, Format};
+use atoll_api_types::orgs::Whoami;
 use http::Method;
 use serde_json::{Value, json};
 
@@ -65,7 +66,7 @@ async fn trust(args: CiTrustArgs, global: &Global) -> Outcome {
         out::json(&made);
         return Ok(());
     }
-    let org = api.get("/v1/whoami").await?["org"].as_str().map(out::harmless).unwrap_or_default();
+    let org = out::harmless(&api.get_as::<Whoami>("/v1/whoami").await?.org);
     let with_org = if org == "default" { String::new() } else { format!(" and ATOLL_ORG={org}") };
     out::note(&format!(
         "CI jobs of {} on {} may use the platform as `{}`\nset ATOLL_API={}{with_org} in the job; \

@@ -2,6 +2,8 @@
 
 use crate::args::{Cli, Global};
 use crate::out;
+use atoll_api_types::decode;
+use atoll_api_types::nodes::SiteView;
 use clap::{Command, CommandFactory};
 use clap_complete::Shell;
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate};
@@ -90,11 +92,11 @@ fn apps_and_services(row: &Value) -> Vec<String> {
 }
 
 fn regions(row: &Value) -> Vec<String> {
-    vec![text(row, "region")]
+    vec![decode::<SiteView>(row).region]
 }
 
 fn counts(row: &Value) -> Vec<String> {
-    vec![format!("{}=", text(row, "region"))]
+    vec![format!("{}=", decode::<SiteView>(row).region)]
 }
 
 #[cfg(test)]

@@ -11,6 +11,8 @@ use crate::contexts::NONE_SELECTED;
 use crate::dev;
 use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Format, Paint};
+use atoll_api_types::orgs::Whoami;
+use atoll_api_types::tokens::TokenRole;
 use atoll_doctor::words::counted;
 use atoll_doctor::{Check, Finding};
 use serde_json::{Value, json};
@@ -90,11 +92,10 @@ impl DoctorReport {
     }
 
     /// Asks for as much as the token may see.
-    async fn ask_control(&mut self, api: &Api, who: &Value) -> Outcome {
-        let apps: Vec<_> =
-            who["apps"].as_array().into_iter().flatten().filter_map(Value::as_str).map(encode).collect();
+    async fn ask_control(&mut self, api: &Api, who: &Whoami) -> Outcome {
+        let apps: Vec<_> = who.apps.iter().map(|app| encode(app)).collect();
         let paths = match apps.is_empty() {
-            true if who["role"] == "operator" => vec!["/v1/doctor".to_owned()],
+            true if who.role == TokenRole::Operator.as_str() => vec!["/v1/doctor".to_owned()],
             true => vec!["/v1/doctor/apps".to_owned()],
             false => apps.iter().map(|app| format!("/v1/doctor/apps?app={app}")).collect(),
         };

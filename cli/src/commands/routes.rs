@@ -8,6 +8,8 @@ use crate::api::{Api, encode};
 use crate::args::{Global, RoutesArgs, RoutesCommand, RoutesTestArgs};
 use crate::failure::{Exit, Failure, Outcome, io};
 use crate::out::{self, Column, Format};
+use atoll_api_types::cache::RequestExplanation;
+use atoll_api_types::domains::RouteView;
 use atoll_process::text;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -93,9 +95,9 @@ struct DeployedRoutes {
 impl DeployedRoutes {
     async fn new(global: &Global, app: &str) -> Outcome<Self> {
         let api = api(global)?;
-        let routes = api.list(&format!("/v1/routes?app={}", encode(app))).await?;
-        let mut domains = routes.iter().filter_map(|route| route["domain"].as_str());
-        let host = domains.find(|domain| !domain.starts_with("*.")).map(str::to_owned);
+        let routes: Vec<RouteView> = api.list_as(&format!("/v1/routes?app={}", encode(app))).await?;
+        let mut domains = routes.into_iter().map(|route| route.domain);
+        let host = domains.find(|domain| !domain.is_empty() && !domain.starts_with("*."));
         let host = host.ok_or_else(|| {
             Failure::failed(format!("{} has no domain yet", out::harmless(app))).fix("deploy it first")
         })?;
@@ -112,10 +114,9 @@ impl DeployedRoutes {
         if let Some(client) = case.client {
             path.push_str(&format!("&client={}", encode(&client.to_string())));
         }
-        let answer = self.api.get(&path).await?;
-        let said =
-            answer["edges"].as_array().into_iter().flatten().find(|edge| edge["explanation"].is_object());
+        let answer: RequestExplanation = self.api.get_as(&path).await?;
+        let said = answer.edges.into_iter().filter_map(|edge| edge.explanation).find(Value::is_object);
         let said = said.ok_or_else(|| Failure::failed("no edge answered"))?;
-        Ok(ExpectedOutcome::explained(&said["explanation"]))
+        Ok(ExpectedOutcome::explained(&said))
     }
 }

@@ -5,6 +5,7 @@ pub(super) mod guess;
 use crate::api::Api;
 use crate::args::Global;
 use crate::failure::{self, Failure, Outcome};
+use atoll_api_types::nodes::SiteView;
 use atoll_model::{AppName, RegionName};
 use std::collections::BTreeSet;
 use std::fs::OpenOptions;
@@ -45,12 +46,12 @@ pub(super) fn app_of(folder: &Path) -> AppName {
 /// Returns the platform's regions, or `fra`, the first region of `atoll dev`, if none are known.
 pub(super) async fn regions(global: &Global) -> Vec<RegionName> {
     let api = super::api(global);
-    let asked = async |api: Api| api.list("/v1/sites").await;
+    let asked = async |api: Api| api.list_as::<SiteView>("/v1/sites").await;
     let sites = match api {
         Ok(api) => tokio::time::timeout(REGIONS_WAIT, asked(api)).await.ok().and_then(Result::ok),
         Err(_) => None,
     };
     let known: BTreeSet<RegionName> =
-        sites.iter().flatten().filter_map(|site| site["region"].as_str()?.parse().ok()).collect();
+        sites.iter().flatten().filter_map(|site| site.region.parse().ok()).collect();
     if known.is_empty() { "fra".parse().into_iter().collect() } else { known.into_iter().collect() }
 }

@@ -6,6 +6,8 @@ use crate::api::join_token::token_request;
 use crate::args::{Global, TokenArgs, TokensCommand};
 use crate::failure::Outcome;
 use crate::out::{self, Column, Format};
+use atoll_api_types::decode;
+use atoll_api_types::nodes::NewToken;
 use http::Method;
 use serde_json::Value;
 
@@ -27,9 +29,10 @@ pub(super) async fn tokens(command: TokensCommand, global: &Global) -> Outcome {
 async fn create(args: TokenArgs, global: &Global) -> Outcome {
     let body = token_request(&args)?;
     let made = api_to_change(global)?.change(Method::POST, "/v1/tokens/join", Some(&body)).await?;
-    match (global.output, made["token"].as_str()) {
-        (Format::Table, Some(token)) => {
-            out::data(token);
+    let NewToken { token, .. } = decode(&made);
+    match global.output {
+        Format::Table if !token.is_empty() => {
+            out::data(&token);
             out::note(
                 "this token is shown only once; save it in the file that the node's `join.token_file` names",
             );

@@ -58,13 +58,13 @@ pub struct RevokedView {
 }
 
 /// The roots that clients of the API should trust.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct CaRoots {
     pub roots_pem: String,
 }
 
 /// The CA after a step. `GET /v1/ca` shows how nodes follow.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = StepTaken)]
 pub struct RotationResponse {
     pub phase: String,

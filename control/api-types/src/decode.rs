@@ -113,8 +113,11 @@ mod tests {
     use super::*;
     use crate::apps::{AppStatus, EndpointState};
     use crate::domains::{DomainDetail, DomainResponse};
+    use crate::gossip::GossipView;
     use crate::jobs::JobReport;
+    use crate::orgs::Whoami;
     use crate::secrets::SecretResponse;
+    use crate::tokens::NewApiToken;
     use crate::traffic::TopSample;
     use serde_json::json;
 
@@ -135,6 +138,15 @@ mod tests {
         let endpoints = &status.services[0].endpoints;
         assert_eq!((endpoints[0].state, endpoints[0].region.as_str()), (EndpointState::Unknown, "fra"));
         assert_eq!(endpoints[1].state, EndpointState::Failed);
+    }
+
+    #[test]
+    fn roles_and_sites_of_a_later_control_are_kept() {
+        let response = json!({ "role": "auditor", "token": "t" });
+        assert_eq!(decode::<Whoami>(&response).role, "auditor");
+        assert_eq!(decode::<NewApiToken>(&response).token, "t");
+        let gossip: GossipView = decode(&json!({ "staging": { "first_site": "Fra 1", "new": 1 } }));
+        assert_eq!(gossip.staging.first_site.as_deref(), Some("Fra 1"));
     }
 
     #[test]

@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 use utoipa::ToSchema;
 
 /// The state of gossip, as control sees it.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct GossipView {
-    pub staging: StagingPolicy,
+    #[schema(value_type = StagingPolicy)]
+    pub staging: StagingView,
     /// The sites whose edges or gateways try changes first at the moment.
     pub first_sites: BTreeSet<String>,
     /// Records that a node can't apply, or has set aside.
@@ -31,8 +32,15 @@ pub struct StagingPolicy {
     pub first_site: Option<SiteName>,
 }
 
+/// A [`StagingPolicy`] as the CLI reads it: the site's name is not validated.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct StagingView {
+    pub staged: bool,
+    pub first_site: Option<String>,
+}
+
 /// A record that a node can't apply.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct FailureView {
     pub node: String,
     /// Its kind and key.
@@ -41,14 +49,14 @@ pub struct FailureView {
 }
 
 /// Removals that wait at a node.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct HeldRemovals {
     pub node: String,
     pub count: u64,
 }
 
 /// An accusation that nobody confirms.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, ToSchema)]
 pub struct DisputeView {
     pub accuser: String,
     pub accused: String,

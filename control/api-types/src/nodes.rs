@@ -178,7 +178,7 @@ pub struct JoinTokenRequest {
 }
 
 /// A new token. It is shown only this once.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct NewToken {
     pub id: String,
     pub token: String,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// The caller's token.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct Whoami {
     /// The organization.
     pub org: String,
@@ -15,7 +15,8 @@ pub struct Whoami {
     pub token: String,
     /// The token's name.
     pub name: String,
-    pub role: TokenRole,
+    #[schema(value_type = TokenRole)]
+    pub role: String,
     /// When the token expires, ms since 1970; null if it does not.
     pub expires_ms: Option<u64>,
     /// The only apps that it may touch; empty: all of the organization.

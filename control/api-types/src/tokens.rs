@@ -55,12 +55,13 @@ pub struct ApiTokenRequest {
 }
 
 /// A new token. Its text is shown only this once.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct NewApiToken {
     pub id: String,
     pub name: String,
     pub org: String,
-    pub role: TokenRole,
+    #[schema(value_type = TokenRole)]
+    pub role: String,
     pub token: String,
     pub expires_ms: Option<u64>,
     pub apps: Vec<String>,

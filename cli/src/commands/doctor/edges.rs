@@ -3,6 +3,7 @@
 use crate::api::Api;
 use crate::api::doctor::{connect, resolve};
 use crate::failure::Outcome;
+use atoll_api_types::domains::DomainView;
 use atoll_doctor::words::listed;
 use atoll_doctor::{Check, Finding};
 use futures_util::future::join_all;
@@ -12,10 +13,10 @@ use std::io::ErrorKind;
 /// `None` if no app is public. Only warns, because an operator's machine need not reach the edges.
 pub(super) async fn examine(api: &Api, encoded_app: Option<&String>) -> Outcome<Option<Finding>> {
     let of_app = encoded_app.map(|app| format!("&app={app}")).unwrap_or_default();
-    let domains = api.get(&format!("/v1/domains?limit=100{of_app}")).await?;
+    let domains: Vec<DomainView> = api.get_as(&format!("/v1/domains?limit=100{of_app}")).await?;
     // A custom domain may lead to anybody's server.
-    let in_zone = domains.as_array().into_iter().flatten().find(|domain| domain["own"] == false);
-    let url = in_zone.and_then(|domain| domain["url"].as_str()?.parse::<Uri>().ok()).unwrap_or_default();
+    let in_zone = domains.iter().find(|domain| !domain.own);
+    let url = in_zone.and_then(|domain| domain.url.parse::<Uri>().ok()).unwrap_or_default();
     Ok(match url.host() {
         Some(host) => Some(reach(host, url.port_u16().unwrap_or(443)).await),
         None => None,

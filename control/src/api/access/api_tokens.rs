@@ -111,7 +111,7 @@ pub(in crate::api) async fn create(
             id: token.id().to_owned(),
             name: token.name,
             org: token.org.to_string(),
-            role: token.role,
+            role: token.role.as_str().to_owned(),
             token: text,
             expires_ms: token.expires_ms,
             apps: token.apps.iter().map(ToString::to_string).collect(),

@@ -36,7 +36,7 @@ pub(in crate::api) async fn whoami(
         org: caller.org.to_string(),
         token: caller.token,
         name: stored.name,
-        role: stored.role,
+        role: stored.role.as_str().to_owned(),
         expires_ms: stored.expires_ms,
         apps: stored.apps.iter().map(ToString::to_string).collect(),
     }))

@@ -5,9 +5,9 @@ use crate::api::{Api, Problem};
 use crate::state::store::objects::Node;
 use crate::tasks::rollout;
 use atoll_api_types::gossip::{
-    Confirmation, DisputeView, FailureView, GossipView, HeldRemovals, StagingPolicy,
+    Confirmation, DisputeView, FailureView, GossipView, HeldRemovals, StagingPolicy, StagingView,
 };
-use atoll_model::Role;
+use atoll_model::{Role, SiteName};
 use atoll_process::clock::unix_ms;
 use atoll_wire::gossip::Rollout;
 use axum::Json;
@@ -20,8 +20,9 @@ use std::collections::BTreeSet;
 #[utoipa::path(get, path = "/v1/gossip", responses((status = 200, body = GossipView)))]
 pub(in crate::api) async fn status(State(api): State<Api>) -> Json<GossipView> {
     let policy = rollout::staging(&api.store);
+    let first_site = policy.first_site.parse::<SiteName>().ok().map(String::from);
     let mut view = GossipView {
-        staging: StagingPolicy { staged: !policy.unstaged, first_site: policy.first_site.parse().ok() },
+        staging: StagingView { staged: !policy.unstaged, first_site },
         first_sites: BTreeSet::new(),
         failures: Vec::new(),
         held_removals: Vec::new(),
