@@ -296,16 +296,6 @@ pub(crate) enum Command {
         #[arg(last = true, required = true)]
         command: Vec<OsString>,
     },
-    /// Make sockets in the network of a container; hosts and sidecars start it
-    #[command(hide = true)]
-    ContainerNetwork {
-        /// The container's first process.
-        #[arg(long)]
-        pid: u32,
-        /// When that process started, in clock ticks since boot.
-        #[arg(long)]
-        start_time: u64,
-    },
     /// Run the example app's server; hosts start it under `atoll dev --demo`
     #[command(hide = true, disable_help_flag = true)]
     DemoShop {

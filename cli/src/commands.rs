@@ -106,9 +106,6 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Sandbox { described, command } => {
             atoll_host::enter_sandbox(&described, &command).map(ExitCode::from).map_err(Failure::failed)
         }
-        Command::ContainerNetwork { pid, start_time } => atoll_process::network::serve(pid, start_time)
-            .map(done)
-            .map_err(|error| crate::failure::io("cannot enter the network of a container", &error)),
         Command::DemoShop { args } => dev::demo::serve(args).map(done),
         Command::ProbeInstance { listen } => block_on(dev::probe::serve(listen)).map(done),
         Command::Dev(args) => block_on(dev::run(args)).map(done),

@@ -16,7 +16,9 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    if let Some(ended) = atoll_process::relay::run_if_asked() {
+    if let Some(ended) =
+        atoll_process::relay::run_if_asked().or_else(atoll_process::network::launcher::run_if_asked)
+    {
         return ended;
     }
     // Answers a shell that asks for completions, and exits.

@@ -3,17 +3,19 @@
 //! A socket belongs for good to the namespace in which it was made, whoever uses it. One thread of this process enters
 //! namespaces and makes them; all other threads stay where they are. Without the right to do so, a [`helper`] does it.
 
+pub mod capture;
 mod helper;
-
-pub use helper::serve;
+pub mod launcher;
+mod netlink;
 
 use crate::Stat;
 use helper::Helper;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, netlink as families, socket_with};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::File;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -69,6 +71,22 @@ impl NetworkNamespace {
         self.socket_of(if is_ipv6 { SocketKind::Tcp6 } else { SocketKind::Tcp4 })
     }
 
+    /// Leads all traffic that leaves this network to the returned sockets.
+    ///
+    /// # Errors
+    /// When the namespace can't be entered, the kernel lacks something, or the sockets are open already.
+    pub fn capture(&self) -> io::Result<capture::CaptureSockets> {
+        // Its rules would cut this machine off.
+        let own = std::fs::metadata("/proc/self/ns/net")?;
+        if self.id == (own.dev(), own.ino()) {
+            return Err(io::Error::other("it is the host's own network"));
+        }
+        // Each connection takes two descriptors here, and the usual soft limit is 1024.
+        let files = getrlimit(Resource::Nofile);
+        let _fewer = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).is_err();
+        capture::install(|kind| self.socket_of(kind))
+    }
+
     fn socket_of(&self, kind: SocketKind) -> io::Result<OwnedFd> {
         if self.helper.is_running() {
             return self.helper.socket(kind);
@@ -110,16 +128,22 @@ enum SocketKind {
     Tcp4,
     Tcp6,
     Udp4,
+    Raw4,
+    Route,
+    Netfilter,
 }
 
 impl SocketKind {
     fn make(self) -> io::Result<OwnedFd> {
-        let (family, kind) = match self {
-            Self::Tcp4 => (AddressFamily::INET, SocketType::STREAM),
-            Self::Tcp6 => (AddressFamily::INET6, SocketType::STREAM),
-            Self::Udp4 => (AddressFamily::INET, SocketType::DGRAM),
+        let (family, kind, protocol) = match self {
+            Self::Tcp4 => (AddressFamily::INET, SocketType::STREAM, None),
+            Self::Tcp6 => (AddressFamily::INET6, SocketType::STREAM, None),
+            Self::Udp4 => (AddressFamily::INET, SocketType::DGRAM, None),
+            Self::Raw4 => (AddressFamily::INET, SocketType::RAW, Some(ipproto::RAW)),
+            Self::Route => (AddressFamily::NETLINK, SocketType::RAW, None),
+            Self::Netfilter => (AddressFamily::NETLINK, SocketType::RAW, Some(families::NETFILTER)),
         };
-        Ok(socket_with(family, kind, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC, None)?)
+        Ok(socket_with(family, kind, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC, protocol)?)
     }
 }
 
@@ -153,6 +177,25 @@ pub async fn connect(network: Option<&NetworkNamespace>, address: SocketAddr) ->
     }
 }
 
+/// Whether this machine has the address, or that can't be told.
+#[must_use]
+pub fn is_local(ip: IpAddr) -> bool {
+    if std::net::UdpSocket::bind((ip, 0)).is_err_and(|cause| cause.kind() == io::ErrorKind::AddrNotAvailable)
+    {
+        return false;
+    }
+    // Machines with keepalived often let any address be bound.
+    let setting = format!("/proc/sys/net/{}/ip_nonlocal_bind", if ip.is_ipv4() { "ipv4" } else { "ipv6" });
+    if !std::fs::read_to_string(setting).is_ok_and(|text| text.trim() == "1") {
+        return true;
+    }
+    let Ok(interfaces) = nix::ifaddrs::getifaddrs() else { return true };
+    interfaces.filter_map(|interface| interface.address).any(|address| {
+        address.as_sockaddr_in().is_some_and(|v4| v4.ip() == ip)
+            || address.as_sockaddr_in6().is_some_and(|v6| v6.ip() == ip)
+    })
+}
+
 fn start() -> io::Result<SyncSender<Work>> {
     let (sender, inbox) = sync_channel::<Work>(QUEUE);
     let run = move || inbox.into_iter().for_each(|work| work());
@@ -164,6 +207,11 @@ fn start() -> io::Result<SyncSender<Work>> {
 mod tests {
     use super::*;
     use std::net::TcpListener;
+
+    #[test]
+    fn only_this_machine_s_addresses_are_local() {
+        assert!(is_local(Ipv4Addr::LOCALHOST.into()) && !is_local(Ipv4Addr::new(192, 0, 2, 201).into()));
+    }
 
     #[tokio::test]
     async fn sockets_are_made_in_the_network_of_a_process() {

@@ -15,6 +15,7 @@ use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut, Read, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -23,8 +24,16 @@ use std::time::Duration;
 /// How long a socket may take. The first one waits for the helper's start.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
 /// What the helper is asked for.
-const KINDS: [(u8, SocketKind); 3] =
-    [(b'4', SocketKind::Tcp4), (b'6', SocketKind::Tcp6), (b'u', SocketKind::Udp4)];
+const KINDS: [(u8, SocketKind); 6] = [
+    (b'4', SocketKind::Tcp4),
+    (b'6', SocketKind::Tcp6),
+    (b'u', SocketKind::Udp4),
+    (b'i', SocketKind::Raw4),
+    (b'r', SocketKind::Route),
+    (b'n', SocketKind::Netfilter),
+];
+/// The first argument with which `atoll` and `atoll-sidecar` act as the helper.
+pub(super) const ARGUMENT: &str = "container-network";
 
 /// The helper for one container. It starts with its first socket, and ends when this value is dropped.
 #[derive(Debug)]
@@ -88,7 +97,7 @@ impl Helper {
         stream.set_read_timeout(Some(ANSWER_WAIT))?;
         // Also right if the program's file was replaced meanwhile.
         let mut command = Command::new("/proc/self/exe");
-        command.arg("container-network").arg("--pid").arg(self.pid.to_string());
+        command.arg(ARGUMENT).arg("--pid").arg(self.pid.to_string());
         command.arg("--start-time").arg(self.start_time.to_string());
         let child = command.stdin(OwnedFd::from(its)).stdout(Stdio::null()).spawn()?;
         Ok(HelperProcess { stream, child })
@@ -113,19 +122,23 @@ fn ask(mut stream: &UnixStream, kind: SocketKind) -> io::Result<OwnedFd> {
     })
 }
 
-/// Enters the network of a process, and makes a socket for each byte on standard input, which is a unix socket. For a
-/// process with a single thread, which can do nothing else afterwards.
-///
-/// # Errors
-/// When the namespaces can't be entered, or the other side does not take a socket.
-pub fn serve(pid: u32, start_time: u64) -> io::Result<()> {
+/// Moves this process, which must have a single thread, into the network of another one.
+pub(super) fn enter(pid: u32, start_time: u64) -> io::Result<()> {
     let open = |name: &str| File::open(format!("/proc/{pid}/ns/{name}"));
     let (user, network) = (open("user")?, open("net")?);
     if Stat::of(pid).is_none_or(|stat| stat.start_time != start_time) {
         return Err(io::Error::new(io::ErrorKind::NotFound, "the process has ended"));
     }
-    move_into_link_name_space(user.as_fd(), Some(LinkNameSpaceType::User))?;
-    move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
+    // The kernel refuses to enter the user namespace that a process is in.
+    if user.metadata()?.ino() != std::fs::metadata("/proc/self/ns/user")?.ino() {
+        move_into_link_name_space(user.as_fd(), Some(LinkNameSpaceType::User))?;
+    }
+    Ok(move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?)
+}
+
+/// Enters the network of a process, and makes a socket for each byte on standard input, which is a unix socket.
+pub(super) fn serve(pid: u32, start_time: u64) -> io::Result<()> {
+    enter(pid, start_time)?;
     let mut stream = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let mut wanted = [0];
     while stream.read(&mut wanted)? > 0 {

@@ -1,0 +1,187 @@
+//! Sets up a network namespace that has only `lo`, so that all its outbound traffic arrives at sockets that another
+//! process holds.
+//!
+//! Every IPv4 address is routed to `lo`. Datagrams go to one socket by TPROXY. The SYN of a connection is dropped, and
+//! copied to a netlink socket: its holder sends it again with a mark once the destination has accepted, and only then
+//! does TPROXY lead it to the listener. So `connect` succeeds only where it would without a proxy.
+
+use super::SocketKind;
+use super::netlink::{attribute, be32, message, nested, request, text};
+use rustix::net::{AddressFamily, bind, listen};
+use socket2::SockRef;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::os::fd::OwnedFd;
+
+/// The instance's own address. Without one beside 127.0.0.1, `getaddrinfo` with `AI_ADDRCONFIG` finds nothing.
+pub const INSTANCE_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 1);
+/// The name server in the instance's `resolv.conf`.
+pub const RESOLVER_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 2);
+/// systemd-resolved's address. When it replaces `resolv.conf`, the kernel removes the instance's mount of that file.
+pub const STUB_RESOLVER_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);
+/// Where TPROXY delivers. No program can bind this port on all addresses, so it is one that none uses.
+const CAPTURE: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 54), 1);
+/// Marks a SYN that may reach the listener.
+const ADMITTED: u32 = 1;
+const BACKLOG: i32 = 4096;
+const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
+/// Enough for the headers of IP and TCP with all their options.
+const SYN_BYTES: u32 = 128;
+const LOOPBACK_INDEX: u32 = 1;
+const TABLE: &str = "atoll";
+const CHAIN: &str = "capture";
+/// `NLM_F_REQUEST | NLM_F_ACK`, and the same with `NLM_F_CREATE` and `NLM_F_REPLACE` or `NLM_F_APPEND`.
+const ACKED: u16 = 0x5;
+const REPLACE: u16 = 0x505;
+const APPEND: u16 = 0xc05;
+const CREATE: u16 = 0x405;
+
+/// The sockets at which a namespace's outbound traffic arrives. None of them blocks.
+#[derive(Debug)]
+pub struct CaptureSockets {
+    /// Receives a copy of each SYN: see [`logged_packets`].
+    pub syn_log: OwnedFd,
+    /// Accepts the connections whose SYN was sent again. Their local address is the original destination.
+    pub listener: std::net::TcpListener,
+    /// Receives all datagrams, each with its original destination.
+    pub datagrams: std::net::UdpSocket,
+    /// Sends whole IP packets into the namespace. A SYN from here reaches the listener.
+    pub injector: OwnedFd,
+}
+
+/// Sets the namespace up in which `socket` makes sockets. It may have been set up before.
+pub(super) fn install(socket: impl Fn(SocketKind) -> io::Result<OwnedFd>) -> io::Result<CaptureSockets> {
+    let step =
+        |what: &'static str| move |cause: io::Error| io::Error::new(cause.kind(), format!("{what}: {cause}"));
+    request(&socket(SocketKind::Route)?, &routes(), 3).map_err(step("its routes"))?;
+    let syn_log = socket(SocketKind::Netfilter)?;
+    let (batch, count) = rules();
+    request(&syn_log, &batch, count)
+        .map_err(step("its nftables rules, which need nft_tproxy and nft_log"))?;
+    request(&syn_log, &subscription(), 1).map_err(step("nfnetlink_log"))?;
+    SockRef::from(&syn_log).set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
+
+    let listener = socket(SocketKind::Tcp4)?;
+    SockRef::from(&listener).set_ip_transparent_v4(true).map_err(step("IP_TRANSPARENT"))?;
+    SockRef::from(&listener).set_reuse_address(true)?;
+    bind(&listener, &CAPTURE)?;
+    listen(&listener, BACKLOG)?;
+    let datagrams = socket(SocketKind::Udp4)?;
+    SockRef::from(&datagrams).set_ip_transparent_v4(true)?;
+    SockRef::from(&datagrams).set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
+    nix::sys::socket::setsockopt(&datagrams, nix::sys::socket::sockopt::Ipv4OrigDstAddr, &true)?;
+    bind(&datagrams, &CAPTURE)?;
+    let injector = socket(SocketKind::Raw4).map_err(step("a raw socket"))?;
+    SockRef::from(&injector).set_mark(ADMITTED)?;
+    Ok(CaptureSockets { syn_log, listener: listener.into(), datagrams: datagrams.into(), injector })
+}
+
+/// Receives a datagram at [`CaptureSockets::datagrams`]. Returns its length, source and original destination.
+///
+/// # Errors
+/// When there is none.
+pub fn receive_datagram(
+    socket: &impl std::os::fd::AsRawFd,
+    buffer: &mut [u8],
+) -> io::Result<(usize, SocketAddrV4, SocketAddrV4)> {
+    use nix::sys::socket::{ControlMessageOwned, MsgFlags, SockaddrIn, recvmsg};
+    let (mut control, mut parts) = ([0; 64], [io::IoSliceMut::new(buffer)]);
+    let received =
+        recvmsg::<SockaddrIn>(socket.as_raw_fd(), &mut parts, Some(&mut control), MsgFlags::empty())?;
+    let destination = received.cmsgs()?.find_map(|message| match message {
+        ControlMessageOwned::Ipv4OrigDstAddr(address) => Some(SockaddrIn::from(address)),
+        _ => None,
+    });
+    let (source, destination) = received.address.zip(destination).ok_or(io::ErrorKind::InvalidData)?;
+    Ok((received.bytes, source.into(), destination.into()))
+}
+
+/// The IP packets in what was read from [`CaptureSockets::syn_log`].
+pub fn logged_packets(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    const PACKET: u16 = 4 << 8;
+    const NFULA_PAYLOAD: u16 = 9;
+    let packets = super::netlink::messages(bytes).filter(|(kind, _)| *kind == PACKET);
+    let attributes =
+        packets.flat_map(|(_, body)| super::netlink::attributes(body.get(4..).unwrap_or_default()));
+    attributes.filter(|(kind, _)| *kind == NFULA_PAYLOAD).map(|(_, packet)| packet)
+}
+
+fn family() -> u8 {
+    u8::try_from(AddressFamily::INET.as_raw()).unwrap_or_default()
+}
+
+/// `ip link set lo up; ip address replace 198.18.0.1/32 dev lo; ip route replace local default dev lo src 198.18.0.1`
+fn routes() -> Vec<u8> {
+    let (index, up, own) = (LOOPBACK_INDEX.to_ne_bytes(), 1_u32.to_ne_bytes(), INSTANCE_ADDRESS.octets());
+    let link = [[0; 4], index, up, up].concat();
+    let address = [&[family(), 32, 0, 0][..], &index, &attribute(2, &own), &attribute(1, &own)].concat();
+    // The main table, a static route, the scope of the host, the type `local`.
+    let route = [family(), 0, 0, 0, 254, 4, 254, 2, 0, 0, 0, 0];
+    let route = [&route[..], &attribute(4, &index), &attribute(7, &own)].concat();
+    [message(16, ACKED, &link), message(20, REPLACE, &address), message(24, REPLACE, &route)].concat()
+}
+
+/// Asks for the packets of log group 0, each at once.
+fn subscription() -> Vec<u8> {
+    let mode = [&SYN_BYTES.to_be_bytes()[..], &[2, 0]].concat();
+    let settings = [&[0; 4][..], &attribute(1, &[1]), &attribute(2, &mode), &be32(5, 1)].concat();
+    message(4 << 8 | 1, ACKED, &settings)
+}
+
+/// One transaction that replaces the table, and the number of its acknowledgements. The numbers are those of
+/// `linux/netfilter/nf_tables.h`.
+///
+/// ```text
+/// chain capture {
+///     type filter hook prerouting priority mangle; policy drop
+///     meta l4proto tcp tcp flags & (syn | ack) != syn accept
+///     ip daddr 127.0.0.0/8 ip daddr != 127.0.0.53 accept
+///     ip daddr 198.18.0.1 accept
+///     meta l4proto tcp meta mark 0 log group 0 drop
+///     tproxy to 127.0.0.54:1 accept
+/// }
+/// ```
+fn rules() -> (Vec<u8>, usize) {
+    let expression = |name: &str, parts: &[Vec<u8>]| nested(1, &[text(1, name), nested(2, parts)]);
+    let data = |kind, value: &[u8]| nested(kind, &[attribute(1, value)]);
+    let compare = |op, value: &[u8]| expression("cmp", &[be32(1, 1), be32(2, op), data(3, value)]);
+    let (equals, differs) = (|value: &[u8]| compare(0, value), |value: &[u8]| compare(1, value));
+    let payload = |base, offset, length| {
+        expression("payload", &[be32(1, 1), be32(2, base), be32(3, offset), be32(4, length)])
+    };
+    let meta = |key| expression("meta", &[be32(1, 1), be32(2, key)]);
+    let load = |register, value: &[u8]| expression("immediate", &[be32(1, register), data(2, value)]);
+    let verdict = |code| expression("immediate", &[be32(1, 0), nested(2, &[nested(2, &[be32(1, code)])])]);
+    let (accept, drop, is_tcp) = (verdict(1), verdict(0), [meta(16), equals(&[6])].concat());
+    let destination = |bytes| payload(1, 16, bytes);
+    let syn_and_ack =
+        expression("bitwise", &[be32(1, 1), be32(2, 1), be32(3, 1), data(4, &[0x12]), data(5, &[0])]);
+    let all = [
+        vec![is_tcp.clone(), payload(2, 13, 1), syn_and_ack, differs(&[0x02]), accept.clone()],
+        vec![
+            destination(1),
+            equals(&[127]),
+            destination(4),
+            differs(&STUB_RESOLVER_ADDRESS.octets()),
+            accept.clone(),
+        ],
+        vec![destination(4), equals(&INSTANCE_ADDRESS.octets()), accept.clone()],
+        vec![is_tcp, meta(3), equals(&[0; 4]), expression("log", &[attribute(1, &[0, 0])]), drop],
+        vec![
+            load(1, &CAPTURE.ip().octets()),
+            load(2, &CAPTURE.port().to_be_bytes()),
+            expression("tproxy", &[be32(1, family().into()), be32(2, 1), be32(3, 2)]),
+            accept,
+        ],
+    ];
+    let command = |kind: u16, flags, parts: &[Vec<u8>]| {
+        message(10 << 8 | kind, flags, &[vec![family(), 0, 0, 0], text(1, TABLE), parts.concat()].concat())
+    };
+    let hook = nested(4, &[be32(1, 0), attribute(2, &(-150_i32).to_be_bytes())]);
+    // Only a table that exists can be deleted.
+    let mut commands = vec![command(0, CREATE, &[]), command(2, ACKED, &[]), command(0, CREATE, &[])];
+    commands.push(command(3, CREATE, &[text(3, CHAIN), hook, be32(5, 0), text(7, "filter")]));
+    commands.extend(all.iter().map(|rule| command(6, APPEND, &[text(2, CHAIN), nested(4, rule)])));
+    let boundary = |kind| message(kind, 1, &[0, 0, 0, 10]);
+    ([boundary(16), commands.concat(), boundary(17)].concat(), commands.len())
+}
