@@ -1,6 +1,7 @@
 //! Services that Atoll does not run, such as a database that was there before.
 
 use crate::names::SecretName;
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
@@ -141,67 +142,120 @@ impl From<ExternalEndpointUrl> for String {
 /// Maximum rules of a service.
 pub const EGRESS_MAX: usize = 64;
 
-/// An external host that a service may connect to: `api.stripe.com:443`, or `*.example.com:443` for all
-/// names below a domain. With `https://`, the sidecar speaks TLS for requests that come in plain text.
+/// Where a service may connect to: `api.stripe.com:443`, `*.example.com:443` for all names below a domain, or
+/// `10.1.0.0/16:5432`. The port `*` is any port, and `none` matches nothing. With `https://`, the sidecar speaks TLS
+/// for requests that come in plain text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct EgressRule {
-    /// Whether all names below `to` are meant, and not `to` itself.
-    below: bool,
-    to: ExternalEndpointUrl,
+    hosts: HostPattern,
+    /// `None`: any.
+    port: Option<u16>,
+    tls: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum HostPattern {
+    Exact(Box<str>),
+    /// All names below a domain, and not the domain itself.
+    Subdomains(Box<str>),
+    Network(IpNet),
+    None,
 }
 
 string_schema!(EgressRule);
 
+/// A text is no egress rule.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum EgressRuleError {
+    /// Its host or port can't be read.
+    #[error(transparent)]
+    Endpoint(#[from] ExternalEndpointError),
+    /// Its address is within a network, and not its first one.
+    #[error("`{0}` has bits set beyond its prefix: the network is `{network}`", network = .0.trunc())]
+    HostBits(IpNet),
+}
+
 impl EgressRule {
+    /// Matches nothing. A list of only this forbids all egress, where an empty one stands for no list.
+    pub const NONE: Self = Self { hosts: HostPattern::None, port: None, tls: false };
+
     /// Whether the rule allows a host, which may be an address in brackets.
     #[must_use]
     pub fn allows(&self, host: &str, port: u16) -> bool {
+        let is_port = self.port.is_none_or(|own| own == port) || (self.tls && port == HTTP);
+        is_port && self.matches_host(host)
+    }
+
+    /// Whether the rule allows some port of a host.
+    #[must_use]
+    pub fn matches_host(&self, host: &str) -> bool {
         let host =
             host.trim_start_matches('[').trim_end_matches(']').trim_end_matches('.').to_ascii_lowercase();
-        let own = self.to.host().trim_end_matches('.');
-        let is_host = match self.below {
-            true => host.strip_suffix(own).is_some_and(|rest| rest.len() > 1 && rest.ends_with('.')),
-            false => host == own,
-        };
-        let is_port = self.to.port() == Some(port) || (self.to.is_tls() && port == HTTP);
-        is_host && is_port
+        match &self.hosts {
+            HostPattern::Exact(own) => host == own.trim_end_matches('.'),
+            HostPattern::Subdomains(own) => host
+                .strip_suffix(own.trim_end_matches('.'))
+                .is_some_and(|rest| rest.len() > 1 && rest.ends_with('.')),
+            HostPattern::Network(network) => host.parse::<IpAddr>().is_ok_and(|ip| network.contains(&ip)),
+            HostPattern::None => false,
+        }
     }
 
     /// The port at which the sidecar speaks TLS for plain requests.
     #[must_use]
     pub fn tls_port(&self) -> Option<u16> {
-        self.to.port().filter(|_| self.to.is_tls())
+        self.port.filter(|_| self.tls)
     }
 }
 
 impl FromStr for EgressRule {
-    type Err = ExternalEndpointError;
-    fn from_str(text: &str) -> Result<Self, ExternalEndpointError> {
-        let (scheme, rest) = match text.strip_prefix("https://") {
-            Some(rest) => ("https://", rest),
-            None => ("", text),
-        };
-        let (below, host) = match rest.strip_prefix("*.") {
-            // There are no names below an address.
-            Some(host) if !host.starts_with(|first: char| first == '[' || first.is_ascii_digit()) => {
-                (true, host)
-            }
-            _ => (false, rest),
-        };
-        let to: ExternalEndpointUrl = format!("{scheme}{host}").parse()?;
-        match to.port() {
-            Some(_) => Ok(Self { below, to }),
-            None => Err(ExternalEndpointError(text.escape_debug().take(80).collect())),
+    type Err = EgressRuleError;
+    fn from_str(text: &str) -> Result<Self, EgressRuleError> {
+        let wrong = || ExternalEndpointError(text.escape_debug().take(80).collect());
+        if text == "none" {
+            return Ok(Self::NONE);
         }
+        let network =
+            text.rsplit_once(':').and_then(|(network, port)| Some((network.parse::<IpNet>().ok()?, port)));
+        if let Some((network, port)) = network {
+            if network != network.trunc() {
+                return Err(EgressRuleError::HostBits(network));
+            }
+            let number = || port.parse().ok().filter(|port| *port > 0).ok_or_else(wrong);
+            let port = (port != "*").then(number).transpose()?;
+            return Ok(Self { hosts: HostPattern::Network(network), port, tls: false });
+        }
+        let (scheme, rest) = text.strip_prefix("https://").map_or(("", text), |rest| ("https://", rest));
+        // There are no names below an address.
+        let is_name = |host: &&str| !host.starts_with(|first: char| first == '[' || first.is_ascii_digit());
+        let domain = rest.strip_prefix("*.").filter(is_name);
+        let host = domain.unwrap_or(rest);
+        let any_port = host.strip_suffix(":*").filter(|_| scheme.is_empty());
+        let endpoint = any_port.map_or_else(|| format!("{scheme}{host}"), |host| format!("{host}:{HTTP}"));
+        let to: ExternalEndpointUrl = endpoint.parse().map_err(|_| wrong())?;
+        let port = Some(to.port().ok_or_else(wrong)?).filter(|_| any_port.is_none());
+        let hosts =
+            if domain.is_some() { HostPattern::Subdomains(to.host) } else { HostPattern::Exact(to.host) };
+        Ok(Self { hosts, port, tls: to.tls })
     }
 }
 
 impl fmt::Display for EgressRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let to = self.to.to_string();
-        let (scheme, host) = to.split_at(if self.to.is_tls() { "https://".len() } else { 0 });
-        write!(f, "{scheme}{}{host}", if self.below { "*." } else { "" })
+        f.write_str(if self.tls { "https://" } else { "" })?;
+        match &self.hosts {
+            HostPattern::Exact(host) if host.contains(':') => write!(f, "[{host}]")?,
+            HostPattern::Exact(host) => f.write_str(host)?,
+            HostPattern::Subdomains(domain) => write!(f, "*.{domain}")?,
+            HostPattern::Network(network) => write!(f, "{network}")?,
+            HostPattern::None => return f.write_str("none"),
+        }
+        match self.port {
+            Some(HTTPS) if self.tls => Ok(()),
+            Some(port) => write!(f, ":{port}"),
+            None => f.write_str(":*"),
+        }
     }
 }
 
@@ -232,8 +286,8 @@ impl EgressField {
 }
 
 impl TryFrom<String> for EgressRule {
-    type Error = ExternalEndpointError;
-    fn try_from(text: String) -> Result<Self, ExternalEndpointError> {
+    type Error = EgressRuleError;
+    fn try_from(text: String) -> Result<Self, EgressRuleError> {
         text.parse()
     }
 }
@@ -248,6 +302,27 @@ impl From<EgressRule> for String {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+
+    #[test]
+    fn a_rule_allows_a_network_or_any_port() {
+        for (text, host, port, is_allowed) in [
+            ("10.1.0.0/16:5432", "10.1.2.3", 5432, true),
+            ("10.1.0.0/16:5432", "10.1.2.3", 22, false),
+            ("10.1.0.0/16:*", "10.2.0.1", 22, false),
+            ("fd00::/8:*", "[fd00::5]", 22, true),
+            ("*.example.com:*", "a.example.com", 22, true),
+            ("none", "none", 80, false),
+        ] {
+            let rule: EgressRule = text.parse().unwrap();
+            assert_eq!((rule.to_string().as_str(), rule.allows(host, port)), (text, is_allowed));
+        }
+        for text in ["10.1.0.0/16", "10.1.0.0/16:0", "10.1.0.0/33:80", "https://example.com:*", "*:*"] {
+            assert!(text.parse::<EgressRule>().is_err(), "{text}");
+        }
+        assert!(
+            "10.1.0.5/16:80".parse::<EgressRule>().unwrap_err().to_string().ends_with("is `10.1.0.0/16`")
+        );
+    }
 
     #[test]
     fn a_rule_allows_a_host_or_all_below_it() {
