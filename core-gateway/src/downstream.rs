@@ -206,6 +206,8 @@ mod tests {
                 outside: None,
                 egress: Vec::new(),
                 leaves_as: None,
+                protocol: atoll_model::Protocol::Http,
+                port: 0,
             })
         };
         let (open, closed) = (cluster("default/shop/web", true), cluster("default/shop/api", false));

@@ -13,6 +13,7 @@ mod external;
 mod gateway;
 mod inspect;
 mod listen;
+mod lookup;
 mod metrics;
 mod peers;
 mod records;

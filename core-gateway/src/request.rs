@@ -92,7 +92,14 @@ impl Connection {
         tries: &AttemptCounter,
     ) -> Result<Response<Body>, LocalReply> {
         let started = exchange.started;
-        let (downstream, cluster) = self.authorize(exchange.request.headers()).map_err(unsent)?;
+        let (downstream, cluster) = match self.authorize(exchange.request.headers()) {
+            Ok(authorized) => authorized,
+            // A lookup names no cluster to call, so that other requests pay nothing for it.
+            Err(reason) => {
+                let asked = exchange.request.headers().get(headers::LOOKUP).ok_or_else(|| unsent(reason))?;
+                return crate::lookup::answer(&self.worker, &self.who, asked).map_err(unsent);
+            }
+        };
         if exchange.request.headers().contains_key(headers::EGRESS) {
             // Boxed, because few requests need its room.
             return boxed(|| self.leave(exchange, &downstream, &cluster, tries)).await;

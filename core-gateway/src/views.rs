@@ -23,6 +23,9 @@ pub(crate) struct Cluster {
     /// Whether edges may request the cluster.
     pub(crate) public: bool,
     pub(crate) to: Arc<Destination>,
+    pub(crate) protocol: atoll_model::Protocol,
+    /// The port at which callers reach it by name; 0: any.
+    pub(crate) port: u32,
     /// Regions where the cluster runs, sorted.
     pub(crate) regions: Vec<RegionName>,
     /// Requests in flight to its instances here, over all workers. Kept when the policy changes.
@@ -174,7 +177,7 @@ impl ViewWriter {
             return Ok(());
         }
         let body = entry.decode::<record::Cluster>()?;
-        let (told, protocol) = (body.outside.clone(), body.protocol.clone());
+        let (told, protocol, port) = (body.outside.clone(), body.protocol.clone(), body.port);
         // A rule of a later version allows nothing here.
         let egress: Vec<EgressRule> = body.egress.iter().filter_map(|rule| rule.parse().ok()).collect();
         let policy = body.policy_of(&entry.key)?;
@@ -195,7 +198,9 @@ impl ViewWriter {
             }
             None => self.forget_external(&entry.key),
         }
-        let cluster = Cluster { public, to, regions, in_flight, counts, outside, egress, leaves_as };
+        let protocol = atoll_model::Protocol::from_name(&protocol).unwrap_or_default();
+        let cluster =
+            Cluster { public, to, protocol, port, regions, in_flight, counts, outside, egress, leaves_as };
         self.working.clusters.insert(&entry.key, Arc::new(cluster));
         Ok(())
     }

@@ -29,8 +29,9 @@ const EXEC_LINE_MAX: usize = 200;
 pub(crate) struct Target {
     port: u16,
     family: ProcessFamily,
-    /// Its container, if it has one: then it is reached in that network, where nobody else is.
-    container: Option<FirstProcess>,
+    /// Its own network, if it has one. Nobody else is in there.
+    network: Option<FirstProcess>,
+    is_container: bool,
     seen: Arc<Mutex<ObservedPorts>>,
 }
 
@@ -108,13 +109,19 @@ impl Target {
             elsewhere_due: Instant::now() + ELSEWHERE_AFTER,
             ip: Ipv4Addr::LOCALHOST.into(),
         };
-        Self { port, family, container: None, seen: Arc::new(Mutex::new(seen)) }
+        Self { port, family, network: None, is_container: false, seen: Arc::new(Mutex::new(seen)) }
     }
 
     /// Reaches the program in its container.
     #[must_use]
-    pub(crate) fn in_container(self, container: Option<FirstProcess>) -> Self {
-        Self { container, ..self }
+    pub(crate) fn in_container(self, first: FirstProcess) -> Self {
+        Self { is_container: true, ..self.in_network(first) }
+    }
+
+    /// Reaches the program in its own network.
+    #[must_use]
+    pub(crate) fn in_network(self, first: FirstProcess) -> Self {
+        Self { network: Some(first), ..self }
     }
 
     /// Sets the loopback address through which an earlier run of the host reached the program.
@@ -143,10 +150,13 @@ impl Target {
     pub(crate) async fn check(self, kind: CheckKind, timeout_ms: u64) -> Result<(), CheckError> {
         let port = self.port;
         let asked = async move {
-            if self.container.is_none() {
+            if self.network.is_none() {
                 self.is_own().await?;
             }
-            let stream = self.connect().await.map_err(|cause| self.refused(cause))?;
+            let stream = match self.connect().await {
+                Ok(stream) => stream,
+                Err(cause) => return Err(self.refused(cause).await),
+            };
             match kind {
                 CheckKind::Http(check) => client::http(stream, port, &check).await,
                 CheckKind::Grpc { service } => client::grpc(stream, port, service).await,
@@ -160,7 +170,7 @@ impl Target {
 
     async fn connect(&self) -> io::Result<TcpStream> {
         let (v4, v6) = (IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST));
-        let network = self.container.as_ref().map(FirstProcess::network).transpose()?;
+        let network = self.network.as_ref().map(FirstProcess::network).transpose()?;
         let to = async |ip| connect(network.as_ref(), SocketAddr::new(ip, self.port)).await;
         let (stream, ip) = match to(v4).await {
             Ok(stream) => (stream, v4),
@@ -171,10 +181,11 @@ impl Target {
         Ok(stream)
     }
 
-    fn refused(&self, cause: io::Error) -> CheckError {
+    async fn refused(&self, cause: io::Error) -> CheckError {
         match cause.kind() {
-            io::ErrorKind::ConnectionRefused if self.container.is_some() => {
-                CheckError::InContainer(self.port)
+            io::ErrorKind::ConnectionRefused if self.is_container => CheckError::InContainer(self.port),
+            io::ErrorKind::ConnectionRefused if self.network.is_some() => {
+                self.is_own().await.err().unwrap_or(CheckError::Connect(self.port, cause))
             }
             _ => CheckError::Connect(self.port, cause),
         }
@@ -193,7 +204,12 @@ impl Target {
             return Ok(());
         }
         seen.listener = None;
-        match procfs::listener_on(self.port, || self.family.members()) {
+        let found = match self.network {
+            // There, this only explains a refused connection.
+            Some(_) => Err(NotOurs::Nobody(self.port)),
+            None => procfs::listener_on(self.port, || self.family.members()),
+        };
+        match found {
             Ok(listener) => seen.listener = Some(listener),
             Err(NotOurs::Nobody(port)) => {
                 if seen.elsewhere_due <= Instant::now() {

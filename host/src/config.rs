@@ -1,5 +1,6 @@
 //! The configuration of a host.
 
+use atoll_model::external::EgressRule;
 use atoll_wire::sidecar::EgressGuard;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -42,17 +43,41 @@ pub struct Config {
     /// The network of containers, as the engine names it; `none` has no way out. Without it, containers are isolated
     /// from each other, and reach the internet if the engine is podman.
     pub container_network: Option<String>,
+    /// Whether each new instance and job gets a network of its own. Default `shared`.
+    #[serde(skip_serializing_if = "NetworkMode::is_shared")]
+    pub network: NetworkMode,
     /// Private networks that services may reach through their sidecars. Others are only reached on the internet.
     pub egress_networks: Vec<String>,
     /// Whether they may also reach this machine (`atoll dev`), except at `egress_refused`.
     pub egress_loopback: bool,
     /// Addresses of the platform.
     pub egress_refused: Vec<SocketAddr>,
+    /// Names and networks that no service may reach through its sidecar.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub egress_deny: Vec<EgressRule>,
     /// Whether programs without a container are separated from each other. Default `auto`.
     pub sandbox: SandboxMode,
     /// What virtual machines are made of, for the sandbox `vm`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vm: Option<VmConfig>,
+}
+
+/// The network in which instances run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum NetworkMode {
+    /// Programs use the host's network, and containers one of their engine.
+    #[default]
+    Shared,
+    /// Each instance has a namespace whose only way in and out is its sidecar. A host that can't make them does not
+    /// start.
+    Isolated,
+}
+
+impl NetworkMode {
+    fn is_shared(&self) -> bool {
+        *self == Self::Shared
+    }
 }
 
 /// Whether programs get a sandbox.
@@ -120,9 +145,11 @@ impl Default for Config {
             bundles_keep_free_bytes: 256 << 20,
             engine: None,
             container_network: None,
+            network: NetworkMode::Shared,
             egress_networks: Vec::new(),
             egress_loopback: false,
             egress_refused: Vec::new(),
+            egress_deny: Vec::new(),
             sandbox: SandboxMode::Auto,
             vm: None,
         }
@@ -135,6 +162,7 @@ impl Config {
         EgressGuard {
             networks: self.egress_networks.clone(),
             loopback: self.egress_loopback,
+            deny: self.egress_deny.iter().map(ToString::to_string).collect(),
             own: self.egress_refused.iter().map(ToString::to_string).collect(),
         }
     }

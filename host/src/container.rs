@@ -144,7 +144,9 @@ impl Containers {
         };
         let noted = if is_new { self.kept.note(&image.reference) } else { self.kept.renew(&image.reference) };
         noted.map_err(ContainerError::Disk)?;
-        around.network = self.network(&engine).await?;
+        if around.network.is_empty() {
+            around.network = self.network(&engine).await?;
+        }
         let creation = spec::creation(spec, &image.reference, &around)?;
         // One of an earlier start, whose carrier was killed.
         engine.remove(name).await?;

@@ -168,8 +168,15 @@ impl Fleet {
                 let Assignment { cluster, revision, calls, is_job, volumes, volumes_exist, .. } = *assignment;
                 let new = InstanceRecord::new(instance, cluster, revision, spec.unwrap_or_default(), calls);
                 let has_new_volumes = volumes.is_some() && !volumes_exist;
-                let saved =
-                    InstanceRecord { is_job, volumes, has_new_volumes, takes_over: volumes_exist, ..new };
+                let is_isolated = self.context.config.network == crate::NetworkMode::Isolated;
+                let saved = InstanceRecord {
+                    is_job,
+                    is_isolated,
+                    volumes,
+                    has_new_volumes,
+                    takes_over: volumes_exist,
+                    ..new
+                };
                 if let Some(why) = why {
                     self.refuse(&saved, why);
                     return;

@@ -18,6 +18,7 @@ use crate::instance::{
 };
 use crate::logs::{self, Janitor};
 use crate::metrics::HostMetrics;
+use crate::network::{self, NetworkError};
 use crate::ports::Ports;
 use crate::program::{base_environment, open_to_all};
 use crate::region::{self, Region};
@@ -82,7 +83,8 @@ pub struct Handles {
     pub launcher: PathBuf,
     /// The command that starts a sidecar, such as `["/path/atoll", "sidecar"]`; `--socket PATH --instance ID` is added.
     pub sidecar_command: Vec<String>,
-    /// A program that runs [`atoll_process::relay`], for the output of programs.
+    /// A program that runs [`atoll_process::relay`], for the output of programs, and
+    /// [`atoll_process::network::launcher`].
     pub relay_program: PathBuf,
 }
 
@@ -110,6 +112,9 @@ pub enum BindError {
     /// Programs can't be separated as the configuration demands.
     #[error("the host cannot prepare sandboxes")]
     Sandbox(#[source] io::Error),
+    /// Instances can't be isolated as the configuration demands.
+    #[error("the host cannot give instances their own networks")]
+    Network(#[from] NetworkError),
     /// The thread that limits output files could not be started.
     #[error("the host cannot start a thread")]
     Thread(#[source] io::Error),
@@ -128,6 +133,7 @@ impl Host {
     /// # Errors
     /// Why the role could not start.
     pub fn check(config: &Config, data_dir: &Path) -> Result<(), BindError> {
+        network::check(config)?;
         Sandboxes::check(config, data_dir).map_err(BindError::Sandbox)
     }
 
@@ -136,6 +142,7 @@ impl Host {
         if handles.sidecar_command.is_empty() {
             return Err(BindError::NoSidecar);
         }
+        network::probe(&config, &handles.relay_program)?;
         let workloads = handles.data_dir.join("workloads");
         for path in [&crate::state::instances_dir(&handles.data_dir), &workloads] {
             private_dir(path).map_err(|source| BindError::Folder { path: path.clone(), source })?;
@@ -169,6 +176,7 @@ impl Host {
             runtime: Runtime {
                 base_environment,
                 launcher: handles.launcher,
+                network_launcher: handles.relay_program.clone(),
                 ports: Ports::default(),
                 containers,
                 sandboxes: Arc::clone(&sandboxes),
@@ -369,6 +377,7 @@ fn shown(shown: &InstanceSnapshot) -> Value {
         "run": shown.saved.spec.run,
         "working_dir": shown.saved.spec.working_dir,
         "bundle": shown.saved.spec.bundle.as_ref().map(|bundle| &bundle.digest),
+        "network": if shown.saved.is_isolated { "isolated" } else { "shared" },
         "log": shown.log.path(),
         "now": shown.view,
     })

@@ -5,6 +5,7 @@ mod calls;
 mod container;
 mod context;
 mod files;
+mod network;
 mod output;
 mod program;
 mod queue;
@@ -292,7 +293,7 @@ impl Instance {
             surroundings: ExecContext {
                 folder: self.working_dir(),
                 environment: self.environment(),
-                enclosure: self.program.isolation.clone(),
+                enclosure: self.enclosure(),
             },
         };
         let mut board = self.context.reporting.board.lock().unwrap_or_else(PoisonError::into_inner);
@@ -329,7 +330,7 @@ fn policy_of(saved: &InstanceRecord, checks: &[Check], config: &Config) -> Polic
         stop_grace_ms: saved.spec.stop_timeout_ms.unwrap_or(config.stop_grace_ms),
         sidecar_grace_ms: config.stop_grace_ms,
         checks: checks.iter().map(timing).collect(),
-        calls: !saved.calls.is_empty() || saved.spec.has_proxy(),
+        calls: !saved.calls.is_empty() || saved.spec.has_proxy() || saved.is_isolated,
         once: saved.is_job,
     }
 }

@@ -19,6 +19,7 @@ mod host;
 mod instance;
 mod logs;
 mod metrics;
+mod network;
 mod ports;
 mod process;
 mod procfs;
@@ -34,8 +35,9 @@ mod telemetry;
 mod volumes;
 mod workload;
 
-pub use config::{Config, SandboxMode, VmConfig};
+pub use config::{Config, NetworkMode, SandboxMode, VmConfig};
 pub use container::{CarrierConfig, carry_container};
 pub use fleet::kill_leftovers;
 pub use host::{BindError, BoundHost, Handles, Host, HostView};
+pub use network::NetworkError;
 pub use sandbox::enter as enter_sandbox;

@@ -38,6 +38,8 @@ pub(crate) struct HostMetrics {
     pub calls: Family<CallLabel, Counter>,
     /// Mesh requests that sidecars rejected before they reached an instance.
     pub calls_refused: Counter,
+    /// Connections, flows and names that sidecars have refused their instances.
+    egress_refused: Counter,
     /// The limits that sidecars have found from their instances' latency.
     concurrency_limits: Family<InstanceLabels, Gauge>,
     /// Requests that have found no room within those.
@@ -65,6 +67,7 @@ impl HostMetrics {
                 "atoll_host_adoptions",
                 "Processes taken over from an earlier run of the host",
             ),
+            egress_refused: counter("atoll_host_egress_refused", "Connections, UDP flows and DNS queries of instances that were refused"),
             check_failures: counter("atoll_host_check_failures", "Checks that failed"),
             sidecar_starts: counter("atoll_host_sidecar_starts", "Sidecars started"),
             sidecar_exits: counter("atoll_host_sidecar_exits", "Sidecars that ended without being asked to"),
@@ -124,6 +127,7 @@ impl HostMetrics {
         of("gateway").inc_by(now.calls_by_gateway.saturating_sub(before.calls_by_gateway));
         of("failed").inc_by(now.calls_failed.saturating_sub(before.calls_failed));
         self.calls_refused.inc_by(now.calls_refused.saturating_sub(before.calls_refused));
+        self.egress_refused.inc_by(now.egress_refused.saturating_sub(before.egress_refused));
         self.concurrency_refused.inc_by(now.concurrency_refused.saturating_sub(before.concurrency_refused));
     }
 

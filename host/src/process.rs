@@ -58,30 +58,33 @@ pub(crate) struct ExitInfo {
 impl Process {
     /// Starts `command` as the leader of a new group, without input. Appends its output to `output`.
     pub(crate) fn start(command: &mut Command, output: &Path) -> io::Result<Self> {
-        let (out, err) = outputs(output);
-        let child = command.stdin(Stdio::null()).stdout(out).stderr(err).process_group(0).spawn()?;
-        Ok(Self::of(child))
+        Self::start_with(command, Stdio::null(), output, None)
     }
 
-    /// The same through a pipe and `relay_program`, so that the program can open `/dev/stdout` and `/dev/stderr` by name
-    /// without truncating `output`. Needs a Tokio runtime.
-    pub(crate) fn start_relayed(
+    /// The same with an input. With `relay_program`, the output goes through a pipe, so that the program can open
+    /// `/dev/stdout` and `/dev/stderr` by name without truncating `output`; that needs a Tokio runtime.
+    pub(crate) fn start_with(
         command: &mut Command,
+        input: Stdio,
         output: &Path,
-        relay_program: &Path,
+        relay_program: Option<&Path>,
     ) -> io::Result<Self> {
-        let (child, pipe) = match start_relay(relay_program, output) {
-            Ok(started) => started,
-            Err(cause) => {
-                warn!(program = %relay_program.display(), %cause, "no relay: the program writes to its log file itself");
-                return Self::start(command, output);
+        let relay = relay_program.and_then(|program| {
+            let failed = |cause: &io::Error| {
+                warn!(program = %program.display(), %cause, "no relay: the program writes to its log file itself");
+            };
+            start_relay(program, output).inspect_err(failed).ok()
+        });
+        let (relay, (out, err)) = match relay {
+            Some((child, pipe)) => {
+                (Some(Relay { child, deadline: None }), (pipe.try_clone()?.into(), pipe.into()))
             }
+            None => (None, outputs(output)),
         };
-        let started =
-            command.stdin(Stdio::null()).stdout(pipe.try_clone()?).stderr(pipe).process_group(0).spawn();
+        let started = command.stdin(input).stdout(out).stderr(err).process_group(0).spawn();
         // The command holds the pipe, which would keep the relay from ending.
-        command.stdout(Stdio::null()).stderr(Stdio::null());
-        Ok(Self { relay: Some(Relay { child, deadline: None }), ..Self::of(started?) })
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        Ok(Self { relay, ..Self::of(started?) })
     }
 
     /// Starts `command` as the leader of a new group. Returns the pipes that it was given too.

@@ -82,7 +82,9 @@ pub(crate) fn listener_on(port: u16, members: impl FnOnce() -> BTreeSet<u32>) ->
 /// Addresses on which the processes listen, sorted.
 #[must_use]
 pub(crate) fn addresses_of(members: BTreeSet<u32>) -> Vec<SocketAddr> {
-    let listening = listening().unwrap_or_default();
+    // They may have a network of their own.
+    let listening =
+        members.iter().find_map(|pid| listening_beside(&pid.to_string()).ok()).unwrap_or_default();
     let held = members.into_iter().flat_map(sockets_of);
     let addresses: BTreeSet<SocketAddr> =
         held.filter_map(|(_, socket)| listening.get(&socket).copied()).collect();
@@ -113,9 +115,15 @@ pub(crate) fn is_own(at: SocketAddr, port: u16) -> bool {
 
 /// All listening TCP sockets, named as in `/proc/<pid>/fd`, with their addresses.
 fn listening() -> io::Result<BTreeMap<String, SocketAddr>> {
-    let mut sockets: BTreeMap<_, _> = listening_in("/proc/self/net/tcp")?.into_iter().collect();
+    listening_beside("self")
+}
+
+/// The same in the network of a process.
+fn listening_beside(process: &str) -> io::Result<BTreeMap<String, SocketAddr>> {
+    let mut sockets: BTreeMap<_, _> =
+        listening_in(&format!("/proc/{process}/net/tcp"))?.into_iter().collect();
     // The file is missing if IPv6 is disabled.
-    sockets.extend(listening_in("/proc/self/net/tcp6").unwrap_or_default());
+    sockets.extend(listening_in(&format!("/proc/{process}/net/tcp6")).unwrap_or_default());
     Ok(sockets)
 }
 

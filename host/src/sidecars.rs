@@ -211,6 +211,7 @@ fn without_counts(status: &SidecarStatus) -> SidecarStatus {
         calls_by_gateway: 0,
         calls_failed: 0,
         calls_refused: 0,
+        egress_refused: 0,
         requests: 0,
         failures: 0,
         latency: Vec::new(),

@@ -67,9 +67,12 @@ pub(crate) struct InstanceRecord {
     pub restarts: u32,
     /// How the program ended last.
     pub last_exit: Option<Exit>,
-    /// The first process of its container.
+    /// The first process of its container, or of its isolated network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container: Option<SavedProcess>,
+    /// Whether its sidecar is its only way in and out. It stays as the host was configured when the instance was placed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_isolated: bool,
     /// Whether it is a job.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_job: bool,
@@ -125,6 +128,7 @@ impl InstanceRecord {
             restarts: 0,
             last_exit: None,
             container: None,
+            is_isolated: false,
             is_job: false,
             sleep: Sleep::default(),
             volumes: None,

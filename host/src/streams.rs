@@ -7,6 +7,8 @@ mod port;
 mod terminal;
 
 use crate::metrics::HostMetrics;
+use crate::network::NetworkLauncher;
+use crate::process::SavedProcess;
 use crate::sandbox::Launcher;
 use atoll_model::Protocol;
 use atoll_process::NetworkNamespace;
@@ -48,6 +50,12 @@ pub(crate) enum Isolation {
     #[default]
     None,
     Sandbox(Launcher),
+    /// In the network of its first process, and there as `inner` says.
+    Network {
+        launcher: NetworkLauncher,
+        first: SavedProcess,
+        inner: Box<Self>,
+    },
     /// In a sandbox into which the host finds no way any more, and why.
     Lost(String),
 }
@@ -58,6 +66,7 @@ impl Isolation {
         match self {
             Self::None => Ok(command),
             Self::Sandbox(door) => Ok(door.through(&command)),
+            Self::Network { launcher, first, inner } => Ok(launcher.join(&inner.around(command)?, first)),
             Self::Lost(why) => Err(why.clone()),
         }
     }
@@ -76,7 +85,8 @@ pub(crate) struct ExecTarget {
     pub surroundings: ExecContext,
     pub protocol: Protocol,
     pub address: SocketAddr,
-    /// The network of its container, if it is in one.
+    pub is_container: bool,
+    /// Its own network, if it has one.
     pub network: Option<NetworkNamespace>,
 }
 
@@ -108,7 +118,7 @@ impl Streams {
             place.map_err(|_full| format!("its host has {STREAMS_MAX} streams open, which is its limit"))?;
         let (id, ticket) = (question.instance, question.ticket);
         let end = match question.to {
-            Some(To::Command(_)) if instance.network.is_some() => {
+            Some(To::Command(_)) if instance.is_container => {
                 return Err(format!(
                     "it runs in a container, which only the engine can enter: on its host, `podman exec -it atoll-{id} sh`, or \
                      `docker exec`"

@@ -273,7 +273,8 @@ impl Inbound {
         let mut request = for_instance(Request::from_parts(head, body), &source);
         let started = Instant::now();
         if carried == PayloadKind::Datagrams {
-            return boxed(|| self.pass_flow(request, &limits, in_flight)).await;
+            let from = if source == Source::Public { PUBLIC_SOURCE } else { Ipv4Addr::LOCALHOST };
+            return boxed(|| self.pass_flow(request, from, &limits, in_flight)).await;
         }
         if carried == PayloadKind::Bytes && source == Source::Public {
             request.extensions_mut().insert(SourceAddress(PUBLIC_SOURCE));
@@ -311,6 +312,7 @@ impl Inbound {
     async fn pass_flow(
         &self,
         request: Request<Body>,
+        from: Ipv4Addr,
         limits: &RequestLimits,
         held: impl Any,
     ) -> Result<Response<Body>, Failure> {
@@ -318,7 +320,7 @@ impl Inbound {
             let serving = self.serving.borrow();
             (serving.address.ok_or(unsent(Reason::InstanceUnreachable))?, serving.network.clone())
         };
-        let socket = connect_udp(network.as_ref(), PUBLIC_SOURCE, address).await;
+        let socket = connect_udp(network.as_ref(), from, address).await;
         let socket = socket.map_err(|_no_way| unsent(Reason::InstanceUnreachable))?;
         let answer = datagrams::exchange(request.into_body(), socket, limits.idle(), &self.metrics, held);
         Ok(Response::new(answer))

@@ -1,11 +1,14 @@
-//! Calls of the instance: listeners on loopback, and forwarding from there to an instance of the called service.
+//! Calls of the instance: listeners on loopback, the capture of an isolated network, and forwarding from there.
 
+mod capture;
 mod gateways;
 mod http;
 mod listeners;
 mod mesh;
+mod refusals;
 mod tcp;
 
+use self::capture::Capture;
 use self::http::Caller;
 use self::listeners::Listeners;
 use self::mesh::Mesh;
@@ -26,6 +29,7 @@ use std::rc::Rc;
 pub(crate) struct Outbound {
     caller: Rc<Caller>,
     listeners: Listeners,
+    capture: Capture,
 }
 
 impl Outbound {
@@ -46,9 +50,11 @@ impl Outbound {
             metrics,
             telemetry,
             failures: LogSampler::default(),
+            refusals: refusals::RefusalLog::default(),
         });
         let listeners = Listeners::new(Rc::clone(&caller), connections_max);
-        Self { caller, listeners }
+        let capture = Capture::new(Rc::clone(&caller), listeners.limits());
+        Self { caller, listeners, capture }
     }
 
     /// Applies the host's state.
@@ -58,6 +64,9 @@ impl Outbound {
         if !self.caller.egress.borrow().is_same(&egress) {
             *self.caller.egress.borrow_mut() = Rc::new(egress);
         }
+        self.caller.refusals.write_to(state.network.as_ref().map_or("", |network| &network.output_file));
+        // First, since it brings `lo` up.
+        self.capture.update(state);
         self.listeners.update(state);
     }
 
@@ -86,6 +95,7 @@ impl Outbound {
         status.calls_near = counts.near.get();
         status.calls_by_gateway = counts.by_gateway.get();
         status.calls_failed = counts.failed.get();
-        news
+        status.egress_refused = self.caller.refusals.count();
+        self.capture.tell(status) || news
     }
 }

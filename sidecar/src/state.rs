@@ -63,7 +63,7 @@ pub(crate) struct InboundConfig {
 pub(crate) enum Locality {
     #[default]
     Host,
-    /// In a container with a network of its own.
+    /// In a network of its own.
     Container(NetworkNamespace),
     /// Its container is gone, or not there yet.
     Nowhere,

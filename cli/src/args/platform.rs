@@ -63,6 +63,9 @@ pub(crate) struct DevArgs {
     /// Separate programs from each other, as hosts do that run as root
     #[arg(long)]
     pub sandbox: bool,
+    /// Give each instance a network of its own, in which services have names and egress is enforced
+    #[arg(long)]
+    pub isolate: bool,
     #[command(flatten)]
     pub images: ImageArgs,
 }

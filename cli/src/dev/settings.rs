@@ -56,6 +56,8 @@ pub(crate) struct Settings {
     pub min_healthy_ms: Option<u64>,
     /// Whether programs are separated from each other.
     pub sandbox: bool,
+    /// Whether each instance has a network of its own.
+    pub isolate: bool,
     /// How container images run.
     pub images: ImageArgs,
 }
@@ -93,6 +95,7 @@ impl Settings {
             workload_certificate_s,
             min_healthy_ms,
             sandbox: args.sandbox,
+            isolate: args.isolate,
             images: args.images,
         })
     }

@@ -153,6 +153,7 @@ fn spec_of(run: &[String], is_release: bool, of: &ServiceSpec) -> ServiceSpec {
             _ => own,
         },
         protocol: Protocol::None,
+        port: None,
         public: false,
         checks: Vec::new(),
         labels: BTreeMap::new(),

@@ -168,6 +168,9 @@ fn service(name: &ServiceName, spec: &ServiceSpec, context: &Context, faults: &m
             faults.add(at, "max must be at least 1; leave the region out to run nothing there");
         }
     }
+    if spec.port.is_some_and(|port| port < 2 || spec.image.is_some() || spec.is_external()) {
+        faults.add(at("port"), "expected a port from 2 to 65535, and only for a program without an image");
+    }
     if spec.egress.len() > EGRESS_MAX {
         faults.add(at("egress"), format!("a service has at most {EGRESS_MAX} egress rules"));
     }

@@ -24,6 +24,9 @@ pub(super) fn read(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Egre
             table.wrong_type("egress", value.span(), "a list", value.get_ref(), problems);
             return egress;
         };
+        if items.is_empty() {
+            egress.rules.push(EgressRule::NONE);
+        }
         if items.len() > EGRESS_MAX {
             problems.add(value.span(), &path, format!("at most {EGRESS_MAX} entries"));
             return egress;

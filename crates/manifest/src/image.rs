@@ -72,12 +72,17 @@ fn read_password(image: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option
         .ok()
 }
 
-/// The port on which the image's program listens: in a container of its own, it can be a fixed one.
-fn read_port(service: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<u16> {
+/// The port on which the program listens, if it is a fixed one. Port 1 is the sidecar's in an isolated network.
+pub(super) fn read_port(service: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<u16> {
     match service.get("port").map(|value| value.get_ref()) {
         None | Some(DeValue::Boolean(_)) => None,
         Some(_) => {
-            let (port, _) = service.integer("port", 1, u32::from(u16::MAX), problems)?;
+            let (port, _) = service.integer(
+                "port",
+                if is_container(service) { 1 } else { 2 },
+                u32::from(u16::MAX),
+                problems,
+            )?;
             u16::try_from(port).ok()
         }
     }
@@ -201,7 +206,7 @@ mod tests {
             ("image = { name = \"a.b/c\", user = \"ci\" }", "asks for both"),
             ("image = \"a.b/c\"\nbuild = \".\"", "leave one of them out"),
             ("image = \"a.b/c\"\nfiles = [\"x\"]", "are in its image"),
-            ("run = [\"./web\"]\nport = 80", "a fixed port is refused"),
+            ("run = [\"./web\"]\nport = 65536", "65535"),
         ] {
             let found = service(keys).unwrap_err();
             assert!(found.contains(error), "{keys}\n{found}");

@@ -100,7 +100,8 @@ pub(super) fn read(
 ) -> Option<ServiceSpec> {
     table.check_keys(KEYS, problems);
     let schedule = read_schedule(table, problems);
-    let port = read_port(table, problems) && schedule.is_none();
+    let port = has_port(table) && schedule.is_none();
+    let fixed_port = if image::is_container(table) { None } else { image::read_port(table, problems) };
     let mut env = defaults.env.clone();
     if let Some(section) = table.table("env", problems) {
         env.extend(env::read(&section, problems));
@@ -164,6 +165,7 @@ pub(super) fn read(
         secrets: env.secrets,
         labels: labels.unwrap_or_default(),
         protocol: if port { protocol? } else { Protocol::None },
+        port: fixed_port,
         public: public?,
         drain_ms: drain_ms?,
         stop_timeout_ms,
@@ -290,6 +292,10 @@ fn check_without_port(table: &Section<'_, '_>, public: bool, checks: &[Check], p
     if public {
         refuse("public", "it can't be public");
     }
+    let is_number = table.get("port").is_some_and(|port| !matches!(port.get_ref(), DeValue::Boolean(_)));
+    if is_number && !image::is_container(table) {
+        refuse("port", "nothing connects to it");
+    }
     if table.get("protocol").is_some() {
         refuse("protocol", "it speaks no protocol");
     }
@@ -304,20 +310,8 @@ fn check_without_port(table: &Section<'_, '_>, public: bool, checks: &[Check], p
 }
 
 /// Whether instances have a port.
-fn read_port(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> bool {
-    match (table.get("port").map(|value| value.get_ref()), table.span_of("port")) {
-        (Some(DeValue::Boolean(port)), _) => *port,
-        (None, _) | (_, None) => true,
-        // A container has all ports for itself.
-        _ if image::is_container(table) => true,
-        (Some(_), Some(at)) => {
-            let what = "a fixed port is refused: instances of a service run side by side on a machine without isolation, \
-                        and would take it from each other; listen on `$PORT`, which the host picks for each. \
-                        `port = false` is for a service that listens nowhere";
-            problems.add(at, &table.path_of("port"), what);
-            true
-        }
-    }
+fn has_port(table: &Section<'_, '_>) -> bool {
+    !matches!(table.get("port").map(|value| value.get_ref()), Some(DeValue::Boolean(false)))
 }
 
 fn read_protocol(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<Protocol> {

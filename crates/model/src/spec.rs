@@ -164,6 +164,9 @@ pub struct ServiceSpec {
     pub labels: BTreeMap<String, String>,
     /// The protocol that instances speak.
     pub protocol: Protocol,
+    /// The port of a program without an image, for hosts that isolate instances. Default: the host picks one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
     /// Whether the edges serve it to the internet.
     pub public: bool,
     /// How long a replaced instance may finish its open requests, ms.
@@ -302,6 +305,7 @@ impl ServiceSpec {
             secrets,
             labels,
             protocol,
+            port,
             public: _,
             drain_ms,
             stop_timeout_ms,
@@ -341,6 +345,7 @@ impl ServiceSpec {
             && *secrets == other.secrets
             && *labels == other.labels
             && *protocol == other.protocol
+            && *port == other.port
             && *drain_ms == other.drain_ms
             && *stop_timeout_ms == other.stop_timeout_ms
             && *checks == other.checks
@@ -430,8 +435,20 @@ impl ServiceSpec {
 
     /// Whether its sidecar has a forward proxy.
     #[must_use]
-    pub const fn has_proxy(&self) -> bool {
-        self.proxy_env || !self.egress.is_empty()
+    pub fn has_proxy(&self) -> bool {
+        self.proxy_env || self.has_egress_hosts()
+    }
+
+    /// Whether its `egress` allows anything.
+    #[must_use]
+    pub fn has_egress_hosts(&self) -> bool {
+        self.egress.iter().any(|rule| *rule != EgressRule::NONE)
+    }
+
+    /// The port that its manifest names, with or without an image.
+    #[must_use]
+    pub fn fixed_port(&self) -> Option<u16> {
+        self.image.as_ref().map_or(self.port, |image| image.port)
     }
 
     /// The size of the specification's text, in bytes, with eight more for the encoding of each string.

@@ -21,6 +21,7 @@ pub use cluster::{RecordError, allow_rules, shares_of};
 pub use limits::request_limits;
 
 use crate::record;
+use atoll_model::external::EgressRule;
 use atoll_model::{Bundle, Check, CheckKind, HttpCheck, Protocol, SecretUse, ServiceSpec};
 
 /// A specification from the wire that this version does not understand.
@@ -73,6 +74,7 @@ impl From<&ServiceSpec> for record::Spec {
                 .as_ref()
                 .map(|bundle| record::Bundle { digest: bundle.digest.clone(), size: bundle.size }),
             command,
+            port: spec.port.map_or(0, u32::from),
             image: spec.image.as_ref().map(record::Image::from),
             resources: (!spec.resources.is_default()).then(|| spec.resources.into()),
             volumes: spec.volumes.iter().map(record::Volume::from).collect(),
@@ -89,7 +91,7 @@ impl TryFrom<record::Spec> for ServiceSpec {
     type Error = SpecError;
     /// The regions, calls and rules are control's own and stay empty; the calls come as [`record::Call`].
     fn try_from(spec: record::Spec) -> Result<Self, SpecError> {
-        let run = match spec.image.is_some() || !spec.volumes.is_empty() {
+        let run = match spec.image.is_some() || !spec.volumes.is_empty() || spec.port != 0 {
             true => spec.command,
             false if spec.secrets.is_empty() => spec.run,
             false => spec.run_with_secrets,
@@ -111,6 +113,7 @@ impl TryFrom<record::Spec> for ServiceSpec {
             env: spec.env,
             labels: spec.labels,
             protocol,
+            port: u16::try_from(spec.port).ok().filter(|port| *port != 0),
             public: spec.public,
             drain_ms: spec.drain_ms,
             stop_timeout_ms: spec.stop_timeout_ms,
@@ -121,8 +124,8 @@ impl TryFrom<record::Spec> for ServiceSpec {
             resources: spec.resources.map(workload::resources).unwrap_or_default(),
             volumes: spec.volumes.into_iter().map(workload::volume).collect::<Result<_, _>>()?,
             scaling: workload::scaling(spec.queue_length),
-            // A rule of a later version allows nothing.
-            egress: spec.egress.iter().filter_map(|rule| rule.parse().ok()).collect(),
+            // A rule of a later version allows nothing. Left out, it could leave no list, which allows everything.
+            egress: spec.egress.iter().map(|rule| rule.parse().unwrap_or(EgressRule::NONE)).collect(),
             egress_fields: spec.egress_fields.into_iter().filter_map(workload::egress_field).collect(),
             egress_by_gateway: spec.egress_by_gateway,
             ..Self::default()

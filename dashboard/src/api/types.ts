@@ -2230,6 +2230,8 @@ export type ServiceSpec = {
   listeners?: Listener[];
   /** How long the first new instance must have been healthy before old ones drain or the deploy ends, ms. Default: the platform's default. */
   min_healthy_ms?: number | null;
+  /** The port of a program without an image, for hosts that isolate instances. Default: the host picks one. */
+  port?: number | null;
   /** SHA-256 of the files in `working_dir` that `run` names, in hex. Without a bundle, it shows that the program has changed. */
   program?: string | null;
   /** The protocol that instances speak. */

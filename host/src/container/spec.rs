@@ -19,7 +19,7 @@ pub(crate) struct ContainerEnvironment {
     pub environment: BTreeMap<String, String>,
     /// Folders and files of the host, each with its path in the container.
     pub mounts: Vec<Mount>,
-    /// The engine's name for the network.
+    /// The engine's name for the network; empty: the host's usual one.
     pub network: String,
     /// The name of the service.
     pub cluster: String,

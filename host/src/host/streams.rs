@@ -23,9 +23,12 @@ impl HostView {
         if shown.view.pid == 0 {
             return Err(format!("its program does not run now; it is {}", shown.view.state.as_str()));
         }
-        let network = shown.saved.spec.image.as_ref().map(|_| shown.container.network()).transpose();
+        let is_container = shown.saved.spec.image.is_some();
+        let network =
+            (is_container || shown.saved.is_isolated).then(|| shown.container.network()).transpose();
         Ok(ExecTarget {
-            network: network.map_err(|cause| format!("its container can't be entered: {cause}"))?,
+            is_container,
+            network: network.map_err(|cause| format!("its network can't be entered: {cause}"))?,
             surroundings: shown.surroundings.clone(),
             protocol: shown.saved.spec.protocol,
             address: SocketAddr::new(shown.saved.ip, shown.saved.port),

@@ -90,7 +90,7 @@ impl Instance {
         let (run, secrets) = (words.to_vec(), self.saved.spec.secrets.clone());
         let spec = ServiceSpec { run, secrets, ..ServiceSpec::default() };
         let command = program::command(&spec, &self.working_dir(), &self.environment())?;
-        self.program.isolation.around(command).map_err(ProgramError::Enclosed)
+        self.enclosure().around(command).map_err(ProgramError::Enclosed)
     }
 
     fn signal(&self, who: ProcessKind, signal: Signal) {

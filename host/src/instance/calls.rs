@@ -18,7 +18,7 @@ const PROXY: &str = "proxy";
 impl Instance {
     /// Whether the program makes calls through its sidecar.
     pub(super) fn makes_calls(&self) -> bool {
-        !self.saved.calls.is_empty() || self.saved.spec.has_proxy()
+        !self.saved.calls.is_empty() || self.saved.spec.has_proxy() || self.saved.is_isolated
     }
 
     /// The variables that tell the program where its sidecar listens.
@@ -31,7 +31,7 @@ impl Instance {
             let proxy = format!("http://127.0.0.1:{}", self.saved.proxy_port);
             // Programs differ in whether they read the lower-case or the upper-case name.
             variables.extend(["http_proxy", "HTTP_PROXY"].map(|name| (name.to_owned(), proxy.clone())));
-            if !self.saved.spec.egress.is_empty() {
+            if self.saved.spec.has_egress_hosts() {
                 let names = ["https_proxy", "HTTPS_PROXY"];
                 variables.extend(names.map(|name| (name.to_owned(), proxy.clone())));
             }
@@ -70,8 +70,10 @@ impl Instance {
         }
         let open: BTreeSet<u32> = status.ports_open.iter().copied().collect();
         let mut listens = self.listener_ports().all(|port| open.contains(&u32::from(port)));
-        // Its ports are opened in the container, which is made when the program starts.
-        listens |= self.has_container() && !status.address.is_empty();
+        // Its ports are opened in its own network, which is made when the program starts.
+        listens |= self.has_own_network() && !status.address.is_empty();
+        // Without its certificate, the sidecar has no state, and sets up no network.
+        listens &= !self.saved.is_isolated || !status.address.is_empty();
         if !status.ports_taken.is_empty() {
             listens &= !self.replace_ports(&status);
         }
@@ -152,6 +154,7 @@ impl Instance {
             cluster: cluster.to_string(),
             protocol: if protocol.is_empty() { told.to_owned() } else { protocol.to_owned() },
             port: u32::from(port),
+            service_port: policy.as_ref().map_or(0, |policy| policy.port),
             endpoints: self.sidecar.neighbours.endpoints(cluster, self.saved.instance.as_str()),
             response_timeout_ms: policy.as_ref().map_or(0, |policy| policy.response_timeout_ms),
             shares: policy.as_ref().map(|policy| policy.shares.clone()).unwrap_or_default(),
@@ -160,9 +163,9 @@ impl Instance {
         }
     }
 
-    /// Services that the program called by name through the forward proxy; only those of its own organization.
+    /// Services that the program called by name; only those of its own organization.
     fn wanted_by_name(&self) -> Vec<ClusterName> {
-        if !self.saved.spec.has_proxy() {
+        if !self.saved.spec.has_proxy() && !self.saved.is_isolated {
             return Vec::new();
         }
         let status = self.sidecar.status.borrow();

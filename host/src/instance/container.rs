@@ -42,6 +42,7 @@ pub(super) struct Plan {
     status: watch::Receiver<SidecarStatus>,
     /// Where the sidecar has to listen before the program starts.
     ports: Vec<u32>,
+    is_isolated: bool,
 }
 
 impl Instance {
@@ -63,6 +64,7 @@ impl Instance {
             sidecar: self.sidecar.state.clone(),
             status: self.sidecar.status.clone(),
             ports: self.listener_ports().map(u32::from).collect(),
+            is_isolated: self.saved.is_isolated,
         })
     }
 
@@ -92,7 +94,7 @@ impl Instance {
 
     /// Tells the sidecar in whose network the instance is.
     pub(super) fn tell_container(&self) {
-        let told = self.has_container().then(|| self.program.container.told());
+        let told = self.has_own_network().then(|| self.program.container.told());
         self.sidecar.state.send_if_modified(|state| {
             let changed = state.container != told;
             state.container = told;
@@ -146,13 +148,17 @@ impl Plan {
         let facts = engine.ask(Method::GET, &path, None).await;
         let ephemeral = ephemeral_paths(&facts.map_err(|error| error.to_string())?, &self.spec);
         let Some(first) = first else { return Ok(ephemeral) };
+        let pid = first.pid;
         self.first.set(Some(first));
         self.tell();
         say.send_replace(String::new());
-        let ports = &self.ports;
-        let is_open = |status: &SidecarStatus| ports.iter().all(|port| status.ports_open.contains(port));
+        let is_open = |status: &SidecarStatus| match self.is_isolated {
+            true => status.network_pid == pid,
+            false => self.ports.iter().all(|port| status.ports_open.contains(port)),
+        };
         match tokio::time::timeout(LISTENS_WAIT, self.status.wait_for(is_open)).await {
-            Ok(Ok(_)) => Ok(ephemeral),
+            Ok(Ok(status)) if status.network_error.is_empty() => Ok(ephemeral),
+            Ok(Ok(status)) => Err(format!("its network can't be set up: {}", status.network_error)),
             Ok(Err(_gone)) => Err("its sidecar ended before it listened in the container".to_owned()),
             Err(_late) => {
                 Err("its sidecar can't listen in the container; the host's log says why".to_owned())
@@ -181,12 +187,17 @@ impl Plan {
         let mut environment = self.spec.env.clone();
         environment.extend(values);
         environment.extend(self.own.clone());
-        let mounts = self.mounts.iter().cloned().chain(files).collect();
+        let mut mounts: Vec<Mount> = self.mounts.iter().cloned().chain(files).collect();
+        if self.is_isolated {
+            let source = crate::network::write_resolv_conf(&self.folder, &self.cluster.app);
+            let source = source.map_err(|cause| format!("its resolv.conf can't be written: {cause}"))?;
+            mounts.push(Mount { source, target: "/etc/resolv.conf".to_owned(), is_writable: false });
+        }
         Ok(ContainerEnvironment {
             environment,
             mounts,
             cluster: self.cluster.to_string(),
-            ..ContainerEnvironment::default()
+            network: if self.is_isolated { "none" } else { "" }.to_owned(),
         })
     }
 }

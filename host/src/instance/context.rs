@@ -68,6 +68,8 @@ pub(crate) struct Storage {
 pub(crate) struct Runtime {
     pub(crate) base_environment: BTreeMap<String, String>,
     pub(crate) launcher: PathBuf,
+    /// Puts programs into network namespaces.
+    pub(crate) network_launcher: PathBuf,
     pub(crate) ports: Ports,
     pub(crate) containers: Containers,
     /// Isolates programs without a container.

@@ -9,6 +9,9 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+/// The file's name within the instance's folder.
+pub(super) const FILE: &str = "output.log";
+
 /// Where the program's output goes.
 pub(super) struct Output {
     pub(super) log: Arc<LogFile>,
@@ -22,7 +25,7 @@ pub(super) struct Output {
 impl Output {
     pub(super) fn new(context: &HostContext, folder: &Path, sidecar: &watch::Receiver<SidecarState>) -> Self {
         Self {
-            log: context.open_log(folder.join("output.log")),
+            log: context.open_log(folder.join(FILE)),
             mark: LogPosition::default(),
             telemetry: Source::new(&context.reporting.telemetry, sidecar),
             exporting: JoinSet::new(),

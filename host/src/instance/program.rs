@@ -4,6 +4,7 @@ use super::{INSTANCE_VARIABLE, Instance};
 use crate::check::Target;
 use crate::container::over_memory;
 use crate::family::{ProcessFamily, end_strays, kill_strays};
+use crate::network::write_resolv_conf;
 use crate::process::first::FirstProcess;
 use crate::process::{ExitInfo, Process};
 use crate::sandbox::{Launcher, SandboxSpec};
@@ -14,7 +15,10 @@ use crate::{procfs, program};
 use atoll_model::Protocol;
 use atoll_process::clock;
 use std::collections::BTreeMap;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::info;
@@ -25,7 +29,7 @@ pub(super) struct ProgramState {
     /// What its health checks connect to.
     pub(super) target: Option<Target>,
     pub(super) isolation: Isolation,
-    /// Empty without an image.
+    /// Empty in the host's network.
     pub(super) container: FirstProcess,
     /// When its processes are killed, after they were asked to end.
     pub(super) stop_until: Option<Instant>,
@@ -39,10 +43,18 @@ impl ProgramState {
         let container = FirstProcess::new(saved.container.clone());
         let target = process.as_ref().map(|process| {
             let family = ProcessFamily::new(process.pid(), INSTANCE_VARIABLE, saved.instance.as_str());
-            let container = saved.spec.image.as_ref().map(|_| container.clone());
-            Target::new(saved.port, family).reached_at(saved.ip).in_container(container)
+            target(saved, family, &container).reached_at(saved.ip)
         });
         Self { process, target, isolation: Isolation::None, container, stop_until: None, is_killed: false }
+    }
+}
+
+fn target(saved: &InstanceRecord, family: ProcessFamily, first: &FirstProcess) -> Target {
+    let target = Target::new(saved.port, family);
+    match (&saved.spec.image, saved.is_isolated) {
+        (Some(_), _) => target.in_container(first.clone()),
+        (None, true) => target.in_network(first.clone()),
+        (None, false) => target,
     }
 }
 
@@ -54,8 +66,7 @@ impl Instance {
                 let (pid, port) = (process.pid(), self.saved.port);
                 info!(instance = %self.saved.instance, cluster = %self.saved.cluster, pid, port, "program started");
                 let family = ProcessFamily::new(pid, INSTANCE_VARIABLE, self.saved.instance.as_str());
-                let container = self.has_container().then(|| self.program.container.clone());
-                self.program.target = Some(Target::new(port, family).in_container(container));
+                self.program.target = Some(target(&self.saved, family, &self.program.container));
                 self.program.process = Some(process);
                 self.find_container();
                 Event::Started { pid, port, at_ms: clock::unix_ms() }
@@ -73,8 +84,18 @@ impl Instance {
             return started.map_err(|cause| format!("the host can't start its container: {cause}"));
         }
         if self.has_port() {
-            self.saved.port =
-                self.context.runtime.ports.take(instance.as_str()).map_err(|cause| cause.to_string())?;
+            self.saved.port = match self.saved.spec.port {
+                None => {
+                    self.context.runtime.ports.take(instance.as_str()).map_err(|cause| cause.to_string())?
+                }
+                Some(port) if self.saved.is_isolated => port,
+                Some(port) => {
+                    return Err(format!(
+                        "`port = {port}` needs a network of its own, and programs share that of this host: listen on $PORT, or \
+                     set `host.network = \"isolated\"` (`atoll dev --isolate`)"
+                    ));
+                }
+            };
         }
         let environment = self.environment();
         let (spec, folder, output) =
@@ -87,6 +108,8 @@ impl Instance {
             .janitor
             .relay_program()
             .filter(|_| self.context.runtime.sandboxes.kind() != "vm");
+        let network = self.network_launcher();
+        let (own_folder, app) = (self.folder.clone(), self.saved.cluster.app.clone());
         let start = move || {
             kill_strays(INSTANCE_VARIABLE, instance.as_str());
             let mut command =
@@ -95,21 +118,29 @@ impl Instance {
             if let Some(door) = &door {
                 command = door.of_program(&command);
             }
-            let process = match &relay {
-                Some(relay) => Process::start_relayed(&mut command, &output, relay),
-                None => Process::start(&mut command, &output),
-            };
+            let program = PathBuf::from(command.get_program());
+            let (mut input, mut launcher) = (Stdio::null(), None);
+            if let Some(network) = network {
+                let pair = write_resolv_conf(&own_folder, &app).and_then(|_| UnixStream::pair());
+                let (ours, theirs) = pair.map_err(|cause| format!("its network can't be set up: {cause}"))?;
+                (command, input, launcher) =
+                    (network.create(&command), OwnedFd::from(theirs).into(), Some(ours));
+            }
+            let process = Process::start_with(&mut command, input, &output, relay.as_deref());
             let process =
                 process.map_err(|cause| program::start_fault(Path::new(command.get_program()), &cause))?;
-            Ok((process, door))
+            Ok((process, door, launcher.zip(Some(program))))
         };
         let started: Result<_, String> =
             tokio::task::spawn_blocking(start).await.map_err(|cause| cause.to_string())?;
-        let (process, door) = started?;
+        let (process, door, launcher) = started?;
         self.saved.separated =
             door.as_ref().map(|_| self.context.runtime.sandboxes.kind().to_owned()).unwrap_or_default();
         self.program.isolation = door.map_or(Isolation::None, Isolation::Sandbox);
-        Ok(process)
+        match launcher {
+            Some((launcher, program)) => self.finish_launch(process, launcher, &program).await,
+            None => Ok(process),
+        }
     }
 
     /// Makes the program's sandbox, if the host may. Blocks.
@@ -180,8 +211,9 @@ impl Instance {
         let Some(process) = self.program.process.take() else { return Event::Tick };
         let (log, mark, port, instance) =
             (Arc::clone(&self.output.log), self.output.mark, self.saved.port, self.saved.instance.clone());
-        // In a container, nobody else can have the port.
-        let was_well = self.supervisor.checks_pass() || self.has_container();
+        self.leave_network();
+        // In its own network, nobody else can have the port.
+        let was_well = self.supervisor.checks_pass() || self.has_own_network();
         let (sandboxes, limit) =
             (Arc::clone(&self.context.runtime.sandboxes), self.saved.spec.resources.memory_bytes);
         let limit = limit.filter(|_| !self.saved.separated.is_empty());

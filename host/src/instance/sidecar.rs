@@ -10,7 +10,7 @@ use crate::sidecars::Slot;
 use crate::state::InstanceRecord;
 use crate::supervisor::{Event, HoldTimes, Millis};
 use crate::workload::Workload;
-use atoll_wire::sidecar::{Denied, SidecarState, SidecarStatus};
+use atoll_wire::sidecar::{Denied, IsolatedNetwork, SidecarState, SidecarStatus};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -54,6 +54,12 @@ impl SidecarHandle {
             egress_by_gateway: saved.spec.egress_by_gateway,
             zone: context.location.zone.clone(),
             takes_telemetry: true,
+            network: saved.is_isolated.then(|| IsolatedNetwork {
+                names_file: folder.join("names").display().to_string(),
+                output_file: folder.join(super::output::FILE).display().to_string(),
+                // The operator has said that containers have no way out.
+                open_egress: saved.spec.image.is_none() || context.config.container_network.is_none(),
+            }),
             ..SidecarState::default()
         });
         Self {

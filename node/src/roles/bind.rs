@@ -134,7 +134,10 @@ fn bind_host(
         ],
         relay_program: small_program,
     };
-    Host::bind(config.host.clone(), handles).context("the role host cannot start")
+    // An allowed private network may have the node's own address.
+    let mut host = config.host.clone();
+    host.egress_refused.extend(std::iter::once(config.admin.listen).chain(config.admin.health_listen));
+    Host::bind(host, handles).context("the role host cannot start")
 }
 
 fn bind_edge(

@@ -73,10 +73,7 @@ pub(super) fn authorize_request(
     let suits = match carried {
         PayloadKind::Http => !matches!(serving.protocol, Protocol::Tcp | Protocol::Udp),
         PayloadKind::Bytes => serving.protocol == Protocol::Tcp,
-        // Only edges take datagrams from clients.
-        PayloadKind::Datagrams => {
-            source == Source::Public && matches!(serving.protocol, Protocol::Tcp | Protocol::Udp)
-        }
+        PayloadKind::Datagrams => matches!(serving.protocol, Protocol::Tcp | Protocol::Udp),
     };
     if !suits {
         return Err(DenyCause::Protocol);

@@ -3,6 +3,7 @@
 pub(super) mod egress;
 
 use super::mesh::{SharedMesh, cluster_of, host_of};
+use super::refusals::RefusalLog;
 use crate::telemetry::Telemetry;
 use atoll_model::{ClusterName, Hop, Reason};
 use atoll_proxy::http::answer::{self, LocalReply};
@@ -33,6 +34,7 @@ pub(crate) struct Caller {
     pub(crate) telemetry: Rc<Telemetry>,
     /// Selects the failed calls that are logged.
     pub(crate) failures: LogSampler,
+    pub(crate) refusals: RefusalLog,
     /// Where the instance may go outside of the platform.
     pub(crate) egress: RefCell<Rc<Egress>>,
 }

@@ -72,6 +72,10 @@ impl Listeners {
         Self { caller, cap, limits: Rc::new(limits), place: Locality::default(), wanted, open }
     }
 
+    pub(crate) fn limits(&self) -> Rc<ServerLimits> {
+        Rc::clone(&self.limits)
+    }
+
     /// Opens and closes ports as the host's state demands.
     pub(crate) fn update(&mut self, state: &SidecarState) {
         self.wanted = wanted(state);
@@ -200,7 +204,7 @@ fn close(listener: Listener, metrics: &ProxyMetrics) {
     });
 }
 
-async fn serve<H: Handler>(
+pub(super) async fn serve<H: Handler>(
     stream: TcpStream,
     peer: SocketAddr,
     handler: H,

@@ -3,30 +3,56 @@
 
 use super::gateways::Gateways;
 use atoll_identity::Identity;
-use atoll_model::{ClusterName, Hop, Reason};
+use atoll_model::{ClusterName, Hop, Protocol, Reason};
 use atoll_proxy::forward::instances::{self, EjectedInstances, InstanceFilter, Sidecars};
 use atoll_proxy::http::answer::LocalReply;
-use atoll_proxy::{AttemptCounter, Body, ClusterRules, Destination, ProxyMetrics, UpstreamRequest};
+use atoll_proxy::http::headers;
+use atoll_proxy::{
+    AttemptCounter, Body, ClusterRules, Destination, Downstream, ProxyMetrics, UpstreamRequest,
+};
 use atoll_routing::endpoint::EndpointState;
 use atoll_routing::placed::{Endpoint, Endpoints};
 use atoll_routing::retry::RetryDecision;
 use atoll_wire::sidecar::{self, SidecarState};
-use http::Response;
+use http::{Request, Response};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use tracing::warn;
 
 /// Most services called by name whose instances are requested from the host. Calls of others go through a gateway.
 const WANTS_MAX: usize = 64;
+/// Longest wait for a gateway to say what it knows of a service.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A called service and its known instances.
 #[derive(Debug, Clone)]
 pub(crate) struct CalledService {
     pub(crate) to: Arc<Destination>,
     endpoints: Arc<Endpoints>,
+    /// `None` if the host does not know it.
+    protocol: Option<Protocol>,
+    port: u32,
+}
+
+/// A service that exists.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ServiceStatus {
+    pub(crate) protocol: Protocol,
+    /// Whether any region has a healthy instance.
+    pub(crate) is_healthy: bool,
+    /// 0: its manifest names none.
+    port: u32,
+}
+
+impl ServiceStatus {
+    /// Whether callers reach it at this port. URLs need none for an HTTP service.
+    pub(crate) fn has_port(&self, port: u16) -> bool {
+        self.port == 0 || self.port == u32::from(port) || (self.protocol.is_http() && port == 80)
+    }
 }
 
 /// Outcomes of calls since the start.
@@ -94,6 +120,44 @@ impl Mesh {
             wants.insert(cluster.to_string());
         }
         called(None, cluster.clone(), &sidecar::Call::default())
+    }
+
+    /// Finds a service in any region. A gateway is asked only if no instance of this region is known to be healthy.
+    ///
+    /// # Errors
+    /// No gateway has answered, and the host does not know the service.
+    pub(crate) async fn lookup(&self, cluster: &ClusterName) -> Result<Option<ServiceStatus>, LocalReply> {
+        let near = self.called.borrow().get(cluster).and_then(|called| {
+            let is_healthy =
+                called.endpoints.all.iter().any(|endpoint| endpoint.state == EndpointState::Healthy);
+            Some(ServiceStatus { protocol: called.protocol?, is_healthy, port: called.port })
+        });
+        if near.is_some_and(|near| near.is_healthy) {
+            return Ok(near);
+        }
+        let found = self.ask_gateway(cluster).await;
+        // Names that don't exist must not use up what the host looks up.
+        if !matches!(found, Ok(None)) {
+            self.called(cluster);
+        }
+        found.or_else(|reply| near.map(Some).ok_or(reply))
+    }
+
+    async fn ask_gateway(&self, cluster: &ClusterName) -> Result<Option<ServiceStatus>, LocalReply> {
+        let lost = LocalReply { hop: Hop::Sidecar, reason: Reason::TunnelLost, sent: false };
+        let request =
+            Request::get("/").header("host", host_of(cluster)).header(headers::LOOKUP, cluster.to_string());
+        let (head, body) = request.body(Body::empty()).map_err(|_| lost)?.into_parts();
+        let to = Arc::new(Destination::new(cluster.clone(), ClusterRules::default()));
+        let outgoing = UpstreamRequest::new(head, body, to, Downstream::default());
+        let response =
+            tokio::time::timeout(LOOKUP_TIMEOUT, self.leave(&outgoing)).await.map_err(|_| lost)??;
+        let said = response.headers().get(headers::LOOKUP).and_then(|said| said.to_str().ok()).ok_or(lost)?;
+        let [protocol, port, health] = said.split(' ').take(3).collect::<Vec<_>>()[..] else {
+            return Ok(None);
+        };
+        let known = Protocol::from_name(protocol).zip(port.parse().ok());
+        Ok(known.map(|(protocol, port)| ServiceStatus { protocol, port, is_healthy: health == "healthy" }))
     }
 
     /// Services that were called by name and that the host has to look up.
@@ -195,7 +259,12 @@ fn called(known: Option<&CalledService>, cluster: ClusterName, call: &sidecar::C
         Some(known) => Arc::clone(&known.endpoints),
         None => Arc::new(Endpoints { all, expected: 0 }),
     };
-    CalledService { to: Destination::renewed(known.map(|known| &known.to), cluster, rules), endpoints }
+    CalledService {
+        to: Destination::renewed(known.map(|known| &known.to), cluster, rules),
+        endpoints,
+        protocol: Protocol::from_name(&call.protocol),
+        port: call.service_port,
+    }
 }
 
 fn endpoint(told: &sidecar::Endpoint) -> Option<Endpoint> {

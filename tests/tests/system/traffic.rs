@@ -8,6 +8,7 @@ pub(crate) mod datagrams;
 pub(crate) mod explain_agrees;
 pub(crate) mod grpc_service;
 pub(crate) mod http3;
+pub(crate) mod isolated_networks;
 pub(crate) mod limits;
 pub(crate) mod overload;
 pub(crate) mod ports;

@@ -90,6 +90,9 @@ pub const CDN_CACHE_CONTROL: HeaderName = HeaderName::from_static("atoll-cdn-cac
 /// Where a service's request leaves the platform: `api.example.com:443`, or `https://api.example.com:443` if the
 /// gateway is to begin TLS.
 pub const EGRESS: HeaderName = HeaderName::from_static("atoll-egress");
+/// From a sidecar to its gateway, in place of [`CLUSTER`]: asks about that cluster. On the response: its protocol, its
+/// port and `healthy` or `unavailable`, or `none` if it does not exist.
+pub const LOOKUP: HeaderName = HeaderName::from_static("atoll-lookup");
 /// How busy the instance says it is, in percent.
 pub const UTILIZATION: HeaderName = HeaderName::from_static("atoll-utilization");
 /// The `traceparent` for the next hop. A gateway does not read the client's fields.

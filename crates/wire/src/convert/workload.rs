@@ -7,7 +7,7 @@ use atoll_model::{Image, Queue, Resources, Scaling, ServiceSpec, Volume};
 
 /// Whether only hosts that know images and volumes may run it.
 pub(super) fn needs_more(spec: &ServiceSpec) -> bool {
-    spec.image.is_some() || !spec.volumes.is_empty()
+    spec.image.is_some() || !spec.volumes.is_empty() || spec.port.is_some()
 }
 
 impl From<&Image> for record::Image {

@@ -558,6 +558,9 @@ pub struct Cluster {
     /// The revisions that get what `shares` leaves. Empty without `shares`.
     #[prost(string, repeated, tag = "16")]
     pub default_revisions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The port at which callers reach it by name; 0: any.
+    #[prost(uint32, tag = "17")]
+    pub port: u32,
 }
 /// An app's own OpenTelemetry collector, as in the API.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -881,6 +884,9 @@ pub struct RegionCluster {
     pub balance: ::core::option::Option<Balance>,
     #[prost(message, optional, tag = "10")]
     pub telemetry: ::core::option::Option<Telemetry>,
+    /// As in `Cluster`.
+    #[prost(uint32, tag = "11")]
+    pub port: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AllowRule {
@@ -1201,6 +1207,9 @@ pub struct Spec {
     /// Time between SIGTERM and SIGKILL. Absent: the host's default.
     #[prost(uint64, optional, tag = "23")]
     pub stop_timeout_ms: ::core::option::Option<u64>,
+    /// The port of a program without an image; 0: the host picks one. With it, `command` takes the place of `run`.
+    #[prost(uint32, tag = "24")]
+    pub port: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EgressField {

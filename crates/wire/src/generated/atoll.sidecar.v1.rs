@@ -72,7 +72,7 @@ pub struct SidecarState {
     /// The zone of the host within its region; empty: unknown.
     #[prost(string, tag = "27")]
     pub zone: ::prost::alloc::string::String,
-    /// Present if the instance runs in a container: then it is reached, and listened to, only in the container's network.
+    /// Present if the instance runs in a container or is isolated: then it is reached, and listened to, only in the container's network.
     #[prost(message, optional, tag = "30")]
     pub container: ::core::option::Option<Container>,
     /// The host takes `SidecarStatus.telemetry`. Older hosts refuse messages of that size.
@@ -84,6 +84,21 @@ pub struct SidecarState {
     /// The instance takes over volumes: requests wait until this is unset.
     #[prost(bool, tag = "33")]
     pub holding: bool,
+    /// Present if the network of `container` has only `lo`: the sidecar carries all of its outbound traffic.
+    #[prost(message, optional, tag = "34")]
+    pub network: ::core::option::Option<IsolatedNetwork>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IsolatedNetwork {
+    /// The file in which the sidecar keeps the addresses that it has given to names.
+    #[prost(string, tag = "1")]
+    pub names_file: ::prost::alloc::string::String,
+    /// The program's output, to which the sidecar adds what it refuses.
+    #[prost(string, tag = "2")]
+    pub output_file: ::prost::alloc::string::String,
+    /// Without `egress`, public addresses are allowed.
+    #[prost(bool, tag = "3")]
+    pub open_egress: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Sampling {
@@ -115,6 +130,9 @@ pub struct EgressGuard {
     /// Addresses of the platform, which are refused.
     #[prost(string, repeated, tag = "3")]
     pub own: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Refused whatever else allows them; as in `SidecarState.egress`.
+    #[prost(string, repeated, tag = "4")]
+    pub deny: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The first process of a container, which has its network. A pid of 0: there is none yet.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -148,6 +166,9 @@ pub struct Call {
     pub shares: ::prost::alloc::vec::Vec<super::super::record::v1::RevisionShare>,
     #[prost(message, optional, tag = "8")]
     pub balance: ::core::option::Option<super::super::record::v1::Balance>,
+    /// As `port` in `Cluster`.
+    #[prost(uint32, tag = "9")]
+    pub service_port: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Endpoint {
@@ -302,6 +323,15 @@ pub struct SidecarStatus {
     /// Requests that have found no room within that limit, and did not or could no longer wait.
     #[prost(uint64, tag = "23")]
     pub concurrency_refused: u64,
+    /// The `Container.pid` whose isolated network the sidecar has set up, or has failed to.
+    #[prost(uint32, tag = "24")]
+    pub network_pid: u32,
+    /// Why it has failed; empty: it has not.
+    #[prost(string, tag = "25")]
+    pub network_error: ::prost::alloc::string::String,
+    /// Connections, flows and names that the egress policy has refused.
+    #[prost(uint64, tag = "26")]
+    pub egress_refused: u64,
 }
 /// What has come together since the previous status.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -163,6 +163,7 @@ impl Bench {
             runtime: Runtime {
                 base_environment: base_environment(),
                 launcher: python().into(),
+                network_launcher: python().into(),
                 ports: Ports::default(),
                 containers: Containers::new(&self.config, &data_dir),
                 sandboxes: Arc::new(Sandboxes::open(&self.config, &data_dir, Path::new("")).unwrap()),

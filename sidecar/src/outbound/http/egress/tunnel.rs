@@ -1,4 +1,4 @@
-//! Byte streams of egress: the forward proxy's CONNECT.
+//! Byte streams of egress: the forward proxy's CONNECT, and the connections of an isolated instance.
 
 use super::CONNECT_TIMEOUT;
 use crate::outbound::http::Caller;
@@ -48,17 +48,22 @@ pub(crate) async fn tunnel(caller: &Caller, mut stream: TcpStream) {
     let (read, mut write) = stream.into_split();
     let activity = Activity::begin();
     let up = from_socket(read, Side::Client, &activity, STREAM_SILENCE_MAX);
-    let LocalReply { hop, reason, .. } = match open(caller, &target, up, &activity).await {
-        Ok(EgressConnection { up, down }) => {
-            if write.write_all(ESTABLISHED).await.is_err() {
-                return;
+    let opened = match target.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?))) {
+        // The proxy serves only what `egress` lists, also where the instance may connect directly.
+        Some((host, port)) => {
+            let listed = caller.egress.borrow().rule(host, port, &caller.refusals).map(drop);
+            match listed {
+                Ok(()) => open(caller, host, port, up, &activity).await,
+                Err(reason) => Err(LocalReply { hop: Hop::Sidecar, reason, sent: false }),
             }
-            let upload = async {
-                if let Some((up, far)) = up {
-                    into_socket(up, far, &activity).await;
-                }
-            };
-            tokio::join!(upload, into_socket(down, write, &activity));
+        }
+        None => Err(LocalReply { hop: Hop::Sidecar, reason: Reason::BadRequest, sent: false }),
+    };
+    let LocalReply { hop, reason, .. } = match opened {
+        Ok(connection) => {
+            if write.write_all(ESTABLISHED).await.is_ok() {
+                connection.carry(write, &activity).await;
+            }
             return;
         }
         Err(made) => made,
@@ -79,24 +84,40 @@ pub(crate) async fn tunnel(caller: &Caller, mut stream: TcpStream) {
 }
 
 /// A connection to the host that was asked for.
-struct EgressConnection {
-    /// What the instance sends, and where to. `None`: a gateway gets it already.
-    up: Option<(Body, OwnedWriteHalf)>,
-    down: Body,
+pub(crate) struct EgressConnection {
+    /// What the instance sends, and where to. `None`: the next hop of the mesh gets it already.
+    pub(crate) up: Option<(Body, OwnedWriteHalf)>,
+    pub(crate) down: Body,
 }
 
-async fn open(
+impl EgressConnection {
+    /// Carries both directions to their end. `write` leads to the instance.
+    pub(crate) async fn carry(self, write: OwnedWriteHalf, activity: &Activity) {
+        let upload = async {
+            if let Some((up, far)) = self.up {
+                into_socket(up, far, activity).await;
+            }
+        };
+        tokio::select! {
+            _ = async { tokio::join!(upload, into_socket(self.down, write, activity)) } => {}
+            () = activity.silent(STREAM_SILENCE_MAX) => debug!("a stream of bytes was silent for too long"),
+        }
+    }
+}
+
+/// Connects to a host outside the platform, if the instance may go there.
+pub(crate) async fn open(
     caller: &Caller,
-    target: &str,
+    host: &str,
+    port: u16,
     up: Body,
     activity: &Activity,
 ) -> Result<EgressConnection, LocalReply> {
     let made = |reason| LocalReply { hop: Hop::Sidecar, reason, sent: false };
-    let (host, port) = target.rsplit_once(':').ok_or_else(|| made(Reason::BadRequest))?;
-    let port = port.parse::<u16>().map_err(|_| made(Reason::BadRequest))?;
     let egress = caller.egress.borrow().clone();
-    egress.rule(host, port).map_err(made)?;
+    egress.authorize(host, port, &caller.refusals).map_err(made)?;
     if egress.by_gateway {
+        let target = &format!("{host}:{port}");
         let mut request = Request::new(up);
         *request.method_mut() = Method::POST;
         let fields = request.headers_mut();
@@ -108,7 +129,7 @@ async fn open(
         let outgoing = UpstreamRequest::new(head, body, Arc::clone(&egress.own), Downstream::default());
         return Ok(EgressConnection { up: None, down: caller.mesh.leave(&outgoing).await?.into_body() });
     }
-    let out = connect(&egress.addresses(host, port).await.map_err(made)?).await;
+    let out = connect(&egress.addresses(host, port, &caller.refusals).await.map_err(made)?).await;
     let (read, write) = out.ok_or_else(|| made(Reason::EgressUnreachable))?.into_split();
     Ok(EgressConnection {
         up: Some((up, write)),

@@ -1,0 +1,133 @@
+//! Carries the outbound traffic of an instance whose network has only `lo`: DNS, TCP and UDP.
+
+mod addresses;
+mod bodies;
+mod connections;
+mod flows;
+mod packet;
+mod resolver;
+
+use super::http::Caller;
+use addresses::{AddressBook, Target};
+use atoll_process::NetworkNamespace;
+use atoll_process::network::capture::{RESOLVER_ADDRESS, STUB_RESOLVER_ADDRESS};
+use atoll_proxy::http::server::ServerLimits;
+use atoll_proxy::net::listen::ConnectionCap;
+use atoll_proxy::net::workers::spawn_task;
+use atoll_wire::sidecar::{SidecarState, SidecarStatus};
+use std::cell::RefCell;
+use std::io;
+use std::net::{SocketAddrV4, UdpSocket};
+use std::rc::Rc;
+use tokio::task::AbortHandle;
+use tracing::{debug, error};
+
+/// Most TCP connections and UDP flows of an instance at once, those that are being opened included.
+const CONNECTIONS_MAX: usize = 8192;
+/// Most DNS queries over UDP at once.
+const QUERIES_MAX: usize = 256;
+const DNS_PORT: u16 = 53;
+
+/// The source and the destination of a connection or a flow.
+type FlowKey = (SocketAddrV4, SocketAddrV4);
+
+/// Follows the network of the instance's current program.
+#[derive(Debug)]
+pub(super) struct Capture {
+    caller: Rc<Caller>,
+    limits: Rc<ServerLimits>,
+    /// The first process of the network; 0: there is none.
+    pid: u32,
+    /// Why its network could not be set up.
+    error: Option<String>,
+    tasks: Vec<AbortHandle>,
+}
+
+/// What the tasks of one network share.
+#[derive(Debug)]
+struct CapturedNetwork {
+    caller: Rc<Caller>,
+    limits: Rc<ServerLimits>,
+    addresses: RefCell<AddressBook>,
+    connections: ConnectionCap,
+    queries: ConnectionCap,
+    /// A raw socket, which the standard library's type for datagrams can use.
+    injector: UdpSocket,
+}
+
+/// What an address stands for.
+#[derive(Debug)]
+enum OriginalDestination {
+    Resolver,
+    Target(Target),
+}
+
+impl Capture {
+    pub(super) fn new(caller: Rc<Caller>, limits: Rc<ServerLimits>) -> Self {
+        Self { caller, limits, pid: 0, error: None, tasks: Vec::new() }
+    }
+
+    /// Applies the host's state. Each start of the program has a new network.
+    pub(super) fn update(&mut self, state: &SidecarState) {
+        let (Some(network), Some(first)) = (&state.network, state.container) else { return };
+        if first.pid == self.pid {
+            return;
+        }
+        self.tasks.drain(..).for_each(|task| task.abort());
+        (self.pid, self.error) = (first.pid, None);
+        if first.pid == 0 {
+            return;
+        }
+        let addresses = AddressBook::load(network.names_file.as_ref(), &self.caller.own);
+        let namespace = NetworkNamespace::of_process(first.pid, first.start_time);
+        if let Err(cause) = namespace.and_then(|namespace| self.start(&namespace, addresses)) {
+            error!(pid = first.pid, %cause, "the instance's network can't be set up");
+            self.error = Some(cause.to_string());
+        }
+    }
+
+    fn start(&mut self, namespace: &NetworkNamespace, addresses: AddressBook) -> io::Result<()> {
+        let sockets = namespace.capture()?;
+        let network = Rc::new(CapturedNetwork {
+            caller: Rc::clone(&self.caller),
+            limits: Rc::clone(&self.limits),
+            addresses: RefCell::new(addresses),
+            connections: ConnectionCap::new(CONNECTIONS_MAX),
+            queries: ConnectionCap::new(QUERIES_MAX),
+            injector: sockets.injector.into(),
+        });
+        let syn_log = tokio::net::UdpSocket::from_std(sockets.syn_log.into())?;
+        let listener = tokio::net::TcpListener::from_std(sockets.listener)?;
+        let datagrams = tokio::net::UdpSocket::from_std(sockets.datagrams)?;
+        let (tcp, metrics) =
+            (connections::serve(Rc::clone(&network), syn_log, listener), &self.caller.metrics);
+        self.tasks.push(spawn_task("captured connections", metrics, tcp).abort_handle());
+        self.tasks
+            .push(spawn_task("captured datagrams", metrics, flows::serve(network, datagrams)).abort_handle());
+        Ok(())
+    }
+
+    /// Updates the status for the host. Returns whether there is news.
+    pub(super) fn tell(&self, status: &mut SidecarStatus) -> bool {
+        status.network_error = self.error.clone().unwrap_or_default();
+        std::mem::replace(&mut status.network_pid, self.pid) != self.pid
+    }
+}
+
+impl CapturedNetwork {
+    fn destination(&self, address: SocketAddrV4) -> OriginalDestination {
+        if address.port() == DNS_PORT && [RESOLVER_ADDRESS, STUB_RESOLVER_ADDRESS].contains(address.ip()) {
+            return OriginalDestination::Resolver;
+        }
+        let named = self.addresses.borrow().target(*address.ip()).cloned();
+        OriginalDestination::Target(named.unwrap_or_else(|| Target::Host(address.ip().to_string())))
+    }
+
+    /// Sends an IP packet into the network. One that is lost is sent again by its protocol, or was a datagram.
+    fn inject(&self, packet: &[u8]) {
+        let Some(to) = packet::destination(packet) else { return };
+        if let Err(error) = self.injector.send_to(packet, (to, 0)) {
+            debug!(%error, "a packet for the instance was dropped");
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! The instance's name server. It answers for services, and forwards what the egress policy allows.
+
+use super::addresses::Target;
+use super::{CapturedNetwork, DNS_PORT};
+use crate::outbound::http::egress::{NamePolicy, resolve};
+use crate::outbound::mesh::cluster_of;
+use atoll_model::ClusterName;
+use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
+use hickory_proto::rr::{RData, Record, RecordType};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpStream, UdpSocket};
+use tokio::time::timeout;
+
+const TTL_S: u32 = 30;
+/// For each of the host's name servers. Clients wait five seconds.
+const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
+/// As many as the C library uses.
+const UPSTREAMS_MAX: usize = 3;
+const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Transport {
+    Udp,
+    Tcp,
+}
+
+/// How a query is answered.
+enum Resolution {
+    /// With a virtual address, or without records for other types.
+    Virtual(Target),
+    Empty(ResponseCode),
+    Forward,
+}
+
+pub(super) async fn serve_stream(network: &CapturedNetwork, mut stream: TcpStream) {
+    while let Ok(Ok(query)) = timeout(STREAM_IDLE_TIMEOUT, read_message(&mut stream)).await {
+        let Some(response) = answer(network, &query, Transport::Tcp).await else { return };
+        if !matches!(timeout(STREAM_IDLE_TIMEOUT, write_message(&mut stream, &response)).await, Ok(Ok(()))) {
+            return;
+        }
+    }
+}
+
+/// The response to a query; `None` for what is no query.
+pub(super) async fn answer(network: &CapturedNetwork, bytes: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    let query =
+        Message::from_vec(bytes).ok().filter(|query| query.metadata.message_type == MessageType::Query)?;
+    let mut response = Message::response(query.metadata.id, query.metadata.op_code);
+    response.metadata.recursion_desired = query.metadata.recursion_desired;
+    response.metadata.recursion_available = true;
+    let ([question], OpCode::Query) = (&query.queries[..], query.metadata.op_code) else {
+        response.metadata.response_code = ResponseCode::NotImp;
+        return response.to_vec().ok();
+    };
+    response.add_query(question.clone());
+    let name = question.name().to_ascii().trim_end_matches('.').to_ascii_lowercase();
+    response.metadata.response_code = match resolution(network, &name, question.query_type()).await {
+        Resolution::Virtual(_) if question.query_type() != RecordType::A => ResponseCode::NoError,
+        Resolution::Virtual(target) => match network.addresses.borrow_mut().address(target) {
+            Some(address) => {
+                response.add_answer(Record::from_rdata(
+                    question.name().clone(),
+                    TTL_S,
+                    RData::A(address.into()),
+                ));
+                ResponseCode::NoError
+            }
+            None => ResponseCode::ServFail,
+        },
+        Resolution::Empty(code) => code,
+        Resolution::Forward => match forward(bytes, transport).await {
+            Some(response) => return Some(response),
+            None => ResponseCode::ServFail,
+        },
+    };
+    response.to_vec().ok()
+}
+
+async fn resolution(network: &CapturedNetwork, name: &str, kind: RecordType) -> Resolution {
+    let (caller, missing) = (&network.caller, Resolution::Empty(ResponseCode::NXDomain));
+    let own = &caller.own;
+    // Some resolvers know no search domains.
+    let sibling = || Some(ClusterName { service: name.parse().ok()?, ..own.clone() });
+    if let Some(cluster) = cluster_of(name, own).or_else(sibling) {
+        match caller.mesh.lookup(&cluster).await {
+            Ok(Some(_)) => return Resolution::Virtual(Target::Service(cluster)),
+            Ok(None) if cluster.app == own.app => return missing,
+            // Clouds have names of this form too.
+            Ok(None) => {}
+            Err(_no_gateway) => return Resolution::Empty(ResponseCode::ServFail),
+        }
+    }
+    if name.ends_with(&format!(".{}.internal", own.app)) {
+        return missing;
+    }
+    let policy = caller.egress.borrow().name_policy(name);
+    match (policy, kind) {
+        (NamePolicy::Refused, _) => {
+            caller.refusals.note(name, "it is not in the service's `egress`");
+            missing
+        }
+        // The network has no IPv6 beyond loopback.
+        (_, RecordType::AAAA) => Resolution::Empty(ResponseCode::NoError),
+        (NamePolicy::Unchecked, RecordType::A) => Resolution::Virtual(Target::Host(name.to_owned())),
+        (NamePolicy::Listed, RecordType::A) if resolve(name, 0).await.is_some() => {
+            Resolution::Virtual(Target::Host(name.to_owned()))
+        }
+        _ => Resolution::Forward,
+    }
+}
+
+/// Asks the host's name servers in turn.
+async fn forward(query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    for server in name_servers(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default()) {
+        if let Ok(Ok(response)) = timeout(UPSTREAM_TIMEOUT, exchange(server, query, transport)).await {
+            return Some(response);
+        }
+    }
+    None
+}
+
+async fn exchange(server: SocketAddr, query: &[u8], transport: Transport) -> io::Result<Vec<u8>> {
+    if let Transport::Tcp = transport {
+        let mut stream = TcpStream::connect(server).await?;
+        write_message(&mut stream, query).await?;
+        return read_message(&mut stream).await;
+    }
+    let any =
+        if server.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).await?;
+    socket.connect(server).await?;
+    socket.send(query).await?;
+    let mut response = Vec::with_capacity(usize::from(u16::MAX));
+    // Only the response has the query's id.
+    while response.get(..2) != query.get(..2) {
+        response.clear();
+        socket.recv_buf(&mut response).await?;
+    }
+    Ok(response)
+}
+
+/// Without any, the C library asks this machine.
+fn name_servers(resolv_conf: &str) -> Vec<SocketAddr> {
+    let address =
+        |line: &str| line.strip_prefix("nameserver")?.split_whitespace().next()?.parse::<IpAddr>().ok();
+    let mut addresses: Vec<IpAddr> = resolv_conf.lines().filter_map(address).take(UPSTREAMS_MAX).collect();
+    addresses.extend(addresses.is_empty().then_some(IpAddr::from(Ipv4Addr::LOCALHOST)));
+    addresses.into_iter().map(|ip| SocketAddr::new(ip, DNS_PORT)).collect()
+}
+
+async fn read_message(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut message = vec![0; usize::from(stream.read_u16().await?)];
+    stream.read_exact(&mut message).await?;
+    Ok(message)
+}
+
+async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
+    stream.write_all(&atoll_proxy::http::datagrams::frame(message)).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_servers_are_those_of_the_c_library() {
+        let of = |text| name_servers(text).iter().map(ToString::to_string).collect::<Vec<_>>();
+        assert_eq!(
+            of("# nameserver 10.0.0.9\nnameserver\t10.0.0.1 # a\r\nnameserver ::1\n"),
+            ["10.0.0.1:53", "[::1]:53"]
+        );
+        assert_eq!(of("search example.com\n"), ["127.0.0.1:53"]);
+    }
+}
