@@ -112,6 +112,9 @@ fn server(for_clients: &str, peer_port: u16, data: &Path) -> Command {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for server in &mut self.servers {
+            if let Ok(Some(status)) = server.try_wait() {
+                eprintln!("an etcd server had ended before its test: {status}");
+            }
             let _gone = server.kill();
             let _reaped = server.wait();
         }
