@@ -184,6 +184,8 @@ impl Network {
             let routes = String::from_utf8_lossy(&routes.unwrap().stdout).into_owned();
             ["10.60.1.2", "10.60.2.2", "fd60:1::2", "fd60:2::2"].iter().all(|way| routes.contains(way))
         });
+        // Between equal routes BIRD prefers the lower router id. Its kernel learns of that a moment later.
+        wait_until("the router has chosen", SOON, || self.serving(SHARED) == Some(0));
     }
 
     /// Asks the anycast address every few milliseconds while something happens.
