@@ -2,6 +2,7 @@
 //!
 //! All of it is pure and bounded. `atoll-telemetry` carries the counts to control and to collectors.
 
+pub mod connections;
 pub mod diagnosis;
 pub mod history;
 pub mod latency;

@@ -14,7 +14,7 @@ use tracing::warn;
 pub(super) fn save(traffic: &Traffic, path: &Path) {
     let observed = traffic.state().observed.clone();
     let (mut bytes, services) =
-        (Saved { observed, endpoints: Vec::new() }.encode_to_vec(), traffic.state().services());
+        (Saved { observed, ..Saved::default() }.encode_to_vec(), traffic.state().services());
     for service in &services {
         let mut part = Saved::default();
         for (cluster, caller, link) in

@@ -344,6 +344,8 @@ pub struct SidecarTelemetry {
     pub spans: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(uint64, tag = "3")]
     pub spans_dropped: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub connections: ::prost::alloc::vec::Vec<super::super::stats::v1::ConnectionStats>,
 }
 /// How busy an instance says it is: what we read of xds.data.orca.v3.OrcaLoadReport, so the numbers of the fields are given.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]

@@ -47,12 +47,53 @@ pub struct Tally {
     #[prost(uint64, tag = "4")]
     pub sum_us: u64,
 }
+/// The connections of one service to one peer since the previous report. They are no LinkStats, whose readers take
+/// every peer for a service.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConnectionStats {
+    /// org/app/service
+    #[prost(string, tag = "1")]
+    pub caller: ::prost::alloc::string::String,
+    /// org/app/service; empty: the peer is outside the platform.
+    #[prost(string, tag = "2")]
+    pub cluster: ::prost::alloc::string::String,
+    /// A name or an address. If `cluster` is empty too: all destinations that have no entry of their own.
+    #[prost(string, tag = "3")]
+    pub host: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "4")]
+    pub port: u32,
+    /// http, tcp, udp, or dns for the lookup of a name.
+    #[prost(string, tag = "5")]
+    pub protocol: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "6")]
+    pub counts: ::core::option::Option<ConnectionCounts>,
+    /// Connections that are open now.
+    #[prost(uint64, tag = "7")]
+    pub active: u64,
+}
+/// Of connections, UDP flows, HTTP requests or lookups.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConnectionCounts {
+    #[prost(uint64, tag = "1")]
+    pub opened: u64,
+    /// By a policy.
+    #[prost(uint64, tag = "2")]
+    pub refused: u64,
+    /// For any other reason.
+    #[prost(uint64, tag = "3")]
+    pub failed: u64,
+    /// Payload, as the caller sees it.
+    #[prost(uint64, tag = "4")]
+    pub sent_bytes: u64,
+    #[prost(uint64, tag = "5")]
+    pub received_bytes: u64,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Report {
     /// The time that the counts cover.
     #[prost(uint64, tag = "3")]
     pub interval_ms: u64,
-    #[prost(oneof = "report::What", tags = "1, 2")]
+    #[prost(oneof = "report::What", tags = "1, 2, 4")]
     pub what: ::core::option::Option<report::What>,
 }
 /// Nested message and enum types in `Report`.
@@ -63,6 +104,8 @@ pub mod report {
         Link(super::LinkStats),
         #[prost(message, tag = "2")]
         CollectorError(super::CollectorError),
+        #[prost(message, tag = "4")]
+        Connections(super::ConnectionStats),
     }
 }
 /// Why an app's own collector does not get its telemetry.
@@ -91,6 +134,16 @@ pub struct Saved {
     pub observed: ::prost::alloc::collections::BTreeMap<u32, u32>,
     #[prost(message, repeated, tag = "2")]
     pub endpoints: ::prost::alloc::vec::Vec<SavedEndpoint>,
+    #[prost(message, repeated, tag = "3")]
+    pub connections: ::prost::alloc::vec::Vec<SavedConnections>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SavedConnections {
+    /// Without counts.
+    #[prost(message, optional, tag = "1")]
+    pub link: ::core::option::Option<ConnectionStats>,
+    #[prost(btree_map = "uint32, message", tag = "2")]
+    pub hours: ::prost::alloc::collections::BTreeMap<u32, ConnectionCounts>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SavedEndpoint {
