@@ -8,7 +8,7 @@ use atoll_wire::Message;
 use atoll_wire::node::{LogLines, ReadLogs};
 use atoll_wire::otlp::LogRecord;
 use atoll_wire::sidecar::{SidecarState, SidecarTelemetry};
-use atoll_wire::stats::LinkStats;
+use atoll_wire::stats::{ConnectionStats, LinkStats};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +53,10 @@ impl Source {
             .filter(|link| link.cluster.split('/').next() == self.cluster.split('/').next())
         {
             stats.add(LinkStats { caller: self.cluster.clone(), ..link });
+        }
+        let instance = self.state.borrow().instance.clone();
+        for link in sent.connections {
+            stats.add_connections(&instance, ConnectionStats { caller: self.cluster.clone(), ..link });
         }
         exporter.lost(Signal::Traces, sent.spans_dropped);
         let spec = spec_of(&self.state.borrow());

@@ -6,6 +6,7 @@
 mod app_lanes;
 mod client;
 mod config;
+mod connections;
 mod exporter;
 mod lane;
 mod metrics;

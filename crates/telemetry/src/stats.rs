@@ -1,12 +1,13 @@
 //! Gathers the counts of an edge's workers and of a host's sidecars.
 
+use crate::connections::PendingConnections;
 use crate::lock;
 use crate::report::PendingReport;
 use crate::series::Series;
 use atoll_process::Metrics;
 use atoll_process::clock::unix_ms;
 use atoll_stats::{CountedRequest, Table};
-use atoll_wire::stats::LinkStats;
+use atoll_wire::stats::{ConnectionStats, LinkStats};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::counter::Counter;
@@ -25,6 +26,7 @@ struct Inner {
     series: Mutex<Series>,
     series_max: usize,
     pending: Mutex<PendingReport>,
+    connections: Mutex<PendingConnections>,
     overflow: Counter,
     dropped: Counter,
 }
@@ -76,6 +78,15 @@ impl Stats {
     pub fn add(&self, link: LinkStats) {
         self.0.overflow.inc_by(lock(&self.0.series).add(&link, self.0.series_max, unix_ms()));
         self.lost(lock(&self.0.pending).add(link));
+    }
+
+    /// Adds what the sidecar of an instance has counted.
+    pub fn add_connections(&self, instance: &str, link: ConnectionStats) {
+        lock(&self.0.connections).add(instance, link);
+    }
+
+    pub(crate) fn take_connections(&self) -> Vec<ConnectionStats> {
+        lock(&self.0.connections).take()
     }
 
     pub(crate) fn lost(&self, requests: u64) {

@@ -81,8 +81,11 @@ impl<F: Fn(&str) -> Option<TelemetrySpec> + Send + Sync + 'static> Upkeep<F> {
         stats.collect();
         let links: Vec<_> = stats.take_pending().into_links().collect();
         let requests = links.iter().map(requests_of).fold(0, u64::saturating_add);
-        let all =
-            links.into_iter().map(What::Link).chain(exporter.sweep().into_iter().map(What::CollectorError));
+        let all = links
+            .into_iter()
+            .map(What::Link)
+            .chain(stats.take_connections().into_iter().map(What::Connections))
+            .chain(exporter.sweep().into_iter().map(What::CollectorError));
         let reports: Vec<_> =
             all.map(|what| Report { what: Some(what), interval_ms: interval.as_millis() as u64 }).collect();
         if reports.is_empty() {
