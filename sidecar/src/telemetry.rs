@@ -1,15 +1,21 @@
 //! Spans, and the counts of calls, until the next status takes them to the host.
 
-use atoll_model::Reason;
+mod connections;
+mod names;
+
+use atoll_model::{ClusterName, Protocol, Reason};
 use atoll_process::clock::unix_ms;
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::headers;
 use atoll_proxy::http::trace::{HopSpan, Span, SpanKind, TraceContext};
 use atoll_proxy::{Body, Exchange, UpstreamRequest};
+use atoll_stats::connections::{LinkProtocol, Peer};
 use atoll_stats::{CountedRequest, Sampling, Table};
 use atoll_wire::sidecar::{SidecarState, SidecarTelemetry};
 use bytes::Bytes;
+use connections::{ConnectionTable, Meter};
 use http::Response;
+use names::ResolvedNames;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Instant;
@@ -27,6 +33,8 @@ pub(crate) struct Telemetry {
     is_taken: Cell<bool>,
     sampling: Cell<Option<Sampling>>,
     calls: RefCell<Table>,
+    connections: ConnectionTable,
+    pub(crate) names: ResolvedNames,
     unsent: RefCell<SidecarTelemetry>,
     span_bytes: Cell<usize>,
     /// Signals that the next status should not wait for its time.
@@ -39,6 +47,8 @@ impl Telemetry {
             is_taken: Cell::new(false),
             sampling: Cell::new(None),
             calls: RefCell::new(Table::new(TABLE_SIZE_MAX)),
+            connections: ConnectionTable::default(),
+            names: ResolvedNames::default(),
             unsent: RefCell::default(),
             span_bytes: Cell::new(0),
             filled: Notify::new(),
@@ -94,11 +104,38 @@ impl Telemetry {
         Call { telemetry: self, outgoing, started: Instant::now(), is_counted: false }
     }
 
+    /// Begins to count a connection or a flow to a service.
+    pub(crate) fn meter_service(&self, cluster: &ClusterName, protocol: Protocol) -> Meter {
+        let protocol = if protocol == Protocol::Udp { LinkProtocol::Udp } else { LinkProtocol::Tcp };
+        self.connections.meter(Peer::Service(cluster.to_string()), protocol)
+    }
+
+    /// Begins to count a connection, a flow or a lookup for a host outside the platform.
+    pub(crate) fn meter_egress(&self, host: &str, port: u16, protocol: LinkProtocol) -> Meter {
+        let name = self.names.name_of(host);
+        self.connections.meter(Peer::external(name.as_deref().unwrap_or(host), port), protocol)
+    }
+
+    /// Begins to count a request to the forward proxy.
+    pub(crate) fn meter_request(&self, exchange: &mut Exchange) -> Meter {
+        let authority = exchange.authority();
+        let with_port = authority.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+        let (host, port) = with_port.unwrap_or((authority, 80));
+        let meter = self.meter_egress(host, port, LinkProtocol::Http);
+        let body = exchange.request.body_mut();
+        *body = meter.upload(std::mem::take(body));
+        meter
+    }
+
     /// Takes what has come together, if the host wants it.
     pub(crate) fn take(&self) -> Option<SidecarTelemetry> {
         self.is_taken.get().then(|| {
             self.span_bytes.set(0);
-            SidecarTelemetry { links: self.calls.borrow_mut().take(unix_ms()), ..self.unsent.take() }
+            SidecarTelemetry {
+                links: self.calls.borrow_mut().take(unix_ms()),
+                connections: self.connections.take(),
+                ..self.unsent.take()
+            }
         })
     }
 }
@@ -119,7 +156,15 @@ impl Call<'_> {
                 let region = response.headers().get(headers::REGION).and_then(|region| region.to_str().ok());
                 self.count(response.status().as_u16(), Some(region.unwrap_or("")));
             }
-            Err(made) => self.count(made.reason.status(), None),
+            Err(made) => {
+                let UpstreamRequest { head, to, .. } = self.outgoing;
+                // By its status alone, a refusal looks like the app's own 403. Streams have a meter already.
+                if made.reason == Reason::NotAuthorized && !head.headers.contains_key(headers::PROTOCOL) {
+                    let peer = Peer::Service(to.text.to_string());
+                    self.telemetry.connections.meter(peer, LinkProtocol::Http).failed(made.reason);
+                }
+                self.count(made.reason.status(), None);
+            }
         }
     }
 

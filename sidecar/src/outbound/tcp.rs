@@ -30,6 +30,8 @@ pub(crate) async fn open(
     protocol: Protocol,
     up: Body,
 ) -> Result<Body, LocalReply> {
+    let meter = caller.telemetry.meter_service(cluster, protocol);
+    let up = meter.upload(up);
     let opened = async {
         let unsent = |reason| LocalReply { hop: Hop::Sidecar, reason, sent: false };
         // Either direction may end first. The admission lasts until both have ended.
@@ -46,7 +48,10 @@ pub(crate) async fn open(
         let call = caller.telemetry.call(&outgoing);
         let answered = caller.mesh.forward(&called, &outgoing, &AttemptCounter::default()).await;
         call.end(&answered);
-        Ok(answered?.into_body().holding(admission))
+        Ok(meter.opened(answered?.into_body()).holding(admission))
     };
-    opened.await.inspect_err(|made| caller.failed(made, cluster, ""))
+    opened.await.inspect_err(|made: &LocalReply| {
+        meter.failed(made.reason);
+        caller.failed(made, cluster, "");
+    })
 }

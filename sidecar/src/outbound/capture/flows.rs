@@ -9,6 +9,7 @@ use atoll_proxy::Body;
 use atoll_proxy::http::datagrams::{self, DATAGRAM_BYTES_MAX, Datagrams};
 use atoll_proxy::net::activity::Activity;
 use atoll_proxy::net::workers::spawn_task;
+use atoll_stats::connections::LinkProtocol;
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use std::cell::RefCell;
@@ -101,12 +102,14 @@ async fn open(network: &CapturedNetwork, target: &Target, port: u16, up: Body) -
         Target::Host(host) => host,
     };
     let egress = caller.egress.borrow().clone();
-    let addresses = egress.datagram_addresses(host, port, &caller.refusals).await.ok()?;
+    let meter = caller.telemetry.meter_egress(host, port, LinkProtocol::Udp);
+    let addresses = egress.datagram_addresses(host, port, &caller.refusals).await;
+    let addresses = addresses.inspect_err(|reason| meter.failed(*reason)).ok()?;
     // No handshake shows whether IPv6 works.
     let address = *addresses.iter().min_by_key(|address| address.is_ipv6())?;
     let any =
         if address.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).await.ok()?;
     socket.connect(address).await.ok()?;
-    Some(datagrams::exchange(up, socket, IDLE_TIMEOUT, &caller.metrics, ()))
+    Some(meter.opened(datagrams::exchange(meter.upload(up), socket, IDLE_TIMEOUT, &caller.metrics, ())))
 }

@@ -4,7 +4,8 @@ use super::addresses::Target;
 use super::{CapturedNetwork, DNS_PORT};
 use crate::outbound::http::egress::{NamePolicy, resolve};
 use crate::outbound::mesh::cluster_of;
-use atoll_model::ClusterName;
+use atoll_model::{ClusterName, Reason};
+use atoll_stats::connections::LinkProtocol;
 use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
 use hickory_proto::rr::{RData, Record, RecordType};
 use std::io;
@@ -72,7 +73,10 @@ pub(super) async fn answer(network: &CapturedNetwork, bytes: &[u8], transport: T
         },
         Resolution::Empty(code) => code,
         Resolution::Forward => match forward(bytes, transport).await {
-            Some(response) => return Some(response),
+            Some(response) => {
+                network.caller.telemetry.names.note(&name, &response);
+                return Some(response);
+            }
             None => ResponseCode::ServFail,
         },
     };
@@ -100,6 +104,10 @@ async fn resolution(network: &CapturedNetwork, name: &str, kind: RecordType) -> 
     match (policy, kind) {
         (NamePolicy::Refused, _) => {
             caller.refusals.note(name, "it is not in the service's `egress`");
+            // Clients ask for AAAA as well, and other types lead to no connection.
+            if kind == RecordType::A {
+                caller.telemetry.meter_egress(name, 0, LinkProtocol::Dns).failed(Reason::EgressRefused);
+            }
             missing
         }
         // The network has no IPv6 beyond loopback.

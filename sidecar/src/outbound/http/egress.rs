@@ -272,14 +272,16 @@ pub(crate) async fn resolve(host: &str, port: u16) -> Option<Vec<SocketAddr>> {
 }
 
 /// Forwards a request for `http://…` outside of the platform.
-pub(crate) async fn forward(caller: &Caller, exchange: Exchange) -> Response<Body> {
+pub(crate) async fn forward(caller: &Caller, mut exchange: Exchange) -> Response<Body> {
     let fields = exchange.request.headers().clone();
+    let meter = caller.telemetry.meter_request(&mut exchange);
     match leave(caller, exchange).await {
         Ok(mut response) => {
             headers::strip_internal(response.headers_mut());
-            response
+            response.map(|body| meter.opened(body))
         }
         Err(LocalReply { hop, reason, .. }) => {
+            meter.failed(reason);
             caller.metrics.failed(hop, reason);
             answer::error_page(hop, reason, &fields, "")
         }

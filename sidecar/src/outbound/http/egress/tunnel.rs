@@ -10,6 +10,7 @@ use atoll_proxy::http::limits::STREAM_SILENCE_MAX;
 use atoll_proxy::net::activity::Activity;
 use atoll_proxy::{Body, Downstream, Side, UpstreamRequest};
 use atoll_routing::Backoff;
+use atoll_stats::connections::LinkProtocol;
 use http::header::HOST;
 use http::{Method, Request};
 use std::sync::Arc;
@@ -54,7 +55,10 @@ pub(crate) async fn tunnel(caller: &Caller, mut stream: TcpStream) {
             let listed = caller.egress.borrow().rule(host, port, &caller.refusals).map(drop);
             match listed {
                 Ok(()) => open(caller, host, port, up, &activity).await,
-                Err(reason) => Err(LocalReply { hop: Hop::Sidecar, reason, sent: false }),
+                Err(reason) => {
+                    caller.telemetry.meter_egress(host, port, LinkProtocol::Tcp).failed(reason);
+                    Err(LocalReply { hop: Hop::Sidecar, reason, sent: false })
+                }
             }
         }
         None => Err(LocalReply { hop: Hop::Sidecar, reason: Reason::BadRequest, sent: false }),
@@ -107,6 +111,19 @@ impl EgressConnection {
 
 /// Connects to a host outside the platform, if the instance may go there.
 pub(crate) async fn open(
+    caller: &Caller,
+    host: &str,
+    port: u16,
+    up: Body,
+    activity: &Activity,
+) -> Result<EgressConnection, LocalReply> {
+    let meter = caller.telemetry.meter_egress(host, port, LinkProtocol::Tcp);
+    let opened = establish(caller, host, port, meter.upload(up), activity).await;
+    let connection = opened.inspect_err(|reply| meter.failed(reply.reason))?;
+    Ok(EgressConnection { down: meter.opened(connection.down), ..connection })
+}
+
+async fn establish(
     caller: &Caller,
     host: &str,
     port: u16,
