@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 /// Hours that are kept: enough to compare each hour of today with that of a week ago.
 pub const HOURS_KEPT: u32 = 8 * 24;
-const HOUR_MS: u64 = 3_600_000;
+/// The length of an hour.
+pub const HOUR_MS: u64 = 3_600_000;
 
 /// The hour since 1970 that a time is in.
 #[must_use]

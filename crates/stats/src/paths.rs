@@ -15,7 +15,8 @@ pub const NODES_MAX: usize = 1024;
 /// A template has at most this many segments and bytes, and then [`REST`].
 const DEPTH_MAX: usize = 10;
 const PATH_BYTES_MAX: usize = 256;
-const REST: &str = "{rest}";
+/// Stands for the remaining segments of a long path.
+pub const REST: &str = "{rest}";
 /// A word needs this many requests to stay beside a new parameter, as `/users/me` does.
 const ESTABLISHED: u64 = 10;
 const METHODS: [&str; 10] =
@@ -25,6 +26,18 @@ const METHODS: [&str; 10] =
 #[must_use]
 pub fn known_method(method: &str) -> &'static str {
     METHODS.into_iter().find(|known| *known == method).unwrap_or("_OTHER")
+}
+
+/// Whether a segment of a template, other than [`REST`], stands for several segments of paths.
+#[must_use]
+pub fn is_parameter(segment: &str) -> bool {
+    Kind::of_parameter(segment).is_some()
+}
+
+/// Whether requests with `segment` may have been counted under a parameter.
+#[must_use]
+pub fn may_stand_for(parameter: &str, segment: &str) -> bool {
+    Kind::of_parameter(parameter) != Some(Kind::Id) || Kind::of(segment) == Kind::Id
 }
 
 /// A value that can take up another one when two templates turn out to be one.
