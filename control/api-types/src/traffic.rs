@@ -100,6 +100,33 @@ pub struct TrafficView {
     pub flows: Vec<Flow>,
     /// The 1000 busiest pairs of caller and service that had requests in the last hour.
     pub graph: Vec<GraphEdge>,
+    /// The 1000 busiest links with TCP, UDP, external destinations or refused calls.
+    pub connections: Vec<ConnectionEdge>,
+    /// Since when `connections` are counted, ms since 1970: the start of the previous hour.
+    pub connections_since_ms: u64,
+}
+
+/// The connections of a service to one destination, as its sidecars see them.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct ConnectionEdge {
+    /// `app/service`.
+    pub caller: String,
+    /// `app/service`; `host:port`; a name whose lookup was refused; or `(other)` for those without an entry.
+    pub destination: String,
+    /// Whether the destination is outside the platform.
+    pub external: bool,
+    /// `tcp`, `udp`, `http` (counts requests) or `dns` (counts lookups).
+    pub protocol: String,
+    /// Connections or UDP flows that are open now.
+    pub active: u64,
+    pub opened: u64,
+    /// Attempts that `egress`, `[[allow]]` or the operator did not allow.
+    pub refused: u64,
+    /// Attempts that failed for another reason.
+    pub failed: u64,
+    /// Payload from the caller, also on connections that are still open.
+    pub sent_bytes: u64,
+    pub received_bytes: u64,
 }
 
 /// A site that serves requests.

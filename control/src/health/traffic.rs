@@ -2,6 +2,7 @@
 //!
 //! None of it is in the store. It is large, changes all the time, and its loss breaks nothing.
 
+mod connections;
 mod file;
 mod live;
 mod state;
@@ -14,8 +15,10 @@ use crate::state::store::objects::Service;
 use atoll_model::{ClusterName, NodeName, SiteName};
 use atoll_process::clock::unix_ms;
 use atoll_process::{Drain, Metrics};
+use atoll_stats::connections::ConnectionLink;
 use atoll_stats::history::hour_of;
-use atoll_wire::stats::{CollectorError, LinkStats};
+use atoll_wire::stats::{CollectorError, ConnectionStats, LinkStats};
+use connections::ConnectionSample;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use std::path::PathBuf;
@@ -36,6 +39,7 @@ pub(crate) struct Traffic {
     state: Arc<Mutex<State>>,
     size: Gauge,
     untemplated: Counter,
+    overflow: Counter,
 }
 
 impl Traffic {
@@ -49,6 +53,10 @@ impl Traffic {
                 "atoll_control_endpoint_refusals",
                 "Reported endpoints that met control.endpoint_segments_max",
             ),
+            overflow: metrics.counter(
+                "atoll_control_destination_overflow",
+                "Reports of connections whose destination has no entry of its own in the service graph",
+            ),
         }
     }
 
@@ -60,6 +68,21 @@ impl Traffic {
     /// Takes the counts of one link over `interval_ms`.
     pub(crate) fn add(&self, site: &SiteName, link: LinkStats, interval_ms: u64) {
         self.untemplated.inc_by(self.state().add(site, link, interval_ms, unix_ms()));
+    }
+
+    /// Takes the connections of one link over `interval_ms`.
+    pub(crate) fn add_connections(
+        &self,
+        node: &NodeName,
+        link: ConnectionLink,
+        stats: &ConnectionStats,
+        interval_ms: u64,
+    ) {
+        let counts = stats.counts.unwrap_or_default();
+        let sample = ConnectionSample { node, counts, active: stats.active, at_ms: unix_ms(), interval_ms };
+        if !self.state().connections.add(link, &sample) {
+            self.overflow.inc();
+        }
     }
 
     pub(crate) fn note_collector(&self, cluster: &ClusterName, error: CollectorError) {

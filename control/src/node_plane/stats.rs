@@ -6,6 +6,7 @@ use crate::health::traffic::Traffic;
 use crate::state::store::Store;
 use crate::state::store::objects::{Node, Service};
 use atoll_model::{ClusterName, RegionName, Role};
+use atoll_stats::connections::{ConnectionLink, Peer};
 use atoll_wire::stats::report::What;
 use atoll_wire::stats::{LinkStats, Report, ReportReply};
 use tonic::{Status, Streaming};
@@ -24,6 +25,14 @@ pub(super) async fn take(
                     .retain(|route| route.region.is_empty() || route.region.parse::<RegionName>().is_ok());
                 rows += (link.routes.len() + link.endpoints.len()) as u64;
                 traffic.add(&node.site, link, interval_ms);
+            }
+            Some(What::Connections(stats)) => {
+                let link =
+                    ConnectionLink::of(&stats).filter(|link| may_report_connections(store, node, link));
+                if let Some(link) = link {
+                    rows += 1;
+                    traffic.add_connections(&node.name, link, &stats, interval_ms);
+                }
             }
             Some(What::CollectorError(error)) => {
                 if let Ok(cluster) = error.cluster.parse()
@@ -48,4 +57,16 @@ fn may_report(store: &Store, node: &Node, link: &LinkStats) -> bool {
     let is_here =
         |caller: ClusterName| caller.org == called.cluster.org && !placed_on(store, node, &caller).is_empty();
     link.caller.parse().is_ok_and(is_here)
+}
+
+/// Hosts report the connections of what is placed on them.
+fn may_report_connections(store: &Store, node: &Node, link: &ConnectionLink) -> bool {
+    let Ok(caller) = link.caller.parse::<ClusterName>() else { return false };
+    let is_known = match &link.peer {
+        Peer::Service(name) => {
+            store.get_raw::<Service>(name).is_some_and(|called| called.cluster.org == caller.org)
+        }
+        Peer::External { .. } | Peer::Other => true,
+    };
+    is_known && !placed_on(store, node, &caller).is_empty()
 }

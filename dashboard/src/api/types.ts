@@ -584,6 +584,28 @@ export type Confirmation = {
   confirmed_ms: number;
 };
 
+/** The connections of a service to one destination, as its sidecars see them. */
+export type ConnectionEdge = {
+  /** Connections or UDP flows that are open now. */
+  active: number;
+  /** `app/service`. */
+  caller: string;
+  /** `app/service`; `host:port`; a name whose lookup was refused; or `(other)` for those without an entry. */
+  destination: string;
+  /** Whether the destination is outside the platform. */
+  external: boolean;
+  /** Attempts that failed for another reason. */
+  failed: number;
+  opened: number;
+  /** `tcp`, `udp`, `http` (counts requests) or `dns` (counts lookups). */
+  protocol: string;
+  received_bytes: number;
+  /** Attempts that `egress`, `[[allow]]` or the operator did not allow. */
+  refused: number;
+  /** Payload from the caller, also on connections that are still open. */
+  sent_bytes: number;
+};
+
 /** A file that was uploaded. */
 export type ContentView = {
   sha256: string;
@@ -2510,6 +2532,10 @@ export type TrafficSpec = {
 /** The requests of the last ten seconds. */
 export type TrafficView = {
   at_ms: number;
+  /** The 1000 busiest links with TCP, UDP, external destinations or refused calls. */
+  connections: ConnectionEdge[];
+  /** Since when `connections` are counted, ms since 1970: the start of the previous hour. */
+  connections_since_ms: number;
   flows: Flow[];
   /** The 1000 busiest pairs of caller and service that had requests in the last hour. */
   graph: GraphEdge[];

@@ -5,13 +5,16 @@ use crate::api::{Api, Problem};
 use crate::health::traffic::Rate;
 use crate::state::caller::Caller;
 use crate::state::store::objects::App;
-use atoll_api_types::traffic::{Flow, GraphEdge, MapSite, Rates, TrafficView};
+use atoll_api_types::traffic::{ConnectionEdge, Flow, GraphEdge, MapSite, Rates, TrafficView};
 use atoll_model::AppName;
 use atoll_process::clock::unix_ms;
+use atoll_stats::connections::Peer;
+use atoll_stats::history::{HOUR_MS, hour_of};
 use atoll_stats::latency::round;
 use axum::extract::{Query, State};
 use axum::{Extension, Json};
 use serde::Deserialize;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// Maximum edges of the graph in an answer: the busiest.
@@ -98,5 +101,47 @@ pub(in crate::api) async fn show(
             longitude: site.longitude,
             health: site.health.to_owned(),
         });
-    Ok(Json(TrafficView { at_ms, sites: sites.collect(), flows: flows.collect(), graph }))
+    let first_hour = hour_of(at_ms).saturating_sub(1);
+    Ok(Json(TrafficView {
+        at_ms,
+        sites: sites.collect(),
+        flows: flows.collect(),
+        graph,
+        connections: connection_edges(&api, (&org, &prefix), first_hour, at_ms),
+        connections_since_ms: u64::from(first_hour) * HOUR_MS,
+    }))
+}
+
+/// The connections from and to the services with `prefix`. `org` ends with a slash.
+fn connection_edges(
+    api: &Api,
+    (org, prefix): (&str, &str),
+    first_hour: u32,
+    at_ms: u64,
+) -> Vec<ConnectionEdge> {
+    let short = |name: &str| name.strip_prefix(org).unwrap_or(name).to_owned();
+    let mut edges = Vec::new();
+    for (link, history) in api.traffic.state().connections.of_callers(org) {
+        let Some(counts) = history.since(first_hour).filter(|_| link.touches(prefix)) else { continue };
+        edges.push(ConnectionEdge {
+            caller: short(&link.caller),
+            destination: short(&link.peer.to_string()),
+            external: !matches!(link.peer, Peer::Service(_)),
+            protocol: link.protocol.as_str().to_owned(),
+            active: history.active(at_ms),
+            opened: counts.opened,
+            refused: counts.refused,
+            failed: counts.failed,
+            sent_bytes: counts.sent_bytes,
+            received_bytes: counts.received_bytes,
+        });
+    }
+    if edges.len() > CALLS_MAX {
+        // Refusals have no bytes, and are what people look for.
+        edges.sort_by_key(|edge| {
+            Reverse((edge.refused > 0, edge.sent_bytes.saturating_add(edge.received_bytes)))
+        });
+        edges.truncate(CALLS_MAX);
+    }
+    edges
 }

@@ -16,7 +16,7 @@ pub(super) fn save(traffic: &Traffic, path: &Path) {
     let (mut bytes, services) =
         (Saved { observed, ..Saved::default() }.encode_to_vec(), traffic.state().services());
     for service in &services {
-        let mut part = Saved::default();
+        let mut part = Saved { connections: traffic.state().connections.save(service), ..Saved::default() };
         for (cluster, caller, link) in
             traffic.state().links(service).take_while(|(cluster, ..)| cluster == service)
         {
@@ -42,6 +42,7 @@ pub(super) fn load(traffic: &Traffic, path: &Path) {
         }
     };
     saved.observed.into_iter().for_each(|(hour, seconds)| traffic.state().observe(hour, seconds));
+    saved.connections.into_iter().for_each(|link| traffic.state().connections.load(link));
     for SavedEndpoint { caller, cluster, method, path, hours } in saved.endpoints {
         let (key, history) = ((cluster, caller), History::load(hours));
         let (requests, mut state) = (history.since(0).requests(), traffic.state());

@@ -5,9 +5,9 @@ use atoll_stats::{Latency, Tally};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The time over which rates are taken.
-const WINDOW_MS: u64 = 10_000;
+pub(super) const WINDOW_MS: u64 = 10_000;
 /// Nodes report at least once a minute, unless they have stalled.
-const INTERVAL_MS_MAX: u64 = 120_000;
+pub(super) const INTERVAL_MS_MAX: u64 = 120_000;
 const SAMPLES_MAX: usize = 16_384;
 const MINUTE_MS: u64 = 60_000;
 const MINUTES_KEPT: u64 = 5;

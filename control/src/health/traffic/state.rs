@@ -1,5 +1,6 @@
 //! The statistics of all links, within their bounds. Pure.
 
+use super::connections::ConnectionLinks;
 use super::live::{LiveRates, Sample};
 use atoll_model::{ClusterName, NodeName, SiteName};
 use atoll_stats::history::{HOURS_KEPT, History, ObservedSeconds, hour_of};
@@ -47,6 +48,7 @@ pub(crate) struct State {
     by_org: BTreeMap<String, Usage>,
     segments: usize,
     segments_max: usize,
+    pub connections: ConnectionLinks,
     pub observed: ObservedSeconds,
     reporters: BTreeMap<NodeName, u64>,
     /// By `org/app`, with their time.
@@ -162,6 +164,7 @@ impl State {
             .keys()
             .flat_map(|(cluster, caller)| [cluster, caller])
             .filter(|name| !name.is_empty())
+            .chain(self.connections.services())
             .cloned()
             .collect()
     }
@@ -171,6 +174,7 @@ impl State {
         let hour = hour_of(now_ms);
         let is_new_hour = std::mem::replace(&mut self.expired_hour, hour) != hour;
         self.observed.retain(|own, _| own.abs_diff(hour) < HOURS_KEPT);
+        self.connections.sweep(gone, now_ms);
         self.reporters.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < FRESH_MS);
         self.collector_errors.retain(|_, (_, at_ms)| now_ms.abs_diff(*at_ms) < FRESH_MS);
         self.by_org.values_mut().for_each(|usage| *usage = Usage::default());
