@@ -19,6 +19,7 @@ mod observe;
 mod operation;
 mod pages;
 mod platform;
+mod policy;
 mod problem;
 mod router;
 mod server;

@@ -16,6 +16,7 @@ mod health;
 mod local;
 mod metrics;
 mod node_plane;
+mod policy;
 mod standby;
 mod state;
 mod tasks;

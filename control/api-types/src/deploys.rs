@@ -109,6 +109,9 @@ pub struct Plan {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     pub warnings: Vec<String>,
+    /// What would have become of recent traffic. Left out if no `egress` list, `[[allow]]` rule or route changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub traffic: Option<crate::policy::TrafficImpact>,
 }
 
 /// The deploy that removes an app.

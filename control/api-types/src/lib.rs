@@ -18,6 +18,7 @@ pub mod health;
 pub mod jobs;
 pub mod nodes;
 pub mod orgs;
+pub mod policy;
 pub mod protection;
 pub mod secrets;
 pub mod tokens;

@@ -17,7 +17,7 @@ use super::app_filter::app_name;
 use super::changes::{ChangeRequest, change, decode};
 use super::edge::protection;
 use super::pages::PageQuery;
-use super::{Api, Problem};
+use super::{Api, Problem, policy};
 use crate::apps::validate::{ineffective_settings, unused_hosts};
 use crate::apps::{Caller, DeployRejection, accept, accept_delete, plan_changes};
 use crate::apps::{Context, advertise, effect, preview};
@@ -172,14 +172,17 @@ pub(super) async fn deploy(
         let org = caller.org.clone();
         let planned = api.store.change(move |change| {
             let compiled = options.of(change, &context, &org, compiled)?;
-            Ok::<_, Problem>(Plan {
+            let plan = Plan {
                 changes: plan_changes(change, &context, &org, &compiled)?,
                 limits: protection::limit_bounds(&world, &compiled),
                 unprotected: protection::unprotected(&compiled, &context.zone),
                 warnings,
-            })
+                traffic: None,
+            };
+            Ok::<_, Problem>((plan, compiled))
         });
-        let (plan, _) = planned.await?;
+        let ((mut plan, compiled), _) = planned.await?;
+        plan.traffic = policy::impact(&api, &caller.org, compiled).await?;
         caller.asked.settle();
         return Ok(Json(plan).into_response());
     }

@@ -16,7 +16,7 @@ use super::edge::{addresses, cache, dns, domains, explain, protection, purges};
 use super::observe::{alerts, doctor, endpoints, logs, requests, top, traffic};
 use super::operation::{Operation, RequiredRole};
 use super::platform::{ca, drains, gossip, join_tokens, nodes, sites};
-use super::{Api, auth};
+use super::{Api, auth, policy};
 use axum::Router;
 use axum::handler::Handler;
 use axum::middleware::from_fn_with_state;
@@ -58,6 +58,7 @@ table! {
         doctor::apps,
         logs::read, top::read,
         traffic::show, endpoints::list, endpoints::openapi, requests::show, requests::diagnose,
+        policy::suggest,
         purges::show,
         canaries::list, secrets::list,
         jobs::list, jobs::show, volumes::list, backups::list,

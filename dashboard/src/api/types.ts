@@ -91,6 +91,22 @@ export type AddressView = {
   expires_ms?: number | null;
 };
 
+/** Calls or requests that would have been treated differently. */
+export type AffectedTraffic = {
+  /** `public` or `app/service`. */
+  caller: string;
+  /** Requests or connections. */
+  count: number;
+  /** `app/service` or `host:port`. */
+  destination: string;
+  /** The cause, as text for people. */
+  detail: string;
+  /** `refused`, `rerouted`, or `unknown` if that depends on something that is not counted. */
+  effect: string;
+  /** A method and a path template, or else a protocol. */
+  request: string;
+};
+
 /** A problem that has lasted, with its worst severity so far. */
 export type AlertView = Finding & {
   /** Whether there are receivers, and all of them have it. */
@@ -1633,6 +1649,8 @@ export type Plan = {
   changes: PlannedChange[];
   /** How exactly the app's rate limits would hold. */
   limits?: LimitBound[];
+  /** What would have become of recent traffic. Left out if no `egress` list, `[[allow]]` rule or route changes. */
+  traffic?: TrafficImpact | null;
   /** Names of the app that no rule protects, although its other domains have rules. */
   unprotected?: string[];
   /** What may not be as the caller expects. */
@@ -1653,6 +1671,17 @@ export type PlannedChange = {
 
 /** Which region gets a request. */
 export type Policy = "waterfall" | "nearest" | "spread" | "local-only" | "fixed";
+
+/** The rules that cover an app's recent traffic. */
+export type PolicySuggestion = {
+  /** For the callers of the app's services. */
+  allow: SuggestedAllow[];
+  /** For each service with external destinations. */
+  egress: SuggestedEgress[];
+  /** What the rules don't cover, as text for people. */
+  notes: string[];
+  window: TrafficWindow;
+};
 
 /** An error with a stable code. Boxed to keep it small, since most functions here return it. */
 export type Problem = Fields;
@@ -2454,6 +2483,35 @@ export type StickyBy = "cookie" | "header" | "client";
 /** The way in which a new revision takes over. */
 export type Strategy = "rolling" | "bluegreen" | "canary" | "immediate";
 
+/** An `[[allow]]` rule. */
+export type SuggestedAllow = {
+  from: string[];
+  /** Empty: everything is allowed. */
+  http: string[];
+  /** What to check before using it; may be empty. */
+  note: string;
+  /** Calls of these callers that were refused. */
+  refused: number;
+  to: string;
+};
+
+/** The `egress` list of a service. */
+export type SuggestedEgress = {
+  rules: SuggestedEgressRule[];
+  service: string;
+};
+
+/** One entry of an `egress` list. */
+export type SuggestedEgressRule = {
+  /** Connections, flows and requests that were allowed. */
+  allowed: number;
+  /** What to check before using it; may be empty. */
+  note: string;
+  refused: number;
+  /** Such as `api.example.com:443`. */
+  rule: string;
+};
+
 /** Where nodes send a service's telemetry, and which. */
 export type TelemetrySpec = {
   /** The collector's base URL, as in `OTEL_EXPORTER_OTLP_ENDPOINT`. */
@@ -2515,6 +2573,17 @@ export type TokenWish = {
   ttl_ms?: number | null;
 };
 
+/** What changed `egress` lists, `[[allow]]` rules and routes would have done to recent traffic. */
+export type TrafficImpact = {
+  /** At most 100: certain effects first, then the busiest. */
+  affected: AffectedTraffic[];
+  /** How many endpoints and destinations were checked against changed rules. With 0, nothing is known. */
+  checked: number;
+  /** What could not be checked, as text for people. */
+  notes: string[];
+  window: TrafficWindow;
+};
+
 /** How the requests to a service divide among its regions. */
 export type TrafficSpec = {
   /** The weights of the policy `fixed`. */
@@ -2540,6 +2609,15 @@ export type TrafficView = {
   /** The 1000 busiest pairs of caller and service that had requests in the last hour. */
   graph: GraphEdge[];
   sites: MapSite[];
+};
+
+/** The time whose traffic was looked at. */
+export type TrafficWindow = {
+  /** For how many of its seconds control has taken reports. */
+  observed_s: number;
+  /** The start of its first hour or the creation of the app, ms since 1970. */
+  since_ms: number;
+  until_ms: number;
 };
 
 /** A trusted branch. */

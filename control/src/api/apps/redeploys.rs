@@ -3,7 +3,7 @@
 use crate::api::app_filter::app_name;
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::edge::protection;
-use crate::api::{Api, Problem};
+use crate::api::{Api, Problem, policy};
 use crate::apps::{
     RollbackTarget, accept_cancel, accept_restart, accept_rollback, accept_scale, plan_rollback,
 };
@@ -44,10 +44,10 @@ pub(in crate::api) async fn rollback(
     };
     if dry_run {
         let (plan, _) = api.store.change(plan).await?;
+        let traffic = policy::impact(&api, &caller.org, plan.app).await?;
         caller.asked.settle();
-        return Ok(
-            Json(Plan { changes: plan.changes, warnings: plan.warnings, ..Plan::default() }).into_response()
-        );
+        return Ok(Json(Plan { changes: plan.changes, warnings: plan.warnings, traffic, ..Plan::default() })
+            .into_response());
     }
     change(&api, request, move |change| {
         let plan = plan(change)?;

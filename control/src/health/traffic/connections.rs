@@ -48,6 +48,10 @@ impl ConnectionHistory {
         hours.into_iter().for_each(|(hour, counts)| self.hours.entry(hour).or_default().merge(&counts));
     }
 
+    pub(crate) fn first_hour(&self) -> u32 {
+        self.hours.first_key_value().map_or(0, |(hour, _)| *hour)
+    }
+
     fn last_hour(&self) -> u32 {
         self.hours.last_key_value().map_or(0, |(hour, _)| *hour)
     }

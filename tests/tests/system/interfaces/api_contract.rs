@@ -116,6 +116,7 @@ fn known_request_calls(platform: &Platform) -> Value {
         "GET /v1/diagnosis": [{ "query": { "app": "shop", "region": "fra" } }],
         "GET /v1/traffic": [{ "query": { "app": "shop" } }],
         "GET /v1/apps/{app}/endpoints": [{ "path": { "app": "shop" }, "query": {} }],
+        "GET /v1/apps/{app}/policy-suggestion": [{ "path": { "app": "shop" }, "query": {} }],
         "GET /v1/apps/{app}/openapi": [{ "path": { "app": "shop" }, "query": {} }],
     })
 }
