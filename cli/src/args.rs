@@ -154,6 +154,12 @@ pub(crate) enum Command {
     /// List the endpoints that an app's requests show, with errors and latency
     #[command(after_help = examples::ENDPOINTS)]
     Endpoints(EndpointsArgs),
+    /// Show the service graph: requests, connections, bytes and external destinations
+    #[command(after_help = examples::GRAPH)]
+    Graph(GraphArgs),
+    /// Derive `egress` lists and `[[allow]]` rules from an app's traffic
+    #[command(subcommand, after_help = examples::POLICY)]
+    Policy(PolicyCommand),
     /// Deny clients by network, country or autonomous system, and keep lists for rules
     #[command(after_help = examples::ADDRESSES)]
     Addresses(AddressesArgs),

@@ -25,6 +25,7 @@ mod external;
 mod forward;
 mod git_hook;
 mod gossip;
+mod graph;
 mod help;
 mod host_files;
 mod ids;
@@ -38,6 +39,7 @@ mod moments;
 mod nodes;
 mod open;
 mod plan;
+mod policy;
 mod protection;
 mod quotas;
 mod release;
@@ -132,6 +134,8 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Domains(args) => block_on(domains::run(args, global)).map(done),
         Command::Dns(args) => block_on(dns::run(args, global)).map(done),
         Command::Routes(args) => block_on(routes::run(args, global)).map(done),
+        Command::Graph(args) => block_on(graph::run(args, global)).map(done),
+        Command::Policy(command) => block_on(policy::run(command, global)).map(done),
         Command::Endpoints(args) => block_on(endpoints::run(args, global)).map(done),
         Command::Explain(args) => block_on(explain::run(args, global)).map(done),
         Command::Certs(args) => block_on(domains::certificates(args.app(), global)).map(done),

@@ -300,6 +300,24 @@ Examples:
 
 Times are to the response's head, as the caller sees them. `-o json` has their distribution.";
 
+pub(super) const GRAPH: &str = "\
+Examples:
+  atoll graph
+  atoll graph shop
+  atoll graph shop -o json | jq '.connections[] | select(.refused > 0)'
+  atoll graph --dot | dot -Tsvg > graph.svg
+
+Request rates are those of the last ten seconds. Connections and bytes are totals since the start of
+the previous hour, as the caller sees them.";
+
+pub(super) const POLICY: &str = "\
+Examples:
+  atoll policy suggest shop
+  atoll policy suggest shop --hours 24
+
+Review the lines and copy them into atoll.toml. `atoll plan` then lists the recent calls that they
+would have refused.";
+
 pub(super) const CERTS: &str = "\
 Examples:
   atoll certs

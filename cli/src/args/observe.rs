@@ -67,6 +67,31 @@ pub(crate) struct EndpointsArgs {
     pub openapi: bool,
 }
 
+#[derive(Debug, Clone, Args)]
+pub(crate) struct GraphArgs {
+    /// Show only the calls from and to this app [default: all apps]
+    pub app: Option<String>,
+    /// Print the graph in the DOT language of Graphviz
+    #[arg(long)]
+    pub dot: bool,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+pub(crate) enum PolicyCommand {
+    /// Print the `egress` lists and `[[allow]]` rules that cover an app's recent traffic
+    #[command(after_help = examples::POLICY)]
+    Suggest(SuggestArgs),
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct SuggestArgs {
+    /// The app [default: the app in ./atoll.toml]
+    pub app: Option<String>,
+    /// How far to look back, up to 192
+    #[arg(long, default_value_t = 192, value_parser = clap::value_parser!(u32).range(1..=192))]
+    pub hours: u32,
+}
+
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum CacheCommand {
     /// Purge cached responses on every edge, and wait until that is done

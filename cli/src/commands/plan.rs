@@ -1,10 +1,12 @@
 //! Prints what a deploy or a rollback would change.
 
+use super::policy::window_text;
 use super::warnings::note_warnings;
 use crate::args::Global;
 use crate::out::{self, Column, Format};
 use atoll_api_types::decode;
 use atoll_api_types::deploys::Plan;
+use atoll_api_types::policy::TrafficImpact;
 use serde_json::{Value, json};
 
 pub(super) fn print_plan(plan: &Value, global: &Global) {
@@ -21,5 +23,31 @@ pub(super) fn print_plan(plan: &Value, global: &Global) {
     let rows: Vec<Value> = plan.changes.iter().map(|change| json!(change)).collect();
     out::table(&columns, &rows, "no changes");
     super::protection::of_plan(&plan).iter().for_each(|line| out::data(line));
+    plan.traffic.iter().for_each(print_impact);
     note_warnings(&plan.warnings);
+}
+
+fn print_impact(impact: &TrafficImpact) {
+    let window = window_text(&impact.window);
+    if impact.checked == 0 {
+        out::data(&format!(
+            "\nThe changed rules are not checked: no traffic that they apply to was counted {window}."
+        ));
+    } else if impact.affected.is_empty() {
+        out::data(&format!(
+            "\nNone of the traffic counted {window} would have been newly refused or rerouted."
+        ));
+    } else {
+        out::data(&format!("\nWhat would have become of the traffic {window}:"));
+        let columns = [
+            Column("EFFECT", "effect"),
+            Column("CALLER", "caller"),
+            Column("DESTINATION", "destination"),
+            Column("REQUEST", "request"),
+            Column("COUNT", "count"),
+            Column("DETAIL", "detail"),
+        ];
+        out::table(&columns, &impact.affected.iter().map(|row| json!(row)).collect::<Vec<_>>(), "");
+    }
+    impact.notes.iter().for_each(|note| out::data(&format!("note: {}", out::harmless(note))));
 }
