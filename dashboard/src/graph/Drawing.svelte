@@ -1,16 +1,17 @@
 <script lang="ts">
   import { MediaQuery } from "svelte/reactivity";
-  import type { GraphEdge } from "../api/types";
-  import { percent, rate } from "../text/format";
+  import { sum } from "../lists";
+  import { bytes, count, percent, rate } from "../text/format";
   import { errorShare, strokeWidth, trafficTone } from "../traffic/rates";
-  import { callKey, layOut, target } from "./layout";
+  import { type Call, callKey, isStream, target } from "./calls";
+  import { layOut } from "./layout";
   import { useEndpointsLink } from "./links";
 
   const NODE = { width: 136, height: 52 };
   const RIGHTWARDS = { columnWidth: NODE.width, columnGap: 190, rowHeight: NODE.height + 32 };
   const DOWNWARDS = { columnWidth: NODE.height, columnGap: 90, rowHeight: NODE.width + 20 };
 
-  let { calls }: { calls: GraphEdge[] } = $props();
+  let { calls }: { calls: Call[] } = $props();
 
   const link = useEndpointsLink();
   // On a phone the graph runs downwards: the same layout, with its axes swapped.
@@ -18,6 +19,14 @@
   const turn = (x: number, y: number) => (narrow.current ? [y, x] : [x, y]);
   const { nodes, edges, ...size } = $derived(layOut(calls, narrow.current ? DOWNWARDS : RIGHTWARDS));
   const [width, height] = $derived(turn(size.width, size.height));
+  const external = $derived(new Set(calls.map((call) => call.external)));
+  const total = (call: Call, figure: "active" | "opened" | "refused" | "sent_bytes" | "received_bytes") =>
+    sum(call.connections ?? [], (link) => link[figure]);
+  const tone = (call: Call) => {
+    if (call.failures_per_s) return trafficTone(call);
+    if (total(call, "refused")) return "warn";
+    return total(call, "active") ? "accent" : trafficTone(call);
+  };
 </script>
 
 <div class="scroll" role="group" aria-label="Service graph">
@@ -36,7 +45,7 @@
         <path d="M0,0 10,5 0,10z" fill="var(--muted)" />
       </marker>
       {#each edges as { call, path } (callKey(call))}
-        <g class={trafficTone(call)} transform={narrow.current ? "matrix(0 1 1 0 0 0)" : undefined}>
+        <g class={tone(call)} transform={narrow.current ? "matrix(0 1 1 0 0 0)" : undefined}>
           <path class="line" d={path} stroke-width={strokeWidth(call)} marker-end="url(#graph-arrow)" />
           {#if call.requests_per_s}<path class="flowing" d={path} stroke-width={strokeWidth(call) + 1.5} />{/if}
         </g>
@@ -46,7 +55,7 @@
       {const [left, top] = $derived(turn(x, y))}
       {const [app, service] = $derived(name.split("/"))}
       <a
-        class="node"
+        class={["node", { external: external.has(name) }]}
         href={link(name)}
         title={name}
         style:left="{left}px"
@@ -54,19 +63,27 @@
         style:width="{NODE.width}px"
         style:height="{NODE.height}px"
       >
-        <strong>{service ?? name}</strong> <small>{service ? app : "through the edges"}</small>
+        <strong>{service ?? name}</strong>
+        <small>{service ? app : external.has(name) ? "external" : "through the edges"}</small>
       </a>
     {/each}
     {#each edges as { call, label } (callKey(call))}
       {const [left, top] = $derived(turn(label.x, label.y))}
       <a
-        class="label panel {trafficTone(call)}"
+        class="label panel {tone(call)}"
         href={link(target(call), call.caller ?? "public")}
         title={callKey(call)}
         style:left="{left}px"
         style:top="{top}px"
       >
-        {rate(call.requests_per_s)}
+        {#if !isStream(call)}
+          {rate(call.requests_per_s)}
+        {:else if total(call, "opened") || total(call, "active") || total(call, "sent_bytes")}
+          ↑ {bytes(total(call, "sent_bytes"))} ↓ {bytes(total(call, "received_bytes"))}
+        {:else}
+          not connected
+        {/if}
+        {#if total(call, "refused")}<br />{count(total(call, "refused"))} refused{/if}
         {#if call.failures_per_s}<br />{percent(errorShare(call))} fail{/if}
       </a>
     {/each}
@@ -114,6 +131,9 @@
     background: var(--surface);
     color: var(--text);
     line-height: 1.3;
+  }
+  .external {
+    border-style: dashed;
   }
   .node > * {
     overflow: hidden;

@@ -1,9 +1,7 @@
 // Lays the service graph out in columns, callers to the left. Rates play no part, so nothing moves when they change.
 
-import type { GraphEdge } from "../api/types";
 import { groupBy, sum } from "../lists";
-
-export const INTERNET = "Internet";
+import { type Call, callKey, INTERNET, source, target } from "./calls";
 
 /** In pixels. */
 export interface Spacing {
@@ -11,10 +9,6 @@ export interface Spacing {
   columnGap: number;
   rowHeight: number;
 }
-
-export const source = (call: GraphEdge) => call.caller ?? INTERNET;
-export const target = (call: GraphEdge) => `${call.app}/${call.service}`;
-export const callKey = (call: GraphEdge) => `${source(call)} → ${target(call)}`;
 
 /** A place in a column: for a service, or for a line that passes and must not cross one. */
 interface Slot {
@@ -25,7 +19,7 @@ interface Slot {
   y: number;
 }
 
-export function layOut(unsorted: GraphEdge[], spacing: Spacing) {
+export function layOut(unsorted: Call[], spacing: Spacing) {
   const calls = unsorted.toSorted((a, b) => callKey(a).localeCompare(callKey(b)));
   const slots: Slot[] = [];
   const add = (column: number, name?: string) => {
@@ -52,7 +46,7 @@ export function layOut(unsorted: GraphEdge[], spacing: Spacing) {
 }
 
 /** The longest chain of callers before each service, without the calls that close a cycle. */
-function columnsOf(calls: GraphEdge[]): Map<string, number> {
+function columnsOf(calls: Call[]): Map<string, number> {
   const outgoing = groupBy(calls, source);
   const seen = new Set<string>();
   const order: string[] = [];

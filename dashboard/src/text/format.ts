@@ -19,6 +19,10 @@ export const duration = measured((ms) => (ms < 999.5 ? `${tenths(ms)} ms` : `${t
 export const memory = measured((bytes) =>
   bytes < 2 ** 30 ? `${Math.round(bytes / 2 ** 20)} MiB` : `${tenths(bytes / 2 ** 30)} GiB`,
 );
+export const bytes = measured((value) => {
+  const power = Math.min(Math.floor(Math.log2(value || 1) / 10), 4);
+  return `${(value / 1024 ** power).toFixed(power ? 1 : 0)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+});
 export const clock = measured(new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" }).format);
 
 export function plural(number: number, noun: string): string {

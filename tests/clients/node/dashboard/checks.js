@@ -358,6 +358,27 @@ service.db = { discover = { consul = { url = "http://${address}", service = "db"
     server.close();
   },
 
+  async "the graph has external destinations, with bytes and refusals"() {
+    const server = http.createServer((_, response) => response.end("x".repeat(2048))).listen(0, "127.0.0.1");
+    await once(server, "listening");
+    const address = `host.internal:${server.address().port}`;
+    const manifest = `manifest = 1
+app = "agent"
+regions = { fra = { min = 1 } }
+service.worker = { run = ["/bin/sleep", "3600"], port = false, egress = ["${address}"] }
+`;
+    fs.writeFileSync(`${scratch}/agent.toml`, manifest);
+    await atoll("deploy", "-f", "agent.toml");
+    await atoll("exec", "agent/worker", "--", "curl", "-sS", address, "unlisted.example");
+    await visit("/apps/agent/graph");
+    await row("Connections", address, "2.0 KiB").waitFor();
+    await page.getByTitle("agent/worker → unlisted.example:80").filter({ hasText: "1 refused" }).waitFor();
+    await inspect("connections");
+    await visit("/apps");
+    await atoll("delete", "agent", "--yes");
+    server.close();
+  },
+
   async "operators see findings and alerts"() {
     await visit("/health");
     await row("Findings", /^\s*ok/).waitFor();
