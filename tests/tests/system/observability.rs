@@ -2,4 +2,5 @@
 
 pub(crate) mod dashboard;
 pub(crate) mod doctor;
+pub(crate) mod service_graph;
 pub(crate) mod telemetry;
