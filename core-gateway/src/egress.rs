@@ -36,10 +36,15 @@ impl Connection {
             return Err(unsent(Reason::NotAuthorized));
         }
         let admission = shared.admissions.take_for(&caller.to_string()).ok_or(unsent(Reason::GatewayFull))?;
+        headers::read_all_fields(&mut exchange.request);
         let fields = exchange.request.headers();
         let to = fields.get(headers::EGRESS).and_then(|to| to.to_str().ok()?.parse().ok());
         let to: ExternalEndpointUrl = to.ok_or(unsent(Reason::BadRequest))?;
-        let protocol = if fields.contains_key(headers::PROTOCOL) { Protocol::Tcp } else { Protocol::Http };
+        let protocol = if fields.contains_key(headers::PROTOCOL) {
+            Protocol::Tcp
+        } else {
+            headers::egress_protocol(fields)
+        };
         let points = self.points(cluster, &to).await.map_err(unsent)?;
         let leaves_as = cluster.leaves_as.as_ref().ok_or(unsent(Reason::EgressRefused))?;
         let outgoing = self.prepare(exchange, downstream, leaves_as);

@@ -188,7 +188,9 @@ impl ViewWriter {
         let outside = told.map(|told| Arc::new(ExternalCluster::new(&policy.name, public, &protocol, &told)));
         let leaves_as = (!egress.is_empty()).then(|| {
             let known = old.and_then(|old| old.leaves_as.as_ref());
-            Destination::renewed(known, policy.name.clone(), ClusterRules::default())
+            let rules =
+                ClusterRules { limits: atoll_model::RequestLimits::egress(), ..ClusterRules::default() };
+            Destination::renewed(known, policy.name.clone(), rules)
         });
         let to = Destination::renewed(old.map(|old| &old.to), policy.name.clone(), policy.into());
         match outside.as_ref().filter(|_| regions.contains(&self.own_region)) {

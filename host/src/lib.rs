@@ -16,6 +16,7 @@ mod expand;
 mod family;
 mod fleet;
 mod host;
+mod inspection;
 mod instance;
 mod logs;
 mod metrics;

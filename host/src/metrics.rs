@@ -40,6 +40,7 @@ pub(crate) struct HostMetrics {
     pub calls_refused: Counter,
     /// Connections, flows and names that sidecars have refused their instances.
     egress_refused: Counter,
+    egress_certificates: Counter,
     /// The limits that sidecars have found from their instances' latency.
     concurrency_limits: Family<InstanceLabels, Gauge>,
     /// Requests that have found no room within those.
@@ -68,6 +69,10 @@ impl HostMetrics {
                 "Processes taken over from an earlier run of the host",
             ),
             egress_refused: counter("atoll_host_egress_refused", "Connections, UDP flows and DNS queries of instances that were refused"),
+            egress_certificates: counter(
+                "atoll_host_egress_certificates",
+                "Certificates that sidecars issued for TLS inspection. It keeps rising if their caches overflow",
+            ),
             check_failures: counter("atoll_host_check_failures", "Checks that failed"),
             sidecar_starts: counter("atoll_host_sidecar_starts", "Sidecars started"),
             sidecar_exits: counter("atoll_host_sidecar_exits", "Sidecars that ended without being asked to"),
@@ -128,6 +133,7 @@ impl HostMetrics {
         of("failed").inc_by(now.calls_failed.saturating_sub(before.calls_failed));
         self.calls_refused.inc_by(now.calls_refused.saturating_sub(before.calls_refused));
         self.egress_refused.inc_by(now.egress_refused.saturating_sub(before.egress_refused));
+        self.egress_certificates.inc_by(now.egress_certificates.saturating_sub(before.egress_certificates));
         self.concurrency_refused.inc_by(now.concurrency_refused.saturating_sub(before.concurrency_refused));
     }
 

@@ -279,7 +279,8 @@ impl Sandboxes {
     fn seen(occupant: &SandboxSpec) -> Vec<PathBuf> {
         let bundle = Some(&occupant.working_dir).filter(|_| occupant.has_bundle()).cloned();
         let secrets = Some(occupant.folder.join(SECRETS)).filter(|secrets| secrets.is_dir());
-        occupant.volumes.iter().cloned().chain(bundle).chain(secrets).collect()
+        let trust = Some(occupant.folder.join(crate::inspection::TRUST)).filter(|trust| trust.is_dir());
+        occupant.volumes.iter().cloned().chain(bundle).chain(secrets).chain(trust).collect()
     }
 
     /// The way into the sandbox of a program that runs, for commands beside it. The error is for whoever wants to run

@@ -212,6 +212,7 @@ fn without_counts(status: &SidecarStatus) -> SidecarStatus {
         calls_failed: 0,
         calls_refused: 0,
         egress_refused: 0,
+        egress_certificates: 0,
         requests: 0,
         failures: 0,
         latency: Vec::new(),

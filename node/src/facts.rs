@@ -10,7 +10,9 @@ use atoll_identity::Identity;
 use atoll_model::{Kind, Role};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
-use atoll_wire::record::{AnycastAddress, ApplyError, Dispute, EdgeNetwork, NodeFacts, anycast_address};
+use atoll_wire::record::{
+    AnycastAddress, ApplyError, Dispute, EdgeNetwork, HostEgress, NodeFacts, anycast_address,
+};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -188,6 +190,10 @@ fn facts(config: &NodeConfig, admin: SocketAddr, gossip: &Gossip) -> NodeFacts {
         http3: config.roles.has(Role::Edge) && config.edge.http3,
         host_routes: config.roles.has(Role::Edge),
         edge_protection: config.roles.has(Role::Edge).then(|| config.edge.protection()),
+        host_egress: config
+            .roles
+            .has(Role::Host)
+            .then(|| HostEgress { shared_network: config.host.network == atoll_host::NetworkMode::Shared }),
         wire_version_min: 1,
         wire_version_max: 1,
         software_version: env!("CARGO_PKG_VERSION").to_owned(),

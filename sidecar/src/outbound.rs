@@ -96,6 +96,7 @@ impl Outbound {
         status.calls_by_gateway = counts.by_gateway.get();
         status.calls_failed = counts.failed.get();
         status.egress_refused = self.caller.refusals.count();
+        status.egress_certificates = self.caller.egress.borrow().certificates_issued();
         self.capture.tell(status) || news
     }
 }

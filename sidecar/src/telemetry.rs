@@ -116,17 +116,6 @@ impl Telemetry {
         self.connections.meter(Peer::external(name.as_deref().unwrap_or(host), port), protocol)
     }
 
-    /// Begins to count a request to the forward proxy.
-    pub(crate) fn meter_request(&self, exchange: &mut Exchange) -> Meter {
-        let authority = exchange.authority();
-        let with_port = authority.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-        let (host, port) = with_port.unwrap_or((authority, 80));
-        let meter = self.meter_egress(host, port, LinkProtocol::Http);
-        let body = exchange.request.body_mut();
-        *body = meter.upload(std::mem::take(body));
-        meter
-    }
-
     /// Takes what has come together, if the host wants it.
     pub(crate) fn take(&self) -> Option<SidecarTelemetry> {
         self.is_taken.get().then(|| {

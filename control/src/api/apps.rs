@@ -4,6 +4,7 @@ pub(super) mod backups;
 pub(super) mod bundles;
 pub(super) mod canaries;
 pub(super) mod deploys;
+mod egress;
 pub(super) mod git;
 pub(super) mod jobs;
 pub(super) mod lists;
@@ -165,6 +166,7 @@ pub(super) async fn deploy(
     if options.service.is_none() {
         protection::check_edges(&world, &compiled)?;
     }
+    egress::check_hosts(&world, &compiled, options.service.as_ref())?;
     let mut warnings = advertise::check(&world, &compiled, options.service.as_ref())?;
     warnings.extend(unused_hosts(&compiled).filter(|_| options.service.is_none()));
     warnings.extend(protection::bypassed_rules(&compiled).into_iter().filter(|_| options.service.is_none()));

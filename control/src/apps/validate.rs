@@ -1,6 +1,7 @@
 //! Checks an app before anything changes. The client checks the manifest; these checks apply to every caller of the
 //! API.
 
+mod egress;
 mod hosts;
 mod images;
 mod ineffective;
@@ -19,7 +20,7 @@ use crate::state::store::Change;
 use crate::state::store::objects::Service;
 use atoll_model::app::{CompiledApp, INSTANCES_MAX, LABEL_BYTES_MAX, SERVICES_MAX, SPEC_BYTES_MAX};
 use atoll_model::catalog::CATALOGS_MAX;
-use atoll_model::external::{EGRESS_MAX, ENDPOINTS_MAX, EgressField};
+use atoll_model::external::ENDPOINTS_MAX;
 use atoll_model::mesh::CALLS_MAX;
 use atoll_model::{
     CallTarget, Check, CheckKind, EndpointTls, OrgName, Protocol, RegionName, ServiceName, ServiceSpec,
@@ -171,17 +172,7 @@ fn service(name: &ServiceName, spec: &ServiceSpec, context: &Context, faults: &m
     if spec.port.is_some_and(|port| port < 2 || spec.image.is_some() || spec.is_external()) {
         faults.add(at("port"), "expected a port from 2 to 65535, and only for a program without an image");
     }
-    if spec.egress.len() > EGRESS_MAX {
-        faults.add(at("egress"), format!("a service has at most {EGRESS_MAX} egress rules"));
-    }
-    for (index, field) in spec.egress_fields.iter().enumerate() {
-        let is_there = spec.egress.contains(&field.to) && field.to.tls_port().is_some();
-        if !is_there || !EgressField::is_name(&field.field) {
-            let what =
-                "it belongs to an egress rule with `https://`, and can't be a field that the proxy needs";
-            faults.add(at(&format!("egress_fields.{index}")), what);
-        }
-    }
+    egress::check(name, spec, faults);
     let catalogs = spec.catalogs.iter().enumerate().flat_map(|(index, catalog)| {
         catalog.faults().into_iter().map(move |(field, what)| (format!("catalogs.{index}.{field}"), what))
     });

@@ -32,7 +32,7 @@ impl ExternalTlsClient<'_> {
             }
         }
         if self.ca.is_none() || self.and_machine {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            roots.add_parsable_certificates(machine_roots());
         }
         if roots.is_empty() {
             return Err("this machine trusts no CA: install the package `ca-certificates`".to_owned());
@@ -47,6 +47,12 @@ impl ExternalTlsClient<'_> {
         let shown = builder.with_client_auth_cert(certificates(pem)?, key);
         shown.map_err(|error| format!("the certificate can't be shown: {error}"))
     }
+}
+
+/// The CAs that this machine trusts. Reads files.
+#[must_use]
+pub fn machine_roots() -> Vec<CertificateDer<'static>> {
+    rustls_native_certs::load_native_certs().certs
 }
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {

@@ -40,7 +40,7 @@ pub use clock::{Clock, ClockQuery};
 pub use connections::{AdmissionError, ConnectionGuard, LiveConnections};
 pub use cut::CutStream;
 pub use extension::{ATOLL_EXTENSION, AtollExtension, ExtensionError, RECORD_SIGNING};
-pub use external_tls::{ExternalTlsClient, external_client_config};
+pub use external_tls::{ExternalTlsClient, external_client_config, machine_roots};
 pub use identity::{
     Identity, IdentityError, MESH_SERVER_NAME, anonymous_client_config, join_client_config, mesh_server_name,
 };

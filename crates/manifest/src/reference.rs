@@ -85,6 +85,11 @@ const TABLES: &[(&str, &[&str], &str)] = &[
         backup::KEYS,
         "[service.web]\nrun = [\"./web\"]\n[[service.web.volume]]\nname = \"data\"\n[service.web.backup]\n@\n",
     ),
+    (
+        "`[[service.NAME.egress]]`",
+        super::egress::KEYS,
+        "[service.web]\nrun = [\"./web\"]\n[[service.web.egress]]\n@\nto = \"https://a.example\"\n",
+    ),
     ("`[[allow]]`", mesh::RULE_KEYS, "[[allow]]\n@\nfrom = [\"web\"]\nto = \"api\"\n"),
     ("`[[host]]`", host::KEYS, "[[host]]\n@\n"),
     ("`[[host.route]]`", route::KEYS, "[[host]]\n[[host.route]]\n@\nto = \"web\"\n"),

@@ -193,6 +193,7 @@ pub(super) fn read(
         endpoint_tls: tls,
         listeners: Vec::new(),
         egress: egress.rules,
+        egress_inspected: egress.inspected,
         egress_fields: egress.fields,
         egress_by_gateway: egress.by_gateway,
         traffic: if port { defaults.traffic.clone() } else { TrafficSpec::default() },

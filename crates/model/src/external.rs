@@ -183,8 +183,7 @@ impl EgressRule {
     /// Whether the rule allows a host, which may be an address in brackets.
     #[must_use]
     pub fn allows(&self, host: &str, port: u16) -> bool {
-        let is_port = self.port.is_none_or(|own| own == port) || (self.tls && port == HTTP);
-        is_port && self.matches_host(host)
+        self.allows_port(port) && self.matches_host(host)
     }
 
     /// Whether the rule allows some port of a host.
@@ -207,6 +206,53 @@ impl EgressRule {
     pub fn tls_port(&self) -> Option<u16> {
         self.port.filter(|_| self.tls)
     }
+
+    /// The port that it names; `None` for any.
+    #[must_use]
+    pub const fn port(&self) -> Option<u16> {
+        self.port
+    }
+
+    /// The name or address, if it has only one.
+    #[must_use]
+    pub fn host(&self) -> Option<&str> {
+        if let HostPattern::Exact(host) = &self.hosts { Some(host.trim_end_matches('.')) } else { None }
+    }
+
+    /// Whether it matches all names below a domain.
+    #[must_use]
+    pub const fn is_wildcard(&self) -> bool {
+        matches!(self.hosts, HostPattern::Subdomains(_))
+    }
+
+    /// Its addresses, unless it matches names.
+    pub(crate) fn network(&self) -> Option<IpNet> {
+        match &self.hosts {
+            HostPattern::Network(network) => Some(*network),
+            HostPattern::Exact(host) => host.parse::<IpAddr>().ok().map(IpNet::from),
+            HostPattern::Subdomains(_) | HostPattern::None => None,
+        }
+    }
+
+    /// Whether it allows all that the other rule allows.
+    pub(crate) fn covers(&self, other: &Self) -> bool {
+        let covers_hosts = match &other.hosts {
+            HostPattern::Exact(host) => self.matches_host(host),
+            HostPattern::Subdomains(domain) => {
+                self.is_wildcard() && self.matches_host(&format!("*.{domain}"))
+            }
+            HostPattern::Network(network) => self.network().is_some_and(|own| own.contains(network)),
+            HostPattern::None => false,
+        };
+        let covers_port = other.port.map_or_else(|| self.port.is_none(), |port| self.allows_port(port));
+        covers_hosts && covers_port && (!other.tls || self.allows_port(HTTP))
+    }
+
+    /// Whether the rule allows this port of its hosts.
+    #[must_use]
+    pub fn allows_port(&self, port: u16) -> bool {
+        self.port.is_none_or(|own| own == port) || (self.tls && port == HTTP)
+    }
 }
 
 impl FromStr for EgressRule {
@@ -227,13 +273,15 @@ impl FromStr for EgressRule {
             return Ok(Self { hosts: HostPattern::Network(network), port, tls: false });
         }
         let (scheme, rest) = text.strip_prefix("https://").map_or(("", text), |rest| ("https://", rest));
-        // There are no names below an address.
-        let is_name = |host: &&str| !host.starts_with(|first: char| first == '[' || first.is_ascii_digit());
-        let domain = rest.strip_prefix("*.").filter(is_name);
+        let domain = rest.strip_prefix("*.");
         let host = domain.unwrap_or(rest);
         let any_port = host.strip_suffix(":*").filter(|_| scheme.is_empty());
         let endpoint = any_port.map_or_else(|| format!("{scheme}{host}"), |host| format!("{host}:{HTTP}"));
         let to: ExternalEndpointUrl = endpoint.parse().map_err(|_| wrong())?;
+        // There are no names below an address.
+        if domain.is_some() && to.host.parse::<IpAddr>().is_ok() {
+            return Err(wrong().into());
+        }
         let port = Some(to.port().ok_or_else(wrong)?).filter(|_| any_port.is_none());
         let hosts =
             if domain.is_some() { HostPattern::Subdomains(to.host) } else { HostPattern::Exact(to.host) };
@@ -311,6 +359,7 @@ mod tests {
             ("10.1.0.0/16:*", "10.2.0.1", 22, false),
             ("fd00::/8:*", "[fd00::5]", 22, true),
             ("*.example.com:*", "a.example.com", 22, true),
+            ("*.1password.com:443", "my.1password.com", 443, true),
             ("none", "none", 80, false),
         ] {
             let rule: EgressRule = text.parse().unwrap();

@@ -43,6 +43,7 @@ pub mod cluster;
 pub mod condition;
 pub mod domain;
 pub mod duration;
+pub mod egress;
 pub mod external;
 pub mod files;
 pub mod ids;

@@ -79,6 +79,12 @@ impl RequestLimits {
     /// The longest time for which any stream may be silent.
     pub const IDLE_MAX: Duration = Duration::from_millis(DAY_MS);
 
+    /// The limits of egress requests. How long to wait for a response is the program's choice.
+    #[must_use]
+    pub fn egress() -> Self {
+        Self { headers_ms: Some(*Self::HEADERS_MS.end()), ..Self::default() }
+    }
+
     /// Whether everything has its default.
     #[must_use]
     pub fn is_default(&self) -> bool {

@@ -106,6 +106,14 @@ pub struct HttpPermit {
 
 string_schema!(HttpPermit);
 
+impl HttpPermit {
+    /// `* /**`, which permits every request.
+    #[must_use]
+    pub fn any() -> Self {
+        Self { method: None, path: PathPattern::any() }
+    }
+}
+
 /// `shop.v1.Cart/Add`: a gRPC service and a method (`*` for any).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]

@@ -24,6 +24,12 @@ pub struct PathPattern(Box<str>);
 string_schema!(PathPattern);
 
 impl PathPattern {
+    /// `/**`, which matches every path.
+    #[must_use]
+    pub fn any() -> Self {
+        Self("/**".into())
+    }
+
     /// The pattern as text.
     #[must_use]
     pub fn as_str(&self) -> &str {

@@ -3,6 +3,7 @@
 use crate::backup::BackupSpec;
 use crate::balance::BalanceSpec;
 use crate::catalog::{Catalog, EndpointTls};
+use crate::egress::{EgressRules, InspectedEgress};
 use crate::external::{EgressField, EgressRule, ExternalEndpointUrl};
 use crate::image::{Image, Resources, Volume};
 use crate::limits::RequestLimits;
@@ -247,6 +248,10 @@ pub struct ServiceSpec {
     /// External hosts that it may connect to through its sidecar.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub egress: Vec<EgressRule>,
+    /// Further external hosts, whose requests the sidecar inspects. They take precedence over `egress`, which must not
+    /// be empty: without other rules, it is `["none"]`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub egress_inspected: Vec<InspectedEgress>,
     /// Secrets that the sidecar adds to requests there.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub egress_fields: Vec<EgressField>,
@@ -335,6 +340,7 @@ impl ServiceSpec {
             endpoint_tls: _,
             listeners: _,
             egress,
+            egress_inspected,
             egress_fields,
             egress_by_gateway,
         } = self;
@@ -352,6 +358,7 @@ impl ServiceSpec {
             && *calls == other.calls
             && *proxy_env == other.proxy_env
             && *egress == other.egress
+            && *egress_inspected == other.egress_inspected
             && *egress_fields == other.egress_fields
             && *egress_by_gateway == other.egress_by_gateway
             && *bundle == other.bundle
@@ -442,7 +449,30 @@ impl ServiceSpec {
     /// Whether its `egress` allows anything.
     #[must_use]
     pub fn has_egress_hosts(&self) -> bool {
-        self.egress.iter().any(|rule| *rule != EgressRule::NONE)
+        self.egress_destinations().any(|rule| *rule != EgressRule::NONE)
+    }
+
+    /// The destinations of all its egress rules, in the order in which they apply.
+    pub fn egress_destinations(&self) -> impl Iterator<Item = &EgressRule> {
+        self.egress_inspected.iter().map(|rule| &rule.to).chain(&self.egress)
+    }
+
+    /// Its egress rules with their secrets.
+    #[must_use]
+    pub fn egress_rules(&self) -> EgressRules<'_> {
+        EgressRules { plain: &self.egress, inspected: &self.egress_inspected, fields: &self.egress_fields }
+    }
+
+    /// Whether an egress rule limits methods or paths.
+    #[must_use]
+    pub fn limits_egress_requests(&self) -> bool {
+        self.egress_inspected.iter().any(InspectedEgress::is_limited)
+    }
+
+    /// Whether its sidecar terminates TLS for an egress rule.
+    #[must_use]
+    pub fn inspects_tls(&self) -> bool {
+        self.egress_inspected.iter().any(|rule| rule.to.tls_port().is_some())
     }
 
     /// The port that its manifest names, with or without an image.

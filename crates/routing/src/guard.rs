@@ -131,6 +131,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn what_manifests_refuse_is_never_allowed() {
+        let networks = ["0.0.0.0/0", "::/0"].map(|network| network.parse().unwrap()).into();
+        let guard = SsrfGuard { networks, loopback: true, own: Vec::new() };
+        for network in atoll_model::egress::UNREACHABLE_NETWORKS.map(|text| text.parse::<IpNet>().unwrap()) {
+            for ip in [network.network(), network.broadcast()] {
+                assert!(guard.check(SocketAddr::new(ip, 80)).is_err(), "{ip}");
+            }
+        }
+    }
+
+    #[test]
     fn only_the_internet_is_open_unless_the_operator_says_more() {
         let (none, some) = (
             SsrfGuard::default(),

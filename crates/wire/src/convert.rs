@@ -4,6 +4,7 @@ mod balance;
 mod cache;
 mod certificates;
 mod cluster;
+mod egress;
 mod extensions;
 mod host;
 mod limits;
@@ -39,6 +40,9 @@ pub enum SpecError {
     /// A volume with an invalid name.
     #[error("`{0}` is no name of a volume")]
     Volume(String),
+    /// An inspected egress rule that can't be read.
+    #[error("unknown egress rule `{0}`")]
+    Egress(String),
     /// Nothing to run.
     #[error("nothing to run")]
     Run,
@@ -65,7 +69,7 @@ impl From<&ServiceSpec> for record::Spec {
             public: spec.public,
             drain_ms: spec.drain_ms,
             stop_timeout_ms: spec.stop_timeout_ms,
-            checks: spec.checks.iter().map(record::Check::from).collect(),
+            checks: spec.checks.iter().map(record::Check::from).chain(egress::marker(spec)).collect(),
             // What the names mean depends on the app: control fills them in.
             calls: Vec::new(),
             proxy_env: spec.proxy_env,
@@ -80,6 +84,7 @@ impl From<&ServiceSpec> for record::Spec {
             volumes: spec.volumes.iter().map(record::Volume::from).collect(),
             volume_set: String::new(),
             egress: spec.egress.iter().map(ToString::to_string).collect(),
+            egress_inspected: spec.egress_inspected.iter().map(record::InspectedEgress::from).collect(),
             egress_fields: spec.egress_fields.iter().map(record::EgressField::from).collect(),
             egress_by_gateway: spec.egress_by_gateway,
             queue_length: spec.scaling.queue.as_ref().map(|queue| queue.length.clone()).unwrap_or_default(),
@@ -106,6 +111,7 @@ impl TryFrom<record::Spec> for ServiceSpec {
         let Some(protocol) = Protocol::from_name(&spec.protocol) else {
             return Err(SpecError::Protocol(spec.protocol));
         };
+        let checks = spec.checks.into_iter().filter(|check| check.kind != egress::MARKER);
         Ok(Self {
             run,
             secrets: spec.secrets.into_iter().map(used).collect::<Result<_, _>>()?,
@@ -117,7 +123,7 @@ impl TryFrom<record::Spec> for ServiceSpec {
             public: spec.public,
             drain_ms: spec.drain_ms,
             stop_timeout_ms: spec.stop_timeout_ms,
-            checks: spec.checks.into_iter().map(Check::try_from).collect::<Result<_, _>>()?,
+            checks: checks.map(Check::try_from).collect::<Result<_, _>>()?,
             proxy_env: spec.proxy_env,
             bundle: spec.bundle.map(|bundle| Bundle { digest: bundle.digest, size: bundle.size }),
             image: spec.image.map(workload::image).transpose()?,
@@ -126,6 +132,11 @@ impl TryFrom<record::Spec> for ServiceSpec {
             scaling: workload::scaling(spec.queue_length),
             // A rule of a later version allows nothing. Left out, it could leave no list, which allows everything.
             egress: spec.egress.iter().map(|rule| rule.parse().unwrap_or(EgressRule::NONE)).collect(),
+            egress_inspected: spec
+                .egress_inspected
+                .iter()
+                .map(TryInto::try_into)
+                .collect::<Result<_, _>>()?,
             egress_fields: spec.egress_fields.into_iter().filter_map(workload::egress_field).collect(),
             egress_by_gateway: spec.egress_by_gateway,
             ..Self::default()

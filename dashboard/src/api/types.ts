@@ -1249,6 +1249,14 @@ export type Image = {
   user?: string;
 };
 
+/** A destination that takes only HTTP requests, each of which the sidecar checks. With `https://`, the sidecar terminates the program's TLS. */
+export type InspectedEgress = {
+  /** The permitted requests; `* /**` permits all. */
+  http: HttpPermit[];
+  /** The hosts, with one port. */
+  to: EgressRule;
+};
+
 /** An instance. */
 export type InstanceTop = {
   app: string;
@@ -2265,6 +2273,8 @@ export type ServiceSpec = {
   egress_by_gateway?: boolean;
   /** Secrets that the sidecar adds to requests there. */
   egress_fields?: EgressField[];
+  /** Further external hosts, whose requests the sidecar inspects. They take precedence over `egress`, which must not be empty: without other rules, it is `["none"]`. */
+  egress_inspected?: InspectedEgress[];
   /** How all of its endpoints are reached over TLS. Default: those with `https://` are. */
   endpoint_tls?: EndpointTls | null;
   /** Where it is, if Atoll does not run it. Its regions, whose gateways reach it, then have no instances. */

@@ -188,6 +188,7 @@ impl Plan {
         environment.extend(values);
         environment.extend(self.own.clone());
         let mut mounts: Vec<Mount> = self.mounts.iter().cloned().chain(files).collect();
+        mounts.extend(crate::inspection::mount(&self.spec, &self.folder));
         if self.is_isolated {
             let source = crate::network::write_resolv_conf(&self.folder, &self.cluster.app);
             let source = source.map_err(|cause| format!("its resolv.conf can't be written: {cause}"))?;

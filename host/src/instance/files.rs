@@ -4,9 +4,9 @@
 
 use super::{INSTANCE_VARIABLE, Instance};
 use crate::family::kill_strays;
-use crate::secrets;
 use crate::supervisor::{Event, Exit};
 use crate::volumes::{self, VolumeLock};
+use crate::{inspection, secrets};
 use atoll_model::Volume;
 use atoll_model::external::EgressField;
 use atoll_process::clock;
@@ -98,7 +98,11 @@ impl Instance {
         let (bundle, uses) = (self.saved.spec.bundle.clone(), self.saved.spec.secrets.clone());
         let of_egress = secrets::of_egress(&self.saved.spec);
         let (of_service, container) = (self.saved.spec.volumes.clone(), self.container_plan());
+        let has_inspection = !self.saved.spec.egress_inspected.is_empty();
+        let (inspects_tls, enforced) =
+            (self.saved.spec.inspects_tls(), inspection::check(&self.saved.spec, self.saved.is_isolated));
         if bundle.is_none()
+            && !has_inspection
             && uses.is_empty()
             && of_egress.is_empty()
             && of_service.is_empty()
@@ -116,6 +120,10 @@ impl Instance {
         let (context, cluster) = (Arc::clone(&self.context), self.saved.cluster.clone());
         let (folder, instance) = (self.folder.clone(), self.saved.instance.clone());
         let prepared = async move {
+            enforced?;
+            if inspects_tls {
+                inspection::prepare(folder.clone()).await?;
+            }
             for (uses, name) in [(uses, secrets::VARIABLES), (of_egress, secrets::EGRESS)] {
                 if !uses.is_empty() {
                     let folder = folder.join(name);
@@ -222,7 +230,8 @@ impl Instance {
         let spec = &self.saved.spec;
         let loaded = secrets::load(&self.folder.join(secrets::VARIABLES), &spec.secrets);
         let of_egress = secrets::load(&self.folder.join(secrets::EGRESS), &secrets::of_egress(spec));
-        let is_whole = loaded.is_some() && of_egress.is_some();
+        let ca = spec.inspects_tls().then(|| inspection::load(&self.folder)).flatten();
+        let is_whole = loaded.is_some() && of_egress.is_some() && ca.is_some() == spec.inspects_tls();
         self.inputs.secrets = loaded.unwrap_or_default();
         let of_egress = of_egress.unwrap_or_default();
         let value = |field: &EgressField| {
@@ -232,8 +241,8 @@ impl Instance {
         };
         let values: Vec<EgressValue> = spec.egress_fields.iter().filter_map(value).collect();
         self.sidecar.state.send_if_modified(|state| {
-            let changed = state.egress_values != values;
-            state.egress_values = values;
+            let changed = state.egress_values != values || state.inspection_ca != ca;
+            (state.egress_values, state.inspection_ca) = (values, ca);
             changed
         });
         is_whole

@@ -204,6 +204,7 @@ impl Instance {
         environment.extend(own.map(|(name, value)| (name.to_owned(), value)));
         environment.extend(self.call_variables());
         environment.extend(self.volume_variables());
+        environment.extend(crate::inspection::variables(&saved.spec, &self.folder));
         environment
     }
 

@@ -50,6 +50,7 @@ impl SidecarHandle {
             site: context.location.site.to_string(),
             protocol: saved.spec.protocol.as_str().to_owned(),
             egress: saved.spec.egress.iter().map(ToString::to_string).collect(),
+            egress_inspected: saved.spec.egress_inspected.iter().map(Into::into).collect(),
             egress_guard: Some(context.config.egress_guard()),
             egress_by_gateway: saved.spec.egress_by_gateway,
             zone: context.location.zone.clone(),

@@ -156,7 +156,7 @@ impl Listeners {
                     }
                     Purpose::Proxy if egress::is_connect(&stream).await => {
                         tokio::select! {
-                            () = egress::tunnel(&caller, stream) => {}
+                            () = egress::tunnel(&caller, stream, &limits) => {}
                             () = drain.forced() => {}
                         }
                     }

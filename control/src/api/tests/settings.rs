@@ -33,6 +33,7 @@ const TABLES: &[(&str, &str, &str)] = &[
     ("[telemetry]", "telemetry", "[telemetry]\n@\nendpoint = \"https://a.example\""),
     ("[service.NAME]", "", "@"),
     ("[[service.NAME.check]]", "check", "[[service.web.check]]\n@\nkind = \"http\"\npath = \"/\""),
+    ("[[service.NAME.egress]]", "egress", "[[service.web.egress]]\n@\nto = \"https://a.example\""),
     ("[service.NAME.timeout]", "timeout", "[service.web.timeout]\n@"),
     ("[service.NAME.limits]", "limits", "[service.web.limits]\n@"),
     ("[service.NAME.concurrency]", "concurrency", "[service.web.concurrency]\n@\nhard = 70"),
@@ -202,7 +203,7 @@ async fn try_change(platform: &Platform, old: CompiledApp, new: CompiledApp) -> 
     let tried = platform.store.change(move |change| {
         let (org, refused) = (OrgName::default_org(), |_: DeployRejection| Trial::Refused);
         let caller = Caller::platform(org.clone(), "test");
-        for name in ["db-url", "db-ca", "otlp-headers", "users", "keys", "oidc"] {
+        for name in ["db-url", "db-ca", "otlp-headers", "users", "keys", "oidc", "api-key"] {
             let value = match name {
                 "users" => "ann:a long password",
                 "keys" => "ann:0123456789abcdef0123456789abcdef",

@@ -41,6 +41,7 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
         endpoint_tls,
         listeners,
         egress,
+        egress_inspected,
         egress_fields,
         egress_by_gateway,
         traffic,
@@ -72,7 +73,11 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
         ("allow", old.allow != *allow),
         ("port", old.port != *port),
         ("proxy_env", old.proxy_env != *proxy_env),
-        ("egress", old.egress != *egress || old.egress_fields != *egress_fields),
+        (
+            "egress",
+            (&old.egress, &old.egress_inspected, &old.egress_fields)
+                != (egress, egress_inspected, egress_fields),
+        ),
         ("egress_via", old.egress_by_gateway != *egress_by_gateway),
         ("files", old.bundle != *bundle),
         ("resources", old.resources != *resources),

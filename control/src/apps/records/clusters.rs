@@ -49,7 +49,7 @@ pub(super) fn cluster(
         outside: external_of(change, revision, service),
         listeners: listeners_of(change, zone, revision, service).iter().map(record::Listener::from).collect(),
         egress: match revision.spec.egress_by_gateway {
-            true => revision.spec.egress.iter().map(ToString::to_string).collect(),
+            true => revision.spec.egress_destinations().map(ToString::to_string).collect(),
             false => Vec::new(),
         },
     };

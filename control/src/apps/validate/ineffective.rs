@@ -27,6 +27,7 @@ pub(crate) fn ineffective_settings(app: &CompiledApp) -> Vec<Fault> {
         for (key, why) in spec.ineffective_keys() {
             faults.add(format!("services.{name}.{key}"), why);
         }
+        super::egress::check_matches(name, spec, &mut faults);
     }
     if !app.services.values().any(|spec| spec.protocol.is_http())
         && let Some(i) = app.hosts.iter().position(has_settings)

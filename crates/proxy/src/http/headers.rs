@@ -248,6 +248,22 @@ pub fn leave_mesh(head: &mut http::request::Parts) {
     strip_internal_except(&mut head.headers, &[MIRROR]);
 }
 
+/// The protocol in which an egress request is sent: HTTP/1.1, which all servers speak, unless it is gRPC.
+#[must_use]
+pub fn egress_protocol(headers: &HeaderMap) -> atoll_model::Protocol {
+    let subtype =
+        headers.get(header::CONTENT_TYPE).and_then(|kind| kind.as_bytes().strip_prefix(b"application/grpc"));
+    match subtype {
+        Some([] | [b'+' | b';', ..]) => atoll_model::Protocol::Grpc,
+        _ => atoll_model::Protocol::Http,
+    }
+}
+
+/// Makes all fields of a request visible, also those that a hop would pass on unread.
+pub fn read_all_fields<B>(request: &mut http::Request<B>) {
+    read_passed(request.extensions_mut().remove::<PassedFields>(), request.headers_mut());
+}
+
 /// Adds the fields that a hop has passed on unread: the next one speaks HTTP/2.
 pub(crate) fn read_passed(passed: Option<PassedFields>, headers: &mut HeaderMap) {
     if let Some(passed) = passed {

@@ -151,6 +151,16 @@ pub struct NodeFacts {
     /// Absent unless the node is an edge that applies `VirtualHost.protection`.
     #[prost(message, optional, tag = "52")]
     pub edge_protection: ::core::option::Option<EdgeProtection>,
+    /// Absent unless the node is a host that applies `Spec.egress_inspected`.
+    #[prost(message, optional, tag = "60")]
+    pub host_egress: ::core::option::Option<HostEgress>,
+}
+/// What a host can enforce of egress rules.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HostEgress {
+    /// Programs there can connect without their sidecars.
+    #[prost(bool, tag = "1")]
+    pub shared_network: bool,
 }
 /// What the operator has given an edge.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1204,6 +1214,10 @@ pub struct Spec {
     /// Connections there leave by the region's gateways.
     #[prost(bool, tag = "22")]
     pub egress_by_gateway: bool,
+    /// Further hosts, which take precedence over `egress`. With any, `checks` has an entry of the kind "inspected-egress",
+    /// for which older hosts refuse the placement.
+    #[prost(message, repeated, tag = "50")]
+    pub egress_inspected: ::prost::alloc::vec::Vec<InspectedEgress>,
     /// Time between SIGTERM and SIGKILL. Absent: the host's default.
     #[prost(uint64, optional, tag = "23")]
     pub stop_timeout_ms: ::core::option::Option<u64>,
@@ -1212,8 +1226,17 @@ pub struct Spec {
     pub port: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InspectedEgress {
+    /// As in `Spec.egress`.
+    #[prost(string, tag = "1")]
+    pub to: ::prost::alloc::string::String,
+    /// The permitted requests, such as "GET /v1/\*\*".
+    #[prost(string, repeated, tag = "2")]
+    pub http: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EgressField {
-    /// One of `Spec.egress`.
+    /// One of `Spec.egress` or `Spec.egress_inspected`.
     #[prost(string, tag = "1")]
     pub to: ::prost::alloc::string::String,
     /// "authorization"

@@ -69,6 +69,14 @@ pub struct SidecarState {
     /// Connections there leave by the region's gateways.
     #[prost(bool, tag = "26")]
     pub egress_by_gateway: bool,
+    /// Further hosts, whose requests are inspected. They take precedence over `egress`.
+    #[prost(message, repeated, tag = "50")]
+    pub egress_inspected: ::prost::alloc::vec::Vec<
+        super::super::record::v1::InspectedEgress,
+    >,
+    /// Signs the certificates that the instance sees for those hosts.
+    #[prost(message, optional, tag = "51")]
+    pub inspection_ca: ::core::option::Option<InspectionCa>,
     /// The zone of the host within its region; empty: unknown.
     #[prost(string, tag = "27")]
     pub zone: ::prost::alloc::string::String,
@@ -118,6 +126,15 @@ pub struct EgressValue {
     pub field: ::prost::alloc::string::String,
     #[prost(bytes = "vec", tag = "3")]
     pub value: ::prost::alloc::vec::Vec<u8>,
+}
+/// A CA that only one instance trusts.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InspectionCa {
+    /// Both DER; the key is PKCS#8.
+    #[prost(bytes = "vec", tag = "1")]
+    pub certificate: ::prost::alloc::vec::Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub key: ::prost::alloc::vec::Vec<u8>,
 }
 /// What the operator allows besides the internet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -332,6 +349,9 @@ pub struct SidecarStatus {
     /// Connections, flows and names that the egress policy has refused.
     #[prost(uint64, tag = "26")]
     pub egress_refused: u64,
+    /// Certificates that the sidecar has issued for TLS inspection.
+    #[prost(uint64, tag = "50")]
+    pub egress_certificates: u64,
 }
 /// What has come together since the previous status.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -4,7 +4,7 @@
 use super::addresses::Target;
 use super::packet::Syn;
 use super::{CapturedNetwork, FlowKey, OriginalDestination, bodies, resolver};
-use crate::outbound::http::egress::{self, EgressConnection};
+use crate::outbound::http::egress::{self, EgressConnection, Inspection};
 use crate::outbound::http::{CallHandler, ProxyHandler};
 use crate::outbound::listeners::serve as serve_http;
 use crate::outbound::tcp;
@@ -40,6 +40,7 @@ enum Upstream {
     HttpService(ClusterName),
     /// Plain requests for a host to which the sidecar originates TLS.
     HttpEgress,
+    Inspected(Inspection),
     Stream(EgressConnection),
 }
 
@@ -130,6 +131,9 @@ async fn open(
             }
         }
         OriginalDestination::Target(Target::Host(host)) => {
+            if let Some(inspection) = Inspection::of(caller, &host, port) {
+                return Ok(Upstream::Inspected(inspection));
+            }
             if caller.egress.borrow().originates_tls(&host, port) {
                 return Ok(Upstream::HttpEgress);
             }
@@ -169,6 +173,7 @@ async fn carry(
             Box::pin(serve_http(stream, peer, ProxyHandler { caller }, &network.limits, metrics, never))
                 .await;
         }
+        Upstream::Inspected(inspection) => Box::pin(inspection.serve(stream, &network.limits)).await,
         Upstream::Stream(connection) => {
             let (read, write) = stream.into_split();
             // The destination may have ended already. Its response says how.

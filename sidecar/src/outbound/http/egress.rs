@@ -1,41 +1,42 @@
 //! Egress: what the instance asks for at external hosts, through the forward proxy or from its
 //! isolated network. Connections leave from this host, or by way of the region's gateways.
 
+mod backends;
+mod certificates;
+mod inspect;
+mod limited_hosts;
+mod lookup;
+mod permits;
+mod requests;
 mod tunnel;
 
+pub(crate) use inspect::Inspection;
+pub(crate) use lookup::resolve;
+pub(crate) use requests::forward;
 pub(crate) use tunnel::{EgressConnection, is_connect, open, tunnel};
 
 use super::Caller;
 use crate::outbound::refusals::RefusalLog;
-use atoll_identity::external_client_config;
+use atoll_model::egress::InspectedEgress;
 use atoll_model::external::EgressRule;
-use atoll_model::{ClusterName, Hop, Protocol, Reason, RequestLimits};
+use atoll_model::{ClusterName, Hop, Reason, RequestLimits};
 use atoll_process::network::is_local;
-use atoll_proxy::forward::backend::{Backend, BackendConfig};
 use atoll_proxy::http::answer::LocalReply;
-use atoll_proxy::http::client::ExternalTls;
-use atoll_proxy::http::headers::set;
-use atoll_proxy::http::{answer, headers};
-use atoll_proxy::{Body, ClusterRules, Destination, Exchange, ProxyMetrics, UpstreamRequest};
+use atoll_proxy::http::headers;
+use atoll_proxy::{Body, ClusterRules, Destination, UpstreamRequest};
 use atoll_routing::guard::{SsrfDenial, SsrfGuard};
 use atoll_wire::sidecar::SidecarState;
-use http::{HeaderName, HeaderValue, Request, Response};
-use std::cell::{OnceCell, RefCell};
-use std::collections::HashMap;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::rc::Rc;
+use backends::Backends;
+use certificates::LeafCertificates;
+use http::{HeaderName, HeaderValue, Response};
+use limited_hosts::LimitedHosts;
+use lookup::HOST_NAME;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::lookup_host;
-use tokio::time::timeout;
-use tracing::warn;
 
-/// Longest wait for a name's addresses, and for a connection.
+/// Longest wait for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Most addresses to which connections are kept.
-const BACKENDS_MAX: usize = 64;
-/// The host's loopback address, for instances that have one of their own.
-const HOST_NAME: &str = "host.internal";
 /// Where an edge on this machine serves everybody.
 const PUBLIC_PORTS: [u16; 2] = [80, 443];
 
@@ -55,7 +56,11 @@ pub(crate) enum NamePolicy {
 /// Where the instance may go.
 #[derive(Debug)]
 pub(crate) struct Egress {
+    /// All destinations, those of `inspected` first. The first match applies.
     rules: Vec<EgressRule>,
+    inspected: Vec<InspectedEgress>,
+    limited_hosts: LimitedHosts,
+    certificates: LeafCertificates,
     guard: SsrfGuard,
     /// The operator's deny list.
     deny: Vec<EgressRule>,
@@ -69,13 +74,8 @@ pub(crate) struct Egress {
     by_gateway: bool,
     /// The own service, which gateways know the rules of.
     own: Arc<Destination>,
-    /// Made for the first request that needs it: reading the machine's CAs takes memory.
-    tls: OnceCell<Option<ExternalTls>>,
-    backends: RefCell<HashMap<EgressTarget, Backend>>,
+    backends: Backends,
 }
-
-/// An address, and for TLS the name of its certificate.
-type EgressTarget = (SocketAddr, Option<String>);
 
 impl Egress {
     pub(crate) fn of(own: &ClusterName, state: &SidecarState) -> Self {
@@ -86,14 +86,20 @@ impl Egress {
             own: told.own.iter().filter_map(|address| address.parse().ok()).collect(),
         };
         // A rule of a later version allows nothing here.
-        let rules = state.egress.iter().filter_map(|rule| rule.parse().ok()).collect();
+        let plain = state.egress.iter().filter_map(|rule| rule.parse().ok());
+        let inspected: Vec<InspectedEgress> =
+            state.egress_inspected.iter().filter_map(|rule| rule.try_into().ok()).collect();
+        let cluster_rules = ClusterRules { limits: RequestLimits::egress(), ..ClusterRules::default() };
         let fields = state.egress_values.iter().filter_map(|told| {
             let mut value = HeaderValue::from_bytes(&told.value).ok()?;
             value.set_sensitive(true);
             Some((told.to.parse().ok()?, told.field.parse().ok()?, value))
         });
         Self {
-            rules,
+            rules: inspected.iter().map(|rule| rule.to.clone()).chain(plain).collect(),
+            limited_hosts: LimitedHosts::new(&inspected),
+            inspected,
+            certificates: LeafCertificates::new(state.inspection_ca.clone()),
             guard,
             deny: told.deny.iter().filter_map(|rule| rule.parse().ok()).collect(),
             is_isolated: state.network.is_some(),
@@ -101,15 +107,15 @@ impl Egress {
                 && state.network.as_ref().is_some_and(|network| network.open_egress),
             fields: fields.collect(),
             by_gateway: state.egress_by_gateway,
-            own: Arc::new(Destination::new(own.clone(), ClusterRules::default())),
-            tls: OnceCell::new(),
-            backends: RefCell::default(),
+            own: Arc::new(Destination::new(own.clone(), cluster_rules)),
+            backends: Backends::default(),
         }
     }
 
     /// Whether both lead to the same places.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        self.deny == other.deny
+        (&self.deny, &self.inspected) == (&other.deny, &other.inspected)
+            && self.certificates.has_same_ca(&other.certificates)
             && (&self.rules, &self.guard, &self.fields, self.by_gateway, self.is_isolated, self.is_open)
                 == (
                     &other.rules,
@@ -119,6 +125,11 @@ impl Egress {
                     other.is_isolated,
                     other.is_open,
                 )
+    }
+
+    /// How many certificates it has issued for TLS inspection.
+    pub(crate) fn certificates_issued(&self) -> u64 {
+        self.certificates.issued()
     }
 
     pub(crate) fn name_policy(&self, name: &str) -> NamePolicy {
@@ -141,6 +152,11 @@ impl Egress {
         rule.and_then(EgressRule::tls_port).is_some_and(|tls_port| tls_port != port)
     }
 
+    /// Returns the inspected rule that covers a destination.
+    fn inspected(&self, host: &str, port: u16) -> Option<&InspectedEgress> {
+        self.inspected.iter().find(|rule| rule.to.allows(host, port))
+    }
+
     /// Returns the rule that lets the instance connect to a host.
     fn rule(&self, host: &str, port: u16, refusals: &RefusalLog) -> Result<&EgressRule, Reason> {
         self.check_deny_list(host, port, refusals)?;
@@ -150,16 +166,28 @@ impl Egress {
         })
     }
 
+    /// Checks a byte stream or a flow of datagrams.
     fn authorize(&self, host: &str, port: u16, refusals: &RefusalLog) -> Result<(), Reason> {
         if self.is_open {
-            self.check_deny_list(host, port, refusals)
-        } else {
-            self.rule(host, port, refusals).map(drop)
+            return self.check_deny_list(host, port, refusals);
         }
+        self.rule(host, port, refusals)?;
+        if self.inspected(host, port).is_some() {
+            refusals.note(
+                &format!("{host}:{port}"),
+                "its rule inspects requests, so it takes only HTTP over TCP",
+            );
+            return Err(Reason::EgressRefused);
+        }
+        Ok(())
+    }
+
+    fn is_denied(&self, host: &str, port: u16) -> bool {
+        self.deny.iter().any(|rule| rule.allows(host, port))
     }
 
     fn check_deny_list(&self, host: &str, port: u16, refusals: &RefusalLog) -> Result<(), Reason> {
-        if !self.deny.iter().any(|rule| rule.allows(host, port)) {
+        if !self.is_denied(host, port) {
             return Ok(());
         }
         refusals.note(&format!("{host}:{port}"), "the operator denies it (`host.egress_deny`)");
@@ -188,13 +216,11 @@ impl Egress {
         port: u16,
         refusals: &RefusalLog,
     ) -> Result<Vec<SocketAddr>, Reason> {
-        let mut found = match host {
-            HOST_NAME => vec![(Ipv4Addr::LOCALHOST, port).into()],
-            _ => resolve(host, port).await.ok_or(Reason::EgressUnreachable)?,
-        };
+        let mut found = resolve(host, port).await.ok_or(Reason::EgressUnreachable)?;
         for address in &found {
             self.check_deny_list(&address.ip().to_canonical().to_string(), port, refusals)?;
         }
+        self.check_limited_hosts(host, port, &found, refusals).await?;
         let mut refused = None;
         found.retain(|address| self.check(*address).inspect_err(|why| refused = Some(*why)).is_ok());
         let why = match (found.is_empty(), refused) {
@@ -230,107 +256,41 @@ impl Egress {
         }
     }
 
-    fn backend(&self, place: EgressTarget, metrics: &ProxyMetrics) -> Option<Backend> {
-        let mut backends = self.backends.borrow_mut();
-        if let Some(known) = backends.get(&place) {
-            return Some(known.clone());
+    async fn check_limited_hosts(
+        &self,
+        host: &str,
+        port: u16,
+        found: &[SocketAddr],
+        refusals: &RefusalLog,
+    ) -> Result<(), Reason> {
+        if self.inspected(host, port).is_some() {
+            return Ok(());
         }
-        if backends.len() >= BACKENDS_MAX {
-            backends.clear();
-        }
-        let tls = place.1.as_deref().map(|name| self.tls()?.to(Protocol::Http, name).ok());
-        let config = BackendConfig {
-            protocol: Protocol::Http,
-            address: place.0,
-            network: None,
-            tls: match tls {
-                Some(None) => return None,
-                tls => tls.flatten(),
-            },
-            connections_max: 256,
-            connect_timeout: CONNECT_TIMEOUT,
-        };
-        let new = Backend::new(config, metrics)?;
-        backends.insert(place, new.clone());
-        Some(new)
+        self.limited_hosts.check(host, port, found).await.map_err(|why| {
+            refusals.note(&format!("{host}:{port}"), &why);
+            Reason::EgressRefused
+        })
     }
 
-    fn tls(&self) -> Option<&ExternalTls> {
-        let make = || {
-            let config = external_client_config(None);
-            let config = config.inspect_err(|why| warn!(why, "the sidecar can't originate TLS for egress"));
-            Some(ExternalTls::new(config.ok()?, ""))
-        };
-        self.tls.get_or_init(make).as_ref()
-    }
-}
-
-/// The addresses of a name or an address, as this machine resolves it.
-pub(crate) async fn resolve(host: &str, port: u16) -> Option<Vec<SocketAddr>> {
-    let name = host.trim_start_matches('[').trim_end_matches(']');
-    Some(timeout(CONNECT_TIMEOUT, lookup_host((name, port))).await.ok()?.ok()?.collect())
-}
-
-/// Forwards a request for `http://…` outside of the platform.
-pub(crate) async fn forward(caller: &Caller, mut exchange: Exchange) -> Response<Body> {
-    let fields = exchange.request.headers().clone();
-    let meter = caller.telemetry.meter_request(&mut exchange);
-    match leave(caller, exchange).await {
-        Ok(mut response) => {
-            headers::strip_internal(response.headers_mut());
-            response.map(|body| meter.opened(body))
+    /// Has a gateway send a request or a byte stream, whose head names the destination already.
+    async fn leave_by_gateway(
+        &self,
+        caller: &Caller,
+        outgoing: &mut UpstreamRequest,
+        host: &str,
+        port: u16,
+    ) -> Result<Response<Body>, LocalReply> {
+        if self.limited_hosts.has_port(port) && self.inspected(host, port).is_none() {
+            let found = resolve(host, port).await.unwrap_or_default();
+            let checked = self.check_limited_hosts(host, port, &found, &caller.refusals).await;
+            checked.map_err(|reason| LocalReply { hop: Hop::Sidecar, reason, sent: false })?;
         }
-        Err(LocalReply { hop, reason, .. }) => {
-            meter.failed(reason);
-            caller.metrics.failed(hop, reason);
-            answer::error_page(hop, reason, &fields, "")
-        }
-    }
-}
-
-async fn leave(caller: &Caller, exchange: Exchange) -> Result<Response<Body>, LocalReply> {
-    let made = |reason| LocalReply { hop: Hop::Sidecar, reason, sent: false };
-    let admission = caller.admissions.take().ok_or_else(|| made(Reason::InstanceFull))?;
-    let authority = exchange.authority().to_owned();
-    let port = |text: &str| text.parse::<u16>().ok();
-    let (host, port) = match authority.rsplit_once(':').and_then(|(host, text)| Some((host, port(text)?))) {
-        Some(both) => both,
-        None => (&*authority, 80),
-    };
-    let egress = caller.egress.borrow().clone();
-    let rule = egress.rule(host, port, &caller.refusals).map_err(made)?;
-    let (mut head, body) = exchange.request.into_parts();
-    headers::leave_mesh(&mut head);
-    for (_, field, value) in egress.fields.iter().filter(|(to, ..)| to == rule) {
-        head.headers.insert(field, value.clone());
-    }
-    let port = rule.tls_port().unwrap_or(port);
-    if egress.by_gateway {
-        let scheme = if rule.tls_port().is_some() { "https://" } else { "" };
-        set(&mut head.headers, headers::EGRESS, &format!("{scheme}{host}:{port}"));
-        set(&mut head.headers, headers::CLUSTER, &egress.own.text);
-        let outgoing = UpstreamRequest::new(head, body, Arc::clone(&egress.own), exchange.interim);
-        let response = caller.mesh.leave(&outgoing).await?;
-        return Ok(response.map(|body| body.holding(admission)));
-    }
-    let name = rule.tls_port().map(|_| host.trim_start_matches('[').trim_end_matches(']').to_owned());
-    let addresses = egress.addresses(host, port, &caller.refusals).await.map_err(made)?;
-    let outgoing = UpstreamRequest::new(head, body, Arc::clone(&egress.own), exchange.interim);
-    let admission = Rc::new(admission);
-    for address in addresses {
-        let Some(backend) = egress.backend((address, name.clone()), &caller.metrics) else { break };
-        let Some(body) = outgoing.body.body() else { break };
-        let request = Request::from_parts(outgoing.head.clone(), body);
-        let (limits, held) = (RequestLimits::default(), Rc::clone(&admission));
-        match backend.send(request, None, &limits, &outgoing.interim, held).await {
-            Ok(response) => {
-                outgoing.body.release();
-                return Ok(response);
+        headers::set(&mut outgoing.head.headers, headers::CLUSTER, &self.own.text);
+        caller.mesh.leave(outgoing).await.inspect_err(|reply| {
+            if reply.reason == Reason::EgressRefused {
+                let why = "the gateway refuses it; the operator can allow private networks with `gateway.outside_networks`";
+                caller.refusals.note(&format!("{host}:{port}"), why);
             }
-            // The host may have it.
-            Err(failed) if failed.sent => break,
-            Err(_unsent) => {}
-        }
+        })
     }
-    Err(made(Reason::EgressUnreachable))
 }

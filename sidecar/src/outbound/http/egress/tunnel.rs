@@ -1,18 +1,21 @@
 //! Byte streams of egress: the forward proxy's CONNECT, and the connections of an isolated instance.
 
 use super::CONNECT_TIMEOUT;
+use super::inspect::Inspection;
 use crate::outbound::http::Caller;
 use atoll_model::{Hop, Reason};
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::bytes::{from_socket, into_socket};
 use atoll_proxy::http::headers::{self, set};
 use atoll_proxy::http::limits::STREAM_SILENCE_MAX;
+use atoll_proxy::http::server::ServerLimits;
 use atoll_proxy::net::activity::Activity;
 use atoll_proxy::{Body, Downstream, Side, UpstreamRequest};
 use atoll_routing::Backoff;
 use atoll_stats::connections::LinkProtocol;
 use http::header::HOST;
 use http::{Method, Request};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -43,13 +46,22 @@ pub(crate) async fn is_connect(stream: &TcpStream) -> bool {
 }
 
 /// Serves a connection that begins with CONNECT: connects it to the host that is asked for.
-pub(crate) async fn tunnel(caller: &Caller, mut stream: TcpStream) {
-    let Some(_admission) = caller.admissions.take() else { return };
+pub(crate) async fn tunnel(caller: &Rc<Caller>, mut stream: TcpStream, limits: &ServerLimits) {
+    let Some(admission) = caller.admissions.take() else { return };
     let Ok(Some(target)) = timeout(HEAD_TIMEOUT, read_target(&mut stream)).await else { return };
+    let destination = target.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    if let Some(inspection) = destination.and_then(|(host, port)| Inspection::of(caller, host, port)) {
+        // Each of its requests is admitted on its own.
+        drop(admission);
+        if stream.write_all(ESTABLISHED).await.is_ok() {
+            Box::pin(inspection.serve(stream, limits)).await;
+        }
+        return;
+    }
     let (read, mut write) = stream.into_split();
     let activity = Activity::begin();
     let up = from_socket(read, Side::Client, &activity, STREAM_SILENCE_MAX);
-    let opened = match target.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?))) {
+    let opened = match destination {
         // The proxy serves only what `egress` lists, also where the instance may connect directly.
         Some((host, port)) => {
             let listed = caller.egress.borrow().rule(host, port, &caller.refusals).map(drop);
@@ -140,11 +152,11 @@ async fn establish(
         let fields = request.headers_mut();
         set(fields, HOST, target);
         set(fields, headers::EGRESS, target);
-        set(fields, headers::CLUSTER, &egress.own.text);
         set(fields, headers::PROTOCOL, "tcp");
         let (head, body) = request.into_parts();
-        let outgoing = UpstreamRequest::new(head, body, Arc::clone(&egress.own), Downstream::default());
-        return Ok(EgressConnection { up: None, down: caller.mesh.leave(&outgoing).await?.into_body() });
+        let mut outgoing = UpstreamRequest::new(head, body, Arc::clone(&egress.own), Downstream::default());
+        let response = egress.leave_by_gateway(caller, &mut outgoing, host, port).await?;
+        return Ok(EgressConnection { up: None, down: response.into_body() });
     }
     let out = connect(&egress.addresses(host, port, &caller.refusals).await.map_err(made)?).await;
     let (read, write) = out.ok_or_else(|| made(Reason::EgressUnreachable))?.into_split();
