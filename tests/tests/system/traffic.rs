@@ -5,6 +5,7 @@ pub(crate) mod behind_proxies;
 pub(crate) mod caching;
 pub(crate) mod clients;
 pub(crate) mod datagrams;
+pub(crate) mod egress_rules;
 pub(crate) mod explain_agrees;
 pub(crate) mod grpc_service;
 pub(crate) mod http3;
