@@ -20,8 +20,12 @@ const AFFECTED_MAX: usize = 100;
 
 /// Whether there is anything to replay the traffic against.
 pub(crate) fn changes_rules(old: &CompiledApp, new: &CompiledApp) -> bool {
-    any_service(old, new, |old, new| old.egress != new.egress || old.allow != new.allow)
+    any_service(old, new, |old, new| changes_egress(old, new) || old.allow != new.allow)
         || RouteChange::between(old, new).is_some()
+}
+
+fn changes_egress(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    old.egress != new.egress || old.egress_inspected != new.egress_inspected
 }
 
 pub(crate) fn impact_of(
@@ -47,7 +51,7 @@ pub(crate) fn impact_of(
             let unchecked = format!("`[[allow]]` of `{name}` is not checked: no calls to it were counted");
             record(&mut impact, rows, &unchecked);
         }
-        if before.egress != after.egress {
+        if changes_egress(before, after) {
             let links = traffic.egress_of(&service).filter(|(_, counts)| !access::was_always_refused(counts));
             let rows = links.map(|(link, counts)| {
                 let verdict = access::judge_egress(before, after, link)?;
@@ -59,7 +63,7 @@ pub(crate) fn impact_of(
             impact.notes.extend(traffic.late_egress_note(&service));
         }
     }
-    if any_service(old, new, |old, new| old.egress != new.egress) {
+    if any_service(old, new, changes_egress) {
         impact.notes.push(
             "without a private network, only connections through the forward proxy are counted".to_owned(),
         );

@@ -94,6 +94,9 @@ fn egress_rule(peer: &Peer, spec: &ServiceSpec) -> Option<(EgressRule, &'static 
             "only its name was looked up: replace * with the port",
         ));
     }
+    if let Some(rule) = spec.egress_inspected.iter().find(|rule| rule.to.allows(host, *port)) {
+        return Some((rule.to.clone(), "keep your own entry: it has `http` or `inspect`"));
+    }
     // A rule for port 80 would send in plain text what the sidecar has encrypted so far.
     match spec.egress.iter().find(|rule| rule.allows(host, *port)).filter(|rule| rule.tls_port().is_some()) {
         Some(rule) => Some((rule.clone(), "keep your own entry if it adds a secret")),

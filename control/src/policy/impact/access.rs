@@ -97,7 +97,23 @@ pub(super) fn judge_egress(old: &ServiceSpec, new: &ServiceSpec, link: &Connecti
         return Some(Effect::Unknown.because("these destinations are not recorded one by one"));
     };
     let allows = |spec: &ServiceSpec| {
-        spec.egress.is_empty() || spec.egress.iter().any(|rule| rule.allows(host, *port))
+        spec.egress.is_empty() || spec.egress_destinations().any(|rule| rule.allows(host, *port))
     };
-    (allows(old) && !allows(new)).then(|| Effect::Refused.because("it is not in `egress`"))
+    if !allows(old) {
+        return None;
+    }
+    if !allows(new) {
+        return Some(Effect::Refused.because("it is not in `egress`"));
+    }
+    let [before, after] =
+        [old, new].map(|spec| spec.egress_inspected.iter().find(|rule| rule.to.allows(host, *port)));
+    let after =
+        after.filter(|after| before.is_none_or(|before| after.is_limited() && before.http != after.http))?;
+    Some(match link.protocol {
+        LinkProtocol::Udp => Effect::Refused.because("an inspected rule takes no datagrams"),
+        _ if after.is_limited() => {
+            Effect::Unknown.because("the methods and paths of egress requests are not recorded")
+        }
+        _ => return None,
+    })
 }

@@ -25,6 +25,10 @@ fn a_list_refuses_what_was_allowed_and_is_not_in_it() {
     assert_eq!(effects(&open, &listed, &seen), ["refused b.example:443 tcp", "unknown (other) tcp"]);
     assert_eq!(effects(&listed, &shop("egress = []", ""), &seen)[0], "refused a.example:443 tcp");
     assert!(effects(&listed, &open, &seen).is_empty());
+    let inspected = |key: &str| shop(&format!("egress = [{{ to = 'https://a.example', {key} }}]"), "");
+    let (any, limited) = (inspected("inspect = true"), inspected("http = ['GET /**']"));
+    assert_eq!(effects(&listed, &any, &seen), ["unknown (other) tcp"]);
+    assert_eq!(effects(&any, &limited, &seen)[0], "unknown a.example:443 tcp");
 }
 
 #[test]
