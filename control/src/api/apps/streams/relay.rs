@@ -178,7 +178,7 @@ mod tests {
         for (limits, token, expected) in [
             (limits, true, End::Idle),
             (limits, false, End::Token),
-            (Limits { silence: short / 2, ..limits }, true, End::ClientGone),
+            (Limits { silence: short, idle: limits.silence, ..limits }, true, End::ClientGone),
         ] {
             let (ours, _theirs) = tokio::io::duplex(1024);
             let (link, _host) = links();
