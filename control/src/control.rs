@@ -10,7 +10,7 @@ use crate::artifacts::git;
 use crate::config::Config;
 use crate::domains::certificates::Certificates;
 use crate::standby::{addresses, copy_bundles, follow_ca, pass_on};
-use crate::state::store::objects::{Node, SealedCa};
+use crate::state::store::objects::{Node, PlatformDefaults, SealedCa};
 use crate::state::store::seal::Sealer;
 use crate::state::store::{CaReader, DesiredFeed, Leader, Store, StoreError};
 use crate::state::world::World;
@@ -212,6 +212,7 @@ impl Control {
         }
         let certificates =
             Certificates::open(&config, dir, sealer.clone(), now_ms).map_err(prepare("the public CA"))?;
+        PlatformDefaults::initialize(&store).await?;
         let admin_token = api::admin_token(&store, dir, now_ms).await.map_err(prepare("the admin token"))?;
         register_self(&store, &handles, now_ms).await?;
         let tls = match api_addr.ip().is_loopback() {

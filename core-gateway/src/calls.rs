@@ -2,14 +2,17 @@
 
 use crate::views::Cluster;
 use crate::worker::Worker;
-use atoll_model::{Hop, Reason};
+use atoll_model::{Hop, InstanceSelector, Reason};
 use atoll_proxy::forward::instances::{InstanceFilter, forward, seen};
 use atoll_proxy::forward::{instances, regions};
 use atoll_proxy::http::answer::LocalReply;
+use atoll_proxy::http::headers;
+use atoll_proxy::in_place::boxed;
 use atoll_proxy::{AttemptCounter, UpstreamRequest};
 use atoll_routing::endpoint::EndpointState;
 use atoll_routing::placed::Endpoints;
 use atoll_routing::retry::{MethodClass, RetryDecision, TRIES_MAX};
+use http::{HeaderMap, HeaderValue};
 use std::fmt;
 
 /// Response to a call, by its origin.
@@ -105,6 +108,10 @@ pub(crate) async fn forward_call(
     from_gateway: bool,
     tries: &AttemptCounter,
 ) -> Result<UpstreamResponse, LocalReply> {
+    if let Some(selector) = selector_of(&outgoing.head.headers)? {
+        // Boxed, because few calls need its room.
+        return boxed(|| forward_selected(worker, &selector, outgoing, from_gateway, tries)).await;
+    }
     let shared = &worker.shared;
     let name = &*cluster.to.text;
     let endpoints = || shared.views.load().endpoints.get(name).cloned();
@@ -154,6 +161,36 @@ pub(crate) async fn forward_call(
     // Every region was tried.
     let reason = if is_empty(failed.reason) && !from_gateway { Reason::NoRegion } else { failed.reason };
     Err(LocalReply { reason, sent, ..failed })
+}
+
+/// The region or instance to which a call is limited.
+pub(crate) fn selector_of(fields: &HeaderMap) -> Result<Option<InstanceSelector>, LocalReply> {
+    let invalid = LocalReply { hop: Hop::Gateway, reason: Reason::BadRequest, sent: false };
+    let parse = |value: &HeaderValue| value.to_str().ok().and_then(|text| text.parse().ok()).ok_or(invalid);
+    fields.get(headers::SELECTOR).map(parse).transpose()
+}
+
+/// Forwards a call that must not fail over.
+async fn forward_selected(
+    worker: &Worker,
+    selector: &InstanceSelector,
+    outgoing: &UpstreamRequest,
+    from_gateway: bool,
+    tries: &AttemptCounter,
+) -> Result<UpstreamResponse, LocalReply> {
+    let (shared, name) = (&worker.shared, &*outgoing.to.text);
+    if selector.region == shared.region {
+        let endpoints = || shared.views.load().endpoints.get(name).cloned();
+        let mut answered =
+            forward(&worker.sidecars, endpoints, InstanceFilter::of(selector), outgoing, tries).await?;
+        answered.response.headers_mut().insert(headers::SELECTOR, HeaderValue::from_static("1"));
+        return Ok(answered.into());
+    }
+    if from_gateway {
+        return Err(LocalReply { hop: Hop::Gateway, reason: Reason::NoInstance, sent: false });
+    }
+    // The region's health says nothing about an instance that is still starting.
+    worker.regions.forward_to(&selector.region, outgoing, tries).await.map(UpstreamResponse::OtherRegion)
 }
 
 /// Whether there was no instance to call.

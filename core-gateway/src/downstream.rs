@@ -207,6 +207,7 @@ mod tests {
                 egress: Vec::new(),
                 leaves_as: None,
                 protocol: atoll_model::Protocol::Http,
+                ports: Vec::new(),
                 port: 0,
             })
         };

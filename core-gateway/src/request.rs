@@ -96,8 +96,10 @@ impl Connection {
             Ok(authorized) => authorized,
             // A lookup names no cluster to call, so that other requests pay nothing for it.
             Err(reason) => {
-                let asked = exchange.request.headers().get(headers::LOOKUP).ok_or_else(|| unsent(reason))?;
-                return crate::lookup::answer(&self.worker, &self.who, asked).map_err(unsent);
+                if !exchange.request.headers().contains_key(headers::LOOKUP) {
+                    return Err(unsent(reason));
+                }
+                return boxed(|| self.look_up(exchange, tries)).await;
             }
         };
         if exchange.request.headers().contains_key(headers::EGRESS) {
@@ -234,6 +236,7 @@ impl Connection {
                 headers::PIN,
                 headers::COHORT,
                 headers::MIRROR,
+                headers::PORT,
             ],
             Downstream::Service { .. } => &[
                 headers::PROTOCOL,
@@ -241,6 +244,8 @@ impl Connection {
                 headers::LAST_RESORT,
                 headers::TRACE,
                 headers::REVISIONS,
+                headers::PORT,
+                headers::SELECTOR,
             ],
         };
         headers::strip_internal_except(fields, kept);

@@ -26,6 +26,7 @@ pub(crate) struct Cluster {
     pub(crate) protocol: atoll_model::Protocol,
     /// The port at which callers reach it by name; 0: any.
     pub(crate) port: u32,
+    pub(crate) ports: Vec<record::NamedPort>,
     /// Regions where the cluster runs, sorted.
     pub(crate) regions: Vec<RegionName>,
     /// Requests in flight to its instances here, over all workers. Kept when the policy changes.
@@ -178,6 +179,7 @@ impl ViewWriter {
         }
         let body = entry.decode::<record::Cluster>()?;
         let (told, protocol, port) = (body.outside.clone(), body.protocol.clone(), body.port);
+        let ports = body.ports.clone();
         // A rule of a later version allows nothing here.
         let egress: Vec<EgressRule> = body.egress.iter().filter_map(|rule| rule.parse().ok()).collect();
         let policy = body.policy_of(&entry.key)?;
@@ -201,8 +203,19 @@ impl ViewWriter {
             None => self.forget_external(&entry.key),
         }
         let protocol = atoll_model::Protocol::from_name(&protocol).unwrap_or_default();
-        let cluster =
-            Cluster { public, to, protocol, port, regions, in_flight, counts, outside, egress, leaves_as };
+        let cluster = Cluster {
+            public,
+            to,
+            protocol,
+            port,
+            ports,
+            regions,
+            in_flight,
+            counts,
+            outside,
+            egress,
+            leaves_as,
+        };
         self.working.clusters.insert(&entry.key, Arc::new(cluster));
         Ok(())
     }

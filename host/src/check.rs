@@ -32,6 +32,7 @@ pub(crate) struct Target {
     /// Its own network, if it has one. Nobody else is in there.
     network: Option<FirstProcess>,
     is_container: bool,
+    is_named: bool,
     seen: Arc<Mutex<ObservedPorts>>,
 }
 
@@ -109,7 +110,14 @@ impl Target {
             elsewhere_due: Instant::now() + ELSEWHERE_AFTER,
             ip: Ipv4Addr::LOCALHOST.into(),
         };
-        Self { port, family, network: None, is_container: false, seen: Arc::new(Mutex::new(seen)) }
+        Self {
+            port,
+            family,
+            network: None,
+            is_container: false,
+            is_named: false,
+            seen: Arc::new(Mutex::new(seen)),
+        }
     }
 
     /// Reaches the program in its container.
@@ -122,6 +130,12 @@ impl Target {
     #[must_use]
     pub(crate) fn in_network(self, first: FirstProcess) -> Self {
         Self { network: Some(first), ..self }
+    }
+
+    /// Another port of the same program. The sidecar reaches it at the address of the main one.
+    #[must_use]
+    pub(crate) fn at_named_port(&self, port: u16) -> Self {
+        Self { port, is_named: true, ..self.clone() }
     }
 
     /// Sets the loopback address through which an earlier run of the host reached the program.
@@ -172,6 +186,9 @@ impl Target {
         let (v4, v6) = (IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST));
         let network = self.network.as_ref().map(FirstProcess::network).transpose()?;
         let to = async |ip| connect(network.as_ref(), SocketAddr::new(ip, self.port)).await;
+        if self.is_named {
+            return to(self.ip()).await;
+        }
         let (stream, ip) = match to(v4).await {
             Ok(stream) => (stream, v4),
             // Some programs bind `localhost` only to `::1`.
@@ -183,6 +200,7 @@ impl Target {
 
     async fn refused(&self, cause: io::Error) -> CheckError {
         match cause.kind() {
+            _ if self.is_named => CheckError::Connect(self.port, cause),
             io::ErrorKind::ConnectionRefused if self.is_container => CheckError::InContainer(self.port),
             io::ErrorKind::ConnectionRefused if self.network.is_some() => {
                 self.is_own().await.err().unwrap_or(CheckError::Connect(self.port, cause))

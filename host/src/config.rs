@@ -43,8 +43,8 @@ pub struct Config {
     /// The network of containers, as the engine names it; `none` has no way out. Without it, containers are isolated
     /// from each other, and reach the internet if the engine is podman.
     pub container_network: Option<String>,
-    /// Whether each new instance and job gets a network of its own. Default `shared`.
-    #[serde(skip_serializing_if = "NetworkMode::is_shared")]
+    /// Whether each new instance and job gets a network of its own. Default `auto`.
+    #[serde(skip_serializing_if = "NetworkMode::is_auto")]
     pub network: NetworkMode,
     /// Private networks that services may reach through their sidecars. Others are only reached on the internet.
     pub egress_networks: Vec<String>,
@@ -66,8 +66,10 @@ pub struct Config {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NetworkMode {
-    /// Programs use the host's network, and containers one of their engine.
+    /// `Isolated` if the machine allows it, unless the platform was created by a version that had no isolation.
     #[default]
+    Auto,
+    /// Programs use the host's network, and containers one of their engine.
     Shared,
     /// Each instance has a namespace whose only way in and out is its sidecar. A host that can't make them does not
     /// start.
@@ -75,8 +77,8 @@ pub enum NetworkMode {
 }
 
 impl NetworkMode {
-    fn is_shared(&self) -> bool {
-        *self == Self::Shared
+    fn is_auto(&self) -> bool {
+        *self == Self::Auto
     }
 }
 
@@ -145,7 +147,7 @@ impl Default for Config {
             bundles_keep_free_bytes: 256 << 20,
             engine: None,
             container_network: None,
-            network: NetworkMode::Shared,
+            network: NetworkMode::Auto,
             egress_networks: Vec::new(),
             egress_loopback: false,
             egress_refused: Vec::new(),

@@ -48,6 +48,8 @@ pub(crate) struct Assignment {
     pub volumes: Option<ObjectId>,
     /// Whether they have data already, so that the host must find them instead of creating them.
     pub volumes_exist: bool,
+    /// Whether the platform's instances get networks of their own, unless their host says otherwise.
+    pub isolate_by_default: bool,
 }
 
 /// The host's instances and their tasks.
@@ -168,7 +170,7 @@ impl Fleet {
                 let Assignment { cluster, revision, calls, is_job, volumes, volumes_exist, .. } = *assignment;
                 let new = InstanceRecord::new(instance, cluster, revision, spec.unwrap_or_default(), calls);
                 let has_new_volumes = volumes.is_some() && !volumes_exist;
-                let is_isolated = self.context.config.network == crate::NetworkMode::Isolated;
+                let is_isolated = self.context.runtime.network.isolates(assignment.isolate_by_default);
                 let saved = InstanceRecord {
                     is_job,
                     is_isolated,

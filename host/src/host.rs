@@ -142,7 +142,7 @@ impl Host {
         if handles.sidecar_command.is_empty() {
             return Err(BindError::NoSidecar);
         }
-        network::probe(&config, &handles.relay_program)?;
+        let network = network::NetworkSupport::detect(&config, &handles.relay_program)?;
         let workloads = handles.data_dir.join("workloads");
         for path in [&crate::state::instances_dir(&handles.data_dir), &workloads] {
             private_dir(path).map_err(|source| BindError::Folder { path: path.clone(), source })?;
@@ -176,6 +176,7 @@ impl Host {
             runtime: Runtime {
                 base_environment,
                 launcher: handles.launcher,
+                network: network.clone(),
                 network_launcher: handles.relay_program.clone(),
                 ports: Ports::default(),
                 containers,
@@ -209,7 +210,7 @@ impl Host {
         };
         let (board, socket) = (Arc::clone(&context.reporting.board), context.mesh.sidecars.path().to_owned());
         let workloads = Arc::clone(&context.mesh.workloads);
-        let view = HostView { board, socket, volumes, streams, backups, sandboxes, workloads };
+        let view = HostView { board, socket, volumes, streams, backups, sandboxes, network, workloads };
         Ok(BoundHost {
             context: Arc::new(context),
             name: handles.name,
@@ -322,6 +323,7 @@ pub struct HostView {
     streams: Streams,
     backups: Backups,
     sandboxes: Arc<Sandboxes>,
+    network: network::NetworkSupport,
     workloads: Arc<Workloads>,
 }
 
@@ -333,6 +335,12 @@ impl HostView {
     pub fn remove_volumes(&self, set: &str) -> Result<(), String> {
         let id = volumes::id(set)?;
         self.volumes.remove(&id, REMOVE_PATIENCE)
+    }
+
+    /// Whether instances get networks of their own.
+    #[must_use]
+    pub fn network(&self) -> atoll_wire::node::HostNetwork {
+        self.network.report()
     }
 
     /// Whether programs without a container get a sandbox.

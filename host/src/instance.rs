@@ -309,12 +309,27 @@ async fn ended(process: &mut Option<Process>, deadline: Option<Instant>) -> Exit
     }
 }
 
-/// The checks of an instance. By default its port must accept connections; without a port, the program just has to run.
+/// The checks of an instance. By default its ports must accept connections; without any, the program just has to run.
 fn checks_of(saved: &InstanceRecord) -> Vec<Check> {
-    if !saved.spec.checks.is_empty() || !saved.spec.protocol.accepts_connections() {
-        return saved.spec.checks.clone();
+    let spec = &saved.spec;
+    if !spec.checks.is_empty() {
+        return spec.checks.clone();
     }
-    vec![Check { kind: CheckKind::Tcp, every_ms: 1_000, timeout_ms: 1_000, grace_ms: 10_000, up: 1, down: 3 }]
+    let named = spec.ports.iter().map(|(name, named)| (Some(name.clone()), named.protocol));
+    let ports = [(None, spec.protocol)]
+        .into_iter()
+        .chain(named)
+        .filter(|(_, protocol)| protocol.accepts_connections());
+    let check = |(port, _)| Check {
+        kind: CheckKind::Tcp,
+        port,
+        every_ms: 1_000,
+        timeout_ms: 1_000,
+        grace_ms: 10_000,
+        up: 1,
+        down: 3,
+    };
+    ports.map(check).collect()
 }
 
 fn policy_of(saved: &InstanceRecord, checks: &[Check], config: &Config) -> Policy {

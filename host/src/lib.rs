@@ -41,4 +41,5 @@ pub use container::{CarrierConfig, carry_container};
 pub use fleet::kill_leftovers;
 pub use host::{BindError, BoundHost, Handles, Host, HostView};
 pub use network::NetworkError;
+pub use network::obstacle as isolation_obstacle;
 pub use sandbox::enter as enter_sandbox;

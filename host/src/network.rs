@@ -7,9 +7,11 @@ use atoll_model::AppName;
 use atoll_process::files::write_atomic;
 use atoll_process::network::capture::RESOLVER_ADDRESS;
 use atoll_process::network::launcher::{CREATE, JOIN, PROBE};
+use atoll_wire::node::{HostNetwork, host_network};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use tracing::warn;
 
 /// The instance's `/etc/resolv.conf`, within its folder.
 const RESOLV_CONF: &str = "resolv.conf";
@@ -73,25 +75,79 @@ fn resolv_conf(app: &AppName, of_host: &str) -> String {
 
 /// Checks the settings, and changes nothing.
 pub(crate) fn check(config: &Config) -> Result<(), NetworkError> {
-    match (config.network, config.container_network.as_deref()) {
-        (NetworkMode::Isolated, Some(network)) if network != "none" => {
-            Err(NetworkError::ContainerNetwork(network.to_owned()))
-        }
+    match (config.network, engine_network(config)) {
+        (NetworkMode::Isolated, Some(network)) => Err(NetworkError::ContainerNetwork(network.to_owned())),
         _ => Ok(()),
     }
 }
 
-/// Tries the whole set-up: Ubuntu lets a user create namespaces, and then denies their use. Blocks for a moment.
-pub(crate) fn probe(config: &Config, program: &Path) -> Result<(), NetworkError> {
-    check(config)?;
-    if config.network == NetworkMode::Shared {
-        return Ok(());
+fn engine_network(config: &Config) -> Option<&str> {
+    config.container_network.as_deref().filter(|network| *network != "none")
+}
+
+/// What a host does about the networks of new instances.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct NetworkSupport {
+    mode: NetworkMode,
+    /// Why it can't isolate them.
+    unavailable: Option<String>,
+}
+
+impl NetworkSupport {
+    /// Blocks for a moment.
+    pub(crate) fn detect(config: &Config, program: &Path) -> Result<Self, NetworkError> {
+        check(config)?;
+        let unavailable = match config.network {
+            NetworkMode::Shared => None,
+            _ if engine_network(config).is_some() => Some("`host.container_network` is set".to_owned()),
+            _ => obstacle(program),
+        };
+        match (config.network, unavailable) {
+            (NetworkMode::Isolated, Some(why)) => Err(NetworkError::Unavailable(why)),
+            (mode, unavailable) => {
+                if let Some(why) = &unavailable {
+                    warn!(
+                        why,
+                        "instances can't get networks of their own: they reach each other, and can bypass `egress`"
+                    );
+                }
+                Ok(Self { mode, unavailable })
+            }
+        }
     }
-    let tried = Command::new(program).args([PROBE, "/dev/null"]).stdin(Stdio::null()).output();
-    let tried = tried.map_err(|cause| NetworkError::Unavailable(cause.to_string()))?;
-    let why = String::from_utf8_lossy(&tried.stderr);
-    let failed = || NetworkError::Unavailable(why.trim().trim_start_matches("atoll: ").to_owned());
-    tried.status.success().then_some(()).ok_or_else(failed)
+
+    /// Whether a new instance is isolated, given its platform's default.
+    pub(crate) const fn isolates(&self, by_default: bool) -> bool {
+        match self.mode {
+            NetworkMode::Auto => by_default && self.unavailable.is_none(),
+            NetworkMode::Shared => false,
+            NetworkMode::Isolated => true,
+        }
+    }
+
+    pub(crate) fn report(&self) -> HostNetwork {
+        let mode = match self.mode {
+            NetworkMode::Auto => host_network::Mode::Auto,
+            NetworkMode::Shared => host_network::Mode::Shared,
+            NetworkMode::Isolated => host_network::Mode::Isolated,
+        };
+        HostNetwork { mode: mode.into(), unavailable: self.unavailable.clone().unwrap_or_default() }
+    }
+}
+
+/// Why this machine can't isolate instances, if so. Tries the whole set-up with `program`, which is `atoll`: Ubuntu lets
+/// a user create namespaces, and then denies their use. Blocks for a moment.
+#[must_use]
+pub fn obstacle(program: &Path) -> Option<String> {
+    let tried = match Command::new(program).args([PROBE, "/dev/null"]).stdin(Stdio::null()).output() {
+        Ok(tried) if tried.status.success() => return None,
+        Ok(tried) => tried,
+        Err(cause) => return Some(cause.to_string()),
+    };
+    match String::from_utf8_lossy(&tried.stderr).trim().trim_start_matches("atoll: ") {
+        "" => Some(format!("the attempt ended with {}", tried.status)),
+        why => Some(why.to_owned()),
+    }
 }
 
 #[cfg(test)]
@@ -107,6 +163,20 @@ mod tests {
             of("domain a.example\nsearch b.example c.example\n")
                 .ends_with("shop.internal b.example c.example\n")
         );
+    }
+
+    #[test]
+    fn only_a_host_that_is_told_to_isolate_fails_without_namespaces() {
+        let with = |network, program: &str| {
+            let support =
+                NetworkSupport::detect(&Config { network, ..Config::default() }, Path::new(program));
+            support.ok().map(|support| [false, true].map(|by_default| support.isolates(by_default)))
+        };
+        assert_eq!(with(NetworkMode::Auto, "true"), Some([false, true]));
+        assert_eq!(with(NetworkMode::Auto, "false"), Some([false, false]));
+        assert_eq!(with(NetworkMode::Shared, "true"), Some([false, false]));
+        assert_eq!(with(NetworkMode::Isolated, "true"), Some([true, true]));
+        assert_eq!(with(NetworkMode::Isolated, "false"), None);
     }
 
     #[test]

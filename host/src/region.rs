@@ -281,6 +281,7 @@ fn endpoint_of(endpoint: placed::Endpoint) -> Option<Endpoint> {
         key: endpoint.key.to_string(),
         address: endpoint.address.to_string(),
         revision: endpoint.revision.to_string(),
+        hostname: endpoint.hostname.to_string(),
         asleep: endpoint.asleep,
         zone: endpoint.zone.to_string(),
         ..Endpoint::default()
@@ -301,6 +302,7 @@ mod tests {
         let (key, address): (Arc<str>, _) = (key.into(), "127.0.0.1:9".parse().ok());
         let host = key.split('/').next().unwrap().to_owned();
         let placement = InstancePlacement {
+            hostname: String::new(),
             cluster: cluster.to_owned(),
             host: host.clone(),
             revision: String::new(),

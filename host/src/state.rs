@@ -99,6 +99,11 @@ pub(crate) struct InstanceRecord {
 }
 
 impl InstanceRecord {
+    /// See [`atoll_model::InstanceSelector::hostname`].
+    pub(crate) fn hostname(&self) -> String {
+        self.volumes.as_ref().map_or_else(|| self.instance.to_string(), ToString::to_string)
+    }
+
     /// The state of an instance that has never been started.
     #[must_use]
     pub(crate) fn new(

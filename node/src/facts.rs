@@ -10,6 +10,8 @@ use atoll_identity::Identity;
 use atoll_model::{Kind, Role};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
+use atoll_wire::node::HostNetwork;
+use atoll_wire::node::host_network::Mode;
 use atoll_wire::record::{
     AnycastAddress, ApplyError, Dispute, EdgeNetwork, HostEgress, NodeFacts, anycast_address,
 };
@@ -82,6 +84,7 @@ pub(crate) async fn run(
             facts.apply_errors = failures.chain(errors).take(16).collect();
             facts.identity_conflicts =
                 gossip.identity_conflicts().iter().take(CONFLICTS_MAX).map(conflict_fact).collect();
+            facts.host_egress = roles.host().map(|host| host_egress(&host.network()));
             facts.held_removals = gossip.held_removals() as u64;
             if config.roles.has(Role::Control) {
                 describe_gossip(facts, &gossip);
@@ -113,6 +116,13 @@ fn describe_gossip(facts: &mut NodeFacts, gossip: &Gossip) {
     let disputes = gossip.disputes().into_iter();
     facts.disputes =
         disputes.map(|one| Dispute { accuser: one.accuser.into(), accused: one.accused.into() }).collect();
+}
+
+fn host_egress(network: &HostNetwork) -> HostEgress {
+    HostEgress {
+        shared_network: network.mode() == Mode::Shared || !network.unavailable.is_empty(),
+        follows_default: network.mode() == Mode::Auto,
+    }
 }
 
 fn anycast_fact(state: &atoll_anycast::State) -> AnycastAddress {
@@ -189,11 +199,8 @@ fn facts(config: &NodeConfig, admin: SocketAddr, gossip: &Gossip) -> NodeFacts {
         admin_address: admin.to_string(),
         http3: config.roles.has(Role::Edge) && config.edge.http3,
         host_routes: config.roles.has(Role::Edge),
+        named_ports: true,
         edge_protection: config.roles.has(Role::Edge).then(|| config.edge.protection()),
-        host_egress: config
-            .roles
-            .has(Role::Host)
-            .then(|| HostEgress { shared_network: config.host.network == atoll_host::NetworkMode::Shared }),
         wire_version_min: 1,
         wire_version_max: 1,
         software_version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -46,6 +46,7 @@ impl HealthReader {
             machine,
             unreachable_gateways: unreachable.into_iter().take(GATEWAYS_MAX).collect(),
             instances_max: self.instances_max,
+            host_network: self.roles.host().map(|host| host.network()),
         }
     }
 

@@ -47,7 +47,8 @@ const PUBLIC_SOURCE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 6);
 #[derive(Debug)]
 pub(crate) struct Inbound {
     serving: RefCell<InboundConfig>,
-    backend: RefCell<Option<Rc<Backend>>>,
+    /// One for each port, as in [`InboundConfig::port`].
+    backends: RefCell<Vec<Option<Rc<Backend>>>>,
     /// Whether new requests are refused, because the time in which a drain still accepts them is over.
     is_draining: Cell<bool>,
     pub(crate) load: Rc<Load>,
@@ -111,14 +112,14 @@ impl Inbound {
         metrics: ProxyMetrics,
         telemetry: Rc<Telemetry>,
     ) -> Self {
-        let backend = backend(&serving, requests_max, &metrics);
+        let backends = backends(&serving, requests_max, &metrics);
         let load = Load::new(requests_max, serving.limits.concurrency);
         Self {
             adaptive: RefCell::new(is_adaptive(&serving).then(AdaptiveLimit::new)),
             rest: ScaleToZero::new(serving.rest, requests_max),
             presence: ActiveRequests::new(Instant::now()),
             serving: RefCell::new(serving),
-            backend: RefCell::new(backend),
+            backends: RefCell::new(backends),
             is_draining: Cell::new(false),
             load,
             requests_max,
@@ -143,7 +144,7 @@ impl Inbound {
         let rest = serving.rest;
         let way = |to: &InboundConfig| (to.address, to.network.clone(), to.protocol, to.limits.connect());
         if way(&before) != way(&serving) {
-            *self.backend.borrow_mut() = backend(&serving, self.requests_max, &self.metrics);
+            *self.backends.borrow_mut() = backends(&serving, self.requests_max, &self.metrics);
         }
         // Requests that were held go on with the new connections.
         self.rest.update(rest);
@@ -251,11 +252,11 @@ impl Inbound {
     async fn forward(&self, exchange: &mut Exchange) -> Result<Response<Body>, Failure> {
         let (mut head, body) = std::mem::take(&mut exchange.request).into_parts();
         let peer = exchange.connection.identity.as_deref();
-        let (source, carried) =
+        let (source, carried, port) =
             access::authorize_request(&mut head, peer, &self.own_id, &self.serving.borrow())?;
         let present = self.presence.enter();
         let in_flight = (self.admit(&head.headers).await?, present);
-        let adaptive = self.adaptive.borrow().clone();
+        let adaptive = self.adaptive.borrow().clone().filter(|_| port == 0);
         let slot = match &adaptive {
             Some(limit) => {
                 let patience = self.rest.patience(self.hold());
@@ -274,12 +275,13 @@ impl Inbound {
         let started = Instant::now();
         if carried == PayloadKind::Datagrams {
             let from = if source == Source::Public { PUBLIC_SOURCE } else { Ipv4Addr::LOCALHOST };
-            return boxed(|| self.pass_flow(request, from, &limits, in_flight)).await;
+            return boxed(|| self.pass_flow(request, (from, port), &limits, in_flight)).await;
         }
         if carried == PayloadKind::Bytes && source == Source::Public {
             request.extensions_mut().insert(SourceAddress(PUBLIC_SOURCE));
         }
-        let backend = self.backend.borrow().clone().ok_or(unsent(Reason::InstanceUnreachable))?;
+        let backend = self.backends.borrow().get(port).cloned().flatten();
+        let backend = backend.ok_or(unsent(Reason::InstanceUnreachable))?;
         let has_upload = slot.is_some() && upgrade.is_none() && !request.body().is_end_stream();
         let upload = has_upload.then(|| request.body_mut().counted());
         let sending = pin!(backend.send(request, upgrade, &limits, &exchange.interim, in_flight));
@@ -312,13 +314,13 @@ impl Inbound {
     async fn pass_flow(
         &self,
         request: Request<Body>,
-        from: Ipv4Addr,
+        (from, port): (Ipv4Addr, usize),
         limits: &RequestLimits,
         held: impl Any,
     ) -> Result<Response<Body>, Failure> {
         let (address, network) = {
             let serving = self.serving.borrow();
-            (serving.address.ok_or(unsent(Reason::InstanceUnreachable))?, serving.network.clone())
+            (serving.port(port).ok_or(unsent(Reason::InstanceUnreachable))?.0, serving.network.clone())
         };
         let socket = connect_udp(network.as_ref(), from, address).await;
         let socket = socket.map_err(|_no_way| unsent(Reason::InstanceUnreachable))?;
@@ -379,16 +381,24 @@ fn is_adaptive(serving: &InboundConfig) -> bool {
     serving.protocol.is_http() && serving.limits.concurrency.is_some_and(|limits| limits.auto)
 }
 
-fn backend(serving: &InboundConfig, requests_max: usize, metrics: &ProxyMetrics) -> Option<Rc<Backend>> {
-    let config = BackendConfig {
-        protocol: serving.protocol,
-        address: serving.address?,
-        network: serving.network.clone(),
-        tls: None,
-        connections_max: requests_max,
-        connect_timeout: serving.limits.connect(),
+fn backends(
+    serving: &InboundConfig,
+    requests_max: usize,
+    metrics: &ProxyMetrics,
+) -> Vec<Option<Rc<Backend>>> {
+    let backend = |index| {
+        let (address, protocol) = serving.port(index)?;
+        let config = BackendConfig {
+            protocol,
+            address,
+            network: serving.network.clone(),
+            tls: None,
+            connections_max: requests_max,
+            connect_timeout: serving.limits.connect(),
+        };
+        Backend::new(config, metrics).map(Rc::new)
     };
-    Backend::new(config, metrics).map(Rc::new)
+    (0..=serving.ports.len()).map(backend).collect()
 }
 
 /// Removes the fields that concern this hop alone, and those that the instance must not see.

@@ -1,10 +1,12 @@
 //! Calls of the instance: listeners on loopback, the capture of an isolated network, and forwarding from there.
 
 mod capture;
+mod connect;
 mod gateways;
 mod http;
 mod listeners;
 mod mesh;
+mod names;
 mod refusals;
 mod tcp;
 

@@ -4,7 +4,7 @@ use atoll_identity::{
     Identity, IdentityError, KeyMaterial, MaterialError, SpiffeId, SpiffeIdError, TrustDomain,
 };
 use atoll_model::cluster::ClusterNameError;
-use atoll_model::{ClusterName, NameError, Protocol, RegionName, RequestLimits};
+use atoll_model::{ClusterName, NameError, NamedPort, PortName, Protocol, RegionName, RequestLimits};
 use atoll_process::NetworkNamespace;
 use atoll_routing::authorize::AuthorizationPolicy;
 use atoll_wire::record::RegionCluster;
@@ -45,6 +45,7 @@ pub(crate) struct InboundConfig {
     /// Region of the instance.
     pub(crate) region: RegionName,
     pub(crate) protocol: Protocol,
+    pub(crate) ports: Vec<(PortName, NamedPort)>,
     /// Callers that are allowed. `None` while this is unknown: then no service may call.
     pub(crate) policy: Option<AuthorizationPolicy>,
     pub(crate) instance: HeaderValue,
@@ -56,6 +57,15 @@ pub(crate) struct InboundConfig {
     /// Limits for the requests to it.
     pub(crate) limits: RequestLimits,
     pub(crate) rest: ScaleToZeroConfig,
+}
+
+impl InboundConfig {
+    /// The address and protocol of a port: 0 is the main one, and the named ones follow.
+    pub(crate) fn port(&self, index: usize) -> Option<(SocketAddr, Protocol)> {
+        let main = self.address?;
+        let Some(named) = index.checked_sub(1) else { return Some((main, self.protocol)) };
+        self.ports.get(named).map(|(_, named)| (SocketAddr::new(main.ip(), named.port), named.protocol))
+    }
 }
 
 /// Where the instance runs.
@@ -112,6 +122,7 @@ pub(crate) fn serving(state: &SidecarState) -> Result<InboundConfig, StateError>
         },
         region: state.region.parse()?,
         protocol: protocol(&state.protocol)?,
+        ports: state.ports.iter().filter_map(|port| port.read().ok()).collect(),
         policy: state.policy.as_ref().and_then(|told| policy(&cluster, told)),
         cluster,
         instance: value(&state.instance)?,

@@ -63,9 +63,12 @@ pub(crate) struct DevArgs {
     /// Separate programs from each other, as hosts do that run as root
     #[arg(long)]
     pub sandbox: bool,
-    /// Give each instance a network of its own, in which services have names and egress is enforced
-    #[arg(long)]
+    /// Give each instance a network of its own, with service names and enforced egress (the default of new data folders)
+    #[arg(long, overrides_with = "no_isolate")]
     pub isolate: bool,
+    /// Run programs in this machine's network
+    #[arg(long, overrides_with = "isolate")]
+    pub no_isolate: bool,
     #[command(flatten)]
     pub images: ImageArgs,
 }

@@ -80,12 +80,28 @@ fn show(app: &str, mut response: Value) {
     if let Some(text) = separation(&status) {
         out::note(&format!("note: {text}"));
     }
+    if status.instances.iter().any(|instance| instance.isolated == Some(false)) {
+        out::note(
+            "note: instances without a private network have no service names, and can bypass `egress`; see `atoll doctor`",
+        );
+    }
 }
 
 /// Says what separates the instances from each other.
 fn separation(status: &AppStatus) -> Option<&'static str> {
     let has =
         |kind: &str| status.instances.iter().any(|instance| instance.separated.as_deref() == Some(kind));
+    let are_isolated = status.instances.iter().all(|instance| instance.isolated != Some(false));
+    if has("none") && are_isolated {
+        return Some(
+            "nothing separates the files of these programs from others on their hosts: they run as the host's user",
+        );
+    }
+    if has("sandbox") && are_isolated && !has("vm") {
+        return Some(
+            "each service has a user and files of its own on its hosts, and each instance a network",
+        );
+    }
     if has("none") {
         return Some(
             "nothing separates these programs from others on their hosts: they run as the host's user",

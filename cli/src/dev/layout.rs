@@ -5,7 +5,7 @@ use super::settings::Settings;
 use crate::args::edge_ip;
 use crate::failure::{self, Failure, Outcome};
 use atoll_control::BackupsConfig;
-use atoll_host::{NetworkMode, SandboxMode};
+use atoll_host::SandboxMode;
 use atoll_model::{NodeName, RegionName, Role, Roles, SiteName};
 use atoll_node::config::{
     AdminConfig, AnycastConfig, CaConfig, ControlConfig, DnsConfig, EdgeConfig, GatewayConfig, GossipConfig,
@@ -162,7 +162,7 @@ impl Layout {
                 stop_instances_on_exit: true,
                 engine: settings.images.engine.clone(),
                 container_network: settings.images.container_network.clone(),
-                network: if settings.isolate { NetworkMode::Isolated } else { NetworkMode::Shared },
+                network: settings.network,
                 sandbox: if settings.sandbox { SandboxMode::Auto } else { SandboxMode::Off },
                 ..HostConfig::default()
             };
@@ -362,7 +362,7 @@ mod tests {
             workload_certificate_s: None,
             min_healthy_ms: None,
             sandbox: false,
-            isolate: false,
+            network: atoll_host::NetworkMode::Auto,
             images: crate::args::ImageArgs::default(),
         }
     }

@@ -116,6 +116,7 @@ async fn pass(region: &str, domain: &str, edge: SocketAddr, layout: &Layout, unt
 fn app(regions: &[RegionName], program: &Path) -> Outcome<CompiledApp> {
     let wrong = |error: atoll_model::NameError| Failure::failed(error.to_string());
     let check = Check {
+        port: None,
         kind: CheckKind::Http(HttpCheck::of("/")),
         every_ms: 100,
         timeout_ms: 2_000,

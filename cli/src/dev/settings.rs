@@ -3,6 +3,7 @@
 use crate::args::{DevArgs, ImageArgs};
 use crate::failure::{self, Failure, Outcome};
 use crate::out;
+use atoll_host::NetworkMode;
 use atoll_model::RegionName;
 use atoll_model::duration::parse_duration_ms;
 use atoll_model::{OtlpProtocol, Share};
@@ -57,7 +58,7 @@ pub(crate) struct Settings {
     /// Whether programs are separated from each other.
     pub sandbox: bool,
     /// Whether each instance has a network of its own.
-    pub isolate: bool,
+    pub network: NetworkMode,
     /// How container images run.
     pub images: ImageArgs,
 }
@@ -95,7 +96,11 @@ impl Settings {
             workload_certificate_s,
             min_healthy_ms,
             sandbox: args.sandbox,
-            isolate: args.isolate,
+            network: match (args.isolate, args.no_isolate) {
+                (true, _) => NetworkMode::Isolated,
+                (_, true) => NetworkMode::Shared,
+                _ => NetworkMode::Auto,
+            },
             images: args.images,
         })
     }

@@ -51,6 +51,14 @@ pub(super) async fn bring_up(
 ) -> Outcome {
     let Plan { settings, layout, program } = plan;
     out::note(&format!("starting {} nodes in {}", layout.nodes.len(), settings.data.display()));
+    if settings.network == atoll_host::NetworkMode::Auto
+        && let Some(why) = atoll_host::isolation_obstacle(program)
+    {
+        out::note(&format!(
+            "warning: this machine does not allow private networks ({why}): services have no names such as `db`, and \
+             `egress` is not enforced"
+        ));
+    }
     let (token, api) = control_up(plan).await?;
     copy_public_ca(layout)?;
     write_join_tokens(&api, layout).await?;

@@ -121,6 +121,9 @@ pub struct InstanceView {
     /// What separates its program from others on the host: `container`, `vm`, `sandbox` (a user, files and limits of its own),
     /// `none`, or null if the host has not said.
     pub separated: Option<String>,
+    /// Whether it has a private network, whose only way in and out is its sidecar; null if the host has not said.
+    #[serde(default)]
+    pub isolated: Option<bool>,
     pub last_exit: Option<ExitView>,
     /// Whether its host does not have the data of its volumes, so that it does not start.
     pub volumes_missing: bool,

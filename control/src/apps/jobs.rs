@@ -154,6 +154,7 @@ fn spec_of(run: &[String], is_release: bool, of: &ServiceSpec) -> ServiceSpec {
         },
         protocol: Protocol::None,
         port: None,
+        ports: BTreeMap::new(),
         public: false,
         checks: Vec::new(),
         labels: BTreeMap::new(),

@@ -122,7 +122,7 @@ pub(crate) fn publish(
         let of_platform = names.get(&service.cluster.service);
         let is_its = |other: &&Domain| other.own && other.is_routed() && other.cluster == service.cluster;
         // A service that only routes publish has its own domains for them, and no default address.
-        let has_hosts = is_open(&revision.spec, published.contains(&service.cluster.service))
+        let has_hosts = (revision.spec.public || published.contains(&service.cluster.service))
             && revision.spec.protocol.is_http();
         let own = claimed.iter().filter(|_| has_hosts).filter(is_its);
         let domains: Vec<String> =

@@ -209,8 +209,14 @@ fn service(name: &ServiceName, spec: &ServiceSpec, context: &Context, faults: &m
     }
     for (i, check) in spec.checks.iter().enumerate().take(Check::COUNT_MAX) {
         check_faults(check, &at(&format!("checks[{i}]")), faults);
+        if let Some(why) = spec.check_port_fault(check) {
+            faults.add(at(&format!("checks[{i}].port")), why);
+        }
     }
-    if !spec.protocol.accepts_connections() && (spec.public || spec.checks.iter().any(asks_a_port)) {
+    for (port, why) in spec.port_faults() {
+        faults.add(at(&port.map_or_else(|| "ports".to_owned(), |port| format!("ports.{port}"))), why);
+    }
+    if !spec.protocol.accepts_connections() && (spec.public || spec.checks.iter().any(asks_the_main_port)) {
         faults.add(at("protocol"), "it accepts no connections: it can't be public, nor be asked by checks");
     }
     if spec.calls.len() > CALLS_MAX {
@@ -227,8 +233,8 @@ fn service(name: &ServiceName, spec: &ServiceSpec, context: &Context, faults: &m
     }
 }
 
-fn asks_a_port(check: &Check) -> bool {
-    !matches!(check.kind, CheckKind::Exec { .. })
+fn asks_the_main_port(check: &Check) -> bool {
+    check.port.is_none() && !matches!(check.kind, CheckKind::Exec { .. })
 }
 
 fn check_faults(check: &Check, at: &str, faults: &mut Faults) {

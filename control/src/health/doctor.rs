@@ -10,6 +10,7 @@ use crate::domains::domain_dns::DomainDns;
 use crate::state::attach::AskError;
 use crate::state::attach::AttachedNodes;
 use crate::state::store::Store;
+use crate::state::store::objects::PlatformDefaults;
 use crate::state::world::World;
 use crate::tasks::ca::LeadingCa;
 use crate::tasks::ca::survey::CertificateStatus;
@@ -71,6 +72,11 @@ pub(crate) async fn examine(sources: &Sources) -> (Report, Vec<dns::Name>) {
         node_certificate_ms: sources.ca.lifetimes().node.as_secs().saturating_mul(1_000),
         root_not_after_ms: sources.ca.status().root_not_after_ms,
         held_removals: sources.held.count(),
+        isolates_by_default: sources
+            .store
+            .get::<PlatformDefaults>(PlatformDefaults::TAIL)
+            .unwrap_or_default()
+            .isolate_networks,
     };
     let mut report = platform.examine();
     report.findings.extend(apps.findings);

@@ -412,6 +412,7 @@ mod tests {
         add_edge(&mut book, "fra1-edge", &facts("fra", "10.0.0.1"));
         add_edge(&mut book, "was1-edge", &facts("was", "10.0.0.2"));
         let listener = |port, advertise: Option<&str>, sni: &[&str]| Listener {
+            target_port: None,
             name: "a".parse().unwrap(),
             port,
             udp: false,

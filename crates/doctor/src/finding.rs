@@ -62,6 +62,7 @@ checks! {
     Records "records" true "nodes apply all records",
     HeldRemovals "held-removals" true "no removal waits for confirmation",
     Room "room" true "regions have room for instances",
+    Isolation "isolation" false "instances get networks of their own",
     MeshCertificate "mesh-certificate" true "the mesh's certificates are valid",
     Certificate "certificate" true "no domain's certificate is near its end",
     CertificateOrder "certificate-order" false "no domain waits for its first certificate",

@@ -2,6 +2,7 @@
 //!
 //! A cause is reported without its echoes: a gateway that is gone is not also one that no tunnel reaches.
 
+mod isolation;
 mod node;
 mod room;
 
@@ -29,6 +30,8 @@ pub struct Platform {
     pub root_not_after_ms: u64,
     /// Removals that wait at control.
     pub held_removals: usize,
+    /// Whether hosts with `network = "auto"` isolate instances.
+    pub isolates_by_default: bool,
 }
 
 /// What control knows of a node, and what the node has answered.

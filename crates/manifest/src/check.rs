@@ -1,13 +1,14 @@
 //! Parses `[[service.NAME.check]]`.
 
 use super::error::Problems;
+use super::port_name;
 use super::section::Section;
 use atoll_model::spec::{Check, CheckKind, HttpCheck};
 use std::ops::RangeInclusive;
 use toml::de::DeValue;
 
 pub(super) const KEYS: &[&str] =
-    &["kind", "path", "status", "body", "service", "run", "every", "timeout", "grace", "up", "down"];
+    &["kind", "port", "path", "status", "body", "service", "run", "every", "timeout", "grace", "up", "down"];
 const KINDS: &str = "\"http\", \"http2\", \"grpc\", \"tcp\" or \"exec\"";
 const ARGUMENTS_MAX: usize = 256;
 
@@ -44,8 +45,10 @@ fn read_check(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<Ch
     } else {
         Some(3)
     };
+    let port = port_name::read(table, problems);
     Some(Check {
         kind: kind?,
+        port,
         every_ms: every_ms?,
         timeout_ms: timeout_ms?,
         grace_ms: grace_ms?,

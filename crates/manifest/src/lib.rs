@@ -20,6 +20,7 @@ mod image;
 mod limits;
 mod listener;
 mod mesh;
+mod port_name;
 mod protection;
 mod release;
 mod route;

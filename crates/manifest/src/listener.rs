@@ -2,6 +2,7 @@
 
 use super::advertise;
 use super::error::Problems;
+use super::port_name;
 use super::section::Section;
 use atoll_model::listener::{LISTENERS_MAX, Listener, NAMES_MAX, ProxyVersion};
 use atoll_model::names::ServiceName;
@@ -9,8 +10,8 @@ use atoll_model::spec::ServiceSpec;
 use std::collections::BTreeMap;
 
 pub(super) const TCP_KEYS: &[&str] =
-    &["name", "listen", "to", "sni", "other_names", "idle", "proxy_protocol", "advertise"];
-pub(super) const UDP_KEYS: &[&str] = &["name", "listen", "to", "flow", "advertise"];
+    &["name", "listen", "to", "port", "sni", "other_names", "idle", "proxy_protocol", "advertise"];
+pub(super) const UDP_KEYS: &[&str] = &["name", "listen", "to", "port", "flow", "advertise"];
 const FLOW_KEYS: &[&str] = &["idle", "key"];
 
 /// Reads the ports, and gives each to its service.
@@ -38,16 +39,34 @@ pub(super) fn read(
         known.push(listener.clone());
         // A service that could not be read is reported already.
         let Some(service) = services.get_mut(&to) else { continue };
-        if !listener.suits(service.protocol) {
-            let what = match is_udp {
-                true => format!(
-                    "`{to}` takes no datagrams: write `protocol = \"udp\"` there, or \"tcp\" for both"
-                ),
-                false => {
-                    format!("`{to}` does not speak tcp: write `protocol = \"tcp\"` there, or use `[[host]]`")
-                }
-            };
-            problems.add(table.span_of("to").unwrap_or_else(|| table.span()), &table.path_of("to"), what);
+        match (service.protocol_at(listener.target_port.as_ref()), &listener.target_port) {
+            (Ok(protocol), _) if listener.suits(protocol) => {}
+            (Err(why), _) => port_name::report(&table, why, problems),
+            (Ok(protocol), Some(name)) => {
+                let wanted = if is_udp { "udp or tcp" } else { "tcp" };
+                port_name::report(
+                    &table,
+                    format!("`{name}` speaks {}, not {wanted}", protocol.as_str()),
+                    problems,
+                );
+            }
+            (Ok(_), None) => {
+                let what = match is_udp {
+                    _ if !service.ports.is_empty() => {
+                        let protocol = service.protocol.as_str();
+                        format!("the main port of `{to}` speaks {protocol}: name another one with `port`")
+                    }
+                    true => format!(
+                        "`{to}` takes no datagrams: write `protocol = \"udp\"` there, or \"tcp\" for both"
+                    ),
+                    false => {
+                        format!(
+                            "`{to}` does not speak tcp: write `protocol = \"tcp\"` there, or use `[[host]]`"
+                        )
+                    }
+                };
+                problems.add(table.span_of("to").unwrap_or_else(|| table.span()), &table.path_of("to"), what);
+            }
         }
         if service.listeners.len() == LISTENERS_MAX {
             problems.add(table.span(), table.path(), format!("a service has at most {LISTENERS_MAX} ports"));
@@ -107,6 +126,7 @@ fn read_one(
     let listener = Listener {
         name,
         port,
+        target_port: port_name::read(table, problems),
         udp: is_udp,
         sni: sni.into_iter().map(|(name, _)| name.to_ascii_lowercase()).collect(),
         other_names: table

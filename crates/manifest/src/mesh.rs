@@ -65,11 +65,12 @@ pub(super) fn read_allow(
         let Some((to, at)) = read_to(&table, siblings, problems) else { continue };
         // A service that failed to parse has its own error.
         let Some(spec) = services.get_mut(&to) else { continue };
-        if spec.protocol == Protocol::Tcp && !(rule.http.is_empty() && rule.grpc.is_empty()) {
+        let speaks_http = spec.protocols().any(Protocol::is_http);
+        if spec.protocol == Protocol::Tcp && !speaks_http && !(rule.http.is_empty() && rule.grpc.is_empty()) {
             let what = format!("`{to}` speaks tcp: a rule for it has neither `http` nor `grpc`");
             problems.add(at.clone(), &table.path_of("to"), what);
         }
-        if !spec.protocol.accepts_connections() {
+        if !spec.protocols().any(Protocol::accepts_connections) {
             let why = match spec.protocol {
                 Protocol::Udp => "it takes datagrams only",
                 _ => "its `port = false` says that it listens nowhere",

@@ -150,6 +150,18 @@ fn compiled(place: &str, key: &str, line: &str) -> Result<CompiledApp, String> {
         .map_err(|why| format!("{why:?}\n{text}"))
 }
 
+/// Makes a table refer to a service with named ports.
+fn with_ports(place: &str) -> String {
+    let place = ["\"db\"", "\"dns\"", "\"web\""]
+        .iter()
+        .fold(place.to_owned(), |place, to| place.replace(to, "\"git\""));
+    let ports = "{ ssh = 2222, stats = { port = 8125, protocol = \"udp\" }, admin = { port = 9000, protocol = \"http\" } }";
+    format!(
+        "[service.git]\nrun = [\"./git\"]\nports = {ports}\nport=8080\n{}",
+        place.replace("service.api", "service.git")
+    )
+}
+
 #[test]
 fn the_page_lists_the_parser_s_keys() {
     for (heading, keys, _) in TABLES {
@@ -181,6 +193,8 @@ fn each_example_is_taken_and_each_default_is_what_holds_without_the_key() {
                 "other_names" => place.replace('@', "@\nsni = [\"a.example.com\"]"),
                 "egress_via" => place.replace('@', "@\negress = [\"a:1\"]"),
                 "image" | "build" | "endpoints" | "discover" => place.replace("run = [\"./web\"]\n", ""),
+                "ports" => place.replace('@', "@\nport = 8080"),
+                "port" if row.example.contains('"') => with_ports(place),
                 "max" => place.replace("min = 1", "min = 6"),
                 "time_zone" => place.replace('@', "@\nschedule = \"0 0 * * *\""),
                 _ => (*place).to_owned(),

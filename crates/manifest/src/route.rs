@@ -4,6 +4,7 @@ use super::balance::name_of;
 use super::error::{Position, Problems};
 use super::limits::read_size;
 use super::mesh::no_service;
+use super::port_name;
 use super::section::Section;
 use atoll_model::condition::{Condition, ConditionError};
 use atoll_model::limits::RequestLimits;
@@ -24,6 +25,7 @@ pub(super) const KEYS: &[&str] = &[
     "name",
     "match",
     "to",
+    "port",
     "select",
     "split",
     "sticky",
@@ -109,6 +111,7 @@ impl Reader<'_> {
                 .map(|table| read_match(&table, problems))
                 .unwrap_or_default(),
             to: self.service(table, problems),
+            port: port_name::read(table, problems),
             select: parsed(table, "select", problems),
             split: self.split(table, problems),
             sticky: table.table("sticky", problems).and_then(|table| read_sticky(&table, problems)),

@@ -1,6 +1,7 @@
 //! Parses `[service.NAME]` and its subtables.
 
 pub(crate) mod backup;
+mod ports;
 
 use super::balance;
 use super::check::read_checks;
@@ -29,6 +30,7 @@ use toml::de::DeValue;
 pub(super) const KEYS: &[&str] = &[
     "run",
     "port",
+    "ports",
     "public",
     "labels",
     "env",
@@ -68,8 +70,16 @@ pub(super) const KEYS: &[&str] = &[
 ];
 
 /// Variables that the platform sets for every instance.
-const GIVEN: &[&str] =
-    &["PORT", "ATOLL_APP", "ATOLL_SERVICE", "ATOLL_REGION", "ATOLL_SITE", "ATOLL_INSTANCE", "ATOLL_REVISION"];
+const GIVEN: &[&str] = &[
+    "PORT",
+    "ATOLL_APP",
+    "ATOLL_SERVICE",
+    "ATOLL_REGION",
+    "ATOLL_SITE",
+    "ATOLL_INSTANCE",
+    "ATOLL_HOSTNAME",
+    "ATOLL_REVISION",
+];
 
 const ARGUMENTS_MAX: usize = 256;
 const LABELS_MAX: usize = 32;
@@ -145,7 +155,7 @@ pub(super) fn read(
     let min_healthy_ms = table
         .get("min_healthy_time")
         .and_then(|_| table.duration_ms("min_healthy_time", 0, 0, ServiceSpec::MIN_HEALTHY_MS_MAX, problems));
-    let protocol = read_protocol(table, problems);
+    let protocol = read_protocol(table, Protocol::Http, problems);
     let checks = read_checks(table, problems);
     if let Some(protocol @ (Protocol::Tcp | Protocol::Udp)) = protocol {
         check_without_http(table, protocol, public == Some(true), &checks, problems);
@@ -166,6 +176,7 @@ pub(super) fn read(
         labels: labels.unwrap_or_default(),
         protocol: if port { protocol? } else { Protocol::None },
         port: fixed_port,
+        ports: ports::read(table, problems),
         public: public?,
         drain_ms: drain_ms?,
         stop_timeout_ms,
@@ -206,6 +217,7 @@ pub(super) fn read(
     for (key, why) in spec.ineffective_keys() {
         problems.add(table.span_of(key).unwrap_or_else(|| table.span()), &table.path_of(key), why);
     }
+    ports::check(table, &spec, problems);
     Some(spec)
 }
 
@@ -235,7 +247,7 @@ fn check_without_http(
             "a service that speaks tcp has checks of kind \"tcp\", not \"http\"",
         ),
     };
-    if checks.iter().any(|check| is_wrong(&check.kind)) {
+    if checks.iter().any(|check| check.port.is_none() && is_wrong(&check.kind)) {
         let at = table.span_of("check").unwrap_or_else(|| table.span());
         problems.add(at, &table.path_of("check"), what);
     }
@@ -315,9 +327,13 @@ fn has_port(table: &Section<'_, '_>) -> bool {
     !matches!(table.get("port").map(|value| value.get_ref()), Some(DeValue::Boolean(false)))
 }
 
-fn read_protocol(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<Protocol> {
+fn read_protocol(
+    table: &Section<'_, '_>,
+    default: Protocol,
+    problems: &mut Problems<'_>,
+) -> Option<Protocol> {
     if table.get("protocol").is_none() {
-        return Some(Protocol::Http);
+        return Some(default);
     }
     let (text, at) = table.string("protocol", problems)?;
     if let Some(protocol) = Protocol::from_name(&text).filter(|protocol| *protocol != Protocol::None) {

@@ -86,9 +86,9 @@ pub use image::{Image, Resources, Volume};
 pub use kind::{Kind, ScopeClass, Writer};
 pub use limits::{Concurrency, RequestLimits};
 pub use listener::Listener;
-pub use mesh::{AllowFrom, AllowRule, CallTarget, GrpcPermit, HttpPermit};
+pub use mesh::{AllowFrom, AllowRule, CallTarget, GrpcPermit, HttpPermit, InstanceSelector};
 pub use names::{
-    AppName, ListName, NameError, NodeName, OrgName, RegionName, SecretName, ServiceName, SiteName,
+    AppName, ListName, NameError, NodeName, OrgName, PortName, RegionName, SecretName, ServiceName, SiteName,
     VolumeName,
 };
 pub use pattern::{PathPattern, PatternError};
@@ -103,6 +103,7 @@ pub use schedule::{Schedule, ScheduleError};
 pub use secret::SecretUse;
 pub use selector::Selector;
 pub use share::Share;
+pub use spec::port::NamedPort;
 pub use spec::{Bundle, Check, CheckKind, HttpCheck, Scale, ServiceSpec};
 pub use tag::ClientTag;
 pub use telemetry::{OtlpProtocol, Signal, TelemetrySpec};

@@ -1,7 +1,7 @@
 //! Ports of the edges that lead to a service, without HTTP.
 
 use crate::external::ExternalEndpointUrl;
-use crate::names::ServiceName;
+use crate::names::{PortName, ServiceName};
 use crate::protocol::Protocol;
 use crate::selector::Selector;
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,9 @@ pub struct Listener {
     pub name: ServiceName,
     /// The port. 443 is the edges' port for HTTPS, whichever that is.
     pub port: u16,
+    /// The service's named port to which it leads. Default: the main port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target_port: Option<PortName>,
     /// Whether it is a port for datagrams, not for connections.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub udp: bool,
@@ -158,6 +161,7 @@ mod tests {
         Listener {
             name: "main".parse().unwrap(),
             port,
+            target_port: None,
             udp: false,
             sni: sni.iter().map(|name| (*name).to_owned()).collect(),
             other_names: false,

@@ -1,7 +1,7 @@
 //! Calls within the mesh: which services a service calls, and who may call it.
 
 use crate::cluster::{ClusterName, ClusterNameError};
-use crate::names::{AppName, NameError, OrgName, ServiceName};
+use crate::names::{AppName, NameError, OrgName, RegionName, ServiceName};
 use crate::pattern::{PATTERN_BYTES_MAX, PathPattern};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -14,6 +14,37 @@ pub const CALLS_MAX: usize = 64;
 pub const RULES_MAX: usize = 256;
 /// Maximum entries of a list in a rule.
 pub const ENTRIES_MAX: usize = 64;
+
+/// Limits a call to one region, or to one instance there. As text, these are the labels before a service's name:
+/// `REGION` or `HOSTNAME.REGION`.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct InstanceSelector {
+    /// The only region that may serve the call.
+    pub region: RegionName,
+    /// The id of the instance's volumes, which its successors have too; without volumes, the instance's own id.
+    pub hostname: Option<String>,
+}
+
+impl FromStr for InstanceSelector {
+    type Err = NameError;
+    fn from_str(text: &str) -> Result<Self, NameError> {
+        let Some((hostname, region)) = text.split_once('.') else {
+            return Ok(Self { region: text.parse()?, hostname: None });
+        };
+        // Ids have the shape of names.
+        let hostname = hostname.parse::<ServiceName>()?.to_string();
+        Ok(Self { region: region.parse()?, hostname: Some(hostname) })
+    }
+}
+
+impl fmt::Display for InstanceSelector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.hostname {
+            Some(hostname) => write!(f, "{hostname}.{}", self.region),
+            None => self.region.fmt(f),
+        }
+    }
+}
 
 /// Why a text is not a valid call target, caller or permit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

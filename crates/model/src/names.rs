@@ -131,6 +131,8 @@ name!(/// A node, such as `fra1-edge`; unique in the trust domain.
     NodeName);
 name!(/// A volume of a service, such as `data`.
     VolumeName);
+name!(/// A named port of a service, such as `ssh`.
+    PortName);
 name!(/// A list of addresses, such as `office`.
     ListName);
 name!(/// A secret of an organization, such as `DB_URL`.

@@ -47,6 +47,8 @@ pub struct InstancePlacement {
     pub host: String,
     /// The revision that it runs.
     pub revision: String,
+    /// See [`crate::InstanceSelector::hostname`].
+    pub hostname: String,
     /// Whether the instance should finish its open requests and stop.
     pub drains: bool,
 }

@@ -17,7 +17,7 @@ pub use shadow::shadowed;
 pub use template::{Part, Template, TemplateError, Variable};
 
 use crate::condition::Condition;
-use crate::names::ServiceName;
+use crate::names::{PortName, ServiceName};
 use crate::selector::Selector;
 use crate::share::Share;
 use serde::{Deserialize, Serialize};
@@ -52,6 +52,9 @@ pub struct RouteSpec {
     /// The service that gets the requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<ServiceName>,
+    /// The named port that gets them, at every service that the route leads to. Default: the main port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<PortName>,
     /// The revisions of the service that get them, by their labels. Default: those that are being deployed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub select: Option<Selector>,

@@ -1,5 +1,8 @@
 //! The specification of a service, as a revision stores it.
 
+pub mod port;
+
+use self::port::NamedPort;
 use crate::backup::BackupSpec;
 use crate::balance::BalanceSpec;
 use crate::catalog::{Catalog, EndpointTls};
@@ -9,7 +12,7 @@ use crate::image::{Image, Resources, Volume};
 use crate::limits::RequestLimits;
 use crate::listener::Listener;
 use crate::mesh::{AllowRule, CallTarget};
-use crate::names::{RegionName, SecretName};
+use crate::names::{PortName, RegionName, SecretName};
 use crate::protocol::Protocol;
 use crate::release::ReleaseSpec;
 use crate::scaling::Scaling;
@@ -117,6 +120,9 @@ pub struct Check {
     /// What the check does.
     #[serde(flatten)]
     pub kind: CheckKind,
+    /// The named port that it asks. Default: the main port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<PortName>,
     /// Time between two checks, ms.
     pub every_ms: u64,
     /// Maximum wait for a result, ms.
@@ -168,6 +174,9 @@ pub struct ServiceSpec {
     /// The port of a program without an image, for hosts that isolate instances. Default: the host picks one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
+    /// Further ports, by their names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ports: BTreeMap<PortName, NamedPort>,
     /// Whether the edges serve it to the internet.
     pub public: bool,
     /// How long a replaced instance may finish its open requests, ms.
@@ -311,6 +320,7 @@ impl ServiceSpec {
             labels,
             protocol,
             port,
+            ports,
             public: _,
             drain_ms,
             stop_timeout_ms,
@@ -352,6 +362,7 @@ impl ServiceSpec {
             && *labels == other.labels
             && *protocol == other.protocol
             && *port == other.port
+            && *ports == other.ports
             && *drain_ms == other.drain_ms
             && *stop_timeout_ms == other.stop_timeout_ms
             && *checks == other.checks

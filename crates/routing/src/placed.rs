@@ -16,6 +16,8 @@ pub struct Endpoint {
     pub key: Arc<str>,
     /// The revision that it runs.
     pub revision: Arc<str>,
+    /// See [`atoll_model::InstanceSelector::hostname`]. Empty for an external endpoint.
+    pub hostname: Arc<str>,
     /// Address of its sidecar.
     pub address: SocketAddr,
     /// State that its host reports, or draining if control wants that.
@@ -96,6 +98,7 @@ impl RegionEndpoints {
                 endpoints.all.push(Endpoint {
                     key: Arc::clone(key),
                     revision,
+                    hostname: placement.hostname.as_str().into(),
                     address,
                     state,
                     asleep: instance.asleep,
@@ -166,7 +169,7 @@ mod tests {
                     instances.insert(Arc::clone(&key), fact.clone());
                     placed.instance(&key, fact, &mut touched);
                 } else {
-                    let fact = names.map(|(cluster, host, n)| InstancePlacement { cluster, host, revision: String::new(), drains: n == 0 });
+                    let fact = names.map(|(cluster, host, n)| InstancePlacement { cluster, host, revision: String::new(), hostname: String::new(), drains: n == 0 });
                     placements.insert(Arc::clone(&key), fact.clone());
                     placed.placement(&key, fact, &mut touched);
                 }

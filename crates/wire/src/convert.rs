@@ -12,6 +12,7 @@ mod listener;
 mod node;
 mod otlp;
 mod outside;
+mod ports;
 mod telemetry;
 mod traffic;
 mod workload;
@@ -20,6 +21,7 @@ pub use balance::balance_of;
 pub use cache::CacheRuleError;
 pub use cluster::{RecordError, allow_rules, shares_of};
 pub use limits::request_limits;
+pub use ports::named_ports;
 
 use crate::record;
 use atoll_model::external::EgressRule;
@@ -43,6 +45,9 @@ pub enum SpecError {
     /// An inspected egress rule that can't be read.
     #[error("unknown egress rule `{0}`")]
     Egress(String),
+    /// A named port with an invalid name, number or protocol.
+    #[error("the port `{0}` can't be read")]
+    Port(String),
     /// Nothing to run.
     #[error("nothing to run")]
     Run,
@@ -79,6 +84,7 @@ impl From<&ServiceSpec> for record::Spec {
                 .map(|bundle| record::Bundle { digest: bundle.digest.clone(), size: bundle.size }),
             command,
             port: spec.port.map_or(0, u32::from),
+            ports: named_ports(spec),
             image: spec.image.as_ref().map(record::Image::from),
             resources: (!spec.resources.is_default()).then(|| spec.resources.into()),
             volumes: spec.volumes.iter().map(record::Volume::from).collect(),
@@ -120,6 +126,7 @@ impl TryFrom<record::Spec> for ServiceSpec {
             labels: spec.labels,
             protocol,
             port: u16::try_from(spec.port).ok().filter(|port| *port != 0),
+            ports: spec.ports.iter().map(record::NamedPort::read).collect::<Result<_, _>>()?,
             public: spec.public,
             drain_ms: spec.drain_ms,
             stop_timeout_ms: spec.stop_timeout_ms,
@@ -166,6 +173,7 @@ impl From<&Check> for record::Check {
             grace_ms: check.grace_ms,
             up: check.up,
             down: check.down,
+            port: check.port.as_ref().map(ToString::to_string).unwrap_or_default(),
             ..kind
         }
     }
@@ -189,6 +197,7 @@ impl TryFrom<record::Check> for Check {
         };
         Ok(Self {
             kind,
+            port: ports::port_name(&check.port)?,
             every_ms: check.every_ms.max(10),
             timeout_ms: check.timeout_ms.max(10),
             grace_ms: check.grace_ms,

@@ -75,7 +75,7 @@ pub const SITE_PREFIX: &str = "site/";
 mod convert;
 
 pub use convert::{
-    CacheRuleError, RecordError, SpecError, allow_rules, balance_of, request_limits, shares_of,
+    CacheRuleError, RecordError, SpecError, allow_rules, balance_of, named_ports, request_limits, shares_of,
 };
 /// Re-exported so that users encode and decode with the version that generated the types.
 pub use prost::{DecodeError, Message};

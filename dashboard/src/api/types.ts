@@ -538,6 +538,8 @@ export type Check = CheckKind & {
   every_ms: number;
   /** Time after the start in which failures don't count, ms. */
   grace_ms: number;
+  /** The named port that it asks. Default: the main port. */
+  port?: PortName | null;
   /** Maximum wait for a result, ms. */
   timeout_ms: number;
   /** Consecutive successes until the check passes. */
@@ -1282,6 +1284,8 @@ export type InstanceView = {
   draining: boolean;
   host: string;
   id: string;
+  /** Whether it has a private network, whose only way in and out is its sidecar; null if the host has not said. */
+  isolated?: boolean | null;
   last_exit?: ExitView | null;
   pid?: number | null;
   placed_ms: number;
@@ -1440,6 +1444,8 @@ export type Listener = {
   proxy_protocol?: ProxyVersion | null;
   /** The names that TLS clients ask for. Their connections are passed on as they are, so that the service has the certificate. Empty: all connections are for the service. */
   sni?: string[];
+  /** The service's named port to which it leads. Default: the main port. */
+  target_port?: PortName | null;
   /** Whether it is a port for datagrams, not for connections. */
   udp?: boolean;
 };
@@ -1480,6 +1486,14 @@ export type Missing = {
   /** The node's name; only for operators. */
   node?: string | null;
   region: string;
+};
+
+/** A further port on which a service's instances listen. */
+export type NamedPort = {
+  /** The number, which callers use too. */
+  port: number;
+  /** What is spoken there. */
+  protocol: Protocol;
 };
 
 /** A new token. Its text is shown only this once. */
@@ -1690,6 +1704,8 @@ export type PolicySuggestion = {
   notes: string[];
   window: TrafficWindow;
 };
+
+export type PortName = string;
 
 /** An error with a stable code. Boxed to keep it small, since most functions here return it. */
 export type Problem = Fields;
@@ -2143,6 +2159,8 @@ export type RouteSpec = {
   mirror?: Mirror | null;
   /** The name that people read. Empty: the path. */
   name?: string;
+  /** The named port that gets them, at every service that the route leads to. Default: the main port. */
+  port?: PortName | null;
   /** Sends clients elsewhere. */
   redirect?: Redirect | null;
   /** Changes the request's header fields. */
@@ -2293,6 +2311,8 @@ export type ServiceSpec = {
   min_healthy_ms?: number | null;
   /** The port of a program without an image, for hosts that isolate instances. Default: the host picks one. */
   port?: number | null;
+  /** Further ports, by their names. */
+  ports?: Record<string, NamedPort>;
   /** SHA-256 of the files in `working_dir` that `run` names, in hex. Without a bundle, it shows that the program has changed. */
   program?: string | null;
   /** The protocol that instances speak. */

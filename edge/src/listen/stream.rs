@@ -52,6 +52,9 @@ pub(crate) async fn open(
     set(fields, header::HOST, &format!("{}:{}", rule.listener.name, rule.listener.port));
     set(fields, headers::CLIENT_IP, &client.to_string());
     set(fields, headers::PROTOCOL, if rule.listener.udp { "udp" } else { "tcp" });
+    if let Some(port) = &rule.listener.target_port {
+        set(fields, headers::PORT, port.as_str());
+    }
     fields.insert(headers::CLUSTER, cluster.to.value.clone());
     fields.insert(headers::EDGE, shared.site.header_value.clone());
     headers::keep_request_id(fields, rand::random());

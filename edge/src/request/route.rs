@@ -86,6 +86,9 @@ impl RouteMatch {
     pub(super) fn announce(&self, fields: &mut HeaderMap) {
         Self::announce_subset(self.subset.as_deref(), fields);
         let Some(spec) = self.route.spec.as_deref() else { return };
+        if let Some(port) = &spec.port {
+            headers::set(fields, headers::PORT, port.as_str());
+        }
         headers::set_limits(fields, &spec.limits);
         if let Some(retry) = &spec.retry {
             headers::set_retry(fields, retry);

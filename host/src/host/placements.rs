@@ -133,6 +133,7 @@ fn assignment(instance: InstanceId, placement: Placement) -> Result<Assignment, 
         is_job: false,
         volumes,
         volumes_exist,
+        isolate_by_default: placement.isolate_by_default,
     })
 }
 

@@ -79,6 +79,8 @@ impl Instance {
             });
             return;
         }
+        let named = check.port.as_ref().and_then(|name| self.saved.spec.ports.get(name));
+        let target = named.map_or_else(|| target.clone(), |named| target.at_named_port(named.port));
         self.tasks.spawn(async move {
             let outcome = target.check(check.kind, check.timeout_ms).await.map_err(|cause| cause.to_string());
             Event::Checked { check: index, run, outcome }

@@ -155,6 +155,7 @@ impl Instance {
             protocol: if protocol.is_empty() { told.to_owned() } else { protocol.to_owned() },
             port: u32::from(port),
             service_port: policy.as_ref().map_or(0, |policy| policy.port),
+            ports: policy.as_ref().map(|policy| policy.ports.clone()).unwrap_or_default(),
             endpoints: self.sidecar.neighbours.endpoints(cluster, self.saved.instance.as_str()),
             response_timeout_ms: policy.as_ref().map_or(0, |policy| policy.response_timeout_ms),
             shares: policy.as_ref().map(|policy| policy.shares.clone()).unwrap_or_default(),

@@ -68,6 +68,7 @@ pub(crate) struct Storage {
 pub(crate) struct Runtime {
     pub(crate) base_environment: BTreeMap<String, String>,
     pub(crate) launcher: PathBuf,
+    pub(crate) network: crate::network::NetworkSupport,
     /// Puts programs into network namespaces.
     pub(crate) network_launcher: PathBuf,
     pub(crate) ports: Ports,

@@ -12,7 +12,7 @@ use crate::state::InstanceRecord;
 use crate::streams::Isolation;
 use crate::supervisor::{Event, Exit};
 use crate::{procfs, program};
-use atoll_model::Protocol;
+use atoll_model::{ClusterName, Protocol};
 use atoll_process::clock;
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
@@ -92,10 +92,13 @@ impl Instance {
                 Some(port) => {
                     return Err(format!(
                         "`port = {port}` needs a network of its own, and programs share that of this host: listen on $PORT, or \
-                     set `host.network = \"isolated\"` (`atoll dev --isolate`)"
+                     set `host.network = \"isolated\"` (`atoll dev --isolate`). `atoll doctor` says why it is off"
                     ));
                 }
             };
+        }
+        if !self.saved.spec.ports.is_empty() && self.context.runtime.sandboxes.kind() == "vm" {
+            return Err("a microVM has one port: remove `ports`, or run it in a container".to_owned());
         }
         let environment = self.environment();
         let (spec, folder, output) =
@@ -193,12 +196,15 @@ impl Instance {
         if self.has_port() {
             environment.insert("PORT".to_owned(), saved.port.to_string());
         }
+        let ClusterName { app, service, .. } = &saved.cluster;
+        let hostname = format!("{}.{}.{service}.{app}.internal", saved.hostname(), context.location.region);
         let own = [
             ("ATOLL_APP", saved.cluster.app.to_string()),
             ("ATOLL_SERVICE", saved.cluster.service.to_string()),
             ("ATOLL_REGION", context.location.region.to_string()),
             ("ATOLL_SITE", context.location.site.to_string()),
             (INSTANCE_VARIABLE, saved.instance.to_string()),
+            ("ATOLL_HOSTNAME", hostname),
             ("ATOLL_REVISION", saved.revision.clone()),
         ];
         environment.extend(own.map(|(name, value)| (name.to_owned(), value)));

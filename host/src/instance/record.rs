@@ -32,6 +32,7 @@ impl Instance {
                 None if isolation.is_empty() => "none".to_owned(),
                 None => isolation.to_owned(),
             },
+            isolated: saved.is_isolated,
             zone: self.context.location.zone.clone(),
             volumes: self.volume_state(view).into(),
             holding: view.holding,

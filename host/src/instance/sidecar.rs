@@ -49,6 +49,8 @@ impl SidecarHandle {
             region: context.location.region.to_string(),
             site: context.location.site.to_string(),
             protocol: saved.spec.protocol.as_str().to_owned(),
+            ports: atoll_wire::named_ports(&saved.spec),
+            hostname: saved.hostname(),
             egress: saved.spec.egress.iter().map(ToString::to_string).collect(),
             egress_inspected: saved.spec.egress_inspected.iter().map(Into::into).collect(),
             egress_guard: Some(context.config.egress_guard()),

@@ -30,6 +30,8 @@ pub(super) enum DenyCause {
     Cluster,
     /// The service does not speak what the request carries.
     Protocol,
+    /// The instance has no port of that name.
+    Port,
     /// The policy does not allow the request.
     Policy(DenyReason),
 }
@@ -38,7 +40,7 @@ impl DenyCause {
     pub(super) fn reason(self) -> Reason {
         match self {
             Self::Policy(refused) => refused.reason(),
-            Self::Peer | Self::Caller | Self::Cluster | Self::Protocol => Reason::NotAuthorized,
+            Self::Peer | Self::Caller | Self::Cluster | Self::Protocol | Self::Port => Reason::NotAuthorized,
         }
     }
 }
@@ -50,19 +52,20 @@ impl fmt::Display for DenyCause {
             Self::Caller => f.write_str("the gateway does not name one caller"),
             Self::Cluster => f.write_str("it is for another service"),
             Self::Protocol => f.write_str("it is not what the service speaks (bytes, datagrams or HTTP)"),
+            Self::Port => f.write_str("the instance has no port of that name"),
             Self::Policy(refused) => refused.fmt(f),
         }
     }
 }
 
 /// Checks a request. When the decision depended on the path, the original path is kept only if its normalized form has
-/// the same segments.
+/// the same segments. Returns the port as in [`InboundConfig::port`], too.
 pub(super) fn authorize_request(
     head: &mut request::Parts,
     peer: Option<&PeerIdentity>,
     own_id: &SpiffeId,
     serving: &InboundConfig,
-) -> Result<(Source, PayloadKind), DenyCause> {
+) -> Result<(Source, PayloadKind, usize), DenyCause> {
     let source = source(&head.headers, peer.ok_or(DenyCause::Peer)?, own_id, serving)?;
     let ClusterName { org, app, service } = &serving.cluster;
     let own = [org.as_str(), app.as_str(), service.as_str()];
@@ -70,10 +73,17 @@ pub(super) fn authorize_request(
         return Err(DenyCause::Cluster);
     }
     let carried = PayloadKind::by(&head.headers);
+    let (port, protocol) = match head.headers.get(headers::PORT) {
+        None => (0, serving.protocol),
+        Some(asked) => {
+            let named = (1..).zip(&serving.ports).find(|(_, (name, _))| name.as_str() == asked);
+            named.map(|(index, (_, named))| (index, named.protocol)).ok_or(DenyCause::Port)?
+        }
+    };
     let suits = match carried {
-        PayloadKind::Http => !matches!(serving.protocol, Protocol::Tcp | Protocol::Udp),
-        PayloadKind::Bytes => serving.protocol == Protocol::Tcp,
-        PayloadKind::Datagrams => matches!(serving.protocol, Protocol::Tcp | Protocol::Udp),
+        PayloadKind::Http => !matches!(protocol, Protocol::Tcp | Protocol::Udp),
+        PayloadKind::Bytes => protocol == Protocol::Tcp,
+        PayloadKind::Datagrams => matches!(protocol, Protocol::Tcp | Protocol::Udp),
     };
     if !suits {
         return Err(DenyCause::Protocol);
@@ -97,7 +107,7 @@ pub(super) fn authorize_request(
     if let Some(path) = normal.filter(|path| !path.has_same_segments()) {
         head.uri = with_path(&head.uri, path.as_str()).ok_or(DenyCause::Policy(DenyReason::AmbiguousPath))?;
     }
-    Ok((source, carried))
+    Ok((source, carried, port))
 }
 
 /// What a request carries.

@@ -8,6 +8,7 @@ mod packet;
 mod resolver;
 
 use super::http::Caller;
+use super::names::MeshName;
 use addresses::{AddressBook, Target};
 use atoll_process::NetworkNamespace;
 use atoll_process::network::capture::{RESOLVER_ADDRESS, STUB_RESOLVER_ADDRESS};
@@ -48,6 +49,7 @@ pub(super) struct Capture {
 struct CapturedNetwork {
     caller: Rc<Caller>,
     limits: Rc<ServerLimits>,
+    own_name: Option<MeshName>,
     addresses: RefCell<AddressBook>,
     connections: ConnectionCap,
     queries: ConnectionCap,
@@ -79,18 +81,26 @@ impl Capture {
             return;
         }
         let addresses = AddressBook::load(network.names_file.as_ref(), &self.caller.own);
+        let selector = format!("{}.{}", state.hostname, state.region).parse().ok();
+        let own_name = selector.map(|selector| MeshName::from(self.caller.own.clone()).with(selector));
         let namespace = NetworkNamespace::of_process(first.pid, first.start_time);
-        if let Err(cause) = namespace.and_then(|namespace| self.start(&namespace, addresses)) {
+        if let Err(cause) = namespace.and_then(|namespace| self.start(&namespace, own_name, addresses)) {
             error!(pid = first.pid, %cause, "the instance's network can't be set up");
             self.error = Some(cause.to_string());
         }
     }
 
-    fn start(&mut self, namespace: &NetworkNamespace, addresses: AddressBook) -> io::Result<()> {
+    fn start(
+        &mut self,
+        namespace: &NetworkNamespace,
+        own_name: Option<MeshName>,
+        addresses: AddressBook,
+    ) -> io::Result<()> {
         let sockets = namespace.capture()?;
         let network = Rc::new(CapturedNetwork {
             caller: Rc::clone(&self.caller),
             limits: Rc::clone(&self.limits),
+            own_name,
             addresses: RefCell::new(addresses),
             connections: ConnectionCap::new(CONNECTIONS_MAX),
             queries: ConnectionCap::new(QUERIES_MAX),

@@ -2,7 +2,8 @@
 
 pub(super) mod egress;
 
-use super::mesh::{SharedMesh, cluster_of, host_of};
+use super::mesh::SharedMesh;
+use super::names::{CallTarget, MeshName};
 use super::refusals::RefusalLog;
 use crate::telemetry::Telemetry;
 use atoll_model::{ClusterName, Hop, Reason};
@@ -43,7 +44,7 @@ pub(crate) struct Caller {
 #[derive(Debug)]
 pub(crate) struct CallHandler {
     pub(crate) caller: Rc<Caller>,
-    pub(crate) cluster: ClusterName,
+    pub(crate) target: CallTarget,
 }
 
 /// Handles requests on the forward proxy, which accepts any name of the mesh.
@@ -54,14 +55,15 @@ pub(crate) struct ProxyHandler {
 
 impl Handler for CallHandler {
     async fn handle(&self, exchange: Exchange) -> Response<Body> {
-        self.caller.call(&self.cluster, exchange).await
+        self.caller.call(&self.target, exchange).await
     }
 }
 
 impl Handler for ProxyHandler {
     async fn handle(&self, exchange: Exchange) -> Response<Body> {
-        match cluster_of(exchange.host(), &self.caller.own) {
-            Some(cluster) => self.caller.call(&cluster, exchange).await,
+        let port = exchange.authority().rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        match self.caller.proxied_target(exchange.host(), port.unwrap_or(80)).await {
+            Some(target) => self.caller.call(&target, exchange).await,
             None => egress::forward(&self.caller, exchange).await,
         }
     }
@@ -76,8 +78,35 @@ fn not_internal(fields: &HeaderMap) -> Response<Body> {
 }
 
 impl Caller {
-    async fn call(&self, cluster: &ClusterName, mut exchange: Exchange) -> Response<Body> {
-        let request_id = prepare(exchange.request.headers_mut(), cluster);
+    /// The mesh name that the instance means by a host, if any. Clouds have names under `.internal` too, so `egress`
+    /// can claim all but `SERVICE.APP.internal`.
+    pub(crate) fn mesh_name(&self, host: &str) -> Option<MeshName> {
+        let (egress, full) = (self.egress.borrow(), MeshName::parse(host, &self.own));
+        match full {
+            Some(MeshName { selector: None, .. }) => full,
+            _ if egress.lists(host) => None,
+            // Some resolvers know no search domains, and proxies get names as they were written.
+            _ => full.or_else(|| MeshName::sibling(host, &self.own).filter(|_| egress.is_isolated())),
+        }
+    }
+
+    /// Where a request on the forward proxy goes; `None`: out of the mesh. Any port but a named one is the main one.
+    async fn proxied_target(&self, host: &str, port: u16) -> Option<CallTarget> {
+        let name = self.mesh_name(host)?;
+        let is_certain = host.contains('.') && name.selector.is_none();
+        if port == 80 && is_certain && !self.egress.borrow().is_isolated() {
+            return Some(CallTarget { name, port: None });
+        }
+        let found = match Box::pin(self.mesh.lookup(&name)).await {
+            Ok(None) if !is_certain => return None,
+            found => found.ok().flatten().and_then(|found| found.port(name.clone(), port)),
+        };
+        Some(found.map_or(CallTarget { name, port: None }, |found| found.target))
+    }
+
+    async fn call(&self, target: &CallTarget, mut exchange: Exchange) -> Response<Body> {
+        let MeshName { cluster, selector } = &target.name;
+        let request_id = prepare(exchange.request.headers_mut(), target);
         let span = self.telemetry.trace(SpanKind::Client, &mut exchange);
         let (mut head, body) = exchange.request.into_parts();
         ensure_trace(&mut head.headers);
@@ -87,7 +116,7 @@ impl Caller {
         let (call, tries, admission) =
             (self.telemetry.call(&outgoing), AttemptCounter::default(), self.admissions.take());
         let mut answered = match admission {
-            Some(_) => self.mesh.forward(&called, &outgoing, &tries).await,
+            Some(_) => self.mesh.forward(&called, selector.as_ref(), &outgoing, &tries).await,
             None => Err(LocalReply { hop: Hop::Sidecar, reason: Reason::InstanceFull, sent: false }),
         };
         call.end(&answered);
@@ -128,7 +157,7 @@ impl Caller {
 
 /// Prepares the head for the mesh, and returns the request's id. Keeps what the instance itself says about clients,
 /// such as `X-Forwarded-For`.
-fn prepare(fields: &mut HeaderMap, cluster: &ClusterName) -> String {
+fn prepare(fields: &mut HeaderMap, target: &CallTarget) -> String {
     headers::strip_hop_by_hop(fields);
     headers::strip_internal(fields);
     let request_id = headers::keep_request_id(fields, rand::random());
@@ -138,9 +167,9 @@ fn prepare(fields: &mut HeaderMap, cluster: &ClusterName) -> String {
         host.eq_ignore_ascii_case("localhost") || host == "[::1]" || host.starts_with("127.")
     });
     if is_loopback {
-        set(fields, HOST, &host_of(cluster));
+        set(fields, HOST, &target.name.to_string());
     }
-    set(fields, headers::CLUSTER, &cluster.to_string());
+    target.announce(fields);
     request_id.to_str().unwrap_or("-").to_owned()
 }
 
@@ -162,13 +191,13 @@ mod tests {
 
     #[test]
     fn a_call_leaves_with_a_mesh_name_and_ids_and_nothing_forged() {
-        let cluster: ClusterName = "o/shop/api".parse().unwrap();
+        let target = "o/shop/api".parse::<ClusterName>().unwrap().into();
         let of = |fields: &[(&'static str, &str)]| {
             let mut map = HeaderMap::new();
             for (name, value) in fields {
                 map.append(*name, value.parse().unwrap());
             }
-            let id = prepare(&mut map, &cluster);
+            let id = prepare(&mut map, &target);
             ensure_trace(&mut map);
             (id, map)
         };

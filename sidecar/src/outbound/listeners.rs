@@ -1,5 +1,6 @@
 //! Loopback ports through which the instance reaches the services that it calls.
 
+use super::connect;
 use super::http::egress;
 use super::http::{CallHandler, Caller, ProxyHandler};
 use super::tcp;
@@ -145,18 +146,27 @@ impl Listeners {
             spawn_task("call connection", &metrics, async move {
                 match purpose {
                     Purpose::Tcp(cluster) => {
+                        let target = cluster.into();
                         tokio::select! {
-                            () = tcp::carry(&caller, &cluster, stream) => {}
+                            () = tcp::carry(&caller, &target, stream) => {}
                             () = drain.forced() => {}
                         }
                     }
                     Purpose::Http(cluster) => {
-                        let handler = CallHandler { caller: Rc::clone(&caller), cluster };
+                        let handler = CallHandler { caller: Rc::clone(&caller), target: cluster.into() };
                         serve(stream, peer, handler, &limits, &caller.metrics, drain).await;
                     }
                     Purpose::Proxy if egress::is_connect(&stream).await => {
+                        let tunnel = async {
+                            let Some(service) = connect::service_of(&caller, &stream).await else {
+                                return egress::tunnel(&caller, stream, &limits).await;
+                            };
+                            if let Some((stream, handler)) = connect::accept(&caller, stream, service).await {
+                                serve(stream, peer, handler, &limits, &caller.metrics, drain.clone()).await;
+                            }
+                        };
                         tokio::select! {
-                            () = egress::tunnel(&caller, stream, &limits) => {}
+                            () = Box::pin(tunnel) => {}
                             () = drain.forced() => {}
                         }
                     }

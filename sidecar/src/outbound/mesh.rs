@@ -1,32 +1,33 @@
 //! The called services, and forwarding a request to one of their instances: within this region directly to its sidecar,
 //! otherwise through a gateway.
 
+mod lookup;
+
+pub(crate) use lookup::ServicePort;
+
 use super::gateways::Gateways;
 use atoll_identity::Identity;
-use atoll_model::{ClusterName, Hop, Protocol, Reason};
+use atoll_model::{ClusterName, Hop, InstanceSelector, Reason};
 use atoll_proxy::forward::instances::{self, EjectedInstances, InstanceFilter, Sidecars};
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::headers;
-use atoll_proxy::{
-    AttemptCounter, Body, ClusterRules, Destination, Downstream, ProxyMetrics, UpstreamRequest,
-};
+use atoll_proxy::in_place::boxed;
+use atoll_proxy::{AttemptCounter, Body, ClusterRules, Destination, ProxyMetrics, UpstreamRequest};
 use atoll_routing::endpoint::EndpointState;
 use atoll_routing::placed::{Endpoint, Endpoints};
 use atoll_routing::retry::RetryDecision;
 use atoll_wire::sidecar::{self, SidecarState};
-use http::{Request, Response};
+use http::Response;
+use lookup::ServicePorts;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 use tracing::warn;
 
 /// Most services called by name whose instances are requested from the host. Calls of others go through a gateway.
 const WANTS_MAX: usize = 64;
-/// Longest wait for a gateway to say what it knows of a service.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A called service and its known instances.
 #[derive(Debug, Clone)]
@@ -34,25 +35,7 @@ pub(crate) struct CalledService {
     pub(crate) to: Arc<Destination>,
     endpoints: Arc<Endpoints>,
     /// `None` if the host does not know it.
-    protocol: Option<Protocol>,
-    port: u32,
-}
-
-/// A service that exists.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct ServiceStatus {
-    pub(crate) protocol: Protocol,
-    /// Whether any region has a healthy instance.
-    pub(crate) is_healthy: bool,
-    /// 0: its manifest names none.
-    port: u32,
-}
-
-impl ServiceStatus {
-    /// Whether callers reach it at this port. URLs need none for an HTTP service.
-    pub(crate) fn has_port(&self, port: u16) -> bool {
-        self.port == 0 || self.port == u32::from(port) || (self.protocol.is_http() && port == 80)
-    }
+    ports: Option<Rc<ServicePorts>>,
 }
 
 /// Outcomes of calls since the start.
@@ -73,6 +56,7 @@ pub(crate) struct Mesh {
     gateways: Gateways,
     called: RefCell<BTreeMap<ClusterName, CalledService>>,
     wants: RefCell<BTreeSet<String>>,
+    region: RefCell<String>,
     pub(crate) counts: Counts,
 }
 
@@ -84,6 +68,7 @@ impl Mesh {
             gateways: Gateways::new(identity.clone(), metrics.clone()),
             called: RefCell::default(),
             wants: RefCell::default(),
+            region: RefCell::default(),
             counts: Counts::default(),
         }
     }
@@ -91,6 +76,7 @@ impl Mesh {
     /// Applies the host's state.
     pub(crate) fn update(&self, state: &SidecarState) {
         self.gateways.update(&state.gateways);
+        self.region.borrow_mut().clone_from(&state.region);
         self.sidecars.set_zone(&state.zone);
         let before = self.called.borrow();
         let named = state.calls.iter().filter_map(|call| match call.cluster.parse::<ClusterName>() {
@@ -122,42 +108,8 @@ impl Mesh {
         called(None, cluster.clone(), &sidecar::Call::default())
     }
 
-    /// Finds a service in any region. A gateway is asked only if no instance of this region is known to be healthy.
-    ///
-    /// # Errors
-    /// No gateway has answered, and the host does not know the service.
-    pub(crate) async fn lookup(&self, cluster: &ClusterName) -> Result<Option<ServiceStatus>, LocalReply> {
-        let near = self.called.borrow().get(cluster).and_then(|called| {
-            let is_healthy =
-                called.endpoints.all.iter().any(|endpoint| endpoint.state == EndpointState::Healthy);
-            Some(ServiceStatus { protocol: called.protocol?, is_healthy, port: called.port })
-        });
-        if near.is_some_and(|near| near.is_healthy) {
-            return Ok(near);
-        }
-        let found = self.ask_gateway(cluster).await;
-        // Names that don't exist must not use up what the host looks up.
-        if !matches!(found, Ok(None)) {
-            self.called(cluster);
-        }
-        found.or_else(|reply| near.map(Some).ok_or(reply))
-    }
-
-    async fn ask_gateway(&self, cluster: &ClusterName) -> Result<Option<ServiceStatus>, LocalReply> {
-        let lost = LocalReply { hop: Hop::Sidecar, reason: Reason::TunnelLost, sent: false };
-        let request =
-            Request::get("/").header("host", host_of(cluster)).header(headers::LOOKUP, cluster.to_string());
-        let (head, body) = request.body(Body::empty()).map_err(|_| lost)?.into_parts();
-        let to = Arc::new(Destination::new(cluster.clone(), ClusterRules::default()));
-        let outgoing = UpstreamRequest::new(head, body, to, Downstream::default());
-        let response =
-            tokio::time::timeout(LOOKUP_TIMEOUT, self.leave(&outgoing)).await.map_err(|_| lost)??;
-        let said = response.headers().get(headers::LOOKUP).and_then(|said| said.to_str().ok()).ok_or(lost)?;
-        let [protocol, port, health] = said.split(' ').take(3).collect::<Vec<_>>()[..] else {
-            return Ok(None);
-        };
-        let known = Protocol::from_name(protocol).zip(port.parse().ok());
-        Ok(known.map(|(protocol, port)| ServiceStatus { protocol, port, is_healthy: health == "healthy" }))
+    fn is_near(&self, selector: &InstanceSelector) -> bool {
+        selector.region.as_str() == *self.region.borrow()
     }
 
     /// Services that were called by name and that the host has to look up.
@@ -172,10 +124,15 @@ impl Mesh {
     pub(crate) async fn forward(
         &self,
         called: &CalledService,
+        selector: Option<&InstanceSelector>,
         outgoing: &UpstreamRequest,
         tries: &AttemptCounter,
     ) -> Result<Response<Body>, LocalReply> {
         let attempts = pin!(async {
+            if let Some(selector) = selector {
+                // Boxed, because few calls need its room.
+                return boxed(|| self.tried_selected(called, selector, outgoing, tries)).await;
+            }
             match self.tried(called, outgoing, tries).await {
                 // No region has room. The request may wait for an instance of this one.
                 Err(made) if made.is_full() && outgoing.turn_to_last_resort() => {
@@ -238,6 +195,34 @@ impl Mesh {
         Err(made)
     }
 
+    /// Such a call never fails over, and has nowhere else to find room: it waits for its instances at once.
+    async fn tried_selected(
+        &self,
+        called: &CalledService,
+        selector: &InstanceSelector,
+        outgoing: &UpstreamRequest,
+        tries: &AttemptCounter,
+    ) -> Result<Response<Body>, LocalReply> {
+        outgoing.turn_to_last_resort();
+        let mut made = LocalReply { hop: Hop::Sidecar, reason: Reason::NoInstance, sent: false };
+        if self.is_near(selector) {
+            let (endpoints, filter) = (|| Some(Arc::clone(&called.endpoints)), InstanceFilter::of(selector));
+            made = match instances::forward(&self.sidecars, endpoints, filter, outgoing, tries).await {
+                Ok(answered) => return Ok(self.answered_near(answered.response)),
+                // The host may not have told about the service yet.
+                Err(made) if made.reason == Reason::NoInstance && !made.sent => made,
+                Err(made) => return Err(made),
+            };
+        }
+        let response = self.gateways.forward(outgoing, tries, made).await?;
+        if !response.headers().contains_key(headers::SELECTOR) {
+            warn!(%selector, "a gateway has ignored the region of a call: it needs an upgrade");
+            return Err(LocalReply { sent: true, ..made });
+        }
+        self.counts.by_gateway.set(self.counts.by_gateway.get() + 1);
+        Ok(response)
+    }
+
     fn answered_near(&self, response: Response<Body>) -> Response<Body> {
         self.counts.near.set(self.counts.near.get() + 1);
         response
@@ -262,8 +247,7 @@ fn called(known: Option<&CalledService>, cluster: ClusterName, call: &sidecar::C
     CalledService {
         to: Destination::renewed(known.map(|known| &known.to), cluster, rules),
         endpoints,
-        protocol: Protocol::from_name(&call.protocol),
-        port: call.service_port,
+        ports: ServicePorts::new(&call.protocol, call.service_port, &call.ports),
     }
 }
 
@@ -279,6 +263,7 @@ fn endpoint(told: &sidecar::Endpoint) -> Option<Endpoint> {
     Some(Endpoint {
         key: key.into(),
         revision: revision.into(),
+        hostname: told.hostname.as_str().into(),
         address: told.address.parse().ok()?,
         state,
         asleep: told.asleep,
@@ -286,44 +271,5 @@ fn endpoint(told: &sidecar::Endpoint) -> Option<Endpoint> {
     })
 }
 
-/// Returns the service that a mesh name, `SERVICE.APP.internal`, refers to; `None` for any other name.
-pub(crate) fn cluster_of(host: &str, own: &ClusterName) -> Option<ClusterName> {
-    let host = host.to_ascii_lowercase();
-    let name = host.strip_suffix('.').unwrap_or(&host).strip_suffix(".internal")?;
-    let (service, app) = name.split_once('.')?;
-    Some(ClusterName { org: own.org.clone(), app: app.parse().ok()?, service: service.parse().ok()? })
-}
-
-/// Returns the mesh name of a service.
-pub(crate) fn host_of(cluster: &ClusterName) -> String {
-    format!("{}.{}.internal", cluster.service, cluster.app)
-}
-
 /// Shared by everything that handles a call.
 pub(crate) type SharedMesh = Rc<Mesh>;
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-    use super::*;
-
-    #[test]
-    fn only_names_of_the_mesh_name_services() {
-        let own: ClusterName = "acme/shop/web".parse().unwrap();
-        let of = |host: &str| cluster_of(host, &own).map(|cluster| cluster.to_string());
-        assert_eq!(of("api.shop.internal").as_deref(), Some("acme/shop/api"));
-        assert_eq!(of("API.Billing.INTERNAL.").as_deref(), Some("acme/billing/api"));
-        assert_eq!(host_of(&"acme/shop/api".parse().unwrap()), "api.shop.internal");
-        for host in [
-            "example.com",
-            "internal",
-            "shop.internal",
-            "a.b.c.internal",
-            "api.shop.internal.evil",
-            "..internal",
-            "a..internal",
-        ] {
-            assert_eq!(of(host), None, "{host}");
-        }
-    }
-}

@@ -2,7 +2,8 @@
 
 use super::http::Caller;
 use super::http::egress::EgressConnection;
-use atoll_model::{ClusterName, Hop, Protocol, Reason};
+use super::names::{CallTarget, MeshName};
+use atoll_model::{Hop, Protocol, Reason};
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::bytes::{from_socket, reset};
 use atoll_proxy::http::headers;
@@ -14,10 +15,10 @@ use std::rc::Rc;
 use tokio::net::TcpStream;
 
 /// Serves one connection of the instance to its end. Resets it when no instance can be reached.
-pub(crate) async fn carry(caller: &Caller, cluster: &ClusterName, stream: TcpStream) {
+pub(crate) async fn carry(caller: &Caller, target: &CallTarget, stream: TcpStream) {
     let (activity, (read, write)) = (Activity::begin(), stream.into_split());
     let up = from_socket(read, Side::Client, &activity, STREAM_SILENCE_MAX);
-    match open(caller, cluster, Protocol::Tcp, up).await {
+    match open(caller, target, Protocol::Tcp, up).await {
         Ok(down) => EgressConnection { up: None, down }.carry(write, &activity).await,
         Err(_counted) => reset(write),
     }
@@ -26,10 +27,11 @@ pub(crate) async fn carry(caller: &Caller, cluster: &ClusterName, stream: TcpStr
 /// Sends `up` to an instance of the service. Returns what that sends, once it has accepted the connection.
 pub(crate) async fn open(
     caller: &Caller,
-    cluster: &ClusterName,
+    target: &CallTarget,
     protocol: Protocol,
     up: Body,
 ) -> Result<Body, LocalReply> {
+    let MeshName { cluster, selector } = &target.name;
     let meter = caller.telemetry.meter_service(cluster, protocol);
     let up = meter.upload(up);
     let opened = async {
@@ -37,16 +39,17 @@ pub(crate) async fn open(
         // Either direction may end first. The admission lasts until both have ended.
         let admission = Rc::new(caller.admissions.take().ok_or_else(|| unsent(Reason::InstanceFull))?);
         let request = Request::post("/")
-            .header("host", super::mesh::host_of(cluster))
-            .header(headers::CLUSTER, cluster.to_string())
+            .header("host", target.name.to_string())
             .header(headers::PROTOCOL, protocol.as_str())
             .body(up.holding(Rc::clone(&admission)));
-        let (head, body) = request.map_err(|_| unsent(Reason::BadRequest))?.into_parts();
+        let (mut head, body) = request.map_err(|_| unsent(Reason::BadRequest))?.into_parts();
+        target.announce(&mut head.headers);
         let called = caller.mesh.called(cluster);
         let outgoing =
             UpstreamRequest::new(head, body, called.to.clone(), Downstream::default()).with_revisions();
         let call = caller.telemetry.call(&outgoing);
-        let answered = caller.mesh.forward(&called, &outgoing, &AttemptCounter::default()).await;
+        let answered =
+            caller.mesh.forward(&called, selector.as_ref(), &outgoing, &AttemptCounter::default()).await;
         call.end(&answered);
         Ok(meter.opened(answered?.into_body()).holding(admission))
     };

@@ -172,6 +172,7 @@ fn call(cluster: &str, protocol: &str, port: u16, called: &World) -> Call {
     endpoint.set_state(endpoint::State::Healthy);
     Call {
         service_port: 0,
+        ports: Vec::new(),
         cluster: cluster.to_owned(),
         protocol: protocol.to_owned(),
         port: u32::from(port),

@@ -145,10 +145,6 @@ impl Platform {
         if !asks && !self.options.is_earlier {
             command.args(["--min-healthy-time", "0s"]);
         }
-        let is_isolated = self.options.arguments.iter().any(|argument| argument == "--isolate");
-        if std::env::var_os("ATOLL_TEST_ISOLATE").is_some() && !is_isolated && !self.options.is_earlier {
-            command.arg("--isolate");
-        }
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         command
     }

@@ -15,6 +15,7 @@ pub(crate) mod overload;
 pub(crate) mod ports;
 pub(crate) mod resumption;
 pub(crate) mod routes;
+pub(crate) mod service_names;
 pub(crate) mod source_addresses;
 pub(crate) mod sticky;
 pub(crate) mod tcp_service;

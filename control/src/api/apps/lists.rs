@@ -135,6 +135,7 @@ fn instance_view(placement: Placement, seen: Option<&ObservedInstance>, state: &
         sidecar_address: facts.map(|facts| facts.sidecar_address.clone()),
         detail: facts.map_or_else(String::new, |facts| facts.detail.clone()),
         asleep: facts.is_some_and(|facts| facts.asleep),
+        isolated: facts.map(|facts| facts.isolated),
         separated: facts.map(|facts| facts.separated.clone()).filter(|kind| !kind.is_empty()),
         volumes_missing: seen.is_some_and(ObservedInstance::lacks_volumes),
         warnings: facts.map(|facts| facts.warnings.clone()).unwrap_or_default(),

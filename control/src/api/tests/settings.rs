@@ -125,6 +125,10 @@ fn with_context(table: &str, key: &str) -> String {
         "other_names" => beside("sni = [\"web--shop.localhost\"]"),
         "egress_via" => beside("egress = [\"a.example:1\"]"),
         "time_zone" if table.contains("backup") => beside("schedule = \"0 0 * * *\""),
+        "ports" => beside("port = 8080"),
+        "port" if table != "@" => format!(
+            "port=8080\nports = {{ ssh = 2222, stats = {{ port = 8125, protocol = \"udp\" }}, admin = {{ port = 9000, protocol = \"http\" }} }}\n{table}"
+        ),
         "keep" => table.replace("canary", "bluegreen"),
         "strategy" => table.replace("canary", "rolling"),
         "kind" => check(""),

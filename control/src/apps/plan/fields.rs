@@ -22,6 +22,7 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
         allow,
         proxy_env,
         port,
+        ports,
         bundle,
         program,
         min_healthy_ms,
@@ -55,7 +56,7 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
         hold_ms: None,
         ..*limits
     };
-    let ports =
+    let exposed =
         |all: &[Listener], udp: bool| all.iter().filter(|one| one.udp == udp).cloned().collect::<Vec<_>>();
     let all = [
         ("image", old.image != *image),
@@ -72,6 +73,7 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
         ("calls", old.calls != *calls),
         ("allow", old.allow != *allow),
         ("port", old.port != *port),
+        ("ports", old.ports != *ports),
         ("proxy_env", old.proxy_env != *proxy_env),
         (
             "egress",
@@ -96,8 +98,8 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
         ("endpoints", old.endpoints != *endpoints),
         ("discover", old.catalogs != *catalogs),
         ("tls", old.endpoint_tls != *endpoint_tls),
-        ("tcp", ports(&old.listeners, false) != ports(listeners, false)),
-        ("udp", ports(&old.listeners, true) != ports(listeners, true)),
+        ("tcp", exposed(&old.listeners, false) != exposed(listeners, false)),
+        ("udp", exposed(&old.listeners, true) != exposed(listeners, true)),
         ("balance", old.balance.algorithm != *algorithm),
         ("slow_start", old.balance.slow_start_ms != *slow_start_ms),
         ("outlier", old.balance.outlier != *outlier),

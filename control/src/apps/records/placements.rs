@@ -1,7 +1,7 @@
 //! The records of placements: they tell a host what to run.
 
 use super::target_of;
-use crate::state::store::objects::{Placement, PlacementState, Service, VolumeSet};
+use crate::state::store::objects::{Placement, PlacementState, PlatformDefaults, Service, VolumeSet};
 use crate::state::store::{Change, StoreError};
 use atoll_model::{CallTarget, Kind, ServiceSpec};
 use atoll_wire::record::{self, placement::VolumesOrigin};
@@ -59,6 +59,10 @@ fn placement_body(change: &Change<'_>, placement: &Placement, spec: &ServiceSpec
         revision: placement.revision.to_string(),
         state: record::placement::State::Run.into(),
         volumes_origin: volumes_origin(change, placement).into(),
+        isolate_by_default: change
+            .get::<PlatformDefaults>(PlatformDefaults::TAIL)
+            .unwrap_or_default()
+            .isolate_networks,
         spec: Some(record::Spec {
             calls: calls_of(change, placement, spec),
             volume_set: placement.volumes.as_ref().map(ToString::to_string).unwrap_or_default(),

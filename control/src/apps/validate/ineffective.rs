@@ -29,7 +29,7 @@ pub(crate) fn ineffective_settings(app: &CompiledApp) -> Vec<Fault> {
         }
         super::egress::check_matches(name, spec, &mut faults);
     }
-    if !app.services.values().any(|spec| spec.protocol.is_http())
+    if !app.services.values().any(|spec| spec.protocols().any(atoll_model::Protocol::is_http))
         && let Some(i) = app.hosts.iter().position(has_settings)
     {
         faults.add(format!("hosts[{i}].domains"), format!("no service speaks HTTP: {HOSTS_ARE_FOR_HTTP}"));

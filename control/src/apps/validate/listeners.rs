@@ -17,7 +17,11 @@ pub(super) fn check(name: &ServiceName, spec: &ServiceSpec, faults: &mut Faults)
         faults.add(at(""), format!("a service has at most {LISTENERS_MAX} ports"));
     }
     for (index, listener) in spec.listeners.iter().enumerate() {
-        if !listener.suits(spec.protocol) {
+        let protocol = spec.protocol_at(listener.target_port.as_ref());
+        if let Err(why) = &protocol {
+            faults.add(at(&format!("[{index}].target_port")), why.clone());
+        }
+        if protocol.is_ok_and(|protocol| !listener.suits(protocol)) {
             let what = match listener.udp {
                 true => {
                     "only a service with the protocol `udp` or `tcp` has ports for datagrams at the edges"

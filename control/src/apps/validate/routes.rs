@@ -34,14 +34,21 @@ pub(super) fn check(app: &CompiledApp, faults: &mut Faults) {
             faults.add(format!("{at}.{field}").trim_end_matches('.').to_owned(), what.clone());
         }
         for (service, _) in route.targets() {
-            match app.services.get(service).map(|spec| spec.protocol) {
+            match app.services.get(service).map(|spec| spec.protocol_at(route.port.as_ref())) {
                 None => faults.add(format!("{at}.to"), format!("this app has no service `{service}`")),
-                Some(protocol) if !protocol.is_http() => {
-                    faults.add(
+                Some(Err(why)) => faults.add(format!("{at}.port"), format!("`{service}`: {why}")),
+                Some(Ok(protocol)) if !protocol.is_http() => match &route.port {
+                    Some(port) => {
+                        faults.add(
+                            format!("{at}.port"),
+                            format!("the port `{port}` of `{service}` speaks no HTTP"),
+                        );
+                    }
+                    None => faults.add(
                         format!("{at}.to"),
                         format!("`{service}` speaks no HTTP: no route can lead to it"),
-                    );
-                }
+                    ),
+                },
                 Some(_) => {}
             }
         }

@@ -4,6 +4,7 @@ mod backup;
 mod ca;
 mod certificates;
 mod checkpoint;
+mod defaults;
 mod deploy;
 mod job;
 mod kill;
@@ -22,6 +23,7 @@ pub(crate) use certificates::{
     StoredCertificate, ZoneCertificate,
 };
 pub(crate) use checkpoint::{Checkpoint, Rollback};
+pub(crate) use defaults::PlatformDefaults;
 pub(crate) use deploy::{Cause, Deploy, DeployState, KeptLine, ServiceChange};
 pub(crate) use job::{Job, JobEnd, JobOutput, JobPlace};
 pub(crate) use kill::Kill;
@@ -582,6 +584,7 @@ stored!(Job, "job", |o| o.tail());
 stored!(JobOutput, "job-output", |o| o.job);
 stored!(Backups, "backups", |o| Self::tail(&o.cluster, &o.set));
 stored!(VolumeSet, "volume-set", |o| Self::tail(&o.cluster, &o.id));
+stored!(PlatformDefaults, "defaults", |_o| Self::TAIL);
 stored!(RestoreMarker, "restored", |_o| Self::TAIL);
 stored!(Secret, "secret", |o| Self::tail(&o.org, &o.name));
 stored!(Org, "org", |o| format!("{}", o.org));

@@ -1,6 +1,6 @@
 //! Judges one node by itself.
 
-use super::{DAY_MS, Node, NodeQueryResult, Platform};
+use super::{DAY_MS, Node, NodeQueryResult, Platform, isolation};
 use crate::finding::grade;
 use crate::words::{expiry, listed};
 use crate::{Check, Finding, machine, roles};
@@ -36,6 +36,9 @@ impl Node {
         ];
         findings.extend(ahead_ms.map(|ahead_ms| machine::clock(name, ahead_ms)));
         findings.extend(self.roles.has(Role::Edge).then(|| self.ports()));
+        let network = self.health().and_then(|health| health.host_network.as_ref());
+        findings
+            .extend(network.map(|network| isolation::examine(name, network, platform.isolates_by_default)));
         if let Some(measured) = self.health().and_then(|health| health.machine.as_ref()) {
             let judges = [machine::disk, machine::memory, machine::open_files];
             findings.extend(judges.into_iter().filter_map(|judge| judge(name, measured)));

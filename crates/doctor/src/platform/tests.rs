@@ -28,6 +28,7 @@ fn healthy() -> Platform {
     };
     let nodes = [Role::Control, Role::Edge, Role::Gateway, Role::Host].map(node).to_vec();
     Platform {
+        isolates_by_default: true,
         nodes,
         node_certificate_ms: 7 * DAY_MS,
         root_not_after_ms: 999 * DAY_MS,

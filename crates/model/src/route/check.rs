@@ -91,6 +91,7 @@ impl RouteSpec {
             return;
         }
         for (field, is_there) in [
+            ("port", self.port.is_some()),
             ("select", self.select.is_some()),
             ("sticky", self.sticky.is_some()),
             ("rewrite", self.rewrite.is_some()),

@@ -90,8 +90,12 @@ pub const CDN_CACHE_CONTROL: HeaderName = HeaderName::from_static("atoll-cdn-cac
 /// Where a service's request leaves the platform: `api.example.com:443`, or `https://api.example.com:443` if the
 /// gateway is to begin TLS.
 pub const EGRESS: HeaderName = HeaderName::from_static("atoll-egress");
-/// From a sidecar to its gateway, in place of [`CLUSTER`]: asks about that cluster. On the response: its protocol, its
-/// port and `healthy` or `unavailable`, or `none` if it does not exist.
+/// The named port of the service that is to get the request. Sent to gateway and sidecar.
+pub const PORT: HeaderName = HeaderName::from_static("atoll-port");
+/// The only region or instance that may serve a call: an [`atoll_model::InstanceSelector`]. Sent to the gateway, which
+/// confirms it on the response.
+pub const SELECTOR: HeaderName = HeaderName::from_static("atoll-selector");
+/// To a gateway, in place of [`CLUSTER`]: asks about that cluster. The response's content is a `ServiceLookup`.
 pub const LOOKUP: HeaderName = HeaderName::from_static("atoll-lookup");
 /// How busy the instance says it is, in percent.
 pub const UTILIZATION: HeaderName = HeaderName::from_static("atoll-utilization");

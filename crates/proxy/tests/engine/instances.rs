@@ -43,6 +43,7 @@ impl Region {
             let served =
                 mesh_server_for(policy(Role::Gateway), &identity, ServerLimits::sidecar(), answers).await;
             all.push(Endpoint {
+                hostname: "".into(),
                 key: key.into(),
                 revision: key[..1].into(),
                 address: served.address,

@@ -8,6 +8,7 @@ impl From<&Listener> for record::Listener {
         Self {
             name: listener.name.to_string(),
             port: u32::from(listener.port),
+            target_port: listener.target_port.as_ref().map(ToString::to_string).unwrap_or_default(),
             udp: listener.udp,
             sni: listener.sni.clone(),
             other_names: listener.other_names,
@@ -30,6 +31,7 @@ impl record::Listener {
         Some(Listener {
             name: self.name.parse().ok()?,
             port: u16::try_from(self.port).ok()?,
+            target_port: super::ports::port_name(&self.target_port).ok()?,
             udp: self.udp,
             sni: self.sni.clone(),
             other_names: self.other_names,

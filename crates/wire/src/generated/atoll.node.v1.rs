@@ -322,6 +322,61 @@ pub struct Health {
     /// The most instances that the role host runs.
     #[prost(uint64, tag = "4")]
     pub instances_max: u64,
+    /// Absent without the role host.
+    #[prost(message, optional, tag = "5")]
+    pub host_network: ::core::option::Option<HostNetwork>,
+}
+/// Whether a host gives instances networks of their own.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HostNetwork {
+    #[prost(enumeration = "host_network::Mode", tag = "1")]
+    pub mode: i32,
+    /// Why it can't; empty if it can, or has not tried.
+    #[prost(string, tag = "2")]
+    pub unavailable: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `HostNetwork`.
+pub mod host_network {
+    /// `host.network`.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Mode {
+        Auto = 0,
+        Shared = 1,
+        Isolated = 2,
+    }
+    impl Mode {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Auto => "AUTO",
+                Self::Shared => "SHARED",
+                Self::Isolated => "ISOLATED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "AUTO" => Some(Self::Auto),
+                "SHARED" => Some(Self::Shared),
+                "ISOLATED" => Some(Self::Isolated),
+                _ => None,
+            }
+        }
+    }
 }
 /// What could not be measured is absent.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

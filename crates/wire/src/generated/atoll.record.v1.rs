@@ -151,6 +151,9 @@ pub struct NodeFacts {
     /// Absent unless the node is an edge that applies `VirtualHost.protection`.
     #[prost(message, optional, tag = "52")]
     pub edge_protection: ::core::option::Option<EdgeProtection>,
+    /// Whether the node knows `NamedPort`. One that does not would lead their traffic to the main port.
+    #[prost(bool, tag = "53")]
+    pub named_ports: bool,
     /// Absent unless the node is a host that applies `Spec.egress_inspected`.
     #[prost(message, optional, tag = "60")]
     pub host_egress: ::core::option::Option<HostEgress>,
@@ -161,6 +164,9 @@ pub struct HostEgress {
     /// Programs there can connect without their sidecars.
     #[prost(bool, tag = "1")]
     pub shared_network: bool,
+    /// They can too, unless the platform isolates instances by default.
+    #[prost(bool, tag = "2")]
+    pub follows_default: bool,
 }
 /// What the operator has given an edge.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -571,6 +577,19 @@ pub struct Cluster {
     /// The port at which callers reach it by name; 0: any.
     #[prost(uint32, tag = "17")]
     pub port: u32,
+    #[prost(message, repeated, tag = "18")]
+    pub ports: ::prost::alloc::vec::Vec<NamedPort>,
+}
+/// A further port of a service.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NamedPort {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub port: u32,
+    /// As in `Cluster`.
+    #[prost(string, tag = "3")]
+    pub protocol: ::prost::alloc::string::String,
 }
 /// An app's own OpenTelemetry collector, as in the API.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -611,6 +630,9 @@ pub struct Listener {
     /// Whether it is a port for datagrams.
     #[prost(bool, tag = "8")]
     pub udp: bool,
+    /// The name of the service's port; empty: its main port.
+    #[prost(string, tag = "9")]
+    pub target_port: ::prost::alloc::string::String,
 }
 /// Where a cluster is that the platform does not run.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -897,6 +919,8 @@ pub struct RegionCluster {
     /// As in `Cluster`.
     #[prost(uint32, tag = "11")]
     pub port: u32,
+    #[prost(message, repeated, tag = "12")]
+    pub ports: ::prost::alloc::vec::Vec<NamedPort>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AllowRule {
@@ -1066,6 +1090,9 @@ pub struct Placement {
     pub spec: ::core::option::Option<Spec>,
     #[prost(enumeration = "placement::VolumesOrigin", tag = "7")]
     pub volumes_origin: i32,
+    /// Whether a host with `network = "auto"` gives the instance a network of its own.
+    #[prost(bool, tag = "8")]
+    pub isolate_by_default: bool,
 }
 /// Nested message and enum types in `Placement`.
 pub mod placement {
@@ -1224,6 +1251,8 @@ pub struct Spec {
     /// The port of a program without an image; 0: the host picks one. With it, `command` takes the place of `run`.
     #[prost(uint32, tag = "24")]
     pub port: u32,
+    #[prost(message, repeated, tag = "25")]
+    pub ports: ::prost::alloc::vec::Vec<NamedPort>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InspectedEgress {
@@ -1339,6 +1368,9 @@ pub struct Check {
     pub status: ::prost::alloc::vec::Vec<u32>,
     #[prost(string, tag = "11")]
     pub body: ::prost::alloc::string::String,
+    /// One of `Spec.ports`; empty: the main port.
+    #[prost(string, tag = "12")]
+    pub port: ::prost::alloc::string::String,
 }
 /// What a check of the kind "grpc" sends and gets, as in grpc.health.v1.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1407,6 +1439,9 @@ pub struct Instance {
     /// What its developer should know, each in one line.
     #[prost(string, repeated, tag = "20")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether it has a network whose only way in and out is its sidecar.
+    #[prost(bool, tag = "21")]
+    pub isolated: bool,
 }
 /// Nested message and enum types in `Instance`.
 pub mod instance {

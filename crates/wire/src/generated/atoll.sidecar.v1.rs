@@ -95,6 +95,12 @@ pub struct SidecarState {
     /// Present if the network of `container` has only `lo`: the sidecar carries all of its outbound traffic.
     #[prost(message, optional, tag = "34")]
     pub network: ::core::option::Option<IsolatedNetwork>,
+    /// The instance's further ports.
+    #[prost(message, repeated, tag = "35")]
+    pub ports: ::prost::alloc::vec::Vec<super::super::record::v1::NamedPort>,
+    /// As in `Endpoint`.
+    #[prost(string, tag = "36")]
+    pub hostname: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IsolatedNetwork {
@@ -186,6 +192,27 @@ pub struct Call {
     /// As `port` in `Cluster`.
     #[prost(uint32, tag = "9")]
     pub service_port: u32,
+    #[prost(message, repeated, tag = "10")]
+    pub ports: ::prost::alloc::vec::Vec<super::super::record::v1::NamedPort>,
+}
+/// A gateway's answer to a sidecar's `atoll-lookup`. Empty: there is no such service, region or instance.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ServiceLookup {
+    /// As in `Cluster`.
+    #[prost(string, tag = "1")]
+    pub protocol: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub port: u32,
+    #[prost(message, repeated, tag = "3")]
+    pub ports: ::prost::alloc::vec::Vec<super::super::record::v1::NamedPort>,
+    #[prost(string, repeated, tag = "4")]
+    pub regions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether any of the instances in question can serve.
+    #[prost(bool, tag = "5")]
+    pub healthy: bool,
+    /// Only if a region is asked about: its instances, as `hostname` in `Endpoint`.
+    #[prost(string, repeated, tag = "6")]
+    pub hostnames: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Endpoint {
@@ -205,6 +232,9 @@ pub struct Endpoint {
     /// As in `Instance`.
     #[prost(string, tag = "6")]
     pub zone: ::prost::alloc::string::String,
+    /// The first label of the instance's own name: the id of its volumes, or else its own id.
+    #[prost(string, tag = "7")]
+    pub hostname: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `Endpoint`.
 pub mod endpoint {

@@ -90,6 +90,7 @@ mod tests {
     #[test]
     fn names_share_a_port_and_the_rest_goes_to_one() {
         let listener = |sni: &[&str], other_names| Listener {
+            target_port: None,
             name: "a".parse().unwrap(),
             port: 8883,
             udp: false,

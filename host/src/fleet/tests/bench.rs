@@ -163,6 +163,7 @@ impl Bench {
             runtime: Runtime {
                 base_environment: base_environment(),
                 launcher: python().into(),
+                network: crate::network::NetworkSupport::default(),
                 network_launcher: python().into(),
                 ports: Ports::default(),
                 containers: Containers::new(&self.config, &data_dir),
@@ -238,7 +239,15 @@ impl Bench {
     }
 
     pub(super) fn spec(&self, run: Vec<String>, grace_ms: u64) -> ServiceSpec {
-        let check = Check { kind: CheckKind::Tcp, every_ms: 50, timeout_ms: 1_000, grace_ms, up: 1, down: 2 };
+        let check = Check {
+            kind: CheckKind::Tcp,
+            port: None,
+            every_ms: 50,
+            timeout_ms: 1_000,
+            grace_ms,
+            up: 1,
+            down: 2,
+        };
         ServiceSpec {
             run,
             working_dir: self.folder.path().to_str().unwrap().to_owned(),
@@ -275,6 +284,7 @@ impl Bench {
             is_job: false,
             volumes,
             volumes_exist,
+            isolate_by_default: false,
         };
         self.placed.insert(instance.clone(), assignment);
         self.place_again(&instance);

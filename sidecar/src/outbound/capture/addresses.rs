@@ -1,6 +1,6 @@
 //! The virtual addresses that an instance's resolver gives to names.
 
-use crate::outbound::mesh::{cluster_of, host_of};
+use crate::outbound::names::MeshName;
 use atoll_model::ClusterName;
 use atoll_routing::hashing::key_of;
 use std::collections::{HashMap, VecDeque};
@@ -10,7 +10,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use tracing::warn;
 
-/// Most names. Beyond that, the oldest quarter of the external ones is forgotten.
+/// Most names. Beyond that, the oldest names of external hosts and of single instances are forgotten.
 const NAMES_MAX: usize = 4096;
 /// Addresses are from 198.19.0.0/16, which RFC 2544 keeps off the internet.
 const NETWORK: Ipv4Addr = Ipv4Addr::new(198, 19, 0, 0);
@@ -18,7 +18,7 @@ const NETWORK: Ipv4Addr = Ipv4Addr::new(198, 19, 0, 0);
 /// What an address leads to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Target {
-    Service(ClusterName),
+    Service(MeshName),
     /// A name or an address outside the platform.
     Host(String),
 }
@@ -39,7 +39,7 @@ impl AddressBook {
         let entry = |line: &str| {
             let (address, rest) = line.strip_suffix('\n')?.split_once(' ')?;
             let target = match rest.split_once(' ')? {
-                ("service", name) => Target::Service(cluster_of(name, own)?),
+                ("service", name) => Target::Service(MeshName::parse(name, own)?),
                 (_, name) => Target::Host(name.to_owned()),
             };
             Some((address.parse().ok()?, target))
@@ -84,8 +84,14 @@ impl AddressBook {
 
     /// Returns whether there is room now.
     fn evict(&mut self) -> bool {
-        let is_host = |address: &Ipv4Addr| matches!(self.targets.get(address), Some(Target::Host(_)));
-        let evicted: Vec<_> = self.oldest_first.iter().copied().filter(is_host).take(NAMES_MAX / 4).collect();
+        let is_transient = |address: &Ipv4Addr| match self.targets.get(address) {
+            Some(Target::Service(name)) => {
+                name.selector.as_ref().is_some_and(|selector| selector.hostname.is_some())
+            }
+            _ => true,
+        };
+        let evicted: Vec<_> =
+            self.oldest_first.iter().copied().filter(is_transient).take(NAMES_MAX / 4).collect();
         for target in evicted.iter().filter_map(|address| self.targets.remove(address)) {
             self.addresses.remove(&target);
         }
@@ -109,7 +115,7 @@ impl AddressBook {
 
 fn described(target: &Target) -> String {
     match target {
-        Target::Service(cluster) => format!("service {}", host_of(cluster)),
+        Target::Service(name) => format!("service {name}"),
         Target::Host(name) => format!("host {name}"),
     }
 }
@@ -127,7 +133,7 @@ mod tests {
     fn addresses_outlive_the_sidecar_and_many_hosts_displace_no_service() {
         let folder = tempfile::tempdir().unwrap();
         let (file, own) = (folder.path().join("names"), "o/shop/web".parse().unwrap());
-        let db = Target::Service("o/shop/db".parse().unwrap());
+        let db = Target::Service(MeshName::sibling("db", &own).unwrap());
         let mut book = AddressBook::load(&file, &own);
         let of_db = book.address(db.clone()).unwrap();
         for n in 0..2 * NAMES_MAX {

@@ -7,8 +7,10 @@ use super::{CapturedNetwork, FlowKey, OriginalDestination, bodies, resolver};
 use crate::outbound::http::egress::{self, EgressConnection, Inspection};
 use crate::outbound::http::{CallHandler, ProxyHandler};
 use crate::outbound::listeners::serve as serve_http;
+use crate::outbound::mesh::ServicePort;
+use crate::outbound::names::CallTarget;
 use crate::outbound::tcp;
-use atoll_model::{ClusterName, Hop, Protocol, Reason};
+use atoll_model::{Hop, Protocol, Reason};
 use atoll_process::drain;
 use atoll_process::network::capture::logged_packets;
 use atoll_proxy::http::answer::LocalReply;
@@ -37,7 +39,7 @@ type PendingConnections = Rc<RefCell<HashMap<FlowKey, oneshot::Sender<TcpStream>
 enum Upstream {
     Resolver,
     /// Each request is balanced on its own.
-    HttpService(ClusterName),
+    HttpService(CallTarget),
     /// Plain requests for a host to which the sidecar originates TLS.
     HttpEgress,
     Inspected(Inspection),
@@ -114,18 +116,18 @@ async fn open(
     let (caller, port) = (&network.caller, syn.destination.port());
     match network.destination(syn.destination) {
         OriginalDestination::Resolver => Ok(Upstream::Resolver),
-        OriginalDestination::Target(Target::Service(cluster)) => {
-            let found =
-                caller.mesh.lookup(&cluster).await.ok().flatten().filter(|found| found.has_port(port));
-            match found.map(|found| (found.protocol, found.is_healthy)) {
-                Some((Protocol::Tcp, _)) => {
-                    let down = tcp::open(caller, &cluster, Protocol::Tcp, up).await?;
+        OriginalDestination::Target(Target::Service(name)) => {
+            match caller.mesh.lookup_port(name.clone(), port).await {
+                Some(ServicePort { target, protocol: Protocol::Tcp, .. }) => {
+                    let down = tcp::open(caller, &target, Protocol::Tcp, up).await?;
                     Ok(Upstream::Stream(EgressConnection { up: None, down }))
                 }
-                Some((protocol, true)) if protocol.is_http() => Ok(Upstream::HttpService(cluster)),
+                Some(ServicePort { target, protocol, is_healthy: true }) if protocol.is_http() => {
+                    Ok(Upstream::HttpService(target))
+                }
                 _ => {
                     let reply = LocalReply { hop: Hop::Sidecar, reason: Reason::NoInstance, sent: false };
-                    caller.failed(&reply, &cluster, "");
+                    caller.failed(&reply, &name.cluster, "");
                     Err(reply)
                 }
             }
@@ -158,11 +160,11 @@ async fn carry(
     let (_trigger, never) = drain::channel();
     match upstream {
         Upstream::Resolver => Box::pin(resolver::serve_stream(network, stream)).await,
-        Upstream::HttpService(cluster) => {
+        Upstream::HttpService(target) => {
             Box::pin(serve_http(
                 stream,
                 peer,
-                CallHandler { caller, cluster },
+                CallHandler { caller, target },
                 &network.limits,
                 metrics,
                 never,

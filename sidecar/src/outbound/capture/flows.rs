@@ -95,9 +95,9 @@ fn begin(network: &Rc<CapturedNetwork>, flows: &FlowTable, key: FlowKey, target:
 async fn open(network: &CapturedNetwork, target: &Target, port: u16, up: Body) -> Option<Body> {
     let caller = &network.caller;
     let host = match target {
-        Target::Service(cluster) => {
-            caller.mesh.lookup(cluster).await.ok()?.filter(|found| found.has_port(port))?;
-            return tcp::open(caller, cluster, Protocol::Udp, up).await.ok();
+        Target::Service(name) => {
+            let found = caller.mesh.lookup_port(name.clone(), port).await?;
+            return tcp::open(caller, &found.target, Protocol::Udp, up).await.ok();
         }
         Target::Host(host) => host,
     };

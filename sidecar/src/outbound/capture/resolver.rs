@@ -3,11 +3,12 @@
 use super::addresses::Target;
 use super::{CapturedNetwork, DNS_PORT};
 use crate::outbound::http::egress::{NamePolicy, resolve};
-use crate::outbound::mesh::cluster_of;
-use atoll_model::{ClusterName, Reason};
+use crate::outbound::names::MeshName;
+use atoll_model::Reason;
 use atoll_stats::connections::LinkProtocol;
 use hickory_proto::op::{Message, MessageType, OpCode, ResponseCode};
-use hickory_proto::rr::{RData, Record, RecordType};
+use hickory_proto::rr::rdata::SRV;
+use hickory_proto::rr::{Name, RData, Record, RecordType};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -16,6 +17,10 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 const TTL_S: u32 = 30;
+/// Instances come and go, unlike virtual addresses.
+const SRV_TTL_S: u32 = 2;
+/// For a response without EDNS (RFC 1035).
+const UDP_BYTES_MAX: usize = 512;
 /// For each of the host's name servers. Clients wait five seconds.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
 /// As many as the C library uses.
@@ -32,6 +37,10 @@ pub(super) enum Transport {
 enum Resolution {
     /// With a virtual address, or without records for other types.
     Virtual(Target),
+    /// The instance's own name, to which programs bind.
+    Loopback,
+    /// With an SRV record for each instance, and their port.
+    Instances(Vec<MeshName>, u16),
     Empty(ResponseCode),
     Forward,
 }
@@ -58,15 +67,23 @@ pub(super) async fn answer(network: &CapturedNetwork, bytes: &[u8], transport: T
     };
     response.add_query(question.clone());
     let name = question.name().to_ascii().trim_end_matches('.').to_ascii_lowercase();
+    let record = |ttl, data| Record::from_rdata(question.name().clone(), ttl, data);
     response.metadata.response_code = match resolution(network, &name, question.query_type()).await {
-        Resolution::Virtual(_) if question.query_type() != RecordType::A => ResponseCode::NoError,
+        Resolution::Instances(names, port) => {
+            let names = names.iter().filter_map(|name| Name::from_ascii(format!("{name}.")).ok());
+            response.add_answers(names.map(|name| record(SRV_TTL_S, RData::SRV(SRV::new(0, 1, port, name)))));
+            ResponseCode::NoError
+        }
+        Resolution::Virtual(_) | Resolution::Loopback if question.query_type() != RecordType::A => {
+            ResponseCode::NoError
+        }
+        Resolution::Loopback => {
+            response.add_answer(record(TTL_S, RData::A(Ipv4Addr::LOCALHOST.into())));
+            ResponseCode::NoError
+        }
         Resolution::Virtual(target) => match network.addresses.borrow_mut().address(target) {
             Some(address) => {
-                response.add_answer(Record::from_rdata(
-                    question.name().clone(),
-                    TTL_S,
-                    RData::A(address.into()),
-                ));
+                response.add_answer(record(TTL_S, RData::A(address.into())));
                 ResponseCode::NoError
             }
             None => ResponseCode::ServFail,
@@ -80,27 +97,48 @@ pub(super) async fn answer(network: &CapturedNetwork, bytes: &[u8], transport: T
             None => ResponseCode::ServFail,
         },
     };
+    let bytes = response.to_vec().ok()?;
+    if matches!(transport, Transport::Tcp) || bytes.len() <= UDP_BYTES_MAX {
+        return Some(bytes);
+    }
+    // The client asks again over TCP.
+    response.answers.clear();
+    response.metadata.truncation = true;
     response.to_vec().ok()
 }
 
 async fn resolution(network: &CapturedNetwork, name: &str, kind: RecordType) -> Resolution {
     let (caller, missing) = (&network.caller, Resolution::Empty(ResponseCode::NXDomain));
     let own = &caller.own;
-    // Some resolvers know no search domains.
-    let sibling = || Some(ClusterName { service: name.parse().ok()?, ..own.clone() });
-    if let Some(cluster) = cluster_of(name, own).or_else(sibling) {
-        match caller.mesh.lookup(&cluster).await {
-            Ok(Some(_)) => return Resolution::Virtual(Target::Service(cluster)),
-            Ok(None) if cluster.app == own.app => return missing,
+    let policy = caller.egress.borrow().name_policy(name);
+    if let Some(mesh_name) = caller.mesh_name(name) {
+        let (host, name) = (name, mesh_name);
+        let found = match kind {
+            RecordType::SRV => {
+                let found = caller.mesh.instances(&name).await;
+                found.map(|found| found.map(|(names, port)| Resolution::Instances(names, port)))
+            }
+            _ if Some(&name) == network.own_name.as_ref() => return Resolution::Loopback,
+            _ => {
+                let found = caller.mesh.lookup(&name).await;
+                found.map(|found| found.map(|_| Resolution::Virtual(Target::Service(name.clone()))))
+            }
+        };
+        match found {
+            Ok(Some(resolution)) => return resolution,
+            Ok(None) if name.cluster.app == own.app => return missing,
             // Clouds have names of this form too.
             Ok(None) => {}
+            Err(_no_gateway)
+                if policy == NamePolicy::Open
+                    && name.cluster.app != own.app
+                    && resolve(host, 0).await.is_some() => {}
             Err(_no_gateway) => return Resolution::Empty(ResponseCode::ServFail),
         }
     }
     if name.ends_with(&format!(".{}.internal", own.app)) {
         return missing;
     }
-    let policy = caller.egress.borrow().name_policy(name);
     match (policy, kind) {
         (NamePolicy::Refused, _) => {
             caller.refusals.note(name, "it is not in the service's `egress`");

@@ -8,7 +8,7 @@ mod limited_hosts;
 mod lookup;
 mod permits;
 mod requests;
-mod tunnel;
+pub(crate) mod tunnel;
 
 pub(crate) use inspect::Inspection;
 pub(crate) use lookup::resolve;
@@ -130,6 +130,15 @@ impl Egress {
     /// How many certificates it has issued for TLS inspection.
     pub(crate) fn certificates_issued(&self) -> u64 {
         self.certificates.issued()
+    }
+
+    pub(crate) const fn is_isolated(&self) -> bool {
+        self.is_isolated
+    }
+
+    /// Whether a rule names the host.
+    pub(crate) fn lists(&self, host: &str) -> bool {
+        self.rules.iter().any(|rule| rule.matches_host(host))
     }
 
     pub(crate) fn name_policy(&self, name: &str) -> NamePolicy {

@@ -39,7 +39,7 @@ http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler)
 #[test]
 fn what_runs_can_be_watched() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["fra", "was"]).arguments(&["--no-isolate"]));
     let talker = manifest("fra = { min = 2, max = 2 }\nwas = { min = 1, max = 1 }");
     platform.deploy(&platform.manifest("talk", &talker));
     lines_are_chosen_and_in_order(&platform);

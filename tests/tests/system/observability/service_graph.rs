@@ -134,7 +134,8 @@ fn the_graph_has_the_bytes_of_open_connections_and_flows() {
 #[test]
 fn the_forward_proxy_is_counted_without_isolation() {
     require!("basics");
-    let (platform, origin) = (Platform::start(Options::regions(&["fra"])), Origin::start());
+    let (platform, origin) =
+        (Platform::start(Options::regions(&["fra"]).arguments(&["--no-isolate"])), Origin::start());
     let (atoll, address) = (platform.atoll(), format!("host.internal:{}", origin.address().port()));
     let manifest = format!("{}egress = [\"{address}\"]\n", worker("plain", "\"sleep\", \"3600\""));
     platform.deploy(&platform.manifest("plain", &manifest));
@@ -161,7 +162,7 @@ fn suggested_rules_deploy_and_a_plan_names_what_other_rules_refuse() {
     fs::write(folder.join("page"), "hello").unwrap();
     platform.deploy(&folder);
     platform.deploy(&platform.manifest("billing", &worker("billing", "\"sleep\", \"3600\"")));
-    let curl = |app: &str, url: &str| exec(&atoll, app, &["curl", "-fsS", "--noproxy", "*", url]);
+    let curl = |app: &str, url: &str| exec(&atoll, app, &["curl", "-fsS", "--noproxy", "host.internal", url]);
     let redis = |app: &str| exec(&atoll, app, &["redis-cli", "-e", "-h", "cache.shop.internal", "ping"]);
 
     assert!(atoll.run(&["policy", "suggest", "shop"]).expect_code(0).stdout.contains("nothing to suggest"));

@@ -79,8 +79,6 @@ fn units_are_well_formed() {
     let (_, said) = systemd_analyze(&["security", "--offline=true", "--no-pager"], &host);
     let may = |setting: &str| said.lines().any(|line| line.contains(setting) && line.contains('✗'));
     assert!(may("RestrictNamespaces=~net") && !may("RestrictNamespaces=~user"), "{said}");
-    std::fs::copy(infra("systemd/atoll-host.service.d/network.conf"), drop_in.join("x.conf")).unwrap();
-    verify(&host);
 }
 
 /// Whether it went well, and all that it printed.

@@ -267,7 +267,7 @@ fn a_shared_network_can_inspect_but_not_limit() {
     make_certificates(folder.path(), &["localhost"]);
     let (_server, port) =
         start_server(Command::new("python3").arg(client_script("egress_server.py")).arg(folder.path()));
-    let platform = start_platform(folder.path(), &[]);
+    let platform = start_platform(folder.path(), &["--no-isolate"]);
     let rule = |key: &str| {
         format!("egress = [{{ to = 'https://localhost:{port}', {key}, bearer = {{ secret = 'key' }} }}]")
     };

@@ -7,9 +7,11 @@ use serde_json::Value;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpListener, UdpSocket};
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
-const SOON: Duration = Duration::from_secs(30);
+pub(crate) const SOON: Duration = Duration::from_secs(30);
 
 /// `cache` and `far` run in another region than their callers.
 const SHOP: &str = r#"manifest = 1
@@ -22,6 +24,9 @@ fra = { min = 1 }
 run    = ["python3", "-m", "http.server", "-b", "127.0.0.1", "$PORT"]
 files  = ["page"]
 public = true
+calls  = ["api"]
+env    = { KEY = { secret = "key", as = "file" } }
+volume = [{ name = "data" }]
 
 [service.api]
 run   = ["python3", "-m", "http.server", "8000"]
@@ -60,8 +65,8 @@ try:
 except OSError as error:
     print(type(error).__name__)
 ";
-const REFUSED: &str = "ConnectionRefusedError";
-const NO_SUCH_NAME: &str = "gaierror";
+pub(crate) const REFUSED: &str = "ConnectionRefusedError";
+pub(crate) const NO_SUCH_NAME: &str = "gaierror";
 
 fn worker(app: &str, settings: &str) -> String {
     format!(
@@ -71,12 +76,12 @@ fn worker(app: &str, settings: &str) -> String {
 }
 
 /// Runs a command beside the instance of the app's `web`, and returns its output.
-fn exec(atoll: &Atoll, app: &str, command: &[&str]) -> String {
+pub(crate) fn exec(atoll: &Atoll, app: &str, command: &[&str]) -> String {
     let output = atoll.run(&[&["exec", &format!("{app}/web"), "--"], command].concat());
     output.expect_code(0).stdout.trim().to_owned()
 }
 
-fn probe(atoll: &Atoll, app: &str, kind: &str, host: &str, port: u16) -> String {
+pub(crate) fn probe(atoll: &Atoll, app: &str, kind: &str, host: &str, port: u16) -> String {
     exec(atoll, app, &["python3", "-c", PROBE, kind, host, &port.to_string()])
 }
 
@@ -91,9 +96,13 @@ fn number<T: TryFrom<u64>>(value: &Value) -> T {
 #[test]
 fn services_have_names_that_only_their_organization_knows() {
     require!("basics", "root", "namespaces", "redis", "dig");
-    let platform = Platform::start(Options::regions(&["fra", "was"]).arguments(&["--isolate", "--sandbox"]));
+    let platform = Platform::start(Options::regions(&["fra", "was"]).arguments(&["--sandbox"]));
     let folder = platform.manifest("shop", SHOP);
     fs::write(folder.join("page"), "hello").unwrap();
+    let key = fs::File::open(folder.join("page")).unwrap();
+    assert!(
+        platform.atoll().command().args(["secrets", "set", "key"]).stdin(key).status().unwrap().success()
+    );
     platform.deploy(&folder);
     assert_eq!(platform.curl(&platform.edges()[0], "shop", "/page").run().text(), "hello");
     let atoll = platform.atoll();
@@ -146,15 +155,39 @@ fn another_organization_reaches_nothing(platform: &Platform, address_of_api: &st
     let web = instance(platform, "shop", "web");
     let admin = platform.setting("fra1-host", "admin", "listen").rsplit(':').next().unwrap().parse().unwrap();
     let of_sidecar = processes::listening_ports(number(&web["sidecar_pid"]));
-    for port in [8000, number(&web["port"]), admin].into_iter().chain(of_sidecar) {
+    let of_shop =
+        exec(&platform.atoll(), "shop", &["sh", "-c", "echo ${API_URL##*:} $PWD/page $KEY $VOLUME_DATA"]);
+    let (listener, files) = of_shop.split_once(' ').unwrap();
+    for port in [8000, number(&web["port"]), admin, listener.parse().unwrap()].into_iter().chain(of_sidecar) {
         assert_eq!(reach("127.0.0.1", port), REFUSED, "{port}");
+    }
+
+    let mut private: Vec<String> = files.split(' ').map(str::to_owned).collect();
+    let found = Command::new("find")
+        .arg(platform.data())
+        .args(["-name", "*key*", "-o", "-name", "*token*", "-o", "-path", "*/identity/*"])
+        .output();
+    private.extend(String::from_utf8(found.unwrap().stdout).unwrap().lines().map(str::to_owned));
+    for part in ["fra1-host/", "fra1-control/", "token"] {
+        assert!(
+            private.iter().any(|path| path.contains(part) && !files.contains(path)),
+            "{part}: {private:?}"
+        );
+    }
+    for path in &private {
+        assert!(Path::new(path).exists(), "{path}");
+        assert_eq!(
+            exec(&beta, "neighbor", &["sh", "-c", "test -r $0 -o -w $0 || echo closed", path]),
+            "closed",
+            "{path}"
+        );
     }
 }
 
 #[test]
 fn egress_is_enforced_and_outlives_the_node() {
     require!("basics", "root", "namespaces");
-    let platform = Platform::start(Options::regions(&["fra"]).arguments(&["--isolate"]));
+    let platform = Platform::start(Options::regions(&["fra"]));
     let (origin, other) = (Origin::start(), TcpListener::bind("127.0.0.1:0").unwrap());
     let (listed, unlisted) = (origin.address().port(), other.local_addr().unwrap().port());
     let strict = worker("strict", &format!("egress = [\"host.internal:{listed}\"]"));
@@ -206,8 +239,7 @@ fn egress_is_enforced_and_outlives_the_node() {
 fn a_container_calls_a_program_by_name() {
     require!("basics");
     let Some(engine) = Engine::start() else { return };
-    let platform =
-        Platform::start(Options::regions(&["fra"]).arguments(&["--isolate", "--engine", &engine.url()]));
+    let platform = Platform::start(Options::regions(&["fra"]).arguments(&["--engine", &engine.url()]));
     let manifest = "manifest = 1\napp = \"boxed\"\n[regions]\nfra = { min = 1 }\n\
                     [service.web]\nbuild = \"app\"\npublic = true\nstop_timeout = \"200ms\"\n\
                     [service.api]\nrun = [\"python3\", \"-m\", \"http.server\", \"80\"]\nport = 80\nfiles = [\"page\"]\n";
@@ -227,7 +259,7 @@ fn a_container_calls_a_program_by_name() {
 #[test]
 fn a_fixed_port_needs_isolation() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["fra"]).arguments(&["--no-isolate"]));
     let folder = platform.manifest("fixed", &worker("fixed", "").replace("port = false", "port = 5432"));
     let refused = platform.atoll().run_in(&folder, &["deploy"]).expect_code(3);
     assert!(refused.stderr.contains("host.network"), "{refused:?}");

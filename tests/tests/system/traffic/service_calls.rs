@@ -301,7 +301,8 @@ fn names_of_the_mesh_go_through_the_proxy_and_nothing_else(platform: &Platform) 
     refused(&ask("http://example.com/"), "not-internal");
     refused(&ask("http://169.254.169.254/latest/meta-data"), "not-internal");
     let tunnel = ask("--proxytunnel http://api.shop.internal/");
-    assert!(tunnel.out.contains("403") || tunnel.err.contains("403"), "{tunnel:?}");
+    let status = if platform.instances("shop")[0]["isolated"] == true { "200 OK" } else { "403" };
+    assert!(tunnel.out.contains(status) || tunnel.err.contains(status), "{tunnel:?}");
     refused(&ask("http://guarded.shop.internal/json"), "not-authorized");
     let none = ask("http://nobody.shop.internal/");
     assert_eq!(none.status(), 503, "{none:?}");

@@ -61,7 +61,7 @@ enum State {
 
 /// The result of waiting for an answer.
 enum ReadEvent {
-    Answer(NodeMessage),
+    Answer(Box<NodeMessage>),
     LineBroke,
     Nothing,
 }
@@ -228,7 +228,7 @@ impl Reader {
                 None => Ok(answers.next().await),
             };
             let heard = match heard {
-                Ok(Some(message)) => ReadEvent::Answer(message),
+                Ok(Some(message)) => ReadEvent::Answer(Box::new(message)),
                 Ok(None) => ReadEvent::LineBroke,
                 Err(_elapsed) => ReadEvent::Nothing,
             };
@@ -237,13 +237,16 @@ impl Reader {
     }
 
     fn take(&mut self, instance: InstanceId, answers: Answers, heard: ReadEvent) {
-        match heard {
-            ReadEvent::Nothing => self.fail(&instance, &AskError::Timeout),
-            ReadEvent::LineBroke => self.fail(&instance, &AskError::Gone),
-            ReadEvent::Answer(NodeMessage { answer: Some(Answer::Error(error)), .. }) => {
+        let NodeMessage { answer, last, .. } = match heard {
+            ReadEvent::Nothing => return self.fail(&instance, &AskError::Timeout),
+            ReadEvent::LineBroke => return self.fail(&instance, &AskError::Gone),
+            ReadEvent::Answer(message) => *message,
+        };
+        match answer {
+            Some(Answer::Error(error)) => {
                 self.fail(&instance, &AskError::Node(error));
             }
-            ReadEvent::Answer(NodeMessage { answer: Some(Answer::LogLines(lines)), last, .. }) => {
+            Some(Answer::LogLines(lines)) => {
                 self.take_lines(&instance, lines);
                 if !last && self.merge.has(&instance) {
                     self.idle.insert(instance, answers);
@@ -257,7 +260,7 @@ impl Reader {
                     self.finish(&instance);
                 }
             }
-            ReadEvent::Answer(_) => {
+            _ => {
                 let error = "its host does not answer such questions; is it of an older version?";
                 self.fail(&instance, &AskError::Node(error.to_owned()));
             }

@@ -84,7 +84,15 @@ impl ExternalService {
             member.peer.backend.replace(backend);
             member.share.set(f64::from(weight.max(1)) / f64::from(heaviest));
             members.push(member);
-            all.push(Endpoint { key, revision: "".into(), address, state, asleep: false, zone: "".into() });
+            all.push(Endpoint {
+                key,
+                revision: "".into(),
+                hostname: "".into(),
+                address,
+                state,
+                asleep: false,
+                zone: "".into(),
+            });
         }
         let endpoints = Arc::new(Endpoints { all, expected: 0 });
         Self { pool: Pool::new(to, &endpoints, members, "", before), detector }

@@ -18,6 +18,7 @@ use atoll_routing::retry::{
     ConnectionFault, FailedAttempt, NextStep, QueueAdmission, RetryContext, RetryDecision, RetryState,
     TriedEndpoints,
 };
+use atoll_routing::revisions::RevisionFilter;
 use http::{HeaderValue, Response};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -73,6 +74,7 @@ fn wanted<'a>(
 ) -> PickCriteria<'a> {
     let rules = &outgoing.to.rules;
     let among = match outgoing.field(headers::REVISIONS) {
+        _ if matches!(instances, InstanceFilter::Named(_)) => RevisionFilter::Any,
         Some(revisions) => rules.shares.among(revisions),
         None => rules.shares.choose(rand::random()),
     };

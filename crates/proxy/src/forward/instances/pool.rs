@@ -4,12 +4,12 @@ pub(super) mod member;
 
 use super::pool::member::{Member, Peer, seen};
 use crate::forward::request::Destination;
-use atoll_model::Share;
 use atoll_model::balance::{Algorithm, BalanceSpec};
+use atoll_model::{InstanceSelector, Share};
 use atoll_routing::endpoint::{self, Candidate, EndpointState, Pick};
-use atoll_routing::hashing::HashTable;
+use atoll_routing::hashing::{HashTable, key_of};
 use atoll_routing::outlier::{Scope, Tally, failing_more};
-use atoll_routing::placed::Endpoints;
+use atoll_routing::placed::{Endpoint, Endpoints};
 use atoll_routing::retry::TriedEndpoints;
 use atoll_routing::revisions::RevisionFilter;
 use std::cell::Cell;
@@ -33,12 +33,33 @@ pub enum InstanceFilter {
     Healthy,
     /// The others, as a last resort.
     Poor,
+    /// The one whose hostname has this hash, even while it starts: the members of a cluster must find each other
+    /// before they are healthy.
+    Named(u64),
 }
 
 impl InstanceFilter {
+    /// The instances that a selector leaves within its region.
+    #[must_use]
+    pub fn of(selector: &InstanceSelector) -> Self {
+        selector.hostname.as_deref().map_or(Self::All, |hostname| Self::Named(key_of(hostname)))
+    }
+
+    /// What counts as the state of an instance.
+    fn state(self, endpoint: &Endpoint) -> EndpointState {
+        match self {
+            Self::Named(hash) if key_of(&endpoint.hostname) == hash => {
+                endpoint.state.min(EndpointState::Draining)
+            }
+            Self::Named(_) => EndpointState::Absent,
+            Self::All | Self::Healthy | Self::Poor => endpoint.state,
+        }
+    }
+
     fn have(self, state: EndpointState) -> bool {
         match self {
             Self::All => true,
+            Self::Named(_) => state != EndpointState::Absent,
             Self::Healthy => state == EndpointState::Healthy,
             Self::Poor => state != EndpointState::Healthy,
         }
@@ -165,7 +186,8 @@ impl<P: Peer> Pool<P> {
             let is_cold = only_ready && (endpoint.asleep || sidecar.warming_up.get());
             let excluded = is_cold || tried.contains(&endpoint.key) || !among.has(&endpoint.revision);
             let is_avoided = source.is_some_and(|source| sidecar.is_ejected_for(Scope::of(source), now));
-            let candidate = sidecar.candidate(seen(endpoint.state, is_avoided), excluded, &self.balance, now);
+            let candidate =
+                sidecar.candidate(seen(instances.state(endpoint), is_avoided), excluded, &self.balance, now);
             Candidate { excluded: excluded || !instances.have(candidate.state), ..candidate }
         };
         let all = 0..self.members.len();

@@ -139,6 +139,42 @@ impl Regions {
         Err(outgoing.or_client(hop, conclusion(hop, last, sent_any)))
     }
 
+    /// Forwards to one region, whatever its health. What becomes of the request says nothing about where others should go.
+    ///
+    /// # Errors
+    /// The answer to give instead.
+    pub async fn forward_to(
+        &self,
+        region: &RegionName,
+        outgoing: &UpstreamRequest,
+        tries: &AttemptCounter,
+    ) -> Result<RegionResponse, LocalReply> {
+        let hop = self.tunnels.facts().hop;
+        let (mut tried, mut last) = (Vec::new(), LocalReply { hop, reason: Reason::NoRegion, sent: false });
+        self.tunnels.come_up(std::slice::from_ref(region), HOLD).await;
+        while tries.left() > 0
+            && let Some((gateway, tunnel, _)) = self.tunnels.pick(region, &tried, rand::random())
+            && let Some(body) = outgoing.body.body()
+        {
+            let failed = match ask_gateway(hop, TO_REGION, outgoing, body, tries.left(), tunnel.peer()).await
+            {
+                Ok(response) => {
+                    outgoing.body.release();
+                    tries.spend(tries_used(response.headers(), tries.left()));
+                    return Ok(RegionResponse { response, region: region.clone() });
+                }
+                Err(failed) => failed,
+            };
+            tries.spend(failed.tries);
+            tried.push(gateway);
+            last = LocalReply { sent: last.sent || failed.answer.sent, ..failed.answer };
+            if !may_try_other_gateway(hop, last, outgoing.after(last.reason, last.sent, tries)) {
+                break;
+            }
+        }
+        Err(outgoing.or_client(hop, last))
+    }
+
     /// Counts an error against a region, unless the client has broken its request off.
     fn note_error(&self, outgoing: &UpstreamRequest, region: &RegionName, sent: bool) {
         if outgoing.body.source_failed().is_none() {
@@ -158,22 +194,28 @@ impl Regions {
         tried: &mut TriedGateways,
     ) {
         tried.gateways.push(target.gateway.clone());
-        let LocalReply { hop, reason, .. } = answer;
         self.memory.note_failure(cluster, Instant::now());
-        if reason == Reason::NoInstance {
+        if answer.reason == Reason::NoInstance {
             self.memory.note_refusal(cluster, &target.region, Instant::now());
         }
-        // If the gateway itself has failed or is full, another one of the region may serve. Otherwise, it has asked the
-        // region's instances. And where the same instance must not get the request twice, another gateway can't know
-        // which instance that is.
-        let unanswered = matches!(reason, Reason::TunnelLost | Reason::GatewayTimeout);
-        let gateway_failed = (hop == own && unanswered)
-            || reason == Reason::GatewayFull
-            || (hop == Hop::Gateway && reason == Reason::Draining);
-        if !gateway_failed || !matches!(verdict, RetryDecision::Again { same_too: true }) {
+        if !may_try_other_gateway(own, answer, verdict) {
             tried.regions.push(target.region.clone());
         }
     }
+}
+
+/// If the gateway itself has failed or is full, another one of the region may serve. Otherwise, it has asked the region's
+/// instances. And where the same instance must not get the request twice, another gateway can't know which that is.
+fn may_try_other_gateway(
+    own: Hop,
+    LocalReply { hop, reason, .. }: LocalReply,
+    verdict: RetryDecision,
+) -> bool {
+    let unanswered = matches!(reason, Reason::TunnelLost | Reason::GatewayTimeout);
+    let gateway_failed = (hop == own && unanswered)
+        || reason == Reason::GatewayFull
+        || (hop == Hop::Gateway && reason == Reason::Draining);
+    gateway_failed && matches!(verdict, RetryDecision::Again { same_too: true })
 }
 
 /// What keeps the request's client in one region: its route, or else its service's algorithm.

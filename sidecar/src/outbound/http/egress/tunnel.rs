@@ -25,9 +25,9 @@ use tokio::time::timeout;
 use tracing::debug;
 
 /// Longest wait for the whole head of a CONNECT.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 const HEAD_BYTES_MAX: usize = 8 * 1024;
-const ESTABLISHED: &[u8] = b"HTTP/1.1 200 Connection established\r\n\r\n";
+pub(crate) const ESTABLISHED: &[u8] = b"HTTP/1.1 200 Connection established\r\n\r\n";
 
 /// Whether a client begins with CONNECT. The bytes stay unread.
 pub(crate) async fn is_connect(stream: &TcpStream) -> bool {
@@ -86,6 +86,11 @@ pub(crate) async fn tunnel(caller: &Rc<Caller>, mut stream: TcpStream, limits: &
     };
     caller.metrics.failed(hop, reason);
     debug!(target, %reason, "an egress connection is refused");
+    refuse(write, hop, reason).await;
+}
+
+/// Answers a CONNECT that has failed.
+pub(crate) async fn refuse(mut write: OwnedWriteHalf, hop: Hop, reason: Reason) {
     let status = headers::proxy_status(hop, reason);
     let text = format!("{} {}\n{}\n", reason.status(), reason.code(), reason.text());
     let head = format!(
@@ -167,7 +172,13 @@ async fn establish(
 }
 
 /// Reads a head, and returns the `host:port` in it.
-async fn read_target(stream: &mut TcpStream) -> Option<String> {
+pub(crate) async fn read_target(stream: &mut TcpStream) -> Option<String> {
+    let (target, length) = peek_target(stream).await?;
+    stream.read_exact(&mut vec![0; length]).await.ok().map(|_| target)
+}
+
+/// The `host:port` in a head, and the head's length. The bytes stay unread.
+pub(crate) async fn peek_target(stream: &TcpStream) -> Option<(String, usize)> {
     let mut head = vec![0; HEAD_BYTES_MAX];
     let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
     let length = loop {
@@ -180,10 +191,9 @@ async fn read_target(stream: &mut TcpStream) -> Option<String> {
         }
         tokio::time::sleep(backoff.without_jitter()).await;
     };
-    stream.read_exact(&mut head[..length]).await.ok()?;
     let line = std::str::from_utf8(&head[..length]).ok()?.lines().next()?.to_owned();
     let mut words = line.split(' ').skip(1);
-    words.next().map(str::to_owned)
+    words.next().map(|target| (target.to_owned(), length))
 }
 
 async fn connect(addresses: &[std::net::SocketAddr]) -> Option<TcpStream> {

@@ -1,0 +1,26 @@
+//! Defaults that depend on the version that created the platform.
+
+use super::{ApiToken, Node};
+use crate::state::store::{Store, StoreError};
+use serde::{Deserialize, Serialize};
+
+/// Only a new platform gets these: its apps can't depend on the former defaults yet.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct PlatformDefaults {
+    /// Whether instances get networks of their own.
+    pub isolate_networks: bool,
+}
+
+impl PlatformDefaults {
+    /// The tail of its key: there is only one.
+    pub(crate) const TAIL: &'static str = "platform";
+
+    /// Stores today's defaults if the store has never been used.
+    pub(crate) async fn initialize(store: &Store) -> Result<(), StoreError> {
+        if store.tails::<Node>("").is_empty() && store.tails::<ApiToken>("").is_empty() {
+            store.change(|change| change.put(&Self { isolate_networks: true })).await?;
+        }
+        Ok(())
+    }
+}
