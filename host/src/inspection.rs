@@ -69,7 +69,9 @@ pub(crate) fn variables(spec: &ServiceSpec, folder: &Path) -> Vec<(String, Strin
         return Vec::new();
     }
     let trust = if spec.image.is_some() { PathBuf::from(TRUST_IN_CONTAINER) } else { folder.join(TRUST) };
-    let is_free = |name: &str| !spec.env.contains_key(name) && !spec.secrets.contains_key(name);
+    let is_free = |name: &str| {
+        !spec.env.contains_key(name) && !spec.secrets.contains_key(name) && !spec.templates.contains_key(name)
+    };
     let free = VARIABLES.iter().filter(|(name, _)| is_free(name));
     free.map(|(name, file)| ((*name).to_owned(), trust.join(file).display().to_string())).collect()
 }

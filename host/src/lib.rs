@@ -33,6 +33,7 @@ mod state;
 mod streams;
 mod supervisor;
 mod telemetry;
+mod templates;
 mod volumes;
 mod workload;
 

@@ -78,12 +78,11 @@ pub(crate) fn command(
     folder: &Path,
     environment: &BTreeMap<String, String>,
 ) -> Result<Command, ProgramError> {
-    let is_value = |name: &String| spec.secrets.get(name).is_some_and(|used| !used.file);
-    let public = environment.iter().filter(|(name, _)| !is_value(name));
+    let public = environment.iter().filter(|(name, _)| !spec.is_secret_value(name));
     let public = public.map(|(name, value)| (name.clone(), value.clone())).collect();
     let words = spec.run.iter().map(|word| expand(word, &public)).collect::<Result<Vec<_>, _>>();
     let words = words.map_err(|error| match error {
-        ExpandError::Unknown { name, .. } if is_value(&name) => ProgramError::Secret(name),
+        ExpandError::Unknown { name, .. } if spec.is_secret_value(&name) => ProgramError::Secret(name),
         error => error.into(),
     })?;
     let (name, arguments) = words.split_first().ok_or(ProgramError::Empty)?;

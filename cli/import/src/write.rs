@@ -219,7 +219,9 @@ fn of_check(check: &Check, table: &str) -> String {
 fn setting(variable: &Variable) -> String {
     let name = &variable.name;
     match &variable.value {
-        Setting::Text(value) => format!("{name} = {}\n", quoted(value)),
+        Setting::Text(value) => {
+            format!("{name} = {}\n", quoted(&atoll_model::VariableTemplate::literal(value).to_string()))
+        }
         Setting::Secret(secret) => {
             format!("{name} = {{ secret = {} }}\n", quoted(secret.as_deref().unwrap_or_default()))
         }

@@ -264,6 +264,9 @@ fn place_of(manifest: &Manifest, field: &str, message: &str) -> Option<ManifestE
     };
     match (what, parts.next()) {
         ("regions", Some(region)) => Some(manifest.region_error(&RegionName::new(region).ok()?, message)),
+        ("secrets" | "templates", Some(variable)) => {
+            manifest.variable_error(&ServiceName::new(service).ok()?, variable, message)
+        }
         ("bundle", _) => Some(manifest.files_error(&ServiceName::new(service).ok()?, message)),
         ("run", _) => Some(manifest.run_error(&ServiceName::new(service).ok()?, message)),
         ("image", _) => {

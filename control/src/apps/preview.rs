@@ -11,7 +11,7 @@ use atoll_model::protection::AuthRule;
 use atoll_model::route::RouteMatch;
 use atoll_model::{
     AppName, HostSpec, HostTls, OrgName, Protocol, RouteSpec, Scale, Scaling, SecretName, Selector,
-    ServiceName, ServiceSpec,
+    ServiceName, ServiceSpec, VariableTemplate,
 };
 use atoll_wire::record::HostExtensions;
 use std::collections::BTreeMap;
@@ -48,7 +48,9 @@ pub(crate) fn adapt(change: &Change<'_>, context: &Context, org: &OrgName, app: 
         // An edge's port belongs to the app itself.
         spec.listeners.clear();
         let headers = spec.telemetry.as_mut().and_then(|telemetry| telemetry.headers.as_mut());
-        for secret in spec.secrets.values_mut().map(|used| &mut used.secret).chain(headers) {
+        let referenced = spec.templates.values_mut().flat_map(VariableTemplate::secrets_mut);
+        for secret in spec.secrets.values_mut().map(|used| &mut used.secret).chain(referenced).chain(headers)
+        {
             *secret = own_secret(change, org, &app, secret);
         }
     }

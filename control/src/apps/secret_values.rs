@@ -44,7 +44,12 @@ pub(crate) fn faults(
             Some(_) => None,
         }
     };
-    let further = spec.further_secrets().chain(spec.collector_secret()).filter_map(|(field, name)| {
+    let referenced = spec.templates.iter().flat_map(|(variable, template)| {
+        template.secrets().map(move |name| (format!("templates.{variable}"), name))
+    });
+    let further = spec.further_secrets().chain(spec.collector_secret());
+    let further = further.map(|(field, name)| (field.to_owned(), name));
+    let further = referenced.chain(further).filter_map(|(field, name)| {
         let message = match change.get::<Secret>(&Secret::tail(org, name)) {
             None => missing(name),
             Some(secret) if !secret.is_text => format!("the secret `{name}` is no text: set it again"),

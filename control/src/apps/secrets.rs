@@ -181,7 +181,7 @@ pub(crate) fn users(services: Vec<Service>, find: impl Fn(&str) -> Option<Revisi
                 .chain(revision.spec.collector_secret())
                 .map(|(_, secret)| (secret.clone(), true))
                 .collect();
-            let used = revision.spec.secrets.into_values().map(|used| (used.secret, !used.file));
+            let used = revision.spec.variable_secrets().map(|(secret, is_text)| (secret.clone(), is_text));
             for (secret, is_text) in used.chain(further) {
                 let of = users.entry(secret).or_default().entry(service.cluster.clone()).or_default();
                 *of |= is_text;

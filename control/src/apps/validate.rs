@@ -8,6 +8,7 @@ mod ineffective;
 mod listeners;
 mod protection;
 mod routes;
+mod templates;
 
 pub(crate) use ineffective::{ineffective_settings, unused_hosts};
 
@@ -118,6 +119,7 @@ fn service(name: &ServiceName, spec: &ServiceSpec, context: &Context, faults: &m
     let at = |field: &str| format!("services.{name}.{field}");
     images::check(name, spec, context.now_ms, faults);
     listeners::check(name, spec, faults);
+    templates::check(name, spec, faults);
     if spec.drain_ms > DRAIN_MS_MAX {
         faults.add(at("drain_ms"), "an instance may drain for an hour at most");
     }

@@ -21,7 +21,7 @@ pub(super) fn of_instance(
     let revision =
         revision.ok_or_else(|| Status::not_found("the instance's revision is not kept any more"))?;
     let spec = &revision.spec;
-    let variables = spec.secrets.values().map(|used| &used.secret);
+    let variables = spec.variable_secrets().map(|(name, _)| name);
     // The host alone has the password of its image's registry, and the sidecar what it adds to requests.
     values(store, sealer, &cluster.org, variables.chain(spec.further_secrets().map(|(_, secret)| secret)))
 }

@@ -12,6 +12,12 @@ pub enum VariableError {
     /// The text between the braces is not a valid name.
     #[error("`${{{0}}}` holds no name; a name is letters, digits and `_`, and starts with no digit")]
     Name(String),
+    /// A reference to a secret.
+    #[error(
+        "everybody on the host can read a command line: put `${{secret:…}}` into a variable under `env`, and let the \
+         program read that"
+    )]
+    Secret,
 }
 
 /// The variables in `text`, in order and with repetitions.
@@ -28,6 +34,9 @@ pub fn variables_of(text: &str) -> Result<Vec<&str>, VariableError> {
         } else if let Some(after) = rest.strip_prefix('{') {
             let end = after.find('}').ok_or(VariableError::Open)?;
             let name = &after[..end];
+            if name.starts_with("secret:") {
+                return Err(VariableError::Secret);
+            }
             if !is_variable(name) {
                 return Err(VariableError::Name(name.escape_debug().take(40).collect()));
             }

@@ -82,6 +82,7 @@ pub struct Manifest {
     file_positions: BTreeMap<ServiceName, Position>,
     region_positions: BTreeMap<RegionName, (String, Position)>,
     run_positions: BTreeMap<ServiceName, Position>,
+    variable_positions: BTreeMap<String, Position>,
     host_positions: Vec<Position>,
     route_positions: Vec<Vec<Position>>,
 }
@@ -171,6 +172,7 @@ fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_
     let mut services = BTreeMap::new();
     let (mut files, mut file_positions) = (BTreeMap::new(), BTreeMap::new());
     let (mut run_positions, mut builds) = (BTreeMap::new(), BTreeMap::new());
+    let mut variable_positions = env::positions(root, problems);
     if let Some(section) = section {
         if section.len() > SERVICES_MAX {
             problems.add(section.span(), "service", format!("an app has at most {SERVICES_MAX} services"));
@@ -198,6 +200,7 @@ fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_
             if let Some((build, _)) = table.string("build", problems) {
                 builds.insert(name.clone(), build);
             }
+            variable_positions.extend(env::positions(&table, problems));
             let is_container = image::is_container(&table);
             if let Some(at) = table.span_of("files").filter(|_| is_container) {
                 problems.add(at, &table.path_of("files"), "the files of a container are in its image");
@@ -244,6 +247,7 @@ fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_
         file_positions,
         region_positions,
         run_positions,
+        variable_positions,
         host_positions,
         route_positions,
     })
@@ -435,6 +439,15 @@ impl Manifest {
         let position = self.file_positions.get(service).copied().unwrap_or_default();
         let key = format!("service.{service}.files");
         ManifestError { file: self.file.clone(), position, key, what: what.into() }
+    }
+
+    /// Creates an error about a service's variable, where the service or the app sets it.
+    #[must_use]
+    pub fn variable_error(&self, service: &ServiceName, variable: &str, what: &str) -> Option<ManifestError> {
+        let keys = [format!("service.{service}.env.{variable}"), format!("env.{variable}")];
+        let (key, position) = keys.iter().find_map(|key| self.variable_positions.get_key_value(key))?;
+        let (file, key) = (self.file.clone(), key.clone());
+        Some(ManifestError { file, position: *position, key, what: what.to_owned() })
     }
 
     /// Creates an error about the domains of a `[[host]]`, numbered from 0.

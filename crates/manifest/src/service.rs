@@ -123,6 +123,8 @@ pub(super) fn read(
     };
     let volumes = image::read_volumes(table, problems);
     let variables = |port| Variables { env: &env, calls: &calls, siblings, volumes: &volumes, port };
+    let is_set = |name: &str| wrong_variable(&format!("${{{name}}}"), &variables(port)).is_none();
+    env.check_references(table.path(), is_set, problems);
     let run = match table.get("run") {
         // The image has a command of its own.
         None if image::is_container(table) || external::is_external(table) => Some(Vec::new()),
@@ -173,6 +175,7 @@ pub(super) fn read(
         working_dir: defaults.working_dir.clone(),
         env: env.values,
         secrets: env.secrets,
+        templates: env.templates,
         labels: labels.unwrap_or_default(),
         protocol: if port { protocol? } else { Protocol::None },
         port: fixed_port,

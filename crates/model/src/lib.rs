@@ -72,6 +72,7 @@ pub mod spec;
 pub mod spelling;
 pub mod tag;
 pub mod telemetry;
+pub mod template;
 pub mod tls;
 pub mod traffic;
 
@@ -107,5 +108,6 @@ pub use spec::port::NamedPort;
 pub use spec::{Bundle, Check, CheckKind, HttpCheck, Scale, ServiceSpec};
 pub use tag::ClientTag;
 pub use telemetry::{OtlpProtocol, Signal, TelemetrySpec};
+pub use template::VariableTemplate;
 pub use tls::{AcmeChallenge, ClientAuth, ClientAuthMode, HostTls, TlsVersion};
 pub use traffic::TrafficSpec;

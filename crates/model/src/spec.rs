@@ -19,6 +19,7 @@ use crate::scaling::Scaling;
 use crate::schedule::Schedule;
 use crate::secret::SecretUse;
 use crate::telemetry::TelemetrySpec;
+use crate::template::VariableTemplate;
 use crate::traffic::TrafficSpec;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -167,6 +168,9 @@ pub struct ServiceSpec {
     /// Environment variables with secrets, which hosts get from control.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secrets: BTreeMap<String, SecretUse>,
+    /// Environment variables whose values refer to secrets (`${secret:NAME}`) or to other variables (`${var:NAME}`).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub templates: BTreeMap<String, VariableTemplate>,
     /// The revision's labels.
     pub labels: BTreeMap<String, String>,
     /// The protocol that instances speak.
@@ -281,6 +285,19 @@ impl ServiceSpec {
     /// The maximum of [`Self::stop_timeout_ms`].
     pub const STOP_TIMEOUT_MS_MAX: u64 = 3_600_000;
 
+    /// The secrets in its variables, each with whether it is given as text rather than in a file.
+    pub fn variable_secrets(&self) -> impl Iterator<Item = (&SecretName, bool)> {
+        let referenced = self.templates.values().flat_map(VariableTemplate::secrets).map(|name| (name, true));
+        self.secrets.values().map(|used| (&used.secret, !used.file)).chain(referenced)
+    }
+
+    /// Whether the variable's value contains a secret, so that no command line may have it.
+    #[must_use]
+    pub fn is_secret_value(&self, variable: &str) -> bool {
+        self.secrets.get(variable).is_some_and(|used| !used.file)
+            || self.templates.get(variable).is_some_and(VariableTemplate::has_secrets)
+    }
+
     /// The secrets that are in no variable, each with the field that names it.
     pub fn further_secrets(&self) -> impl Iterator<Item = (&'static str, &SecretName)> {
         let password = self.image.iter().flat_map(|image| &image.password).map(|secret| ("image", secret));
@@ -317,6 +334,7 @@ impl ServiceSpec {
             working_dir,
             env,
             secrets,
+            templates,
             labels,
             protocol,
             port,
@@ -359,6 +377,7 @@ impl ServiceSpec {
             && *working_dir == other.working_dir
             && *env == other.env
             && *secrets == other.secrets
+            && *templates == other.templates
             && *labels == other.labels
             && *protocol == other.protocol
             && *port == other.port
@@ -506,6 +525,8 @@ impl ServiceSpec {
         let (env, labels): (usize, usize) = (pairs(&self.env), pairs(&self.labels));
         let secrets: usize =
             self.secrets.iter().map(|(key, used)| key.len() + used.secret.as_str().len() + 16).sum();
-        run + env + secrets + labels + self.working_dir.len()
+        let templates: usize =
+            self.templates.iter().map(|(key, template)| key.len() + template.to_string().len() + 32).sum();
+        run + env + secrets + templates + labels + self.working_dir.len()
     }
 }

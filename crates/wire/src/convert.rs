@@ -15,6 +15,7 @@ mod outside;
 mod ports;
 mod telemetry;
 mod traffic;
+mod variables;
 mod workload;
 
 pub use balance::balance_of;
@@ -25,7 +26,7 @@ pub use ports::named_ports;
 
 use crate::record;
 use atoll_model::external::EgressRule;
-use atoll_model::{Bundle, Check, CheckKind, HttpCheck, Protocol, SecretUse, ServiceSpec};
+use atoll_model::{Bundle, Check, CheckKind, HttpCheck, Protocol, ServiceSpec};
 
 /// A specification from the wire that this version does not understand.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -39,6 +40,9 @@ pub enum SpecError {
     /// A secret with an invalid name.
     #[error("`{0}` is no name of a secret")]
     Secret(String),
+    /// A variable whose references this version can't read.
+    #[error("the references in the variable `{0}` can't be read")]
+    Template(String),
     /// A volume with an invalid name.
     #[error("`{0}` is no name of a volume")]
     Volume(String),
@@ -56,17 +60,17 @@ pub enum SpecError {
 impl From<&ServiceSpec> for record::Spec {
     fn from(spec: &ServiceSpec) -> Self {
         let (mut run, mut run_with_secrets, mut command) = (Vec::new(), Vec::new(), Vec::new());
-        let takes_it = match (workload::needs_more(spec), spec.secrets.is_empty()) {
+        let secrets = variables::encode(spec);
+        let takes_it = match (workload::needs_more(spec), secrets.is_empty()) {
             (true, _) => &mut command,
             (false, true) => &mut run,
             (false, false) => &mut run_with_secrets,
         };
         takes_it.clone_from(&spec.run);
-        let used = |used: &SecretUse| record::SecretUse { secret: used.secret.to_string(), file: used.file };
         Self {
             run,
             run_with_secrets,
-            secrets: spec.secrets.iter().map(|(name, of)| (name.clone(), used(of))).collect(),
+            secrets,
             working_dir: spec.working_dir.clone(),
             env: spec.env.clone(),
             labels: spec.labels.clone(),
@@ -110,17 +114,15 @@ impl TryFrom<record::Spec> for ServiceSpec {
         if run.is_empty() && spec.image.is_none() {
             return Err(SpecError::Run);
         }
-        let used = |(variable, used): (String, record::SecretUse)| match used.secret.parse() {
-            Ok(secret) => Ok((variable, SecretUse { secret, file: used.file })),
-            Err(_) => Err(SpecError::Secret(used.secret)),
-        };
+        let (secrets, templates) = variables::decode(spec.secrets)?;
         let Some(protocol) = Protocol::from_name(&spec.protocol) else {
             return Err(SpecError::Protocol(spec.protocol));
         };
         let checks = spec.checks.into_iter().filter(|check| check.kind != egress::MARKER);
         Ok(Self {
             run,
-            secrets: spec.secrets.into_iter().map(used).collect::<Result<_, _>>()?,
+            secrets,
+            templates,
             working_dir: spec.working_dir,
             env: spec.env,
             labels: spec.labels,

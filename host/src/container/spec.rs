@@ -68,8 +68,7 @@ pub(crate) fn creation(
     around: &ContainerEnvironment,
 ) -> Result<Value, ExpandError> {
     // Everybody on the host can read a command line.
-    let is_value = |name: &String| spec.secrets.get(name).is_some_and(|used| !used.file);
-    let public = around.environment.iter().filter(|(name, _)| !is_value(name));
+    let public = around.environment.iter().filter(|(name, _)| !spec.is_secret_value(name));
     let public = public.map(|(name, value)| (name.clone(), value.clone())).collect();
     let command = spec.run.iter().map(|word| expand(word, &public));
     let command: Vec<String> = command.collect::<Result<_, _>>()?;

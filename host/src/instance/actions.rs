@@ -90,7 +90,8 @@ impl Instance {
     /// A command that runs beside the program, in its folder and with its environment.
     pub(super) fn beside(&self, words: &[String]) -> Result<Command, ProgramError> {
         let (run, secrets) = (words.to_vec(), self.saved.spec.secrets.clone());
-        let spec = ServiceSpec { run, secrets, ..ServiceSpec::default() };
+        let templates = self.saved.spec.templates.clone();
+        let spec = ServiceSpec { run, secrets, templates, ..ServiceSpec::default() };
         let command = program::command(&spec, &self.working_dir(), &self.environment())?;
         self.enclosure().around(command).map_err(ProgramError::Enclosed)
     }

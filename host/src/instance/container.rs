@@ -9,6 +9,7 @@ use crate::family::kill_strays;
 use crate::process::first::FirstProcess;
 use crate::secrets;
 use crate::supervisor::Event;
+use crate::templates;
 use atoll_model::{ClusterName, ServiceSpec};
 use atoll_wire::sidecar::{SidecarState, SidecarStatus};
 use http::Method;
@@ -71,6 +72,7 @@ impl Instance {
     /// The words of a command that runs in the container, with its variables but the secrets filled in.
     pub(super) fn words_in_container(&self, words: &[String]) -> Result<Vec<String>, String> {
         let mut environment = self.saved.spec.env.clone();
+        environment.extend(templates::render(&self.saved.spec, &self.own_variables(), &BTreeMap::new()));
         environment.extend(self.own_variables());
         let words = words.iter().map(|word| expand(word, &environment));
         words.collect::<Result<_, _>>().map_err(|error| error.to_string())
@@ -172,7 +174,7 @@ impl Plan {
     }
 
     async fn surroundings(&self) -> Result<ContainerEnvironment, String> {
-        let (folder, spec) = (self.folder.clone(), self.spec.clone());
+        let (folder, spec, own) = (self.folder.clone(), self.spec.clone(), self.own.clone());
         let read = move || {
             let mut values = secrets::load(&folder.join(secrets::VARIABLES), &spec.secrets)?;
             let files = container::secret_files(&spec, &mut values);
@@ -180,6 +182,8 @@ impl Plan {
                 // The image's user reads it. On the host, nobody else gets into the folder.
                 std::fs::set_permissions(&file.source, std::fs::Permissions::from_mode(0o444)).ok()?;
             }
+            let referenced = secrets::load(&folder.join(templates::SECRETS), &templates::secrets(&spec))?;
+            values.extend(templates::render(&spec, &own, &referenced));
             Some((values, files))
         };
         let read = tokio::task::spawn_blocking(read).await.ok().flatten();

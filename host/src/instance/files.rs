@@ -6,7 +6,7 @@ use super::{INSTANCE_VARIABLE, Instance};
 use crate::family::kill_strays;
 use crate::supervisor::{Event, Exit};
 use crate::volumes::{self, VolumeLock};
-use crate::{inspection, secrets};
+use crate::{inspection, secrets, templates};
 use atoll_model::Volume;
 use atoll_model::external::EgressField;
 use atoll_process::clock;
@@ -33,6 +33,8 @@ pub(super) struct ProgramInputs {
     pub(super) volumes: Option<VolumeLock>,
     /// The environment variables that have secrets.
     pub(super) secrets: BTreeMap<String, String>,
+    /// The secrets that templates refer to, by name.
+    template_secrets: BTreeMap<String, String>,
 }
 
 /// What is being prepared.
@@ -101,7 +103,9 @@ impl Instance {
         let has_inspection = !self.saved.spec.egress_inspected.is_empty();
         let (inspects_tls, enforced) =
             (self.saved.spec.inspects_tls(), inspection::check(&self.saved.spec, self.saved.is_isolated));
+        let of_templates = templates::secrets(&self.saved.spec);
         if bundle.is_none()
+            && of_templates.is_empty()
             && !has_inspection
             && uses.is_empty()
             && of_egress.is_empty()
@@ -124,7 +128,9 @@ impl Instance {
             if inspects_tls {
                 inspection::prepare(folder.clone()).await?;
             }
-            for (uses, name) in [(uses, secrets::VARIABLES), (of_egress, secrets::EGRESS)] {
+            for (uses, name) in
+                [(uses, secrets::VARIABLES), (of_egress, secrets::EGRESS), (of_templates, templates::SECRETS)]
+            {
                 if !uses.is_empty() {
                     let folder = folder.join(name);
                     secrets::prepare(
@@ -225,13 +231,23 @@ impl Instance {
         }
     }
 
+    /// The variables that refer to other values.
+    pub(super) fn template_values(&self) -> BTreeMap<String, String> {
+        templates::render(&self.saved.spec, &self.own_variables(), &self.inputs.template_secrets)
+    }
+
     /// Reads the secrets that are in the instance's folder. Returns whether all are there.
     pub(super) fn take_secrets(&mut self) -> bool {
         let spec = &self.saved.spec;
         let loaded = secrets::load(&self.folder.join(secrets::VARIABLES), &spec.secrets);
         let of_egress = secrets::load(&self.folder.join(secrets::EGRESS), &secrets::of_egress(spec));
         let ca = spec.inspects_tls().then(|| inspection::load(&self.folder)).flatten();
-        let is_whole = loaded.is_some() && of_egress.is_some() && ca.is_some() == spec.inspects_tls();
+        let of_templates = secrets::load(&self.folder.join(templates::SECRETS), &templates::secrets(spec));
+        let is_whole = loaded.is_some()
+            && of_templates.is_some()
+            && of_egress.is_some()
+            && ca.is_some() == spec.inspects_tls();
+        self.inputs.template_secrets = of_templates.unwrap_or_default();
         self.inputs.secrets = loaded.unwrap_or_default();
         let of_egress = of_egress.unwrap_or_default();
         let value = |field: &EgressField| {

@@ -185,6 +185,7 @@ impl Instance {
         }
         environment.extend(self.saved.spec.env.clone());
         environment.extend(self.inputs.secrets.clone());
+        environment.extend(self.template_values());
         environment.extend(self.own_variables());
         environment
     }

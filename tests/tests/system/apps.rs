@@ -19,3 +19,4 @@ pub(crate) mod rollbacks;
 pub(crate) mod scaling;
 pub(crate) mod secrets;
 pub(crate) mod starting_and_stopping;
+pub(crate) mod templates;

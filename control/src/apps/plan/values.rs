@@ -53,15 +53,24 @@ fn image(spec: &ServiceSpec) -> &str {
 
 /// Secrets are shown by their names.
 fn variables(old: &ServiceSpec, new: &ServiceSpec) -> String {
-    let becomes_secret = |name: &String| new.secrets.contains_key(name);
+    let becomes_secret = |name: &String| new.secrets.contains_key(name) || new.templates.contains_key(name);
     let before = old.env.iter().filter(|(name, _)| !becomes_secret(name));
     let before = before.map(|(name, value)| (name.clone(), value.clone())).collect();
     let values = Some(entries(&before, &new.env)).filter(|text| !text.is_empty());
     let given = new.secrets.iter().filter(|(name, used)| old.secrets.get(*name) != Some(used));
     let given = given.map(|(name, used)| format!("{name} from secret {}", used.secret));
     let is_gone = |name: &&String| !becomes_secret(name) && !new.env.contains_key(*name);
-    let gone = old.secrets.keys().filter(is_gone).map(|name| format!("{name} removed"));
-    values.into_iter().chain(given).chain(gone).collect::<Vec<_>>().join(", ")
+    let gone = old.secrets.keys().chain(old.templates.keys()).filter(is_gone);
+    let gone = gone.map(|name| format!("{name} removed"));
+    // The text around the references may hold a password of its own.
+    let templates =
+        new.templates.iter().filter(|(name, template)| old.templates.get(*name) != Some(template));
+    let templates = templates.map(|(name, template)| {
+        let secrets = template.secrets().map(|secret| format!("secret {secret}"));
+        let sources: Vec<String> = secrets.chain(template.variables().map(str::to_owned)).collect();
+        format!("{name} with {}", sources.join(" and "))
+    });
+    values.into_iter().chain(given).chain(templates).chain(gone).collect::<Vec<_>>().join(", ")
 }
 
 fn entries(old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) -> String {

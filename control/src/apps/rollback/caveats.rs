@@ -75,7 +75,7 @@ fn folder_warning(revision: &Revision, newer: &[Revision]) -> Result<String, Dep
 fn secrets_of(plan: &RollbackPlan) -> BTreeSet<&SecretName> {
     let of_services = plan.revisions.values().flat_map(|Revision { spec, .. }| {
         let further = spec.further_secrets().chain(spec.collector_secret()).map(|(_, name)| name);
-        spec.secrets.values().map(|used| &used.secret).chain(further)
+        spec.variable_secrets().map(|(name, _)| name).chain(further)
     });
     let hosts = plan.checkpoint.iter().flat_map(|(checkpoint, _)| &checkpoint.hosts);
     let of_edges =

@@ -1316,6 +1316,10 @@ pub struct SecretUse {
     /// The variable holds the path of a file with the value.
     #[prost(bool, tag = "2")]
     pub file: bool,
+    /// The variable's value, with references to secrets and other variables. `secret` is then "${…}", which is no valid
+    /// name: a host that does not know templates must not start the program without.
+    #[prost(string, tag = "70")]
+    pub template: ::prost::alloc::string::String,
 }
 /// A service that another one calls, as control has resolved it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -22,6 +22,7 @@ busybox grep -e CapEff -e NoNewPrivs /proc/self/status
 busybox touch /www/x 2>/dev/null || echo "read-only"
 busybox touch /tmp/x && echo "has /tmp"
 busybox cat "$KEY"
+echo "$URL"
 "#;
 /// Calls the service `api`.
 const CALL: &str = r#"#!/bin/busybox sh
@@ -82,6 +83,7 @@ fn images_run_like_any_program() {
     for expected in ["CapEff:\t0000000000000000", "NoNewPrivs:\t1", "read-only", "has /tmp", "a key file"] {
         assert!(rights.contains(expected), "{expected}: {rights}");
     }
+    assert!(rights.contains("db://app:a%20key%20file@one"), "{rights}");
     let called = get(&platform, "/cgi-bin/call");
     assert!(called.ends_with("first"), "it calls another service: {called}");
     let job = platform.atoll().run(&["run", "boxed/web", "--", "/bin/busybox", "cat", "/www/name"]);
@@ -124,6 +126,7 @@ calls = ["api"]
 [service.web.env]
 VERSION = "one"
 KEY = {{ secret = "key", as = "file" }}
+URL = "db://app:${{secret:key}}@${{var:VERSION}}"
 [service.web.resources]
 memory = "64MiB"
 cpu = 0.5
