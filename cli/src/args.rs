@@ -217,7 +217,7 @@ pub(crate) enum Command {
     /// List jobs: one-off jobs of `atoll run`, and cron jobs
     #[command(after_help = examples::JOBS)]
     Jobs(JobsArgs),
-    /// List, set and remove secrets, which services get as environment variables or files
+    /// List, set, import and remove secrets, which services get as environment variables or files
     #[command(after_help = examples::SECRETS)]
     Secrets(SecretsArgs),
     /// List the volumes of instances, and remove those that nobody needs any more

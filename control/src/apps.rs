@@ -13,6 +13,7 @@ pub(crate) mod drains;
 pub(crate) mod edge_secrets;
 pub(crate) mod effect;
 pub(crate) mod fault;
+mod generated_secrets;
 mod history;
 pub(crate) mod jobs;
 mod pending;
@@ -29,6 +30,7 @@ pub(crate) mod removal_guard;
 pub(crate) mod revision_shares;
 mod rollback;
 pub(crate) mod routes;
+pub(crate) mod secret_users;
 pub(crate) mod secret_values;
 pub(crate) mod secrets;
 mod start;
@@ -187,7 +189,10 @@ pub(crate) fn finish(
         let latest = change.get::<App>(AppKey(&deploy.org, &deploy.app));
         // Purge only if the app was not deployed again meanwhile.
         return match latest.filter(|app| app.deploy == deploy.id) {
-            Some(_) => purge(change, &deploy.org, &deploy.app),
+            Some(app) => {
+                secrets::forget_app(change, &app);
+                purge(change, &deploy.org, &deploy.app)
+            }
             None => Ok(()),
         };
     }
@@ -276,7 +281,8 @@ fn is_old(all: &[Revision], revision: &Revision) -> bool {
     newer >= if revision.failed { FAILED_KEPT } else { REVISIONS_KEPT }
 }
 
-/// Removes everything an app owns except its last deploy, which shows how the removal ended.
+/// Removes what an app owns except its last deploy, which shows how the removal ended. Its secrets stay: after a first
+/// deploy that failed, the next one needs them.
 fn purge(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Result<(), StoreError> {
     let prefix = format!("{org}/{app}/");
     for service in change.list::<Service>(&prefix) {
@@ -296,6 +302,7 @@ fn purge(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Result<(), St
         if stored.expires_ms.is_some() {
             // Nobody comes back to the data of a preview.
             volumes::give_up_all(change, &prefix)?;
+            secrets::forget_generated(change, &stored);
         }
         for deploy in &stored.past {
             change.remove::<Deploy>(DeployKey(org, deploy));

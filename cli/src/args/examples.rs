@@ -429,12 +429,20 @@ Examples:
 
 pub(super) const SECRETS: &str = "\
 Examples:
-  atoll secrets set DB_URL                 asks for the value, and does not show it
-  atoll secrets set DB_URL < db-url.txt
-  pass show shop/db | atoll secrets set DB_URL
-  atoll secrets remove DB_URL
+  atoll secrets set DB_URL --app shop      asks for the value, and does not show it
+  atoll secrets set SMTP_KEY < key.txt     for all apps of the organization
+  pass show shop/db | atoll secrets set DB_URL --app shop
+  atoll secrets list --all
+  atoll secrets remove DB_URL --app shop
 
 In atoll.toml, a service gets it with `env = { DB_URL = { secret = \"DB_URL\" } }`";
+
+pub(super) const SECRETS_IMPORT: &str = "\
+Examples:
+  atoll secrets import .env --app shop
+  sops decrypt prod.env | atoll secrets import - --app shop
+
+Nothing in the file is expanded. If a line is wrong, nothing is set.";
 
 pub(super) const RUN: &str = "\
 Examples:

@@ -354,12 +354,19 @@ pub(crate) struct ReleaseOfArgs {
 pub(crate) struct SecretsArgs {
     #[command(subcommand)]
     pub command: Option<SecretsCommand>,
+    /// Work on this app's own secrets, which override the organization's
+    #[arg(long, global = true)]
+    pub app: Option<String>,
 }
 
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum SecretsCommand {
     /// List secrets and the services that use them; values are never shown
-    List,
+    List {
+        /// List those of the organization and of all its apps
+        #[arg(long)]
+        all: bool,
+    },
     /// Set a secret to what is on stdin, and give the services that use it new instances, one by one
     #[command(after_help = super::examples::SECRETS)]
     Set {
@@ -368,18 +375,35 @@ pub(crate) enum SecretsCommand {
         /// Store the bytes exactly as they are, also a last line end, a byte-order mark, or UTF-16
         #[arg(long)]
         raw: bool,
-        /// Leave running instances as they are; those that start later get the new value
-        #[arg(long)]
-        no_restart: bool,
-        /// Don't wait for the new instances
-        #[arg(long)]
-        no_wait: bool,
+        #[command(flatten)]
+        options: SecretChangeArgs,
     },
-    /// Remove a secret that no service uses
+    /// Set all secrets of a dotenv file, and give the services that use them new instances, once
+    #[command(after_help = super::examples::SECRETS_IMPORT)]
+    Import {
+        /// The file with lines of NAME=value, or - for stdin
+        file: PathBuf,
+        #[command(flatten)]
+        options: SecretChangeArgs,
+    },
+    /// Remove a secret that no service uses, or return an app to the organization's value
     Remove {
         /// The secret's name
         name: String,
     },
+}
+
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct SecretChangeArgs {
+    /// Leave running instances as they are; those that start later get the new value
+    #[arg(long)]
+    pub no_restart: bool,
+    /// Don't wait for the new instances
+    #[arg(long)]
+    pub no_wait: bool,
+    /// Don't ask before a change of the organization's secrets restarts apps; only a terminal is asked
+    #[arg(long, short)]
+    pub yes: bool,
 }
 
 #[derive(Debug, Clone, Args)]

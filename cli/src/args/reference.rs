@@ -25,7 +25,7 @@ fn page() -> String {
     }
     page +=
         &format!("\n## Global options\n{}", table(root.get_arguments().filter(|arg| arg.is_global_set())));
-    page.extend(visible(&root).map(|command| section(command, "##")));
+    page.extend(visible(&root).map(|command| section(&root, command, "##")));
     page
 }
 
@@ -35,7 +35,7 @@ fn visible(parent: &Command) -> impl Iterator<Item = &Command> {
     parent.get_subcommands().filter(move |command| !command.is_hide_set() && !is_added(command))
 }
 
-fn section(command: &Command, level: &str) -> String {
+fn section(root: &Command, command: &Command, level: &str) -> String {
     let usage = command.clone().render_usage().to_string();
     let usage: Vec<&str> = usage.trim_start_matches("Usage:").lines().map(str::trim).collect();
     let mut section = format!(
@@ -48,9 +48,11 @@ fn section(command: &Command, level: &str) -> String {
     if !aliases.is_empty() {
         section += &format!("\nAlias: `{}`\n", aliases.join("`, `"));
     }
-    section += &table(command.get_arguments().filter(|arg| !arg.is_global_set() && arg.get_id() != "help"));
+    let is_of_root = |id| root.get_arguments().any(|arg| arg.is_global_set() && arg.get_id() == id);
+    section +=
+        &table(command.get_arguments().filter(|arg| !is_of_root(arg.get_id()) && arg.get_id() != "help"));
     section += &after_help(command);
-    section.extend(visible(command).map(|command| self::section(command, "###")));
+    section.extend(visible(command).map(|command| self::section(root, command, "###")));
     section
 }
 

@@ -62,7 +62,7 @@ pub(super) async fn run(args: InitArgs, global: &Global) -> Outcome {
 fn note_what_stays(folder: &Path) {
     if folder.join(".env").is_file() {
         out::note(
-            "note: .env is not uploaded: put its values under `[env]`, and passwords into `atoll secrets set`",
+            "note: .env is not uploaded: put its values under `[env]`, or make them secrets with `atoll secrets import .env --app APP`",
         );
     }
     let names = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());

@@ -1,23 +1,27 @@
 //! `atoll secrets`
 
+mod change;
+mod dotenv;
+mod import;
+
 use super::{api, api_to_change, interrupted, lists};
 use crate::api::encode;
-use crate::args::{Global, SecretsArgs, SecretsCommand};
+use crate::args::{Global, SecretChangeArgs, SecretsArgs, SecretsCommand};
 use crate::failure::{Failure, Outcome, io};
 use crate::out::{self, Column, Format};
-use crate::watch;
 use atoll_api_types::decode;
-use atoll_api_types::deploys::DeployStatus;
 use atoll_api_types::secrets::SecretResponse;
-use atoll_model::SecretName;
 use atoll_model::secret::SECRET_BYTES_MAX;
+use atoll_model::{AppName, NameError, SecretName};
 use atoll_process::text;
+use change::{announce, collection, follow};
 use data_encoding::BASE64;
 use http::Method;
 use serde_json::{Value, json};
 use std::io::{IsTerminal, Read};
 
-const COLUMNS: [Column; 5] = [
+const COLUMNS: [Column; 6] = [
+    Column("APP", "app"),
     Column("NAME", "name"),
     Column("VERSION", "version"),
     Column("USED BY", "used_by"),
@@ -31,22 +35,39 @@ const TYPED_MAX: usize = 4_000;
 const INPUT_BYTES_MAX: usize = 2 * (SECRET_BYTES_MAX + 3);
 
 pub(super) async fn run(args: SecretsArgs, global: &Global) -> Outcome {
+    let app = args.app.as_deref().map(str::parse::<AppName>).transpose();
+    let app = app.map_err(|error| Failure::usage(error.to_string()).place("--app"))?;
+    let app = app.as_ref();
     match args.command {
-        None | Some(SecretsCommand::List) => list(global).await,
-        Some(SecretsCommand::Set { name, raw, no_restart, no_wait }) => {
-            set(&named(&name)?, raw, !no_restart, !no_wait, global).await
+        None => list(app, false, global).await,
+        Some(SecretsCommand::List { all }) => list(app, all, global).await,
+        Some(SecretsCommand::Set { name, raw, options }) => {
+            set(app, &named(&name)?, raw, options, global).await
         }
-        Some(SecretsCommand::Remove { name }) => {
-            let name = named(&name)?;
-            let path = format!("/v1/secrets/{}", encode(name.as_str()));
-            let removed = api_to_change(global)?.change(Method::DELETE, &path, None).await?;
-            out::note(&format!("removed secret {name}"));
-            if global.output == Format::Json {
-                out::json(&removed);
-            }
-            Ok(())
+        Some(SecretsCommand::Import { file, options }) => {
+            import::run(&api_to_change(global)?, &file, app, options, global).await
         }
+        Some(SecretsCommand::Remove { name }) => remove(app, &named(&name)?, global).await,
     }
+}
+
+fn path(app: Option<&AppName>, name: &SecretName) -> String {
+    format!("{}/{}", collection(app), encode(name.as_str()))
+}
+
+async fn remove(app: Option<&AppName>, name: &SecretName, global: &Global) -> Outcome {
+    let api = api_to_change(global)?;
+    let removed = api.change(Method::DELETE, &path(app, name), None).await?;
+    out::note(&format!("removed secret {name}"));
+    let SecretResponse { restarts, .. } = decode(&removed);
+    if !restarts.is_empty() {
+        out::note(&format!("the organization's {name} takes its place"));
+    }
+    follow(&api, &restarts, true).await?;
+    if global.output == Format::Json {
+        out::json(&removed);
+    }
+    Ok(())
 }
 
 fn named(name: &str) -> Outcome<SecretName> {
@@ -59,22 +80,39 @@ fn named(name: &str) -> Outcome<SecretName> {
             "type it when `atoll secrets set {name}` asks, or pipe it in; if it was a real one, replace it"
         )));
     }
-    name.parse().map_err(|error: atoll_model::NameError| Failure::usage(error.to_string()))
+    name.parse().map_err(|error: NameError| Failure::usage(error.to_string()))
 }
 
-async fn list(global: &Global) -> Outcome {
-    let mut rows = api(global)?.list("/v1/secrets").await?;
+async fn list(app: Option<&AppName>, all: bool, global: &Global) -> Outcome {
+    if all && app.is_some() {
+        return Err(Failure::usage("--all lists the secrets of every app").fix("leave out --all or --app"));
+    }
+    let query = if all { "?all=true" } else { "" };
+    let mut rows = api(global)?.list(&format!("{}{query}", collection(app))).await?;
     if global.output == Format::Json {
         out::json(&Value::Array(rows));
         return Ok(());
     }
     lists::for_people(&mut rows);
-    out::table(&COLUMNS, &rows, "no secrets; `atoll secrets set NAME` sets one");
+    let empty = match all {
+        true => "no secrets; `atoll secrets set NAME` sets one",
+        false => {
+            "no secrets; `atoll secrets set NAME` sets one, and `atoll secrets list --all` includes all apps"
+        }
+    };
+    out::table(&COLUMNS[usize::from(!all)..], &rows, empty);
     Ok(())
 }
 
-async fn set(name: &SecretName, is_raw: bool, restart: bool, wait: bool, global: &Global) -> Outcome {
+async fn set(
+    app: Option<&AppName>,
+    name: &SecretName,
+    is_raw: bool,
+    options: SecretChangeArgs,
+    global: &Global,
+) -> Outcome {
     let api = api_to_change(global)?;
+    announce(&api, app, &[name], options).await?;
     let given = read_value(name).await?;
     let (value, remark) = if is_raw { (given, None) } else { as_meant(given)? };
     if value.is_empty() {
@@ -85,9 +123,8 @@ async fn set(name: &SecretName, is_raw: bool, restart: bool, wait: bool, global:
         Ok(text) => json!({ "value": text }),
         Err(bytes) => json!({ "base64": BASE64.encode(bytes.as_bytes()) }),
     };
-    body["restart"] = restart.into();
-    let path = format!("/v1/secrets/{}", encode(name.as_str()));
-    let answer = api.change(Method::PUT, &path, Some(&body)).await?;
+    body["restart"] = (!options.no_restart).into();
+    let answer = api.change(Method::PUT, &path(app, name), Some(&body)).await?;
     let SecretResponse { secret, restarts } = decode(&answer);
     out::note(&format!("set {name}, version {}", secret.version));
     remark.into_iter().for_each(out::note);
@@ -97,24 +134,7 @@ async fn set(name: &SecretName, is_raw: bool, restart: bool, wait: bool, global:
             "no service uses it yet: write `env = {{ {variable} = {{ secret = \"{name}\" }} }}` in atoll.toml"
         ));
     }
-    for (app, id) in &restarts {
-        let shown = out::harmless(app);
-        if !wait {
-            out::note(&format!("{shown} gets new instances; `atoll status {shown}` shows its progress"));
-            continue;
-        }
-        let last: DeployStatus = decode(&super::rollout::wait(&api, id, app).await?);
-        watch::conclude(&api, &last, app).await.map_err(|failure| {
-            if last.cause.as_ref().is_some_and(|cause| !cause.stopped.is_empty()) {
-                // Its new instances have the new value too, and the failure says whether they run.
-                return failure;
-            }
-            failure.fix(format!(
-                "{shown} keeps running with the previous value; set another one, or try this one again with `atoll restart {shown}`"
-            ))
-        })?;
-        out::note(&format!("{shown} runs with the new value"));
-    }
+    follow(&api, &restarts, !options.no_wait).await?;
     if global.output == Format::Json {
         out::json(&answer);
     }

@@ -147,7 +147,12 @@ fn app(regions: &[RegionName], program: &Path) -> Outcome<CompiledApp> {
     // Every region's name is a valid service name.
     let service = |region: &RegionName| Ok((ServiceName::new(region.as_str()).map_err(wrong)?, spec(region)));
     let services: Outcome<BTreeMap<_, _>> = regions.iter().map(service).collect();
-    Ok(CompiledApp { app: AppName::new(APP).map_err(wrong)?, services: services?, hosts: Vec::new() })
+    Ok(CompiledApp {
+        app: AppName::new(APP).map_err(wrong)?,
+        services: services?,
+        hosts: Vec::new(),
+        generated_secrets: BTreeMap::new(),
+    })
 }
 
 /// Runs the probe's server (`atoll probe-instance`).

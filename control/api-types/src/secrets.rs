@@ -8,6 +8,9 @@ use utoipa::ToSchema;
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct SecretView {
     pub name: String,
+    /// The app that it belongs to. Absent: the organization.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub app: Option<String>,
     /// Counts up from 1 with each new value.
     pub version: u64,
     /// When it was set, ms since 1970.
@@ -16,9 +19,13 @@ pub struct SecretView {
     pub by: String,
     /// The services that use it: `app/service`.
     pub used_by: Vec<String>,
+    /// The apps that get new instances when it changes.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub apps_to_restart: Vec<String>,
 }
 
-/// A secret that was set.
+/// A secret that was set or removed.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = SecretAnswer)]
 pub struct SecretResponse {
@@ -47,6 +54,33 @@ impl std::fmt::Debug for NewSecret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("NewSecret").finish_non_exhaustive()
     }
+}
+
+/// Several secrets that are set together, or not at all. Others stay as they are.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewSecrets {
+    /// The values by the secrets' names.
+    pub values: BTreeMap<String, String>,
+    /// Whether the services that use them get new instances, once.
+    #[serde(default = "yes")]
+    #[schema(default = true)]
+    pub restart: bool,
+}
+
+/// Keeps the values out of logs.
+impl std::fmt::Debug for NewSecrets {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("NewSecrets").finish_non_exhaustive()
+    }
+}
+
+/// Secrets that were set together.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct SecretsResponse {
+    pub secrets: Vec<SecretView>,
+    /// The deploys that give their users new instances, by app.
+    pub restarts: BTreeMap<String, String>,
 }
 
 const fn yes() -> bool {

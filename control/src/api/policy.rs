@@ -72,7 +72,7 @@ fn deployed(store: &Store, org: &OrgName, app: &AppName) -> Option<(CompiledApp,
         Some((service.cluster.service, revision.spec))
     };
     let services = store.list::<Service>(&format!("{org}/{app}/")).into_iter().filter_map(spec).collect();
-    Some((CompiledApp { app: app.clone(), services, hosts }, created_ms))
+    Some((CompiledApp { app: app.clone(), services, hosts, generated_secrets: [].into() }, created_ms))
 }
 
 fn observed(traffic: &Traffic, org: &OrgName, app: &AppName, hours: u32, created_ms: u64) -> ObservedTraffic {

@@ -10,7 +10,7 @@ use super::pending::{free, unfinished};
 use super::rejection::DeployRejection;
 use super::start::{DeployWork, StartedDeploy, begin, restart, start};
 use super::validate::all_faults;
-use super::{Context, history, records, release, routes, start_order};
+use super::{Context, generated_secrets, history, records, release, routes, start_order};
 use crate::apps::quotas;
 use crate::apps::removal_guard::must_confirm;
 use crate::state::caller::Caller;
@@ -33,6 +33,7 @@ pub(crate) fn accept(
 ) -> Result<StartedDeploy, DeployRejection> {
     let org = &caller.org;
     check(change, context, org, app, confirmed)?;
+    generated_secrets::generate(change, context, caller, app)?;
     history::migrate(change, org, &app.app)?;
     let undone = undone_deploy(change, org, &app.app);
     let replaces = make_way(change, context, org, &app.app)?;

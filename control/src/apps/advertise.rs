@@ -103,7 +103,12 @@ mod tests {
             world.nodes.insert(name, seen);
         }
         let hosts = vec![HostSpec { advertise: Some(selector.parse().unwrap()), ..HostSpec::default() }];
-        let app = CompiledApp { app: "shop".parse().unwrap(), services: BTreeMap::new(), hosts };
+        let app = CompiledApp {
+            app: "shop".parse().unwrap(),
+            services: BTreeMap::new(),
+            hosts,
+            generated_secrets: BTreeMap::new(),
+        };
         check(&world, &app, None).map_err(|refusal| format!("{refusal:?}"))
     }
 

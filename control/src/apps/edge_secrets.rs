@@ -39,8 +39,8 @@ pub(super) fn open(
     (org, app): (&OrgName, &AppName),
     (name, format): (&SecretName, SecretFormat),
 ) -> Result<OpenedSecret, String> {
-    let secret =
-        change.get::<Secret>(&Secret::tail(org, name)).ok_or_else(|| super::secret_values::missing(name))?;
+    let secret = Secret::of_app(org, app, name, |tail| change.get_raw(tail))
+        .ok_or_else(|| super::secret_values::missing(app, name))?;
     let value = super::secret_values::open(sealer, &secret).map_err(|error| error.to_string());
     let text = value
         .and_then(|value| check_secret(format, &value))

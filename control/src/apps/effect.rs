@@ -126,5 +126,6 @@ pub(crate) fn only(
         .collect();
     services.insert(name.clone(), spec);
     let hosts = gives_way.and_then(|deploy| deploy.hosts_before).unwrap_or(stored.hosts);
-    Ok(CompiledApp { app: request.app.clone(), services, hosts })
+    let generated_secrets = request.generated_secrets.clone();
+    Ok(CompiledApp { app: request.app.clone(), services, hosts, generated_secrets })
 }

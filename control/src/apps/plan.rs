@@ -13,7 +13,7 @@ use super::pending::free;
 use super::pending::gives_way;
 use super::rejection::DeployRejection;
 use super::validate::all_faults;
-use super::{Context, records};
+use super::{Context, generated_secrets, records};
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Domain, Service};
@@ -46,6 +46,9 @@ pub(crate) fn plan_changes(
     if stored.is_none() {
         free(change, org, app)?;
         plan.push(planned("create", "app", app.to_string(), String::new()));
+    }
+    for (name, _) in generated_secrets::pending(change, org, request) {
+        plan.push(planned("create", "secret", name.to_string(), "a random value, for this app".to_owned()));
     }
     let mut before = BTreeMap::new();
     for service in change.list::<Service>(&format!("{org}/{app}/")) {

@@ -27,7 +27,7 @@ const NAME_MAX: usize = 56;
 /// Changes an app so that it can run beside the real one: it has domains and secrets of its own, one instance in a
 /// region, which sleeps while nobody uses it, no scheduled jobs, and no place in search engines.
 pub(crate) fn adapt(change: &Change<'_>, context: &Context, org: &OrgName, app: CompiledApp) -> CompiledApp {
-    let CompiledApp { app, mut services, mut hosts } = app;
+    let CompiledApp { app, mut services, mut hosts, generated_secrets } = app;
     for secret in hosts.iter_mut().flat_map(|host| &mut host.protection.auth).flat_map(AuthRule::secrets_mut)
     {
         *secret = own_secret(change, org, &app, secret);
@@ -49,8 +49,9 @@ pub(crate) fn adapt(change: &Change<'_>, context: &Context, org: &OrgName, app: 
         spec.listeners.clear();
         let headers = spec.telemetry.as_mut().and_then(|telemetry| telemetry.headers.as_mut());
         let referenced = spec.templates.values_mut().flat_map(VariableTemplate::secrets_mut);
-        for secret in spec.secrets.values_mut().map(|used| &mut used.secret).chain(referenced).chain(headers)
-        {
+        let variables = spec.secrets.values_mut().map(|used| &mut used.secret).chain(referenced);
+        // These are generated for the preview itself.
+        for secret in variables.filter(|name| !generated_secrets.contains_key(&**name)).chain(headers) {
             *secret = own_secret(change, org, &app, secret);
         }
     }
@@ -111,7 +112,7 @@ pub(crate) fn adapt(change: &Change<'_>, context: &Context, org: &OrgName, app: 
         ..RouteSpec::default()
     });
     hosts.push(HostSpec { routes: rest.map(hidden).collect(), ..HostSpec::default() });
-    CompiledApp { app, services, hosts }
+    CompiledApp { app, services, hosts, generated_secrets }
 }
 
 /// Refuses an app whose domains let different clients in. On a preview's names, the rules of one would hide the other's.
@@ -163,11 +164,15 @@ fn leads_away(route: &RouteSpec) -> bool {
     route.redirect.as_ref().is_some_and(|redirect| redirect.to.to_string().contains("://"))
 }
 
-/// A preview never gets a secret of the real app, which may open its data: it gets `APP.NAME`, or `preview.NAME`.
+/// A preview never gets a secret of the real app, which may open its data: it gets its own `NAME`, or the
+/// organization's `APP.NAME` or `preview.NAME`.
 fn own_secret(change: &Change<'_>, org: &OrgName, app: &AppName, name: &SecretName) -> SecretName {
+    if change.get::<Secret>(&Secret::tail(org, Some(app), name)).is_some() {
+        return name.clone();
+    }
     let short: String = name.as_str().chars().take(NAME_MAX).collect();
     let named = |first: &str| format!("{first}.{short}").parse::<SecretName>().ok();
-    let exists = |name: &SecretName| change.get::<Secret>(&Secret::tail(org, name)).is_some();
+    let exists = |name: &SecretName| change.get::<Secret>(&Secret::tail(org, None, name)).is_some();
     // The second one is always a name: with the dot, it has 64 characters at most.
     let own = named(app.as_str()).filter(exists);
     own.or_else(|| named(FOR_ALL)).unwrap_or_else(|| name.clone())

@@ -125,7 +125,12 @@ fn of_app(
         }
         let services =
             revisions.iter().map(|(name, revision)| (name.clone(), revision.spec.clone())).collect();
-        let app = CompiledApp { app: app.clone(), services, hosts: checkpoint.hosts.clone() };
+        let app = CompiledApp {
+            app: app.clone(),
+            services,
+            hosts: checkpoint.hosts.clone(),
+            generated_secrets: BTreeMap::new(),
+        };
         let history = checkpoints.into_iter().map(|earlier| earlier.id).collect();
         let checkpoint = Some((checkpoint, history));
         return Ok(RollbackPlan { app, changes: Vec::new(), warnings: Vec::new(), revisions, checkpoint });
@@ -141,8 +146,12 @@ fn of_service(
     let ClusterName { org, app, service: name } = &service.cluster;
     let revision = find(change, service, which)?;
     let services = [(name.clone(), revision.spec.clone())].into();
-    let app =
-        effect::only(change, org, &CompiledApp { app: app.clone(), services, hosts: Vec::new() }, name)?;
+    let app = effect::only(
+        change,
+        org,
+        &CompiledApp { app: app.clone(), services, hosts: Vec::new(), generated_secrets: BTreeMap::new() },
+        name,
+    )?;
     let revisions = [(name.clone(), revision)].into();
     Ok(RollbackPlan { app, changes: Vec::new(), warnings: Vec::new(), revisions, checkpoint: None })
 }

@@ -1,38 +1,40 @@
-//! Sets and removes secrets, and finds the services that use them.
+//! Sets and removes secrets, and restarts the services that use them.
 
 use super::pending::unfinished;
 use super::rejection::DeployRejection;
-use super::secret_values::{open, purpose};
+use super::secret_users::UsedBy;
+use super::secret_values::{limit_reached, open, purpose};
 use super::start::{DeployWork, begin, restart};
-use super::{Context, edge_secrets, records};
+use super::{Context, records};
 use crate::state::caller::Caller;
 use crate::state::store::keys::AppKey;
-use crate::state::store::objects::{App, Deploy, DeployState, Revision, Secret, Service, ServiceChange};
+use crate::state::store::objects::{
+    App, Backups, Deploy, DeployState, Secret, Service, ServiceChange, VolumeSet,
+};
 use crate::state::store::{Change, StoreError};
 use atoll_model::secret::SECRET_BYTES_MAX;
-use atoll_model::{AppName, ClusterName, ObjectId, OrgName, SecretName, ServiceName};
+use atoll_model::{AppName, ClusterName, ObjectId, SecretName, ServiceName};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Maximum secrets of an organization.
-const SECRETS_MAX: usize = 1_000;
 
 /// Why a secret was not changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SecretRefusal {
-    #[error("the value has {0} bytes; a secret has at most {most} KiB", most = SECRET_BYTES_MAX / 1024)]
-    TooLong(usize),
-    #[error("an organization has at most {SECRETS_MAX} secrets: remove some that nothing uses")]
-    TooMany,
+    #[error("the value of `{0}` has {1} bytes; a secret has at most {most} KiB", most = SECRET_BYTES_MAX / 1024)]
+    TooLong(SecretName, usize),
+    #[error("{0}")]
+    TooMany(String),
     #[error(
-        "the value is no text, and {0} has it in an environment variable: write `as = \"file\"` beside the secret there"
+        "the value of `{0}` is no text, and {1} has it in an environment variable: write `as = \"file\"` beside the secret there"
     )]
-    NotText(ClusterName),
-    #[error("{app} has the secret in a `[[host.auth]]`, and edges can't use this value: {why}")]
-    NotForEdges { app: AppName, why: String },
-    #[error("there is no secret `{0}`; `atoll secrets list` shows those there are")]
+    NotText(SecretName, ClusterName),
+    #[error("{app} has `{name}` in a `[[host.auth]]`, and edges can't use this value: {why}")]
+    NotForEdges { app: AppName, name: SecretName, why: String },
+    #[error("there is no secret `{0}`; `atoll secrets list --all` shows those there are")]
     None(SecretName),
     #[error("`{name}` is used by {users}: deploy them without it first", users = users.join(", "))]
     InUse { name: SecretName, users: Vec<String> },
+    #[error("{0} is a preview, whose secrets are removed with it: set another value, or delete the preview")]
+    OfPreview(AppName),
     #[error("the value could not be sealed")]
     Seal(#[source] std::io::Error),
     #[error(transparent)]
@@ -45,150 +47,167 @@ impl From<StoreError> for SecretRefusal {
     }
 }
 
-/// A secret that was set.
+/// Secrets that were set or removed.
 #[derive(Debug)]
-pub(crate) struct SecretSet {
-    pub secret: Secret,
-    /// The deploys that restart its users, by app.
+pub(crate) struct SecretChange {
+    pub secrets: Vec<Secret>,
+    /// The deploys that restart their users, by app.
     pub restarts: BTreeMap<AppName, ObjectId>,
 }
 
-/// Sets a secret. With `restarts`, the services that use it get new instances if the value has changed.
+/// Sets secrets of an app, or of the organization. With `restarts`, each service that uses a changed one gets new
+/// instances, once.
 pub(crate) fn set(
     change: &mut Change<'_>,
     context: &Context,
     caller: &Caller,
-    name: &SecretName,
-    value: &[u8],
+    app: Option<&AppName>,
+    values: &BTreeMap<SecretName, Vec<u8>>,
     restarts: bool,
-) -> Result<SecretSet, SecretRefusal> {
+) -> Result<SecretChange, SecretRefusal> {
     let (org, sealer) = (&caller.org, context.certificates.sealer());
-    if value.len() > SECRET_BYTES_MAX {
-        return Err(SecretRefusal::TooLong(value.len()));
-    }
-    let known = change.get::<Secret>(&Secret::tail(org, name));
-    if known.is_none() && change.list::<Secret>(&format!("{org}/")).len() >= SECRETS_MAX {
-        return Err(SecretRefusal::TooMany);
-    }
-    // A value that can't be opened any more counts as another one.
-    if let Some(secret) = &known
-        && open(sealer, secret).is_ok_and(|before| before == value)
+    let new =
+        values.keys().filter(|name| change.get::<Secret>(&Secret::tail(org, app, name)).is_none()).count();
+    if new > 0
+        && let Some(limit) = limit_reached(change, org, app, new)
     {
-        return Ok(SecretSet { secret: secret.clone(), restarts: BTreeMap::new() });
+        return Err(SecretRefusal::TooMany(limit));
     }
-    let users = users(change.list(&format!("{org}/")), |tail| change.get_raw(tail));
-    let users = users.get(name).cloned().unwrap_or_default();
-    let is_text = std::str::from_utf8(value).is_ok_and(|text| !text.contains('\0'));
-    if !is_text && let Some((user, _)) = users.iter().find(|(_, in_variable)| **in_variable) {
-        return Err(SecretRefusal::NotText(user.clone()));
+    let (users, mut secrets, mut affected) = (UsedBy::read(change, org), Vec::new(), Affected::default());
+    for (name, value) in values {
+        if value.len() > SECRET_BYTES_MAX {
+            return Err(SecretRefusal::TooLong(name.clone(), value.len()));
+        }
+        let known = change.get::<Secret>(&Secret::tail(org, app, name));
+        // A value that can't be opened any more counts as another one.
+        if known.as_ref().is_some_and(|known| open(sealer, known).is_ok_and(|before| before == *value)) {
+            secrets.extend(known);
+            continue;
+        }
+        let secret = Secret {
+            org: org.clone(),
+            app: app.cloned(),
+            name: name.clone(),
+            version: known.map_or(0, |known| known.version) + 1,
+            sealed: sealer.seal(&purpose(org, app, name), value).map_err(SecretRefusal::Seal)?,
+            is_text: is_text(value),
+            is_generated: false,
+            set_ms: context.now_ms,
+            by: caller.name.clone(),
+        };
+        affected.add(&users, &secret, value)?;
+        change.put(&secret)?;
+        let app = app.map(AppName::as_str);
+        tracing::info!(%org, app, secret = %name, version = secret.version, by = caller.name, "secret set");
+        secrets.push(secret);
     }
-    let secret = Secret {
-        org: org.clone(),
-        name: name.clone(),
-        version: known.map_or(0, |known| known.version) + 1,
-        sealed: sealer.seal(&purpose(org, name), value).map_err(SecretRefusal::Seal)?,
-        is_text,
-        set_ms: context.now_ms,
-        by: caller.name.clone(),
-    };
-    change.put(&secret)?;
-    let at_edges =
-        edge_secrets::users(change.list(&format!("{org}/")), |tail| change.get_raw(tail)).remove(name);
-    for (app, format) in at_edges.unwrap_or_default() {
-        atoll_auth::check_secret(format, value)
-            .and_then(|text| atoll_auth::refuse_hashes(format, &text))
-            .map_err(|why| SecretRefusal::NotForEdges { app: app.clone(), why })?;
-        records::publish(change, context, org, &app)?;
+    if !restarts {
+        affected.services.clear();
     }
-    tracing::info!(%org, secret = %name, version = secret.version, by = caller.name, "secret set");
-    let mut by_app = BTreeMap::<AppName, BTreeSet<ServiceName>>::new();
-    for cluster in running_with(change, org, name).filter(|_| restarts) {
-        by_app.entry(cluster.app).or_default().insert(cluster.service);
-    }
-    let mut restarts = BTreeMap::new();
-    for (app, services) in by_app {
-        let deploy = renew(change, context, caller, &app, &services)?;
-        restarts.extend(deploy.map(|deploy| (app, deploy)));
-    }
-    Ok(SecretSet { secret, restarts })
+    Ok(SecretChange { secrets, restarts: affected.update(change, context, caller)? })
 }
 
-/// The services whose instances depend on a secret. Nodes fetch that of a collector again by themselves.
-fn running_with(change: &Change<'_>, org: &OrgName, name: &SecretName) -> impl Iterator<Item = ClusterName> {
-    let without_collector = |tail: &str| {
-        let mut revision = change.get_raw::<Revision>(tail)?;
-        revision.spec.telemetry = None;
-        Some(revision)
-    };
-    users(change.list(&format!("{org}/")), without_collector).remove(name).unwrap_or_default().into_keys()
-}
-
-/// Removes a secret that no running service uses.
+/// Removes a secret that nothing uses, or an app's secret whose users can return to the organization's.
 pub(crate) fn remove(
     change: &mut Change<'_>,
-    org: &OrgName,
+    context: &Context,
+    caller: &Caller,
+    app: Option<&AppName>,
     name: &SecretName,
-) -> Result<Secret, SecretRefusal> {
-    let tail = Secret::tail(org, name);
+) -> Result<SecretChange, SecretRefusal> {
+    let (org, tail) = (&caller.org, Secret::tail(&caller.org, app, name));
     let secret = change.get::<Secret>(&tail).ok_or_else(|| SecretRefusal::None(name.clone()))?;
-    let users = UsedBy::read(change, org).names(name);
-    if !users.is_empty() {
-        return Err(SecretRefusal::InUse { name: name.clone(), users });
+    // Its revisions would get the organization's secret of that name, which is for the real app.
+    let stored = app.and_then(|app| change.get::<App>(AppKey(org, app)));
+    if let Some(preview) = stored.filter(|stored| stored.expires_ms.is_some()) {
+        return Err(SecretRefusal::OfPreview(preview.app));
+    }
+    let (users, mut affected) = (UsedBy::read(change, org), Affected::default());
+    let shared = app.and_then(|_| change.get::<Secret>(&Secret::tail(org, None, name)));
+    match shared.and_then(|shared| open(context.certificates.sealer(), &shared).ok()) {
+        Some(value) => affected.add(&users, &secret, &value)?,
+        None if users.names(&secret).is_empty() => {}
+        None => return Err(SecretRefusal::InUse { name: name.clone(), users: users.names(&secret) }),
     }
     change.remove::<Secret>(&tail);
-    tracing::info!(%org, secret = %name, "secret removed");
-    Ok(secret)
+    tracing::info!(%org, app = app.map(AppName::as_str), secret = %name, "secret removed");
+    Ok(SecretChange { secrets: vec![secret], restarts: affected.update(change, context, caller)? })
 }
 
-/// The services that use each secret, and whether they have it in a variable rather than in a file.
-pub(crate) type Users = BTreeMap<SecretName, BTreeMap<ClusterName, bool>>;
+/// Removes the secrets of an app that is deleted. They stay if its volumes or backups do, whose data may need them.
+pub(super) fn forget_app(change: &mut Change<'_>, app: &App) {
+    let prefix = format!("{}/{}/", app.org, app.app);
+    let has_data =
+        !change.list::<VolumeSet>(&prefix).is_empty() || !change.list::<Backups>(&prefix).is_empty();
+    if app.expires_ms.is_some() || !has_data {
+        forget(change, app, |_| true);
+    }
+}
 
-/// All that use an organization's secrets.
+/// Removes the secrets that were generated for an app.
+pub(super) fn forget_generated(change: &mut Change<'_>, app: &App) {
+    forget(change, app, |secret| secret.is_generated);
+}
+
+fn forget(change: &mut Change<'_>, app: &App, is_meant: fn(&Secret) -> bool) {
+    for secret in change.list::<Secret>(&format!("{}/{}/", app.org, app.app)).into_iter().filter(is_meant) {
+        change.remove::<Secret>(&Secret::tail(&app.org, Some(&app.app), &secret.name));
+    }
+}
+
+fn is_text(value: &[u8]) -> bool {
+    std::str::from_utf8(value).is_ok_and(|text| !text.contains('\0'))
+}
+
+/// What gets new values.
 #[derive(Debug, Default)]
-pub(crate) struct UsedBy {
-    pub services: Users,
-    pub edges: edge_secrets::EdgeUsers,
+struct Affected {
+    services: BTreeMap<AppName, BTreeSet<ServiceName>>,
+    /// The apps whose edges get one.
+    edges: BTreeSet<AppName>,
 }
 
-impl UsedBy {
-    pub(crate) fn read(change: &Change<'_>, org: &OrgName) -> Self {
-        let prefix = format!("{org}/");
-        Self {
-            services: users(change.list(&prefix), |tail| change.get_raw(tail)),
-            edges: edge_secrets::users(change.list(&prefix), |tail| change.get_raw(tail)),
-        }
-    }
-
-    /// Names the users of a secret: `app/service`, or `app/host.auth`.
-    pub(crate) fn names(&self, secret: &SecretName) -> Vec<String> {
-        let services = self.services.get(secret).into_iter().flat_map(BTreeMap::keys);
-        let edges = self.edges.get(secret).into_iter().flatten().map(|(app, _)| format!("{app}/host.auth"));
-        services.map(|user| format!("{}/{}", user.app, user.service)).chain(edges).collect()
-    }
-}
-
-/// Finds the services that use secrets, by the revisions that run.
-pub(crate) fn users(services: Vec<Service>, find: impl Fn(&str) -> Option<Revision>) -> Users {
-    let mut users = Users::new();
-    for service in services {
-        let released = service.release.as_ref().map(|release| &release.revision);
-        let running = service.target.iter().chain(&service.current).chain(released).chain(&service.kept);
-        let running: BTreeSet<_> = running.collect();
-        for revision in running.into_iter().filter_map(|id| find(&Revision::tail(&service.cluster, id))) {
-            let further: Vec<_> = revision
-                .spec
-                .further_secrets()
-                .chain(revision.spec.collector_secret())
-                .map(|(_, secret)| (secret.clone(), true))
-                .collect();
-            let used = revision.spec.variable_secrets().map(|(secret, is_text)| (secret.clone(), is_text));
-            for (secret, is_text) in used.chain(further) {
-                let of = users.entry(secret).or_default().entry(service.cluster.clone()).or_default();
-                *of |= is_text;
+impl Affected {
+    /// Adds the users of a secret. Fails if one of them can't use the value.
+    fn add(&mut self, users: &UsedBy, secret: &Secret, value: &[u8]) -> Result<(), SecretRefusal> {
+        for (user, usage) in users.services(secret) {
+            if usage.needs_text && !is_text(value) {
+                return Err(SecretRefusal::NotText(secret.name.clone(), user));
+            }
+            if usage.restarts {
+                self.services.entry(user.app).or_default().insert(user.service);
             }
         }
+        for (app, format) in users.edges(secret) {
+            atoll_auth::check_secret(format, value)
+                .and_then(|text| atoll_auth::refuse_hashes(format, &text))
+                .map_err(|why| SecretRefusal::NotForEdges {
+                    app: app.clone(),
+                    name: secret.name.clone(),
+                    why,
+                })?;
+            self.edges.insert(app);
+        }
+        Ok(())
     }
-    users
+
+    /// Hands out the values that are in the store now. Returns the deploys, by app.
+    fn update(
+        self,
+        change: &mut Change<'_>,
+        context: &Context,
+        caller: &Caller,
+    ) -> Result<BTreeMap<AppName, ObjectId>, SecretRefusal> {
+        for app in &self.edges {
+            records::publish(change, context, &caller.org, app)?;
+        }
+        let mut deploys = BTreeMap::new();
+        for (app, services) in self.services {
+            let deploy = renew(change, context, caller, &app, &services)?;
+            deploys.extend(deploy.map(|deploy| (app, deploy)));
+        }
+        Ok(deploys)
+    }
 }
 
 /// Replaces the instances of services whose secrets have changed. A deploy that is replacing instances does that too.

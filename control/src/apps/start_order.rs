@@ -67,7 +67,12 @@ mod tests {
             (name.parse().unwrap(), ServiceSpec { calls, protocol, ..ServiceSpec::default() })
         };
         let services = graph.split(' ').map(service).collect();
-        let app = CompiledApp { app: "shop".parse().unwrap(), services, hosts: Vec::new() };
+        let app = CompiledApp {
+            app: "shop".parse().unwrap(),
+            services,
+            hosts: Vec::new(),
+            generated_secrets: BTreeMap::new(),
+        };
         let needs = needs(&OrgName::default_org(), &app, &names(commands), &names(unreachable));
         let pairs =
             needs.iter().flat_map(|(owner, needed)| needed.iter().map(move |name| format!("{owner}>{name}")));

@@ -69,8 +69,11 @@ pub(crate) fn all_faults(
     all.extend(foreign_callers(org, app));
     all.extend(unreachable(change, org, app));
     all.extend(
-        app.services.iter().flat_map(|(name, spec)| super::secret_values::faults(change, org, name, spec)),
+        app.services
+            .iter()
+            .flat_map(|(name, spec)| super::secret_values::faults(change, org, app, name, spec)),
     );
+    all.extend(super::generated_secrets::faults(change, org, app));
     all.extend(hosts::unknown_domains(change, context, org, app));
     all.extend(routes::unknown_subsets(change, org, app));
     all.extend(protection::missing(change, context, org, app));

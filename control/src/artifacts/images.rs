@@ -17,7 +17,7 @@ use crate::state::store::seal::Sealer;
 use crate::state::world::World;
 use atoll_model::app::CompiledApp;
 use atoll_model::image::Image;
-use atoll_model::{ClusterName, OrgName, RegionName, Role, ServiceName, ServiceSpec};
+use atoll_model::{AppName, ClusterName, OrgName, RegionName, Role, ServiceName, ServiceSpec};
 use atoll_process::Metrics;
 use cache::ManifestCache;
 use client::{Client, RegistryTrustError};
@@ -80,7 +80,7 @@ impl Images {
                 if runs_already(deploying.store, &cluster, &image) {
                     return (name, Ok(image.reference));
                 }
-                let login = login(deploying, &image);
+                let login = login(deploying, &cluster.app, &image);
                 let pinned = match login {
                     Ok(login) => self.digest(&image, login, &processors).await,
                     Err(why) => Err(why),
@@ -136,9 +136,9 @@ fn runs_already(store: &Store, cluster: &ClusterName, image: &Image) -> bool {
         && revision.is_some_and(|revision| revision.spec.image.as_ref() == Some(image))
 }
 
-fn login(deploying: PinContext<'_>, image: &Image) -> Result<Option<Login>, String> {
+fn login(deploying: PinContext<'_>, app: &AppName, image: &Image) -> Result<Option<Login>, String> {
     let Some(name) = &image.password else { return Ok(None) };
-    let secret = deploying.store.get::<Secret>(&Secret::tail(deploying.org, name));
+    let secret = Secret::of_app(deploying.org, app, name, |tail| deploying.store.get_raw(tail));
     let secret = secret.ok_or_else(|| {
         format!("there is no secret `{name}` for its registry: set it with `atoll secrets set {name}`")
     })?;

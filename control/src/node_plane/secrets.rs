@@ -6,7 +6,7 @@ use crate::state::store::Store;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Node, Placement, Revision, Secret, Service};
 use crate::state::store::seal::Sealer;
-use atoll_model::{ClusterName, OrgName, RegionName, Role, SecretName, TelemetrySpec};
+use atoll_model::{ClusterName, RegionName, Role, SecretName, TelemetrySpec};
 use std::collections::BTreeMap;
 use tonic::Status;
 
@@ -23,7 +23,7 @@ pub(super) fn of_instance(
     let spec = &revision.spec;
     let variables = spec.variable_secrets().map(|(name, _)| name);
     // The host alone has the password of its image's registry, and the sidecar what it adds to requests.
-    values(store, sealer, &cluster.org, variables.chain(spec.further_secrets().map(|(_, secret)| secret)))
+    values(store, sealer, cluster, variables.chain(spec.further_secrets().map(|(_, secret)| secret)))
 }
 
 /// Returns the values with which the gateways of a region reach an external service.
@@ -39,7 +39,7 @@ pub(super) fn of_gateway(
     match revision.filter(|revision| revision.spec.regions.contains_key(region)) {
         Some(revision) => {
             let names = revision.spec.gateway_secrets().map(|(_, secret)| secret);
-            values(store, sealer, &cluster.org, names)
+            values(store, sealer, cluster, names)
         }
         None => Err(Status::permission_denied("the gateways of that region do not reach the service")),
     }
@@ -70,18 +70,19 @@ pub(super) fn of_collector(
 ) -> Result<BTreeMap<String, Vec<u8>>, Status> {
     let spec = collector_of(store, node, cluster, endpoint)
         .ok_or_else(|| Status::permission_denied("this node has nothing for that collector"))?;
-    values(store, sealer, &cluster.org, spec.headers.iter())
+    values(store, sealer, cluster, spec.headers.iter())
 }
 
 fn values<'a>(
     store: &Store,
     sealer: &Sealer,
-    org: &OrgName,
+    cluster: &ClusterName,
     names: impl Iterator<Item = &'a SecretName>,
 ) -> Result<BTreeMap<String, Vec<u8>>, Status> {
+    let ClusterName { org, app, .. } = cluster;
     let value = |name: &SecretName| {
-        let secret = store.get::<Secret>(&Secret::tail(org, name));
-        let secret = secret.ok_or_else(|| Status::not_found(missing(name)))?;
+        let secret = Secret::of_app(org, app, name, |tail| store.get_raw(tail));
+        let secret = secret.ok_or_else(|| Status::not_found(missing(app, name)))?;
         let value = open(sealer, &secret).map_err(|error| {
             tracing::error!(%org, secret = %name, %error, "a secret cannot be opened");
             Status::data_loss(format!("control cannot open the secret `{name}`: set it again"))

@@ -25,6 +25,7 @@ mod protection;
 mod release;
 mod route;
 mod scaling;
+mod secrets;
 mod section;
 mod service;
 mod telemetry;
@@ -40,8 +41,9 @@ use atoll_model::app::{
 };
 use atoll_model::cache::HostSpec;
 use atoll_model::files::Files;
-use atoll_model::names::{AppName, RegionName, ServiceName};
+use atoll_model::names::{AppName, RegionName, SecretName, ServiceName};
 use atoll_model::route::{RouteSpec, shadowed};
+use atoll_model::secret::GeneratedSecret;
 use atoll_model::spec::{Scale, ServiceSpec};
 use atoll_model::traffic::TrafficSpec;
 use error::{Problems, Source};
@@ -54,8 +56,20 @@ use toml::de::{DeTable, DeValue};
 /// Maximum size of a manifest, in bytes.
 pub const MANIFEST_BYTES_MAX: usize = 1024 * 1024;
 
-const ROOT_KEYS: &[&str] =
-    &["manifest", "app", "regions", "traffic", "telemetry", "env", "service", "allow", "host", "tcp", "udp"];
+const ROOT_KEYS: &[&str] = &[
+    "manifest",
+    "app",
+    "regions",
+    "traffic",
+    "telemetry",
+    "env",
+    "secrets",
+    "service",
+    "allow",
+    "host",
+    "tcp",
+    "udp",
+];
 const SCALE_KEYS: &[&str] = &["min", "max"];
 
 /// A manifest that passed all checks that need only its text.
@@ -73,6 +87,8 @@ pub struct Manifest {
     pub builds: BTreeMap<ServiceName, String>,
     /// The settings of the app's domains.
     pub hosts: Vec<HostSpec>,
+    /// The secrets that control generates for the app.
+    pub generated_secrets: BTreeMap<SecretName, GeneratedSecret>,
     /// The files whose content belongs into routes. The deploying client reads them.
     pub route_files: Vec<RouteFile>,
     /// The file's name, as errors show it.
@@ -235,12 +251,14 @@ fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_
         .collect();
     let host::Hosts { specs: hosts, positions: host_positions, route_positions, files: route_files } =
         host::read(root, &siblings, problems);
+    let generated_secrets = secrets::read(root, &services, problems);
     Some(Manifest {
         app: app?,
         services,
         files,
         builds,
         hosts,
+        generated_secrets,
         route_files,
         file: problems.file().to_owned(),
         folder: base_dir.to_owned(),
@@ -411,7 +429,12 @@ impl Manifest {
     /// Compiles the manifest for the API.
     #[must_use]
     pub fn compile(&self) -> CompiledApp {
-        CompiledApp { app: self.app.clone(), services: self.services.clone(), hosts: self.hosts.clone() }
+        CompiledApp {
+            app: self.app.clone(),
+            services: self.services.clone(),
+            hosts: self.hosts.clone(),
+            generated_secrets: self.generated_secrets.clone(),
+        }
     }
 
     /// The regions of all services, each one once.

@@ -1,7 +1,8 @@
 //! An app as the API takes it, and its bounds.
 
 use crate::cache::HostSpec;
-use crate::names::{AppName, ServiceName};
+use crate::names::{AppName, SecretName, ServiceName};
+use crate::secret::GeneratedSecret;
 use crate::spec::ServiceSpec;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -31,6 +32,9 @@ pub struct CompiledApp {
     /// The settings of the app's domains. Their order decides which cache rule matches first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<HostSpec>,
+    /// Secrets that are generated for the app when a variable first uses them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub generated_secrets: BTreeMap<SecretName, GeneratedSecret>,
 }
 
 impl CompiledApp {

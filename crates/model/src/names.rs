@@ -135,7 +135,7 @@ name!(/// A named port of a service, such as `ssh`.
     PortName);
 name!(/// A list of addresses, such as `office`.
     ListName);
-name!(/// A secret of an organization, such as `DB_URL`.
+name!(/// A secret of an organization or an app, such as `DB_URL`.
     SecretName, check_secret);
 
 impl OrgName {

@@ -213,6 +213,8 @@ export type AppName = string;
 export type AppSpec = {
   /** The app's name. */
   app: AppName;
+  /** Secrets that are generated for the app when a variable first uses them. */
+  generated_secrets?: Record<string, GeneratedSecret>;
   /** The settings of the app's domains. Their order decides which cache rule matches first. */
   hosts?: HostSpec[];
   /** The app's services. */
@@ -1129,6 +1131,12 @@ export type FoundRequests = {
   requests: RecentRequest[];
 };
 
+/** A secret of the app that control generates, unless the app has it already. */
+export type GeneratedSecret = {
+  /** The number of random letters and digits, from 16 to 256. */
+  length: number;
+};
+
 /** The state of gossip, as control sees it. */
 export type GossipView = {
   /** Nodes that accuse a member which others reach. */
@@ -1521,6 +1529,14 @@ export type NewSecret = {
   /** Whether the services that use it get new instances. Without that, it applies to those that start later. */
   restart?: boolean;
   value?: string | null;
+};
+
+/** Several secrets that are set together, or not at all. Others stay as they are. */
+export type NewSecrets = {
+  /** Whether the services that use them get new instances, once. */
+  restart?: boolean;
+  /** The values by the secrets' names. */
+  values: Record<string, string>;
 };
 
 /** A new token. It is shown only this once. */
@@ -2234,7 +2250,7 @@ export type Schedule = {
   time_zone: string;
 };
 
-/** A secret that was set. */
+/** A secret that was set or removed. */
 export type SecretAnswer = SecretView & {
   /** The deploys that give its users new instances, by app. Empty if the value is the same as before. */
   restarts: Record<string, string>;
@@ -2246,12 +2262,16 @@ export type SecretName = string;
 export type SecretUse = {
   /** Whether the variable holds the path of a file with the value, instead of the value itself. */
   file?: boolean;
-  /** The secret of the app's organization. */
+  /** The app's secret of this name, or else its organization's. */
   secret: SecretName;
 };
 
 /** A secret, without its value. */
 export type SecretView = {
+  /** The app that it belongs to. Absent: the organization. */
+  app?: string | null;
+  /** The apps that get new instances when it changes. */
+  apps_to_restart: string[];
   /** The name of the token that set it. */
   by: string;
   name: string;
@@ -2261,6 +2281,13 @@ export type SecretView = {
   used_by: string[];
   /** Counts up from 1 with each new value. */
   version: number;
+};
+
+/** Secrets that were set together. */
+export type SecretsResponse = {
+  /** The deploys that give their users new instances, by app. */
+  restarts: Record<string, string>;
+  secrets: SecretView[];
 };
 
 export type Selector = string;
@@ -2343,6 +2370,8 @@ export type ServiceSpec = {
   stop_timeout_ms?: number | null;
   /** The app's own collector. A change replaces no instance. */
   telemetry?: TelemetrySpec | null;
+  /** Environment variables whose values refer to secrets (`${secret:NAME}`) or to other variables (`${var:NAME}`). */
+  templates?: Record<string, VariableTemplate>;
   /** How requests divide among its regions. A change replaces no instance. */
   traffic?: TrafficSpec;
   /** Folders that stay on their host when an instance is replaced. */
@@ -2704,6 +2733,8 @@ export type UnusualKind = "more_requests" | "fewer_requests" | "failures" | "lat
 
 /** What the value of a field must be. */
 export type ValueMatch = boolean | string;
+
+export type VariableTemplate = string;
 
 /** Where a problem is, and what to do. */
 export type Verdict = {

@@ -1,5 +1,6 @@
 //! Deploys and what they run.
 
+pub(crate) mod app_secrets;
 pub(crate) mod awkward_programs;
 pub(crate) mod bundles;
 pub(crate) mod ci;

@@ -167,7 +167,7 @@ fn forget(change: &mut Change<'_>, org: &OrgName) -> usize {
         change.remove::<CiTrust>(&format!("{org}/{}", trust.id));
     }
     for secret in change.list::<Secret>(&prefix) {
-        change.remove::<Secret>(&Secret::tail(org, &secret.name));
+        change.remove::<Secret>(&Secret::tail(org, secret.app.as_ref(), &secret.name));
     }
     for domain in change.list::<Domain>(&prefix) {
         change.remove::<CertificateOrder>(&domain.tail());

@@ -1,18 +1,28 @@
-//! Secrets of the organization. No answer contains a value.
+//! Secrets of the organization and of its apps. No answer contains a value.
 
+use crate::api::app_filter::app_name;
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
-use crate::apps::edge_secrets;
-use crate::apps::secrets::{SecretRefusal, UsedBy, remove as forget, set as keep, users};
+use crate::apps::secret_users::UsedBy;
+use crate::apps::secrets::{self, SecretChange, SecretRefusal};
 use crate::state::caller::Caller;
 use crate::state::store::objects::Secret;
-use atoll_api_types::secrets::{NewSecret, SecretResponse, SecretView};
-use atoll_model::{NameError, SecretName};
-use axum::extract::{Path, State};
+use atoll_api_types::secrets::{NewSecret, NewSecrets, SecretResponse, SecretView, SecretsResponse};
+use atoll_model::{AppName, NameError, SecretName};
+use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use axum::{Extension, Json};
 use data_encoding::BASE64;
 use http::StatusCode;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(in crate::api) struct ListOptions {
+    all: bool,
+}
 
 fn value_of(new: NewSecret) -> Result<Vec<u8>, Problem> {
     match (new.value, new.base64) {
@@ -27,33 +37,108 @@ fn value_of(new: NewSecret) -> Result<Vec<u8>, Problem> {
 fn view(secret: Secret, users: &UsedBy) -> SecretView {
     SecretView {
         name: secret.name.to_string(),
+        app: secret.app.as_ref().map(ToString::to_string),
         version: secret.version,
         set_ms: secret.set_ms,
+        used_by: users.names(&secret),
+        apps_to_restart: users.apps_to_restart(&secret).iter().map(ToString::to_string).collect(),
         by: secret.by,
-        used_by: users.names(&secret.name),
     }
+}
+
+fn response(changed: SecretChange, users: &UsedBy) -> SecretsResponse {
+    SecretsResponse {
+        secrets: changed.secrets.into_iter().map(|secret| view(secret, users)).collect(),
+        restarts: changed
+            .restarts
+            .iter()
+            .map(|(app, deploy)| (app.to_string(), deploy.to_string()))
+            .collect(),
+    }
+}
+
+/// The response to a change of one secret.
+fn single(SecretsResponse { mut secrets, restarts }: SecretsResponse) -> SecretResponse {
+    SecretResponse { secret: secrets.pop().unwrap_or_default(), restarts }
 }
 
 fn named(name: &str) -> Result<SecretName, Problem> {
     name.parse().map_err(|error: NameError| Problem::invalid("name", error.to_string()))
 }
 
-/// Lists the secrets, without their values
-#[utoipa::path(get, path = "/v1/secrets", responses((status = 200, body = Vec<SecretView>)))]
+/// Parses a body with values. What is wrong is not repeated, since errors are logged.
+fn decode<T: DeserializeOwned>(request: &ChangeRequest, example: &str) -> Result<T, Problem> {
+    serde_json::from_slice(&request.body).map_err(|error| {
+        let at = error.column();
+        Problem::invalid("body", format!("it must be like {example}, and is not at character {at}"))
+    })
+}
+
+fn listed(api: &Api, caller: &Caller, is_wanted: impl Fn(&Secret) -> bool) -> Json<Vec<SecretView>> {
+    let users = UsedBy::read_store(&api.store, &caller.org);
+    let secrets = api.store.list::<Secret>(&format!("{}/", caller.org));
+    Json(secrets.into_iter().filter(is_wanted).map(|secret| view(secret, &users)).collect())
+}
+
+async fn set_one(
+    api: &Api,
+    app: Option<AppName>,
+    name: &str,
+    request: ChangeRequest,
+) -> Result<Response, Problem> {
+    let (name, caller) = (named(name)?, request.caller.clone());
+    let new: NewSecret = decode(&request, r#"{"value": "…"}"#)?;
+    let (restart, context) = (new.restart, api.context());
+    let values = BTreeMap::from([(name, value_of(new)?)]);
+    change(api, request.with_secret(), move |change| {
+        let set = secrets::set(change, &context, &caller, app.as_ref(), &values, restart)?;
+        let answer = single(response(set, &UsedBy::read(change, &caller.org)));
+        caller.asked.note(&format!("version {}", answer.secret.version));
+        Ok((StatusCode::OK, answer))
+    })
+    .await
+}
+
+async fn set_several(api: &Api, app: Option<AppName>, request: ChangeRequest) -> Result<Response, Problem> {
+    let (caller, context) = (request.caller.clone(), api.context());
+    let NewSecrets { values, restart } = decode(&request, r#"{"values": {"NAME": "…"}}"#)?;
+    let values = values.into_iter().map(|(name, value)| Ok((named(&name)?, value.into_bytes())));
+    let values = values.collect::<Result<BTreeMap<_, _>, Problem>>()?;
+    change(api, request.with_secret(), move |change| {
+        let set = secrets::set(change, &context, &caller, app.as_ref(), &values, restart)?;
+        for secret in &set.secrets {
+            caller.asked.note(&format!("{} version {}", secret.name, secret.version));
+        }
+        Ok((StatusCode::OK, response(set, &UsedBy::read(change, &caller.org))))
+    })
+    .await
+}
+
+/// Lists the organization's secrets, without their values
+#[utoipa::path(get, path = "/v1/secrets",
+    params(("all" = Option<bool>, Query, description = "also list those that belong to its apps")),
+    responses((status = 200, body = Vec<SecretView>)))]
 pub(in crate::api) async fn list(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
+    Query(options): Query<ListOptions>,
 ) -> Json<Vec<SecretView>> {
-    let prefix = format!("{}/", caller.org);
-    let users = UsedBy {
-        services: users(api.store.list(&prefix), |tail| api.store.get_raw(tail)),
-        edges: edge_secrets::users(api.store.list(&prefix), |tail| api.store.get_raw(tail)),
-    };
-    let secrets = api.store.list::<Secret>(&prefix);
-    Json(secrets.into_iter().map(|secret| view(secret, &users)).collect())
+    listed(&api, &caller, |secret| options.all || secret.app.is_none())
 }
 
-/// Sets a secret
+/// Lists an app's own secrets, without their values
+#[utoipa::path(get, path = "/v1/apps/{app}/secrets", params(("app" = String, Path,)),
+    responses((status = 200, body = Vec<SecretView>), (status = 422, body = Problem)))]
+pub(in crate::api) async fn list_of_app(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    Path(app): Path<String>,
+) -> Result<Json<Vec<SecretView>>, Problem> {
+    let app = Some(app_name(&app)?);
+    Ok(listed(&api, &caller, |secret| secret.app == app))
+}
+
+/// Sets a secret of the organization
 #[utoipa::path(put, path = "/v1/secrets/{name}",
     params(("name" = String, Path,), ("Idempotency-Key" = Option<String>, Header,)), request_body = NewSecret,
     responses((status = 200, body = SecretResponse), (status = 409, body = Problem), (status = 422, body = Problem)))]
@@ -62,29 +147,46 @@ pub(in crate::api) async fn set(
     Path(name): Path<String>,
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
-    let (name, caller) = (named(&name)?, request.caller.clone());
-    // What is wrong is not repeated here, since errors are logged.
-    let new = serde_json::from_slice::<NewSecret>(&request.body).map_err(|error| {
-        let at = error.column();
-        Problem::invalid(
-            "body",
-            format!("it must be like {{\"value\": \"…\"}}, and is not at character {at}"),
-        )
-    })?;
-    let (restart, context) = (new.restart, api.context());
-    let value = value_of(new)?;
-    change(&api, request.with_secret(), move |change| {
-        let set = keep(change, &context, &caller, &name, &value, restart)?;
-        caller.asked.note(&format!("version {}", set.secret.version));
-        let users = UsedBy::read(change, &caller.org);
-        let restarts = set.restarts.iter().map(|(app, deploy)| (app.to_string(), deploy.to_string()));
-        let answer = SecretResponse { secret: view(set.secret, &users), restarts: restarts.collect() };
-        Ok((StatusCode::OK, answer))
-    })
-    .await
+    set_one(&api, None, &name, request).await
 }
 
-/// Removes a secret
+/// Sets a secret of an app, which overrides the organization's; the app need not exist yet
+#[utoipa::path(put, path = "/v1/apps/{app}/secrets/{name}",
+    params(("app" = String, Path,), ("name" = String, Path,), ("Idempotency-Key" = Option<String>, Header,)),
+    request_body = NewSecret,
+    responses((status = 200, body = SecretResponse), (status = 409, body = Problem), (status = 422, body = Problem)))]
+pub(in crate::api) async fn set_of_app(
+    State(api): State<Api>,
+    Path((app, name)): Path<(String, String)>,
+    request: ChangeRequest,
+) -> Result<Response, Problem> {
+    set_one(&api, Some(app_name(&app)?), &name, request).await
+}
+
+/// Sets several secrets of the organization at once
+#[utoipa::path(patch, path = "/v1/secrets",
+    params(("Idempotency-Key" = Option<String>, Header,)), request_body = NewSecrets,
+    responses((status = 200, body = SecretsResponse), (status = 409, body = Problem), (status = 422, body = Problem)))]
+pub(in crate::api) async fn import(
+    State(api): State<Api>,
+    request: ChangeRequest,
+) -> Result<Response, Problem> {
+    set_several(&api, None, request).await
+}
+
+/// Sets several secrets of an app at once
+#[utoipa::path(patch, path = "/v1/apps/{app}/secrets",
+    params(("app" = String, Path,), ("Idempotency-Key" = Option<String>, Header,)), request_body = NewSecrets,
+    responses((status = 200, body = SecretsResponse), (status = 409, body = Problem), (status = 422, body = Problem)))]
+pub(in crate::api) async fn import_of_app(
+    State(api): State<Api>,
+    Path(app): Path<String>,
+    request: ChangeRequest,
+) -> Result<Response, Problem> {
+    set_several(&api, Some(app_name(&app)?), request).await
+}
+
+/// Removes a secret of the organization
 #[utoipa::path(delete, path = "/v1/secrets/{name}",
     params(("name" = String, Path,), ("Idempotency-Key" = Option<String>, Header,)),
     responses((status = 200, body = SecretView), (status = 404, body = Problem), (status = 409, body = Problem)))]
@@ -93,10 +195,29 @@ pub(in crate::api) async fn remove(
     Path(name): Path<String>,
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
-    let (name, org) = (named(&name)?, request.caller.org.clone());
+    let (name, caller, context) = (named(&name)?, request.caller.clone(), api.context());
     change(&api, request, move |change| {
-        let removed = forget(change, &org, &name)?;
-        Ok((StatusCode::OK, view(removed, &UsedBy::default())))
+        let removed = secrets::remove(change, &context, &caller, None, &name)?;
+        Ok((StatusCode::OK, single(response(removed, &UsedBy::default())).secret))
+    })
+    .await
+}
+
+/// Removes a secret of an app; services that use it restart with the organization's
+#[utoipa::path(delete, path = "/v1/apps/{app}/secrets/{name}",
+    params(("app" = String, Path,), ("name" = String, Path,), ("Idempotency-Key" = Option<String>, Header,)),
+    responses((status = 200, body = SecretResponse), (status = 404, body = Problem), (status = 409, body = Problem),
+        (status = 422, body = Problem)))]
+pub(in crate::api) async fn remove_of_app(
+    State(api): State<Api>,
+    Path((app, name)): Path<(String, String)>,
+    request: ChangeRequest,
+) -> Result<Response, Problem> {
+    let (app, name) = (app_name(&app)?, named(&name)?);
+    let (caller, context) = (request.caller.clone(), api.context());
+    change(&api, request, move |change| {
+        let removed = secrets::remove(change, &context, &caller, Some(&app), &name)?;
+        Ok((StatusCode::OK, single(response(removed, &UsedBy::default()))))
     })
     .await
 }
@@ -106,11 +227,13 @@ impl From<SecretRefusal> for Problem {
         let text = refusal.to_string();
         match refusal {
             SecretRefusal::None(_) => Self::not_found(text),
-            SecretRefusal::TooLong(_) | SecretRefusal::NotText(_) | SecretRefusal::NotForEdges { .. } => {
+            SecretRefusal::TooLong(..) | SecretRefusal::NotText(..) | SecretRefusal::NotForEdges { .. } => {
                 Self::invalid("value", text)
             }
-            SecretRefusal::TooMany => Self::conflict("too-many-secrets", "Too many secrets", text),
-            SecretRefusal::InUse { .. } => Self::conflict("secret-in-use", "The secret is in use", text),
+            SecretRefusal::TooMany(_) => Self::conflict("too-many-secrets", "Too many secrets", text),
+            SecretRefusal::InUse { .. } | SecretRefusal::OfPreview(_) => {
+                Self::conflict("secret-in-use", "The secret is in use", text)
+            }
             SecretRefusal::Seal(cause) => Self::internal(format!("{text}: {cause}")),
             SecretRefusal::Deploy(refusal) => refusal.into(),
         }

@@ -214,14 +214,8 @@ async fn try_change(platform: &Platform, old: CompiledApp, new: CompiledApp) -> 
                 "oidc" => "0123456789abcdef0123456789abcdef",
                 _ => "a=b",
             };
-            let set = crate::apps::secrets::set(
-                change,
-                &context,
-                &caller,
-                &name.parse().unwrap(),
-                value.as_bytes(),
-                false,
-            );
+            let values = [(name.parse().unwrap(), value.as_bytes().to_vec())].into();
+            let set = crate::apps::secrets::set(change, &context, &caller, None, &values, false);
             set.unwrap();
         }
         let first = accept(change, &context, &caller, &old, None).map_err(refused)?;

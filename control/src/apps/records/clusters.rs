@@ -99,15 +99,17 @@ pub(super) fn region_cluster(
 fn external_of(change: &Change<'_>, revision: &Revision, service: &Service) -> Option<record::Outside> {
     let spec = &revision.spec;
     let version = |(_, name): (&str, &SecretName)| {
-        let secret = change.get::<Secret>(&Secret::tail(&service.cluster.org, name));
-        secret.map_or(0, |secret| secret.version)
+        let secret =
+            Secret::of_app(&service.cluster.org, &service.cluster.app, name, |tail| change.get_raw(tail));
+        // The versions of an app's secret begin at 1 again, and must differ from those of the organization's.
+        secret.map_or(0, |secret| secret.version + secret.app.map_or(0, |_| secret.set_ms))
     };
     spec.is_external().then(|| record::Outside {
         endpoints: spec.endpoints.iter().map(ToString::to_string).collect(),
         allow: spec.allow.iter().map(|rule| allow_rule(rule, &service.cluster)).collect(),
         catalogs: spec.catalogs.iter().map(json).collect(),
         tls: spec.endpoint_tls.as_ref().map(json).unwrap_or_default(),
-        // Each version only grows, and so does their sum.
+        // A new value of any of them changes the sum.
         secrets_version: spec.gateway_secrets().map(version).sum(),
     })
 }

@@ -38,12 +38,13 @@ pub(super) fn check(
             ));
         }
     }
-    let is_newer = |name: &&SecretName| {
-        let secret = change.get::<Secret>(&Secret::tail(org, name));
-        secret.is_some_and(|secret| replaced_ms.is_some_and(|replaced_ms| secret.set_ms > replaced_ms))
+    let newer = |name: &SecretName| {
+        let secret = Secret::of_app(org, &plan.app.app, name, |tail| change.get_raw(tail));
+        secret.filter(|secret| replaced_ms.is_some_and(|replaced_ms| secret.set_ms > replaced_ms))
     };
-    for name in secrets_of(plan).into_iter().filter(is_newer) {
-        warnings.push(format!("the secret `{name}` was set since, and keeps its new value: `atoll secrets set {name}` changes it"));
+    for Secret { name, app, .. } in secrets_of(plan).into_iter().filter_map(newer) {
+        let scope = app.map(|app| format!(" --app {app}")).unwrap_or_default();
+        warnings.push(format!("the secret `{name}` was set since, and keeps its new value: `atoll secrets set {name}{scope}` changes it"));
     }
     let app = &plan.app.app;
     let has_hosts = change.get::<App>(AppKey(org, app)).is_some_and(|stored| !stored.hosts.is_empty());

@@ -586,7 +586,7 @@ stored!(Backups, "backups", |o| Self::tail(&o.cluster, &o.set));
 stored!(VolumeSet, "volume-set", |o| Self::tail(&o.cluster, &o.id));
 stored!(PlatformDefaults, "defaults", |_o| Self::TAIL);
 stored!(RestoreMarker, "restored", |_o| Self::TAIL);
-stored!(Secret, "secret", |o| Self::tail(&o.org, &o.name));
+stored!(Secret, "secret", |o| Self::tail(&o.org, o.app.as_ref(), &o.name));
 stored!(Org, "org", |o| format!("{}", o.org));
 stored!(AuditEntry, "audit", |o| Self::tail(&o.org, o.seq));
 stored!(AuditHead, "audit-head", |o| o.org.to_string());

@@ -313,9 +313,8 @@ impl Trial {
             }
             Event::SetSecret => {
                 let set = self.platform.command(|change, context, caller| {
-                    let value = context.now_ms.to_string();
-                    Ok(secrets::set(change, context, caller, &"key".parse().unwrap(), value.as_bytes(), true)
-                        .unwrap())
+                    let values = [("key".parse().unwrap(), context.now_ms.to_string().into_bytes())].into();
+                    Ok(secrets::set(change, context, caller, None, &values, true).unwrap())
                 });
                 set.await.unwrap();
                 assert!(self.platform.wait("shop").await);

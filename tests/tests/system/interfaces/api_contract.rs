@@ -163,6 +163,7 @@ fn known_calls(platform: &Platform) -> Value {
             json!({ "provider": "github", "repository": format!("acme/victim-{n}"), "branch": "main" });
         trusts.push(change("POST", "/v1/ci/trusts", trust)["id"].clone());
         change("PUT", &format!("/v1/secrets/victim-{n}"), json!({ "value": "x" }));
+        change("PUT", &format!("/v1/apps/shop/secrets/victim-{n}"), json!({ "value": "x" }));
         change("PUT", &format!("/v1/apps/victim-{n}"), resting(&format!("victim-{n}"), "0"));
     }
     let fuzz: Vec<Value> = (0..6)
@@ -219,6 +220,12 @@ fn known_calls(platform: &Platform) -> Value {
         "DELETE /v1/volumes/{id}": volumes,
         "POST /v1/volumes/{id}/use": [{ "path": { "id": backups[2]["volumes_id"] } }],
         "PUT /v1/secrets/{name}": [{ "path": { "name": "DB_URL" }, "json": { "value": "x" } }],
+        "PATCH /v1/secrets": [{ "json": { "values": { "A": "x" } } }],
+        "GET /v1/apps/{app}/secrets": shop,
+        "PATCH /v1/apps/{app}/secrets": [{ "path": { "app": "shop" }, "json": { "values": { "A": "x" } } }],
+        "PUT /v1/apps/{app}/secrets/{name}": [{ "path": { "app": "shop", "name": "A" }, "json": { "value": "x" } }],
+        "DELETE /v1/apps/{app}/secrets/{name}":
+            several(|n| json!({ "path": { "app": "shop", "name": format!("victim-{n}") } })),
         "DELETE /v1/secrets/{name}": several(|n| json!({ "path": { "name": format!("victim-{n}") } })),
         "DELETE /v1/apps/{app}": several(|n| json!({ "path": { "app": format!("victim-{n}") } })),
         "POST /v1/apps/{app}/purges": [{ "path": { "app": "shop" }, "json": purge }],

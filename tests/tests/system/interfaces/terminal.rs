@@ -46,7 +46,7 @@ fn a_port_that_another_program_takes_meanwhile_is_no_obstacle() {
 }
 
 /// Runs a command on a terminal of 80 columns; what is typed is written at once.
-fn on_terminal(atoll: &Atoll, folder: &Path, arguments: &str, typed: &str) -> CliOutput {
+pub(crate) fn on_terminal(atoll: &Atoll, folder: &Path, arguments: &str, typed: &str) -> CliOutput {
     let line = format!("stty cols 80 rows 24 -echo; exec {} {arguments}", atoll_binary().display());
     let mut command = Command::new("script");
     command.args(["-qefc", &line, "/dev/null"]).current_dir(folder);

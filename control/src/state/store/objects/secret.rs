@@ -1,12 +1,15 @@
-//! What the store keeps of an organization's secrets.
+//! What the store keeps of the secrets of organizations and apps.
 
-use atoll_model::{OrgName, SecretName};
+use atoll_model::{AppName, OrgName, SecretName};
 use serde::{Deserialize, Serialize};
 
 /// A value that services get, and that nobody reads back.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Secret {
     pub org: OrgName,
+    /// The app that it belongs to; `None`: all apps of the organization.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub app: Option<AppName>,
     pub name: SecretName,
     /// Counts up from 1 with each new value.
     pub version: u64,
@@ -14,6 +17,9 @@ pub(crate) struct Secret {
     pub sealed: String,
     /// Whether it can be the value of an environment variable: text without NUL.
     pub is_text: bool,
+    /// Whether control has generated this value.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_generated: bool,
     /// When it was set, ms since 1970.
     pub set_ms: u64,
     /// The name of the token that set it.
@@ -23,7 +29,17 @@ pub(crate) struct Secret {
 impl Secret {
     /// The tail of a secret's key.
     #[must_use]
-    pub(crate) fn tail(org: &OrgName, name: &SecretName) -> String {
-        format!("{org}/{name}")
+    pub(crate) fn tail(org: &OrgName, app: Option<&AppName>, name: &SecretName) -> String {
+        app.map_or_else(|| format!("{org}/{name}"), |app| format!("{org}/{app}/{name}"))
+    }
+
+    /// The secret that an app gets by this name: its own, or else the organization's. `get` reads one by its tail.
+    pub(crate) fn of_app(
+        org: &OrgName,
+        app: &AppName,
+        name: &SecretName,
+        get: impl Fn(&str) -> Option<Self>,
+    ) -> Option<Self> {
+        get(&Self::tail(org, Some(app), name)).or_else(|| get(&Self::tail(org, None, name)))
     }
 }

@@ -92,7 +92,8 @@ impl Platform {
                 })?;
             }
             for name in ["key", "preview.key"] {
-                apps::secrets::set(change, context, caller, &name.parse().unwrap(), b"first", true).unwrap();
+                let values = [(name.parse().unwrap(), b"first".to_vec())].into();
+                apps::secrets::set(change, context, caller, None, &values, true).unwrap();
             }
             Ok(())
         });

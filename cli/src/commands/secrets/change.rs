@@ -1,0 +1,73 @@
+//! What comes before and after a change of secrets: naming the apps that restart, and waiting for them.
+
+use crate::api::Api;
+use crate::args::SecretChangeArgs;
+use crate::commands::{rollout, support};
+use crate::failure::{Failure, Outcome};
+use crate::{out, watch};
+use atoll_api_types::decode;
+use atoll_api_types::deploys::DeployStatus;
+use atoll_api_types::secrets::SecretView;
+use atoll_model::{AppName, SecretName};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::IsTerminal;
+
+/// The API's path for the secrets of an app, or of the organization.
+pub(super) fn collection(app: Option<&AppName>) -> String {
+    app.map_or_else(|| "/v1/secrets".to_owned(), |app| format!("/v1/apps/{app}/secrets"))
+}
+
+/// Names the apps that a change of the organization's secrets restarts, and asks on a terminal.
+pub(super) async fn announce(
+    api: &Api,
+    app: Option<&AppName>,
+    names: &[&SecretName],
+    options: SecretChangeArgs,
+) -> Outcome {
+    if app.is_some() || options.no_restart {
+        return Ok(());
+    }
+    let mut secrets = api.list_as::<SecretView>(&collection(None)).await?;
+    secrets.retain(|secret| {
+        !secret.apps_to_restart.is_empty() && names.iter().any(|name| name.as_str() == secret.name)
+    });
+    if secrets.is_empty() {
+        return Ok(());
+    }
+    let apps: BTreeSet<&str> =
+        secrets.iter().flat_map(|secret| &secret.apps_to_restart).map(String::as_str).collect();
+    let names: Vec<&str> = secrets.iter().map(|secret| secret.name.as_str()).collect();
+    out::note(&out::harmless(&format!(
+        "changing the organization's {} restarts {}; --app APP sets a value for one app",
+        names.join(", "),
+        Vec::from_iter(apps).join(", ")
+    )));
+    let asks = !options.yes && std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+    if asks && !support::agreed("continue?")? {
+        return Err(Failure::failed("nothing was changed"));
+    }
+    Ok(())
+}
+
+/// Follows the deploys that give apps new instances. `restarts` has their ids by app.
+pub(super) async fn follow(api: &Api, restarts: &BTreeMap<String, String>, wait: bool) -> Outcome {
+    for (app, id) in restarts {
+        let shown = out::harmless(app);
+        if !wait {
+            out::note(&format!("{shown} gets new instances; `atoll status {shown}` shows its progress"));
+            continue;
+        }
+        let last: DeployStatus = decode(&rollout::wait(api, id, app).await?);
+        watch::conclude(api, &last, app).await.map_err(|failure| {
+            if last.cause.as_ref().is_some_and(|cause| !cause.stopped.is_empty()) {
+                // Its new instances have the new value too, and the failure says whether they run.
+                return failure;
+            }
+            failure.fix(format!(
+                "{shown} keeps running with the previous value; set another one, or try this one again with `atoll restart {shown}`"
+            ))
+        })?;
+        out::note(&format!("{shown} runs with the new value"));
+    }
+    Ok(())
+}
