@@ -38,6 +38,8 @@ struct WriteBuffer<I> {
     failed: Option<io::ErrorKind>,
     /// Whether anything was read since the last call of [`CoalescedFlush::traffic`].
     heard: bool,
+    /// Bytes read since the connection began.
+    received: u64,
     /// Bytes read in this turn.
     read: usize,
     /// Bytes written since the connection began.
@@ -46,13 +48,26 @@ struct WriteBuffer<I> {
 
 /// Wraps a transport, and returns it for the connection and for the task that drives it.
 pub(crate) fn coalesce_writes<I>(io: I) -> (CoalescedIo<I>, CoalescedFlush<I>) {
-    let held =
-        WriteBuffer { io, bytes: Vec::new(), gone: 0, failed: None, heard: false, read: 0, written: 0 };
+    let held = WriteBuffer {
+        io,
+        bytes: Vec::new(),
+        gone: 0,
+        failed: None,
+        heard: false,
+        received: 0,
+        read: 0,
+        written: 0,
+    };
     let held = Rc::new(RefCell::new(held));
     (CoalescedIo(Rc::clone(&held)), CoalescedFlush(held))
 }
 
 impl<I> CoalescedFlush<I> {
+    /// Bytes read since the connection began.
+    pub(crate) fn received(&self) -> u64 {
+        self.0.borrow().received
+    }
+
     /// Returns the activity since the last call.
     pub(crate) fn traffic(&self) -> Traffic {
         let mut held = self.0.borrow_mut();
@@ -144,7 +159,9 @@ impl<I: AsyncRead + Unpin> AsyncRead for CoalescedIo<I> {
         let before = buffer.filled().len();
         let polled = Pin::new(&mut held.io).poll_read(context, buffer);
         held.heard |= polled.is_ready();
-        held.read += buffer.filled().len() - before;
+        let length = buffer.filled().len() - before;
+        held.read += length;
+        held.received += length as u64;
         polled
     }
 }

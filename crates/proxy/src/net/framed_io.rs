@@ -105,6 +105,8 @@ pub(crate) struct FramedIo<I, F: Framing> {
     heard: bool,
     /// Bytes written since the connection began.
     written: u64,
+    /// Bytes read since then.
+    pub(crate) received: u64,
 }
 
 /// What this end of Atoll's own framing tells its peer. Heads may have twice the limit: one beyond it then reaches our code,
@@ -138,7 +140,7 @@ pub(crate) fn violation_of(error: &io::Error) -> Option<&ProtocolViolation> {
 
 impl<I: AsyncBufRead + AsyncWrite + Unpin, F: Framing> FramedIo<I, F> {
     pub(crate) const fn new(io: I, framing: F) -> Self {
-        Self { io, framing, heard: false, written: 0 }
+        Self { io, framing, heard: false, written: 0, received: 0 }
     }
 
     /// Returns the activity since the last call.
@@ -193,6 +195,7 @@ impl<I: AsyncBufRead + AsyncWrite + Unpin, F: Framing> FramedIo<I, F> {
             let (length, received) = (data.len(), self.framing.receive(data, now));
             Pin::new(&mut self.io).consume(length);
             self.heard = true;
+            self.received += length as u64;
             read += length;
             if let Err(violation) = received {
                 self.abort(context, violation);

@@ -11,9 +11,16 @@ use atoll_proxy::http::server::ServerLimits;
 use atoll_proxy::{Body, Downstream, ProxyMetrics};
 use atoll_wire::tunnel::ClusterHeadroom;
 use http::Response;
+use http_body_util::BodyExt as _;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+
+/// Takes three seconds on the slow link.
+const LARGE_BYTES: usize = 480 * 1024;
 
 async fn gateway(identity: &Identity, drain: atoll_process::Drain) -> Served {
     let control = ControlStream {
@@ -33,6 +40,13 @@ async fn gateway(identity: &Identity, drain: atoll_process::Drain) -> Served {
             }
             if exchange.request.uri().path() == "/slow" {
                 return std::future::pending().await;
+            }
+            if exchange.request.uri().path() == "/download" {
+                return Response::new(Body::full(vec![0; LARGE_BYTES]));
+            }
+            if exchange.request.uri().path() == "/upload" {
+                let received = exchange.request.into_body().collect().await.unwrap().to_bytes();
+                return Response::new(Body::full(received.len().to_string()));
             }
             Response::new(Body::full("ok"))
         }
@@ -110,5 +124,43 @@ fn a_gateway_that_falls_silent_is_dead_within_seconds_and_its_streams_fail() {
         assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
         until("it is known to be dead", || !tunnel.state().connected).await;
         assert!(tunnel.state().rtt.is_some(), "the last known distance is kept");
+    });
+}
+
+/// One direction of a link that carries 160 KiB a second, behind the sockets' buffers.
+async fn slow_link(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) -> std::io::Result<()> {
+    let mut packet = [0; 8192];
+    while let length @ 1.. = from.read(&mut packet).await? {
+        to.write_all(&packet[..length]).await?;
+        tokio::time::sleep(Duration::from_micros(6 * length as u64)).await;
+    }
+    Ok(())
+}
+
+#[test]
+fn pings_that_wait_behind_data_on_a_slow_link_do_not_end_the_tunnel() {
+    run_over_both(|| async {
+        let ca = Ca::new();
+        let (_trigger, drain) = atoll_process::drain::channel();
+        let server = gateway(&ca.node("fra1-gateway", Role::Gateway), drain).await;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (tunnel, gateway) = (tunnel(&ca, listener.local_addr().unwrap(), Duration::ZERO), server.address);
+        tokio::task::spawn_local(async move {
+            while let Ok((near, _)) = listener.accept().await {
+                let (near, far) =
+                    (near.into_split(), TcpStream::connect(gateway).await.unwrap().into_split());
+                tokio::task::spawn_local(slow_link(near.0, far.1));
+                tokio::task::spawn_local(slow_link(far.0, near.1));
+            }
+        });
+        until("it is connected", || tunnel.state().connected).await;
+        let exchange = async |request| {
+            let response = tunnel.send(request, SendTimeouts::default(), &Downstream::default()).await;
+            response.unwrap().into_body().collect().await.unwrap().to_bytes()
+        };
+        assert_eq!(exchange(get("/download")).await.len(), LARGE_BYTES);
+        let mut upload = get("/upload").map(|_| Body::full(vec![0; LARGE_BYTES]));
+        *upload.method_mut() = http::Method::POST;
+        assert_eq!(exchange(upload).await, LARGE_BYTES.to_string());
     });
 }

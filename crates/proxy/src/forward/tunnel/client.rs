@@ -24,7 +24,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Pings at every second check. Each edge has connections to each gateway, so the cost of an idle one counts many
 /// times.
 const PING_AFTER: u32 = 2;
-/// A gateway without a pong for this long counts as dead.
+/// A gateway that has sent nothing for this long counts as dead.
 const DEAD_AFTER: Duration = Duration::from_millis(1500);
 const PINGS_OUT_MAX: usize = 16;
 /// Most clusters whose headroom is kept. The size limit of frames allows about as many.
@@ -202,6 +202,7 @@ async fn control(shared: Rc<Shared>, connection: PeerConnection) {
         out: VecDeque::new(),
         nonce: 0,
         silence: IdleTimeout::new(Instant::now()),
+        received: 0,
         draining: false,
     };
     let why = session.run(FrameReader::new(response.into_body())).await;
@@ -217,6 +218,8 @@ struct Session {
     out: VecDeque<(u64, Instant)>,
     nonce: u64,
     silence: IdleTimeout,
+    /// The connection's count of bytes at the last sign of life.
+    received: u64,
     draining: bool,
 }
 
@@ -263,6 +266,10 @@ impl Session {
                     }
                 },
                 _ = ticks.tick() => {
+                    // On a congested link, the pong waits behind the data that arrives.
+                    if self.connection.received() != self.received {
+                        self.note_sign_of_life(Instant::now());
+                    }
                     if self.silence.at_tick(Instant::now()) > DEAD_AFTER {
                         return "the gateway does not answer pings";
                     }
@@ -276,6 +283,11 @@ impl Session {
                 }
             }
         }
+    }
+
+    fn note_sign_of_life(&mut self, now: Instant) {
+        self.silence.broken(now);
+        self.received = self.connection.received();
     }
 
     fn ping(&mut self) {
@@ -298,7 +310,7 @@ impl Session {
                     return;
                 };
                 let now = Instant::now();
-                self.silence.broken(now);
+                self.note_sign_of_life(now);
                 let rtt = self.shared.rtt.borrow_mut().add(now, now - sent);
                 self.live.set(self.draining);
                 self.shared.update(|state| state.rtt = Some(rtt));

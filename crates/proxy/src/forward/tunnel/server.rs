@@ -16,6 +16,8 @@ use tokio::time::MissedTickBehavior;
 use tracing::debug;
 
 const HEADROOM_EVERY: Duration = Duration::from_millis(100);
+/// On a congested link, pings wait behind uploads. Without one for this long, the gateway sends a pong unasked.
+const HEARTBEAT_AFTER: Duration = Duration::from_millis(750);
 /// Unchanged headroom is sent again after this many intervals.
 const REPEAT_AFTER: u32 = 20;
 /// Most clusters in one frame. At 130 bytes each at most, they stay below its size limit.
@@ -78,11 +80,15 @@ async fn run(mut frames: FrameReader, writer: FrameWriter, control: ControlStrea
     let mut draining = false;
     // While the edge uses no cluster here, only its pings trigger a check whether that has changed.
     let mut is_used = true;
+    let mut heartbeat =
+        tokio::time::interval_at(tokio::time::Instant::now() + HEARTBEAT_AFTER, HEARTBEAT_AFTER);
+    heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             frame = frames.next() => match frame {
                 Ok(Some(Frame::Ping(ping))) => {
                     writer.write(Frame::Pong(ping));
+                    heartbeat.reset();
                     if !is_used && !(control.headroom)().is_empty() {
                         is_used = true;
                         ticks.reset_immediately();
@@ -95,6 +101,8 @@ async fn run(mut frames: FrameReader, writer: FrameWriter, control: ControlStrea
                     return;
                 }
             },
+            // Nonces of pings begin at 1.
+            _ = heartbeat.tick() => drop(writer.write(Frame::Pong(tunnel::Ping { nonce: 0 }))),
             _ = ticks.tick(), if is_used => {
                 let mut now = (control.headroom)();
                 now.truncate(CLUSTERS_MAX);

@@ -119,6 +119,12 @@ impl PeerConnection {
         self.connection.occupancy().streams()
     }
 
+    /// Bytes that have arrived on it, for any stream.
+    #[must_use]
+    pub fn received(&self) -> u64 {
+        self.connection.occupancy().received.get()
+    }
+
     /// Stops taking new requests.
     pub fn retire(&self) {
         self.connection.occupancy().retire();

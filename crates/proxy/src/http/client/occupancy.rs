@@ -11,6 +11,8 @@ pub(crate) struct Occupancy {
     /// Streams without a client's request, such as a tunnel's control stream. They count towards the peer's limit, too.
     pub(super) own_streams: Rc<Cell<usize>>,
     pub(super) streams_max: Cell<usize>,
+    /// Bytes read since the connection began.
+    pub(super) received: Cell<u64>,
     retired: Cell<bool>,
     closed: Cell<bool>,
     changed: Notify,
@@ -22,6 +24,7 @@ impl Occupancy {
             streams: Rc::default(),
             own_streams: Rc::default(),
             streams_max: Cell::new(streams_max),
+            received: Cell::new(0),
             retired: Cell::new(false),
             closed: Cell::new(false),
             changed: Notify::new(),

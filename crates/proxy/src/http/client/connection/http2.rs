@@ -169,6 +169,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Driver<I> {
         if let Some(user) = self.used_by.upgrade() {
             user.occupancy.streams_max.set(self.connection.max_concurrent_send_streams().max(1));
             user.look();
+            user.occupancy.received.set(self.turn.received());
             is_busy = user.occupancy.streams() > 0;
         }
         if poll_keep_alive(&mut self.keep_alive, is_busy, || self.turn.traffic(), context).is_ready() {

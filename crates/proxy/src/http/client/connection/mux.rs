@@ -187,6 +187,7 @@ impl<I: AsyncBufRead + AsyncWrite + Unpin> Driver<I> {
             if self.io.framing.is_going_away() {
                 user.occupancy.close();
             }
+            user.occupancy.received.set(self.io.received);
             is_busy = user.occupancy.streams() > 0;
         }
         if polled.is_pending()
