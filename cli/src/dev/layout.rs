@@ -362,6 +362,7 @@ mod tests {
             workload_certificate_s: None,
             min_healthy_ms: None,
             sandbox: false,
+            is_new: true,
             network: atoll_host::NetworkMode::Auto,
             images: crate::args::ImageArgs::default(),
         }

@@ -23,6 +23,8 @@ const SOCKET_DATA_BYTES_MAX: usize = 62;
 pub(crate) struct Settings {
     /// Data folder: an absolute path that exists, with mode 0700.
     pub data: PathBuf,
+    /// Whether no platform has run in it yet.
+    pub is_new: bool,
     /// At least one region, without duplicates.
     pub regions: Vec<RegionName>,
     /// 0 picks free ports.
@@ -77,9 +79,12 @@ impl Settings {
             return Err(Failure::usage(format!("HTTP and HTTPS can't share port {}", args.http_port))
                 .fix("choose another --http-port or --https-port"));
         }
+        let telemetry = telemetry(&args)?;
+        let data = data_folder(args.data)?;
         Ok(Self {
-            telemetry: telemetry(&args)?,
-            data: data_folder(args.data)?,
+            telemetry,
+            is_new: !data.join("nodes").exists(),
+            data,
             regions,
             https_port: args.https_port,
             http_port: args.http_port,

@@ -10,6 +10,7 @@ use crate::args::TokenArgs;
 use crate::contexts::{Context, ContextsFile, SelectedContext};
 use crate::failure::{self, Failure, Outcome};
 use crate::out;
+use atoll_host::NetworkMode;
 use atoll_http_client::{Client, ErrorKind, Limits};
 use atoll_model::Role;
 use atoll_process::files;
@@ -51,14 +52,7 @@ pub(super) async fn bring_up(
 ) -> Outcome {
     let Plan { settings, layout, program } = plan;
     out::note(&format!("starting {} nodes in {}", layout.nodes.len(), settings.data.display()));
-    if settings.network == atoll_host::NetworkMode::Auto
-        && let Some(why) = atoll_host::isolation_obstacle(program)
-    {
-        out::note(&format!(
-            "warning: this machine does not allow private networks ({why}): services have no names such as `db`, and \
-             `egress` is not enforced"
-        ));
-    }
+    describe_networks(settings, program);
     let (token, api) = control_up(plan).await?;
     copy_public_ca(layout)?;
     write_join_tokens(&api, layout).await?;
@@ -152,6 +146,19 @@ fn copy_public_ca(layout: &Layout) -> Outcome {
         // The node may have written the copy itself.
         Err(_) if layout.public_ca.exists() => Ok(()),
         Err(error) => Err(wrong(error)),
+    }
+}
+
+fn describe_networks(settings: &Settings, program: &Path) {
+    let obstacle = (settings.network == NetworkMode::Auto).then(|| atoll_host::isolation_obstacle(program));
+    match (settings.network, obstacle.flatten()) {
+        (_, Some(why)) => out::note(&format!(
+            "warning: this machine does not allow private networks ({why}): services have no names such as `db`, and \
+             `egress` is not enforced"
+        )),
+        (NetworkMode::Shared, _) => {}
+        (NetworkMode::Auto, _) if !settings.is_new || settings.images.container_network.is_some() => {}
+        _ => out::note("each instance has a network of its own, and reaches this machine at host.internal"),
     }
 }
 
