@@ -74,6 +74,16 @@ def pull(containerd_store: bool = False, **environment: str) -> None:
         until("the app's containers are removed", lambda: not containers())
 
 
+def names() -> None:
+    with docker_host():
+        push_image("v1")
+        deploy("web", service("v1") + "public = true\n")
+        # Docker starts a container before its network is set up.
+        call = "for _ in 1 2 3 4 5; do /busybox wget -q -O - http://web/ && exit; /busybox sleep 1; done; exit 1"
+        job = atoll("run", "web/web", "--", "/busybox", "sh", "-c", call, must=False)
+        check("a container calls another by name", job.status == 0 and "v1" in job.text, job)
+
+
 def release() -> None:
     with docker_host():
         canary = 'public = true\n[service.web.release]\nstrategy = "canary"\nsteps = ["50% 10m"]\n'
@@ -126,6 +136,7 @@ CASES = [
     Case("20-build-by-podman", functools.partial(build, "podman"), OLD),
     Case("20-release", release, OLD),
     Case("26-pull", pull, NEW),
+    Case("26-names", names, NEW),
     Case("26-build-by-podman", functools.partial(build, "podman", DOCKER_MIN_API_VERSION="1.44"), NEW),
     Case("26-build-by-docker", functools.partial(build, "docker"), NEW),
     Case("26-release", release, NEW),

@@ -142,7 +142,7 @@ if [ ! -e "$PGDATA/PG_VERSION" ] && [ "$ATOLL_REGION" = fra ]; then
 elif [ ! -e "$PGDATA/PG_VERSION" ]; then
     for _ in $(seq 200); do pg_basebackup -h fra.db.data.internal -U app -D "$PGDATA" -R -N -c fast && break; sleep 0.2; done
 fi
-exec postgres -k "$PGDATA"
+exec postgres -k ''
 "#;
 
 const GRPC: &str = r#"
