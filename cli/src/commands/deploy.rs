@@ -1,5 +1,7 @@
 //! `atoll deploy`, `plan`, `delete`.
 
+mod compatibility;
+
 use super::plan::print_plan;
 use super::rollout::{wait, wait_to_the_end};
 use super::support::busy_fix;
@@ -44,6 +46,7 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
     let api = api_to_change(global)?;
     let confirm = args.confirm.map(|count| format!("confirm={count}"));
     let query = query(confirm.into_iter().chain(service.as_ref().map(of_service)).chain(preview));
+    compatibility::check(&api, &manifest).await?;
     let app = upload::upload(&api, &manifest).await?;
     let answer = watch::send(&api, &app, &query)
         .await
@@ -129,6 +132,7 @@ async fn show_plan(
 ) -> Outcome {
     let api = Api::new(&chosen(global)?)?;
     let query = query(std::iter::once("dry_run=true".to_owned()).chain(service.map(of_service)));
+    compatibility::check(&api, manifest).await?;
     let answer = watch::send(&api, &upload::planned(manifest).await?, &query)
         .await
         .map_err(|failure| in_file(manifest, failure))?;

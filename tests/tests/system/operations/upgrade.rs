@@ -44,6 +44,10 @@ fn upgrade(roles: [&str; 4]) {
     let mut diary = has_volumes.then(|| Diary::deploy(&platform));
 
     install(atoll_binary(), &program);
+    let recent = "public = true\nport = 8080\nports = { ssh = 2222 }\n";
+    let recent = shop_manifest_with_api("recent", &REGIONS).replace("public = true\n", recent);
+    let refused = platform.atoll().run_in(&platform.manifest("recent", &recent), &["deploy"]).expect_code(1);
+    assert!(refused.stderr.contains("control's version does not support"), "{refused:?}");
     for role in roles {
         if let Some(diary) = &mut diary {
             diary.restart(&platform);
@@ -60,6 +64,8 @@ fn upgrade(roles: [&str; 4]) {
             report.expect_no_failure(&format!("the upgrade of {}", node.name));
         }
     }
+    assert!(platform.instances("shop").iter().all(|instance| instance["isolated"] == false));
+    assert!(platform.atoll().run(&["doctor"]).stdout.contains("older than private networks"));
     if let Some(diary) = diary {
         diary.lose_data(&platform);
     }
