@@ -1,7 +1,7 @@
 //! Separates programs that run without a container from each other and from the host.
 //!
 //! Each service has a user of its own on the host. Its programs see the system's files and their own folders, but no
-//! others of the node, and no other processes. They stay within the service's limits. They share the host's network.
+//! others of the node, and no other processes. They stay within the service's limits.
 //!
 //! [`Sandboxes`] prepares that, as root. [`enter`] is run in the program's process, and then becomes the program.
 
