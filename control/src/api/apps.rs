@@ -8,6 +8,7 @@ mod egress;
 pub(super) mod git;
 pub(super) mod jobs;
 pub(super) mod lists;
+mod ports;
 pub(super) mod redeploys;
 pub(super) mod secrets;
 pub(super) mod status;
@@ -19,7 +20,6 @@ use super::changes::{ChangeRequest, change, decode};
 use super::edge::protection;
 use super::pages::PageQuery;
 use super::{Api, Problem, policy};
-use crate::apps::fault::Fault;
 use crate::apps::validate::{ineffective_settings, unused_hosts};
 use crate::apps::{Caller, DeployRejection, accept, accept_delete, plan_changes};
 use crate::apps::{Context, advertise, effect, preview};
@@ -27,12 +27,11 @@ use crate::artifacts::images::PinContext;
 use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{App, PlatformDefaults, Revision, Service};
-use crate::state::world::World;
 use atoll_api_types::apps::{AppDetail, AppView};
 use atoll_api_types::deploys::AcceptedDeploy;
 use atoll_api_types::deploys::{Plan, PlannedChange, Removal};
 use atoll_model::app::CompiledApp;
-use atoll_model::{OrgName, Role, ServiceName};
+use atoll_model::{OrgName, ServiceName};
 use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
@@ -170,10 +169,11 @@ pub(super) async fn deploy(
     }
     let defaults = api.store.get(PlatformDefaults::TAIL).unwrap_or_default();
     egress::check_hosts(&world, &compiled, options.service.as_ref(), &defaults)?;
-    check_named_ports(&world, &compiled)?;
+    ports::check_nodes(&world, &compiled)?;
     let mut warnings = advertise::check(&world, &compiled, options.service.as_ref())?;
     warnings.extend(unused_hosts(&compiled).filter(|_| options.service.is_none()));
     warnings.extend(protection::bypassed_rules(&compiled).into_iter().filter(|_| options.service.is_none()));
+    warnings.extend(ports::missing_at_present(&api.store, &caller.org, &compiled));
     if options.dry_run {
         let org = caller.org.clone();
         let planned = api.store.change(move |change| {
@@ -243,16 +243,4 @@ pub(super) async fn remove(
         Ok((StatusCode::ACCEPTED, Removal { deploy: deploy.to_string() }))
     })
     .await
-}
-
-/// Refuses named ports while a node would lead their traffic to the main port.
-fn check_named_ports(world: &World, app: &CompiledApp) -> Result<(), DeployRejection> {
-    let Some((service, _)) = app.services.iter().find(|(_, spec)| !spec.ports.is_empty()) else {
-        return Ok(());
-    };
-    let mut nodes =
-        [Role::Edge, Role::Gateway, Role::Host].into_iter().flat_map(|role| world.alive_with(role));
-    let Some((node, _)) = nodes.find(|(_, seen)| !seen.facts.named_ports) else { return Ok(()) };
-    let message = format!("{node} is of a version without named ports: the operator has to upgrade it");
-    Err(DeployRejection::Invalid(vec![Fault { field: format!("services.{service}.ports"), message }]))
 }

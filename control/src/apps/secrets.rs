@@ -73,7 +73,8 @@ pub(crate) fn set(
     {
         return Err(SecretRefusal::TooMany(limit));
     }
-    let (users, mut secrets, mut affected) = (UsedBy::read(change, org), Vec::new(), Affected::default());
+    let (users, mut secrets, mut affected) =
+        (UsedBy::read(change, org), Vec::new(), SecretConsumers::default());
     for (name, value) in values {
         if value.len() > SECRET_BYTES_MAX {
             return Err(SecretRefusal::TooLong(name.clone(), value.len()));
@@ -122,7 +123,7 @@ pub(crate) fn remove(
     if let Some(preview) = stored.filter(|stored| stored.expires_ms.is_some()) {
         return Err(SecretRefusal::OfPreview(preview.app));
     }
-    let (users, mut affected) = (UsedBy::read(change, org), Affected::default());
+    let (users, mut affected) = (UsedBy::read(change, org), SecretConsumers::default());
     let shared = app.and_then(|_| change.get::<Secret>(&Secret::tail(org, None, name)));
     match shared.and_then(|shared| open(context.certificates.sealer(), &shared).ok()) {
         Some(value) => affected.add(&users, &secret, &value)?,
@@ -161,13 +162,13 @@ fn is_text(value: &[u8]) -> bool {
 
 /// What gets new values.
 #[derive(Debug, Default)]
-struct Affected {
+struct SecretConsumers {
     services: BTreeMap<AppName, BTreeSet<ServiceName>>,
     /// The apps whose edges get one.
     edges: BTreeSet<AppName>,
 }
 
-impl Affected {
+impl SecretConsumers {
     /// Adds the users of a secret. Fails if one of them can't use the value.
     fn add(&mut self, users: &UsedBy, secret: &Secret, value: &[u8]) -> Result<(), SecretRefusal> {
         for (user, usage) in users.services(secret) {

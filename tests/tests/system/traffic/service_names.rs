@@ -84,6 +84,13 @@ fn ports_regions_and_instances_have_names() {
     assert_eq!(&reply, b"stats");
 
     let atoll = platform.atoll();
+    for (port, warns) in [("admin", false), ("renamed", true)] {
+        let manifest =
+            FORGE.replace("\"admin\"", &format!("\"{port}\"")).replace("admin =", &format!("{port} ="));
+        let plan = atoll.run_in(&platform.manifest("forge", &manifest), &["plan"]).expect_code(0);
+        assert_eq!((plan.stdout + &plan.stderr).contains("have no port"), warns, "{port}");
+    }
+
     let run = |command: &[&str]| exec(&atoll, "forge", command);
     let listed = |name: &str| -> BTreeSet<String> {
         let records = run(&["dig", "+short", "SRV", name]);
