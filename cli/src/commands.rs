@@ -227,6 +227,8 @@ fn container(args: crate::args::ContainerArgs) -> Outcome<ExitCode> {
         engine: args.engine,
         container: args.name,
         memory_bytes: args.memory_bytes,
+        disk_bytes: args.disk_bytes,
+        stop_signal: args.stop_signal,
     };
     let ended = atoll_host::carry_container(&config);
     ended.map(ExitCode::from).map_err(|error| crate::failure::io("cannot stand for a container", &error))

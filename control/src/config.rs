@@ -47,6 +47,9 @@ pub struct Config {
     /// PEM file with CAs of registries, besides the machine's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub registry_ca: Option<PathBuf>,
+    /// A registry from which Docker Hub's public images are pulled, as `host:port` or `host`, perhaps with a path.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub docker_hub_mirror: Option<String>,
     /// CI providers whose jobs can get tokens, besides GitHub and gitlab.com.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ci_issuers: Vec<CiIssuer>,
@@ -302,6 +305,7 @@ impl Default for Config {
             resolvers: Vec::new(),
             registries: Vec::new(),
             registry_ca: None,
+            docker_hub_mirror: None,
             ci_issuers: Vec::new(),
             backups: None,
             store: String::new(),

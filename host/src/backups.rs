@@ -2,9 +2,11 @@
 
 mod remote;
 
-use crate::check;
+use crate::check::{self, CheckError};
+use crate::container::{self, Engine};
+use crate::expand::expand;
 use crate::program;
-use crate::streams::ExecContext;
+use crate::streams::{ExecContext, Isolation};
 use atoll_backup::Repository;
 use atoll_model::ServiceSpec;
 use atoll_process::files::private_dir;
@@ -49,11 +51,7 @@ impl Backups {
         let _place = self.backing_up.acquire().await;
         // Without a program, its files are at rest.
         if let Some(instance) = instance.filter(|_| !question.before.is_empty()) {
-            let spec = ServiceSpec { run: question.before, ..ServiceSpec::default() };
-            let command = program::command(&spec, &instance.folder, &instance.environment);
-            let command = command.map_err(|error| format!("the command `before`: {error}"))?;
-            let most = u64::try_from(BEFORE_WITHIN.as_millis()).unwrap_or(u64::MAX);
-            check::exec(instance.enclosure.around(command)?, most)
+            run_before(instance, question.before)
                 .await
                 .map_err(|error| format!("the command `before`: {error}"))?;
         }
@@ -106,4 +104,17 @@ impl Backups {
         let ended = result.await.map_err(|_panicked| "it failed: the host's log says how".to_owned())?;
         ended.map_err(|error| error.to_string())
     }
+}
+
+async fn run_before(instance: ExecContext, words: Vec<String>) -> Result<(), CheckError> {
+    let timeout_ms = u64::try_from(BEFORE_WITHIN.as_millis()).unwrap_or(u64::MAX);
+    if let Isolation::Container { socket, name } = instance.enclosure {
+        let words: Result<Vec<_>, _> = words.iter().map(|word| expand(word, &instance.environment)).collect();
+        let words = words.map_err(|error| CheckError::Exec(error.to_string()))?;
+        return container::exec(&Engine::new(socket), &name, &words, timeout_ms).await.map(drop);
+    }
+    let spec = ServiceSpec { run: words, ..ServiceSpec::default() };
+    let command = program::command(&spec, &instance.folder, &instance.environment);
+    let command = command.map_err(|error| CheckError::Exec(error.to_string()))?;
+    check::exec(instance.enclosure.around(command).map_err(CheckError::Exec)?, timeout_ms).await
 }

@@ -1,45 +1,60 @@
 //! Runs instances in containers, by the engine that the host has: podman or Docker.
 //!
-//! [`Containers::prepare`] makes a container with a network of its own. A [`carrier`] starts it and stands for it: to the
+//! [`Containers::create`] makes a container with a network of its own. A [`carrier`] starts it and stands for it: to the
 //! supervisor, that is the program.
 
 mod carrier;
+mod diagnosis;
+mod disk;
 mod engine;
 mod error;
 mod exec;
 #[cfg(test)]
 mod fake_engine;
 mod frames;
+mod image;
 mod kept;
 mod layout;
+mod libpod;
 mod oci_index;
 mod pull;
+mod seed;
+mod session;
 mod spec;
+mod user_ranges;
 mod version;
 
 pub(crate) use carrier::over_memory;
 pub use carrier::{CarrierConfig, carry_container};
 pub(crate) use engine::Engine;
 pub(crate) use exec::exec;
-pub(crate) use spec::{ContainerEnvironment, Mount, name, port, secret_files, volumes};
+pub(crate) use session::ExecSession;
+pub(crate) use spec::{ContainerEnvironment, Mount, name, port, secret_files, uploaded_files, volumes};
+pub(crate) use user_ranges::{POOL, RANGE_SIZE};
 
 use crate::bundles::ProgressReporter;
 use crate::config::Config;
 use crate::process::SavedProcess;
-use atoll_model::ServiceSpec;
+use atoll_model::{ClusterName, ServiceSpec};
 use atoll_process::Stat;
 use error::{ContainerError, ImageTimeoutError, NoEngineError};
 use http::Method;
+use image::ImageConfig;
 use kept::ImageUsage;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fmt;
+use std::fs::Permissions;
 use std::future::Future;
-use std::path::Path;
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::warn;
+use user_ranges::UserRanges;
 
 /// Maximum images that are pulled at once.
 const PULLS_MAX: usize = 4;
@@ -52,8 +67,26 @@ pub(crate) struct Containers {
     config: Config,
     kept: ImageUsage,
     pulls: Semaphore,
+    user_ranges: Arc<UserRanges>,
     /// The engine's kind of isolated network. Debian's podman 4 takes seconds to tell its version, so it is asked once.
     isolated_network: tokio::sync::Mutex<Option<&'static str>>,
+}
+
+/// An image that the engine has.
+#[derive(Debug)]
+pub(crate) struct LocalImage {
+    /// The engine's name for it.
+    reference: String,
+    pub config: ImageConfig,
+}
+
+/// A container that is ready to start.
+#[derive(Debug)]
+pub(crate) struct CreatedContainer {
+    /// `None` if the engine makes it only at the start.
+    pub first: Option<SavedProcess>,
+    /// Whether it was to get an init process, and the engine has none.
+    pub lacks_init: bool,
 }
 
 impl fmt::Debug for Containers {
@@ -98,28 +131,31 @@ impl Containers {
             config: config.clone(),
             kept: ImageUsage::new(data_dir),
             pulls: Semaphore::new(PULLS_MAX),
+            user_ranges: Arc::new(UserRanges::new(data_dir)),
             isolated_network: tokio::sync::Mutex::default(),
         }
     }
 
-    /// The host's container engine.
-    pub(crate) fn engine(&self) -> Result<Engine, NoEngineError> {
+    /// The socket of the host's container engine.
+    pub(crate) fn socket(&self) -> Result<PathBuf, NoEngineError> {
         let sockets = self.config.engine_sockets(std::env::var_os("XDG_RUNTIME_DIR").map(Into::into));
-        let found = sockets.iter().find(|socket| socket.exists()).cloned();
-        found.map(Engine::new).ok_or(NoEngineError { sockets })
+        sockets.iter().find(|socket| socket.exists()).cloned().ok_or(NoEngineError { sockets })
     }
 
-    /// Makes the container of an instance, and its network if the engine can do so before the program starts. `password`
-    /// gives that of the registry; it is used only if the image is not here. `layout` has the image if no registry has it.
-    pub(crate) async fn prepare(
+    /// The host's container engine.
+    pub(crate) fn engine(&self) -> Result<Engine, NoEngineError> {
+        self.socket().map(Engine::new)
+    }
+
+    /// Gets a service's image into the engine. `password` gives that of the registry; it is used only if the image is not
+    /// here. `layout` has the image if no registry has it.
+    pub(crate) async fn fetch_image(
         &self,
-        name: &str,
         spec: &ServiceSpec,
         layout: &Path,
-        mut around: ContainerEnvironment,
         password: impl Future<Output = Result<String, String>>,
         say: &ProgressReporter,
-    ) -> Result<Option<SavedProcess>, ContainerError> {
+    ) -> Result<LocalImage, ContainerError> {
         let engine = self.engine()?;
         let mut image = spec.image.clone().unwrap_or_default();
 
@@ -144,25 +180,86 @@ impl Containers {
         };
         let noted = if is_new { self.kept.note(&image.reference) } else { self.kept.renew(&image.reference) };
         noted.map_err(ContainerError::Disk)?;
+        let config = ImageConfig::inspect(&engine, &image.reference).await?;
+        Ok(LocalImage { reference: image.reference, config })
+    }
+
+    /// The first of the host's user ids to which those of a service are mapped. `None` if they are not: Docker and rootless
+    /// podman have one mapping for all their containers. `running` has the services with instances here.
+    pub(crate) async fn first_user_id(
+        &self,
+        (cluster, spec): (&ClusterName, &ServiceSpec),
+        running: BTreeSet<String>,
+    ) -> Result<Option<u32>, ContainerError> {
+        let engine = self.engine()?;
+        let is_rootful = std::fs::metadata(engine.socket()).is_ok_and(|socket| socket.uid() == 0);
+        if !(spec.container.is_writable()
+            && is_rootful
+            && user_ranges::is_available()
+            && engine.is_podman().await?)
+        {
+            return Ok(None);
+        }
+        let (ranges, cluster) = (Arc::clone(&self.user_ranges), cluster.clone());
+        blocking(move || ranges.first_id(&cluster, &running)).await.map(Some)
+    }
+
+    /// Makes the container of an instance, and its network if the engine can do so before the program starts.
+    pub(crate) async fn create(
+        &self,
+        name: &str,
+        (spec, image): (&ServiceSpec, &LocalImage),
+        mut around: ContainerEnvironment,
+        first_id: Option<u32>,
+    ) -> Result<CreatedContainer, ContainerError> {
+        let engine = self.engine()?;
         if around.network.is_empty() {
             around.network = self.network(&engine).await?;
         }
-        let creation = spec::creation(spec, &image.reference, &around)?;
-        // One of an earlier start, whose carrier was killed.
-        engine.remove(name).await?;
+        let mut request = spec::creation(spec, (&image.reference, &image.config), &around)?;
         let create = async {
-            engine.ask(Method::POST, &format!("/containers/create?name={name}"), Some(&creation)).await?;
-            engine.initialize(name).await
-        };
-        match create.await {
-            Ok(true) => Ok(first_process(&engine, name).await?),
-            Ok(false) => Ok(None),
-            Err(error) => {
-                // The engine may have been upgraded to one with another kind of network.
-                *self.isolated_network.lock().await = None;
-                Err(ContainerError::Create(error))
+            let mut made = replace(&engine, name, &request, first_id).await;
+            // Podman's init is a package of its own, which it only recommends.
+            let lacks_init = spec.container.init.is_none()
+                && made.as_ref().is_err_and(|error| error.to_string().contains("container-init binary"));
+            if lacks_init {
+                request["HostConfig"]["Init"] = false.into();
+                made = replace(&engine, name, &request, first_id).await;
             }
+            made?;
+            // Images from scratch have none.
+            if spec.container.is_writable() && !has_path(&engine, name, "/tmp").await? {
+                spec::add_tmp(&mut request["HostConfig"]);
+                replace(&engine, name, &request, first_id).await?;
+            }
+            let first =
+                if engine.initialize(name).await? { first_process(&engine, name).await? } else { None };
+            if let Some(first) = first.as_ref().filter(|_| first_id.is_some()) {
+                share_output(first.pid);
+            }
+            Ok(CreatedContainer { first, lacks_init })
+        };
+        let created = create.await;
+        if created.is_err() {
+            // The engine may have been upgraded to one with another kind of network.
+            *self.isolated_network.lock().await = None;
         }
+        created.map_err(ContainerError::Create)
+    }
+
+    /// Makes a volume fit for a container that is about to start. No other program may be using it.
+    pub(crate) async fn adopt_volume(
+        &self,
+        name: &str,
+        (spec, image): (&ServiceSpec, &LocalImage),
+        volume: &Mount,
+        first_id: Option<u32>,
+    ) -> Result<(), ContainerError> {
+        let (new, used) = (volume.source.clone(), volume.source.clone());
+        if spec.container.is_writable() && blocking(move || seed::is_new(&new)).await? {
+            seed::seed(&self.engine()?, &seed_name(name), &image.reference, volume).await?;
+        }
+        blocking(move || crate::volumes::owners::shift(&used, first_id)).await
     }
 
     /// The network of containers, as the engine names it. Isolated ones by podman need no firewall rules. Those of Docker
@@ -200,6 +297,65 @@ impl Containers {
         if let Err(error) = engine.remove(name).await {
             warn!(name, %error, "a container could not be removed");
         }
+    }
+
+    /// Removes what is left if an instance was stopped while its new volume got the image's files.
+    pub(crate) async fn remove_seed(&self, name: &str) {
+        let Ok(engine) = self.engine() else { return };
+        if let Err(error) = seed::remove(&engine, &seed_name(name)).await {
+            warn!(name, %error, "a container could not be removed");
+        }
+    }
+}
+
+/// Lets the users of a container open `/dev/stdout`, to which images link their logs. Its pipes belong to the host's
+/// root, and runc can't give them to a mapped user. The process is still the runtime's.
+fn share_output(pid: u32) {
+    for path in [1, 2].map(|fd| format!("/proc/{pid}/fd/{fd}")) {
+        let is_pipe = std::fs::metadata(&path).is_ok_and(|facts| facts.file_type().is_fifo());
+        if is_pipe && let Err(cause) = std::fs::set_permissions(&path, Permissions::from_mode(0o666)) {
+            warn!(path, %cause, "a container can't open its output by name");
+        }
+    }
+}
+
+fn seed_name(container: &str) -> String {
+    format!("{container}-seed")
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+) -> Result<T, ContainerError> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|_| ContainerError::Panicked)?
+        .map_err(ContainerError::Disk)
+}
+
+/// Creates a container in place of one of that name, which an earlier start leaves if its carrier is killed.
+async fn replace(
+    engine: &Engine,
+    name: &str,
+    request: &Value,
+    first_id: Option<u32>,
+) -> Result<(), engine::EngineError> {
+    engine.remove(name).await?;
+    let made = match first_id {
+        Some(first) => {
+            engine
+                .ask_podman(Method::POST, "/containers/create", Some(&libpod::creation(name, request, first)))
+                .await
+        }
+        None => engine.ask(Method::POST, &format!("/containers/create?name={name}"), Some(request)).await,
+    };
+    made.map(drop)
+}
+
+async fn has_path(engine: &Engine, name: &str, path: &str) -> Result<bool, engine::EngineError> {
+    match engine.ask(Method::HEAD, &format!("/containers/{name}/archive?path={path}"), None).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.is_not_found() => Ok(false),
+        Err(error) => Err(error),
     }
 }
 

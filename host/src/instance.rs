@@ -309,7 +309,8 @@ async fn ended(process: &mut Option<Process>, deadline: Option<Instant>) -> Exit
     }
 }
 
-/// The checks of an instance. By default its ports must accept connections; without any, the program just has to run.
+/// The checks of an instance. By default its ports must accept connections, and its image's check must pass. Without
+/// either, the program just has to run.
 fn checks_of(saved: &InstanceRecord) -> Vec<Check> {
     let spec = &saved.spec;
     if !spec.checks.is_empty() {
@@ -329,22 +330,20 @@ fn checks_of(saved: &InstanceRecord) -> Vec<Check> {
         up: 1,
         down: 3,
     };
-    ports.map(check).collect()
+    ports.map(check).chain(saved.image_check.clone()).collect()
+}
+
+const fn timing_of(check: &Check) -> Timing {
+    Timing { every_ms: check.every_ms, grace_ms: check.grace_ms, up: check.up, down: check.down }
 }
 
 fn policy_of(saved: &InstanceRecord, checks: &[Check], config: &Config) -> Policy {
-    let timing = |check: &Check| Timing {
-        every_ms: check.every_ms,
-        grace_ms: check.grace_ms,
-        up: check.up,
-        down: check.down,
-    };
     Policy {
         drain_ms: saved.spec.drain_ms,
         drain_min_ms: config.drain_min_ms,
         stop_grace_ms: saved.spec.stop_timeout_ms.unwrap_or(config.stop_grace_ms),
         sidecar_grace_ms: config.stop_grace_ms,
-        checks: checks.iter().map(timing).collect(),
+        checks: checks.iter().map(timing_of).collect(),
         calls: !saved.calls.is_empty() || saved.spec.has_proxy() || saved.is_isolated,
         once: saved.is_job,
     }

@@ -93,6 +93,12 @@ pub(crate) struct InstanceRecord {
     /// Paths that its image declares as `VOLUME`, and at which it has none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ephemeral_paths: Vec<String>,
+    /// The `HEALTHCHECK` of its image, if that applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_check: Option<atoll_model::Check>,
+    /// Whether its container was to get an init process, and the engine has none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_init: bool,
     /// What separates its program from others: `sandbox`, `container`, or nothing.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub separated: String,
@@ -141,6 +147,8 @@ impl InstanceRecord {
             takes_over: false,
             last_kill: None,
             ephemeral_paths: Vec::new(),
+            image_check: None,
+            lacks_init: false,
             separated: String::new(),
         }
     }

@@ -56,6 +56,11 @@ pub(crate) enum Isolation {
         first: SavedProcess,
         inner: Box<Self>,
     },
+    /// In the container of this name, which only the engine at this socket enters.
+    Container {
+        socket: PathBuf,
+        name: String,
+    },
     /// In a sandbox into which the host finds no way any more, and why.
     Lost(String),
 }
@@ -67,6 +72,7 @@ impl Isolation {
             Self::None => Ok(command),
             Self::Sandbox(door) => Ok(door.through(&command)),
             Self::Network { launcher, first, inner } => Ok(launcher.join(&inner.around(command)?, first)),
+            Self::Container { .. } => Err("only the engine can enter its container".to_owned()),
             Self::Lost(why) => Err(why.clone()),
         }
     }
@@ -85,7 +91,6 @@ pub(crate) struct ExecTarget {
     pub surroundings: ExecContext,
     pub protocol: Protocol,
     pub address: SocketAddr,
-    pub is_container: bool,
     /// Its own network, if it has one.
     pub network: Option<NetworkNamespace>,
 }
@@ -118,12 +123,6 @@ impl Streams {
             place.map_err(|_full| format!("its host has {STREAMS_MAX} streams open, which is its limit"))?;
         let (id, ticket) = (question.instance, question.ticket);
         let end = match question.to {
-            Some(To::Command(_)) if instance.is_container => {
-                return Err(format!(
-                    "it runs in a container, which only the engine can enter: on its host, `podman exec -it atoll-{id} sh`, or \
-                     `docker exec`"
-                ));
-            }
             Some(To::Command(command)) => StreamEnd::Command(Box::new(
                 command::start(instance.surroundings, command, self.launcher).await?,
             )),

@@ -427,6 +427,11 @@ impl Supervisor {
         self.goal() != DesiredState::Run
     }
 
+    /// Replaces the checks of a program that is about to start.
+    pub(crate) fn set_checks(&mut self, checks: Vec<Timing>) {
+        self.policy.checks = checks;
+    }
+
     /// Whether the running program passes its checks, regardless of the sidecar.
     #[must_use]
     pub(crate) fn checks_pass(&self) -> bool {

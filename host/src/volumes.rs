@@ -4,8 +4,9 @@
 //! identity has lost its data, and is neither given to a program nor backed up.
 
 mod identity;
+pub(crate) mod owners;
 
-use atoll_model::{ClusterName, InstanceId, ObjectId, Volume};
+use atoll_model::{ClusterName, InstanceId, ObjectId, ServiceSpec, Volume};
 use atoll_process::files::{private_dir, write_atomic};
 use atoll_wire::node::HostVolumes;
 use identity::Identity;
@@ -49,8 +50,28 @@ pub(crate) struct Claim {
     pub volumes: Vec<Volume>,
     /// Whether the set has no data yet, and may be created.
     pub is_new: bool,
-    /// In a container, programs run as any user.
-    pub is_for_container: bool,
+    pub access: VolumeAccess,
+}
+
+/// Who may use the folder of a volume. On the host, nobody else gets into the folder above.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum VolumeAccess {
+    /// Its owner alone: a program without a container.
+    Owner,
+    /// Any user: a read-only container can't change owners.
+    Anybody,
+    /// Whom the image and its entrypoint choose.
+    Container,
+}
+
+impl VolumeAccess {
+    pub(crate) fn of(spec: &ServiceSpec) -> Self {
+        match spec.image {
+            None => Self::Owner,
+            Some(_) if spec.container.is_writable() => Self::Container,
+            Some(_) => Self::Anybody,
+        }
+    }
 }
 
 /// The volumes of a host. Nothing is removed unless a person says so.
@@ -118,7 +139,7 @@ impl Volumes {
             if !names.insert(volume.name.clone()) && !path.is_dir() {
                 return Err(missing(&claim.set, format!("{} is gone", path.display())));
             }
-            create(&path, claim.is_for_container)?;
+            create(&path, claim.access)?;
         }
         let had_files = found.as_ref().is_some_and(|found| found.had_files);
         let identity =
@@ -256,12 +277,15 @@ pub(crate) fn id(text: &str) -> Result<ObjectId, String> {
     text.parse().map_err(|_| format!("`{}` is no id of volumes", text.escape_debug()))
 }
 
-/// Creates the folder of a volume, if it is missing. In a container, programs run as any user.
-pub(crate) fn create(path: &Path, is_for_container: bool) -> Result<(), VolumeError> {
-    private_dir(path).map_err(disk(path))?;
-    if is_for_container {
+/// Creates the folder of a volume, if it is missing.
+pub(crate) fn create(path: &Path, access: VolumeAccess) -> Result<(), VolumeError> {
+    if access != VolumeAccess::Container || !path.is_dir() {
+        private_dir(path).map_err(disk(path))?;
+    }
+    if access != VolumeAccess::Owner {
         crate::sandbox::is_shared(path);
-        // On the host, nobody else gets into the folder above.
+    }
+    if access == VolumeAccess::Anybody {
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o777)).map_err(disk(path))?;
     }
     Ok(())

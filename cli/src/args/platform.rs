@@ -88,6 +88,9 @@ pub(crate) struct ImageArgs {
     /// PEM file with the CA of these registries
     #[arg(long, value_name = "FILE")]
     pub registry_ca: Option<PathBuf>,
+    /// A registry from which Docker Hub's public images are pulled, such as mirror.gcr.io
+    #[arg(long, value_name = "HOST:PORT")]
+    pub docker_hub_mirror: Option<String>,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -143,6 +146,12 @@ pub(crate) struct ContainerArgs {
     /// The container's limit of memory.
     #[arg(long)]
     pub memory_bytes: Option<u64>,
+    /// How much the container may write outside its volumes.
+    #[arg(long)]
+    pub disk_bytes: Option<u64>,
+    /// The signal that stops the container, in place of the image's.
+    #[arg(long)]
+    pub stop_signal: Option<String>,
 }
 
 #[derive(Debug, Clone, Subcommand)]

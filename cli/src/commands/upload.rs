@@ -1,5 +1,7 @@
 //! Packs the `files` of a manifest, and uploads what control doesn't have.
 
+mod mounts;
+
 use super::build::{ScratchFolder, build};
 use crate::api::{Api, Uploader, encode};
 use crate::failure::{Exit, Failure, Outcome};
@@ -104,6 +106,19 @@ async fn pack_all(manifest: &Manifest) -> Outcome<AllPacked> {
         let built = built.map_err(|error| Failure::failed(format!("cannot build the images: {error}")))??;
         all.insert(service.clone(), Arc::new(built.packed));
         images.push(built.folder);
+    }
+    for (service, spec) in manifest.services.iter().filter(|(_, spec)| !spec.container.mounts.is_empty()) {
+        let (folder, wanted, image) =
+            (manifest.folder.clone(), spec.container.mounts.clone(), all.remove(service));
+        let packed =
+            tokio::task::spawn_blocking(move || mounts::bundle(&folder, &wanted, image.as_deref())).await;
+        let packed = packed.map_err(|error| Failure::failed(format!("cannot pack the files: {error}")))?;
+        let packed = packed.map_err(|error| {
+            let key = format!("service.{service}.mount");
+            wrong(&ManifestError { key, ..manifest.run_error(service, error.to_string()) })
+        })?;
+        say_passed(service, &packed.passed);
+        all.insert(service.clone(), Arc::new(packed));
     }
     Ok(AllPacked { all, _images: images })
 }

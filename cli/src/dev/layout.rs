@@ -127,6 +127,7 @@ impl Layout {
             regions: settings.regions.clone(),
             registries: settings.images.registries.clone(),
             registry_ca: settings.images.registry_ca.clone(),
+            docker_hub_mirror: settings.images.docker_hub_mirror.clone(),
             backups: Some(BackupsConfig {
                 folder: Some(settings.data.join("backups")),
                 ..BackupsConfig::default()

@@ -145,13 +145,21 @@ pub(crate) fn place(
 
 /// What a host is to run. The words of a command of its own stay as they are; hosts take `$$` for a `$`.
 fn spec_of(run: &[String], is_release: bool, of: &ServiceSpec) -> ServiceSpec {
-    let own = run.iter().map(|word| word.replace('$', "$$")).collect();
+    let command = match (run, is_release) {
+        (_, true) => Some(of.release_command.clone()),
+        ([], false) => None,
+        _ => Some(run.iter().map(|word| word.replace('$', "$$")).collect()),
+    };
+    let (mut run, mut container) = (of.run.clone(), of.container.clone());
+    match command {
+        // As with `docker compose run`, the entrypoint gets the command.
+        Some(command) if container.has_entrypoint_or_args() => container.args = Some(command),
+        Some(command) => run = command,
+        None => {}
+    }
     ServiceSpec {
-        run: match (run, is_release) {
-            (_, true) => of.release_command.clone(),
-            ([], false) => of.run.clone(),
-            _ => own,
-        },
+        run,
+        container,
         protocol: Protocol::None,
         port: None,
         ports: BTreeMap::new(),

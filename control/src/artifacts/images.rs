@@ -66,6 +66,7 @@ impl Images {
         mut app: CompiledApp,
     ) -> Result<CompiledApp, Vec<Fault>> {
         let is_deployed = |name: &ServiceName| deploying.only.is_none_or(|only| only == name);
+        app.services.values_mut().for_each(set_defaults);
         let named = app.services.iter().filter(|(name, _)| is_deployed(name)).filter_map(|(name, spec)| {
             // Other faults are found with those of the whole app.
             let image =
@@ -112,12 +113,23 @@ impl Images {
     ) -> Result<String, String> {
         let client = self.client.get_or_init(|| Client::new(&self.config));
         let client = client.as_ref().map_err(ToString::to_string)?;
-        let reference = Reference::parse(&image.reference)?;
+        let mut reference = Reference::parse(&image.reference)?;
+        // A password for Docker Hub goes nowhere else.
+        if let Some(mirror) = self.config.docker_hub_mirror.as_ref().filter(|_| login.is_none()) {
+            reference = reference.at_mirror(mirror)?;
+        }
         let mut registry = Registry { session: Session::new(client, &reference, login), cache: &self.cache };
         let asked = tokio::time::timeout(TIMEOUT, registry.digest(processors)).await;
         let late = |_| format!("the registry {} has not answered within 20 s", reference.shown_registry());
         Ok(reference.pinned(&asked.map_err(late)?.map_err(|error| error.to_string())?))
     }
+}
+
+/// A revision stores its defaults, so that those of earlier releases keep theirs.
+fn set_defaults(spec: &mut ServiceSpec) {
+    let Some(image) = &mut spec.image else { return };
+    image.reference = Image::qualified(&image.reference);
+    spec.container.read_only.get_or_insert(false);
 }
 
 /// The processors of the hosts in the service's regions, as images name them. Hosts of an earlier version don't say.

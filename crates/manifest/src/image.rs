@@ -8,7 +8,7 @@ use atoll_model::size::parse_size;
 use std::ops::Range;
 use toml::de::DeValue;
 
-pub(super) const RESOURCE_KEYS: &[&str] = &["cpu", "memory", "processes"];
+pub(super) const RESOURCE_KEYS: &[&str] = &["cpu", "memory", "processes", "disk", "shm"];
 pub(super) const VOLUME_KEYS: &[&str] = &["name", "path"];
 const IMAGE_KEYS: &[&str] = &["name", "user", "password"];
 
@@ -30,7 +30,7 @@ pub(super) fn read(service: &Section<'_, '_>, problems: &mut Problems<'_>) -> Op
     if !value.get_ref().is_table() {
         let (reference, at) = service.string("image", problems)?;
         check_reference(&reference, at, &service.path_of("image"), problems);
-        return Some(Image { reference, port, ..Image::default() });
+        return Some(Image { reference: Image::qualified(&reference), port, ..Image::default() });
     }
     let table = service.table("image", problems)?;
     table.check_keys(IMAGE_KEYS, problems);
@@ -46,7 +46,7 @@ pub(super) fn read(service: &Section<'_, '_>, problems: &mut Problems<'_>) -> Op
         let what = "a registry asks for both: `user = \"ci\", password = { secret = \"registry-password\" }`";
         problems.add(table.span(), table.path(), what);
     }
-    Some(Image { reference, user, password, port })
+    Some(Image { reference: Image::qualified(&reference), user, password, port })
 }
 
 fn check_reference(reference: &str, at: Range<usize>, path: &str, problems: &mut Problems<'_>) {
@@ -198,7 +198,7 @@ mod tests {
         assert_eq!(service(signed).unwrap().image.unwrap().password.unwrap().as_str(), "registry");
         assert_eq!(service("build = \".\"").unwrap().image.unwrap().reference, "");
         for (keys, error) in [
-            ("image = \"web\"", "names no registry"),
+            ("image = \"a b\"", "names no image"),
             (
                 "image = { name = \"a.b/c\", user = \"ci\", password = \"hunter2\" }",
                 "does not belong into a file",

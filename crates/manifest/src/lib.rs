@@ -219,7 +219,11 @@ fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_
             variable_positions.extend(env::positions(&table, problems));
             let is_container = image::is_container(&table);
             if let Some(at) = table.span_of("files").filter(|_| is_container) {
-                problems.add(at, &table.path_of("files"), "the files of a container are in its image");
+                problems.add(
+                    at,
+                    &table.path_of("files"),
+                    "the files of a container are in its image; `mount` adds others",
+                );
             }
             let run_key = ["run", "image", "build"].into_iter().find_map(|key| table.span_of(key));
             if let Some(run) = run_key {

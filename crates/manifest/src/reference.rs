@@ -81,6 +81,11 @@ const TABLES: &[(&str, &[&str], &str)] = &[
         "[service.web]\nimage = \"a.b/c\"\n[[service.web.volume]]\n@\nname = \"data\"\n",
     ),
     (
+        "`[[service.NAME.mount]]`",
+        service::container::MOUNT_KEYS,
+        "[service.web]\nimage = \"a.b/c\"\n[[service.web.mount]]\n@\nsource = \"a\"\npath = \"/a\"\n",
+    ),
+    (
         "`[service.NAME.backup]`",
         backup::KEYS,
         "[service.web]\nrun = [\"./web\"]\n[[service.web.volume]]\nname = \"data\"\n[service.web.backup]\n@\n",
@@ -193,6 +198,9 @@ fn each_example_is_taken_and_each_default_is_what_holds_without_the_key() {
                 "other_names" => place.replace('@', "@\nsni = [\"a.example.com\"]"),
                 "egress_via" => place.replace('@', "@\negress = [\"a:1\"]"),
                 "image" | "build" | "endpoints" | "discover" => place.replace("run = [\"./web\"]\n", ""),
+                "entrypoint" | "args" | "read_only" | "user" | "working_dir" | "stop_signal" | "init" => {
+                    place.replace("run = [\"./web\"]", "image = \"a.b/c\"")
+                }
                 "ports" => place.replace('@', "@\nport = 8080"),
                 "port" if row.example.contains('"') => with_ports(place),
                 "max" => place.replace("min = 1", "min = 6"),

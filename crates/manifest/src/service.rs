@@ -1,6 +1,7 @@
 //! Parses `[service.NAME]` and its subtables.
 
 pub(crate) mod backup;
+pub(crate) mod container;
 mod ports;
 
 use super::balance;
@@ -52,6 +53,14 @@ pub(super) const KEYS: &[&str] = &[
     "release_command",
     "image",
     "build",
+    "entrypoint",
+    "args",
+    "read_only",
+    "user",
+    "working_dir",
+    "stop_signal",
+    "init",
+    "mount",
     "resources",
     "volume",
     "scale",
@@ -135,6 +144,7 @@ pub(super) fn read(
         None => Some(Vec::new()),
     };
     let backup = backup::read(table, &variables(port), problems);
+    let container = container::read(table, &variables(port), problems);
     let mut regions = read_regions(table, defaults, region_positions, problems);
     if schedule.is_some() {
         // Nothing runs between its jobs.
@@ -196,6 +206,7 @@ pub(super) fn read(
         schedule,
         release_command: release_command?,
         image: image::read(table, problems),
+        container,
         resources: image::read_resources(table, problems),
         volumes,
         sleep_after_ms: sleep.map(|(after_ms, _)| after_ms),
@@ -221,6 +232,7 @@ pub(super) fn read(
         problems.add(table.span_of(key).unwrap_or_else(|| table.span()), &table.path_of(key), why);
     }
     ports::check(table, &spec, problems);
+    container::check(table, &spec, problems);
     Some(spec)
 }
 

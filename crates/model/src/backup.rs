@@ -30,9 +30,6 @@ impl BackupSpec {
     pub const KEEP_DEFAULT: u32 = 7;
     /// The valid range of [`Self::keep`].
     pub const KEEP: RangeInclusive<u32> = 1..=365;
-    /// Why [`Self::before`] is refused for containers.
-    pub const NOT_IN_CONTAINER: &str = "only the container engine can run a command in a container: let the service write its dumps into the volume \
-         by itself";
 
     /// Whether nothing is set.
     #[must_use]

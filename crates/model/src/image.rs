@@ -19,7 +19,7 @@ pub struct Image {
     /// The secret with the user's password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<SecretName>,
-    /// The port on which its program listens, which it also gets as `PORT`. Default: 8080.
+    /// The port on which its program listens, which it also gets as `PORT`. Default: the image's `EXPOSE`, or 8080.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
 }
@@ -30,22 +30,32 @@ impl Image {
     /// Maximum length of a reference, in bytes.
     pub const REFERENCE_BYTES_MAX: usize = 512;
 
+    /// Completes a name without a registry as Docker does: `postgres:17` is `docker.io/library/postgres:17`.
+    #[must_use]
+    pub fn qualified(text: &str) -> String {
+        match text.split_once('/') {
+            _ if text.is_empty() => String::new(),
+            Some((first, _)) if is_registry(first) => text.to_owned(),
+            Some(_) => format!("docker.io/{text}"),
+            None => format!("docker.io/library/{text}"),
+        }
+    }
+
     /// What is wrong with a reference, if anything.
     #[must_use]
     pub fn reference_fault(text: &str) -> Option<String> {
         let shown: String = text.escape_debug().take(80).collect();
         let known = |b: u8| b.is_ascii_alphanumeric() || b"._-/:@+".contains(&b);
         let is_shaped = text.bytes().all(known) && text.starts_with(|c: char| c.is_ascii_alphanumeric());
-        if text.is_empty() || text.len() > Self::REFERENCE_BYTES_MAX || !is_shaped {
-            return Some(format!(
-                "`{shown}` names no image; write for example \"ghcr.io/acme/web:v3\" or \"ghcr.io/acme/web@sha256:…\""
-            ));
-        }
-        let (registry, rest) = text.split_once('/').unwrap_or(("", text));
-        let is_host = registry.contains(['.', ':']) || registry == "localhost";
-        (!is_host || rest.is_empty() || rest.starts_with('/'))
-            .then(|| format!("`{shown}` names no registry: write for example \"docker.io/library/{shown}\""))
+        let has_parts = text.split('/').all(|part| !part.is_empty());
+        (text.len() > Self::REFERENCE_BYTES_MAX || !is_shaped || !has_parts).then(|| {
+            format!("`{shown}` names no image; write for example \"postgres:17\" or \"ghcr.io/acme/web:v3\"")
+        })
     }
+}
+
+fn is_registry(first_part: &str) -> bool {
+    first_part.contains(['.', ':']) || first_part == "localhost"
 }
 
 /// What an instance may use of its host. Default: as much as is there.
@@ -134,11 +144,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn images_have_a_registry() {
+    fn a_name_without_a_registry_is_on_docker_hub() {
         for text in ["ghcr.io/acme/web:v3", "localhost:5000/web", "docker.io/library/redis@sha256:00"] {
-            assert_eq!(Image::reference_fault(text), None, "{text}");
+            assert_eq!((Image::reference_fault(text), Image::qualified(text).as_str()), (None, text));
         }
-        for text in ["", "redis", "library/redis", "ghcr.io/", "a b/c", "-x.y/z", "http://a.b/c"] {
+        assert_eq!(Image::qualified("postgres:17.2"), "docker.io/library/postgres:17.2");
+        assert_eq!(Image::qualified("grafana/loki:3.1"), "docker.io/grafana/loki:3.1");
+        for text in ["", "ghcr.io/", "a b/c", "-x.y/z", "http://a.b/c"] {
             assert!(Image::reference_fault(text).is_some(), "{text}");
         }
     }

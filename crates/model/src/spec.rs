@@ -6,6 +6,7 @@ use self::port::NamedPort;
 use crate::backup::BackupSpec;
 use crate::balance::BalanceSpec;
 use crate::catalog::{Catalog, EndpointTls};
+use crate::container::ContainerSpec;
 use crate::egress::{EgressRules, InspectedEgress};
 use crate::external::{EgressField, EgressRule, ExternalEndpointUrl};
 use crate::image::{Image, Resources, Volume};
@@ -228,6 +229,9 @@ pub struct ServiceSpec {
     /// The container image in which it runs. `run` then takes the place of the image's own command, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<Image>,
+    /// How its container is set up.
+    #[serde(default, skip_serializing_if = "ContainerSpec::is_default")]
+    pub container: ContainerSpec,
     /// What an instance may use of its host.
     #[serde(default, skip_serializing_if = "Resources::is_default")]
     pub resources: Resources,
@@ -355,6 +359,7 @@ impl ServiceSpec {
             schedule,
             release_command: _,
             image,
+            container,
             resources,
             volumes,
             sleep_after_ms: _,
@@ -395,6 +400,7 @@ impl ServiceSpec {
             && *program == other.program
             && schedule.is_some() == other.schedule.is_some()
             && *image == other.image
+            && *container == other.container
             && *resources == other.resources
             && *volumes == other.volumes
             && length(scaling) == length(&other.scaling)
@@ -428,6 +434,25 @@ impl ServiceSpec {
                 faults.push(("volumes", format!("something else is at `{path}` in the container")));
             }
         }
+        faults
+    }
+
+    /// What is wrong with the settings of its container, each with its key in a manifest.
+    #[must_use]
+    pub fn container_faults(&self) -> Vec<(&'static str, String)> {
+        let mut faults = self.container.faults();
+        if self.container.has_entrypoint_or_args() && !self.run.is_empty() {
+            faults.push((
+                "run",
+                "`run` is the whole command: leave it out, or `entrypoint` and `args`".to_owned(),
+            ));
+        }
+        let mut paths: BTreeSet<String> = self.volumes.iter().map(Volume::path_in_container).collect();
+        paths.extend(["/tmp", "/run/secrets", "/etc/resolv.conf"].map(String::from));
+        let taken = self.container.mounts.iter().find(|mount| !paths.insert(mount.path.clone()));
+        faults.extend(
+            taken.map(|mount| ("mount", format!("something else is at `{}` in the container", mount.path))),
+        );
         faults
     }
 
@@ -520,7 +545,7 @@ impl ServiceSpec {
         let length = self.scaling.queue.iter().flat_map(|queue| &queue.length);
         let paths = self.volumes.iter().filter_map(|volume| volume.path.as_ref());
         let commands = self.run.iter().chain(&self.release_command).chain(&self.backup.before);
-        let words = commands.chain(length).chain(paths);
+        let words = commands.chain(length).chain(paths).chain(self.container.texts());
         let run: usize = words.map(|text| text.len() + 8).sum();
         let (env, labels): (usize, usize) = (pairs(&self.env), pairs(&self.labels));
         let secrets: usize =

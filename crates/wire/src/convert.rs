@@ -52,6 +52,9 @@ pub enum SpecError {
     /// A named port with an invalid name, number or protocol.
     #[error("the port `{0}` can't be read")]
     Port(String),
+    /// Settings of a container that this version can't read.
+    #[error("the settings of its container can't be read: {0}")]
+    Container(String),
     /// Nothing to run.
     #[error("nothing to run")]
     Run,
@@ -78,7 +81,13 @@ impl From<&ServiceSpec> for record::Spec {
             public: spec.public,
             drain_ms: spec.drain_ms,
             stop_timeout_ms: spec.stop_timeout_ms,
-            checks: spec.checks.iter().map(record::Check::from).chain(egress::marker(spec)).collect(),
+            checks: spec
+                .checks
+                .iter()
+                .map(record::Check::from)
+                .chain(egress::marker(spec))
+                .chain(workload::marker(spec))
+                .collect(),
             // What the names mean depends on the app: control fills them in.
             calls: Vec::new(),
             proxy_env: spec.proxy_env,
@@ -90,6 +99,7 @@ impl From<&ServiceSpec> for record::Spec {
             port: spec.port.map_or(0, u32::from),
             ports: named_ports(spec),
             image: spec.image.as_ref().map(record::Image::from),
+            container: workload::encode_container(&spec.container),
             resources: (!spec.resources.is_default()).then(|| spec.resources.into()),
             volumes: spec.volumes.iter().map(record::Volume::from).collect(),
             volume_set: String::new(),
@@ -118,7 +128,10 @@ impl TryFrom<record::Spec> for ServiceSpec {
         let Some(protocol) = Protocol::from_name(&spec.protocol) else {
             return Err(SpecError::Protocol(spec.protocol));
         };
-        let checks = spec.checks.into_iter().filter(|check| check.kind != egress::MARKER);
+        let checks = spec
+            .checks
+            .into_iter()
+            .filter(|check| ![egress::MARKER, workload::MARKER].contains(&check.kind.as_str()));
         Ok(Self {
             run,
             secrets,
@@ -136,6 +149,7 @@ impl TryFrom<record::Spec> for ServiceSpec {
             proxy_env: spec.proxy_env,
             bundle: spec.bundle.map(|bundle| Bundle { digest: bundle.digest, size: bundle.size }),
             image: spec.image.map(workload::image).transpose()?,
+            container: workload::decode_container(&spec.container)?,
             resources: spec.resources.map(workload::resources).unwrap_or_default(),
             volumes: spec.volumes.into_iter().map(workload::volume).collect::<Result<_, _>>()?,
             scaling: workload::scaling(spec.queue_length),

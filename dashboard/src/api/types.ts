@@ -626,6 +626,32 @@ export type ConnectionEdge = {
   sent_bytes: number;
 };
 
+/** The settings of a container. What is not set comes from its image. */
+export type ContainerSpec = {
+  /** Replaces the image's `CMD`. Variables are expanded as in `run`. */
+  args?: string[] | null;
+  /** How much it may write outside its volumes, in bytes. Default: 8 GiB. */
+  disk_bytes?: number | null;
+  /** Replaces the image's `ENTRYPOINT`, and drops its `CMD`. Variables are expanded as in `run`. */
+  entrypoint?: string[] | null;
+  /** The `HEALTHCHECK` of an image that the deploy has built: podman drops it from an OCI layout. */
+  healthcheck?: Check | null;
+  /** Whether process 1 is an init. Default: true, unless it is read-only or the image brings its own. */
+  init?: boolean | null;
+  /** Files of its bundle that it can read. */
+  mounts?: FileMount[];
+  /** Whether it has a read-only root and no capabilities. A deploy sets it to false if it is missing; revisions that were stored without it are read-only. */
+  read_only?: boolean | null;
+  /** The size of `/dev/shm`, in bytes. Default: its memory limit, or 1 GiB. */
+  shm_bytes?: number | null;
+  /** Replaces the image's `STOPSIGNAL`. */
+  stop_signal?: string | null;
+  /** Replaces the image's `USER`: `NAME`, `UID` or `UID:GID`. */
+  user?: string | null;
+  /** Replaces the image's `WORKDIR`. */
+  working_dir?: string | null;
+};
+
 /** A file that was uploaded. */
 export type ContentView = {
   sha256: string;
@@ -1073,6 +1099,14 @@ export type Fields = {
   where?: string | null;
 };
 
+/** A file or folder that a deploy uploads, and that is mounted read-only. */
+export type FileMount = {
+  /** Its absolute path in the container. */
+  path: string;
+  /** Its path below the manifest's folder, and below `mounts/` in the bundle. */
+  source: string;
+};
+
 /** The result of one check for one subject. */
 export type Finding = {
   /** What to do, with commands in backticks; null if all is well. */
@@ -1251,7 +1285,7 @@ export type IdToken = {
 export type Image = {
   /** The secret with the user's password. */
   password?: SecretName | null;
-  /** The port on which its program listens, which it also gets as `PORT`. Default: 8080. */
+  /** The port on which its program listens, which it also gets as `PORT`. Default: the image's `EXPOSE`, or 8080. */
   port?: number | null;
   /** `registry/name:tag` or `registry/name@sha256:…`. A deploy pins a tag to its digest. Empty: the service's bundle is the image, as an OCI layout. */
   reference?: string;
@@ -2310,6 +2344,8 @@ export type ServiceSpec = {
   catalogs?: Catalog[];
   /** Health checks. Without any, the port must accept connections; without a port, the program must run. */
   checks: Check[];
+  /** How its container is set up. */
+  container?: ContainerSpec;
   /** How long a replaced instance may finish its open requests, ms. */
   drain_ms: number;
   /** External hosts that it may connect to through its sidecar. */

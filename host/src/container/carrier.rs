@@ -3,6 +3,8 @@
 //!
 //! To the host it is a program like any other. It goes on when the host restarts, so that no output is lost.
 
+use super::diagnosis::diagnose;
+use super::disk;
 use super::engine::{Engine, EngineError, whole};
 use super::frames::Frames;
 use atoll_http_client::Body;
@@ -10,6 +12,8 @@ use atoll_model::size::format_size;
 use http::Method;
 use http_body_util::BodyExt;
 use serde_json::Value;
+use std::cell::RefCell;
+use std::convert::Infallible;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,6 +25,8 @@ use tokio::signal::unix::{SignalKind, signal};
 const LAST_OUTPUT: Duration = Duration::from_secs(5);
 /// Pause before the engine is asked again, after it went away.
 const AGAIN: Duration = Duration::from_millis(500);
+/// How much of the last output is kept, to explain a failure.
+const TAIL_BYTES: usize = 2 << 10;
 /// The status of a program that was killed.
 const KILLED: u8 = 128 + 9;
 
@@ -33,6 +39,10 @@ pub struct CarrierConfig {
     pub container: String,
     /// Its limit of memory, to explain its end; `None` without one.
     pub memory_bytes: Option<u64>,
+    /// How much it may write outside its volumes; `None` without a limit.
+    pub disk_bytes: Option<u64>,
+    /// The signal that stops it; `None`: the image's.
+    pub stop_signal: Option<String>,
 }
 
 /// Starts a container, and waits for its end. Returns its exit status.
@@ -43,7 +53,8 @@ pub struct CarrierConfig {
 pub fn carry_container(config: &CarrierConfig) -> io::Result<u8> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let status = runtime.block_on(async {
-        let carrier = ContainerShim { engine: Engine::new(config.engine.clone()), config };
+        let carrier =
+            ContainerShim { engine: Engine::new(config.engine.clone()), config, tail: RefCell::default() };
         carrier.run().await
     })?;
     // What still waits for the engine is not waited for.
@@ -54,13 +65,16 @@ pub fn carry_container(config: &CarrierConfig) -> io::Result<u8> {
 struct ContainerShim<'a> {
     engine: Engine,
     config: &'a CarrierConfig,
+    tail: RefCell<Vec<u8>>,
 }
 
 impl ContainerShim<'_> {
     async fn run(&self) -> io::Result<u8> {
         let name = &self.config.container;
         let facts = self.inspect().await.unwrap_or_default();
-        let stop = stop_signal(&facts["Config"]["StopSignal"]);
+        let chosen = self.config.stop_signal.clone().map(Value::from);
+        let stop = stop_signal(chosen.as_ref().unwrap_or_else(|| &facts["Config"]["StopSignal"]));
+        let mut is_over_disk = false;
         let is_stopped = pass_signals(&self.engine, name, &stop)?;
         let status = match self.start().await {
             Ok(output) => {
@@ -69,7 +83,10 @@ impl ContainerShim<'_> {
                     let path = format!("/containers/{name}/kill?signal={stop}");
                     let _gone = self.engine.ask(Method::POST, &path, None).await;
                 }
-                self.follow(output).await
+                tokio::select! {
+                    status = self.follow(output) => status,
+                    never = self.limit_disk(&facts, &mut is_over_disk) => match never {},
+                }
             }
             Err(error) => {
                 tell(&format!("the container can't be started: {error}"));
@@ -77,12 +94,35 @@ impl ContainerShim<'_> {
                 126
             }
         };
-        if status == KILLED {
-            self.explain().await;
+        match self.config.disk_bytes.filter(|_| is_over_disk) {
+            Some(limit) => tell(&format!(
+                "it was killed: it wrote more than its limit of {} outside its volumes; add a volume, or raise `resources.disk`",
+                format_size(limit)
+            )),
+            None if status == KILLED => self.explain().await,
+            None if status == 0 || is_stopped.load(Ordering::Relaxed) => {}
+            None => {
+                let is_writable = facts["HostConfig"]["ReadonlyRootfs"] != true;
+                diagnose(&String::from_utf8_lossy(&self.tail.take()), is_writable)
+                    .iter()
+                    .for_each(|cause| tell(cause));
+            }
         }
         // Whoever is left over after a failure here is removed by the host.
         let _gone = self.engine.remove(name).await;
         Ok(status)
+    }
+
+    /// Kills the container whenever it is found over its limit.
+    async fn limit_disk(&self, facts: &Value, is_over: &mut bool) -> Infallible {
+        let Some(limit) = self.config.disk_bytes else { return std::future::pending().await };
+        let name = &self.config.container;
+        loop {
+            disk::exceeded(&self.engine, name, facts, limit).await;
+            *is_over = true;
+            let _gone =
+                self.engine.ask(Method::POST, &format!("/containers/{name}/kill?signal=SIGKILL"), None).await;
+        }
     }
 
     /// Listens to the output before there is any.
@@ -105,7 +145,7 @@ impl ContainerShim<'_> {
     /// Copies the output until the container has ended. If the engine restarts meanwhile, its container may go on.
     async fn follow(&self, mut output: Body) -> u8 {
         loop {
-            let mut copying = Box::pin(copy(output));
+            let mut copying = Box::pin(copy(output, &self.tail));
             let ended = tokio::select! {
                 status = self.wait() => status.map(|status| (status, true)),
                 () = &mut copying => self.wait().await.map(|status| (status, false)),
@@ -207,11 +247,15 @@ fn stop_signal(named: &Value) -> String {
     }
 }
 
-async fn copy(mut output: Body) {
+async fn copy(mut output: Body, tail: &RefCell<Vec<u8>>) {
     let mut frames = Frames::default();
     while let Some(Ok(frame)) = output.frame().await {
         let Ok(data) = frame.into_data() else { continue };
         frames.take(&data, |is_error, piece| {
+            let mut tail = tail.borrow_mut();
+            tail.extend_from_slice(&piece[piece.len().saturating_sub(TAIL_BYTES)..]);
+            let surplus = tail.len().saturating_sub(TAIL_BYTES);
+            tail.drain(..surplus);
             // A full disk must not end the program.
             let _dropped =
                 if is_error { io::stderr().write_all(piece) } else { io::stdout().lock().write_all(piece) };

@@ -4,6 +4,8 @@ use super::version::ApiVersion;
 use atoll_http_client::{Body, Client};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, header};
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -99,14 +101,7 @@ impl Engine {
         if response.status().is_success() || response.status() == StatusCode::NOT_MODIFIED {
             return Ok(response);
         }
-        let status = response.status();
-        let body = whole(response).await.unwrap_or_default();
-        let said = serde_json::from_slice::<Value>(&body).unwrap_or_default();
-        let message = said["message"].as_str().map_or_else(
-            || format!("the container engine answered {status}"),
-            |message| message.trim().chars().take(600).collect(),
-        );
-        Err(EngineError::Refused { status, message })
+        Err(refusal(response).await)
     }
 
     /// Asks for something that is done at once. The answer is null if it has no body.
@@ -146,14 +141,59 @@ impl Engine {
         }
     }
 
+    /// Whether the engine is podman, which has an API of its own too.
+    pub(super) async fn is_podman(&self) -> Result<bool, EngineError> {
+        match tokio::time::timeout(ANSWER_WAIT, self.send(request(Method::GET, "/_ping", None))).await {
+            Ok(Ok(ping)) => Ok(ping.headers().contains_key("libpod-api-version")),
+            Ok(Err(EngineError::Refused { .. })) => Ok(false),
+            Ok(Err(away)) => Err(away),
+            Err(_elapsed) => Err(self.broken("no answer in time")),
+        }
+    }
+
+    /// As [`Self::ask`], of podman's own API.
+    pub(super) async fn ask_podman(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Value, EngineError> {
+        let asked =
+            async { self.json(self.send(request(method, &format!("{LIBPOD}{path}"), body)).await?).await };
+        tokio::time::timeout(ANSWER_WAIT, asked).await.map_err(|_| self.broken("no answer in time"))?
+    }
+
+    /// Sends a request after which the connection carries a command's standard streams.
+    pub(super) async fn upgrade(&self, path: &str, body: &Value) -> Result<TokioIo<Upgraded>, EngineError> {
+        let request = Request::post(self.versioned(path).await?)
+            .header(header::HOST, "engine")
+            .header(header::CONNECTION, "Upgrade")
+            .header(header::UPGRADE, "tcp")
+            .header(header::CONTENT_TYPE, "application/json");
+        let upgraded = async {
+            let socket = TokioIo::new(tokio::net::UnixStream::connect(&self.socket).await?);
+            let (mut sender, connection) = hyper::client::conn::http1::handshake(socket).await?;
+            tokio::spawn(connection.with_upgrades());
+            let response = sender.send_request(request.body(Body::from(body.to_string()))?).await?;
+            if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+                return Ok(Err(refusal(response.map(Body::wrap)).await));
+            }
+            Ok::<_, Box<dyn std::error::Error + Send + Sync>>(Ok(TokioIo::new(
+                hyper::upgrade::on(response).await?,
+            )))
+        };
+        let upgraded = tokio::time::timeout(ANSWER_WAIT, upgraded)
+            .await
+            .map_err(|_| self.broken("no answer in time"))?;
+        upgraded.map_err(|cause| self.broken(&cause.to_string()))?
+    }
+
     /// Makes a container's processes and networks without starting its program. Only podman can; returns false otherwise.
     pub(super) async fn initialize(&self, container: &str) -> Result<bool, EngineError> {
-        let path = format!("{LIBPOD}/containers/{container}/init");
-        match tokio::time::timeout(ANSWER_WAIT, self.send(request(Method::POST, &path, None))).await {
-            Ok(Ok(_)) => Ok(true),
-            Ok(Err(error)) if error.is_not_found() => Ok(false),
-            Ok(Err(error)) => Err(error),
-            Err(_elapsed) => Err(self.broken("no answer in time")),
+        match self.ask_podman(Method::POST, &format!("/containers/{container}/init"), None).await {
+            Ok(_) => Ok(true),
+            Err(error) if error.is_not_found() => Ok(false),
+            Err(error) => Err(error),
         }
     }
 
@@ -169,6 +209,17 @@ impl Engine {
     pub(super) fn broken(&self, cause: &str) -> EngineError {
         EngineError::Away { socket: self.socket.clone(), cause: cause.to_owned() }
     }
+}
+
+async fn refusal(response: Response<Body>) -> EngineError {
+    let status = response.status();
+    let body = whole(response).await.unwrap_or_default();
+    let said = serde_json::from_slice::<Value>(&body).unwrap_or_default();
+    let message = said["message"].as_str().map_or_else(
+        || format!("the container engine answered {status}"),
+        |message| message.trim().chars().take(600).collect(),
+    );
+    EngineError::Refused { status, message }
 }
 
 /// The failure in a line of a streamed answer, if it has one. API 1.48 has deprecated `error` for `errorDetail`.

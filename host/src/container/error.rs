@@ -30,6 +30,10 @@ pub(crate) enum ContainerError {
     Command(#[from] ExpandError),
     #[error("its container can't be made: {0}")]
     Create(EngineError),
+    #[error("its image names no command: set `run`")]
+    NoCommand,
+    #[error("the new volume at {path} can't get the image's files: {cause}")]
+    Seed { path: String, cause: EngineError },
     #[error("the host failed")]
     Panicked,
 }

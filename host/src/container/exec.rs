@@ -3,6 +3,7 @@
 use super::engine::{Engine, EngineError};
 use super::frames::Frames;
 use crate::check::CheckError;
+use crate::process::SavedProcess;
 use atoll_process::Stat;
 use http::Method;
 use http_body_util::BodyExt;
@@ -27,15 +28,12 @@ pub(crate) async fn exec(
     let name = words.first().cloned().unwrap_or_default();
     let failed = |cause: EngineError| CheckError::Exec(format!("cannot run `{name}`: {cause}"));
     let wanted = json!({ "AttachStdout": true, "AttachStderr": true, "Cmd": words });
-    let made = engine.ask(Method::POST, &format!("/containers/{container}/exec"), Some(&wanted)).await;
-    let made = made.map_err(failed)?;
-    let id = made["Id"].as_str().filter(|id| !id.is_empty() && id.bytes().all(|b| b.is_ascii_hexdigit()));
-    let id = id.ok_or_else(|| failed(engine.broken("it gave the command no id")))?;
+    let id = &create(engine, container, &wanted).await.map_err(failed)?;
     let deadline = Instant::now() + Duration::from_millis(timeout_ms);
     let said = tokio::time::timeout_at(deadline, said(engine, id)).await.ok().transpose().map_err(failed)?;
     let facts = ended(engine, id, deadline).await.map_err(failed)?;
     let Some((output, errors)) = said.filter(|_| facts["Running"] != true) else {
-        kill(&facts);
+        process(&facts).iter().for_each(|process| signal(process, Signal::KILL));
         return Err(CheckError::ExecTimeout(name, timeout_ms));
     };
     match facts["ExitCode"].as_i64() {
@@ -48,8 +46,15 @@ pub(crate) async fn exec(
     }
 }
 
+/// Returns the id of a command that is ready to start.
+pub(super) async fn create(engine: &Engine, container: &str, wanted: &Value) -> Result<String, EngineError> {
+    let made = engine.ask(Method::POST, &format!("/containers/{container}/exec"), Some(wanted)).await?;
+    let id = made["Id"].as_str().filter(|id| !id.is_empty() && id.bytes().all(|b| b.is_ascii_hexdigit()));
+    id.map(str::to_owned).ok_or_else(|| engine.broken("it gave the command no id"))
+}
+
 /// Waits for the command's end, which may come after that of its output. Until then `ExitCode` is null, or 0 with podman.
-async fn ended(engine: &Engine, id: &str, deadline: Instant) -> Result<Value, EngineError> {
+pub(super) async fn ended(engine: &Engine, id: &str, deadline: Instant) -> Result<Value, EngineError> {
     loop {
         let facts = engine.ask(Method::GET, &format!("/exec/{id}/json"), None).await?;
         if facts["Running"] != true || Instant::now() >= deadline {
@@ -76,16 +81,19 @@ async fn said(engine: &Engine, id: &str) -> Result<(Vec<u8>, Vec<u8>), EngineErr
     Ok((output, errors))
 }
 
-/// Kills a command that did not end in time: the engine has no way to do it.
-fn kill(facts: &Value) {
-    if facts["Running"] != true {
-        return;
-    }
-    let pid = facts["Pid"].as_i64().and_then(|pid| i32::try_from(pid).ok()).filter(|pid| *pid > 1);
-    let is_there = |pid: &i32| u32::try_from(*pid).is_ok_and(|pid| Stat::of(pid).is_some());
-    if let Some(pid) = pid.filter(is_there).and_then(Pid::from_raw) {
+/// The process of a command that runs.
+pub(super) fn process(facts: &Value) -> Option<SavedProcess> {
+    let pid = facts["Pid"].as_u64().and_then(|pid| u32::try_from(pid).ok());
+    let pid = pid.filter(|pid| *pid > 1 && facts["Running"] == true)?;
+    Some(SavedProcess { pid, start_time: Stat::of(pid)?.start_time })
+}
+
+/// Signals a command: the engine has no way to do it.
+pub(super) fn signal(process: &SavedProcess, signal: Signal) {
+    let is_there = Stat::of(process.pid).is_some_and(|stat| stat.start_time == process.start_time);
+    if let Some(pid) = i32::try_from(process.pid).ok().filter(|_| is_there).and_then(Pid::from_raw) {
         // It may have ended since.
-        let _gone = kill_process(pid, Signal::KILL);
+        let _gone = kill_process(pid, signal);
     }
 }
 

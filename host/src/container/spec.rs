@@ -1,16 +1,30 @@
 //! Says to the engine how an instance's container is to be.
 
-use crate::expand::{ExpandError, expand};
+use super::error::ContainerError;
+use super::image::ImageConfig;
+use crate::expand::expand;
+use atoll_model::container::{ContainerSpec, FileMount};
 use atoll_model::image::{Image, Resources, Volume};
 use atoll_model::{InstanceId, ServiceSpec};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 
 /// Where a container sees the secrets that are files.
 const SECRETS: &str = "/run/secrets";
 /// The label with the name of the service, for people who look at the engine.
 const LABEL: &str = "dev.atoll.service";
+/// What entrypoints need that start as root, prepare their folders and switch to another user. Podman gives as much by
+/// default, and Docker more.
+const ROOT_CAPABILITIES: [&str; 9] =
+    ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT"];
+/// The kernel refuses to run a file with a capability that the container lacks, and web servers have this one.
+const BIND_CAPABILITY: &str = "NET_BIND_SERVICE";
+/// Programs that must be process 1 themselves.
+const INIT_PROGRAMS: [&str; 3] = ["init", "s6-svscan", "systemd"];
 
 /// What a container needs that is not in the specification of its service.
 #[derive(Debug, Clone, Default)]
@@ -49,6 +63,28 @@ pub(crate) fn volumes(volumes: &[Volume], folder: impl Fn(&Volume) -> PathBuf) -
     volumes.iter().map(mount).collect()
 }
 
+/// The mounts of the files that a deploy has uploaded, which are unpacked in `bundle`. Blocks.
+pub(crate) fn uploaded_files(mounts: &[FileMount], bundle: &Path) -> io::Result<Vec<Mount>> {
+    let top = bundle.join(FileMount::FOLDER);
+    let mut folders: Vec<PathBuf> = mounts.first().map(|_| top.clone()).into_iter().collect();
+    while let Some(folder) = folders.pop() {
+        // Whatever the host's umask is, the image's user reads them.
+        fs::set_permissions(&folder, Permissions::from_mode(0o755))?;
+        for entry in fs::read_dir(&folder)? {
+            let entry = entry?;
+            folders.extend(entry.file_type()?.is_dir().then(|| entry.path()));
+        }
+    }
+    let mount = |mount: &FileMount| {
+        let source = top.join(&mount.source).canonicalize()?;
+        match source.starts_with(bundle.canonicalize()?) {
+            true => Ok(Mount { source, target: mount.path.clone(), is_writable: false }),
+            false => Err(io::Error::other(format!("`{}` is outside of them", mount.source.escape_debug()))),
+        }
+    };
+    mounts.iter().map(mount).collect()
+}
+
 /// Moves secrets that are files to where the container sees them. `values` has the variables with their paths here.
 pub(crate) fn secret_files(spec: &ServiceSpec, values: &mut BTreeMap<String, String>) -> Vec<Mount> {
     let files = spec.secrets.iter().filter(|(_, used)| used.file);
@@ -61,23 +97,24 @@ pub(crate) fn secret_files(spec: &ServiceSpec, values: &mut BTreeMap<String, Str
     mounts.collect()
 }
 
-/// The request that makes the container. `image` is the engine's name for the image.
-pub(crate) fn creation(
+/// The request that makes the container. `reference` is the engine's name for the image.
+pub(super) fn creation(
     spec: &ServiceSpec,
-    image: &str,
+    (reference, image): (&str, &ImageConfig),
     around: &ContainerEnvironment,
-) -> Result<Value, ExpandError> {
+) -> Result<Value, ContainerError> {
     // Everybody on the host can read a command line.
     let public = around.environment.iter().filter(|(name, _)| !spec.is_secret_value(name));
     let public = public.map(|(name, value)| (name.clone(), value.clone())).collect();
-    let command = spec.run.iter().map(|word| expand(word, &public));
-    let command: Vec<String> = command.collect::<Result<_, _>>()?;
+    let command = image.command(spec, |word| expand(word, &public))?;
+    let program = command.first().ok_or(ContainerError::NoCommand)?.rsplit('/').next().unwrap_or_default();
     let environment: Vec<String> =
         around.environment.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let mounts: Vec<Value> = around.mounts.iter().map(mount).collect();
+    let (container, is_writable) = (&spec.container, spec.container.is_writable());
     let mut host = json!({
-        "ReadonlyRootfs": true,
-        "Tmpfs": { "/tmp": "rw,nosuid,nodev,mode=1777" },
+        "ReadonlyRootfs": !is_writable,
+        "Init": container.init.unwrap_or_else(|| is_writable && !INIT_PROGRAMS.contains(&program)),
         "CapDrop": ["ALL"],
         "SecurityOpt": ["no-new-privileges"],
         // A program without capabilities can listen on a port such as 80: nobody else is in its network.
@@ -88,19 +125,35 @@ pub(crate) fn creation(
         "LogConfig": { "Type": "none" },
         "RestartPolicy": { "Name": "no" },
     });
+    if is_writable {
+        // Podman would pass them on to any user, who could then become root.
+        let of_root = ROOT_CAPABILITIES.into_iter().filter(|_| image.starts_as_root(spec));
+        host["CapAdd"] = of_root.chain([BIND_CAPABILITY]).collect();
+    } else {
+        add_tmp(&mut host);
+    }
+    let shm_default = spec.resources.memory_bytes.unwrap_or(ContainerSpec::SHM_BYTES_DEFAULT);
+    if let Some(bytes) = container.shm_bytes.or_else(|| is_writable.then_some(shm_default)) {
+        host["ShmSize"] = json!(bytes);
+    }
     limit(&mut host, spec.resources);
-    let mut made = json!({
-        "Image": image,
+    Ok(json!({
+        "Image": reference,
+        // An entrypoint drops the image's `CMD`, so that this is the whole command.
+        "Entrypoint": command,
         "Env": environment,
+        "User": container.user,
+        "WorkingDir": container.working_dir,
+        // The host runs the checks.
+        "Healthcheck": { "Test": ["NONE"] },
         "Labels": { LABEL: around.cluster },
         "HostConfig": host,
-    });
-    if !command.is_empty() {
-        // `run` is the whole command, as for a program without an image: an entry point replaces that of the image, and
-        // its arguments.
-        made["Entrypoint"] = json!(command);
-    }
-    Ok(made)
+    }))
+}
+
+/// Adds a `/tmp` in memory to a request's `HostConfig`.
+pub(super) fn add_tmp(host: &mut Value) {
+    host["Tmpfs"] = json!({ "/tmp": "rw,nosuid,nodev,mode=1777" });
 }
 
 fn mount(mount: &Mount) -> Value {
@@ -123,7 +176,7 @@ fn limit(host: &mut Value, resources: Resources) {
     }
 }
 
-/// The port on which the image's program listens.
+/// The port of a container's program until its image is known.
 pub(crate) fn port(image: &Image) -> u16 {
     image.port.unwrap_or(Image::PORT_DEFAULT)
 }
@@ -140,14 +193,31 @@ mod tests {
         let spec = ServiceSpec { run: vec!["web".into(), "$PORT".into()], resources, ..Default::default() };
         let environment = BTreeMap::from([("PORT".to_owned(), "80".to_owned())]);
         let around = ContainerEnvironment { environment, network: "none".to_owned(), ..Default::default() };
-        let made = creation(&spec, "a.b/c", &around).unwrap();
+        let made = creation(&spec, ("a.b/c", &ImageConfig::default()), &around).unwrap();
         assert_eq!((&made["Entrypoint"], &made["Env"]), (&json!(["web", "80"]), &json!(["PORT=80"])));
         let host = &made["HostConfig"];
         assert_eq!((&host["ReadonlyRootfs"], &host["CapDrop"]), (&json!(true), &json!(["ALL"])));
         assert_eq!((&host["NanoCpus"], &host["Memory"]), (&json!(1_500_000_000), &json!(64 << 20)));
         assert_eq!((&host["MemorySwap"], &host["PidsLimit"]), (&json!(64 << 20), &json!(20)));
-        let free = creation(&ServiceSpec::default(), "a.b/c", &around).unwrap();
-        assert!(free.get("Entrypoint").is_none() && free["HostConfig"].get("Memory").is_none(), "{free}");
+        assert!(host.get("CapAdd").is_none() && host["Init"] == false, "{host}");
+    }
+
+    #[test]
+    fn only_root_gets_the_capabilities_to_drop_its_privileges() {
+        let host = |image: Value| {
+            let container = ContainerSpec { read_only: Some(false), ..ContainerSpec::default() };
+            let spec = ServiceSpec { container, ..ServiceSpec::default() };
+            let image = serde_json::from_value(image).unwrap();
+            creation(&spec, ("a.b/c", &image), &ContainerEnvironment::default()).unwrap()["HostConfig"].take()
+        };
+        let (root, user) =
+            (host(json!({ "Cmd": ["nginx"] })), host(json!({ "Cmd": ["/init"], "User": "app" })));
+        assert!(
+            root["CapAdd"].as_array().unwrap().contains(&json!("SETUID")) && root.get("Memory").is_none(),
+            "{root}"
+        );
+        assert_eq!((&root["Init"], &root["ReadonlyRootfs"]), (&json!(true), &json!(false)));
+        assert_eq!((&user["CapAdd"], &user["Init"]), (&json!(["NET_BIND_SERVICE"]), &json!(false)));
     }
 
     #[test]

@@ -27,7 +27,6 @@ impl HostView {
         let network =
             (is_container || shown.saved.is_isolated).then(|| shown.container.network()).transpose();
         Ok(ExecTarget {
-            is_container,
             network: network.map_err(|cause| format!("its network can't be entered: {cause}"))?,
             surroundings: shown.surroundings.clone(),
             protocol: shown.saved.spec.protocol,

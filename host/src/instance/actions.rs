@@ -147,6 +147,9 @@ impl Instance {
         if self.has_container() {
             // Its carrier has done so, unless it was killed.
             self.context.runtime.containers.remove(&container::name(&instance)).await;
+            if !self.saved.spec.volumes.is_empty() {
+                self.context.runtime.containers.remove_seed(&container::name(&instance)).await;
+            }
         }
         // Only now may another instance use its data.
         self.inputs.volumes = None;

@@ -3,14 +3,15 @@
 use super::files::FOLDER;
 use super::{INSTANCE_VARIABLE, Instance};
 use crate::bundles::ProgressReporter;
-use crate::container::{self, ContainerEnvironment, Mount};
+use crate::container::{self, ContainerEnvironment, LocalImage, Mount};
 use crate::expand::expand;
 use crate::family::kill_strays;
+use crate::process::SavedProcess;
 use crate::process::first::FirstProcess;
 use crate::secrets;
 use crate::supervisor::Event;
 use crate::templates;
-use atoll_model::{ClusterName, ServiceSpec};
+use atoll_model::{Check, ClusterName, ServiceSpec};
 use atoll_wire::sidecar::{SidecarState, SidecarStatus};
 use http::Method;
 use serde_json::Value;
@@ -18,7 +19,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -46,6 +47,23 @@ pub(super) struct Plan {
     is_isolated: bool,
 }
 
+/// A container that waits for its volumes.
+pub(super) struct PreparedContainer {
+    plan: Plan,
+    image: LocalImage,
+    first_id: Option<u32>,
+    facts: ContainerFacts,
+}
+
+/// What an instance learns once its image is there.
+pub(super) struct ContainerFacts {
+    port: u16,
+    check: Option<Check>,
+    /// Paths that its image declares as `VOLUME`, and at which it has none.
+    ephemeral_paths: Vec<String>,
+    lacks_init: bool,
+}
+
 impl Instance {
     pub(super) fn has_container(&self) -> bool {
         self.saved.spec.image.is_some()
@@ -69,6 +87,16 @@ impl Instance {
         })
     }
 
+    /// Takes on the image's port and health check, before the program starts.
+    pub(super) fn take_container_facts(&mut self, facts: ContainerFacts) {
+        let saved = &mut self.saved;
+        (saved.port, saved.ephemeral_paths, saved.lacks_init) =
+            (facts.port, facts.ephemeral_paths, facts.lacks_init);
+        saved.image_check = facts.check.filter(|_| !saved.is_job);
+        self.checks = super::checks_of(saved);
+        self.supervisor.set_checks(self.checks.iter().map(super::timing_of).collect());
+    }
+
     /// The words of a command that runs in the container, with its variables but the secrets filled in.
     pub(super) fn words_in_container(&self, words: &[String]) -> Result<Vec<String>, String> {
         let mut environment = self.saved.spec.env.clone();
@@ -84,10 +112,17 @@ impl Instance {
         command
             .arg("container")
             .arg("--engine")
-            .arg(self.context.runtime.containers.engine().map_err(|error| error.to_string())?.socket());
+            .arg(self.context.runtime.containers.socket().map_err(|error| error.to_string())?);
         command.arg("--name").arg(container::name(&self.saved.instance));
         if let Some(bytes) = self.saved.spec.resources.memory_bytes {
             command.arg("--memory-bytes").arg(bytes.to_string());
+        }
+        let container = &self.saved.spec.container;
+        if let Some(bytes) = container.disk_limit_bytes() {
+            command.arg("--disk-bytes").arg(bytes.to_string());
+        }
+        if let Some(signal) = &container.stop_signal {
+            command.arg("--stop-signal").arg(signal);
         }
         command.env_clear().envs(&self.context.runtime.base_environment);
         command.env(INSTANCE_VARIABLE, self.saved.instance.as_str());
@@ -118,38 +153,72 @@ impl Instance {
     }
 }
 
+impl PreparedContainer {
+    /// Gives the container its volumes, which no other instance uses any more.
+    pub(super) async fn adopt_volumes(self) -> Result<ContainerFacts, String> {
+        let Self { plan, image, first_id, facts } = self;
+        let (containers, name) = (&plan.context.runtime.containers, container::name(&plan.instance));
+        for volume in &plan.mounts {
+            let adopted = containers.adopt_volume(&name, (&plan.spec, &image), volume, first_id).await;
+            adopted.map_err(|error| error.to_string())?;
+        }
+        Ok(facts)
+    }
+}
+
 impl Plan {
-    /// Makes the container, and waits until the sidecar listens in it. The instance's secrets are there. Returns the
-    /// paths that the image declares as `VOLUME`, and at which the service has none.
-    pub(super) async fn carry_out(mut self, say: &ProgressReporter) -> Result<Vec<String>, String> {
+    /// Makes the container, and waits until the sidecar listens in it. The instance's secrets are there.
+    pub(super) async fn carry_out(mut self, say: &ProgressReporter) -> Result<PreparedContainer, String> {
         self.first.set(None);
         self.tell();
         let instance = self.instance.clone();
         let killed = tokio::task::spawn_blocking(move || kill_strays(INSTANCE_VARIABLE, instance.as_str()));
         let _count = killed.await;
+        let image = self.fetch_image(say).await?;
+        let port = image.config.port(&self.spec);
+        self.own.entry("PORT".to_owned()).and_modify(|value| *value = port.to_string());
         let around = self.surroundings().await?;
-        let ask = self.context.storage.ask_secrets.clone();
-        let name = container::name(&self.instance);
+        let (containers, name) = (&self.context.runtime.containers, container::name(&self.instance));
+        let running = {
+            let board = self.context.reporting.board.lock().unwrap_or_else(PoisonError::into_inner);
+            board.values().map(|shown| shown.saved.cluster.to_string()).collect()
+        };
+        let first_id = containers.first_user_id((&self.cluster, &self.spec), running).await;
+        let first_id = first_id.map_err(|error| error.to_string())?;
+        let created = containers.create(&name, (&self.spec, &image), around, first_id).await;
+        let created = created.map_err(|error| error.to_string())?;
+        let engine = containers.engine().map_err(|error| error.to_string())?;
+        let inspected = engine.ask(Method::GET, &format!("/containers/{name}/json"), None).await;
+        let ephemeral_paths = ephemeral_paths(&inspected.map_err(|error| error.to_string())?, &self.spec);
+        if let Some(first) = created.first {
+            self.wait_for_sidecar(first, say).await?;
+        }
+        let check = image.config.check(&self.spec);
+        let facts = ContainerFacts { port, check, ephemeral_paths, lacks_init: created.lacks_init };
+        Ok(PreparedContainer { plan: self, image, first_id, facts })
+    }
+
+    async fn fetch_image(&self, say: &ProgressReporter) -> Result<LocalImage, String> {
         let password = async {
             let image = self.spec.image.as_ref();
             let Some(password) = image.and_then(|image| image.password.as_ref()) else {
                 return Ok(String::new());
             };
-            let values = secrets::ask(&ask, (&self.cluster, &self.instance), say).await?;
+            let values =
+                secrets::ask(&self.context.storage.ask_secrets, (&self.cluster, &self.instance), say).await?;
             let value = values.get(password.as_str()).cloned().unwrap_or_default();
             String::from_utf8(value).map_err(|_| format!("the secret `{password}` is no text"))
         };
         let files = self.folder.join(FOLDER);
-        let containers = &self.context.runtime.containers;
-        let first = containers.prepare(&name, &self.spec, &files, around, password, say).await;
-        let first = first.map_err(|error| error.to_string())?;
+        let image = self.context.runtime.containers.fetch_image(&self.spec, &files, password, say).await;
+        let image = image.map_err(|error| error.to_string())?;
         // The engine has the image now.
-        let _removed = tokio::task::spawn_blocking(move || atoll_bundle::remove_tree(&files)).await;
-        let path = format!("/containers/{name}/json");
-        let engine = containers.engine().map_err(|error| error.to_string())?;
-        let facts = engine.ask(Method::GET, &path, None).await;
-        let ephemeral = ephemeral_paths(&facts.map_err(|error| error.to_string())?, &self.spec);
-        let Some(first) = first else { return Ok(ephemeral) };
+        let _removed =
+            tokio::task::spawn_blocking(move || atoll_bundle::remove_tree(&files.join("blobs"))).await;
+        Ok(image)
+    }
+
+    async fn wait_for_sidecar(&mut self, first: SavedProcess, say: &ProgressReporter) -> Result<(), String> {
         let pid = first.pid;
         self.first.set(Some(first));
         self.tell();
@@ -159,7 +228,7 @@ impl Plan {
             false => self.ports.iter().all(|port| status.ports_open.contains(port)),
         };
         match tokio::time::timeout(LISTENS_WAIT, self.status.wait_for(is_open)).await {
-            Ok(Ok(status)) if status.network_error.is_empty() => Ok(ephemeral),
+            Ok(Ok(status)) if status.network_error.is_empty() => Ok(()),
             Ok(Ok(status)) => Err(format!("its network can't be set up: {}", status.network_error)),
             Ok(Err(_gone)) => Err("its sidecar ended before it listened in the container".to_owned()),
             Err(_late) => {
@@ -192,6 +261,10 @@ impl Plan {
         environment.extend(values);
         environment.extend(self.own.clone());
         let mut mounts: Vec<Mount> = self.mounts.iter().cloned().chain(files).collect();
+        let (wanted, bundle) = (self.spec.container.mounts.clone(), self.folder.join(FOLDER));
+        let uploaded = tokio::task::spawn_blocking(move || container::uploaded_files(&wanted, &bundle)).await;
+        let uploaded = uploaded.map_err(|cause| cause.to_string())?;
+        mounts.extend(uploaded.map_err(|cause| format!("the files of its mounts can't be read: {cause}"))?);
         mounts.extend(crate::inspection::mount(&self.spec, &self.folder));
         if self.is_isolated {
             let source = crate::network::write_resolv_conf(&self.folder, &self.cluster.app);

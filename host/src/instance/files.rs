@@ -2,6 +2,7 @@
 //! a bundle. Each start gets a new directory. The volumes are locked last, so that their previous instance serves until
 //! nothing else is missing.
 
+use super::container::ContainerFacts;
 use super::{INSTANCE_VARIABLE, Instance};
 use crate::family::kill_strays;
 use crate::supervisor::{Event, Exit};
@@ -55,8 +56,7 @@ impl Drop for PreparationStep {
 pub(super) struct Preparation {
     /// `None` if the instance has no volumes, or has them already.
     lock: Option<VolumeLock>,
-    /// Paths that its image declares as `VOLUME`, and at which it has none.
-    ephemeral_paths: Vec<String>,
+    container: Option<ContainerFacts>,
 }
 
 /// Progress of the preparation.
@@ -117,7 +117,7 @@ impl Instance {
         let (mounting, progress) = self.mounting().unzip();
         let volumes = progress.unwrap_or_else(|| watch::channel(VolumeState::Unreported).1);
         let folders: Vec<PathBuf> = of_service.iter().map(|volume| self.volume_folder(volume)).collect();
-        let is_shared = self.has_container();
+        let access = volumes::VolumeAccess::of(&self.saved.spec);
         let (say, said) = watch::channel(String::new());
         let stop = CancellationToken::new();
         let stopped = stop.clone();
@@ -146,7 +146,7 @@ impl Instance {
             match &mounting {
                 Some(mounting) => mounting.find(&say).await?,
                 None => {
-                    let created = folders.iter().try_for_each(|folder| volumes::create(folder, is_shared));
+                    let created = folders.iter().try_for_each(|folder| volumes::create(folder, access));
                     created.map_err(|error| error.to_string())?;
                 }
             }
@@ -157,15 +157,19 @@ impl Instance {
                 };
                 context.storage.bundles.prepare(&cluster, &bundle, &say, &folder, FOLDER, before).await?;
             }
-            let ephemeral_paths = match container {
-                Some(container) => container.carry_out(&say).await?,
-                None => Vec::new(),
+            let container = match container {
+                Some(plan) => Some(plan.carry_out(&say).await?),
+                None => None,
             };
             let lock = match &mounting {
                 Some(mounting) => mounting.lock(&say).await?,
                 None => None,
             };
-            Ok(Preparation { lock, ephemeral_paths })
+            let container = match container {
+                Some(prepared) => Some(prepared.adopt_volumes().await?),
+                None => None,
+            };
+            Ok(Preparation { lock, container })
         };
         let done = tokio::spawn(async move {
             tokio::select! {
@@ -201,9 +205,12 @@ impl Instance {
             }
             Files::Done(done) => {
                 self.inputs.preparing = None;
-                let done = done.map(|Preparation { lock, ephemeral_paths }| {
+                let done = done.map(|Preparation { lock, container }| {
                     self.inputs.volumes = lock.or_else(|| self.inputs.volumes.take());
-                    (self.saved.has_new_volumes, self.saved.ephemeral_paths) = (false, ephemeral_paths);
+                    self.saved.has_new_volumes = false;
+                    if let Some(facts) = container {
+                        self.take_container_facts(facts);
+                    }
                 });
                 match done {
                     Ok(()) if self.take_secrets() => self.start_program().await,

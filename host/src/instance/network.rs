@@ -30,6 +30,13 @@ impl Instance {
 
     /// Where commands beside the program run.
     pub(super) fn enclosure(&self) -> Isolation {
+        if self.has_container() {
+            let name = crate::container::name(&self.saved.instance);
+            return match self.context.runtime.containers.socket() {
+                Ok(socket) => Isolation::Container { socket, name },
+                Err(error) => Isolation::Lost(error.to_string()),
+            };
+        }
         let inner = self.program.isolation.clone();
         match (self.network_launcher(), self.program.container.get()) {
             (None, _) => inner,

@@ -51,6 +51,12 @@ impl Instance {
             )
         };
         let mut warnings: Vec<String> = self.saved.ephemeral_paths.iter().map(ephemeral).collect();
+        if self.saved.lacks_init {
+            warnings.push(
+                "it has no init process, so orphaned processes are not reaped: ask the operator to install catatonit on its host"
+                    .to_owned(),
+            );
+        }
         let is_public = self.sidecar.state.borrow().policy.as_ref().is_some_and(|policy| policy.public);
         let only_ipv6 = self.program.target.as_ref().is_some_and(|target| target.ip().is_ipv6());
         if is_public && only_ipv6 && self.saved.spec.protocol == Protocol::Tcp {

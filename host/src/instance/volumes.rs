@@ -4,7 +4,7 @@ use super::Instance;
 use crate::bundles::ProgressReporter;
 use crate::container;
 use crate::supervisor::View;
-use crate::volumes::{Claim, VolumeError, VolumeLock, Volumes};
+use crate::volumes::{Claim, VolumeAccess, VolumeError, VolumeLock, Volumes};
 use atoll_wire::record::instance::Volumes as VolumeState;
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,7 +78,7 @@ impl Instance {
             cluster: self.saved.cluster.clone(),
             volumes: self.saved.spec.volumes.clone(),
             is_new: self.saved.has_new_volumes,
-            is_for_container: self.has_container(),
+            access: VolumeAccess::of(&self.saved.spec),
         };
         let is_held = self.inputs.volumes.is_some();
         let (state, progress) = watch::channel(first_state(is_held));

@@ -1,8 +1,9 @@
 //! Commands beside an instance.
 
-use super::ExecContext;
 use super::copy::copy;
 use super::terminal::{Size, Terminal};
+use super::{ExecContext, Isolation};
+use crate::container::{Engine, ExecSession};
 use crate::process::{ExitInfo, Process};
 use crate::program;
 use atoll_model::ServiceSpec;
@@ -26,25 +27,50 @@ type Output = Box<dyn AsyncRead + Send + Unpin>;
 
 /// The command's process. If the host ends first, it takes the command with it: nobody else would end it.
 struct KillOnDrop {
-    process: Process,
+    process: CommandProcess,
     has_ended: bool,
 }
 
+enum CommandProcess {
+    Local(Process),
+    InContainer(ExecSession),
+}
+
 impl KillOnDrop {
+    const fn new(process: CommandProcess) -> Self {
+        Self { process, has_ended: false }
+    }
+
     /// Cancel-safe.
     async fn ended(&mut self) -> ExitInfo {
-        let ended = self.process.ended().await;
+        let ended = match &mut self.process {
+            CommandProcess::Local(process) => process.ended().await,
+            CommandProcess::InContainer(session) => session.ended().await,
+        };
         self.has_ended = true;
         ended
+    }
+
+    fn signal(&self, signal: Signal) {
+        match &self.process {
+            CommandProcess::Local(process) => process.signal(signal),
+            CommandProcess::InContainer(session) => session.signal(signal),
+        }
     }
 }
 
 impl Drop for KillOnDrop {
     fn drop(&mut self) {
         if !self.has_ended {
-            self.process.signal(Signal::KILL);
+            self.signal(Signal::KILL);
         }
     }
+}
+
+/// Changes the size of a command's terminal.
+enum TerminalSize {
+    Local(Size),
+    InContainer(ExecSession),
 }
 
 /// A command that runs.
@@ -54,7 +80,28 @@ pub(super) struct RunningCommand {
     output: Output,
     /// A terminal has none.
     errors: Option<Output>,
-    terminal: Option<Size>,
+    terminal: Option<TerminalSize>,
+}
+
+fn size_of(rows: u32, columns: u32) -> WindowSize {
+    let cells = |count: u32| u16::try_from(count).unwrap_or(u16::MAX);
+    WindowSize { rows: cells(rows), columns: cells(columns) }
+}
+
+async fn start_in_container(engine: Engine, name: &str, wish: RunCommand) -> Result<RunningCommand, String> {
+    let shell = ["/bin/sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"].map(String::from);
+    let words = if wish.run.is_empty() { &shell } else { wish.run.as_slice() };
+    let terminal =
+        wish.terminal.as_ref().map(|wanted| (wanted.kind.as_str(), size_of(wanted.rows, wanted.columns)));
+    let started = ExecSession::start(engine, name, words, terminal).await;
+    let (session, streams) = started.map_err(|cause| format!("its container can't be entered: {cause}"))?;
+    Ok(RunningCommand {
+        input: Box::new(streams.input),
+        output: Box::new(streams.output),
+        errors: terminal.is_none().then(|| Box::new(streams.errors) as Output),
+        terminal: terminal.map(|_| TerminalSize::InContainer(session.clone())),
+        process: KillOnDrop::new(CommandProcess::InContainer(session)),
+    })
 }
 
 /// Starts a command in the instance's folder, with its environment. Words stay as they are.
@@ -63,18 +110,20 @@ pub(super) async fn start(
     wish: RunCommand,
     launcher: PathBuf,
 ) -> Result<RunningCommand, String> {
+    if let Isolation::Container { socket, name } = &instance.enclosure {
+        return start_in_container(Engine::new(socket.clone()), name, wish).await;
+    }
     let (terminal, theirs) = match &wish.terminal {
         None => (None, None),
         Some(terminal) => {
-            let cells = |count: u32| u16::try_from(count).unwrap_or(u16::MAX);
-            let size = WindowSize { rows: cells(terminal.rows), columns: cells(terminal.columns) };
+            let size = size_of(terminal.rows, terminal.columns);
             let opened =
                 Terminal::open(size).map_err(|cause| format!("its host has no terminal: {cause}"))?;
             (Some(opened.0), Some(opened.1))
         }
     };
     // Nobody may wait for the process any more when it has started.
-    let held = |(process, pipes)| (KillOnDrop { process, has_ended: false }, pipes);
+    let held = |(process, pipes)| (KillOnDrop::new(CommandProcess::Local(process)), pipes);
     let spawn = move || {
         let mut command = command(&instance, &wish)?;
         let explain =
@@ -93,7 +142,13 @@ pub(super) async fn start(
     let (process, pipes) = spawned?;
     if let Some(Terminal { input, output, size }) = terminal {
         let (input, output) = (Box::new(input), Box::new(output));
-        return Ok(RunningCommand { process, input, output, errors: None, terminal: Some(size) });
+        return Ok(RunningCommand {
+            process,
+            input,
+            output,
+            errors: None,
+            terminal: Some(TerminalSize::Local(size)),
+        });
     }
     let (Some(input), Some(output), Some(errors)) = pipes else {
         return Err("its host could not open pipes".to_owned());
@@ -172,7 +227,7 @@ impl RunningCommand {
 }
 
 /// Passes on what the client sends. Returns when the client is gone.
-async fn feed(input: Input, terminal: Option<Size>, from: &mut LinkReceiver) {
+async fn feed(input: Input, terminal: Option<TerminalSize>, from: &mut LinkReceiver) {
     let mut input = Some(input);
     while let Some(frame) = from.next().await {
         let written = match (Frame::decode(frame), &mut input) {
@@ -181,11 +236,18 @@ async fn feed(input: Input, terminal: Option<Size>, from: &mut LinkReceiver) {
                 input.write_all(&[END_OF_INPUT]).await
             }
             (Ok(Frame::Close(Channel::Input)), _) => {
-                input = None;
-                Ok(())
+                // An engine's connection also carries the output, and stays open.
+                match input.take() {
+                    Some(mut input) => input.shutdown().await,
+                    None => Ok(()),
+                }
             }
             (Ok(Frame::WindowSize(size)), _) => {
-                terminal.iter().for_each(|terminal| terminal.set(size));
+                match &terminal {
+                    Some(TerminalSize::Local(terminal)) => terminal.set(size),
+                    Some(TerminalSize::InContainer(session)) => session.resize(size).await,
+                    None => {}
+                }
                 Ok(())
             }
             // The command reads no more.
@@ -200,9 +262,9 @@ async fn feed(input: Input, terminal: Option<Size>, from: &mut LinkReceiver) {
 
 /// Asks a command to end, and kills it if it goes on. At a terminal, the kernel has sent SIGHUP already.
 async fn end_process(mut process: KillOnDrop, had_terminal: bool) {
-    process.process.signal(if had_terminal { Signal::HUP } else { Signal::TERM });
+    process.signal(if had_terminal { Signal::HUP } else { Signal::TERM });
     if tokio::time::timeout(GRACE, process.ended()).await.is_err() {
-        process.process.signal(Signal::KILL);
-        let _ended = process.ended().await;
+        process.signal(Signal::KILL);
+        let _ended = tokio::time::timeout(GRACE, process.ended()).await;
     }
 }

@@ -13,7 +13,7 @@ fn claim(number: u64, is_new: bool) -> Claim {
         cluster: "default/shop/db".parse().unwrap(),
         volumes: vec![volume("data")],
         is_new,
-        is_for_container: false,
+        access: VolumeAccess::Owner,
     }
 }
 

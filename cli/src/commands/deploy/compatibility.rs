@@ -9,6 +9,7 @@ use atoll_model::ServiceSpec;
 fn recent_fields(spec: &ServiceSpec) -> impl Iterator<Item = (&'static str, &'static str)> {
     let all = [
         (spec.port.is_some(), "port", "a number as `port` without an image"),
+        (spec.container.has_overrides(), "container", "settings of a container, such as `args` or `mount`"),
         (!spec.ports.is_empty(), "ports", "`ports`"),
         (!spec.templates.is_empty(), "templates", "references in `env`"),
         (!spec.egress_inspected.is_empty(), "egress_inspected", "`http` or `inspect` in `egress`"),

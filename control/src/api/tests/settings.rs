@@ -47,6 +47,7 @@ const TABLES: &[(&str, &str, &str)] = &[
     ),
     ("[service.NAME.resources]", "resources", "[service.web.resources]\n@"),
     ("[[service.NAME.volume]]", "volume", "[[service.web.volume]]\n@\nname = \"old\""),
+    ("[[service.NAME.mount]]", "mount", "[[service.web.mount]]\n@\nsource = \"old\"\npath = \"/old\""),
     ("[service.NAME.backup]", "backup", "[[service.web.volume]]\nname = \"data\"\n[service.web.backup]\n@"),
     ("[service.NAME.release]", "release", "[service.web.release]\n@\nstrategy = \"canary\""),
     ("[[allow]]", "allow", "[[allow]]\n@\nfrom = [\"api\"]\nto = \"web\""),
@@ -168,7 +169,10 @@ fn compiled(
     let mut app = manifest.compile();
     // The CLI uploads these, and control pins images.
     for (name, spec) in &mut app.services {
-        if manifest.files.contains_key(name) || manifest.builds.contains_key(name) {
+        if manifest.files.contains_key(name)
+            || manifest.builds.contains_key(name)
+            || !spec.container.mounts.is_empty()
+        {
             spec.bundle = Some(Bundle { digest: "a".repeat(64), size: 1 });
         }
     }

@@ -32,6 +32,7 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
         schedule,
         release_command,
         image,
+        container,
         resources,
         volumes,
         sleep_after_ms,
@@ -57,11 +58,33 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
         hold_ms: None,
         ..*limits
     };
+    let before = &old.container;
+    let atoll_model::ContainerSpec {
+        read_only,
+        entrypoint,
+        args,
+        user,
+        working_dir: workdir,
+        stop_signal,
+        init,
+        disk_bytes,
+        shm_bytes,
+        mounts,
+        healthcheck,
+    } = container;
     let exposed =
         |all: &[Listener], udp: bool| all.iter().filter(|one| one.udp == udp).cloned().collect::<Vec<_>>();
     let all = [
         ("image", old.image != *image),
         ("run", old.run != *run),
+        ("entrypoint", before.entrypoint != *entrypoint),
+        ("args", before.args != *args),
+        ("read_only", image.is_some() && old.image.is_some() && before.read_only != *read_only),
+        ("user", before.user != *user),
+        ("working_dir", before.working_dir != *workdir),
+        ("stop_signal", before.stop_signal != *stop_signal),
+        ("init", before.init != *init),
+        ("mount", before.mounts != *mounts),
         ("folder", old.working_dir != *working_dir),
         ("env", old.env != *env || old.secrets != *secrets || old.templates != *templates),
         ("labels", old.labels != *labels),
@@ -69,7 +92,7 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
         ("public", old.public != *public),
         ("drain", old.drain_ms != *drain_ms),
         ("stop_timeout", old.stop_timeout_ms != *stop_timeout_ms),
-        ("check", old.checks != *checks),
+        ("check", old.checks != *checks || before.healthcheck != *healthcheck),
         ("regions", old.regions != *regions),
         ("calls", old.calls != *calls),
         ("allow", old.allow != *allow),
@@ -83,7 +106,10 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
         ),
         ("egress_via", old.egress_by_gateway != *egress_by_gateway),
         ("files", old.bundle != *bundle),
-        ("resources", old.resources != *resources),
+        (
+            "resources",
+            (old.resources, before.disk_bytes, before.shm_bytes) != (*resources, *disk_bytes, *shm_bytes),
+        ),
         ("volume", old.volumes != *volumes),
         ("backup", old.backup != *backup),
         ("program", old.program != *program),

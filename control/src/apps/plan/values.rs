@@ -35,6 +35,9 @@ pub(super) fn described(old: &ServiceSpec, new: &ServiceSpec, fields: &[&str]) -
         "labels" => format!("labels {}", entries(&old.labels, &new.labels)),
         "image" => format!("image {} -> {}", image(old), image(new)),
         "run" => format!("run {} -> {}", command(&old.run), command(&new.run)),
+        "read_only" => {
+            format!("read_only {} -> {}", !old.container.is_writable(), !new.container.is_writable())
+        }
         "drain" => format!("drain {} -> {}", seconds(old.drain_ms), seconds(new.drain_ms)),
         "public" => format!("public {} -> {}", old.public, new.public),
         "protocol" => format!("protocol {} -> {}", old.protocol.as_str(), new.protocol.as_str()),

@@ -58,8 +58,11 @@ pub(super) fn check(name: &ServiceName, spec: &ServiceSpec, now_ms: u64, faults:
     if spec.backup.keep.is_some_and(|keep| !BackupSpec::KEEP.contains(&keep)) {
         faults.add(at("backup.keep"), "a service keeps 1 to 365 backups");
     }
-    if spec.image.is_some() && !spec.backup.before.is_empty() {
-        faults.add(at("backup.before"), BackupSpec::NOT_IN_CONTAINER);
+    if spec.image.is_none() && !spec.container.is_default() {
+        faults.add(at("container"), "it has no image, and so no container");
+    }
+    for (key, what) in spec.container_faults() {
+        faults.add(at(key), what);
     }
     let mut names = BTreeSet::new();
     for (i, volume) in spec.volumes.iter().enumerate().take(Volume::COUNT_MAX) {
@@ -79,14 +82,16 @@ fn image_faults(image: &Image, spec: &ServiceSpec, at: &dyn Fn(&str) -> String, 
         }
     } else if let Some(what) = Image::reference_fault(&image.reference) {
         faults.add(at("image.reference"), what);
-    } else if spec.bundle.is_some() {
+    } else if spec.bundle.is_some() && spec.container.mounts.is_empty() {
         faults.add(at("bundle"), "its files are in its image: leave one of them out");
+    } else if spec.bundle.is_none() && !spec.container.mounts.is_empty() {
+        faults.add(at("container.mounts"), "no bundle has their files");
     }
     if image.user.is_empty() != image.password.is_none() {
         faults.add(at("image"), "a registry asks for both: a user, and the secret with the password");
     }
     if !spec.working_dir.is_empty() {
-        faults.add(at("working_dir"), "the image says where its program runs: leave it empty");
+        faults.add(at("working_dir"), "that of a container is `container.working_dir`: leave it empty");
     }
     if image.port == Some(0) {
         faults.add(at("image.port"), "expected 1 to 65535");
@@ -113,7 +118,7 @@ mod tests {
         assert_eq!(found(&ServiceSpec::default()), ["services.web.run", "services.web.working_dir"]);
         assert_eq!(found(&image(Image::default())), ["services.web.image"]);
         let wrong =
-            Image { reference: "c".to_owned(), user: "ci".to_owned(), port: Some(0), ..named.clone() };
+            Image { reference: "a b".to_owned(), user: "ci".to_owned(), port: Some(0), ..named.clone() };
         let fields = ["services.web.image.reference", "services.web.image", "services.web.image.port"];
         assert_eq!(found(&image(wrong)), fields);
         let volume = Volume { name: "data".parse().unwrap(), path: Some("x".to_owned()) };

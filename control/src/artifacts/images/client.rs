@@ -48,7 +48,10 @@ impl Client {
         let tls = trusts.config().map_err(RegistryTrustError::Tls)?;
         let client =
             atoll_http_client::Client::builder().tls(tls).plaintext(Plaintext::Denied).retries(RETRIES);
-        Ok(Self(client.guard(SsrfGuard::default(), ADVICE).exempt(config.registries.clone()).build()))
+        let mirror =
+            config.docker_hub_mirror.iter().filter_map(|mirror| mirror.split('/').next()).map(str::to_owned);
+        let allowed: Vec<String> = config.registries.iter().cloned().chain(mirror).collect();
+        Ok(Self(client.guard(SsrfGuard::default(), ADVICE).exempt(allowed).build()))
     }
 
     /// Errors name the server. Redirects are left to the caller, who must know which server asks for credentials.

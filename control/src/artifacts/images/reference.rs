@@ -45,6 +45,15 @@ impl Reference {
         Ok(Self { registry: registry.to_owned(), repository, version: version.to_owned() })
     }
 
+    /// The same image at a mirror, if it is one of Docker Hub.
+    pub(super) fn at_mirror(self, mirror: &str) -> Result<Self, String> {
+        match self.to_string().strip_prefix("docker.io/") {
+            Some(name) => Self::parse(&format!("{}/{name}", mirror.trim_end_matches('/')))
+                .map_err(|why| format!("`control.docker_hub_mirror` is wrong: {why}")),
+            None => Ok(self),
+        }
+    }
+
     /// The registry's host, with its port if it has one.
     pub(super) fn authority(&self) -> &str {
         if self.registry == "docker.io" { "registry-1.docker.io" } else { &self.registry }
@@ -91,6 +100,11 @@ mod tests {
         let pinned = Reference::parse("docker.io/redis:7").unwrap().pinned(&digest);
         assert_eq!(pinned, format!("docker.io/library/redis@{digest}"));
         assert_eq!(Reference::parse(&pinned).unwrap().to_string(), pinned);
+        let mirrored = |text| Reference::parse(text).unwrap().at_mirror("m.example/hub").unwrap().to_string();
+        assert_eq!(
+            [mirrored("docker.io/redis:7"), mirrored("a.b/c:1")],
+            ["m.example/hub/library/redis:7", "a.b/c:1"]
+        );
         for wrong in ["a.b/C", "a.b/../c", "a.b/c@sha256:0", "a.b/c:", "a.b/c:a/b", "a.b//c", "a.b/c:v:1"] {
             assert!(Reference::parse(wrong).is_err(), "{wrong}");
         }

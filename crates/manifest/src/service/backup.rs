@@ -2,7 +2,6 @@
 
 use super::{Variables, read_cron, read_run};
 use crate::error::Problems;
-use crate::image;
 use crate::section::Section;
 use atoll_model::backup::BackupSpec;
 use toml::de::DeValue;
@@ -26,14 +25,7 @@ pub(crate) fn read(
     let Some(table) = service.table("backup", problems) else { return BackupSpec::default() };
     table.check_keys(KEYS, problems);
     let (least, most) = (*BackupSpec::KEEP.start(), *BackupSpec::KEEP.end());
-    let before = match table.span_of("before") {
-        Some(at) if image::is_container(service) => {
-            problems.add(at, &table.path_of("before"), BackupSpec::NOT_IN_CONTAINER);
-            None
-        }
-        Some(_) => read_run(&table, "before", variables, problems),
-        None => None,
-    };
+    let before = table.get("before").and_then(|_| read_run(&table, "before", variables, problems));
     BackupSpec {
         off: false,
         schedule: read_cron(&table, problems),
@@ -76,7 +68,6 @@ mod tests {
         assert_eq!((told.next_after(0), told.keep, told.before.len()), (Some(2 * 3_600_000), Some(30), 2));
         for (keys, error) in [
             ("run = [\"./db\"]\nbackup = false".to_owned(), "nothing to back up"),
-            (format!("image = \"a.b/c\"\n{volume}[service.db.backup]\nbefore = [\"x\"]"), "container engine"),
             (format!("run = [\"./db\"]\n{volume}[service.db.backup]\nkeep = 0"), "keep"),
             (format!("run = [\"./db\"]\n{volume}[service.db.backup]\nschedule = \"0 3\""), "no cron line"),
         ] {

@@ -3,11 +3,35 @@
 use super::SpecError;
 use crate::record;
 use atoll_model::external::EgressField;
-use atoll_model::{Image, Queue, Resources, Scaling, ServiceSpec, Volume};
+use atoll_model::{ContainerSpec, Image, Queue, Resources, Scaling, ServiceSpec, Volume};
 
 /// Whether only hosts that know images and volumes may run it.
 pub(super) fn needs_more(spec: &ServiceSpec) -> bool {
     spec.image.is_some() || !spec.volumes.is_empty() || spec.port.is_some()
+}
+
+/// A kind of check that no host runs, as [`super::egress::MARKER`].
+pub(super) const MARKER: &str = "container-settings";
+
+/// Keeps a service off the hosts that would ignore the settings of its container.
+pub(super) fn marker(spec: &ServiceSpec) -> Option<record::Check> {
+    spec.container
+        .has_overrides()
+        .then(|| record::Check { kind: MARKER.to_owned(), ..record::Check::default() })
+}
+
+pub(super) fn encode_container(container: &ContainerSpec) -> String {
+    match container.is_default() {
+        true => String::new(),
+        false => serde_json::to_string(container).unwrap_or_default(),
+    }
+}
+
+pub(super) fn decode_container(json: &str) -> Result<ContainerSpec, SpecError> {
+    match json {
+        "" => Ok(ContainerSpec::default()),
+        _ => serde_json::from_str(json).map_err(|error| SpecError::Container(error.to_string())),
+    }
 }
 
 impl From<&Image> for record::Image {
@@ -107,5 +131,17 @@ mod tests {
         assert_eq!(ServiceSpec::try_from(sent).unwrap(), spec);
         let own_command = ServiceSpec { run: Vec::new(), ..spec };
         assert!(ServiceSpec::try_from(record::Spec::from(&own_command)).is_ok());
+    }
+
+    #[test]
+    fn only_settings_that_an_older_host_would_drop_keep_a_service_from_it() {
+        let plain = ContainerSpec { read_only: Some(false), ..ContainerSpec::default() };
+        let with_args = ContainerSpec { args: Some(vec!["-v".to_owned()]), ..plain.clone() };
+        for (container, markers) in [(plain, 0), (with_args, 1)] {
+            let spec = ServiceSpec { image: Some(Image::default()), container, ..ServiceSpec::default() };
+            let sent = record::Spec::from(&spec);
+            assert_eq!(sent.checks.len(), markers);
+            assert_eq!(ServiceSpec::try_from(sent).unwrap(), spec);
+        }
     }
 }

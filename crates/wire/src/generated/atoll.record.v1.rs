@@ -1253,6 +1253,9 @@ pub struct Spec {
     pub port: u32,
     #[prost(message, repeated, tag = "25")]
     pub ports: ::prost::alloc::vec::Vec<NamedPort>,
+    /// `atoll_model::ContainerSpec` as JSON; empty: nothing is set.
+    #[prost(string, tag = "26")]
+    pub container: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InspectedEgress {

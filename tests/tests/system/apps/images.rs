@@ -119,6 +119,7 @@ app = "boxed"
 fra = {{ min = 1 }}
 [service.web]
 {image}
+read_only = true
 port = {port}
 public = true
 drain = "1s"
