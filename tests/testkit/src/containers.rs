@@ -1,6 +1,8 @@
 //! A container engine and a registry of the test's own: podman and Debian's docker-registry, with all their files in one
 //! folder. Containers get no network but their own loopback.
 
+mod stock;
+
 use crate::wait::{wait_for, wait_until};
 use crate::{processes, watchdog};
 use std::fs::{self, File};
@@ -24,6 +26,8 @@ pub struct Engine {
     service: Option<Child>,
     registry: Option<Child>,
     registry_port: u16,
+    /// Whether the registry has the images of `tests/images`, for everybody.
+    has_stock: bool,
 }
 
 impl Engine {
@@ -33,13 +37,37 @@ impl Engine {
     /// When they are installed and don't start.
     #[must_use]
     pub fn start() -> Option<Self> {
+        Self::start_with(false)
+    }
+
+    /// As [`Self::start`], with a registry that stands in for Docker Hub.
+    ///
+    /// # Panics
+    /// When its images can't be built.
+    #[must_use]
+    pub fn with_stock_images() -> Option<Self> {
+        let engine = crate::require::all(&["debootstrap"]).then(|| Self::start_with(true)).flatten()?;
+        stock::provide(&engine);
+        Some(engine)
+    }
+
+    /// Options for a platform that uses this engine, and its registry as Docker Hub's mirror.
+    #[must_use]
+    pub fn options(&self, regions: &[&'static str]) -> crate::Options {
+        let ca = self.registry_ca().display().to_string();
+        let arguments =
+            ["--engine", &self.url(), "--docker-hub-mirror", &self.registry(), "--registry-ca", &ca];
+        crate::Options::regions(regions).arguments(&arguments)
+    }
+
+    fn start_with(has_stock: bool) -> Option<Self> {
         if !crate::require::all(&["root", "containers", "busybox"]) {
             return None;
         }
         let folder = tempfile::Builder::new().prefix("atoll-").tempdir_in("/tmp").unwrap();
         watchdog::watch(folder.path());
         let registry_port = crate::free_port();
-        let mut engine = Self { folder, service: None, registry: None, registry_port };
+        let mut engine = Self { folder, service: None, registry: None, registry_port, has_stock };
         engine.write_settings();
         engine.start_registry();
         let log = File::create(engine.path("podman.log")).unwrap();
@@ -80,13 +108,30 @@ impl Engine {
         let limits = r#"default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]"#;
         write(
             "containers.conf",
-            format!("[containers]\n{limits}\n[engine]\nruntime = \"runc\"\nevents_logger = \"file\"\n"),
+            format!(
+                "[containers]\nnetns = \"none\"\n{limits}\n[engine]\nruntime = \"runc\"\nevents_logger = \"file\"\n"
+            ),
         );
-        let own = format!("driver = \"vfs\"\ngraphroot = \"{root}/built\"\nrunroot = \"{root}/build\"\n");
-        write("developer.conf", format!("[storage]\n{own}"));
-        let storage = format!("driver = \"vfs\"\ngraphroot = \"{root}/storage\"\nrunroot = \"{root}/run\"\n");
-        write("storage.conf", format!("[storage]\n{storage}"));
-        write("registries.conf", "unqualified-search-registries = []\n".to_owned());
+        // `vfs` works on every file system, and copies the whole image for each container.
+        let driver = if self.has_stock { "overlay" } else { "vfs" };
+        let storage = |graph: &str, run: &str| {
+            let options =
+                if self.has_stock { "[storage.options.overlay]\nskip_mount_home = \"true\"\n" } else { "" };
+            format!(
+                "[storage]\ndriver = \"{driver}\"\ngraphroot = \"{root}/{graph}\"\nrunroot = \"{root}/{run}\"\n{options}"
+            )
+        };
+        write("developer.conf", storage("built", "build"));
+        write("storage.conf", storage("storage", "run"));
+        let mirror = format!("[[registry]]\nprefix = \"docker.io\"\nlocation = \"{}\"\n", self.registry());
+        write("registries.conf", format!("unqualified-search-registries = [\"docker.io\"]\n{mirror}"));
+        let (images, auth) = match self.has_stock {
+            true => (stock::storage(), String::new()),
+            false => (
+                self.path("images"),
+                format!("auth: {{ htpasswd: {{ realm: test, path: {root}/users }} }}\n"),
+            ),
+        };
         let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
         write("registry.pem", made.cert.pem());
         write("registry.key", made.signing_key.serialize_pem());
@@ -94,9 +139,10 @@ impl Engine {
         write(
             "registry.yml",
             format!(
-                "version: 0.1\nlog: {{ level: error }}\nstorage: {{ filesystem: {{ rootdirectory: {root}/images }} }}\n\
+                "version: 0.1\nlog: {{ level: error }}\nstorage: {{ filesystem: {{ rootdirectory: {} }} }}\n\
                  http:\n  addr: 127.0.0.1:{}\n  tls: {{ certificate: {root}/registry.pem, key: {root}/registry.key }}\n\
-                 auth: {{ htpasswd: {{ realm: test, path: {root}/users }} }}\n",
+                 {auth}",
+                images.display(),
                 self.registry_port
             ),
         );
@@ -209,7 +255,7 @@ pub fn write_image(folder: &Path, files: &[(&str, &str)]) {
 impl Drop for Engine {
     fn drop(&mut self) {
         self.stop_registry();
-        let _removed = self.podman().args(["rm", "-af"]).output();
+        let _removed = self.podman().args(["rm", "-af", "-t0"]).output();
         if let Some(mut service) = self.service.take() {
             let _ended = (service.kill(), service.wait());
         }

@@ -20,4 +20,5 @@ pub(crate) mod rollbacks;
 pub(crate) mod scaling;
 pub(crate) mod secrets;
 pub(crate) mod starting_and_stopping;
+pub(crate) mod stock_images;
 pub(crate) mod templates;
