@@ -3,10 +3,10 @@
 use crate::failure::{self, Failure, Outcome};
 use crate::out;
 use atoll_bundle::{PackedBundle, pack};
-use atoll_manifest::{Manifest, ManifestError};
+use atoll_manifest::{Build, Manifest, ManifestError};
 use atoll_model::ServiceName;
 use atoll_model::files::Files;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -35,11 +35,9 @@ impl Drop for ScratchFolder {
 }
 
 /// Builds the image of a service and packs it. Blocks; the engine's output goes to standard error.
-pub(super) fn build(manifest: &Manifest, service: &ServiceName, path: &str) -> Outcome<BuiltImage> {
+pub(super) fn build(manifest: &Manifest, service: &ServiceName, build: &Build) -> Outcome<BuiltImage> {
     let wrong = |what: String| Failure::usage(out::harmless(&fault(manifest, service, what).to_string()));
-    let file = build_file(&manifest.folder.join(path))
-        .ok_or_else(|| wrong(format!("`{path}` is no Dockerfile, and no folder that has one")))?;
-    let context = file.parent().unwrap_or(&manifest.folder);
+    let (context, file) = locate(&manifest.folder, build).map_err(wrong)?;
     let scratch = std::env::temp_dir().join(format!("atoll-build-{:016x}", rand::random::<u64>()));
     atoll_process::files::private_dir(&scratch)
         .map_err(|error| failure::io(format!("cannot create {}", scratch.display()), &error))?;
@@ -52,12 +50,8 @@ pub(super) fn build(manifest: &Manifest, service: &ServiceName, path: &str) -> O
         ))
         .fix("install podman, or build the image elsewhere and name it with `image`")
     })?;
-    let [build, id_option, file_option] = ["build", "--iidfile", "--file"].map(OsStr::new);
-    run(
-        engine,
-        service,
-        &[build, id_option, id_file.as_ref(), file_option, file.as_ref(), context.as_ref()],
-    )?;
+    let arguments = arguments(build, &id_file, &file, &context);
+    run(engine, service, &arguments.iter().map(OsString::as_os_str).collect::<Vec<_>>())?;
     let id = std::fs::read_to_string(&id_file)
         .map_err(|error| failure::io(format!("{engine} has not said which image it built"), &error))?;
     save(engine, service, id.trim(), &layout)?;
@@ -72,12 +66,31 @@ fn fault(manifest: &Manifest, service: &ServiceName, what: String) -> ManifestEr
     ManifestError { key: format!("service.{service}.build"), ..manifest.run_error(service, what) }
 }
 
-/// The file that says how the image is built. `path` is the file, or its folder.
-fn build_file(path: &Path) -> Option<PathBuf> {
-    if path.is_file() {
-        return Some(path.to_owned());
+/// Finds the context and the Dockerfile.
+fn locate(folder: &Path, build: &Build) -> Result<(PathBuf, PathBuf), String> {
+    let (shown, path) = (&build.context, folder.join(&build.context));
+    match &build.dockerfile {
+        None if path.is_file() => Ok((path.parent().unwrap_or(folder).to_owned(), path)),
+        None => {
+            let file = NAMES.into_iter().map(|name| path.join(name)).find(|file| file.is_file());
+            Ok((path, file.ok_or_else(|| format!("`{shown}` is no Dockerfile, and no folder that has one"))?))
+        }
+        Some(_) if !path.is_dir() => Err(format!("the context `{shown}` is no folder")),
+        Some(name) if path.join(name).is_file() => Ok((path.clone(), path.join(name))),
+        Some(name) => {
+            Err(format!("there is no file `{name}`; `dockerfile` is relative to the context `{shown}`"))
+        }
     }
-    NAMES.into_iter().map(|name| path.join(name)).find(|file| file.is_file())
+}
+
+/// The arguments of `podman` or `docker`.
+fn arguments(build: &Build, id_file: &Path, file: &Path, context: &Path) -> Vec<OsString> {
+    let mut all: Vec<OsString> =
+        vec!["build".into(), "--iidfile".into(), id_file.into(), "--file".into(), file.into()];
+    all.extend(build.args.iter().map(|(name, value)| format!("--build-arg={name}={value}").into()));
+    all.extend(build.target.iter().map(|stage| format!("--target={stage}").into()));
+    all.push(context.into());
+    all
 }
 
 /// Writes the image as an OCI layout.
@@ -134,9 +147,18 @@ mod tests {
     #[test]
     fn the_file_or_its_folder_can_be_named() {
         let folder = tempfile::tempdir().unwrap();
-        assert_eq!(build_file(folder.path()), None);
-        let file = folder.path().join("Containerfile");
+        let located = |context: &str, dockerfile: Option<&str>| {
+            let (context, dockerfile) = (context.to_owned(), dockerfile.map(str::to_owned));
+            locate(folder.path(), &Build { context, dockerfile, ..Build::default() })
+        };
+        assert!(located(".", None).unwrap_err().contains("no folder that has one"));
+        let (api, file) = (folder.path().join("api"), folder.path().join("api/Containerfile"));
+        std::fs::create_dir(&api).unwrap();
         std::fs::write(&file, "FROM scratch").unwrap();
-        assert_eq!((build_file(folder.path()), build_file(&file)), (Some(file.clone()), Some(file)));
+        assert_eq!(located("api", None), Ok((api.clone(), file.clone())));
+        assert_eq!(located("api/Containerfile", None), Ok((api, file.clone())));
+        assert_eq!(located(".", Some("api/Containerfile")), Ok((folder.path().to_owned(), file)));
+        assert!(located("api", Some("api/Containerfile")).unwrap_err().contains("relative to the context"));
+        assert!(located("none", Some("File")).unwrap_err().contains("no folder"));
     }
 }

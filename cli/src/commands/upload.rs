@@ -100,9 +100,14 @@ async fn pack_all(manifest: &Manifest) -> Outcome<AllPacked> {
         all.insert(service.clone(), packed);
     }
     let mut images = Vec::new();
-    for (service, path) in &manifest.builds {
-        let (manifest, name, path) = (manifest.clone(), service.clone(), path.clone());
-        let built = tokio::task::spawn_blocking(move || build(&manifest, &name, &path)).await;
+    for (service, recipe) in &manifest.builds {
+        let mut same = manifest.builds.iter().filter(|(_, other)| *other == recipe);
+        if let Some(packed) = same.find_map(|(name, _)| all.get(name).cloned()) {
+            all.insert(service.clone(), packed);
+            continue;
+        }
+        let (manifest, name, recipe) = (manifest.clone(), service.clone(), recipe.clone());
+        let built = tokio::task::spawn_blocking(move || build(&manifest, &name, &recipe)).await;
         let built = built.map_err(|error| Failure::failed(format!("cannot build the images: {error}")))??;
         all.insert(service.clone(), Arc::new(built.packed));
         images.push(built.folder);

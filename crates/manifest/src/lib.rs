@@ -6,6 +6,7 @@
 
 mod advertise;
 mod balance;
+mod build;
 mod cache;
 mod catalog;
 mod check;
@@ -32,6 +33,7 @@ mod telemetry;
 mod tls;
 mod traffic;
 
+pub use build::Build;
 pub use error::{ManifestError, PROBLEMS_MAX, Position};
 pub use expand::{VariableError, variables_of};
 pub use route::RouteFile;
@@ -82,9 +84,8 @@ pub struct Manifest {
     /// The files that hosts unpack as a service's working directory, for services with `files`. The deploying client
     /// packs them and sets [`ServiceSpec::bundle`].
     pub files: BTreeMap<ServiceName, Files>,
-    /// The `Dockerfile`, or its folder, of services with `build`. The deploying client builds their images and sets
-    /// [`ServiceSpec::bundle`].
-    pub builds: BTreeMap<ServiceName, String>,
+    /// The images that the deploying client builds. It sets [`ServiceSpec::bundle`] of their services.
+    pub builds: BTreeMap<ServiceName, Build>,
     /// The settings of the app's domains.
     pub hosts: Vec<HostSpec>,
     /// The secrets that control generates for the app.
@@ -213,7 +214,7 @@ fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_
             if let Some(app) = &app {
                 check_label(app, &name, at, &table, problems);
             }
-            if let Some((build, _)) = table.string("build", problems) {
+            if let Some(build) = build::read(&table, problems) {
                 builds.insert(name.clone(), build);
             }
             variable_positions.extend(env::positions(&table, problems));

@@ -29,6 +29,7 @@ const TABLES: &[(&str, &[&str], &str)] = &[
         "[service.dns]\nrun = [\"./dns\"]\nprotocol = \"udp\"\n[[udp]]\n@\nlisten = 53\nto = \"dns\"\n",
     ),
     ("`[service.NAME]`", service::KEYS, "[service.web]\n@\nrun = [\"./web\"]\n"),
+    ("`[service.NAME.build]`", super::build::KEYS, "[service.web]\n[service.web.build]\n@\n"),
     ("`[[service.NAME.check]]`", check::KEYS, "[[service.api.check]]\n@\nkind = \"http\"\npath = \"/\"\n"),
     (
         "`[service.NAME.timeout]`",
