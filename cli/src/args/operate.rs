@@ -401,7 +401,7 @@ pub(crate) struct SecretChangeArgs {
     /// Don't wait for the new instances
     #[arg(long)]
     pub no_wait: bool,
-    /// Don't ask before a change of the organization's secrets restarts apps; only a terminal is asked
+    /// Change the organization's secrets without a question, also those that only other apps than this folder's use
     #[arg(long, short)]
     pub yes: bool,
 }

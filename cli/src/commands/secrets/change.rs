@@ -24,13 +24,23 @@ pub(super) async fn announce(
     names: &[&SecretName],
     options: SecretChangeArgs,
 ) -> Outcome {
-    if app.is_some() || options.no_restart {
+    if app.is_some() {
+        return Ok(());
+    }
+    let is_terminal = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+    let asks = is_terminal && !options.yes && !options.no_restart;
+    let here = if options.yes { None } else { support::app_of_this_folder() };
+    if options.no_restart && here.is_none() {
         return Ok(());
     }
     let mut secrets = api.list_as::<SecretView>(&collection(None)).await?;
-    secrets.retain(|secret| {
-        !secret.apps_to_restart.is_empty() && names.iter().any(|name| name.as_str() == secret.name)
-    });
+    secrets.retain(|secret| names.iter().any(|name| name.as_str() == secret.name));
+    let restarts = |secret: &SecretView| !options.no_restart && !secret.apps_to_restart.is_empty();
+    if let Some(here) = here {
+        let mut unasked = secrets.iter().filter(|secret| !(asks && restarts(secret)));
+        unasked.try_for_each(|secret| check_is_user(secret, &here))?;
+    }
+    secrets.retain(restarts);
     if secrets.is_empty() {
         return Ok(());
     }
@@ -42,11 +52,27 @@ pub(super) async fn announce(
         names.join(", "),
         Vec::from_iter(apps).join(", ")
     )));
-    let asks = !options.yes && std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
     if asks && !support::agreed("continue?")? {
         return Err(Failure::failed("nothing was changed"));
     }
     Ok(())
+}
+
+/// Refuses a change that only other apps than this folder's would get: on other platforms, the same command sets a
+/// secret of the folder's app.
+fn check_is_user(secret: &SecretView, here: &str) -> Outcome {
+    let users: BTreeSet<&str> = secret.used_by.iter().filter_map(|user| user.split('/').next()).collect();
+    if users.is_empty() || users.contains(here) {
+        return Ok(());
+    }
+    let what = format!(
+        "the organization's secret {} is used by {}, and not by {here}, the app of this folder; nothing was changed",
+        secret.name,
+        Vec::from_iter(users).join(", ")
+    );
+    Err(Failure::usage(out::harmless(&what)).fix(format!(
+        "add `--app {here}` to set it for {here} alone, or `--yes` to change it for the others"
+    )))
 }
 
 /// Follows the deploys that give apps new instances. `restarts` has their ids by app.
