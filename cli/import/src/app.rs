@@ -3,6 +3,8 @@
 use crate::command::{Command, literal};
 use crate::notes::Notes;
 use crate::tree::LocatedText;
+use crate::{SecretValues, folder};
+use atoll_manifest::Build;
 use atoll_model::{RegionName, Resources};
 
 #[derive(Debug, Default)]
@@ -18,6 +20,11 @@ pub(crate) struct App {
     pub(crate) routes: Vec<(String, String)>,
     /// Hosts that the source's programs know, but that are no services here, such as databases.
     pub(crate) left_out: Vec<String>,
+    /// Whether the reader has settled how services find each other, and in how many places they run.
+    pub(crate) uses_service_names: bool,
+    pub(crate) secrets: SecretValues,
+    /// See [`crate::Import::start_first`].
+    pub(crate) start_first: Vec<String>,
 }
 
 /// An environment variable.
@@ -33,6 +40,10 @@ pub(crate) enum Setting {
     Text(String),
     /// A secret, with its name on the other platform if it has one there. Settling names the others.
     Secret(Option<String>),
+    /// The path of a file with this secret.
+    SecretFile(String),
+    /// A value with references to secrets, in the manifest's syntax.
+    Template(String),
     /// The source takes it from elsewhere, as this text says.
     Unset(String),
 }
@@ -49,8 +60,8 @@ pub(crate) struct Remark {
 pub(crate) enum Origin {
     /// A published image.
     Image(String),
-    /// An image that is built by a Dockerfile, up to a stage.
-    Dockerfile { path: String, target: Option<String> },
+    /// An image that is built by a Dockerfile.
+    Dockerfile(Build),
     /// An image that a program such as a buildpack makes.
     Builder(String),
 }
@@ -76,10 +87,44 @@ pub(crate) struct Limits {
 /// What a service runs in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Container {
-    /// The image's complete reference.
+    /// The image's reference.
     Image(String),
-    /// The path of a Dockerfile, or of its folder.
-    Build(String),
+    Build(Build),
+}
+
+/// The Dockerfile of a build, from the source file's folder.
+pub(crate) fn dockerfile_path(build: &Build) -> String {
+    folder::join(&build.context, build.dockerfile.as_deref().unwrap_or("Dockerfile"))
+}
+
+/// What only a service in a container can have. Words are in the manifest's syntax.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct ContainerSettings {
+    pub(crate) entrypoint: Vec<String>,
+    pub(crate) args: Vec<String>,
+    pub(crate) user: Option<String>,
+    pub(crate) working_dir: Option<String>,
+    pub(crate) stop_signal: Option<String>,
+    pub(crate) read_only: bool,
+    pub(crate) init: Option<bool>,
+    pub(crate) shm_bytes: Option<u64>,
+    pub(crate) disk_bytes: Option<u64>,
+    pub(crate) mounts: Vec<Mount>,
+}
+
+/// A file or folder beside the source file that a container can read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Mount {
+    pub(crate) source: String,
+    pub(crate) path: String,
+}
+
+/// A port besides the main one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct FurtherPort {
+    pub(crate) line: usize,
+    pub(crate) number: u16,
+    pub(crate) protocol: Protocol,
 }
 
 #[derive(Debug, Default)]
@@ -99,6 +144,9 @@ pub(crate) struct Service {
     pub(crate) release_command: Vec<String>,
     /// Whether the source itself says what to use instead of an image's ENTRYPOINT.
     pub(crate) has_entrypoint: bool,
+    /// Whether, in a container, the command is the arguments of the image's ENTRYPOINT.
+    pub(crate) keeps_entrypoint: bool,
+    pub(crate) settings: ContainerSettings,
     /// The folder in which the command starts, from the source file's own; empty for that.
     pub(crate) folder: String,
     /// The line and key that name the origin, and the origin.
@@ -109,6 +157,7 @@ pub(crate) struct Service {
     pub(crate) listens: bool,
     /// The fixed port on which it listened.
     pub(crate) port: Option<String>,
+    pub(crate) further_ports: Vec<FurtherPort>,
     pub(crate) public: bool,
     /// Paths of the app's domain that lead here, beside the whole of it.
     pub(crate) paths: Vec<String>,
@@ -125,6 +174,10 @@ pub(crate) struct Service {
     pub(crate) sleep_after_ms: Option<u64>,
     pub(crate) limits: Option<Limits>,
     pub(crate) volumes: Vec<Volume>,
+    /// Whether it has state that a second region would not share.
+    pub(crate) has_one_region: bool,
+    /// Makes it a cron job.
+    pub(crate) schedule: Option<&'static str>,
     pub(crate) stop_timeout_ms: Option<u64>,
     pub(crate) strategy: Option<&'static str>,
     pub(crate) remarks: Vec<Remark>,
@@ -136,6 +189,7 @@ pub(crate) enum Protocol {
     Http,
     Http2,
     Tcp,
+    Udp,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -166,6 +220,8 @@ impl Check {
 pub(crate) struct Concurrency {
     pub(crate) soft: Option<u32>,
     pub(crate) hard: Option<u32>,
+    /// Whether requests beyond the hard limit wait.
+    pub(crate) queues: bool,
 }
 
 impl Service {

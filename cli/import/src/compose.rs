@@ -1,136 +1,160 @@
-//! Reads `compose.yaml`.
+//! Reads `compose.yaml`, with the files that Compose reads beside it.
+//!
+//! Each service is first read on its own, into a [`Draft`]. What depends on several services follows: their addresses,
+//! their secrets, and the order in which they start.
 
-mod extends;
+mod addresses;
+mod build;
+mod commands;
+mod dotenv;
 mod health;
 mod images;
-mod interpolate;
+mod keys;
+mod merge;
+mod order;
 mod ports;
+mod project;
+mod release;
 mod resources;
+mod secret_files;
+mod secret_table;
+mod secrets;
 mod service;
+mod variables;
 mod volumes;
 
-use crate::ImportError;
-use crate::app::{App, Service, Setting};
-use crate::notes::{Notes, shortened};
-use crate::settle::names_host;
-use crate::tree::{Entry, Fields, Node, Value, read_yaml};
-use interpolate::fill;
-use std::collections::HashSet;
+use crate::app::{App, Service};
+use crate::names::{ServiceNames, choose_app};
+use crate::notes::Notes;
+use crate::tree::{Fields, LocatedText, Node};
+use crate::{ImportError, Options, SourceFolder};
+use project::Project;
+use std::collections::BTreeSet;
 
-/// Keys at the top without a counterpart, and why. An empty reason: Atoll does so anyway, or a service tells of it.
-const TOP: &[(&str, &str)] = &[
-    ("version", ""),
-    ("networks", ""),
-    ("volumes", ""),
-    ("secrets", ""),
-    ("configs", "name the files under the service's `files`"),
-    ("models", "run models outside the platform, or as a program of the app"),
-];
+/// A service whose texts still have the markers of [`secret_table`], and are not yet in the manifest's syntax.
+#[derive(Debug, Default)]
+struct Draft {
+    service: Service,
+    /// Its key, such as `services.web`.
+    key: String,
+    /// The names by which other services reach it under Compose. The first is the service's.
+    hosts: Vec<LocatedText>,
+    /// Its `image`, also if that only names the result of `build`.
+    image: Option<String>,
+    /// The text of its Dockerfile.
+    dockerfile: Option<String>,
+    entrypoint: Option<Vec<String>>,
+    command: Option<Vec<String>>,
+    dependencies: Vec<order::Dependency>,
+    ports: Vec<ports::Port>,
+    /// Whether something shows that it speaks HTTP.
+    gets_http: bool,
+    /// Whether it has no port, and is no worker either.
+    may_listen: bool,
+    /// The services that its release command needs, by their names in the file.
+    release_needs: Vec<String>,
+    /// Whether the file turns off its image's health check.
+    disables_check: bool,
+    /// Whether Compose starts it again after it has ended well.
+    restarts: bool,
+    /// The line of a `restart` that says otherwise.
+    restart_line: Option<usize>,
+    networks: BTreeSet<String>,
+    /// The volumes and folders that it uses, by their names in the file.
+    storage: Vec<LocatedText>,
+    /// The text of the files that it mounts.
+    mounted_text: String,
+}
 
-pub(crate) fn read(text: &str, notes: &mut Notes) -> Result<App, ImportError> {
-    let mut root = Fields::of(read_yaml(text, notes)?, "", notes);
-    let mut app = App { name: root.text("name"), ..App::default() };
-    if let Some(name) = &mut app.name {
-        name.text = fill(&name.text).text;
+impl Draft {
+    fn key_of(&self, key: &str) -> String {
+        format!("{}.{key}", self.key)
     }
-    if let Some(include) = root.take("include") {
-        notes.todo(include.line, "include", "import these files too: only one file is read at a time");
+
+    fn name_in_source(&self) -> &str {
+        self.hosts.first().map_or("", |host| &host.text)
     }
-    let Some(Node { value: Value::Map(services), .. }) = root.take("services") else {
+
+    /// The words of its entrypoint and its command.
+    fn words(&self) -> impl Iterator<Item = &String> {
+        self.entrypoint.iter().chain(&self.command).flatten()
+    }
+}
+
+pub(crate) fn read(
+    text: &str,
+    options: &Options<'_>,
+    folder: &dyn SourceFolder,
+    notes: &mut Notes,
+) -> Result<App, ImportError> {
+    let mut project = Project::new(options, folder);
+    let mut root = project.load(text, options.file, notes)?;
+    let Some(services) = root.remove("services").filter(|services| !services.entries().is_empty()) else {
         return Err(ImportError::new(1, "this is no compose file: it has no `services` with names"));
     };
-    let finished = awaited(&services);
-    for (at, entry) in services.iter().enumerate() {
-        let node = extends::resolve(&services, at, notes)?;
-        let mut fields = Fields::of(node, format!("services.{}", entry.key), notes);
+    let mut root = Fields::of(root, "", notes);
+    let said = project.name(&mut root, notes)?;
+    let name = choose_app(options, said, notes);
+    project.read_definitions(&mut root, notes)?;
+    root.finish_except("x-", keys::TOP, notes);
+
+    let mut drafts = read_services(&services, ServiceNames::new(&name), &mut project, notes)?;
+    build::share(&mut drafts);
+    secrets::hide(&mut drafts, &mut project.variables.secrets);
+    addresses::settle(&mut drafts, notes);
+    volumes::tell_shared(&drafts, notes);
+    for draft in &mut drafts {
+        commands::finish(draft, &project.variables.secrets, notes);
+    }
+    let start_first = order::start_first(&drafts, notes);
+    release::convert(&mut drafts, notes);
+    order::add_calls(&mut drafts, notes);
+    let secrets = secrets::finish(&mut drafts, &project, &name, notes);
+    Ok(App {
+        name: Some(LocatedText { text: name.to_string(), line: 1 }),
+        services: drafts.into_iter().map(|draft| draft.service).collect(),
+        uses_service_names: true,
+        secrets,
+        start_first,
+        ..App::default()
+    })
+}
+
+fn read_services(
+    services: &Node,
+    mut names: ServiceNames,
+    project: &mut Project<'_>,
+    notes: &mut Notes,
+) -> Result<Vec<Draft>, ImportError> {
+    let profiles = project.variables.setting("COMPOSE_PROFILES").unwrap_or_default();
+    let mut drafts: Vec<Draft> = Vec::new();
+    for entry in services.entries() {
+        let key = format!("services.{}", entry.key);
+        let mut node = project.resolve(services, entry, notes)?;
+        if let Some(mut own) = node.remove("profiles") {
+            project.variables.interpolate(&mut own, &key, notes)?;
+            if let Some(why) = inactive(own, &profiles) {
+                notes.lost(entry.line, &key, why);
+                continue;
+            }
+        }
+        project.variables.interpolate(&mut node, &key, notes)?;
+        let mut fields = Fields::of(node, key, notes);
         fields.line = entry.line;
-        if let Some(why) = left_out(&mut fields) {
-            notes.todo(entry.line, &fields.path, why);
-            app.left_out.push(entry.key.clone());
-            continue;
-        }
-        let service = service::read(fields, &entry.key, notes);
-        if finished.contains(entry.key.as_str()) {
-            // Others start once it has ended: a migration or the like.
-            let command = if service.run.is_empty() {
-                entry.key.clone()
-            } else {
-                service.run.join(" ").replace("$$", "$")
-            };
-            let what = format!(
-                "others start once this has ended: make it their `release_command` if it runs in the same image, or else run \
-                 it by `atoll run` ({})",
-                shortened(&command)
-            );
-            notes.todo(entry.line, &format!("services.{}", entry.key), what);
-            continue;
-        }
-        app.services.push(service);
+        let Some(mut draft) = service::read(fields, &entry.key, project, notes)? else { continue };
+        draft.service.name = names.make(&entry.key);
+        drafts.push(draft);
         // Not only at the end: with `extends`, each can be as large as the file.
-        crate::limit(&app.services)?;
+        crate::limit(drafts.iter().map(|draft| &draft.service))?;
     }
-    root.finish_except("x-", TOP, notes);
-    find_callees(&mut app.services);
-    volumes::tell_shared(&mut app.services, notes);
-    Ok(app)
+    Ok(drafts)
 }
 
-/// Services that others wait for until they have ended.
-fn awaited(services: &[Entry]) -> HashSet<String> {
-    let field = |node: &Node, key: &str| match &node.value {
-        Value::Map(entries) => entries.iter().find(|entry| entry.key == key).map(|entry| entry.node.clone()),
-        Value::Null | Value::Text(_) | Value::List(_) => None,
-    };
-    let depends = services.iter().filter_map(|service| field(&service.node, "depends_on"));
-    let entries = depends.flat_map(|node| match node.value {
-        Value::Map(entries) => entries,
-        Value::Null | Value::Text(_) | Value::List(_) => Vec::new(),
-    });
-    let ends = |entry: &Entry| {
-        field(&entry.node, "condition")
-            .is_some_and(|node| node.text() == Some("service_completed_successfully"))
-    };
-    entries.filter(ends).map(|entry| entry.key).collect()
-}
-
-/// Why a service does not belong into the manifest.
-fn left_out(fields: &mut Fields) -> Option<String> {
-    if let Some(profiles) = fields.take("profiles").map(Node::into_texts).filter(|names| !names.is_empty()) {
-        let names: Vec<String> = profiles.into_iter().map(|name| name.text).collect();
-        return Some(format!("it starts only with the profile `{}`, and was left out", names.join("`, `")));
-    }
-    if fields.has("build") {
-        return None;
-    }
-    let image = fill(&fields.peek_text("image")?).text;
-    if images::keeps_data(&image) {
-        let why = "databases were left out: run it outside the platform and give its address to the services that use it, or \
-                   write a service with a `volume` for it";
-        return Some(why.to_owned());
-    }
-    let why = "edges route requests, end TLS and get certificates themselves: it was left out";
-    images::is_proxy(&image).then(|| why.to_owned())
-}
-
-/// A service without ports listens if another one has its address.
-fn find_callees(services: &mut [Service]) {
-    let values = services.iter().map(|service| (service.name.clone(), service.env.clone()));
-    let values: Vec<(String, String)> = values
-        .flat_map(|(name, env)| env.into_iter().map(move |variable| (name.clone(), variable.value)))
-        .filter_map(|(name, value)| match value {
-            Setting::Text(text) => Some((name, text)),
-            Setting::Secret(_) | Setting::Unset(_) => None,
-        })
-        .collect();
-    for service in services.iter_mut().filter(|service| !service.listens) {
-        let named = |(by, value): &&(String, String)| {
-            *by != service.name && value != &service.name && names_host(value, &service.name)
-        };
-        let Some((_, value)) = values.iter().find(named) else { continue };
-        let begins = format!("{}:", service.name);
-        let port =
-            value.split_once(begins.as_str()).map(|(_, rest)| rest.chars().take_while(char::is_ascii_digit));
-        service.listens = true;
-        service.port = port.map(Iterator::collect).filter(|port: &String| !port.is_empty());
-    }
+/// Why Compose would not start a service with these profiles.
+fn inactive(own: Node, active: &str) -> Option<String> {
+    let own: Vec<String> = own.into_texts().into_iter().map(|name| name.text).collect();
+    let is_own = |name: &str| name == "*" || own.iter().any(|own| own == name);
+    (!own.is_empty() && !active.split(',').map(str::trim).any(is_own)).then(|| {
+        format!("it is left out, as under Compose, unless `COMPOSE_PROFILES` has `{}`", own.join("` or `"))
+    })
 }

@@ -21,9 +21,9 @@ pub(crate) fn started_by(entrypoint: &Command, command: &Command) -> Command {
     }
 }
 
-/// Reads the ENTRYPOINT of an image that is made of the stage `target`, or of the last one.
-pub(crate) fn entrypoint(text: &str, target: Option<&str>) -> Option<Command> {
-    let mut entrypoint = None;
+/// Reads the `ENTRYPOINT` or `CMD` of an image that is made of the stage `target`, or of the last one.
+pub(crate) fn instruction(text: &str, target: Option<&str>, wanted: &str) -> Option<Command> {
+    let mut command = None;
     let mut named: HashMap<String, Option<Command>> = HashMap::new();
     let mut name = None;
     for line in instructions(text) {
@@ -34,18 +34,30 @@ pub(crate) fn entrypoint(text: &str, target: Option<&str>) -> Option<Command> {
                 if name.is_some() && name.as_deref() == target {
                     break;
                 }
-                named.extend(name.take().map(|name| (name, entrypoint)));
+                named.extend(name.take().map(|name| (name, command)));
                 let words: Vec<&str> =
                     rest.split_whitespace().filter(|word| !word.starts_with("--")).collect();
                 let base = words.first().copied().unwrap_or_default();
-                entrypoint = named.get(base).cloned().flatten();
+                command = named.get(base).cloned().flatten();
                 name = words.get(2).map(|name| (*name).to_owned());
             }
-            "ENTRYPOINT" => entrypoint = Some(words(rest)),
+            other if other == wanted => command = Some(words(rest)),
             _ => {}
         }
     }
-    entrypoint
+    command
+}
+
+/// The image that the last stage begins with.
+pub(crate) fn base_image(text: &str) -> Option<String> {
+    instructions(text).iter().rev().find_map(|line| {
+        let mut words = line.split_whitespace().filter(|word| !word.starts_with("--"));
+        words
+            .next()
+            .filter(|first| first.eq_ignore_ascii_case("FROM"))
+            .and_then(|_| words.next())
+            .map(str::to_owned)
+    })
 }
 
 /// The instructions, with continued lines joined.
@@ -93,11 +105,14 @@ mod tests {
             ("", "x 80"),
         ] {
             let command = of_words(["x", "80"]);
-            let started =
-                entrypoint(text, None).map_or_else(|| command.clone(), |first| started_by(&first, &command));
+            let started = instruction(text, None, "ENTRYPOINT")
+                .map_or_else(|| command.clone(), |first| started_by(&first, &command));
             assert_eq!(started.run.join(" "), run, "{text}");
         }
         let stages = "FROM a AS dev\nENTRYPOINT dev\nFROM a AS prod\nENTRYPOINT prod";
-        assert_eq!(entrypoint(stages, Some("dev")).map(|first| first.run), Some(vec!["dev".to_owned()]));
+        assert_eq!(
+            instruction(stages, Some("dev"), "ENTRYPOINT").map(|first| first.run),
+            Some(vec!["dev".to_owned()])
+        );
     }
 }

@@ -6,21 +6,30 @@ mod machine;
 use crate::ImportError;
 use crate::app::{App, Origin, Service, Setting, Variable};
 use crate::command::{of_line, of_words};
-use crate::dockerfile::started_by;
 use crate::duration::parse_ms;
 use crate::notes::Notes;
+use crate::secrets::is_secret;
 use crate::tree::{Entry, Fields, LocatedText, Node, Value, read_toml, read_yaml};
+use atoll_manifest::Build;
 use listener::Listener;
 
 /// Keys at the top without a counterpart, and why. An empty reason: Atoll does so anyway.
 const TOP: &[(&str, &str)] = &[
-    ("console_command", "Atoll has no console: run the command on your machine"),
-    ("swap_size_mb", "instances use their host's swap"),
-    ("statics", "the program serves its files itself; edges cache them (`[[host.cache]]`)"),
+    ("console_command", "there is no console command: pass it to `atoll exec` or `atoll run`"),
+    ("swap_size_mb", "instances get no swap of their own"),
     ("metrics", "edges measure requests (`atoll top`); let your own Prometheus read the program's metrics"),
-    ("files", "name the files under the service's `files`; the program finds them in its folder"),
-    ("restart", ""),
     ("host_dedication_id", "the operator decides which hosts a region has"),
+    ("machine_checks", listener::MACHINE_CHECKS),
+];
+const CONTAINERS: &str = "an instance is one container: write a service for each of the machine's containers";
+/// Keys at the top without which the app would not work.
+const ESSENTIAL: &[(&str, &str)] = &[
+    (
+        "statics",
+        "edges serve no files of an image: the program must respond at these paths, and edges can cache that",
+    ),
+    ("machine_config", CONTAINERS),
+    ("container", CONTAINERS),
 ];
 
 pub(crate) fn read(text: &str, file: &str, notes: &mut Notes) -> Result<App, ImportError> {
@@ -60,6 +69,8 @@ pub(crate) fn read(text: &str, file: &str, notes: &mut Notes) -> Result<App, Imp
     stopping(&mut root, &mut app.services, notes);
     deploy(root.table("deploy", notes), &mut app.services, default, notes);
     machine::mounts(&mut root, &mut app.services, default, notes);
+    machine::files(&mut root, &mut app.services, notes);
+    restarts(&mut root, notes);
     machine::sizes(&mut root, &mut app.services, notes);
     build(root.take("build"), &mut app.services, notes);
     if let [service] = app.services.as_mut_slice()
@@ -67,6 +78,7 @@ pub(crate) fn read(text: &str, file: &str, notes: &mut Notes) -> Result<App, Imp
     {
         service.name = "web".to_owned();
     }
+    root.refuse(ESSENTIAL, notes);
     root.finish(TOP, notes);
     Ok(app)
 }
@@ -87,14 +99,33 @@ fn processes(root: &mut Fields, notes: &mut Notes) -> Vec<Service> {
     let command = |words: &[LocatedText]| of_words(words.iter().map(|word| word.text.as_str()));
     let own_entrypoint = command(&entrypoint);
     let has_entrypoint = !(exec.is_empty() && entrypoint.is_empty());
+    let overrides_processes = !exec.is_empty();
     let image_command = if exec.is_empty() { [entrypoint, cmd].concat() } else { exec };
-    experimental.finish(&[("auto_rollback", ""), ("enable_consul", ""), ("enable_etcd", "")], notes);
+    let store = "Atoll provides no Consul or etcd for apps: run one as a service";
+    let attached = "secrets of attached apps are not set: name them under `[env]`";
+    let essential = [
+        ("enable_consul", store),
+        ("enable_etcd", store),
+        ("machine_config", CONTAINERS),
+        ("attached", attached),
+    ];
+    experimental.refuse(&essential, notes);
+    experimental.finish(
+        &[("auto_rollback", ""), ("lazy_load_images", "hosts pull an image before they start it")],
+        notes,
+    );
     let mut services = Vec::new();
     for entry in root.table("processes", notes).into_entries() {
         let mut service = Service::new(&entry.key, entry.line);
         if let Some(command) = entry.node.text().filter(|command| !command.trim().is_empty()) {
-            service.set_command(started_by(&own_entrypoint, &of_line(command)), entry.line);
+            let mut command = of_line(command);
+            command.run.splice(..0, own_entrypoint.run.clone());
+            service.set_command(command, entry.line);
             service.has_entrypoint = !own_entrypoint.run.is_empty();
+        }
+        if service.run.is_empty() || overrides_processes {
+            service.set_command(command(&image_command), entry.line);
+            service.has_entrypoint = has_entrypoint;
         }
         services.push(service);
     }
@@ -104,6 +135,7 @@ fn processes(root: &mut Fields, notes: &mut Notes) -> Vec<Service> {
         service.has_entrypoint = has_entrypoint;
         services.push(service);
     }
+    services.iter_mut().for_each(|service| service.keeps_entrypoint = true);
     services
 }
 
@@ -116,8 +148,18 @@ fn listeners(root: &mut Fields, services: &mut [Service], default: usize, notes:
     for fields in root.tables("services", notes) {
         all.push(Listener::of_service(fields, notes));
     }
+    // The main port is the one that edges send requests to.
+    all.sort_by_key(|listener| !listener.speaks_http());
     for listener in all {
-        for at in groups(&listener.processes, services, default) {
+        let groups = groups(&listener.processes, services, default);
+        if groups.is_empty() {
+            notes.todo(
+                listener.line,
+                &listener.path,
+                "it names no process of `[processes]`, so nothing listens",
+            );
+        }
+        for at in groups {
             listener.apply(&mut services[at], notes);
         }
     }
@@ -144,7 +186,7 @@ fn checks(root: &mut Fields, services: &mut [Service], default: usize, notes: &m
             let service = &mut services[at];
             match &port {
                 Some(port) if service.port.as_ref().is_some_and(|own| *own != port.text) => {
-                    let what = "it asks another port than the one for requests: a check asks only that one";
+                    let what = "it asks another port than the one for requests, and was left out";
                     notes.lost(port.line, &format!("checks.{}", entry.key), what);
                 }
                 _ => service.checks.push(check.clone()),
@@ -164,13 +206,22 @@ pub(super) fn names(fields: &mut Fields) -> Vec<String> {
 }
 
 fn stopping(root: &mut Fields, services: &mut [Service], notes: &mut Notes) {
-    if let Some(timeout) = root.text("kill_timeout")
-        && let Some(ms) = parse_ms(&timeout.text, 1_000)
-    {
-        services.iter_mut().for_each(|service| service.stop_timeout_ms = Some(ms));
+    let timeout_ms = root.parsed("kill_timeout", notes, |text| parse_ms(text, 1_000));
+    let signal = root.parsed("kill_signal", notes, crate::names::signal);
+    for service in services {
+        service.stop_timeout_ms = timeout_ms;
+        service.settings.stop_signal.clone_from(&signal);
     }
-    if let Some(signal) = root.text("kill_signal").filter(|signal| signal.text != "SIGTERM") {
-        notes.lost(signal.line, "kill_signal", "Atoll ends programs with SIGTERM");
+}
+
+/// `[[restart]]`
+fn restarts(root: &mut Fields, notes: &mut Notes) {
+    for mut restart in root.tables("restart", notes) {
+        let what = "Atoll starts a program again whenever it ends, without a limit";
+        if let Some(policy) = restart.text("policy").filter(|policy| policy.text != "always") {
+            notes.lost(policy.line, &restart.path_of("policy"), what);
+        }
+        restart.finish(&[("retries", what), ("processes", "")], notes);
     }
 }
 
@@ -194,9 +245,13 @@ fn deploy(mut deploy: Fields, services: &mut [Service], default: usize, notes: &
         services.iter_mut().for_each(|service| service.strategy = known);
     }
     let known = [
-        ("release_command_timeout", ""),
-        ("wait_timeout", ""),
-        ("release_command_vm", ""),
+        ("release_command_timeout", "a release command is stopped after an hour"),
+        (
+            "wait_timeout",
+            "a deploy waits a minute for an instance to be healthy, or the `grace` of its check",
+        ),
+        ("release_command_vm", "a release command has the limits of its service"),
+        ("seed_command", "it is not run: run it after the first deploy, with `atoll run`"),
         ("max_unavailable", "a deploy replaces one instance at a time"),
     ];
     deploy.finish(&known, notes);
@@ -208,16 +263,34 @@ fn build(build: Option<Node>, services: &mut [Service], notes: &mut Notes) {
     let mut build = Fields::of(build.unwrap_or(Node { line, value: Value::Null }), "build", notes);
     let mut text = |key: &str| build.text(key).map(|said| said.text);
     let (image, builder, target) = (text("image"), text("builder"), text("build-target"));
-    let path = text("dockerfile").unwrap_or_else(|| "Dockerfile".to_owned());
+    let dockerfile = text("dockerfile");
+    let builder = builder.or_else(|| text("builtin"));
+    let mut args = std::collections::BTreeMap::new();
+    for Variable { name, line, value } in env(build.table("args", notes)) {
+        match value {
+            Setting::Text(value) if !is_secret(&name, &value) => _ = args.insert(name, value),
+            _ => notes.todo(line, &format!("build.args.{name}"), crate::secrets::BUILD_ARGUMENT),
+        }
+    }
     let origin = match (image, builder) {
         (Some(image), _) => Origin::Image(image),
         (None, Some(builder)) => Origin::Builder(format!("`{builder}`")),
-        (None, None) => Origin::Dockerfile { path, target },
+        (None, None) => Origin::Dockerfile(Build { context: ".".to_owned(), dockerfile, args, target }),
     };
     for service in services {
         service.origin = Some((line, "build".to_owned(), origin.clone()));
     }
-    let known =
-        [("ignorefile", "list files to leave out in `.atollignore`"), ("buildpacks", ""), ("args", "")];
+    let buildpacks = "Atoll builds images by a Dockerfile alone, without buildpacks or their settings";
+    let compression = "the container engine decides how layers are compressed";
+    let ignore =
+        "a build reads only `.dockerignore`: copy the patterns there, or these files can get into the image";
+    build.refuse(&[("compose", "import that Compose file instead"), ("ignorefile", ignore)], notes);
+    let known = [
+        ("buildpacks", buildpacks),
+        ("settings", buildpacks),
+        ("builtin", buildpacks),
+        ("compression", compression),
+        ("compression_level", compression),
+    ];
     build.finish(&known, notes);
 }

@@ -72,8 +72,8 @@ impl Format {
             Self::Fly => "the file describes no process",
             Self::Koyeb => "the file describes no service: it needs `services`, each with a `name`",
             Self::Compose => {
-                "the file has no service that Atoll could run: databases and what starts only with a profile were \
-                 left out; `atoll init` writes a manifest for the program in a folder"
+                "the file has no service that Atoll could run: proxies and what starts only with a profile were \
+                 left out; `COMPOSE_PROFILES` turns profiles on"
             }
             Self::Procfile => "the file has no process: a line such as `web: node server.js`",
         }

@@ -1,6 +1,6 @@
 //! Turns the app files of other platforms into a manifest: `fly.toml`, `koyeb.yaml`, `compose.yaml` and `Procfile`.
 //!
-//! Text in, text out: no files, no network. Each format has a reader that makes an [`app::App`] of its file. [`settle`]
+//! It does no I/O: other files come from a [`SourceFolder`]. Each format has a reader that makes an [`app::App`] of its file. [`settle`]
 //! fits that to how Atoll runs programs, and [`write`] writes it down. The result is a manifest that the parser accepts.
 //! Whatever of the source has no counterpart gets a [`Note`].
 
@@ -11,6 +11,7 @@ mod compose;
 mod dockerfile;
 mod duration;
 mod fly;
+mod folder;
 mod format;
 mod koyeb;
 mod names;
@@ -23,6 +24,7 @@ mod tree;
 mod write;
 
 pub use command::in_folder;
+pub use folder::{PathKind, SourceFolder};
 pub use format::Format;
 pub use names::app_name;
 pub use notes::{Note, SourceLocation};
@@ -32,6 +34,7 @@ use app::{App, Service};
 use atoll_model::app::SERVICES_MAX;
 use atoll_model::{AppName, RegionName};
 use notes::Notes;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// Maximum size of a source file.
@@ -50,6 +53,31 @@ pub struct Options<'a> {
     pub regions: &'a [RegionName],
     /// How the program in the folder seems to start, for a source that leaves that to a container image.
     pub guess: Option<Guess<'a>>,
+    /// The source file's folder, relative to the manifest's: usually `.`.
+    pub folder_from_manifest: &'a str,
+    /// Set if the result is deployed as it is, without a person who edits it. Then only what can't be deployed is a
+    /// [`Note::to_do`].
+    pub deployed: Option<&'a DeployedApp>,
+}
+
+/// What the platform has of the app already; nothing before its first deploy.
+#[derive(Debug, Clone, Default)]
+pub struct DeployedApp {
+    /// The names of its own secrets.
+    pub secrets: BTreeSet<String>,
+    /// The service and the path of each volume.
+    pub volumes: BTreeSet<(String, String)>,
+}
+
+/// The values of the secrets that a manifest names, as far as the source has them.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct SecretValues(pub BTreeMap<String, String>);
+
+/// Keeps the values out of logs.
+impl std::fmt::Debug for SecretValues {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
 }
 
 /// A guess how a program starts.
@@ -77,13 +105,21 @@ pub struct Import {
     pub app: String,
     /// What to decide, then what was left behind.
     pub notes: Vec<Note>,
+    /// The files whose settings were read besides the source, such as `.env`.
+    pub other_files: Vec<String>,
+    /// What the manifest's secrets are to hold.
+    pub secrets: SecretValues,
+    /// The services that others depend on, in the order in which to start them when they are new.
+    pub start_first: Vec<String>,
 }
 
 /// Why a file can't be imported.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what}")]
 pub struct ImportError {
-    /// Line of the source file, from 1.
+    /// The file, if it is another one than the source.
+    pub file: Option<String>,
+    /// The line, from 1.
     pub line: usize,
     /// What is wrong, and what to do.
     pub what: String,
@@ -91,12 +127,11 @@ pub struct ImportError {
 
 impl ImportError {
     pub(crate) fn new(line: usize, what: impl Into<String>) -> Self {
-        Self { line, what: what.into() }
+        Self { file: None, line, what: what.into() }
     }
 }
 
-/// Makes a manifest of the text of a source file. `read_file` returns the text of a file by its path from the source
-/// file's folder, such as `api/Dockerfile`; without it, commands that only a Dockerfile has are missing.
+/// Makes a manifest of the text of a source file.
 ///
 /// # Errors
 /// If the text is not of the format, is too large, or describes nothing that Atoll could run.
@@ -104,34 +139,50 @@ pub fn import(
     text: &str,
     format: Format,
     options: &Options<'_>,
-    read_file: &dyn Fn(&str) -> Option<String>,
+    folder: &dyn SourceFolder,
 ) -> Result<Import, ImportError> {
     if text.len() > SOURCE_BYTES_MAX {
         return Err(ImportError::new(1, "the file is longer than 1 MiB: it is no such file"));
     }
-    let mut notes = Notes::default();
+    let mut notes = Notes::new(options.deployed.is_some());
+    let (app, name) = translate(text, format, options, folder, &mut notes).map_err(|error| {
+        let (file, line) = notes.locate(error.line);
+        ImportError { file, line, ..error }
+    })?;
+    let other_files = notes.files().to_vec();
+    let notes = notes.into_sorted();
+    let manifest = write::manifest(&app, &name, options, &notes);
+    check(&manifest)?;
+    let App { secrets, start_first, .. } = app;
+    Ok(Import { manifest, app: name.to_string(), notes, other_files, secrets, start_first })
+}
+
+fn translate(
+    text: &str,
+    format: Format,
+    options: &Options<'_>,
+    folder: &dyn SourceFolder,
+    notes: &mut Notes,
+) -> Result<(App, AppName), ImportError> {
     let mut app: App = match format {
-        Format::Fly => fly::read(text, options.file, &mut notes)?,
-        Format::Koyeb => koyeb::read(text, &mut notes)?,
-        Format::Compose => compose::read(text, &mut notes)?,
-        Format::Procfile => procfile::read(text, &mut notes)?,
+        Format::Fly => fly::read(text, options.file, notes)?,
+        Format::Koyeb => koyeb::read(text, notes)?,
+        Format::Compose => compose::read(text, options, folder, notes)?,
+        Format::Procfile => procfile::read(text, notes)?,
     };
     if app.services.is_empty() {
         return Err(ImportError::new(1, format.nothing()));
     }
-    limit(&app.services)?;
-    let name = names::choose_app(options, app.name.take(), &mut notes);
-    programs::find(&mut app, options, read_file, &mut notes);
-    settle::settle(&mut app, &name, options, &mut notes);
-    let notes = notes.into_sorted();
-    let manifest = write::manifest(&app, &name, options, &notes);
-    check(&manifest)?;
-    Ok(Import { manifest, app: name.to_string(), notes })
+    limit(app.services.iter())?;
+    let name = names::choose_app(options, app.name.take(), notes);
+    programs::find(&mut app, options, folder, notes);
+    settle::settle(&mut app, &name, options, notes);
+    Ok((app, name))
 }
 
 /// Refuses more services than an app can have.
-fn limit(services: &[Service]) -> Result<(), ImportError> {
-    let Some(first) = services.get(SERVICES_MAX) else { return Ok(()) };
+fn limit<'s>(mut services: impl Iterator<Item = &'s Service>) -> Result<(), ImportError> {
+    let Some(first) = services.nth(SERVICES_MAX) else { return Ok(()) };
     let what = format!("the file has more than {SERVICES_MAX} services, and an app can't");
     Err(ImportError::new(first.line, what))
 }

@@ -25,6 +25,26 @@ pub(crate) fn name(text: &str, chars_max: usize) -> Option<String> {
     (!name.is_empty()).then_some(name)
 }
 
+/// Writes a signal as a manifest has it: `quit` and `3` are `SIGQUIT`.
+pub(crate) fn signal(text: &str) -> Option<String> {
+    const SIGNALS: [(&str, &str); 8] = [
+        ("HUP", "1"),
+        ("INT", "2"),
+        ("QUIT", "3"),
+        ("KILL", "9"),
+        ("USR1", "10"),
+        ("USR2", "12"),
+        ("TERM", "15"),
+        ("WINCH", "28"),
+    ];
+    let text = text.to_uppercase();
+    let text = text.strip_prefix("SIG").unwrap_or(&text);
+    SIGNALS
+        .iter()
+        .find(|(name, number)| text == *name || text == *number)
+        .map(|(name, _)| format!("SIG{name}"))
+}
+
 /// Makes an app's name of any text, such as a folder's name.
 #[must_use]
 pub fn app_name(text: &str) -> Option<AppName> {
@@ -104,13 +124,13 @@ pub(crate) fn name_secrets(app: &mut App, name: &AppName) {
 
 /// Makes secrets' names, each one once.
 #[derive(Default)]
-struct SecretNames {
+pub(crate) struct SecretNames {
     /// Each name with the last number that was added to it.
     taken: HashMap<String, usize>,
 }
 
 impl SecretNames {
-    fn make(&mut self, text: &str) -> String {
+    pub(crate) fn make(&mut self, text: &str) -> String {
         let base: String = text.chars().take(SECRET_CHARS_MAX).collect();
         let mut chosen = base.clone();
         while self.taken.contains_key(&chosen) {

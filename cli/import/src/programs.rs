@@ -1,43 +1,33 @@
 //! Finds what services run: a program, an image, or one that a Dockerfile builds.
 
-use crate::app::{App, Container, Origin, Service};
+use crate::app::{App, Container, Origin, Service, dockerfile_path};
 use crate::command::Command;
 use crate::dockerfile::started_by;
 use crate::notes::Notes;
-use crate::{Options, dockerfile};
+use crate::{Options, SourceFolder, dockerfile};
 use atoll_model::image::Image;
 
-/// Reads a text file by its path from the source file's folder.
-pub(crate) type ReadFile<'a> = &'a dyn Fn(&str) -> Option<String>;
-
-pub(crate) fn find(app: &mut App, options: &Options<'_>, read_file: ReadFile<'_>, notes: &mut Notes) {
+pub(crate) fn find(app: &mut App, options: &Options<'_>, folder: &dyn SourceFolder, notes: &mut Notes) {
     let mut missing = Vec::new();
-    for service in &mut app.services {
+    for service in app.services.iter_mut().filter(|service| service.container.is_none()) {
         let origin = service.origin.take();
-        let dockerfile = match &origin {
-            Some((line, _, Origin::Dockerfile { path, target })) => {
-                let text = read_file(path);
-                text.map(|text| (*line, path, target, dockerfile::entrypoint(&text, target.as_deref())))
-            }
-            _ => None,
-        };
         let image = match &origin {
-            Some((line, _, Origin::Image(image))) => complete(image).map(|image| (*line, image)),
+            Some((line, _, Origin::Image(image))) => reference(image).map(|image| (*line, image)),
             _ => None,
         };
-        if let Some((line, path, target, entrypoint)) = dockerfile {
-            service.container = Some(Container::Build(build_path(path)));
-            if let Some(entrypoint) = entrypoint.filter(|_| !service.has_entrypoint) {
+        if let Some((_, _, Origin::Dockerfile(build))) = &origin
+            && let Some(text) = folder.read(&dockerfile_path(build))
+        {
+            service.container = Some(Container::Build(build.clone()));
+            pass_as_arguments(service);
+            let entrypoint = dockerfile::instruction(&text, build.target.as_deref(), "ENTRYPOINT");
+            if let Some(entrypoint) = entrypoint.filter(|_| !has_entrypoint(service)) {
                 with_entrypoint(service, &entrypoint);
             }
-            if let Some(target) = target {
-                let what = format!(
-                    "a build makes the last stage of `{path}`, not `{target}`: put that into a file of its own"
-                );
-                let key = service.name.clone();
-                service.todo(line, &key, what, notes);
-            }
             continue;
+        }
+        if image.is_some() {
+            pass_as_arguments(service);
         }
         if service.run.first().is_some_and(|program| program.starts_with('-')) {
             let arguments = std::mem::take(&mut service.run).join(" ");
@@ -48,7 +38,7 @@ pub(crate) fn find(app: &mut App, options: &Options<'_>, read_file: ReadFile<'_>
         }
         if let Some((line, image)) = image {
             let own = [("run", &service.run), ("release_command", &service.release_command)];
-            let is_own = |words: &[String]| !words.is_empty() && !service.has_entrypoint;
+            let is_own = |words: &[String]| !words.is_empty() && !has_entrypoint(service);
             let own: Vec<&str> =
                 own.into_iter().filter(|(_, words)| is_own(words)).map(|(key, _)| key).collect();
             for replaces in own {
@@ -89,27 +79,26 @@ pub(crate) fn find(app: &mut App, options: &Options<'_>, read_file: ReadFile<'_>
 fn is_here(origin: &Origin) -> bool {
     match origin {
         Origin::Image(_) => false,
-        Origin::Dockerfile { path, .. } => !path.trim_start_matches("./").contains('/'),
+        Origin::Dockerfile(build) => !dockerfile_path(build).contains('/'),
         Origin::Builder(_) => true,
     }
 }
 
-/// The complete reference of an image: elsewhere, those of Docker's registry go without its name. `None` if it is none.
-fn complete(image: &str) -> Option<String> {
-    let is_host = |part: &str| part.contains(['.', ':']) || part == "localhost";
-    let reference = match image.split_once('/') {
-        Some((registry, _)) if is_host(registry) => image.to_owned(),
-        Some(_) => format!("docker.io/{image}"),
-        None => format!("docker.io/library/{image}"),
-    };
-    Image::reference_fault(&reference).is_none().then_some(reference)
+/// The reference of an image; `None` if the text is none.
+fn reference(image: &str) -> Option<String> {
+    Image::reference_fault(image).is_none().then(|| image.to_owned())
 }
 
-/// What `build` names: the Dockerfile's folder, unless the file has another name.
-fn build_path(path: &str) -> String {
-    let path = path.trim_start_matches("./");
-    let (folder, name) = path.rsplit_once('/').unwrap_or((".", path));
-    if name == "Dockerfile" { folder.to_owned() } else { path.to_owned() }
+/// Whether its commands need no ENTRYPOINT in front. With `args`, a release command keeps the image's too.
+fn has_entrypoint(service: &Service) -> bool {
+    service.has_entrypoint || !service.settings.args.is_empty()
+}
+
+/// Leaves the image's ENTRYPOINT in place, if the source does.
+fn pass_as_arguments(service: &mut Service) {
+    if service.keeps_entrypoint && !service.has_entrypoint {
+        service.settings.args = std::mem::take(&mut service.run);
+    }
 }
 
 /// Puts a Dockerfile's ENTRYPOINT in front of the source's commands, as a container has it.
@@ -128,7 +117,7 @@ fn with_entrypoint(service: &mut Service, entrypoint: &Command) {
 fn image_command(service: &mut Service, line: usize, key: &str, origin: &Origin, notes: &mut Notes) {
     let from = match origin {
         Origin::Image(image) => format!("the container image `{image}`"),
-        Origin::Dockerfile { path, .. } => format!("`{path}`"),
+        Origin::Dockerfile(build) => format!("`{}`", dockerfile_path(build)),
         Origin::Builder(builder) => format!("the image that {builder} builds"),
     };
     let what = format!(
@@ -144,7 +133,7 @@ fn without_image(line: usize, key: &str, origin: &Origin, notes: &mut Notes) {
         Origin::Image(_) => {
             "this is no image's name: the program must be on the hosts, or among the service's `files`"
         }
-        Origin::Dockerfile { .. } => {
+        Origin::Dockerfile(_) => {
             "there is no such Dockerfile, so nothing is built: `build` names the folder of one, or build the program \
              before you deploy"
         }

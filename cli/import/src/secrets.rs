@@ -13,6 +13,7 @@ const ENDS: &[&str] = &[
     "CREDENTIALS",
     "PASSPHRASE",
     "SALT",
+    "ERLANG_COOKIE",
 ];
 /// Ends of names whose values only look like it.
 const HARMLESS_ENDS: &[&str] = &["PUBLIC_KEY", "PUBLISHABLE_KEY", "SITE_KEY"];
@@ -31,23 +32,35 @@ const BEGINNINGS: &[&str] = &[
     "eyJhbGci",
 ];
 
-/// Whether a variable's value is probably secret.
+/// The note for a build argument that looks like a secret.
+pub(crate) const BUILD_ARGUMENT: &str = "this build argument looks like a secret, so it was not copied: add it to `args` if the manifest may hold it";
+
+/// Whether a variable's value is probably secret, or has a secret in it.
 pub(crate) fn is_secret(name: &str, value: &str) -> bool {
-    if value.is_empty() || value.eq_ignore_ascii_case("true") || value.eq_ignore_ascii_case("false") {
-        return false;
-    }
+    is_secret_as_a_whole(name, value) || has_password(value)
+}
+
+/// Whether a variable's value is probably a secret itself.
+pub(crate) fn is_secret_as_a_whole(name: &str, value: &str) -> bool {
+    let is_switch =
+        ["", "true", "false", "yes", "no", "0", "1"].iter().any(|word| value.eq_ignore_ascii_case(word));
+    let is_it = is_secret_name(name) || BEGINNINGS.iter().any(|begins| value.starts_with(begins));
+    is_it && !is_switch && !value.starts_with("/run/secrets/")
+}
+
+pub(crate) fn is_secret_name(name: &str) -> bool {
     let name = name.to_uppercase();
     let ends = |ends: &[&str]| {
         ends.iter().any(|end| {
             name.strip_suffix(end).is_some_and(|before| before.is_empty() || before.ends_with('_'))
         })
     };
-    let by_name = (ends(ENDS) && !ends(HARMLESS_ENDS)) || name.ends_with("APIKEY");
-    by_name || BEGINNINGS.iter().any(|begins| value.starts_with(begins)) || has_password(value)
+    (ends(ENDS) && !ends(HARMLESS_ENDS))
+        || ["APIKEY", "PASSWORD", "SECRET"].iter().any(|end| name.ends_with(end))
 }
 
 /// Whether a URL has a password, as in `postgres://user:password@host/name`.
-pub(crate) fn has_password(value: &str) -> bool {
+fn has_password(value: &str) -> bool {
     let Some((_, rest)) = value.split_once("://") else { return false };
     let user = rest.rsplit_once('@').and_then(|(user, _)| user.split_once(':'));
     // `//host:80/@me` has a port there, and no password.

@@ -2,8 +2,7 @@
 
 mod addresses;
 mod host;
-
-pub(crate) use addresses::names_host;
+mod ports;
 
 use crate::Options;
 use crate::app::{App, Check, Probe, Protocol, Service, Setting, Variable};
@@ -22,27 +21,36 @@ pub(crate) fn settle(app: &mut App, name: &AppName, options: &Options<'_>, notes
     share_ports(app);
     app.env = clean(std::mem::take(&mut app.env), notes);
     let others_set = |env: &[Variable]| env.iter().any(|variable| variable.name == "PORT");
+    let app_port = app.env.iter().rfind(|variable| variable.name == "PORT").cloned();
     let app_reads_port = others_set(&app.env);
     app.env.retain(|variable| variable.name != "PORT");
     for service in &mut app.services {
-        service.listens |= uses_port(&service.run);
+        service.listens |=
+            uses_port(&service.run) && !(app.uses_service_names && service.container.is_some());
+        service.listens |= uses_port(&service.settings.args) && !app.uses_service_names;
         service.env = clean(std::mem::take(&mut service.env), notes);
         let (line, name) = (service.line, service.host.clone());
-        if is_clock(&name) && !service.listens {
+        if is_clock(&name) && !service.listens && !app.uses_service_names {
             schedule(service, line, &name, notes);
         }
     }
-    addresses::settle(app, notes);
+    if !app.uses_service_names {
+        addresses::settle(app, notes);
+    }
     for service in &mut app.services {
         let reads_port = app_reads_port || others_set(&service.env);
         let own_port = service.env.iter().rfind(|variable| variable.name == "PORT").cloned();
+        let own_port = own_port.or_else(|| app_port.clone());
         service.env.retain(|variable| variable.name != "PORT");
         match (service.listens, &service.container) {
-            (true, Some(_)) => keep_port(service, own_port),
+            (true, Some(_)) => keep_port(service, own_port, notes),
             (true, None) => settle_port(service, reads_port, notes),
             (false, _) => drop_requests(service, notes),
         }
-        settle_release_command(service, notes);
+        ports::settle(service, notes);
+        if !app.uses_service_names {
+            settle_release_command(service, notes);
+        }
         host::settle(service, notes);
         if service.container.is_some() {
             // The image says where its command starts.
@@ -202,14 +210,18 @@ fn clean(env: Vec<Variable>, notes: &mut Notes) -> Vec<Variable> {
 }
 
 /// In a container of its own, a program keeps its port.
-fn keep_port(service: &mut Service, own: Option<Variable>) {
+fn keep_port(service: &mut Service, own: Option<Variable>, notes: &mut Notes) {
     let own = own.and_then(|variable| match variable.value {
-        Setting::Text(port) => Some(port),
-        Setting::Secret(_) | Setting::Unset(_) => None,
+        Setting::Text(port) => Some((variable.line, port)),
+        _ => None,
     });
     let is_port = |port: &String| port.parse::<u16>().is_ok_and(|port| port > 0);
-    service.port = service.port.take().or(own).filter(is_port);
-    clean_checks(service);
+    let from_variable = own.as_ref().map(|(_, port)| port.clone());
+    service.port = service.port.take().or(from_variable).filter(is_port);
+    if let Some((line, _)) = own.filter(|(_, port)| Some(port) != service.port.as_ref()) {
+        notes.lost(line, "PORT", "Atoll sets `PORT` to each service's own `port`, not to this value");
+    }
+    clean_checks(service, notes);
 }
 
 /// Makes a service listen on the port that its host picks, and only for its own machine.
@@ -243,14 +255,23 @@ fn settle_port(service: &mut Service, mut reads_port: bool, notes: &mut Notes) {
         let (line, name) = (service.line, service.host.clone());
         service.todo(line, &name, what, notes);
     }
-    clean_checks(service);
+    clean_checks(service, notes);
 }
 
 /// Drops checks that can't be made, and repeated ones.
-fn clean_checks(service: &mut Service) {
-    if service.protocol == Protocol::Tcp {
-        service.checks.retain(|check| !matches!(check.probe, Probe::Http(_)));
-        service.concurrency = None;
+fn clean_checks(service: &mut Service, notes: &mut Notes) {
+    for check in &mut service.checks {
+        if service.protocol == Protocol::Tcp && matches!(check.probe, Probe::Http(_)) {
+            notes.lost(
+                check.line,
+                "checks",
+                "a service that speaks TCP has no HTTP checks: it checks its port instead",
+            );
+            check.probe = Probe::Tcp;
+        }
+    }
+    if service.protocol == Protocol::Udp {
+        service.checks.retain(|check| matches!(check.probe, Probe::Exec(_)));
     }
     let mut seen: Vec<Check> = Vec::new();
     service.checks.retain(|check| {
@@ -258,6 +279,9 @@ fn clean_checks(service: &mut Service) {
         seen.push(check.clone());
         is_new
     });
+    if let Some(check) = service.checks.get(atoll_model::Check::COUNT_MAX) {
+        notes.lost(check.line, "checks", "the service has too many checks: this and later ones are left out");
+    }
     service.checks.truncate(atoll_model::Check::COUNT_MAX);
 }
 

@@ -1,17 +1,57 @@
 //! Whole files: each example becomes a manifest that the parser accepts, and nothing gets lost without a note.
 
+mod compose;
+mod keys;
+
 use super::*;
 use atoll_manifest::{Manifest, parse};
 use atoll_model::{Check, CheckKind, Protocol, ServiceSpec};
 use proptest::prelude::*;
 
+/// Files by their paths, and environment variables as `$NAME`.
+pub(crate) struct Files<'a>(pub(crate) &'a [(&'a str, &'a str)]);
+
+impl SourceFolder for Files<'_> {
+    fn read(&self, path: &str) -> Option<String> {
+        self.0.iter().find(|(name, _)| *name == folder::join(".", path)).map(|(_, text)| (*text).to_owned())
+    }
+
+    fn kind(&self, path: &str) -> PathKind {
+        match self.0.iter().find(|(name, _)| folder::is_within(name, path)) {
+            Some((name, _)) if *name == path => PathKind::File,
+            Some(_) => PathKind::Folder,
+            None => PathKind::Missing,
+        }
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        self.read(&format!("${name}"))
+    }
+}
+
 fn done(text: &str, format: Format, files: &[(&str, &str)]) -> Result<Import, ImportError> {
+    done_as("source", text, format, files, None)
+}
+
+fn done_as(
+    file: &str,
+    text: &str,
+    format: Format,
+    files: &[(&str, &str)],
+    deployed: Option<&DeployedApp>,
+) -> Result<Import, ImportError> {
     let regions = ["fra", "was"].map(|name| name.parse().unwrap());
-    let fallback = "folder".parse().unwrap();
-    let options =
-        Options { file: "source", app: None, fallback_app: &fallback, regions: &regions, guess: None };
-    let read = |path: &str| files.iter().find(|(name, _)| *name == path).map(|(_, text)| (*text).to_owned());
-    import(text, format, &options, &read)
+    let fallback_app = &"folder".parse().unwrap();
+    let options = Options {
+        file,
+        app: None,
+        fallback_app,
+        regions: &regions,
+        guess: None,
+        folder_from_manifest: ".",
+        deployed,
+    };
+    import(text, format, &options, &Files(files))
 }
 
 fn manifest(text: &str, format: Format) -> (Manifest, Import) {
@@ -79,12 +119,13 @@ fn fly_toml_becomes_a_manifest() {
     assert!(
         matches!(&app.checks[..], [Check { kind: CheckKind::Http(http), every_ms: 15_000, .. }] if http.path == "/up")
     );
-    assert_eq!(app.limits.concurrency.unwrap().hard, Some(25));
+    let concurrency = app.limits.concurrency.unwrap();
+    assert_eq!((concurrency.hard, concurrency.queue_max), (Some(25), 1_000));
     assert_eq!(service(&manifest, "worker").protocol, Protocol::None);
     assert_eq!((app.release_command.as_slice(), app.volumes.len()), (&["bin/migrate".to_owned()][..], 1));
     // Two instances can't share a volume.
     assert_eq!(app.release.strategy, atoll_model::release::Strategy::Rolling);
-    for (line, words) in [(20, "`max`"), (28, "$VOLUME_DATA"), (32, "no counterpart")] {
+    for (line, words) in [(20, "`max`"), (28, "$VOLUME_DATA"), (32, "unknown")] {
         assert!(has_note(&import, line, words), "{line}: {words}\n{:#?}", import.notes);
     }
 }
@@ -102,24 +143,28 @@ fn what_a_dockerfile_says_is_found() {
 }
 
 #[test]
-fn a_dockerfiles_entrypoint_starts_the_command() {
+fn an_image_keeps_its_entrypoint() {
     let bundle = "FROM ruby\nENTRYPOINT [\"bundle\", \"exec\"]\nCMD [\"irb\"]";
     let server = "FROM a\nENTRYPOINT [\"/app/server\"]";
     for (dockerfile, service, run) in [
-        (bundle, "command: rails s", r#"["bundle", "exec", "rails", "s"]"#),
-        (bundle, "command: rails s, entrypoint: [rbenv, exec]", r#"["rbenv", "exec", "rails", "s"]"#),
-        (bundle, "command: rails s, entrypoint: []", r#"["rails", "s"]"#),
-        (server, "command: --quiet", r#"["/app/server", "--quiet"]"#),
-        ("FROM a", "command: [./a]", r#"["./a"]"#),
+        (bundle, "command: rails s", r#"args = ["rails", "s"]"#),
+        (
+            bundle,
+            "command: rails s, entrypoint: [rbenv, exec]",
+            "entrypoint = [\"rbenv\", \"exec\"]\nargs = [\"rails\", \"s\"]",
+        ),
+        (bundle, "command: rails s, entrypoint: []", r#"run = ["rails", "s"]"#),
+        (server, "command: --quiet", r#"args = ["--quiet"]"#),
+        ("FROM a", "command: [./a]", r#"args = ["./a"]"#),
     ] {
         let text = format!("services: {{ web: {{ build: ., {service} }} }}");
         let import = done(&text, Format::Compose, &[("Dockerfile", dockerfile)]).unwrap();
-        assert!(import.manifest.contains(&format!("run = {run}\n")), "{service}\n{}", import.manifest);
+        assert!(import.manifest.contains(&format!("\n{run}\n")), "{service}\n{}", import.manifest);
         assert!(import.manifest.contains("build = \".\""), "{}", import.manifest);
     }
     let fly = "app = 'a'\n[processes]\nweb = 'rails s'\n";
     let import = done(fly, Format::Fly, &[("Dockerfile", bundle)]).unwrap();
-    assert!(import.manifest.contains(r#"["bundle", "exec", "rails", "s"]"#), "{}", import.manifest);
+    assert!(import.manifest.contains(r#"args = ["rails", "s"]"#), "{}", import.manifest);
     let own = format!("{fly}[experimental]\nentrypoint = ['rbenv', 'exec']\n");
     let import = done(&own, Format::Fly, &[("Dockerfile", bundle)]).unwrap();
     assert!(import.manifest.contains(r#"["rbenv", "exec", "rails", "s"]"#), "{}", import.manifest);
@@ -206,19 +251,24 @@ services:
 fn compose_yaml_becomes_a_manifest() {
     let (manifest, import) = manifest(COMPOSE, Format::Compose);
     let web = service(&manifest, "web");
-    assert_eq!(web.run, ["env", "BACKEND=$API_URL/v1", "npm", "start", "--", "--port", "$PORT"]);
-    assert_eq!(web.calls.iter().map(ToString::to_string).collect::<Vec<_>>(), ["api"]);
+    // There is no Dockerfile, so it runs on the host.
+    assert_eq!(web.run, ["npm", "start", "--", "--port", "$PORT"]);
+    assert_eq!(web.release_command, ["./migrate"]);
     let env: Vec<String> = web.env.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    assert_eq!(env, ["A=2", "LOG=info", "MODE=prod"]);
+    assert_eq!(
+        env,
+        ["A=2", "API_URL=http://api:4000", "BACKEND=http://api:4000/v1", "LOG=info", "MODE=prod"]
+    );
     assert!(web.public && matches!(&web.checks[0].kind, CheckKind::Http(http) if http.path == "/ok"));
     let api = service(&manifest, "api");
-    assert_eq!(api.run, ["sh", "-c", "exec ./api $$PORT"]);
+    assert_eq!(api.container.args.as_ref().unwrap(), &["sh", "-c", "exec ./api $$PORT"]);
     assert_eq!(api.regions.values().map(|scale| scale.min).collect::<Vec<_>>(), [3]);
     assert!(!import.manifest.contains("hidden"), "{}", import.manifest);
-    assert_eq!(manifest.services.keys().map(ToString::to_string).collect::<Vec<_>>(), ["api", "base", "web"]);
-    for (line, words) in
-        [(11, "one port"), (27, "share no files"), (28, "./migrate"), (29, "outside"), (30, "`dev`")]
-    {
+    assert_eq!(
+        manifest.services.keys().map(ToString::to_string).collect::<Vec<_>>(),
+        ["api", "base", "db", "web"]
+    );
+    for (line, words) in [(11, "one port"), (27, "share no files"), (30, "`dev`")] {
         assert!(has_note(&import, line, words), "{line}: {words}\n{:#?}", import.notes);
     }
 }
@@ -239,73 +289,23 @@ fn a_check_asks_the_new_port() {
         "{:?}",
         web.checks
     );
-    let text = "services: { a: { command: ./a, healthcheck: { test: [CMD, ./check, '${PORT}', $$A] } } }";
-    let import = done(text, Format::Compose, &[]).unwrap();
-    assert!(import.manifest.contains(r#"["./check", "${PORT}", "$$A"]"#), "{}", import.manifest);
 }
 
 #[test]
 fn each_secret_has_a_name_of_its_own() {
     let long = "LONG".repeat(20);
-    let text = format!(
-        "services:
-  auth: {{ command: ./a, environment: {{ DB_PASSWORD: a, KEY: a, {long}_A_KEY: a, {long}_B_KEY: b }} }}
-  auth-db: {{ command: ./b, environment: {{ DB_PASSWORD: b, PASSWORD: c }} }}
-"
+    let fly = format!(
+        "app = 'a'\n[env]\nAPI_KEY = 'x'\n{long}_A_KEY = 'a'\n{long}_B_KEY = 'b'\n[processes]\nweb = './web'"
     );
-    let (_, import) = manifest(&text, Format::Compose);
-    let secrets: Vec<&str> =
-        import.manifest.split("secret = \"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
-    assert_eq!(secrets[..2], ["folder-auth-db-password", "folder-auth-key"]);
-    assert_eq!(secrets[4..], ["folder-auth-db-db-password", "folder-auth-db-password-2"]);
-    assert!(secrets[2] != secrets[3] && secrets.iter().all(|name| name.len() <= 64), "{secrets:?}");
-    let fly = "app = \"a\"\n[env]\nAPI_KEY = \"x\"\n[processes]\nweb = \"./web\"\n";
-    assert!(done(fly, Format::Fly, &[]).unwrap().manifest.contains("{ secret = \"a-api-key\" }"));
-}
-
-#[test]
-fn a_secret_from_the_shell_stays_one() {
-    let text = "services:
-  web:
-    command: ./web
-    environment:
-      DB_PASSWORD: ${DB_PASSWORD}
-      DB_URL: postgres://me:hidden@${DB_HOST}/x
-      LEVEL: ${LEVEL}
-      TOKEN:
-";
-    let (_, import) = manifest(text, Format::Compose);
-    for line in [
-        "\nDB_PASSWORD = { secret = \"folder-web-db-password\" }",
-        "\nDB_URL = { secret",
-        "\nTOKEN = { secret",
-        "\n# LEVEL = \"…\"    # in the source: ${LEVEL}",
-    ] {
-        assert!(import.manifest.contains(line), "{line}\n{}", import.manifest);
+    let compose = format!(
+        "services: {{ a: {{ image: a, environment: {{ API_KEY: x, {long}_A_KEY: a, {long}_B_KEY: b }} }} }}"
+    );
+    for (text, format, first) in [(fly, Format::Fly, "a-api-key"), (compose, Format::Compose, "api-key")] {
+        let (_, import) = manifest(&text, format);
+        let secrets: Vec<&str> =
+            import.manifest.split("secret = \"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
+        assert!(secrets[0] == first && secrets[1] != secrets[2], "{secrets:?}");
     }
-    let notes_of =
-        |line| import.notes.iter().filter(|note| note.places.iter().any(|place| place.line == line)).count();
-    assert!(
-        has_note(&import, 5, "atoll secrets set") && notes_of(5) == 1 && !import.manifest.contains("hidden")
-    );
-}
-
-#[test]
-fn variables_in_a_command_are_told() {
-    let text = "services:
-  a:
-    command: [uvicorn, 'main:app', --port, '${PORT}', --level, '${LEVEL}', $$X, $A]
-  b:
-    command: ./b --port ${PORT} --mode ${MODE:-prod}
-  c:
-    command: ./c ${SIZE}
-";
-    let (manifest, import) = manifest(text, Format::Compose);
-    let a = ["uvicorn", "main:app", "--port", "$PORT", "--level", "$${LEVEL}", "$$X", "$${A}"];
-    assert_eq!(service(&manifest, "a").run, a);
-    assert_eq!(service(&manifest, "b").run, ["./b", "--port", "$PORT", "--mode", "prod"]);
-    assert!(has_note(&import, 3, "`A`, `LEVEL`") && has_note(&import, 7, "`SIZE`"), "{:#?}", import.notes);
-    assert!(!has_note(&import, 3, "`PORT`") && !has_note(&import, 5, "comes from"), "{:#?}", import.notes);
 }
 
 #[test]
@@ -320,26 +320,23 @@ fn a_command_runs_in_its_own_folder() {
 }
 
 #[test]
-fn images_and_builds_stay_containers() {
-    let text = "services:
-  web:
-    build: { context: ., dockerfile: web.Dockerfile, target: dev }
-    ports: [\"80:3000\"]
-    environment: { BACKEND: \"http://api:4000/v1\" }
-  api: { image: \"ghcr.io/me/api:v1\", expose: [4000], environment: { PORT: 4000 } }
-  other: { image: \"${NOT}/a b\", command: ./other }
-";
-    let import = done(text, Format::Compose, &[("web.Dockerfile", "FROM a AS dev\nFROM b")]).unwrap();
-    for line in ["build = \"web.Dockerfile\"", "port = 3000", "image = \"ghcr.io/me/api:v1\"", "port = 4000"]
-    {
+fn fly_builds_in_the_app_s_folder_and_keeps_further_ports() {
+    let text = r#"app = "a"
+kill_signal = "SIGINT"
+build = { dockerfile = "deploy/Dockerfile", build-target = "app", args = { V = "3", NPM_TOKEN = "hidden" } }
+files = [{ guest_path = "/etc/a.conf", local_path = "a.conf" }]
+services = [{ internal_port = 2222, protocol = "tcp", ports = [{ port = 22 }] }]
+http_service = { internal_port = 3000 }
+"#;
+    let import = done(text, Format::Fly, &[("deploy/Dockerfile", "FROM a")]).unwrap();
+    for line in [
+        r#"build = { context = ".", dockerfile = "deploy/Dockerfile", args = { V = "3" }, target = "app" }"#,
+        "stop_signal = \"SIGINT\"\nport = 3000\nports = { tcp-2222 = 2222 }",
+        "source = \"a.conf\"\npath = \"/etc/a.conf\"",
+    ] {
         assert!(import.manifest.contains(line), "{line}\n{}", import.manifest);
     }
-    assert!(
-        has_note(&import, 3, "last stage") && has_note(&import, 7, "no image's name"),
-        "{:#?}",
-        import.notes
-    );
-    assert!(has_note(&import, 2, "BACKEND=$API_URL/v1"), "{:#?}", import.notes);
+    assert!(has_note(&import, 3, "looks like a secret") && !import.manifest.contains("hidden"));
 }
 
 #[test]
@@ -389,11 +386,11 @@ fn compose_and_koyeb_say_what_an_instance_may_use() {
     let import = done(compose, Format::Compose, &[]).unwrap();
     let limits = r#"resources = { cpu = 0.5, memory = "512MiB", processes = 100 }"#;
     assert!(import.manifest.contains(limits), "{}", import.manifest);
-    for name in ["data", "data-2", "x"] {
+    for name in ["data", "data-2", "here", "cache", "x"] {
         let volume = format!("[[service.a.volume]]\nname = \"{name}\"\n");
         assert!(import.manifest.contains(&volume), "{name}\n{}", import.manifest);
     }
-    for words in ["no volume can be", "no other folder", "has no name", "share no files"] {
+    for words in ["no volume can be", "share no files"] {
         assert!(has_note(&import, 6, words), "{words}\n{:#?}", import.notes);
     }
     let koyeb = "services:
@@ -443,7 +440,9 @@ fn bad_files_say_what_is_wrong_and_where() {
         ("a = 1", Format::Fly, 1, "no fly.toml"),
         ("a:\n  b: 1\n\tc: 1", Format::Compose, 3, "tab"),
         ("services: [a]", Format::Compose, 1, "no compose file"),
-        ("services: { db: { image: redis } }", Format::Compose, 1, "atoll init"),
+        ("services: { db: { image: redis, profiles: [a] } }", Format::Compose, 1, "COMPOSE_PROFILES"),
+        ("services:\n  a: { image: a, command: \"echo 'a\" }", Format::Compose, 2, "not closed"),
+        ("services:\n  a: { image: '${A' }", Format::Compose, 2, "begins no variable"),
         ("services:\n  a: { extends: a }", Format::Compose, 2, "extends itself"),
         ("a: 1", Format::Koyeb, 1, "no koyeb.yaml"),
         ("# nothing", Format::Procfile, 1, "web: node"),
@@ -495,17 +494,24 @@ fn the_example_of_the_docs_is_true() {
         text.trim_end().to_owned()
     };
     let (regions, app) = (["fra".parse().unwrap()], "shop".parse().unwrap());
-    let options =
-        Options { file: "compose.yaml", app: None, fallback_app: &app, regions: &regions, guess: None };
-    // Both folders have one.
-    let files = |path: &str| path.ends_with("Dockerfile").then(|| "FROM node".to_owned());
+    let (file, folder_from_manifest) = ("compose.yaml", ".");
+    let options = Options {
+        file,
+        app: None,
+        fallback_app: &app,
+        regions: &regions,
+        guess: None,
+        folder_from_manifest,
+        deployed: None,
+    };
+    let files = Files(&[("Dockerfile", "FROM python")]);
     let import = import(&block("From this `compose.yaml`:\n"), Format::Compose, &options, &files).unwrap();
     assert_eq!(import.manifest.trim_end(), block("you get:\n"));
 }
 
 /// Pieces of the formats in any order find more than random letters do.
 fn pieces() -> impl Strategy<Value = String> {
-    let words = [FLY, KOYEB, COMPOSE].join("\n");
+    let words = [FLY, KOYEB, COMPOSE, compose::STACK].join("\n");
     let mut words: Vec<String> = words.split_inclusive([' ', '\n', ',', '{']).map(str::to_owned).collect();
     words.extend(
         ["&a ", "*a", "<<: *a\n", "$", "${", "}", "\t", "\"", "'", "[", "]", "- ", "\\", "é", "\u{1b}", "0"]
@@ -517,7 +523,7 @@ fn pieces() -> impl Strategy<Value = String> {
 /// An example with some of its lines gone or doubled.
 fn altered() -> impl Strategy<Value = String> {
     let lines = (
-        prop::sample::select(vec![FLY, KOYEB, COMPOSE]),
+        prop::sample::select(vec![FLY, KOYEB, COMPOSE, compose::STACK]),
         prop::collection::vec(0..5_u8, 40),
         any::<String>(),
     );
@@ -538,7 +544,7 @@ proptest! {
     #[test]
     fn any_text_gives_a_manifest_or_an_error(text in prop_oneof![any::<String>(), pieces(), altered()]) {
         for format in [Format::Fly, Format::Koyeb, Format::Compose, Format::Procfile] {
-            match done(&text, format, &[("Dockerfile", &text)]) {
+            match done(&text, format, &[("Dockerfile", &text), (".env", if text.len() % 4 == 0 { &text } else { "" })]) {
                 Ok(import) => prop_assert!(parse(&import.manifest, "atoll.toml", Path::new("/")).is_ok()),
                 Err(why) => prop_assert!(why.line > 0 && !why.what.is_empty()),
             }

@@ -12,6 +12,12 @@ use crate::notes::Notes;
 
 /// Maximum nesting of a file.
 const DEPTH_MAX: usize = 64;
+/// The note for a key that no reader expects.
+pub(crate) const UNKNOWN: &str = "this key, or this kind of value for it, is unknown and has no effect";
+
+/// The key under which a value with the YAML tag `!reset` stands, and that for `!override`.
+pub(crate) const RESET: &str = "!reset";
+pub(crate) const OVERRIDE: &str = "!override";
 
 /// A value with the line where it begins, from 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,6 +63,49 @@ impl Node {
             Value::Text(text) => Some(text),
             Value::Null | Value::List(_) | Value::Map(_) => None,
         }
+    }
+
+    /// Whether it says nothing, as `false`, `""` and `[]` do.
+    pub(crate) fn is_off(&self) -> bool {
+        match &self.value {
+            Value::Null => true,
+            Value::Text(text) => text.is_empty() || text.eq_ignore_ascii_case("false"),
+            Value::List(items) => items.is_empty(),
+            Value::Map(entries) => entries.is_empty(),
+        }
+    }
+
+    /// Adds a number to all of its lines.
+    pub(crate) fn shift(&mut self, lines: usize) {
+        self.line += lines;
+        match &mut self.value {
+            Value::List(items) => items.iter_mut().for_each(|item| item.shift(lines)),
+            Value::Map(entries) => entries.iter_mut().for_each(|entry| {
+                entry.line += lines;
+                entry.node.shift(lines);
+            }),
+            Value::Null | Value::Text(_) => {}
+        }
+    }
+
+    /// The entries of a map.
+    pub(crate) fn entries(&self) -> &[Entry] {
+        if let Value::Map(entries) = &self.value { entries } else { &[] }
+    }
+
+    pub(crate) fn entries_mut(&mut self) -> &mut [Entry] {
+        if let Value::Map(entries) = &mut self.value { entries } else { &mut [] }
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<&Self> {
+        self.entries().iter().find(|entry| entry.key == key).map(|entry| &entry.node)
+    }
+
+    /// Takes an entry out of a map.
+    pub(crate) fn remove(&mut self, key: &str) -> Option<Self> {
+        let Value::Map(entries) = &mut self.value else { return None };
+        let entry = entries.remove(entries.iter().position(|entry| entry.key == key)?);
+        Some(Self { line: entry.line, ..entry.node })
     }
 
     pub(crate) fn is_null(&self) -> bool {
@@ -134,6 +183,35 @@ impl Fields {
         Some(LocatedText { text, line })
     }
 
+    /// Takes out a text and converts it. Notes one that is not what the key should have; an empty one says nothing.
+    pub(crate) fn parsed<T>(
+        &mut self,
+        key: &str,
+        notes: &mut Notes,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Option<T> {
+        let node = self.take(key).filter(|node| !node.is_null() && node.text() != Some(""))?;
+        let value = node.text().and_then(parse);
+        if value.is_none() {
+            notes.lost(node.line, &self.path_of(key), "its value was not understood, so the default applies");
+        }
+        value
+    }
+
+    /// Takes out a truth value.
+    pub(crate) fn flag(&mut self, key: &str) -> Option<bool> {
+        self.text(key).map(|said| said.is_true())
+    }
+
+    /// Takes out keys without which the app would not work as before, each with the reason.
+    pub(crate) fn refuse(&mut self, essential: &[(&str, &str)], notes: &mut Notes) {
+        for (key, why) in essential {
+            if let Some(node) = self.take(key).filter(|node| !node.is_off()) {
+                notes.todo(node.line, &self.path_of(key), *why);
+            }
+        }
+    }
+
     /// Takes out a table; an empty one if it is missing.
     pub(crate) fn table(&mut self, key: &str, notes: &mut Notes) -> Self {
         let path = self.path_of(key);
@@ -152,11 +230,6 @@ impl Fields {
         self.entries
     }
 
-    /// A text that stays in place.
-    pub(crate) fn peek_text(&self, key: &str) -> Option<String> {
-        self.entries.iter().find(|entry| entry.key == key)?.node.text().map(str::to_owned)
-    }
-
     /// Like [`Self::finish`], without the keys of a format's own extensions.
     pub(crate) fn finish_except(mut self, prefix: &str, known: &[(&str, &str)], notes: &mut Notes) {
         self.entries.retain(|entry| !entry.key.starts_with(prefix));
@@ -171,8 +244,9 @@ impl Fields {
             match why {
                 // What Atoll does anyway.
                 Some("") => {}
+                _ if entry.node.is_null() => {}
                 Some(why) => notes.lost(entry.line, &path, why),
-                None => notes.lost(entry.line, &path, "it has no counterpart in Atoll"),
+                None => notes.lost(entry.line, &path, UNKNOWN),
             }
         }
     }

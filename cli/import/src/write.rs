@@ -1,7 +1,9 @@
 //! Writes an app down as the text of a manifest.
 
-use crate::app::{App, Check, Container, Probe, Protocol, Service, Setting, Variable};
-use crate::notes::Note;
+mod container;
+
+use crate::app::{App, Check, FurtherPort, Probe, Protocol, Service, Setting, Variable};
+use crate::notes::{FILE_LINES, Note};
 use crate::{Options, amount, duration};
 use atoll_model::{AppName, Concurrency, RegionName, Scaling};
 use std::fmt::Write;
@@ -11,6 +13,8 @@ use std::ops::RangeInclusive;
 const COLUMNS: usize = 110;
 /// Maximum length of what is said about a variable that has no value.
 const FROM_CHARS_MAX: usize = 140;
+/// For a source whose proxy lets requests wait, without saying how many or how long.
+const QUEUE: &str = "queue = { max = 1000, wait = \"30s\" }";
 
 pub(crate) fn manifest(app: &App, name: &AppName, options: &Options<'_>, notes: &[Note]) -> String {
     let mut text = comment(&format!(
@@ -28,7 +32,7 @@ pub(crate) fn manifest(app: &App, name: &AppName, options: &Options<'_>, notes: 
         app.env.iter().for_each(|variable| text += &setting(variable));
     }
     for service in &app.services {
-        text += &of_service(service, app, scale);
+        text += &of_service(service, app, options, scale);
     }
     text + &routes(app) + &left_behind(options.file, notes)
 }
@@ -81,17 +85,13 @@ fn scale_of(service: &Service) -> (u32, u32) {
     (min, max.clamp(min.max(1), atoll_model::app::INSTANCES_MAX))
 }
 
-fn of_service(service: &Service, app: &App, common: (u32, u32)) -> String {
+fn of_service(service: &Service, app: &App, options: &Options<'_>, common: (u32, u32)) -> String {
     let table = format!("service.{}", service.name);
     let mut text = format!("\n[{table}]\n");
     for remark in &service.remarks {
-        text += &comment(&format!("TODO: {} (line {}).", remark.text, remark.line));
+        text += &comment(&format!("TODO: {} (line {}).", remark.text, remark.line % FILE_LINES));
     }
-    match &service.container {
-        Some(Container::Image(image)) => text += &format!("image = {}\n", quoted(image)),
-        Some(Container::Build(path)) => text += &format!("build = {}\n", quoted(path)),
-        None => {}
-    }
+    text += &container::keys(service, options);
     if !service.run.is_empty() {
         let _ = writeln!(text, "run = {}", list(&service.run));
     }
@@ -108,16 +108,22 @@ fn of_service(service: &Service, app: &App, common: (u32, u32)) -> String {
     }
     let port = service.port.as_ref().filter(|_| service.container.is_some());
     match (service.listens, port) {
+        (false, _) if service.schedule.is_some() => {}
         (false, _) => text += "port = false\n",
         (true, Some(port)) => text += &format!("port = {port}\n"),
         (true, None) => {}
     }
-    match service.protocol {
-        Protocol::Http => {}
-        Protocol::Http2 => text += "protocol = \"http2\"\n",
-        Protocol::Tcp => text += "protocol = \"tcp\"\n",
+    if !service.further_ports.is_empty() {
+        let ports: Vec<String> = service.further_ports.iter().map(further_port).collect();
+        let _ = writeln!(text, "ports = {{ {} }}", ports.join(", "));
     }
-    if service.public && service.protocol != Protocol::Tcp {
+    if service.protocol != Protocol::Http {
+        let _ = writeln!(text, "protocol = \"{}\"", protocol_name(service.protocol));
+    }
+    if let Some(schedule) = service.schedule {
+        let _ = writeln!(text, "schedule = \"{schedule}\"");
+    }
+    if service.public && matches!(service.protocol, Protocol::Http | Protocol::Http2) {
         text += "public = true\n";
     }
     if !service.calls.is_empty() {
@@ -129,7 +135,7 @@ fn of_service(service: &Service, app: &App, common: (u32, u32)) -> String {
     if let Some(strategy) = service.strategy {
         let _ = writeln!(text, "release = {{ strategy = \"{strategy}\" }}");
     }
-    text += &instances(service, app, common);
+    text += &instances(service, app, options.regions, common);
     if !service.env.is_empty() {
         let _ = write!(text, "\n[{table}.env]\n");
         service.env.iter().for_each(|variable| text += &setting(variable));
@@ -140,18 +146,39 @@ fn of_service(service: &Service, app: &App, common: (u32, u32)) -> String {
             let _ = writeln!(text, "path = {}", quoted(&volume.path));
         }
     }
+    text += &container::mounts(service, &table, options);
     service.checks.iter().for_each(|check| text += &of_check(check, &table));
     text
 }
 
+const fn protocol_name(protocol: Protocol) -> &'static str {
+    match protocol {
+        Protocol::Http => "http",
+        Protocol::Http2 => "http2",
+        Protocol::Tcp => "tcp",
+        Protocol::Udp => "udp",
+    }
+}
+
+fn further_port(port: &FurtherPort) -> String {
+    match (port.number, protocol_name(port.protocol)) {
+        (number, "tcp") => format!("tcp-{number} = {number}"),
+        (number, name) => format!("{name}-{number} = {{ port = {number}, protocol = \"{name}\" }}"),
+    }
+}
+
 /// How many instances run, how much each gets, and what it may use.
-fn instances(service: &Service, app: &App, common: (u32, u32)) -> String {
+fn instances(service: &Service, app: &App, known: &[RegionName], common: (u32, u32)) -> String {
     let mut text = String::new();
     let (min, max) = scale_of(service);
-    if (min, max) != common {
-        let numbers = numbers((min, max));
-        let of = |region| format!("{region} = {{ {numbers} }}");
-        let of: Vec<String> = app.chosen_regions.iter().map(of).collect();
+    let own = app.chosen_regions.iter().filter(|_| (min, max) != common);
+    let mut of: Vec<String> = own.map(|region| format!("{region} = {{ {} }}", numbers((min, max)))).collect();
+    if service.has_one_region {
+        // Whoever turns on another region in `[regions]` must not get a second, empty database there.
+        let others = known.iter().filter(|region| !app.chosen_regions.contains(region));
+        of.extend(others.map(|region| format!("{region} = {{ min = 0, max = 0 }}")));
+    }
+    if !of.is_empty() {
         let _ = writeln!(text, "regions = {{ {} }}", of.join(", "));
     }
     if let Some(after_ms) = service.sleep_after_ms.filter(|_| min == 0) {
@@ -161,15 +188,19 @@ fn instances(service: &Service, app: &App, common: (u32, u32)) -> String {
     if let Some(percent) = service.cpu_percent {
         let _ = writeln!(text, "scale = {{ cpu = \"{}%\" }}", percent.clamp(1, 100));
     }
-    if let Some(limits) = &service.limits {
-        let resources = limits.resources;
-        let cpu = resources.cpu_millis.map(|millis| format!("cpu = {}", amount::decimal(millis)));
-        let memory = resources.memory_bytes.map(|bytes| format!("memory = \"{}\"", amount::size(bytes)));
-        let processes = resources.processes.map(|count| format!("processes = {count}"));
-        let all: Vec<String> = [cpu, memory, processes].into_iter().flatten().collect();
-        if !all.is_empty() {
-            let _ = writeln!(text, "resources = {{ {} }}", all.join(", "));
-        }
+    let resources = service.limits.as_ref().map(|limits| limits.resources).unwrap_or_default();
+    let size =
+        |key: &str, bytes: Option<u64>| bytes.map(|bytes| format!("{key} = \"{}\"", amount::size(bytes)));
+    let all = [
+        resources.cpu_millis.map(|millis| format!("cpu = {}", amount::decimal(millis))),
+        size("memory", resources.memory_bytes),
+        resources.processes.map(|count| format!("processes = {count}")),
+        size("shm", service.settings.shm_bytes),
+        size("disk", service.settings.disk_bytes),
+    ];
+    let all: Vec<String> = all.into_iter().flatten().collect();
+    if !all.is_empty() {
+        let _ = writeln!(text, "resources = {{ {} }}", all.join(", "));
     }
     if let Some(concurrency) = service.concurrency {
         let number = |key: &str, number: Option<u32>| {
@@ -178,8 +209,9 @@ fn instances(service: &Service, app: &App, common: (u32, u32)) -> String {
         let hard = concurrency.hard;
         // A soft limit above the hard one has no effect, and is refused.
         let soft = concurrency.soft.filter(|soft| hard.is_none_or(|hard| *soft <= hard));
+        let queue = (concurrency.queues && hard.is_some()).then(|| QUEUE.to_owned());
         let numbers: Vec<String> =
-            [number("soft", soft), number("hard", hard)].into_iter().flatten().collect();
+            [number("soft", soft), number("hard", hard), queue].into_iter().flatten().collect();
         if !numbers.is_empty() {
             let _ = writeln!(text, "concurrency = {{ {} }}", numbers.join(", "));
         }
@@ -225,6 +257,8 @@ fn setting(variable: &Variable) -> String {
         Setting::Secret(secret) => {
             format!("{name} = {{ secret = {} }}\n", quoted(secret.as_deref().unwrap_or_default()))
         }
+        Setting::SecretFile(secret) => format!("{name} = {{ secret = {}, as = \"file\" }}\n", quoted(secret)),
+        Setting::Template(value) => format!("{name} = {}\n", quoted(value)),
         Setting::Unset(from) => {
             let from: String = from.chars().take(FROM_CHARS_MAX).collect();
             comment(&format!("{name} = \"…\"    # {from}"))
@@ -247,6 +281,9 @@ fn left_behind(file: &str, notes: &[Note]) -> String {
 
 fn lines_of(note: &Note) -> String {
     let lines = note.lines();
+    if !note.begins_in_source() {
+        return lines;
+    }
     format!("{} {lines}", if lines.contains(',') { "lines" } else { "line" })
 }
 

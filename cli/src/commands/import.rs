@@ -1,12 +1,15 @@
 //! `atoll import`
 
+mod folder;
+
 use super::scaffold::guess;
 use crate::args::{Global, ImportArgs, SourceFormat};
 use crate::failure::{self, Failure, Outcome};
 use crate::out::{self, Format as Output};
-use atoll_import::{Format, Import, Note, Options, SOURCE_BYTES_MAX};
+use atoll_import::{DeployedApp, Format, Import, Note, Options, SOURCE_BYTES_MAX};
 use atoll_model::{AppName, RegionName};
 use atoll_process::text;
+use folder::LocalFolder;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -15,7 +18,8 @@ pub(super) async fn run(args: ImportArgs, global: &Global) -> Outcome {
     let app = app.map_err(|error| Failure::usage(error.to_string()))?;
     let source = read(args.source, args.format)?;
     let regions = super::scaffold::regions(global).await;
-    let import = source.import(app.as_ref(), &regions)?;
+    let from_manifest = folder::between(args.file.parent().unwrap_or_else(|| Path::new("")), &source.folder);
+    let import = source.translate(app.as_ref(), &regions, &from_manifest, None)?;
     let prints = args.file == Path::new("-");
     if !prints {
         let fix = "`--force` overwrites it; `--file -` only prints the new one";
@@ -24,7 +28,10 @@ pub(super) async fn run(args: ImportArgs, global: &Global) -> Outcome {
     match (global.output, prints) {
         (Output::Json, _) => out::json(&summary(&source, &import, &args.file, prints)),
         (Output::Table, true) => import.manifest.lines().for_each(|line| out::data(&out::written(line))),
-        (Output::Table, false) => out::note(&format!("wrote {} from {}", args.file.display(), source.name)),
+        (Output::Table, false) => {
+            let files = [std::slice::from_ref(&source.name), &import.other_files].concat().join(", ");
+            out::note(&out::harmless(&format!("wrote {} from {files}", args.file.display())));
+        }
     }
     if global.output == Output::Table {
         tell(&source.name, &import.notes);
@@ -79,9 +86,41 @@ impl Source {
         Some(Self { name: name.to_owned(), folder: folder.to_owned(), text, format })
     }
 
+    /// A file that is to be deployed directly.
+    pub(super) fn compose(file: &Path) -> Outcome<Self> {
+        let source = read(Some(file.to_owned()), Some(SourceFormat::Compose))?;
+        match Format::detect(&source.name, &source.text) {
+            None | Some(Format::Compose) => Ok(source),
+            Some(_) => {
+                Err(Failure::usage(format!("{} is neither a manifest nor a Compose file", source.name))
+                    .fix(format!("write a manifest with `atoll import {}`", source.name)))
+            }
+        }
+    }
+
+    /// The file's folder, absolute.
+    pub(super) fn here(&self) -> PathBuf {
+        folder::absolute(&self.folder)
+    }
+
+    /// Makes a manifest for the file's own folder.
     pub(super) fn import(&self, app: Option<&AppName>, regions: &[RegionName]) -> Outcome<Import> {
-        let here = std::env::current_dir().unwrap_or_default().join(&self.folder);
-        let here = here.canonicalize().unwrap_or(here);
+        self.translate(app, regions, ".", None)
+    }
+
+    /// Makes a manifest that is deployed without being saved.
+    pub(super) fn for_deploy(&self, regions: &[RegionName], deployed: &DeployedApp) -> Outcome<Import> {
+        self.translate(None, regions, ".", Some(deployed))
+    }
+
+    fn translate(
+        &self,
+        app: Option<&AppName>,
+        regions: &[RegionName],
+        folder_from_manifest: &str,
+        deployed: Option<&DeployedApp>,
+    ) -> Outcome<Import> {
+        let here = self.here();
         let fallback_app = super::scaffold::app_of(&here);
         let guess = guess::guess(&here);
         let options = Options {
@@ -95,23 +134,14 @@ impl Source {
                 env: &guess.env,
                 what: &guess.what,
             }),
+            folder_from_manifest,
+            deployed,
         };
-        atoll_import::import(&self.text, self.format, &options, &|path| self.read_beside(path)).map_err(
-            |error| {
-                Failure::usage(format!("cannot import {}: {}", self.name, out::harmless(&error.what)))
-                    .place(format!("{}:{}", self.name, error.line))
-            },
-        )
-    }
-
-    /// Reads a file that the source names, such as a Dockerfile.
-    fn read_beside(&self, path: &str) -> Option<String> {
-        let path = Path::new(path);
-        let file = self.folder.join(path);
-        if path.is_absolute() || !file.is_file() {
-            return None;
-        }
-        text::read_file(&file, SOURCE_BYTES_MAX as u64).ok()
+        atoll_import::import(&self.text, self.format, &options, &LocalFolder(&here)).map_err(|error| {
+            let place = format!("{}:{}", error.file.as_ref().unwrap_or(&self.name), error.line);
+            Failure::usage(format!("cannot import {}: {}", self.name, out::harmless(&error.what)))
+                .place(out::harmless(&place))
+        })
     }
 }
 
@@ -124,15 +154,20 @@ pub(super) fn tell(source: &str, notes: &[Note]) {
         }
         out::note(heading);
         for note in notes {
-            let line = format!("  {source}:{}: {}: {}", note.lines(), note.keys(), note.what);
-            out::note(&out::harmless(&line));
+            out::note(&format!("  {}", line(source, note)));
         }
     }
 }
 
+/// A note with its place.
+pub(super) fn line(source: &str, note: &Note) -> String {
+    let file = if note.begins_in_source() { format!("{source}:") } else { String::new() };
+    out::harmless(&format!("{file}{}: {}: {}", note.lines(), note.keys(), note.what))
+}
+
 fn summary(source: &Source, import: &Import, file: &Path, prints: bool) -> Value {
     let note = |note: &Note| {
-        let place = |place: &atoll_import::SourceLocation| json!({ "line": place.line, "key": place.key });
+        let place = |place: &atoll_import::SourceLocation| json!({ "file": place.file.as_ref().unwrap_or(&source.name), "line": place.line, "key": place.key });
         let places: Vec<Value> = note.places.iter().map(place).collect();
         json!({ "to_do": note.to_do, "places": places, "what": note.what })
     };

@@ -1,62 +1,82 @@
-//! `healthcheck`: often a `curl` of the service's own address, which Atoll asks itself.
+//! `healthcheck`
 
-use super::interpolate::{fill, fill_word};
-use crate::app::{Check, Probe, Service};
-use crate::command::{Command, of_line};
+use super::Draft;
+use super::commands::words_of;
+use super::ports::Port;
+use crate::app::{Check, Probe};
 use crate::duration::parse_ms;
 use crate::notes::Notes;
-use crate::tree::{Fields, Node, Value};
+use crate::tree::{Fields, LocatedText, Node};
 
-pub(super) fn read(fields: &mut Fields, service: &mut Service, notes: &mut Notes) {
+/// Compose's default for `interval` and `timeout`, and that for `retries`.
+const DEFAULT_MS: u64 = 30_000;
+const RETRIES_DEFAULT: u32 = 3;
+
+pub(super) fn read(fields: &mut Fields, draft: &mut Draft, notes: &mut Notes) {
     if !fields.has("healthcheck") {
         return;
     }
     let mut health = fields.table("healthcheck", notes);
-    if health.text("disable").is_some_and(|disable| disable.is_true()) {
+    let is_disabled = health.text("disable").as_ref().is_some_and(LocatedText::is_true);
+    let test = health.take("test").filter(|test| !test.is_off());
+    let Some((line, words)) = test.map(|test| (test.line, command(test))).filter(|_| !is_disabled) else {
+        draft.disables_check = is_disabled;
+        if !is_disabled {
+            notes.lost(
+                health.line,
+                &health.path,
+                "without `test`, the image's own check runs, with its own times",
+            );
+        }
+        return;
+    };
+    if words.first().is_none_or(String::is_empty) {
+        draft.disables_check = true;
         return;
     }
-    let Some(test) = health.take("test") else {
-        return health.finish(&[], notes);
+    let mut time = |key: &str| health.parsed(key, notes, |time| parse_ms(time, 1_000)).filter(|ms| *ms > 0);
+    let (every_ms, timeout_ms, start_ms) =
+        (time("interval").unwrap_or(DEFAULT_MS), time("timeout"), time("start_period"));
+    let down = health.parsed("retries", notes, |count| count.parse().ok()).unwrap_or(RETRIES_DEFAULT);
+    // Until the first success, Atoll checks often anyway.
+    health.finish_except("x-", &[("start_interval", "")], notes);
+    let request = own_address(&words.join(" "), draft.name_in_source());
+    if let Some((port, _)) = &request {
+        draft.gets_http = true;
+        draft.ports.extend(port.map(|number| Port::unpublished(line, number)));
+    }
+    let probe = match request {
+        // Without a container, the program gets another port, and may have no `curl`.
+        Some((_, path)) if draft.service.container.is_none() => Probe::Http(path),
+        _ => Probe::Exec(words),
     };
-    let line = test.line;
-    let Some(probe) = probe(test, service) else { return };
-    let mut time = |key: &str| health.text(key).and_then(|time| parse_ms(&fill(&time.text).text, 1_000));
-    let (every_ms, timeout_ms, grace_ms) = (time("interval"), time("timeout"), time("start_period"));
-    let down = health.text("retries").and_then(|retries| fill(&retries.text).text.parse().ok());
-    service.checks.push(Check { every_ms, timeout_ms, grace_ms, down, ..Check::new(line, probe) });
-    health.finish(&[("start_interval", "")], notes);
+    draft.service.checks.push(Check {
+        every_ms: Some(every_ms),
+        timeout_ms: timeout_ms.or(Some(DEFAULT_MS)),
+        // Compose gives up on a start after the start period and all retries.
+        grace_ms: Some(every_ms.saturating_mul(down.into()).saturating_add(start_ms.unwrap_or_default())),
+        down: Some(down),
+        ..Check::new(line, probe)
+    });
 }
 
-fn probe(test: Node, service: &mut Service) -> Option<Probe> {
-    let is_list = matches!(test.value, Value::List(_));
-    let texts = test.into_texts();
-    let words: Vec<String> = texts.iter().map(|word| fill(&word.text).text).collect();
-    let (kind, rest) = match words.split_first()? {
-        (kind, rest) if is_list => (kind.as_str(), rest),
-        _ => ("CMD-SHELL", words.as_slice()),
-    };
-    if kind == "NONE" || rest.is_empty() {
-        return None;
+/// The command of `test`; empty for `NONE`.
+fn command(test: Node) -> Vec<String> {
+    let in_shell = |line: String| vec!["/bin/sh".to_owned(), "-c".to_owned(), line];
+    if let Some(line) = test.text() {
+        return in_shell(line.to_owned());
     }
-    let line = rest.join(" ");
-    if let Some((port, path)) = own_address(&line, &service.name) {
-        service.listens = true;
-        service.port = service.port.take().or(port);
-        return Some(Probe::Http(path));
+    match words_of(test).split_first() {
+        Some((kind, _)) if kind == "NONE" => Vec::new(),
+        Some((kind, rest)) if kind == "CMD" => rest.to_vec(),
+        Some((kind, rest)) if kind == "CMD-SHELL" => in_shell(rest.join(" ")),
+        Some((program, rest)) => [std::slice::from_ref(program), rest].concat(),
+        None => Vec::new(),
     }
-    let command = if kind == "CMD" {
-        Command { env: Vec::new(), run: texts[1..].iter().map(|word| fill_word(&word.text).text).collect() }
-    } else {
-        of_line(&line)
-    };
-    // Variables in front of a command need a shell here: a check has no environment of its own.
-    let needs_shell = !command.env.is_empty();
-    let run = if needs_shell { vec!["sh".into(), "-c".into(), line.replace('$', "$$")] } else { command.run };
-    (!run.first()?.is_empty()).then_some(Probe::Exec(run))
 }
 
 /// The port and path of a request to the service itself, whichever program makes it.
-fn own_address(line: &str, name: &str) -> Option<(Option<String>, String)> {
+fn own_address(line: &str, name: &str) -> Option<(Option<u16>, String)> {
     let own = |rest: &str| {
         let url = rest.split([' ', '\'', '"', '`', ')', ';', '|', '>']).next()?;
         let (authority, path) = url.find('/').map_or((url, "/"), |at| url.split_at(at));
@@ -69,7 +89,7 @@ fn own_address(line: &str, name: &str) -> Option<(Option<String>, String)> {
         let is_whole = port.is_none_or(|port| is_number(&port) || port.starts_with('$'));
         let path = if atoll_model::Check::is_path(path) { path } else { "/" };
         let is_own = is_whole && ["localhost", "127.0.0.1", "0.0.0.0", name].contains(&host);
-        is_own.then(|| (port.filter(is_number).map(str::to_owned), path.to_owned()))
+        is_own.then(|| (port.map_or(Some(80), |port| port.parse().ok()), path.to_owned()))
     };
     // `curl` and `wget` need no `http://`.
     let is_bare = !line.contains("://") && (line.contains("curl") || line.contains("wget"));
@@ -85,10 +105,12 @@ mod tests {
     #[test]
     fn a_request_to_itself_is_recognized() {
         let of = |line: &str| {
-            own_address(line, "web").map(|(port, path)| format!("{}{path}", port.unwrap_or_default()))
+            own_address(line, "web").map(|(port, path)| {
+                format!("{}{path}", port.map(|port| port.to_string()).unwrap_or_default())
+            })
         };
         assert_eq!(of("curl -f http://localhost:3000/health || exit 1").as_deref(), Some("3000/health"));
-        assert_eq!(of("wget -qO- 'http://127.0.0.1'").as_deref(), Some("/"));
+        assert_eq!(of("wget -qO- 'http://127.0.0.1'").as_deref(), Some("80/"));
         let python = "python -c \"import urllib.request as r; r.urlopen('http://localhost:8000/health')\"";
         assert_eq!(of(python).as_deref(), Some("8000/health"));
         assert_eq!(of("node -e fetch(`http://web:80/a`).then(x)").as_deref(), Some("80/a"));

@@ -1,47 +1,51 @@
-//! Well-known images that don't become services.
+//! What is known about common images.
 
-/// Programs that keep data in a volume.
-const STORES: &[&str] = &[
-    "postgres",
-    "postgresql",
-    "postgis",
-    "pgvector",
-    "timescaledb",
-    "mysql",
-    "mariadb",
-    "percona",
-    "mongo",
-    "mongodb",
-    "redis",
-    "valkey",
-    "keydb",
-    "dragonfly",
-    "redis-stack",
-    "redis-stack-server",
-    "rabbitmq",
-    "elasticsearch",
-    "opensearch",
-    "kafka",
-    "cp-kafka",
-    "zookeeper",
-    "cp-zookeeper",
-    "redpanda",
-    "nats",
-    "minio",
-    "cassandra",
-    "couchdb",
-    "neo4j",
-    "influxdb",
-    "clickhouse",
-    "clickhouse-server",
-    "cockroach",
-    "etcd",
-    "meilisearch",
-    "qdrant",
-    "server",
-    "mssql-server",
+/// Databases, caches and queues, each with the port that its clients use.
+const STORES: &[(&str, u16)] = &[
+    ("postgres", 5432),
+    ("postgresql", 5432),
+    ("postgis", 5432),
+    ("pgvector", 5432),
+    ("pgautoupgrade", 5432),
+    ("timescaledb", 5432),
+    ("timescaledb-ha", 5432),
+    ("mysql", 3306),
+    ("mysql-server", 3306),
+    ("mariadb", 3306),
+    ("percona", 3306),
+    ("mssql-server", 1433),
+    ("cockroach", 26257),
+    ("mongo", 27017),
+    ("mongodb", 27017),
+    ("cassandra", 9042),
+    ("couchdb", 5984),
+    ("neo4j", 7687),
+    ("influxdb", 8086),
+    ("clickhouse", 8123),
+    ("clickhouse-server", 8123),
+    ("redis", 6379),
+    ("redis-stack", 6379),
+    ("redis-stack-server", 6379),
+    ("valkey", 6379),
+    ("keydb", 6379),
+    ("dragonfly", 6379),
+    ("memcached", 11211),
+    ("etcd", 2379),
+    ("zookeeper", 2181),
+    ("cp-zookeeper", 2181),
+    ("rabbitmq", 5672),
+    ("nats", 4222),
+    ("kafka", 9092),
+    ("cp-kafka", 9092),
+    ("redpanda", 9092),
+    ("elasticsearch", 9200),
+    ("opensearch", 9200),
+    ("meilisearch", 7700),
+    ("solr", 8983),
+    ("qdrant", 6333),
+    ("minio", 9000),
 ];
-/// Programs whose work edges do.
+/// Proxies that configure themselves from Docker, or only get certificates. Edges do their work.
 const PROXIES: &[&str] = &[
     "traefik",
     "nginx-proxy",
@@ -58,13 +62,25 @@ fn name(image: &str) -> &str {
     image.rsplit('/').next().unwrap_or_default().split(':').next().unwrap_or_default()
 }
 
-pub(super) fn keeps_data(image: &str) -> bool {
-    // `server` alone says little: only Microsoft's database is called so.
-    STORES.contains(&name(image)) && (name(image) != "server" || image.contains("mssql"))
+/// The port of a database, cache or queue.
+pub(super) fn store_port(image: &str) -> Option<u16> {
+    let name = if image.contains("mssql/server") { "mssql-server" } else { name(image) };
+    STORES.iter().find(|(known, _)| *known == name).map(|(_, port)| *port)
+}
+
+pub(super) fn is_store_port(port: u16) -> bool {
+    // Many web servers use MinIO's too.
+    port != 9000 && STORES.iter().any(|(_, known)| *known == port)
 }
 
 pub(super) fn is_proxy(image: &str) -> bool {
     PROXIES.contains(&name(image))
+}
+
+/// The entrypoint of an image that takes a password as an argument, and that can start a shell instead.
+pub(super) fn entrypoint(image: &str) -> Option<&'static str> {
+    (["redis", "valkey"].contains(&name(image)) && !image.contains("bitnami"))
+        .then_some("docker-entrypoint.sh")
 }
 
 #[cfg(test)]
@@ -73,13 +89,10 @@ mod tests {
 
     #[test]
     fn images_are_known_by_their_last_part() {
-        for image in
-            ["postgres", "docker.io/library/postgres:16-alpine", "pgvector/pgvector:pg16", "redis@sha256:ab"]
-        {
-            assert!(keeps_data(image), "{image}");
+        for image in ["postgres", "docker.io/library/postgres:16-alpine", "pgvector/pgvector@sha256:ab"] {
+            assert_eq!(store_port(image), Some(5432), "{image}");
         }
-        assert!(
-            is_proxy("traefik:v3") && !keeps_data("ghcr.io/me/postgres-backup:1") && !keeps_data("me/server")
-        );
+        assert!(is_proxy("traefik:v3"));
+        assert_eq!((store_port("ghcr.io/me/postgres-backup:1"), store_port("me/server")), (None, None));
     }
 }

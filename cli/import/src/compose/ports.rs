@@ -1,81 +1,136 @@
-//! Ports of a service, in their short and long forms.
+//! `ports` and `expose`, and which of a service's ports becomes its main one.
 
-use super::interpolate::fill;
-use crate::app::{Protocol, Service};
+use super::{Draft, images};
+use crate::app::{FurtherPort, Protocol, Setting};
 use crate::notes::Notes;
 use crate::tree::{Fields, Node};
 
-/// Ports of protocols other than HTTP that programs usually listen on.
-const TCP: &[&str] = &[
-    "21", "22", "23", "25", "110", "143", "465", "587", "993", "995", "1025", "1433", "1521", "1883", "2181",
-    "3306", "4222", "5432", "5672", "6379", "6380", "8883", "9042", "9092", "11211", "27017",
+/// Ports at which programs usually speak something other than plain HTTP, besides those of databases.
+const NOT_HTTP: &[u16] = &[
+    21, 22, 23, 25, 53, 110, 143, 389, 443, 465, 587, 636, 993, 995, 1025, 1521, 1883, 1935, 2222, 5005,
+    5044, 5222, 5900, 6380, 7777, 8443, 8883, 9229, 25565, 25575, 27015, 50051,
 ];
+/// Maximum number of ports that are taken from a range: one more than a service can have, so that the rest gets a note.
+const RANGE_MAX: usize = atoll_model::spec::port::PORTS_MAX + 2;
 
 /// A port of the container.
-struct Port {
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Port {
     line: usize,
-    number: String,
+    number: u16,
     is_udp: bool,
-    /// Whether other machines than the user's own reach it.
-    open: bool,
+    reach: Reach,
 }
 
-/// Finds the port on which a service listens.
-pub(super) fn read(fields: &mut Fields, service: &mut Service, notes: &mut Notes) {
-    let path = fields.path_of("ports");
-    let published = fields.take("ports").map(Node::into_items).unwrap_or_default();
-    let mut ports: Vec<Port> = published.into_iter().filter_map(|item| port(item, &path, notes)).collect();
-    let exposed = fields.take("expose").map(Node::into_texts).unwrap_or_default();
-    let exposed = exposed.into_iter().filter_map(|said| short(&fill(&said.text).text, said.line));
-    ports.extend(exposed.map(|port| Port { open: false, ..port }));
-    ports.retain(|port| {
-        if port.is_udp {
-            notes.todo(port.line, &path, "add `[[udp]]` for it, and `protocol = \"udp\"` to its service");
+/// Who can connect under Compose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Reach {
+    Everybody,
+    OwnMachine,
+    Services,
+}
+
+impl Port {
+    pub(super) const fn unpublished(line: usize, number: u16) -> Self {
+        Self { line, number, is_udp: false, reach: Reach::Services }
+    }
+
+    fn may_be_http(self) -> bool {
+        !self.is_udp && !NOT_HTTP.contains(&self.number) && !images::is_store_port(self.number)
+    }
+}
+
+pub(super) fn read(fields: &mut Fields, draft: &mut Draft, notes: &mut Notes) {
+    for list in ["ports", "expose"] {
+        let key = fields.path_of(list);
+        for item in fields.take(list).map(Node::into_items).unwrap_or_default() {
+            let line = item.line;
+            let text = item.text().map(str::to_owned).unwrap_or_else(|| short_form(item, &key, notes));
+            let Some(ports) = parse(&text, line) else {
+                notes.todo(line, &key, format!("`{text}` names no port: correct it, or set its variables"));
+                continue;
+            };
+            let is_published = list == "ports";
+            draft.ports.extend(
+                ports.map(|port| if is_published { port } else { Port { reach: Reach::Services, ..port } }),
+            );
         }
-        !port.is_udp
-    });
-    // Requests come by HTTP: a port of another protocol counts only if there is no such one.
-    ports.sort_by_key(|port| TCP.contains(&port.number.as_str()));
-    let Some(first) = ports.first() else { return };
-    service.listens = true;
-    service.port = Some(first.number.clone());
-    if TCP.contains(&first.number.as_str()) {
-        service.protocol = Protocol::Tcp;
-        if first.open {
-            let what = "add `[[tcp]]` if clients of the edges are to reach it: until then, only services can, by `calls`";
-            service.todo(first.line, &path, what, notes);
-        }
-    }
-    service.public = first.open && service.protocol == Protocol::Http;
-    for other in ports.iter().skip(1).filter(|other| other.number != first.number) {
-        let what =
-            "a service has one port in Atoll: run what listens on the other one as a service of its own";
-        notes.lost(other.line, &path, what);
     }
 }
 
-fn port(item: Node, path: &str, notes: &mut Notes) -> Option<Port> {
-    let line = item.line;
-    if let Some(text) = item.text() {
-        return short(&fill(text).text, line);
-    }
-    let mut fields = Fields::of(item, path, notes);
-    let number = fill(&fields.text("target")?.text).text;
-    let is_udp = fields.text("protocol").is_some_and(|protocol| protocol.text == "udp");
-    let open = fields.text("host_ip").is_none_or(|address| !is_local(&address.text));
-    fields.finish(&[("published", ""), ("mode", ""), ("name", ""), ("app_protocol", "")], notes);
-    Some(Port { line, number, is_udp, open })
+fn short_form(item: Node, key: &str, notes: &mut Notes) -> String {
+    let mut fields = Fields::of(item, key, notes);
+    let mut text = |key: &str| fields.text(key).map(|said| said.text);
+    let (address, target) = (text("host_ip").unwrap_or_default(), text("target").unwrap_or_default());
+    let protocol = text("protocol").unwrap_or_else(|| "tcp".to_owned());
+    // Edges serve on their own ports.
+    fields.finish_except("x-", &[("published", ""), ("mode", ""), ("name", ""), ("app_protocol", "")], notes);
+    format!("{address}::{target}/{protocol}")
 }
 
-/// `[[ADDRESS:]PUBLISHED:]PORT[/PROTOCOL]`
-fn short(text: &str, line: usize) -> Option<Port> {
+/// `[[ADDRESS:]PUBLISHED:]PORT[-LAST][/PROTOCOL]`
+fn parse(text: &str, line: usize) -> Option<impl Iterator<Item = Port> + use<>> {
     let (address, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-    let (before, number) = address.rsplit_once(':').unwrap_or(("", address));
-    let number = number.split('-').next().unwrap_or_default().trim().to_owned();
-    let is_number = !number.is_empty() && number.bytes().all(|b| b.is_ascii_digit());
-    is_number.then(|| Port { line, number, is_udp: protocol == "udp", open: !is_local(before) })
+    let (before, numbers) = address.rsplit_once(':').unwrap_or(("", address));
+    let (first, last) = numbers.split_once('-').unwrap_or((numbers, numbers));
+    let (first, last) = (first.trim().parse::<u16>().ok()?, last.trim().parse::<u16>().ok()?);
+    let is_local = ["127.", "localhost", "[::1]", "::1:"].iter().any(|local| before.starts_with(local));
+    let (is_udp, reach) = (protocol == "udp", if is_local { Reach::OwnMachine } else { Reach::Everybody });
+    let port = move |number| Port { line, number, is_udp, reach };
+    (0 < first && first <= last).then(|| (first..=last).take(RANGE_MAX).map(port))
 }
 
-fn is_local(address: &str) -> bool {
-    ["127.", "localhost", "[::1]", "::1"].iter().any(|local| address.starts_with(local))
+/// The port of a database, cache or queue: that of its command, or its image's.
+pub(super) fn of_store(draft: &Draft) -> Option<u16> {
+    if draft.service.name.contains("backup") {
+        // It has the image for its tools.
+        return None;
+    }
+    let base = || draft.dockerfile.as_deref().and_then(crate::dockerfile::base_image);
+    let usual = images::store_port(&base().or_else(|| draft.image.clone())?)?;
+    let line = draft.words().map(String::as_str).collect::<Vec<_>>().join(" ");
+    let words: Vec<&str> = line.split([' ', '=']).collect();
+    let of_option = |pair: &[&str]| match pair {
+        ["--port" | "-p" | "port", number] => number.parse().ok().filter(|number| *number > 0),
+        _ => None,
+    };
+    let of_variable =
+        || number_in(draft, &["PGPORT", "MYSQL_TCP_PORT"]).filter(|_| [5432, 3306].contains(&usual));
+    words.windows(2).find_map(of_option).or_else(of_variable).or(Some(usual))
+}
+
+fn number_in(draft: &Draft, names: &[&str]) -> Option<u16> {
+    let variable = draft.service.env.iter().find(|variable| names.contains(&variable.name.as_str()))?;
+    if let Setting::Text(text) = &variable.value { text.parse().ok() } else { None }
+}
+
+/// Chooses the main port, its protocol, and whether edges serve it.
+pub(super) fn settle(draft: &mut Draft, notes: &mut Notes) {
+    let (store, own) = (of_store(draft), number_in(draft, &["PORT"]));
+    let mut ports = draft.ports.clone();
+    ports.extend(store.map(|number| Port::unpublished(draft.service.line, number)));
+    ports.sort_by_key(|port| {
+        (port.is_udp, Some(port.number) != store, !port.may_be_http(), port.reach, Some(port.number) != own)
+    });
+    let (key, service) = (draft.key_of("ports"), &mut draft.service);
+    service.has_one_region |= store.is_some();
+    let Some((main, further)) = ports.split_first() else { return };
+    let is_http = store.is_none() && main.may_be_http() && (draft.gets_http || main.reach != Reach::Services);
+    let protocol = |port: &Port| if port.is_udp { Protocol::Udp } else { Protocol::Tcp };
+    service.listens = true;
+    service.port = Some(main.number.to_string());
+    service.protocol = if is_http { Protocol::Http } else { protocol(main) };
+    service.public = is_http && main.reach == Reach::Everybody;
+    let further_port =
+        |port: &Port| FurtherPort { line: port.line, number: port.number, protocol: protocol(port) };
+    service.further_ports = further.iter().map(further_port).collect();
+    let is_served = |port: &Port| service.public && port.number == main.number && !port.is_udp;
+    for port in ports.iter().filter(|port| port.reach != Reach::Services && !is_served(port)) {
+        let fix = match (port.is_udp, is_http && port.number == main.number) {
+            (true, _) => "`[[udp]]` opens it at the edges",
+            (false, true) => "`public = true`, or a port without `127.0.0.1`, makes edges serve it",
+            (false, false) => "`[[tcp]]` opens it at the edges",
+        };
+        notes.lost(port.line, &key, format!("only the app's services can reach this port: {fix}"));
+    }
 }

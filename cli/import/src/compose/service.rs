@@ -1,199 +1,259 @@
-//! One service of a compose file.
+//! Reads one service of a Compose file.
 
-use super::interpolate::{fill, fill_word};
-use super::{health, ports, resources, volumes};
-use crate::app::{Origin, Service, Setting, Variable};
-use crate::command::{Command, of_arguments};
+use super::project::Project;
+use super::variables::Place;
+use super::{
+    Draft, build, commands, dotenv, health, images, keys, order, ports, resources, secret_files, volumes,
+};
+use crate::app::{Service, Setting, Variable};
+use crate::command::is_variable;
 use crate::duration::parse_ms;
+use crate::folder::join;
 use crate::notes::Notes;
-use crate::secrets::is_secret;
-use crate::tree::{Fields, LocatedText, Node, Value};
+use crate::tree::{Fields, LocatedText, Node};
+use crate::{ImportError, PathKind, names};
 
-/// Keys without a counterpart, and why. An empty reason: Atoll does so anyway, or it has no meaning there.
-const KEYS: &[(&str, &str)] = &[
-    ("container_name", ""),
-    ("hostname", ""),
-    ("tty", ""),
-    ("stdin_open", ""),
-    ("init", ""),
-    ("pull_policy", ""),
-    ("platform", ""),
-    ("attach", ""),
-    ("develop", ""),
-    ("tmpfs", ""),
-    ("networks", "services of an app reach each other by `calls`; `[[allow]]` narrows that"),
-    ("network_mode", "services of an app reach each other by `calls`; `[[allow]]` narrows that"),
-    ("links", "services of an app reach each other by `calls`"),
-    ("labels", "`labels` in Atoll mark revisions; domains and routes are under `[[host]]`"),
-    ("logging", "`atoll logs` shows what the program writes"),
-    (
-        "secrets",
-        "set it with `atoll secrets set`, and pass its file in a variable: `NAME = { secret = \"…\", as = \"file\" }`",
-    ),
-    ("configs", "name the files under the service's `files`"),
-    ("user", "the host decides as which user its programs run"),
-    ("working_dir", "programs start in the manifest's folder: write paths in `run` from there"),
-    ("extra_hosts", "set names in the host's own /etc/hosts"),
-    ("stop_signal", "Atoll ends programs with SIGTERM"),
+/// The capabilities that a container has.
+const CAPABILITIES: [&str; 10] = [
+    "CHOWN",
+    "DAC_OVERRIDE",
+    "FOWNER",
+    "FSETID",
+    "KILL",
+    "NET_BIND_SERVICE",
+    "SETGID",
+    "SETPCAP",
+    "SETUID",
+    "SYS_CHROOT",
 ];
-/// Keys of `build`. Nothing is built.
-const BUILD: &[(&str, &str)] = &[
-    ("args", ""),
-    ("cache_from", ""),
-    ("cache_to", ""),
-    ("labels", ""),
-    ("network", ""),
-    ("platforms", ""),
-    ("pull", ""),
-    ("shm_size", ""),
-    ("ssh", ""),
-    ("tags", ""),
-];
-pub(super) fn read(mut fields: Fields, name: &str, notes: &mut Notes) -> Service {
-    let mut service = Service::new(name, fields.line);
-    environment(&mut fields, &mut service, notes);
-    command(&mut fields, &mut service, notes);
-    ports::read(&mut fields, &mut service, notes);
-    health::read(&mut fields, &mut service, notes);
-    service.calls = match fields.take("depends_on") {
-        Some(Node { value: Value::Map(entries), .. }) => entries.into_iter().map(|entry| entry.key).collect(),
-        node => node.map(Node::into_texts).unwrap_or_default().into_iter().map(|said| said.text).collect(),
-    };
-    deploy(&mut fields, &mut service, notes);
-    volumes::read(&mut fields, &mut service, notes);
-    if let Some(restart) = fields.text("restart").filter(|restart| restart.text == "no") {
-        notes.lost(restart.line, &fields.path_of("restart"), "Atoll starts a program again when it ends");
-    }
-    if let Some(grace) = fields.text("stop_grace_period") {
-        service.stop_timeout_ms = parse_ms(&grace.text, 1_000);
-    }
-    fields.finish_except("x-", KEYS, notes);
-    service
-}
+/// Maximum number of variables of a service, with those that later ones replace.
+const VARIABLES_MAX: usize = 4096;
 
-fn environment(fields: &mut Fields, service: &mut Service, notes: &mut Notes) {
-    let path = fields.path_of("environment");
-    if let Some(files) = fields.take("env_file") {
-        let line = files.line;
-        let name = |item: Node| match item.value {
-            Value::Map(entries) => {
-                entries.into_iter().find(|entry| entry.key == "path")?.node.text().map(str::to_owned)
-            }
-            _ => item.text().map(str::to_owned),
-        };
-        let names: Vec<String> = files.into_items().into_iter().filter_map(name).collect();
-        let what = format!(
-            "the variables in `{}` were not read: write those that the program needs into `env`",
-            names.join("`, `")
-        );
-        service.todo(line, &fields.path_of("env_file"), what, notes);
+/// Returns `None` for a service that is left out.
+pub(super) fn read(
+    mut fields: Fields,
+    name: &str,
+    project: &mut Project<'_>,
+    notes: &mut Notes,
+) -> Result<Option<Draft>, ImportError> {
+    let (line, key) = (fields.line, fields.path.clone());
+    let hosts = vec![LocatedText { text: name.to_owned(), line }];
+    let mut draft = Draft { service: Service::new(name, line), key, hosts, ..Draft::default() };
+    build::read(&mut fields, &mut draft, project, notes);
+    if draft.dockerfile.is_none() && draft.image.as_deref().is_some_and(images::is_proxy) {
+        let what = "edges route requests and get certificates, so this proxy is left out: make the services behind it \
+                    public, and write its rules under `[[host]]`";
+        notes.todo(line, &draft.key, what);
+        return Ok(None);
     }
-    // A list became a map when the service was resolved.
-    for entry in fields.table("environment", notes).into_entries() {
-        let Some(text) = entry.node.text() else {
-            let from = Setting::Unset("from the shell of who runs Compose".to_owned());
-            service.env.push(Variable { name: entry.key, line: entry.line, value: from });
-            continue;
-        };
-        let filled = fill(text);
-        let value = match filled.unset.first() {
-            None => Setting::Text(filled.text),
-            Some(_) => {
-                let from = format!("in the source: {text}");
-                // A secret gets its own note when it is settled.
-                if !is_secret(&entry.key, &from) {
-                    let key = format!("{path}.{}", entry.key);
-                    notes.todo_in_place(
-                        entry.line,
-                        &key,
-                        "its value comes from the shell or the `.env` file of who runs Compose: set it",
-                    );
-                }
-                Setting::Unset(from)
-            }
-        };
-        service.env.push(Variable { name: entry.key, line: entry.line, value });
-    }
-}
-
-/// Reads a command in either form: a list, or a line that is split like a shell does. Adds the variables without a value
-/// to `unset`.
-fn words(node: Node, unset: &mut Vec<String>) -> Command {
-    if let Value::Text(text) = &node.value {
-        let filled = fill(text);
-        unset.extend(filled.unset);
-        return of_arguments(&filled.text);
-    }
-    let word = |word: LocatedText| {
-        let filled = fill_word(&word.text);
-        unset.extend(filled.unset);
-        // The usual way to write it.
-        if filled.text == "${PORT}" { "$PORT".to_owned() } else { filled.text }
-    };
-    Command { env: Vec::new(), run: node.into_texts().into_iter().map(word).collect() }
-}
-
-fn command(fields: &mut Fields, service: &mut Service, notes: &mut Notes) {
-    let path = fields.path_of("command");
-    let (entrypoint, command) = (fields.take("entrypoint"), fields.take("command"));
-    let line = entrypoint.as_ref().or(command.as_ref()).map_or(service.line, |node| node.line);
-    service.has_entrypoint = entrypoint.as_ref().is_some_and(|node| !node.is_null());
-    let mut unset = Vec::new();
-    let mut words = |node: Option<Node>| {
-        node.filter(|node| !node.is_null()).map(|node| words(node, &mut unset)).unwrap_or_default()
-    };
-    let (mut whole, arguments) = (words(entrypoint), words(command));
-    unset.retain(|name| !name.is_empty() && name != "PORT");
-    unset.sort();
-    unset.dedup();
-    if !unset.is_empty() {
-        let what = format!(
-            "`{}` in the command: the value comes from the shell or the `.env` file of who runs Compose. Write it into `run`",
-            unset.join("`, `")
-        );
-        service.todo(line, &path, what, notes);
-    }
-    whole.env.extend(arguments.env);
-    whole.run.extend(arguments.run);
-    whole.run.retain(|word| !word.is_empty() || !path.is_empty());
-    if whole.run.first().is_some_and(|program| !program.is_empty()) {
-        service.set_command(whole, line);
-    }
-    let (image, build) = (fields.text("image"), fields.take("build"));
-    if let Some(build) = build {
-        let line = build.line;
-        let (folder, file, target) = match build.value {
-            Value::Text(folder) => (Some(folder), None, None),
-            value => {
-                let mut build = Fields::of(Node { line, value }, fields.path_of("build"), notes);
-                let mut text = |key: &str| build.text(key).map(|said| fill(&said.text).text);
-                let said = (text("context"), text("dockerfile"), text("target"));
-                build.finish_except("x-", BUILD, notes);
-                said
-            }
-        };
-        let folder = folder.map(|folder| fill(&folder).text).unwrap_or_default();
-        let folder = folder.trim_start_matches("./").trim_end_matches('/');
-        service.set_folder(folder);
-        let file = file.unwrap_or_else(|| "Dockerfile".to_owned());
-        let path = if matches!(folder, "" | ".") { file } else { format!("{folder}/{file}") };
-        service.origin = Some((line, fields.path_of("build"), Origin::Dockerfile { path, target }));
-    } else if let Some(image) = image {
-        service.origin = Some((image.line, fields.path_of("image"), Origin::Image(fill(&image.text).text)));
-    }
-}
-
-fn deploy(fields: &mut Fields, service: &mut Service, notes: &mut Notes) {
     let mut deploy = fields.table("deploy", notes);
-    let replicas = deploy.text("replicas").or_else(|| fields.text("scale"));
-    if let Some(count) = replicas.and_then(|count| fill(&count.text).text.parse::<u32>().ok()) {
-        service.scale = Some((count.max(1), count.max(1)));
+    let count = |count: &str| count.parse::<u32>().ok();
+    let (replicas, scale) = (deploy.parsed("replicas", notes, count), fields.parsed("scale", notes, count));
+    draft.service.scale = replicas.or(scale).map(|count| (count, count));
+    if draft.service.scale == Some((0, 0)) {
+        notes.lost(line, &draft.key, "it has no instances, and is left out");
+        return Ok(None);
     }
-    let known = [
-        ("restart_policy", ""),
-        ("update_config", "`[service.NAME.release]` says how a new revision takes over"),
-        ("rollback_config", ""),
-    ];
-    resources::read(fields, &mut deploy, service, notes);
-    deploy.finish(&known, notes);
+    resources::read(&mut fields, &mut deploy, &mut draft.service, notes);
+    deploy.finish_except("x-", keys::DEPLOY, notes);
+    env_files(&mut fields, &mut draft, project, notes)?;
+    environment(fields.table("environment", notes), &mut draft, project, notes)?;
+    commands::read(&mut fields, &mut draft)?;
+    process(&mut fields, &mut draft, notes);
+    ports::read(&mut fields, &mut draft, notes);
+    health::read(&mut fields, &mut draft, notes);
+    order::read(&mut fields, &mut draft, notes);
+    network(&mut fields, &mut draft, notes);
+    privileges(&mut fields, &mut draft, notes);
+    volumes::read(&mut fields, &mut draft, project, notes);
+    secret_files::read(&mut fields, &mut draft, project, notes);
+    fields.refuse(keys::SERVICE_ESSENTIAL, notes);
+    fields.finish_except("x-", keys::SERVICE, notes);
+    Ok(Some(draft))
+}
+
+fn env_files(
+    fields: &mut Fields,
+    draft: &mut Draft,
+    project: &mut Project<'_>,
+    notes: &mut Notes,
+) -> Result<(), ImportError> {
+    let key = fields.path_of("env_file");
+    for item in fields.take("env_file").map(Node::into_items).unwrap_or_default() {
+        let line = item.line;
+        let (path, is_required, is_raw) = match item.text() {
+            Some(path) => (path.to_owned(), true, false),
+            None => {
+                let mut long = Fields::of(item, key.clone(), notes);
+                let path = long.text("path").map(|path| path.text).unwrap_or_default();
+                let is_raw = long.parsed("format", notes, |format| (format == "raw").then_some(())).is_some();
+                let is_required = long.flag("required") != Some(false);
+                long.finish_except("x-", &[], notes);
+                (path, is_required, is_raw)
+            }
+        };
+        let path = project.path(line, &path);
+        if project.folder.kind(&path) != PathKind::File {
+            match is_required {
+                true => notes.todo(
+                    line,
+                    &key,
+                    format!("`{path}` is missing, and with it its variables: create it"),
+                ),
+                false => notes.lost(
+                    line,
+                    &key,
+                    format!("`{path}` is optional and missing, so it sets no variables"),
+                ),
+            }
+            continue;
+        }
+        let text = project.text(&path, line)?;
+        for mut assignment in
+            dotenv::read(&text, notes.add_file(&path), is_raw, &mut project.variables, notes)?
+        {
+            let place = Place { line, key: &key, takes_secrets: true };
+            assignment.value =
+                assignment.value.map(|value| project.variables.marked(&assignment.name, value, place));
+            set(draft, assignment, project, notes)?;
+        }
+    }
+    Ok(())
+}
+
+fn environment(
+    fields: Fields,
+    draft: &mut Draft,
+    project: &mut Project<'_>,
+    notes: &mut Notes,
+) -> Result<(), ImportError> {
+    for entry in fields.into_entries() {
+        if !entry.node.is_null() && entry.node.text().is_none() {
+            return Err(ImportError::new(
+                entry.line,
+                "the value of a variable is a list or a map: put it in quotes",
+            ));
+        }
+        let value = entry.node.text().map(str::to_owned);
+        set(draft, dotenv::Assignment { line: entry.line, name: entry.key, value }, project, notes)?;
+    }
+    Ok(())
+}
+
+/// Sets a variable. Without a value, it gets that of the environment or of `.env`.
+fn set(
+    draft: &mut Draft,
+    dotenv::Assignment { line, name, value }: dotenv::Assignment,
+    project: &mut Project<'_>,
+    notes: &mut Notes,
+) -> Result<(), ImportError> {
+    let key = draft.key_of(&format!("environment.{name}"));
+    let place = Place { line, key: &key, takes_secrets: true };
+    let variables = &mut project.variables;
+    let value =
+        value.or_else(|| variables.value(&name, place, notes)).or_else(|| variables.missing_secret(&name));
+    let env = &mut draft.service.env;
+    env.retain(|variable| variable.name != name);
+    match value {
+        Some(_) if env.len() >= VARIABLES_MAX => {
+            return Err(ImportError::new(line, "the service has too many variables"));
+        }
+        // Programs such as Elasticsearch take their settings from these.
+        Some(_) if !is_variable(&name) => {
+            let what =
+                format!("a variable's name has only letters, digits and `_`: set `{name}` in another way");
+            notes.todo(line, &key, what);
+        }
+        Some(value) => env.push(Variable { name, line, value: Setting::Text(value) }),
+        None => notes.lost(line, &key, "neither the environment nor `.env` has a value, so it is not set"),
+    }
+    Ok(())
+}
+
+/// How the program starts and stops.
+fn process(fields: &mut Fields, draft: &mut Draft, notes: &mut Notes) {
+    let settings = &mut draft.service.settings;
+    let is_name = |name: &str| {
+        !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b))
+    };
+    settings.user =
+        fields.parsed("user", notes, |user| user.splitn(2, ':').all(is_name).then(|| user.to_owned()));
+    settings.working_dir =
+        fields.parsed("working_dir", notes, |path| path.starts_with('/').then(|| join("/", path)));
+    settings.stop_signal = fields.parsed("stop_signal", notes, names::signal);
+    settings.init = fields.flag("init");
+    draft.service.stop_timeout_ms = fields.parsed("stop_grace_period", notes, |time| parse_ms(time, 1_000));
+    let restart = fields.text("restart");
+    draft.restarts =
+        restart.as_ref().is_some_and(|policy| ["always", "unless-stopped"].contains(&policy.text.as_str()));
+    draft.restart_line = restart.filter(|_| !draft.restarts).map(|policy| policy.line);
+}
+
+/// The networks that a service is in, and its further names there.
+fn network(fields: &mut Fields, draft: &mut Draft, notes: &mut Notes) {
+    draft.hosts.extend(["container_name", "hostname"].into_iter().filter_map(|key| fields.text(key)));
+    let networks = fields.table("networks", notes);
+    let path = networks.path.clone();
+    for entry in networks.into_entries() {
+        let mut attachment = Fields::of(entry.node, format!("{path}.{}", entry.key), notes);
+        draft.hosts.extend(attachment.take("aliases").map(Node::into_texts).unwrap_or_default());
+        attachment.finish_except("x-", keys::ATTACHMENT, notes);
+        draft.networks.insert(entry.key);
+    }
+    if draft.networks.is_empty() {
+        draft.networks.insert("default".to_owned());
+    }
+    let Some(mode) = fields.text("network_mode") else { return };
+    let key = fields.path_of("network_mode");
+    match mode.text.as_str() {
+        "" | "bridge" | "default" => {}
+        "none" => notes.lost(
+            mode.line,
+            &key,
+            "it can reach other services, and the internet unless it has `egress = []`",
+        ),
+        _ => notes.todo(
+            mode.line,
+            &key,
+            "each instance has a network of its own: use `ports` and service names instead",
+        ),
+    }
+}
+
+fn privileges(fields: &mut Fields, draft: &mut Draft, notes: &mut Notes) {
+    let mut names = |key: &str| -> Vec<LocatedText> {
+        let all = fields.take(key).map(Node::into_texts).unwrap_or_default();
+        let short = |name: &str| name.to_uppercase().trim_start_matches("CAP_").to_owned();
+        all.into_iter().map(|name| LocatedText { text: short(&name.text), ..name }).collect()
+    };
+    let (added, dropped, options) = (names("cap_add"), names("cap_drop"), names("security_opt"));
+    for name in added.iter().filter(|name| !CAPABILITIES.contains(&name.text.as_str())) {
+        notes.todo(
+            name.line,
+            &draft.key_of("cap_add"),
+            format!("no container gets the capability {}", name.text),
+        );
+    }
+    if let Some(option) = options.iter().find(|option| !option.text.starts_with("NO-NEW-PRIVILEGES")) {
+        let what = "containers have the engine's default profiles, and can never gain privileges";
+        notes.lost(option.line, &draft.key_of("security_opt"), what);
+    }
+    let settings = &mut draft.service.settings;
+    // Here, `read_only` takes all capabilities too, so that an entrypoint could not leave the user root.
+    let is_unprivileged =
+        settings.user.as_ref().is_some_and(|user| !matches!(user.split(':').next(), Some("0" | "root")));
+    let needs_none = is_unprivileged || added.is_empty() && dropped.iter().any(|name| name.text == "ALL");
+    let read_only = fields.text("read_only").filter(LocatedText::is_true);
+    settings.read_only = read_only.is_some() && needs_none && settings.disk_bytes.is_none();
+    if settings.read_only {
+        return;
+    }
+    if let Some(said) = read_only {
+        let what = "the root stays writable, since `read_only` here takes all capabilities too: set `user` to keep it";
+        notes.lost(said.line, &draft.key_of("read_only"), what);
+    }
+    if let Some(name) = dropped.first() {
+        let what = "the container keeps the capabilities to change its user and the owners of its files";
+        notes.lost(name.line, &draft.key_of("cap_drop"), what);
+    }
 }

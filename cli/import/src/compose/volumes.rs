@@ -1,58 +1,260 @@
-//! Named volumes of a service.
+//! `volumes` and `tmpfs` of a service. Data gets a volume, and configuration is uploaded and mounted read-only.
 
-use super::interpolate::fill;
-use crate::app::{Service, Volume};
+use super::project::Project;
+use super::{Draft, keys};
+use crate::PathKind;
+use crate::app::{Container, Mount, Volume};
+use crate::folder::{is_within, join};
 use crate::notes::Notes;
-use crate::tree::{Fields, Node};
-use std::collections::HashMap;
+use crate::tree::{Fields, LocatedText, Node};
+use atoll_model::container::FileMount;
 
-pub(super) fn read(fields: &mut Fields, service: &mut Service, notes: &mut Notes) {
+/// Words in the paths of folders that programs write to.
+const DATA: [&str; 16] = [
+    "data",
+    "pgdata",
+    "db",
+    "database",
+    "lib",
+    "storage",
+    "uploads",
+    "upload",
+    "media",
+    "attachments",
+    "files",
+    "logs",
+    "log",
+    "cache",
+    "backup",
+    "backups",
+];
+/// Folders of the host that no volume can stand for.
+const SYSTEM: [&str; 9] =
+    ["/dev", "/proc", "/sys", "/run", "/var/run", "/etc", "/lib", "/usr", "/var/lib/docker"];
+/// Maximum length of the text that is kept of a service's mounted files.
+const MOUNTED_BYTES_MAX: usize = 1024 * 1024;
+
+/// One entry of `volumes`.
+struct Attachment {
+    line: usize,
+    kind: Kind,
+    source: String,
+    path: String,
+    is_read_only: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Volume,
+    Bind,
+    Tmpfs,
+    Other,
+}
+
+pub(super) fn read(fields: &mut Fields, draft: &mut Draft, project: &Project<'_>, notes: &mut Notes) {
     let key = fields.path_of("volumes");
+    let mut all: Vec<Attachment> = Vec::new();
     for item in fields.take("volumes").map(Node::into_items).unwrap_or_default() {
-        let line = item.line;
-        let (name, path) = match item.text() {
-            Some(text) => {
-                let text = fill(text).text;
-                let mut parts = text.split(':').map(str::to_owned);
-                let first = parts.next().unwrap_or_default();
-                // Alone, it is where the program sees a folder without a name.
-                parts.next().map_or_else(|| (String::new(), first.clone()), |path| (first.clone(), path))
+        let mut one =
+            item.text().map(|text| short(text, item.line)).unwrap_or_else(|| long(item, &key, notes));
+        one.path = join("/", &one.path);
+        if one.kind == Kind::Bind {
+            one.source = project.path(one.line, &one.source);
+        }
+        // An override replaces the entry with the same path.
+        all.retain(|earlier| earlier.path != one.path);
+        all.push(one);
+    }
+    let code: Vec<&Attachment> = all.iter().filter(|one| is_source_code(one, draft, project)).collect();
+    for one in &all {
+        match one.kind {
+            _ if code.iter().any(|code| code.path == one.path) => {
+                let what = "the folder of the build is not mounted: the container has the files that the Dockerfile copies";
+                notes.lost(one.line, &key, what);
             }
-            None => {
-                let mut long = Fields::of(item, key.clone(), notes);
-                let mut text =
-                    |key: &str| long.text(key).map(|said| fill(&said.text).text).unwrap_or_default();
-                (text("source"), text("target"))
+            // It only keeps that mount from hiding a folder of the image, such as `node_modules`.
+            Kind::Volume
+                if one.source.is_empty() && code.iter().any(|code| is_within(&one.path, &code.path)) => {}
+            Kind::Volume => {
+                if one.is_read_only {
+                    notes.lost(one.line, &key, "the volume is writable");
+                }
+                add_volume(draft, one, &key);
             }
-        };
-        if name.is_empty() {
-            let what = "this folder has no name: add a `[[service.NAME.volume]]` if its files have to stay";
-            notes.lost(line, &key, what);
-        } else if name.starts_with(['.', '/', '~', '$']) {
-            let what = "programs see the folder of the manifest, or what `files` lists, and no other folder of yours";
-            notes.lost(line, &key, what);
-        } else {
-            service.volumes.push(Volume { line, key: key.clone(), name, path });
+            Kind::Bind => bind(draft, one, &key, project, notes),
+            Kind::Tmpfs => tmpfs(draft, (one.line, &key), &one.path, notes),
+            Kind::Other => notes.todo(one.line, &key, "only volumes, files and folders can be mounted"),
+        }
+    }
+    let key = fields.path_of("tmpfs");
+    for LocatedText { text, line } in fields.take("tmpfs").map(Node::into_texts).unwrap_or_default() {
+        tmpfs(draft, (line, &key), &join("/", text.split(':').next().unwrap_or_default()), notes);
+    }
+}
+
+/// `[SOURCE:]PATH[:OPTIONS]`
+fn short(text: &str, line: usize) -> Attachment {
+    let (source, rest) = text.split_once(':').unwrap_or(("", text));
+    let (path, options) = rest.split_once(':').unwrap_or((rest, ""));
+    let kind = if source.starts_with(['.', '/', '~']) { Kind::Bind } else { Kind::Volume };
+    let is_read_only = options.split(',').any(|option| option == "ro");
+    Attachment { line, kind, source: source.to_owned(), path: path.to_owned(), is_read_only }
+}
+
+fn long(item: Node, key: &str, notes: &mut Notes) -> Attachment {
+    let mut fields = Fields::of(item, key, notes);
+    let mut text = |key: &str| fields.text(key).map(|said| said.text).unwrap_or_default();
+    let (kind, source, path) = (text("type"), text("source"), text("target"));
+    let kind = match kind.as_str() {
+        "volume" | "" => Kind::Volume,
+        "bind" => Kind::Bind,
+        "tmpfs" => Kind::Tmpfs,
+        _ => Kind::Other,
+    };
+    let (line, is_read_only) = (fields.line, fields.flag("read_only") == Some(true));
+    let part = "a part of a volume or of an image can't be mounted";
+    let mut volume = fields.table("volume", notes);
+    volume.refuse(&[("subpath", part)], notes);
+    let known =
+        [("nocopy", "a new volume gets the image's files at its path"), ("labels", "volumes have no labels")];
+    volume.finish_except("x-", &known, notes);
+    fields.refuse(&[("image", part)], notes);
+    // These say how Docker shares a folder of its machine.
+    let known =
+        [("bind", ""), ("consistency", ""), ("tmpfs", "the folder has no size limit or mode of its own")];
+    fields.finish_except("x-", &known, notes);
+    Attachment { line, kind, source, path, is_read_only }
+}
+
+/// Whether a build's own folder is mounted, as is usual for development.
+fn is_source_code(one: &Attachment, draft: &Draft, project: &Project<'_>) -> bool {
+    let Some(Container::Build(build)) = &draft.service.container else { return false };
+    let is_code = one.source == build.context || one.source == join(&build.context, "src");
+    one.kind == Kind::Bind && is_code && !had_volume(one, draft, project)
+}
+
+/// Whether the deployed service has a volume there. What is in the local folder today must not take it away.
+fn had_volume(one: &Attachment, draft: &Draft, project: &Project<'_>) -> bool {
+    let name = crate::names::name(draft.name_in_source(), usize::MAX).unwrap_or_default();
+    project.deployed.is_some_and(|app| app.volumes.contains(&(name, one.path.clone())))
+}
+
+fn bind(draft: &mut Draft, one: &Attachment, key: &str, project: &Project<'_>, notes: &mut Notes) {
+    let Attachment { line, source, path, is_read_only, .. } = one;
+    if ["/etc/localtime", "/etc/timezone"].contains(&source.as_str()) {
+        return notes.lost(*line, key, "the container does not get the host's time zone: set `TZ`");
+    }
+    if source.ends_with(".sock") {
+        return notes.todo(*line, key, keys::DOCKER);
+    }
+    if source == "/" || SYSTEM.iter().any(|folder| is_within(source, folder)) {
+        return notes.todo(
+            *line,
+            key,
+            format!("containers can't see `{source}` or other files of their host"),
+        );
+    }
+    let kind = project.folder.kind(source);
+    let name = |path: &str| path.rsplit('/').next().unwrap_or_default().to_owned();
+    let has_extension = |path: &str| name(path).rsplit_once('.').is_some_and(|(_, end)| end != "d");
+    let is_file =
+        kind == PathKind::File || kind == PathKind::Missing && has_extension(source) && has_extension(path);
+    let words = |path: &str| path.split(['/', '-', '_']).any(|word| DATA.contains(&word));
+    let is_setting = is_within(path, "/etc") || path.contains("initdb");
+    let is_data = kind != PathKind::Folder || !is_setting && (words(&name(source)) || words(path));
+    if !is_read_only && is_file && [".db", ".sqlite", ".sqlite3"].iter().any(|end| source.ends_with(end)) {
+        notes.todo(*line, key, "a single file can't be writable: mount its folder instead");
+    } else if !is_read_only
+        && !is_file
+        && (is_data || !is_within(source, ".") || had_volume(one, draft, project))
+    {
+        if kind == PathKind::Folder {
+            notes.assumed(
+                *line,
+                key,
+                format!("`{source}` becomes an empty volume: copy its files in with `atoll exec`"),
+            );
+        }
+        add_volume(draft, one, key);
+    } else {
+        mount(draft, (*line, key), source, path.clone(), project, notes);
+        if !is_read_only && !is_file {
+            let what = "the folder is uploaded, and read-only in the container: if the program writes there, use a named volume";
+            notes.lost(*line, key, what);
+        } else if !is_read_only {
+            notes.lost(*line, key, "the file is uploaded, and read-only in the container");
         }
     }
 }
 
-/// Tells of volumes that several containers share: here, each instance has its own.
-pub(super) fn tell_shared(services: &mut [Service], notes: &mut Notes) {
-    let mut users: HashMap<String, u32> = HashMap::new();
-    for service in services.iter() {
-        let instances = service.scale.map_or(1, |(_, max)| max);
-        for volume in &service.volumes {
-            let users = users.entry(volume.name.clone()).or_default();
-            *users = users.saturating_add(instances);
+/// Mounts a file or folder that a deploy uploads.
+pub(super) fn mount(
+    draft: &mut Draft,
+    (line, key): (usize, &str),
+    source: &str,
+    path: String,
+    project: &Project<'_>,
+    notes: &mut Notes,
+) {
+    let is_taken = path == "/tmp" || atoll_model::Volume::path_fault(&path).is_some();
+    let fault = match project.folder.kind(source) {
+        _ if source == "." => {
+            Some("the whole folder would be uploaded, with its secrets: build an image of it instead")
         }
+        _ if !is_within(source, ".") || FileMount::source_fault(source).is_some() => {
+            Some("only what is below this file's folder can be uploaded: move it there")
+        }
+        PathKind::Missing => Some("it does not exist: create it"),
+        _ => is_taken.then_some("nothing can be mounted at that path"),
+    };
+    if let Some(fault) = fault {
+        return notes.todo(line, key, format!("`{source}` can't be mounted, since {fault}"));
     }
-    for service in services {
-        let shared =
-            service.volumes.iter().find(|volume| users.get(&volume.name).is_some_and(|users| *users > 1));
-        if let Some(Volume { line, key, name, .. }) = shared.cloned() {
-            let what = format!("each instance has a volume `{name}` of its own: they share no files");
-            service.todo(line, &key, what, notes);
+    if draft.mounted_text.len() < MOUNTED_BYTES_MAX {
+        let text = project.folder.read(source).unwrap_or_default();
+        let settings = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+        draft.mounted_text.extend(settings.flat_map(|line| [line, "\n"]));
+    }
+    draft.service.settings.mounts.push(Mount { source: source.to_owned(), path });
+}
+
+fn add_volume(draft: &mut Draft, one: &Attachment, key: &str) {
+    let Attachment { line, source, path, .. } = one;
+    // The name identifies the data, so it must not depend on the deploying machine, or on the order of the entries.
+    let name = if one.kind == Kind::Bind || source.is_empty() { path } else { source };
+    draft.service.volumes.push(Volume {
+        line: *line,
+        key: key.to_owned(),
+        name: name.clone(),
+        path: path.clone(),
+    });
+    if !source.is_empty() {
+        draft.storage.push(LocatedText { text: source.clone(), line: *line });
+    }
+}
+
+fn tmpfs(draft: &mut Draft, (line, key): (usize, &str), path: &str, notes: &mut Notes) {
+    if path != "/tmp" {
+        draft.service.settings.read_only = false;
+        let what = "a `tmpfs` folder is in the container's writable layer instead of memory, so its root can't be read-only";
+        notes.lost(line, key, what);
+    }
+}
+
+/// Tells of data that several containers share: here, each instance has volumes of its own.
+pub(super) fn tell_shared(drafts: &[Draft], notes: &mut Notes) {
+    let uses = || drafts.iter().flat_map(|draft| draft.storage.iter().map(move |used| (draft, used)));
+    for (draft, used) in uses().take(atoll_model::app::SERVICES_MAX * atoll_model::Volume::COUNT_MAX) {
+        let is_same =
+            |other: &LocatedText| is_within(&other.text, &used.text) || is_within(&used.text, &other.text);
+        let users = uses().filter(|(user, other)| user.key != draft.key && is_same(other)).count();
+        let mut mounts = drafts.iter().flat_map(|other| &other.service.settings.mounts);
+        let is_mounted = mounts.any(|mount| mount.source == used.text);
+        let is_twice = draft.storage.iter().filter(|other| other.text == used.text).count() > 1;
+        if users > 0 || is_mounted || is_twice || draft.service.scale.is_some_and(|(_, max)| max > 1) {
+            let what = "each instance gets a separate volume for each path, so these share no files: keep the volume in one \
+                        service, or use a database or an object store";
+            notes.todo(used.line, &draft.key_of("volumes"), what);
         }
     }
 }

@@ -2,20 +2,59 @@
 
 use super::{groups, names};
 use crate::amount::{MIB, bytes, cpu_millis};
-use crate::app::{Limits, Service, Volume};
+use crate::app::{Limits, Mount, Service, Volume};
+use crate::folder::{is_within, join};
 use crate::notes::Notes;
 use crate::tree::Fields;
 use atoll_model::Resources;
 
+const UNSIZED: &str = "a volume has no size of its own: it can fill its host's disk";
+const BACKUPS: &str = "volumes are backed up daily if the platform keeps backups; `backup` changes that";
 const MOUNT_KEYS: &[(&str, &str)] = &[
-    ("initial_size", ""),
-    ("auto_extend_size_threshold", ""),
-    ("auto_extend_size_increment", ""),
-    ("auto_extend_size_limit", ""),
-    ("snapshot_retention", "Atoll makes no snapshots of volumes: copy their files"),
-    ("scheduled_snapshots", "Atoll makes no snapshots of volumes: copy their files"),
+    ("initial_size", UNSIZED),
+    ("auto_extend_size_threshold", UNSIZED),
+    ("auto_extend_size_increment", UNSIZED),
+    ("auto_extend_size_limit", UNSIZED),
+    ("snapshot_retention", BACKUPS),
+    ("scheduled_snapshots", BACKUPS),
 ];
-const SIZE_KEYS: &[(&str, &str)] = &[("cpu_kind", ""), ("persist_rootfs", ""), ("host_dedication_id", "")];
+const SIZE_KEYS: &[(&str, &str)] = &[
+    ("cpu_kind", "instances share the processors of their host"),
+    ("persist_rootfs", "files outside of volumes are lost when an instance is replaced"),
+    ("host_dedication_id", "the operator decides which hosts a region has"),
+    ("kernel_args", "containers use the kernel of their host, as it is"),
+    ("max_memory_mb", "an instance's memory limit does not grow"),
+];
+const GPU: &str = "instances get no GPUs";
+
+/// `[[files]]`. One that names no process group is for all.
+pub(super) fn files(root: &mut Fields, services: &mut [Service], notes: &mut Notes) {
+    let essential = [
+        (
+            "secret_name",
+            "a secret can't be put at a path: write `NAME = { secret = \"…\", as = \"file\" }` under `env`",
+        ),
+        ("raw_value", "the manifest holds no files: save this one, and add a `[[service.NAME.mount]]`"),
+    ];
+    for mut file in root.tables("files", notes) {
+        let names = names(&mut file);
+        file.refuse(&essential, notes);
+        let (path, source) = (file.text("guest_path"), file.text("local_path"));
+        file.finish(&[], notes);
+        let Some((path, source)) = path.zip(source) else { continue };
+        let mount = Mount { source: join(".", &source.text), path: join("/", &path.text) };
+        if !is_within(&mount.source, ".") {
+            notes.todo(
+                source.line,
+                "files.local_path",
+                "only files in the app's folder can be mounted: move it there",
+            );
+            continue;
+        }
+        let users = services.iter_mut().filter(|service| names.is_empty() || names.contains(&service.name));
+        users.for_each(|service| service.settings.mounts.push(mount.clone()));
+    }
+}
 
 /// `[mounts]`
 pub(super) fn mounts(root: &mut Fields, services: &mut [Service], default: usize, notes: &mut Notes) {
@@ -39,7 +78,9 @@ pub(super) fn sizes(root: &mut Fields, services: &mut [Service], notes: &mut Not
     for key in ["vm", "compute"] {
         for mut machine in root.tables(key, notes) {
             let names = names(&mut machine);
-            let limits = Limits { line: machine.line, key: key.to_owned(), resources: size(&mut machine) };
+            let limits =
+                Limits { line: machine.line, key: key.to_owned(), resources: size(&mut machine, notes) };
+            machine.refuse(&[("gpus", GPU), ("gpu_kind", GPU)], notes);
             machine.finish(SIZE_KEYS, notes);
             if names.is_empty() {
                 common.get_or_insert(limits);
@@ -55,18 +96,15 @@ pub(super) fn sizes(root: &mut Fields, services: &mut [Service], notes: &mut Not
     }
 }
 
-fn size(machine: &mut Fields) -> Resources {
-    let mut text = |key: &str| machine.text(key).map(|said| said.text);
-    let (named, cpus) = (text("size"), text("cpus"));
-    let (memory, memory_mb) = (text("memory"), text("memory_mb"));
-    let named = named.and_then(|size| named_size(&size));
-    let memory = memory.or(memory_mb).and_then(|memory| bytes(&memory, MIB));
+fn size(machine: &mut Fields, notes: &mut Notes) -> Resources {
+    let named = machine.parsed("size", notes, named_size);
+    let cpus = machine.parsed("cpus", notes, cpu_millis);
+    let mut memory = |key: &str| machine.parsed(key, notes, |memory| bytes(memory, MIB));
+    let (memory, memory_mb) = (memory("memory"), memory("memory_mb"));
     Resources {
-        cpu_millis: cpus
-            .and_then(|cpus| cpu_millis(&cpus))
-            .or_else(|| named.map(|(cpu_millis, _)| cpu_millis)),
-        memory_bytes: memory.or_else(|| named.map(|(_, bytes)| bytes)),
-        processes: None,
+        cpu_millis: cpus.or_else(|| named.map(|(cpu_millis, _)| cpu_millis)),
+        memory_bytes: memory.or(memory_mb).or_else(|| named.map(|(_, bytes)| bytes)),
+        ..Resources::default()
     }
 }
 

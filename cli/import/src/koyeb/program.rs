@@ -2,8 +2,10 @@
 
 use crate::app::{Origin, Service};
 use crate::command::{of_line, of_words};
+use crate::folder::join;
 use crate::notes::Notes;
 use crate::tree::{Fields, Node, Value};
+use atoll_manifest::Build;
 
 /// Keys of a source of programs.
 const IMAGE: &[(&str, &str)] = &[
@@ -74,9 +76,16 @@ pub(super) fn command(fields: &mut Fields, service: &mut Service, notes: &mut No
     let key = fields.path.clone();
     service.origin = Some(match (image, dockerfile) {
         (Some(image), _) => (image.line, key, Origin::Image(image.text)),
-        (None, Some(file)) => (file.line, key, Origin::Dockerfile { path: file.text, target: None }),
+        (None, Some(file)) => (file.line, key, Origin::Dockerfile(build(&service.folder, &file.text))),
         (None, None) => (build_line, key, Origin::Builder("Koyeb".to_owned())),
     });
+}
+
+/// The context is the service's folder. The Dockerfile's path may begin with that.
+fn build(folder: &str, file: &str) -> Build {
+    let (context, file) = (join(".", folder), join(".", file));
+    let file = file.strip_prefix(&format!("{context}/")).unwrap_or(&file).to_owned();
+    Build { context, dockerfile: Some(file), ..Build::default() }
 }
 
 fn build_command(fields: &mut Fields, notes: &mut Notes) {

@@ -114,7 +114,8 @@ fn read_target(mut target: Fields, service: &mut Service, notes: &mut Notes) {
     // Deep sleep ends the program, as here.
     let sleep = values("sleep_idle_delay", &["deep_sleep_value", "value", "light_sleep_value"]);
     service.cpu_percent = service.cpu_percent.or(cpu);
-    service.concurrency = service.concurrency.or_else(|| soft.map(|_| Concurrency { soft, hard: None }));
+    service.concurrency =
+        service.concurrency.or_else(|| soft.map(|_| Concurrency { soft, hard: None, queues: false }));
     service.sleep_after_ms =
         service.sleep_after_ms.or_else(|| sleep.map(|seconds| u64::from(seconds) * 1_000));
     let other = "Atoll scales by `concurrency`, by `scale.cpu`, or by the length of a queue";

@@ -57,7 +57,7 @@ impl Callee {
     fn rest_of<'v>(&self, value: &'v str) -> Option<&'v str> {
         let rest = match self.protocol {
             Protocol::Http | Protocol::Http2 => value.strip_prefix("http://")?,
-            Protocol::Tcp => value.strip_prefix("tcp://")?,
+            Protocol::Tcp | Protocol::Udp => value.strip_prefix("tcp://")?,
         };
         let rest = rest.strip_prefix(self.host.as_str())?;
         let rest = match rest.strip_prefix(':') {
@@ -83,7 +83,7 @@ fn holds_address(name: &str) -> bool {
 }
 
 /// Whether a value has a host's name as a whole part of an address.
-pub(crate) fn names_host(value: &str, host: &str) -> bool {
+fn names_host(value: &str, host: &str) -> bool {
     if value == host {
         return true;
     }

@@ -1,6 +1,6 @@
 //! What an instance has of its host: limits and volumes.
 
-use crate::app::{Service, Volume};
+use crate::app::{ContainerSettings, Service, Volume};
 use crate::names;
 use crate::notes::Notes;
 use atoll_model::names::NAME_BYTES_MAX;
@@ -13,6 +13,10 @@ const TAKEN: [&str; 2] = ["/tmp", "/run/secrets"];
 
 /// Fits limits and volumes to whether the service is a container.
 pub(super) fn settle(service: &mut Service, notes: &mut Notes) {
+    if service.container.is_none() && std::mem::take(&mut service.settings) != ContainerSettings::default() {
+        let what = "it runs without a container, so it has no mounts, user, working folder or stop signal of its own";
+        notes.lost(service.line, &service.host, what);
+    }
     if let Some(limits) = &mut service.limits {
         if service.container.is_some() {
             keep_valid(&mut limits.resources);
@@ -25,7 +29,7 @@ pub(super) fn settle(service: &mut Service, notes: &mut Notes) {
     let volumes = std::mem::take(&mut service.volumes);
     if let Some(volume) = volumes.get(Folder::COUNT_MAX) {
         let what = format!("a service has at most {} volumes: the others are left out", Folder::COUNT_MAX);
-        notes.lost(volume.line, &volume.key, what);
+        notes.todo(volume.line, &volume.key, what);
     }
     let mut names = BTreeSet::new();
     let mut paths = BTreeSet::from(TAKEN.map(str::to_owned));
@@ -39,12 +43,17 @@ pub(super) fn settle(service: &mut Service, notes: &mut Notes) {
             let (line, key) = (volume.line, volume.key.clone());
             service.todo(line, &key, what, notes);
         } else if Folder::path_fault(&path).is_some() || !paths.insert(path.clone()) {
-            let what = "no volume can be at this path of the container: it was left out";
-            notes.lost(volume.line, &volume.key, what);
+            let what =
+                "no volume can be at this path of the container, so files there are lost when it is replaced";
+            match path.as_str() {
+                "/tmp" => notes.lost(volume.line, &volume.key, what),
+                _ => notes.todo(volume.line, &volume.key, what),
+            }
             continue;
         }
         service.volumes.push(Volume { path, ..volume });
     }
+    service.has_one_region |= !service.volumes.is_empty();
     if !service.volumes.is_empty() && service.strategy == Some("bluegreen") {
         service.strategy = None;
         let what = "a deploy replaces instances with volumes one by one: two can't share one";

@@ -1,9 +1,9 @@
 //! Reads YAML into a tree: aliases and merge keys are resolved, and their expansion is bounded.
 
-use super::{DEPTH_MAX, Entry, Node, Value};
+use super::{DEPTH_MAX, Entry, Node, OVERRIDE, RESET, Value};
 use crate::ImportError;
 use crate::notes::Notes;
-use granit_parser::{Event, Parser, ScalarStyle, ScanError};
+use granit_parser::{Event, Parser, ScalarStyle, ScanError, Tag};
 use std::collections::{HashMap, HashSet};
 
 /// Maximum number of values, with those that aliases repeat.
@@ -53,6 +53,7 @@ fn unreadable(text: &str, error: &ScanError) -> ImportError {
 struct OpenCollection {
     node: Node,
     anchor: usize,
+    tag: Option<&'static str>,
     /// The key whose value comes next.
     key: Option<Entry>,
     /// The keys so far, with their lines.
@@ -77,24 +78,26 @@ struct Builder {
 impl Builder {
     fn take(&mut self, event: Event<'_>, line: usize) -> Result<(), ImportError> {
         match event {
-            Event::Scalar { value: text, style, anchor_id: anchor, .. } => {
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
                 let is_null = matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
                 let value = match matches!(style, ScalarStyle::Plain { .. }) && is_null {
                     true => Value::Null,
                     false => Value::Text(text.into_owned()),
                 };
-                self.close(Node { line, value }, anchor)
+                self.close(tagged(Node { line, value }, merge_tag(tag.as_deref())), anchor)
             }
-            Event::SequenceStart { anchor_id: anchor, .. } => {
-                self.begin(Value::List(Vec::new()), anchor, line)
+            Event::SequenceStart { anchor_id: anchor, tag, .. } => {
+                self.begin(Value::List(Vec::new()), anchor, merge_tag(tag.as_deref()), line)
             }
-            Event::MappingStart { anchor_id: anchor, .. } => self.begin(Value::Map(Vec::new()), anchor, line),
+            Event::MappingStart { anchor_id: anchor, tag, .. } => {
+                self.begin(Value::Map(Vec::new()), anchor, merge_tag(tag.as_deref()), line)
+            }
             Event::SequenceEnd { .. } | Event::MappingEnd { .. } => match self.open.pop() {
                 Some(mut open) => {
                     if let Value::Map(entries) = &mut open.node.value {
                         merge(entries);
                     }
-                    self.close(open.node, open.anchor)
+                    self.close(tagged(open.node, open.tag), open.anchor)
                 }
                 None => Ok(()),
             },
@@ -110,7 +113,13 @@ impl Builder {
         }
     }
 
-    fn begin(&mut self, value: Value, anchor: usize, line: usize) -> Result<(), ImportError> {
+    fn begin(
+        &mut self,
+        value: Value,
+        anchor: usize,
+        tag: Option<&'static str>,
+        line: usize,
+    ) -> Result<(), ImportError> {
         if self.open.len() >= DEPTH_MAX {
             return Err(ImportError::new(
                 line,
@@ -120,6 +129,7 @@ impl Builder {
         self.open.push(OpenCollection {
             node: Node { line, value },
             anchor,
+            tag,
             key: None,
             keys: HashMap::new(),
         });
@@ -177,6 +187,17 @@ impl Builder {
         }
         Ok(())
     }
+}
+
+/// Recognizes the tags by which a Compose file says how it is merged into another one.
+fn merge_tag(tag: Option<&Tag>) -> Option<&'static str> {
+    let suffix = tag?.suffix();
+    [RESET, OVERRIDE].into_iter().find(|known| known.strip_prefix('!') == Some(suffix))
+}
+
+fn tagged(node: Node, tag: Option<&str>) -> Node {
+    let (Some(tag), line) = (tag, node.line) else { return node };
+    Node { line, value: Value::Map(vec![Entry { key: tag.to_owned(), line, node }]) }
 }
 
 /// Replaces each `<<` by the entries of its maps. Keys of the map itself win, and earlier maps win over later ones.

@@ -23,8 +23,9 @@ pub(super) fn an_app_from_elsewhere_is_served(platform: &Platform) {
     let manifest = fs::read_to_string(folder.join("atoll.toml")).unwrap();
     assert!(manifest.contains("\"127.0.0.1\", \"$PORT\"") && !manifest.contains("hidden"), "{manifest}");
     let refused = run(&["deploy"]).expect_code(2);
-    assert!(refused.stderr.contains("atoll secrets set imported-front-api-token"), "{refused:?}");
-    let _set = atoll.run_with(&["secrets", "set", "imported-front-api-token"], b"hidden").expect_code(0);
+    assert!(refused.stderr.contains("atoll secrets set api-token"), "{refused:?}");
+    let _set =
+        atoll.run_with(&["secrets", "set", "api-token", "--app", "imported"], b"hidden").expect_code(0);
     let _deployed = run(&["deploy"]).expect_code(0);
     assert_eq!(platform.curl(&platform.edges()[0], "imported", "/").run().text(), "it came along");
     let _deleted = run(&["delete", "imported", "--yes"]).expect_code(0);

@@ -1,0 +1,122 @@
+//! `depends_on` and `links`: which services start before others.
+
+use super::Draft;
+use crate::app::Protocol;
+use crate::notes::Notes;
+use crate::tree::{Fields, LocatedText, Node};
+
+/// Words in the names of services that run once, also if none waits for their end.
+const NAMES: [&str; 8] =
+    ["migrate", "migration", "migrations", "migrator", "init", "setup", "seed", "createbuckets"];
+
+#[derive(Debug, Clone)]
+pub(super) struct Dependency {
+    pub(super) line: usize,
+    /// The other service's name in the file.
+    pub(super) name: String,
+    /// A further name of it, from `links`.
+    pub(super) alias: Option<LocatedText>,
+    /// Whether it must have run to its end.
+    pub(super) waits_for_end: bool,
+}
+
+pub(super) fn read(fields: &mut Fields, draft: &mut Draft, notes: &mut Notes) {
+    let table = fields.table("depends_on", notes);
+    let path = table.path.clone();
+    for entry in table.into_entries() {
+        let mut own = Fields::of(entry.node, format!("{path}.{}", entry.key), notes);
+        let waits_for_end =
+            own.text("condition").is_some_and(|said| said.text == "service_completed_successfully");
+        if let Some(restart) = own.text("restart").filter(LocatedText::is_true) {
+            notes.lost(
+                restart.line,
+                &own.path_of("restart"),
+                "it keeps running when that service is replaced",
+            );
+        }
+        own.finish_except("x-", &[("required", "")], notes);
+        draft.dependencies.push(Dependency { line: entry.line, name: entry.key, alias: None, waits_for_end });
+    }
+    for LocatedText { text, line } in fields.take("links").map(Node::into_texts).unwrap_or_default() {
+        let (name, alias) =
+            text.split_once(':').map_or((text.as_str(), None), |(name, alias)| (name, Some(alias)));
+        let alias = alias.map(|alias| LocatedText { text: alias.to_owned(), line });
+        draft.dependencies.push(Dependency { line, name: name.to_owned(), alias, waits_for_end: false });
+    }
+}
+
+/// The positions of the services that one depends on.
+pub(super) fn needs<'d>(drafts: &'d [Draft], draft: &'d Draft) -> impl Iterator<Item = usize> + 'd {
+    let position =
+        |dependency: &Dependency| drafts.iter().position(|other| other.name_in_source() == dependency.name);
+    draft.dependencies.iter().filter_map(position)
+}
+
+/// Whether a service runs once, to its end.
+pub(super) fn is_one_off(drafts: &[Draft], at: usize) -> bool {
+    let draft = &drafts[at];
+    let mut dependencies = drafts.iter().flat_map(|other| &other.dependencies);
+    let is_awaited = dependencies.any(|needed| needed.waits_for_end && needed.name == draft.name_in_source());
+    let is_named_so = draft.service.name.split('-').any(|word| NAMES.contains(&word));
+    is_awaited || is_named_so && !draft.restarts && draft.ports.is_empty() && drafts.len() > 1
+}
+
+/// The services that others depend on, each after those that it depends on. One that may need the result of a one-off
+/// service is left out, since release commands run with the rest of the app.
+pub(super) fn start_first(drafts: &[Draft], notes: &mut Notes) -> Vec<String> {
+    let is_needed_by = |draft: &Draft, at: usize| needs(drafts, draft).any(|needed| needed == at);
+    let jobs = (0..drafts.len()).filter(|at| is_one_off(drafts, *at));
+    let jobs: Vec<&Draft> = jobs.map(|at| &drafts[at]).collect();
+    let is_candidate = |at: &usize| {
+        let follows =
+            |job: &&Draft| job.service.container == drafts[*at].service.container && !is_needed_by(job, *at);
+        drafts.iter().any(|draft| is_needed_by(draft, *at)) && !jobs.iter().any(follows)
+    };
+    let candidates: Vec<usize> = (0..drafts.len()).filter(is_candidate).collect();
+    let (mut order, is_deploy) = (Vec::new(), notes.is_deploy());
+    let is_next = |at: &usize, order: &[usize]| {
+        !order.contains(at) && needs(drafts, &drafts[*at]).all(|needed| order.contains(&needed))
+    };
+    while let Some(next) = candidates.iter().find(|at| is_next(at, &order)) {
+        order.push(*next);
+    }
+    for (at, draft) in drafts.iter().enumerate().filter(|(at, _)| !is_one_off(drafts, *at)) {
+        let is_unordered = |needed: usize| {
+            needed != at && !is_one_off(drafts, needed) && !(is_deploy && order.contains(&needed))
+        };
+        if let Some(first) = draft.dependencies.first().filter(|_| needs(drafts, draft).any(is_unordered)) {
+            let what = "these services start at the same time: the program must retry until the others accept connections";
+            notes.lost(first.line, &draft.key_of("depends_on"), what);
+        }
+    }
+    order.into_iter().map(|at| drafts[at].service.name.clone()).collect()
+}
+
+/// Lists dependencies under `calls`. Names resolve without that, and a call sets `$NAME_URL`, which a program would take
+/// for its database's URL. So a service that does not speak HTTP is listed only for a release command, which then waits
+/// for it.
+pub(super) fn add_calls(drafts: &mut [Draft], notes: &mut Notes) {
+    for at in 0..drafts.len() {
+        let (draft, mut calls) = (&drafts[at], Vec::new());
+        let (line, key) = (draft.service.line, draft.key_of("depends_on"));
+        for callee in needs(drafts, draft).filter(|needed| *needed != at).map(|needed| &drafts[needed]) {
+            let (name, is_http) = (&callee.service.name, callee.service.protocol == Protocol::Http);
+            let is_awaited = draft.release_needs.iter().any(|needed| needed == callee.name_in_source());
+            let is_callable = callee.service.listens && callee.service.protocol != Protocol::Udp;
+            if !is_callable || !(is_http || is_awaited) || calls.contains(name) {
+                continue;
+            }
+            let variable = format!("{}_URL", name.to_uppercase().replace('-', "_"));
+            if draft.service.env.iter().all(|own| own.name != variable) {
+                calls.push(name.clone());
+            } else if is_awaited && !notes.is_deploy() {
+                let what = format!(
+                    "`{variable}` is set, so `calls` can't list `{name}`: before the first deploy, run `atoll deploy \
+                     --service {name}`, which the release command needs"
+                );
+                notes.todo(line, &key, what);
+            }
+        }
+        drafts[at].service.calls = calls;
+    }
+}

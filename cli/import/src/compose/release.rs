@@ -1,0 +1,120 @@
+//! Turns one-off services, such as a migration that others wait for, into release commands.
+
+use super::commands::of_dockerfile;
+use super::{Draft, keys, order};
+use crate::app::{Protocol, Service};
+use crate::notes::Notes;
+
+/// A release command belongs to a service, and only a cron job has no instances. This is the rarest schedule.
+const RARELY: &str = "0 0 29 2 *";
+
+pub(super) fn convert(drafts: &mut Vec<Draft>, notes: &mut Notes) {
+    let one_offs: Vec<usize> = (0..drafts.len()).filter(|at| order::is_one_off(drafts, *at)).collect();
+    for (_, draft) in drafts.iter().enumerate().filter(|(at, _)| !one_offs.contains(at)) {
+        if let Some(line) = draft.restart_line {
+            notes.lost(line, &draft.key_of("restart"), keys::RESTART);
+        }
+        if draft.may_listen {
+            let what = "nothing shows that it listens, so others can't reach it: if it does, name the port in `expose`";
+            notes.lost(draft.service.line, &draft.key, what);
+        }
+    }
+    let mut merged = Vec::new();
+    for at in one_offs.iter().copied() {
+        let job = &drafts[at];
+        if order::needs(drafts, job).any(|needed| one_offs.contains(&needed)) {
+            let what = "release commands run at the same time, so this one can't wait for another: join both in one command";
+            notes.todo(job.service.line, &job.key_of("depends_on"), what);
+        }
+        if let Some(volume) = job.service.volumes.first() {
+            let what = "it becomes a release command, which sees no volumes: let the service that needs the files write them";
+            notes.todo(volume.line, &volume.key, what);
+        }
+        let (dependencies, names) =
+            (job.dependencies.clone(), job.dependencies.iter().map(|needed| needed.name.clone()));
+        let names: Vec<String> = names.collect();
+        // Preferably a service that waits for it, and none that it needs itself.
+        let mut others: Vec<usize> = (0..drafts.len()).filter(|other| !one_offs.contains(other)).collect();
+        others.retain(|other| order::needs(drafts, job).all(|needed| needed != *other));
+        others.sort_by_key(|other| !order::needs(drafts, &drafts[*other]).any(|needed| needed == at));
+        match others.into_iter().find_map(|other| Some((other, command_in(&drafts[other], job)?))) {
+            Some((owner, command)) => {
+                let owner = &mut drafts[owner];
+                (owner.service.release_command, owner.release_needs) = (command, names);
+                owner.dependencies.extend(dependencies);
+                merged.push(at);
+            }
+            None => {
+                drafts[at].release_needs = names;
+                keep_apart(&mut drafts[at], notes);
+            }
+        }
+    }
+    merged.into_iter().rev().for_each(|at| drop(drafts.remove(at)));
+}
+
+/// The release command by which `owner` does exactly what `job` does, if there is one.
+fn command_in(owner: &Draft, job: &Draft) -> Option<Vec<String>> {
+    let (own, other) = (&owner.service, &job.service);
+    let has = |variable: &crate::app::Variable| {
+        own.env.iter().any(|own| own.name == variable.name && own.value == variable.value)
+    };
+    let place = |service: &Service| {
+        (service.settings.user.clone(), service.settings.working_dir.clone(), service.settings.read_only)
+    };
+    let is_alike = own.container == other.container
+        && own.folder == other.folder
+        && place(own) == place(other)
+        && other.env.iter().all(has)
+        && other.settings.mounts.iter().all(|mount| own.settings.mounts.contains(mount));
+    if !is_alike || !own.release_command.is_empty() {
+        return None;
+    }
+    if own.settings.entrypoint.is_empty() && own.settings.args.is_empty() {
+        return whole_command(job);
+    }
+    // The command replaces only the arguments.
+    let has_same_entrypoint = other.run.is_empty() && own.settings.entrypoint == other.settings.entrypoint;
+    (has_same_entrypoint && !other.settings.args.is_empty()).then(|| other.settings.args.clone())
+}
+
+/// The program with all of its arguments, unless only an image knows some of them.
+fn whole_command(job: &Draft) -> Option<Vec<String>> {
+    let Service { run, settings, .. } = &job.service;
+    let words = if !run.is_empty() {
+        run.clone()
+    } else if !settings.entrypoint.is_empty() {
+        [&settings.entrypoint[..], &settings.args].concat()
+    } else {
+        job.dockerfile.as_ref()?;
+        let args =
+            Some(settings.args.clone()).filter(|args| !args.is_empty()).or_else(|| of_dockerfile(job, "CMD"));
+        [of_dockerfile(job, "ENTRYPOINT").unwrap_or_default(), args.unwrap_or_default()].concat()
+    };
+    (!words.is_empty()).then_some(words)
+}
+
+/// Keeps a job that has an image or variables of its own as a service without instances.
+fn keep_apart(job: &mut Draft, notes: &mut Notes) {
+    let whole = whole_command(job);
+    let service = &mut job.service;
+    if !service.settings.args.is_empty() {
+        service.release_command = service.settings.args.clone();
+    } else if let Some(whole) = whole {
+        service.settings.entrypoint.clear();
+        (service.run, service.release_command) = (whole.clone(), whole);
+    } else {
+        let what =
+            "it becomes a release command, but only its image knows the command: write that as `command`";
+        notes.todo(service.line, &job.key, what);
+    }
+    (service.schedule, service.protocol, service.listens, service.public) =
+        (Some(RARELY), Protocol::Http, false, false);
+    (service.scale, service.stop_timeout_ms, service.has_one_region) = (None, None, false);
+    service.checks.clear();
+    service.volumes.clear();
+    service.further_ports.clear();
+    let what = "no other service has its image and variables, so it is a cron job with a release command: it runs before \
+                each deploy that changes it, and also on 29 February";
+    notes.lost(service.line, &job.key, what);
+}

@@ -1,0 +1,159 @@
+//! Finds the secrets that a file spells out, and writes variables with references in the place of markers.
+
+use super::Draft;
+use super::project::Project;
+use super::secret_table::{Secret, SecretTable, is_marker};
+use crate::SecretValues;
+use crate::app::{Probe, Setting};
+use crate::notes::Notes;
+use crate::secrets::{is_secret, is_secret_as_a_whole};
+use atoll_model::{AppName, VariableTemplate};
+
+/// What stands before a password in a connection string or a command.
+const BEFORE_PASSWORD: [&str; 7] =
+    ["password=", "pwd=", "--password ", "--pass ", "--requirepass ", "--requirepass=", "--masterauth "];
+
+/// Replaces the secrets in variables and commands by markers.
+pub(super) fn hide(drafts: &mut [Draft], table: &mut SecretTable) {
+    // Whole values first: their variables give the better names.
+    for variable in drafts.iter_mut().flat_map(|draft| &mut draft.service.env) {
+        let Setting::Text(text) = &mut variable.value else { continue };
+        let is_marked = text.chars().all(is_marker);
+        if let Some(plain) =
+            table.reveal(text).filter(|plain| !is_marked && is_secret_as_a_whole(&variable.name, plain))
+        {
+            *text = table.literal(&variable.name, &plain).to_string();
+        }
+    }
+    for draft in drafts {
+        for variable in &mut draft.service.env {
+            let Setting::Text(text) = &mut variable.value else { continue };
+            *text = hide_passwords(text, &format!("{}-password", variable.name), table);
+            if !text.contains(is_marker) && is_secret(&variable.name, text) {
+                *text = table.literal(&variable.name, text).to_string();
+            }
+        }
+        let name = format!("{}-password", draft.service.name);
+        let checks = draft.service.checks.iter_mut();
+        let checks = checks
+            .filter_map(|check| if let Probe::Exec(words) = &mut check.probe { Some(words) } else { None });
+        for words in draft.entrypoint.iter_mut().chain(&mut draft.command).chain(checks) {
+            hide_in_words(words, &name, table);
+        }
+    }
+}
+
+fn hide_in_words(words: &mut [String], name: &str, table: &mut SecretTable) {
+    let mut previous = String::new();
+    for word in words {
+        let is_value = BEFORE_PASSWORD.contains(&format!("{previous} ").as_str()) && is_literal(word);
+        let is_after_auth = previous == "-a";
+        previous.clone_from(word);
+        *word =
+            if is_value { table.literal(name, word).to_string() } else { hide_passwords(word, name, table) };
+        // `mysql -pPASSWORD` and `redis-cli -a PASSWORD` are told from other options by a value that is known.
+        for flag in [" -p", " -a "] {
+            let spaced = replace_after(&format!(" {word}"), flag, |value| table.marker_of(value));
+            spaced.strip_prefix(' ').unwrap_or(&spaced).clone_into(word);
+        }
+        if let Some(marker) = table.marker_of(word).filter(|_| is_after_auth) {
+            *word = marker.to_string();
+        }
+    }
+}
+
+/// Whether a text is a value itself, and not a variable, a path, an option or a secret that is hidden already.
+fn is_literal(value: &str) -> bool {
+    !value.is_empty() && !value.starts_with(['$', '`', '-', '/', '{', '%']) && !value.contains(is_marker)
+}
+
+/// Hides the passwords of URLs, connection strings and options.
+fn hide_passwords(text: &str, name: &str, table: &mut SecretTable) -> String {
+    let mut pieces = text.split("://");
+    let mut hidden = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let authority = piece.split(['/', ' ', '\n']).next().unwrap_or_default();
+        let user = authority.rsplit_once('@').and_then(|(user, _)| user.split_once(':'));
+        hidden += "://";
+        match user.filter(|(_, password)| is_literal(password)) {
+            Some((user, password)) => {
+                let rest = piece.get(user.len() + 1 + password.len()..).unwrap_or_default();
+                hidden += &format!("{user}:{}{rest}", table.literal(name, password));
+            }
+            None => hidden += piece,
+        }
+    }
+    let hide = |text: String, before| replace_after(&text, before, |value| Some(table.literal(name, value)));
+    BEFORE_PASSWORD.into_iter().fold(hidden, hide)
+}
+
+/// Replaces each value that follows `before`, in any case, and in quotes or not.
+fn replace_after(text: &str, before: &str, mut marker: impl FnMut(&str) -> Option<char>) -> String {
+    let (mut result, mut done) = (String::new(), 0);
+    for (at, _) in text.to_ascii_lowercase().match_indices(before) {
+        let Some(rest) = text.get(at + before.len()..).filter(|_| at >= done) else { continue };
+        let quote = rest.chars().next().filter(|char| ['"', '\''].contains(char));
+        let rest = quote.and_then(|quote| rest.strip_prefix(quote)).unwrap_or(rest);
+        let ends = |char: char| {
+            quote.map_or_else(|| char.is_whitespace() || ";&\"'".contains(char), |quote| char == quote)
+        };
+        let value = rest.split(ends).next().unwrap_or_default();
+        let is_switch =
+            ["yes", "no", "true", "false", "on", "off"].iter().any(|word| value.eq_ignore_ascii_case(word));
+        if let Some(marker) = (is_literal(value) && !is_switch).then(|| marker(value)).flatten() {
+            let start = text.len() - rest.len();
+            result += text.get(done..start).unwrap_or_default();
+            result.push(marker);
+            done = start + value.len();
+        }
+    }
+    result + text.get(done..).unwrap_or_default()
+}
+
+/// Writes the variables as the manifest has them. Returns the values of the secrets that they name.
+pub(super) fn finish(
+    drafts: &mut [Draft],
+    project: &Project<'_>,
+    app: &AppName,
+    notes: &mut Notes,
+) -> SecretValues {
+    let (table, mut values) = (&project.variables.secrets, SecretValues::default());
+    for variable in drafts.iter_mut().flat_map(|draft| &mut draft.service.env) {
+        let (Setting::Text(text) | Setting::SecretFile(text)) = &variable.value else { continue };
+        let used: Vec<&Secret> = text.chars().filter_map(|char| table.get(char)).collect();
+        let Some(first) = used.first() else { continue };
+        variable.value = match (&variable.value, text.chars().count()) {
+            (Setting::SecretFile(_), _) => Setting::SecretFile(first.name.clone()),
+            (_, 1) => Setting::Secret(Some(first.name.clone())),
+            _ => Setting::Template(template(text, table, project.deployed.is_some())),
+        };
+        for Secret { name, value } in used {
+            values.0.extend(value.clone().map(|value| (name.clone(), value)));
+            if project.deployed.is_none() {
+                let what = format!(
+                    "the manifest only names this secret: run `atoll secrets set {name} --app {app}`"
+                );
+                notes.todo_in_place(variable.line, &variable.name, what);
+            }
+        }
+    }
+    values
+}
+
+/// Compose inserts a value as it is. So does `:raw`; without that, a reference in a URL is percent-encoded, which is
+/// better for the values that a person sets later.
+fn template(text: &str, table: &SecretTable, is_deploy: bool) -> String {
+    let mut written = String::new();
+    for piece in text.split_inclusive(is_marker) {
+        let secret = piece.chars().next_back().and_then(|last| table.get(last));
+        let plain = piece.trim_end_matches(is_marker);
+        written += &VariableTemplate::literal(plain).to_string();
+        let Some(secret) = secret else { continue };
+        // Directly before a reference, a `$` is written twice.
+        written += &"$".repeat(plain.len() - plain.trim_end_matches('$').len());
+        let is_encoded = secret.value.as_ref().is_some_and(|value| value.contains('%'));
+        written +=
+            &format!("${{secret:{}{}}}", secret.name, if is_deploy || is_encoded { ":raw" } else { "" });
+    }
+    written
+}

@@ -1,0 +1,294 @@
+//! Compose files with containers, as they are imported and as they are deployed directly.
+
+use super::*;
+
+pub(super) const STACK: &str = r#"services:
+  web:
+    build: { context: ., dockerfile: docker/Dockerfile, target: app, args: [VERSION=3] }
+    image: shop
+    command: gunicorn "shop:app" -b :8000
+    ports: ["80:8000"]
+    env_file: web.env
+    environment: &env
+      DATABASE_URL: postgres://app:${DB_PASSWORD}@shop_db/app
+      REDIS_URL: redis://:spelled-out@cache:6380/0
+    volumes: [".:/app", /app/node_modules, "./uploads:/app/uploads", "./site.conf:/etc/site.conf:ro"]
+    depends_on: { migrate: { condition: service_completed_successfully }, cache: { condition: service_started } }
+    stop_grace_period: 1m
+  worker: { image: shop, command: [celery, worker], environment: *env, depends_on: [web] }
+  migrate: { image: shop, command: ./migrate, environment: *env, depends_on: [shop_db] }
+  shop_db:
+    image: postgres:${PG:-16}
+    environment: { POSTGRES_PASSWORD: "${DB_PASSWORD:-postgres}" }
+    ports: ["5432:5432"]
+    volumes: [data:/var/lib/postgresql/data]
+    healthcheck: { test: "pg_isready -U $$USER", interval: 5s, retries: 4, start_period: 1m }
+    shm_size: 256m
+  cache: { image: redis, command: --port 6380 --requirepass spelled-out }
+volumes: { data: }
+"#;
+const BESIDE: &[(&str, &str)] = &[
+    ("docker/Dockerfile", "FROM python AS app"),
+    ("site.conf", ""),
+    ("web.env", "MODE=${MODE:-prod}\nSECRET_KEY='from $a file'"),
+    (".env", "PG=17\nDB_PASSWORD=from-dotenv"),
+];
+
+fn imported(text: &str, files: &[(&str, &str)], deployed: Option<&DeployedApp>) -> (Manifest, Import) {
+    let import = done_as("compose.yaml", text, Format::Compose, files, deployed).unwrap();
+    (parse(&import.manifest, "atoll.toml", Path::new("/app")).unwrap(), import)
+}
+
+fn deployed(text: &str, files: &[(&str, &str)]) -> (Manifest, Import) {
+    imported(text, files, Some(&DeployedApp::default()))
+}
+
+fn to_do(import: &Import) -> Vec<&str> {
+    import.notes.iter().filter(|note| note.to_do).map(|note| note.what.as_str()).collect()
+}
+
+fn args(manifest: &Manifest, name: &str) -> Vec<String> {
+    service(manifest, name).container.args.clone().unwrap_or_default()
+}
+
+fn port(manifest: &Manifest, name: &str) -> (Option<u16>, Protocol) {
+    (service(manifest, name).fixed_port(), service(manifest, name).protocol)
+}
+
+#[test]
+fn an_app_with_databases_is_deployed_as_it_is() {
+    let (manifest, import) = deployed(STACK, BESIDE);
+    assert_eq!(to_do(&import), [""; 0]);
+    assert_eq!(import.other_files, [".env", "web.env"]);
+    assert_eq!(import.start_first, ["shop-db", "cache"]);
+    let (web, db) = (service(&manifest, "web"), service(&manifest, "shop-db"));
+    let build = &manifest.builds["web"];
+    assert_eq!((&*build.context, build.dockerfile.as_deref()), (".", Some("docker/Dockerfile")));
+    assert_eq!((&*build.args["VERSION"], build.target.as_deref()), ("3", Some("app")));
+    assert_eq!(&manifest.builds["worker"], build);
+    assert_eq!(args(&manifest, "web"), ["gunicorn", "shop:app", "-b", ":8000"]);
+    assert!(web.public && web.stop_timeout_ms == Some(60_000) && web.env["MODE"] == "prod");
+    assert_eq!(web.release_command, ["./migrate"]);
+    assert_eq!(web.calls.iter().map(ToString::to_string).collect::<Vec<_>>(), ["shop-db"]);
+    assert_eq!(
+        web.volumes.iter().map(|volume| volume.path_in_container()).collect::<Vec<_>>(),
+        ["/app/uploads"]
+    );
+    assert_eq!(web.container.mounts[0].path, "/etc/site.conf");
+    assert_eq!(db.image.as_ref().unwrap().reference, "docker.io/library/postgres:17");
+    assert!(!db.public && db.listeners.is_empty() && db.volumes.len() == 1);
+    assert_eq!((db.checks[0].grace_ms, db.container.shm_bytes), (80_000, Some(256 << 20)));
+    assert_eq!(
+        ["shop-db", "cache", "worker"].map(|name| port(&manifest, name)),
+        [(Some(5432), Protocol::Tcp), (Some(6380), Protocol::Tcp), (None, Protocol::None)]
+    );
+    assert_eq!(manifest.services.len(), 4);
+}
+
+#[test]
+fn a_database_stays_in_its_region_when_the_app_gets_another() {
+    let (_, import) = imported(STACK, BESIDE, None);
+    let manifest = parse(&import.manifest.replace("# was =", "was ="), "atoll.toml", Path::new("/")).unwrap();
+    assert_eq!(["shop-db", "cache", "worker"].map(|name| service(&manifest, name).regions.len()), [1, 1, 2]);
+}
+
+#[test]
+fn no_secret_is_in_the_manifest_or_a_note() {
+    for mode in [None, Some(&DeployedApp::default())] {
+        let (_, import) = imported(STACK, BESIDE, mode);
+        let values: Vec<&str> = import.secrets.0.values().map(String::as_str).collect();
+        assert_eq!(values, ["from-dotenv", "from $a file", "spelled-out"]);
+        assert!(values.iter().all(|value| !format!("{import:?}").contains(value)), "{import:#?}");
+    }
+    let (manifest, import) = imported(STACK, BESIDE, None);
+    let url = service(&manifest, "web").templates["DATABASE_URL"].to_string();
+    assert_eq!(url, "postgres://app:${secret:DB_PASSWORD}@shop-db/app");
+    assert!(has_note(&import, 9, "atoll secrets set DB_PASSWORD --app folder"), "{:#?}", import.notes);
+    let line = r#"exec docker-entrypoint.sh --port 6380 --requirepass "$${SECRET_REDIS_URL_PASSWORD}""#;
+    assert_eq!(args(&manifest, "cache"), ["sh", "-c", line]);
+}
+
+#[test]
+fn a_secret_in_a_command_reaches_the_program_unchanged() {
+    let password = "it's \"a\" $HOME *";
+    for (command, printed) in [
+        ("entrypoint: [printf, '%s', 'a b=${PASSWORD}']", format!("a b={password}")),
+        (r#"command: [sh, -c, "printf %s $PASSWORD'-$PASSWORD'\"-$PASSWORD\""]"#, [password; 3].join("-")),
+    ] {
+        let (manifest, _) =
+            deployed(&format!("services: {{ a: {{ image: a, {command} }} }}"), &[("$PASSWORD", password)]);
+        let spec = service(&manifest, "a");
+        let words: Vec<String> =
+            spec.run.iter().chain(&args(&manifest, "a")).map(|word| word.replace("$$", "$")).collect();
+        let env = spec.secrets.keys().map(|name| (name, password));
+        let output = std::process::Command::new(&words[0]).args(&words[1..]).envs(env).output().unwrap();
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), printed);
+    }
+    let (_, import) = deployed("services: { a: { image: a, command: --password hidden } }", &[]);
+    assert!(to_do(&import)[0].contains("has a secret") && !import.manifest.contains("hidden"));
+}
+
+#[test]
+fn a_deploy_without_dotenv_keeps_the_app_s_secret() {
+    let app = DeployedApp { secrets: ["DB_PASSWORD".to_owned()].into(), ..DeployedApp::default() };
+    let (manifest, import) = imported(STACK, &BESIDE[..3], Some(&app));
+    assert!(!import.secrets.0.contains_key("DB_PASSWORD") && has_note(&import, 18, "keeps its value"));
+    assert_eq!(service(&manifest, "shop-db").secrets["POSTGRES_PASSWORD"].secret.as_str(), "DB_PASSWORD");
+}
+
+#[test]
+fn a_variable_without_a_value_is_told() {
+    let text = "services:\n  a:\n    image: a\n    environment: { A: '${LEVEL}', TOKEN: '${TOKEN}', B: }\n";
+    let (manifest, import) = imported(text, &[], None);
+    assert!(
+        service(&manifest, "a").secrets.contains_key("TOKEN") && to_do(&import).len() == 2,
+        "{import:#?}"
+    );
+    let (manifest, import) = deployed(text, &[]);
+    assert_eq!(service(&manifest, "a").env.keys().collect::<Vec<_>>(), ["A", "TOKEN"]);
+    assert!(
+        to_do(&import).is_empty()
+            && has_note(&import, 4, "`LEVEL` is empty")
+            && has_note(&import, 4, "not set")
+    );
+}
+
+#[test]
+fn overrides_includes_and_extended_files_are_merged() {
+    let text = "include: [db/db.yaml]
+services:
+  web:
+    extends: { file: common/base.yaml, service: base }
+    command: [a]
+    environment: [A=1, B=1]
+    ports: ['80:80']
+    user: app
+";
+    let own = "services:\n  web:\n    command: [b]\n    environment: { B: 2 }\n    ports: !override ['80:81']\n    user: !reset\n    tty: true";
+    let files = [
+        ("compose.override.yml", own),
+        ("common/base.yaml", "services: { base: { image: a, volumes: ['./a.conf:/a.conf:ro'] } }"),
+        ("common/a.conf", ""),
+        ("db/db.yaml", "services: { db: { image: 'mysql:${V}' } }"),
+        ("db/.env", "V=8"),
+    ];
+    let (manifest, import) = deployed(text, &files);
+    let web = service(&manifest, "web");
+    assert_eq!((&*web.env["A"], &*web.env["B"], &web.container.user), ("1", "2", &None));
+    assert_eq!(
+        (args(&manifest, "web"), web.fixed_port(), web.ports.len()),
+        (vec!["b".to_owned()], Some(81), 0)
+    );
+    assert_eq!(web.container.mounts[0].source, "common/a.conf");
+    assert!(service(&manifest, "db").image.as_ref().unwrap().reference.ends_with("mysql:8"));
+    assert!(import.notes.iter().any(|note| note.lines() == "compose.override.yml:7"), "{:#?}", import.notes);
+    let (manifest, _) = deployed(text, &[&files[..], &[("$COMPOSE_FILE", "compose.yaml")]].concat());
+    assert_eq!(args(&manifest, "web"), ["a"]);
+}
+
+#[test]
+fn an_error_in_another_file_names_that() {
+    for (name, content, line) in [
+        (".env", "A=1\nB='hidden", 2),
+        ("compose.override.yaml", "a: 1\n\na: 2", 3),
+        ("b.yaml", "include: [b.yaml]", 1),
+    ] {
+        let text = "include: [b.yaml]\nservices: { a: { image: a } }";
+        let why = done_as("compose.yaml", text, Format::Compose, &[(name, content)], None).unwrap_err();
+        assert_eq!((why.file.as_deref(), why.line), (Some(name), line), "{why}");
+        assert!(!why.what.contains("hidden"));
+    }
+}
+
+#[test]
+fn services_listen_on_the_ports_that_others_use() {
+    let text = "services:
+  web: { image: a, ports: ['80:5678', '9229:9229'], depends_on: [api, worker], volumes: ['./a.conf:/a.conf:ro'] }
+  worker: { image: a, environment: { A: 'http://web:5679', MAIL_HOST: smtp, MAIL_PORT: 2525 } }
+  api: { image: b }
+  mail: { image: c, container_name: smtp }
+  php: { image: d }
+  game: { image: e, ports: ['25565:25565'] }
+  admin: { image: f, ports: ['127.0.0.1:81:80'] }
+";
+    let (manifest, _) = deployed(text, &[("a.conf", "fastcgi_pass php:9000;")]);
+    let web = service(&manifest, "web");
+    assert_eq!(web.ports.values().map(|named| named.port).collect::<Vec<_>>(), [5679, 9229]);
+    assert_eq!(web.checks[0].kind, CheckKind::Tcp, "a debugger's port does not decide its health");
+    assert_eq!(service(&manifest, "worker").env["MAIL_HOST"], "mail");
+    let tcp = |port| (port, Protocol::Tcp);
+    assert_eq!(
+        ["api", "mail", "php", "game", "worker"].map(|name| port(&manifest, name)),
+        [tcp(None), tcp(Some(2525)), tcp(Some(9000)), tcp(Some(25565)), (None, Protocol::None)]
+    );
+    assert_eq!(manifest.services.values().filter(|spec| spec.public).count(), 1);
+}
+
+#[test]
+fn a_migration_with_an_image_of_its_own_is_a_release_command() {
+    let text = "services:
+  web: { image: a, depends_on: { schema: { condition: service_completed_successfully } } }
+  schema: { image: flyway/flyway, command: migrate, depends_on: [db] }
+  db: { image: mysql }
+";
+    let (manifest, import) = deployed(text, &[]);
+    let schema = service(&manifest, "schema");
+    assert!(schema.schedule.is_some() && schema.calls.len() == 1 && to_do(&import).is_empty());
+    assert_eq!(
+        (&schema.release_command, &args(&manifest, "schema")),
+        (&vec!["migrate".to_owned()], &schema.release_command)
+    );
+}
+
+#[test]
+fn compose_s_secrets_keep_their_paths() {
+    let text = "services:
+  db: { image: postgres, secrets: [db_pw, db-key], environment: { A_FILE: /run/secrets/db_pw, B_FILE: /run/secrets/db-key } }
+secrets: { db_pw: { file: pw.txt }, db-key: { environment: KEY } }
+";
+    let (manifest, import) = deployed(text, &[("pw.txt", "one\n"), ("$KEY", "two")]);
+    let db = service(&manifest, "db");
+    assert!(
+        db.secrets["db_pw"].file && db.secrets["B_FILE"].file && db.env["A_FILE"] == "/run/secrets/db_pw"
+    );
+    assert_eq!(import.secrets.0.values().collect::<Vec<_>>(), ["two", "one\n"]);
+}
+
+#[test]
+fn a_volume_stays_when_the_local_folder_gets_files() {
+    let text = "services: { a: { image: a, volumes: ['./config:/config'] } }";
+    let counts = |files, app| {
+        let (manifest, _) = imported(text, files, Some(app));
+        (service(&manifest, "a").volumes.len(), service(&manifest, "a").container.mounts.len())
+    };
+    let (new, files) = (DeployedApp::default(), [("config/a", "")]);
+    let old =
+        DeployedApp { volumes: [("a".to_owned(), "/config".to_owned())].into(), ..DeployedApp::default() };
+    assert_eq!([counts(&[], &new), counts(&files, &new), counts(&files, &old)], [(1, 0), (0, 1), (1, 0)]);
+}
+
+#[test]
+fn what_an_app_can_t_do_without_stops_a_deploy() {
+    for (keys, words) in [
+        ("image: a, privileged: true", "privileged"),
+        ("image: a, cap_add: [CHOWN, NET_ADMIN]", "NET_ADMIN"),
+        ("image: a, network_mode: host", "network of its own"),
+        ("image: a, volumes: ['/var/run/docker.sock:/d.sock']", "container engine"),
+        ("image: a, volumes: ['shared:/a']", "share no files"),
+        ("image: a, volumes: ['./a.conf:/a.conf']", "does not exist"),
+        ("image: a, volumes: ['.:/app']", "whole folder"),
+        ("image: a, env_file: none.env", "is missing"),
+        ("image: a, environment: ['A=${A:?}']", "is required"),
+        ("image: a, environment: [discovery.type=single-node]", "`discovery.type`"),
+        ("image: a, secrets: [none]", "has no value"),
+        ("image: 'a:${TAG}'", "no image's name"),
+        ("image: traefik", "proxy"),
+        ("build: none", "none/Dockerfile"),
+    ] {
+        let text = format!(
+            "services: {{ a: {{ {keys} }}, b: {{ image: b, privileged: false, volumes: ['shared:/b'] }} }}"
+        );
+        let (_, import) = deployed(&text, &[("index.js", "")]);
+        assert!(matches!(to_do(&import)[..], [only] if only.contains(words)), "{keys}: {:#?}", import.notes);
+    }
+}

@@ -1,0 +1,81 @@
+//! Gives an import the files beside its source, and this process's environment.
+
+use atoll_import::{PathKind, SOURCE_BYTES_MAX, SourceFolder};
+use atoll_process::text;
+use std::path::{Path, PathBuf};
+
+/// Files that only keep an empty folder in a repository.
+const PLACEHOLDERS: [&str; 4] = [".gitkeep", ".keep", ".gitignore", ".DS_Store"];
+
+pub(super) struct LocalFolder<'a>(pub(super) &'a Path);
+
+impl LocalFolder<'_> {
+    fn path(&self, path: &str) -> PathBuf {
+        match path.strip_prefix("~/").zip(std::env::var_os("HOME")) {
+            Some((rest, home)) => Path::new(&home).join(rest),
+            None => self.0.join(path),
+        }
+    }
+}
+
+impl SourceFolder for LocalFolder<'_> {
+    fn read(&self, path: &str) -> Option<String> {
+        let file = Some(self.path(path)).filter(|file| file.is_file())?;
+        text::read_file(&file, SOURCE_BYTES_MAX as u64).ok()
+    }
+
+    fn kind(&self, path: &str) -> PathKind {
+        let path = self.path(path);
+        if !path.is_dir() {
+            return if path.exists() { PathKind::File } else { PathKind::Missing };
+        }
+        let is_placeholder =
+            |entry: std::fs::DirEntry| PLACEHOLDERS.iter().any(|name| entry.file_name() == *name);
+        let is_empty =
+            std::fs::read_dir(&path).is_ok_and(|mut all| all.all(|entry| entry.is_ok_and(is_placeholder)));
+        if is_empty { PathKind::EmptyFolder } else { PathKind::Folder }
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        std::env::var(name).ok()
+    }
+}
+
+pub(super) fn absolute(folder: &Path) -> PathBuf {
+    let folder = std::env::current_dir().unwrap_or_default().join(folder);
+    folder.canonicalize().unwrap_or(folder)
+}
+
+/// The relative path from one folder to another.
+pub(super) fn between(from: &Path, to: &Path) -> String {
+    let (from, to) = (absolute(from), absolute(to));
+    let shared = from.iter().zip(&to).take_while(|(one, other)| one == other).count();
+    let up = from.iter().skip(shared).map(|_| "..".as_ref());
+    let path: PathBuf = std::iter::once(".".as_ref()).chain(up).chain(to.iter().skip(shared)).collect();
+    path.to_string_lossy().into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_with_a_placeholder_is_empty() {
+        let folder = tempfile::tempdir().unwrap();
+        let kind = |path| LocalFolder(folder.path()).kind(path);
+        std::fs::write(folder.path().join(".gitkeep"), "").unwrap();
+        assert_eq!(
+            [".", ".gitkeep", "a"].map(kind),
+            [PathKind::EmptyFolder, PathKind::File, PathKind::Missing]
+        );
+        std::fs::write(folder.path().join("a"), "").unwrap();
+        assert_eq!(kind("."), PathKind::Folder);
+    }
+
+    #[test]
+    fn paths_lead_from_the_manifest_to_the_source() {
+        for (from, to, path) in [("", "", "."), ("", "docker", "./docker"), ("a/b", "a/c", "./../c")] {
+            assert_eq!(between(Path::new(from), Path::new(to)), path);
+        }
+    }
+}
