@@ -51,6 +51,7 @@ fn an_app_s_secret_overrides_the_organization_s() {
     assert!(all.lines().any(|line| line.starts_with("staging") && line.contains("staging/web")), "{all}");
 
     a_terminal_is_asked(&platform);
+    a_script_in_another_app_s_folder_is_refused(&platform, env);
     a_file_is_imported_with_one_restart(&platform);
     a_token_of_one_app_sets_only_its_secrets(&platform);
 
@@ -64,6 +65,23 @@ fn an_app_s_secret_overrides_the_organization_s() {
     );
     let _deleted = platform.atoll().run(&["delete", "staging"]).expect_code(0);
     assert!(own(&platform, "staging").is_empty());
+}
+
+fn a_script_in_another_app_s_folder_is_refused(platform: &Platform, env: &str) {
+    let import_in = |app: &str, more: &[&str]| {
+        let folder = platform.manifest(app, &manifest(app, env));
+        fs::write(folder.join(".env"), format!("A={}", served(platform, "live", "A"))).unwrap();
+        platform.atoll().run_in(&folder, &[&["secrets", "import", ".env"], more].concat())
+    };
+    for more in [&[][..], &["--no-restart"]] {
+        let refused = import_in("staging", more).expect_code(2).stderr;
+        assert!(
+            ["used by live", "--app staging", "--yes"].iter().all(|part| refused.contains(part)),
+            "{refused}"
+        );
+    }
+    let _confirmed = import_in("staging", &["--yes"]).expect_code(0);
+    let _of_its_user = import_in("live", &[]).expect_code(0);
 }
 
 fn a_terminal_is_asked(platform: &Platform) {
