@@ -17,7 +17,7 @@ pub(crate) struct DeployArgs {
     /// Cancel the running deploy; what ran before it keeps running
     #[arg(long, conflicts_with_all = ["file", "dry_run", "confirm", "revision", "service", "no_wait"])]
     pub cancel: bool,
-    /// Path of the manifest
+    /// Path of the manifest, or of a Compose file
     #[arg(short, long, default_value = "atoll.toml", value_name = "FILE")]
     pub file: PathBuf,
     /// Build the images of services with `build`; a deploy does so anyway
@@ -42,7 +42,7 @@ pub(crate) struct DeployArgs {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct PlanArgs {
-    /// Path of the manifest
+    /// Path of the manifest, or of a Compose file
     #[arg(short, long, default_value = "atoll.toml", value_name = "FILE")]
     pub file: PathBuf,
     /// Plan a deploy of only this service

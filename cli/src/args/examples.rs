@@ -82,6 +82,7 @@ pub(super) const DEPLOY: &str = "\
 Examples:
   atoll deploy                  deploy the app in ./atoll.toml; print its URLs once every edge serves it
   atoll deploy -f shop/atoll.toml --no-wait
+  atoll deploy -f compose.yaml  deploy a Compose file as it is
   atoll deploy --dry-run        show what would change, like `atoll plan`
   atoll deploy --service web    deploy one service; leave the others as they are
   atoll deploy --revision 3 shop/web       run revision 3 of one service again (see `atoll revisions shop`)

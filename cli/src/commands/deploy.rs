@@ -1,6 +1,7 @@
 //! `atoll deploy`, `plan`, `delete`.
 
 mod compatibility;
+mod compose;
 
 use super::plan::print_plan;
 use super::rollout::{wait, wait_to_the_end};
@@ -31,7 +32,7 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
         let DeployArgs { of, revision, no_wait, dry_run, .. } = args;
         return rollback::run(RollbackArgs { of, revision, no_wait, dry_run }, global).await;
     }
-    let mut manifest = read_manifest(&args.file)?;
+    let (mut manifest, mut preparation) = compose::read(&args.file, global).await?;
     let service = one_service(&manifest, args.of.as_deref(), args.service.as_deref())?;
     if args.build && manifest.builds.is_empty() {
         let what = format!("no service of {} has `build`, the folder of its Dockerfile", manifest.file);
@@ -40,14 +41,16 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
     // Other services stay as they are.
     manifest.builds.retain(|name, _| service.as_ref().is_none_or(|service| service == name));
     let preview = args.preview.as_deref().map(|name| preview(&mut manifest, name, &args.ttl)).transpose()?;
+    preparation.narrow(&manifest, service.as_ref(), preview.is_some());
     if args.dry_run {
-        return show_plan(&manifest, service.as_ref(), global, false).await;
+        return show_plan(&manifest, &preparation, service.as_ref(), global, false).await;
     }
     let api = api_to_change(global)?;
     let confirm = args.confirm.map(|count| format!("confirm={count}"));
     let query = query(confirm.into_iter().chain(service.as_ref().map(of_service)).chain(preview));
     compatibility::check(&api, &manifest).await?;
     let app = upload::upload(&api, &manifest).await?;
+    preparation.run(&api, &manifest, &app, &plan_query(service.as_ref())).await?;
     let answer = watch::send(&api, &app, &query)
         .await
         .map_err(|failure| in_file(&manifest, failure))
@@ -117,25 +120,31 @@ fn query(parts: impl Iterator<Item = String>) -> String {
     if parts.is_empty() { String::new() } else { format!("?{}", parts.join("&")) }
 }
 
+fn plan_query(service: Option<&ServiceName>) -> String {
+    query(std::iter::once("dry_run=true".to_owned()).chain(service.map(of_service)))
+}
+
 pub(super) async fn plan(args: PlanArgs, global: &Global) -> Outcome {
-    let mut manifest = read_manifest(&args.file)?;
+    let (mut manifest, mut preparation) = compose::read(&args.file, global).await?;
     let service = one_service(&manifest, None, args.service.as_deref())?;
     manifest.builds.retain(|name, _| service.as_ref().is_none_or(|service| service == name));
-    show_plan(&manifest, service.as_ref(), global, args.exit_code).await
+    preparation.narrow(&manifest, service.as_ref(), false);
+    show_plan(&manifest, &preparation, service.as_ref(), global, args.exit_code).await
 }
 
 async fn show_plan(
     manifest: &Manifest,
+    preparation: &compose::Preparation,
     service: Option<&ServiceName>,
     global: &Global,
     exit_code: bool,
 ) -> Outcome {
     let api = Api::new(&chosen(global)?)?;
-    let query = query(std::iter::once("dry_run=true".to_owned()).chain(service.map(of_service)));
     compatibility::check(&api, manifest).await?;
-    let answer = watch::send(&api, &upload::planned(manifest).await?, &query)
-        .await
-        .map_err(|failure| in_file(manifest, failure))?;
+    let app = preparation.for_plan(upload::planned(manifest).await?);
+    let mut answer =
+        watch::send(&api, &app, &plan_query(service)).await.map_err(|failure| in_file(manifest, failure))?;
+    preparation.correct(&mut answer);
     print_plan(&answer, global);
     if exit_code && decode::<Plan>(&answer).changes.iter().any(changes_desired_state) {
         Err(Failure::silent(Exit::Changes))

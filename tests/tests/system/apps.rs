@@ -4,6 +4,7 @@ pub(crate) mod app_secrets;
 pub(crate) mod awkward_programs;
 pub(crate) mod bundles;
 pub(crate) mod ci;
+pub(crate) mod compose;
 pub(crate) mod deploy_reports;
 pub(crate) mod deploying;
 pub(crate) mod exec;

@@ -1,0 +1,195 @@
+//! Deploys a Compose file as it is: imports it in memory, sets its secrets, and starts new dependencies first.
+
+use super::{in_file, invalid, of_service, read_manifest};
+use crate::api::Api;
+use crate::args::Global;
+use crate::commands::import::{self, Source};
+use crate::commands::{api, rollout};
+use crate::failure::{Failure, Outcome};
+use crate::{out, watch};
+use atoll_api_types::decode;
+use atoll_api_types::nodes::SiteView;
+use atoll_api_types::secrets::SecretView;
+use atoll_import::{DeployedApp, Import, SecretValues};
+use atoll_manifest::Manifest;
+use atoll_model::app::CompiledApp;
+use atoll_model::secret::GeneratedSecret;
+use atoll_model::{RegionName, SecretName, ServiceName};
+use http::Method;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// What a deploy does besides sending the manifest. For `atoll.toml`, that is nothing.
+#[derive(Debug, Default)]
+pub(super) struct Preparation {
+    secrets: SecretValues,
+    /// The secrets that the app has already.
+    stored: BTreeSet<String>,
+    /// New services that others depend on.
+    start_first: Vec<ServiceName>,
+}
+
+/// What the platform has of an app.
+#[derive(Default)]
+struct Existing {
+    app: DeployedApp,
+    services: BTreeSet<String>,
+    /// Where it runs, preferably where it has data.
+    region: Option<RegionName>,
+}
+
+/// Reads a manifest, or makes one of a Compose file.
+pub(super) async fn read(file: &Path, global: &Global) -> Outcome<(Manifest, Preparation)> {
+    if !file.extension().is_some_and(|end| end == "yaml" || end == "yml") {
+        return Ok((read_manifest(file)?, Preparation::default()));
+    }
+    let source = Source::compose(file)?;
+    let api = api(global)?;
+    let mut regions = regions(&api).await?;
+    // The app's name is in the file, and what the app has decides how the file is read.
+    let existing = existing(&api, &source.for_deploy(&regions, &DeployedApp::default())?.app).await?;
+    if let Some(own) = existing.region {
+        regions.retain(|region| *region != own);
+        regions.insert(0, own);
+    }
+    let import = source.for_deploy(&regions, &existing.app)?;
+    report(&source, &import, regions.first())?;
+    let name = format!("{} (as imported)", source.name);
+    let manifest =
+        atoll_manifest::parse(&import.manifest, &name, &source.here()).map_err(|errors| invalid(&errors))?;
+    let new = import.start_first.iter().filter(|service| !existing.services.contains(*service));
+    let start_first = new.filter_map(|service| service.parse().ok()).collect();
+    Ok((manifest, Preparation { secrets: import.secrets, stored: existing.app.secrets, start_first }))
+}
+
+/// The regions that have hosts.
+async fn regions(api: &Api) -> Outcome<Vec<RegionName>> {
+    let sites = api.list_as::<SiteView>("/v1/sites").await?;
+    let with_hosts = sites.iter().filter(|site| site.roles.contains("host"));
+    let regions: BTreeSet<RegionName> = with_hosts.filter_map(|site| site.region.parse().ok()).collect();
+    if regions.is_empty() {
+        return Err(
+            Failure::failed("the platform has no region with a host").fix("`atoll sites` shows what it has")
+        );
+    }
+    Ok(regions.into_iter().collect())
+}
+
+async fn existing(api: &Api, app: &str) -> Outcome<Existing> {
+    let mut found = Existing::default();
+    let secrets = api.list_as::<SecretView>(&format!("/v1/apps/{app}/secrets")).await?;
+    found.app.secrets = secrets.into_iter().map(|secret| secret.name).collect();
+    if !api.list("/v1/apps").await?.iter().any(|known| known["app"] == app) {
+        return Ok(found);
+    }
+    let detail = api.get(&format!("/v1/apps/{app}")).await?;
+    let revisions = detail["spec"].as_object().into_iter().flatten();
+    for (service, revision) in revisions.filter(|(_, revision)| revision.is_object()) {
+        let spec = &revision["spec"];
+        let paths =
+            spec["volumes"].as_array().into_iter().flatten().filter_map(|volume| volume["path"].as_str());
+        found.app.volumes.extend(paths.clone().map(|path| (service.clone(), path.to_owned())));
+        if found.region.is_none() || paths.count() > 0 {
+            let mut regions = spec["regions"].as_object().into_iter().flatten();
+            found.region = regions.find_map(|(name, _)| name.parse().ok());
+        }
+        found.services.insert(service.clone());
+    }
+    Ok(found)
+}
+
+/// Says what is not carried over, and refuses if the app needs that.
+fn report(source: &Source, import: &Import, region: Option<&RegionName>) -> Outcome {
+    let lines = |to_do: bool| {
+        let notes = import.notes.iter().filter(move |note| note.to_do == to_do);
+        notes.map(|note| import::line(&source.name, note))
+    };
+    if lines(true).next().is_some() {
+        let what = format!("{} needs what Atoll can't give it; nothing was deployed", source.name);
+        return Err(Failure::usage(what).details(lines(true)).fix(format!(
+            "change the file or override it, or write a manifest with `atoll import {}` and edit that",
+            source.name
+        )));
+    }
+    let files = [std::slice::from_ref(&source.name), &import.other_files].concat().join(", ");
+    let region = region.map(RegionName::as_str).unwrap_or_default();
+    out::note(&out::harmless(&format!("app {} in {region}, from {files}", import.app)));
+    if lines(false).next().is_some() {
+        out::note("not carried over:");
+        lines(false).for_each(|line| out::note(&format!("  {line}")));
+    }
+    Ok(())
+}
+
+impl Preparation {
+    /// Keeps what a deploy of one service, or of a preview, is to do.
+    pub(super) fn narrow(&mut self, manifest: &Manifest, service: Option<&ServiceName>, is_preview: bool) {
+        if is_preview {
+            // A preview never gets the app's secrets.
+            *self = Self::default();
+        } else if let Some(spec) = service.and_then(|service| manifest.services.get(service)) {
+            self.secrets.0.retain(|name, _| spec.variable_secrets().any(|(used, _)| used.as_str() == name));
+            self.start_first.clear();
+        }
+    }
+
+    /// Makes an app acceptable for a plan, which sets no secrets: control takes the missing ones as generated.
+    pub(super) fn for_plan(&self, mut app: CompiledApp) -> CompiledApp {
+        let missing = self.secrets.0.keys().filter(|name| !self.stored.contains(*name));
+        let generated = GeneratedSecret { length: *GeneratedSecret::LENGTH.start() };
+        app.generated_secrets
+            .extend(missing.filter_map(|name| Some((name.parse::<SecretName>().ok()?, generated))));
+        app
+    }
+
+    /// Makes a plan of [`Self::for_plan`] say where the secrets really come from.
+    pub(super) fn correct(&self, plan: &mut Value) {
+        let changes = plan.get_mut("changes").and_then(Value::as_array_mut).into_iter().flatten();
+        for change in changes.filter(|change| change["object"] == "secret" && !self.secrets.0.is_empty()) {
+            change["detail"] = json!("from the Compose file or its variables");
+        }
+        let stored = self.secrets.0.keys().filter(|name| self.stored.contains(*name));
+        let stored: Vec<&str> = stored.map(String::as_str).collect();
+        if !stored.is_empty() {
+            let names = stored.join(", ");
+            out::note(&format!(
+                "a plan can't compare secrets: a deploy sets {names}, and restarts what uses a changed one"
+            ));
+        }
+    }
+
+    /// Does what must precede the deploy of `app`. `plan_query` asks for the plan of that deploy.
+    pub(super) async fn run(
+        &self,
+        api: &Api,
+        manifest: &Manifest,
+        app: &CompiledApp,
+        plan_query: &str,
+    ) -> Outcome {
+        if self.secrets.0.is_empty() && self.start_first.is_empty() {
+            return Ok(());
+        }
+        // Nothing changes if control would refuse the app.
+        watch::send(api, &self.for_plan(app.clone()), plan_query)
+            .await
+            .map_err(|failure| in_file(manifest, failure))?;
+        let (name, values) = (app.app.as_str(), &self.secrets.0);
+        if !values.is_empty() {
+            // The deploy takes over the restarts that a changed value begins.
+            let body = json!({ "values": values, "restart": true });
+            api.change(Method::PATCH, &format!("/v1/apps/{name}/secrets"), Some(&body)).await?;
+            out::note(&format!(
+                "{name}  secrets set: {}",
+                Vec::from_iter(values.keys().map(String::as_str)).join(", ")
+            ));
+        }
+        for service in &self.start_first {
+            out::note(&format!("{name}/{service}  starts first, because others depend on it"));
+            let answer = watch::send(api, app, &format!("?{}", of_service(service))).await;
+            let id = watch::deploy_id(&answer.map_err(|failure| in_file(manifest, failure))?)?;
+            watch::conclude(api, &decode(&rollout::wait(api, &id, name).await?), name).await?;
+        }
+        Ok(())
+    }
+}

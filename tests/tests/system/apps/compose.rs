@@ -1,0 +1,107 @@
+//! `atoll deploy -f compose.yaml`, with images that podman builds.
+
+use atoll_testkit::containers::{Engine, write_image};
+use atoll_testkit::{CliOutput, Options, Platform, require};
+use std::fs;
+
+const COMPOSE: &str = r#"name: stack
+x-app: &app
+  build: { context: ., dockerfile: docker/Dockerfile, target: app, args: [GREETING=hello] }
+  environment:
+    DATABASE_URL: http://app:${DB_PASSWORD}@the_db:5432
+services:
+  web:
+    <<: *app
+    command: /web
+    ports: ["80:8000"]
+    volumes: [./motd:/www/motd:ro]
+    depends_on: { migrate: { condition: service_completed_successfully } }
+  migrate:
+    <<: *app
+    command: /call cgi-bin/migrate
+    depends_on: [the_db]
+  the_db:
+    build: { context: ., dockerfile: docker/Dockerfile, target: app, args: [GREETING=hello] }
+    command: /db
+    volumes: [./data:/data]
+    ulimits: { nofile: 100 }
+  seed:
+    build: { context: ., dockerfile: docker/Dockerfile, target: app, args: [GREETING=hello] }
+    command: /call cgi-bin/seed
+    environment: { DATABASE_URL: "http://the_db:5432" }
+    depends_on: [the_db]
+"#;
+const DOCKERFILE: &str = "FROM scratch AS app\nCOPY busybox /bin/busybox\nCOPY busybox /bin/sh\nCOPY root /\n\
+                          ARG GREETING\nENV GREETING=$GREETING\nFROM scratch\nCOPY motd /\n";
+const PROGRAMS: [(&str, &str); 6] = [
+    ("db", "#!/bin/sh\nexec busybox httpd -f -p 5432 -h /store\n"),
+    (
+        "store/cgi-bin/migrate",
+        "#!/bin/sh\necho migrated >> /data/log\nprintf 'content-type: text/plain\\r\\n\\r\\n'\n",
+    ),
+    (
+        "store/cgi-bin/seed",
+        "#!/bin/sh\necho seeded >> /data/log\nprintf 'content-type: text/plain\\r\\n\\r\\n'\n",
+    ),
+    (
+        "store/cgi-bin/log",
+        "#!/bin/sh\nprintf 'content-type: text/plain\\r\\n\\r\\n'\nbusybox sort /data/log\n",
+    ),
+    ("call", "#!/bin/sh\nexec busybox wget -q -O - \"$DATABASE_URL/$1\"\n"),
+    (
+        "web",
+        "#!/bin/sh\nset -e\necho \"$GREETING $DATABASE_URL\" > /www/state\n/call cgi-bin/log >> /www/state\n\
+         exec busybox httpd -f -p 8000 -h /www\n",
+    ),
+];
+
+#[test]
+fn a_compose_file_is_deployed_as_it_is() {
+    require!("basics");
+    let Some(engine) = Engine::start() else { return };
+    let arguments = ["--engine", &engine.url(), "--container-network", "none"];
+    let platform = Platform::start(Options::regions(&["fra"]).arguments(&arguments));
+    let folder = platform.scratch("stack");
+    let write = |name: &str, text: &str| fs::write(folder.join(name), text).unwrap();
+    write_image(&folder, &PROGRAMS);
+    fs::create_dir(folder.join("docker")).unwrap();
+    write("docker/Dockerfile", DOCKERFILE);
+    write("compose.yaml", COMPOSE);
+    write("motd", "mounted");
+    write(".env", "DB_PASSWORD=first-value");
+    let run = |action: &str| {
+        let mut command = platform.atoll().command();
+        engine.lend(&mut command);
+        CliOutput::from(command.current_dir(&folder).args([action, "-f", "compose.yaml"]).output().unwrap())
+    };
+    let served = |path: &str| platform.curl(&platform.edges()[0], "stack", path).run().text();
+    let secrets = || platform.atoll().run(&["secrets", "list", "--app", "stack"]).expect_code(0).stdout;
+
+    write("compose.override.yaml", "services: { web: { privileged: true } }");
+    let refused = run("deploy").expect_code(2).stderr;
+    assert!(refused.contains("compose.override.yaml:1: services.web.privileged"), "{refused}");
+    fs::remove_file(folder.join("compose.override.yaml")).unwrap();
+    let planned = run("plan").expect_code(0);
+    assert!(
+        planned.stdout.contains("DB_PASSWORD") && !format!("{planned:?}").contains("first-value"),
+        "{planned:?}"
+    );
+    assert!(!secrets().contains("DB_PASSWORD"), "neither a refusal nor a plan sets a secret");
+
+    let said = run("deploy").expect_code(0).stderr;
+    assert!(said.contains("services.the_db.ulimits") && !said.contains("first-value"), "{said}");
+    assert_eq!(said.matches("  building ").count(), 1, "{said}");
+    assert_eq!(served("/state"), "hello http://app:first-value@the-db:5432\nmigrated\nseeded\n");
+    assert_eq!(served("/motd"), "mounted");
+    let stored = platform.atoll().run(&["revisions", "stack", "-o", "json"]).expect_code(0).stdout;
+    assert!(!stored.contains("first-value"), "{stored}");
+
+    // Only the secret differs, so the deploy must carry out its restart.
+    write(".env", "DB_PASSWORD=second-value");
+    let _changed = run("deploy").expect_code(0);
+    assert_eq!(served("/state"), "hello http://app:second-value@the-db:5432\nmigrated\nseeded\n");
+    fs::remove_file(folder.join(".env")).unwrap();
+    let said = run("deploy").expect_code(0).stderr;
+    assert!(said.contains("keeps its value") && said.contains("stack/web  unchanged"), "{said}");
+    let _deleted = platform.atoll().run(&["delete", "stack"]).expect_code(0);
+}
