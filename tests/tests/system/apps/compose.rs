@@ -1,7 +1,7 @@
-//! `atoll deploy -f compose.yaml`, with images that podman builds.
+//! `atoll deploy -f compose.yaml`, with images that podman builds, and with stock images.
 
 use atoll_testkit::containers::{Engine, write_image};
-use atoll_testkit::{CliOutput, Options, Platform, require};
+use atoll_testkit::{CliOutput, Platform, require};
 use std::fs;
 
 const COMPOSE: &str = r#"name: stack
@@ -58,9 +58,9 @@ const PROGRAMS: [(&str, &str); 6] = [
 #[test]
 fn a_compose_file_is_deployed_as_it_is() {
     require!("basics");
-    let Some(engine) = Engine::start() else { return };
-    let arguments = ["--engine", &engine.url(), "--container-network", "none"];
-    let platform = Platform::start(Options::regions(&["fra"]).arguments(&arguments));
+    // This engine has the driver `overlay`. With `vfs`, containers of two services can't be created at the same time.
+    let Some(engine) = Engine::with_stock_images() else { return };
+    let platform = Platform::start(engine.options(&["fra"]));
     let folder = platform.scratch("stack");
     let write = |name: &str, text: &str| fs::write(folder.join(name), text).unwrap();
     write_image(&folder, &PROGRAMS);
@@ -104,4 +104,47 @@ fn a_compose_file_is_deployed_as_it_is() {
     let said = run("deploy").expect_code(0).stderr;
     assert!(said.contains("keeps its value") && said.contains("stack/web  unchanged"), "{said}");
     let _deleted = platform.atoll().run(&["delete", "stack"]).expect_code(0);
+}
+
+const DATABASES: &str = r#"name: stores
+services:
+  web:
+    image: nginx
+    ports: ["8080:80"]
+    depends_on: { migrate: { condition: service_completed_successfully }, redis: { condition: service_healthy } }
+  migrate:
+    image: postgres:17
+    command: [sh, -c, 'psql "$$DB_URL" -c "create table migrated ()"']
+    environment: { DB_URL: "postgres://postgres:spelled-out@db/postgres" }
+    depends_on: { db: { condition: service_healthy } }
+  db:
+    image: postgres:17
+    environment: { POSTGRES_PASSWORD: spelled-out }
+    volumes: [./pgdata:/var/lib/postgresql/data]
+    healthcheck: { test: pg_isready -h 127.0.0.1, interval: 2s, retries: 30 }
+  redis:
+    image: redis:8
+    command: --requirepass ${REDIS_PASSWORD}
+    healthcheck: { test: [CMD, redis-cli, -a, "${REDIS_PASSWORD}", ping] }
+"#;
+
+#[test]
+fn databases_get_their_passwords_and_their_migration() {
+    require!("basics");
+    let Some(engine) = Engine::with_stock_images() else { return };
+    let platform = Platform::start(engine.options(&["fra"]));
+    let folder = platform.scratch("stores");
+    fs::write(folder.join("compose.yaml"), DATABASES).unwrap();
+    fs::write(folder.join(".env"), "REDIS_PASSWORD=from-dotenv").unwrap();
+    let _deployed = platform.atoll().run_in(&folder, &["deploy", "-f", "compose.yaml"]).expect_code(0);
+    let sh = |service: &str, script: &str| {
+        platform.atoll().run(&["exec", service, "--", "sh", "-c", script]).expect_code(0).stdout
+    };
+    assert_eq!(platform.curl(&platform.edges()[0], "stores", "/").run().status, 200);
+    assert_eq!(sh("stores/db", "psql -U postgres -Atc 'select count(*) from migrated'"), "0\n");
+    let answers = sh("stores/redis", "redis-cli ping; redis-cli -a from-dotenv ping");
+    assert!(answers.starts_with("NOAUTH") && answers.ends_with("PONG\n"), "{answers}");
+    let planned =
+        platform.atoll().run_in(&folder, &["plan", "-f", "compose.yaml", "--exit-code"]).expect_code(0);
+    assert!(planned.stderr.contains("can't compare secrets"), "{planned:?}");
 }
