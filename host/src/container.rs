@@ -32,9 +32,9 @@ pub(crate) use session::ExecSession;
 pub(crate) use spec::{ContainerEnvironment, Mount, name, port, secret_files, uploaded_files, volumes};
 pub(crate) use user_ranges::{POOL, RANGE_SIZE};
 
-use crate::bundles::ProgressReporter;
 use crate::config::Config;
 use crate::process::SavedProcess;
+use atoll_bundle_replica::ProgressReporter;
 use atoll_model::{ClusterName, ServiceSpec};
 use atoll_process::Stat;
 use error::{ContainerError, ImageTimeoutError, NoEngineError};

@@ -9,7 +9,6 @@ mod streams;
 mod usage;
 
 use crate::backups::Backups;
-use crate::bundles::Bundles;
 use crate::config::Config;
 use crate::container::Containers;
 use crate::fleet::Fleet;
@@ -28,6 +27,7 @@ use crate::streams::Streams;
 use crate::volumes::{self, Volumes};
 use crate::workload::Workloads;
 use atoll_bundle::Digest;
+use atoll_bundle_replica::Bundles;
 use atoll_gossip::{Gossip, Scope};
 use atoll_identity::Identity;
 use atoll_model::{InstanceId, Kind, NodeName, RegionName, SiteName};
@@ -151,9 +151,9 @@ impl Host {
         let denied = watch::Sender::new(Vec::new());
         let (sidecars, listener) = Sidecars::bind(&handles.data_dir, metrics.clone())
             .map_err(|source| BindError::Socket { data_dir: handles.data_dir.clone(), source })?;
-        let fetch = node_plane::fetch(handles.node_plane.clone());
+        let fetch = atoll_bundle_replica::fetch_from(handles.node_plane.clone());
         let bundles =
-            Bundles::open(&handles.data_dir, config.bundles_keep_free_bytes, fetch, &handles.metrics)
+            Bundles::open(&handles.data_dir, "host", config.bundles_keep_free_bytes, fetch, &handles.metrics)
                 .map_err(|source| BindError::Folder { path: handles.data_dir.join("bundles"), source })?;
         let clock = handles.identity.clock().clone();
         let ask_secrets = node_plane::ask_secrets(handles.node_plane.clone());

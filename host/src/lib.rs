@@ -8,7 +8,6 @@
 //! may make one.
 
 mod backups;
-mod bundles;
 mod check;
 mod config;
 mod container;

@@ -1,7 +1,7 @@
 //! The secrets of an instance. Control sends them once, before the first start; then they stay in the instance's
 //! folder, so that it starts again without control, and are removed with it.
 
-use crate::bundles::{FetchBackoff, FetchError, ProgressReporter, say_it_waits};
+use atoll_bundle_replica::{FetchBackoff, FetchError, ProgressReporter, say_it_waits};
 use atoll_model::external::EgressField;
 use atoll_model::{ClusterName, InstanceId, SecretUse, ServiceSpec};
 use atoll_process::files::{private_dir, write_atomic};

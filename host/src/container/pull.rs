@@ -2,7 +2,7 @@
 
 use super::engine::{Engine, EngineError, request, stream_error};
 use super::error::TransferError;
-use crate::bundles::ProgressReporter;
+use atoll_bundle_replica::ProgressReporter;
 use atoll_model::image::Image;
 use bytes::{Buf, BytesMut};
 use http::{HeaderValue, Method};

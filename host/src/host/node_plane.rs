@@ -1,19 +1,15 @@
-//! Requests workload certificates, bundles and secrets from control, over the node plane.
+//! Requests workload certificates and secrets from control, over the node plane.
 
-use crate::bundles::{Fetch, FetchError};
 use crate::secrets;
 use crate::workload::CertificateIssuer;
+use atoll_bundle_replica::{ANSWER_WAIT, no_answer, not_sent};
 use atoll_identity::Identity;
 use atoll_wire::node::node_plane_client::NodePlaneClient;
 use atoll_wire::node::{FetchSecretsRequest, IssueWorkloadRequest};
-use futures_util::{FutureExt, StreamExt};
+use futures_util::FutureExt;
 use std::sync::Arc;
-use std::time::Duration;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
-/// Maximum wait for an answer. The request is retried later.
-const ANSWER_WAIT: Duration = Duration::from_secs(10);
 /// Maximum size of an instance's secrets: 256 variables of 64 KiB.
 const SECRETS_BYTES_MAX: usize = 17 << 20;
 
@@ -41,23 +37,6 @@ pub(super) fn issue(channel: Channel, identity: Identity) -> CertificateIssuer {
     })
 }
 
-/// Requests parts of a bundle from control.
-pub(super) fn fetch(channel: Channel) -> Fetch {
-    Arc::new(move |request| {
-        let mut client = NodePlaneClient::new(channel.clone());
-        async move {
-            match tokio::time::timeout(ANSWER_WAIT, client.fetch_bundle(request)).await {
-                Ok(Ok(pieces)) => {
-                    Ok(pieces.into_inner().map(|piece| piece.map_err(|s| not_sent(FILES, &s))).boxed())
-                }
-                Ok(Err(status)) => Err(not_sent(FILES, &status)),
-                Err(_) => Err(no_answer()),
-            }
-        }
-        .boxed()
-    })
-}
-
 /// Requests an instance's secrets from control.
 pub(super) fn ask_secrets(channel: Channel) -> secrets::SecretFetcher {
     Arc::new(move |cluster, instance| {
@@ -77,24 +56,4 @@ pub(super) fn ask_secrets(channel: Channel) -> secrets::SecretFetcher {
         }
         .boxed()
     })
-}
-
-fn no_answer() -> FetchError {
-    FetchError::Away(format!("control did not answer within {} s", ANSWER_WAIT.as_secs()))
-}
-
-const FILES: &str = "files";
-
-/// Rejections by control are final; all other errors are temporary.
-fn not_sent(what: &str, status: &Status) -> FetchError {
-    match status.code() {
-        Code::NotFound
-        | Code::PermissionDenied
-        | Code::InvalidArgument
-        | Code::Unimplemented
-        | Code::DataLoss => {
-            FetchError::Refused(format!("control does not send the service's {what}: {}", status.message()))
-        }
-        code => FetchError::Away(format!("{code:?}: {}", status.message())),
-    }
 }

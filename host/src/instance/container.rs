@@ -2,7 +2,6 @@
 
 use super::files::FOLDER;
 use super::{INSTANCE_VARIABLE, Instance};
-use crate::bundles::ProgressReporter;
 use crate::container::{self, ContainerEnvironment, LocalImage, Mount};
 use crate::expand::expand;
 use crate::family::kill_strays;
@@ -11,6 +10,7 @@ use crate::process::first::FirstProcess;
 use crate::secrets;
 use crate::supervisor::Event;
 use crate::templates;
+use atoll_bundle_replica::ProgressReporter;
 use atoll_model::{Check, ClusterName, ServiceSpec};
 use atoll_wire::sidecar::{SidecarState, SidecarStatus};
 use http::Method;

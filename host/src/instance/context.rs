@@ -1,7 +1,6 @@
 //! What all instances of a host share.
 
 use super::{InstanceSnapshot, Reporter};
-use crate::bundles::Bundles;
 use crate::config::Config;
 use crate::container::Containers;
 use crate::logs::{Janitor, LogFile};
@@ -14,6 +13,7 @@ use crate::sidecars::Sidecars;
 use crate::state::instances_dir;
 use crate::volumes::Volumes;
 use crate::workload::Workloads;
+use atoll_bundle_replica::Bundles;
 use atoll_model::{InstanceId, RegionName, SiteName};
 use atoll_telemetry::Telemetry;
 use atoll_wire::sidecar::Denied;

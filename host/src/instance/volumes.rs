@@ -1,10 +1,10 @@
 //! Gets an instance its volumes: checks that their data is there, waits for the previous instance, and gives them back.
 
 use super::Instance;
-use crate::bundles::ProgressReporter;
 use crate::container;
 use crate::supervisor::View;
 use crate::volumes::{Claim, VolumeAccess, VolumeError, VolumeLock, Volumes};
+use atoll_bundle_replica::ProgressReporter;
 use atoll_wire::record::instance::Volumes as VolumeState;
 use std::sync::Arc;
 use std::time::Duration;

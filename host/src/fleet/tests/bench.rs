@@ -1,8 +1,6 @@
 //! A host without gossip and without a CA's network: orders go in, records come out.
 
 use super::super::*;
-use crate::bundles::Bundles;
-use crate::bundles::tests::FakeControl;
 use crate::config::{Config, SandboxMode};
 use crate::container::Containers;
 use crate::instance::{Location, Mesh, Report, Reporter, Reporting, Runtime, Storage};
@@ -14,8 +12,10 @@ use crate::sandbox::Sandboxes;
 use crate::sidecars::Sidecars;
 use crate::state::SavedCall;
 use crate::workload::{CertificateIssuer, Workloads};
+use atoll_bundle_replica::Bundles;
 use atoll_model::{Bundle, Check, CheckKind, Kind, ObjectId, Protocol};
 use atoll_process::{DrainTrigger, Metrics, drain};
+use atoll_testkit::FakeControl;
 use atoll_wire::node::IdentityReply;
 use futures_util::FutureExt;
 use rcgen::{CertificateParams, CertificateSigningRequestParams, Issuer, KeyPair};
@@ -151,7 +151,7 @@ impl Bench {
         atoll_process::files::private_dir(&folder).unwrap();
         let metrics = HostMetrics::new(&Metrics::new());
         let (sidecars, listener) = Sidecars::bind(&data_dir, metrics.clone()).unwrap();
-        let bundles = Bundles::open(&data_dir, 0, self.control.fetch(), &Metrics::new()).unwrap();
+        let bundles = Bundles::open(&data_dir, "host", 0, self.control.fetch(), &Metrics::new()).unwrap();
         let volumes = Arc::new(crate::volumes::Volumes::new(&data_dir));
         let context = Arc::new(HostContext {
             config: self.config.clone(),
@@ -173,7 +173,7 @@ impl Bench {
                 data_dir,
                 bundles: Arc::new(bundles),
                 volumes,
-                ask_secrets: self.control.secrets(&["db"]),
+                ask_secrets: secrets(&self.control, &["db"]),
             },
             mesh: Mesh {
                 sidecar_command: vec![python(), "-c".to_owned(), SIDECAR.to_owned()],
@@ -396,4 +396,17 @@ impl Drop for Bench {
             kill_strays(SIDECAR_VARIABLE, instance.as_str());
         }
     }
+}
+
+/// Each secret's value is its name with a `!`.
+fn secrets(control: &Arc<FakeControl>, names: &'static [&'static str]) -> crate::secrets::SecretFetcher {
+    let control = Arc::clone(control);
+    Arc::new(move |_, _| {
+        let values = names.iter().map(|name| ((*name).to_owned(), format!("{name}!").into_bytes()));
+        let answer = match control.away.load(Ordering::Relaxed) {
+            true => Err(atoll_bundle_replica::FetchError::Away("it sleeps".to_owned())),
+            false => Ok(values.collect()),
+        };
+        Box::pin(async move { answer })
+    })
 }

@@ -1,13 +1,14 @@
-//! Bundles on a host: fetched from control once, stored by content, and unpacked again for each start of a program.
+//! A node's copies of bundles: fetched from control once, and stored by content. A host unpacks them for each start of a
+//! program.
 //!
 //! They are below the data folder, in `bundles/contents` and `bundles/lists`, where no instance runs. A stored bundle
 //! can be used without control. What no instance uses is removed after a while.
 
 mod fetch;
-#[cfg(test)]
-pub(crate) mod tests;
+mod node_plane;
 
-pub(crate) use fetch::{Fetch, FetchBackoff, FetchError};
+pub use fetch::{Fetch, FetchBackoff, FetchError};
+pub use node_plane::{ANSWER_WAIT, fetch_from, no_answer, not_sent};
 
 use atoll_bundle::{Digest, LIST_BYTES_MAX, List, Store, StoreError, UnpackError, unpack};
 use atoll_model::{Bundle, ClusterName};
@@ -26,7 +27,7 @@ const FETCHES_MAX: usize = 4;
 /// Maximum attempts to fetch and unpack a bundle with a damaged file. After that, the start of the instance fails.
 const TRIES: u32 = 3;
 
-/// Metrics `atoll_host_bundle_*`.
+/// Metrics `atoll_ROLE_bundle_*`.
 #[derive(Debug)]
 struct BundleMetrics {
     fetches: Counter,
@@ -37,26 +38,23 @@ struct BundleMetrics {
 }
 
 impl BundleMetrics {
-    fn new(metrics: &Metrics) -> Self {
-        let counter = |name, help| metrics.counter(name, help);
+    fn new(metrics: &Metrics, role: &str) -> Self {
+        let counter = |name, help| metrics.counter(&format!("atoll_{role}_bundle_{name}"), help);
         Self {
-            fetches: counter("atoll_host_bundle_fetches", "Bundles of which something was fetched"),
-            fetch_failures: counter(
-                "atoll_host_bundle_fetch_failures",
-                "Tries to fetch from control that failed",
-            ),
-            contents: counter("atoll_host_bundle_contents", "Contents of bundles fetched"),
-            bytes: counter("atoll_host_bundle_bytes", "Bytes of contents fetched"),
-            unpacked: counter("atoll_host_bundle_unpacked", "Bundles unpacked for a program"),
+            fetches: counter("fetches", "Bundles of which something was fetched"),
+            fetch_failures: counter("fetch_failures", "Tries to fetch from control that failed"),
+            contents: counter("contents", "Contents of bundles fetched"),
+            bytes: counter("bytes", "Bytes of contents fetched"),
+            unpacked: counter("unpacked", "Bundles unpacked for a program"),
         }
     }
 }
 
 /// Reports an instance's progress while its files are missing, as text for people; empty if there is nothing to report.
-pub(crate) type ProgressReporter = watch::Sender<String>;
+pub type ProgressReporter = watch::Sender<String>;
 
 /// Says what an instance waits for, with the first cause: control takes a new status for progress.
-pub(crate) fn say_it_waits(say: &ProgressReporter, what: &str, why: &dyn std::fmt::Display) {
+pub fn say_it_waits(say: &ProgressReporter, what: &str, why: &dyn std::fmt::Display) {
     say.send_if_modified(|said| {
         let is_new = !said.starts_with(what);
         if is_new {
@@ -66,8 +64,10 @@ pub(crate) fn say_it_waits(say: &ProgressReporter, what: &str, why: &dyn std::fm
     });
 }
 
-/// The bundles of a host.
-pub(crate) struct Bundles {
+/// The bundles of a node.
+pub struct Bundles {
+    /// What the node is called in messages and metrics.
+    role: &'static str,
     contents: Arc<Store>,
     lists: Arc<Store>,
     fetch: Fetch,
@@ -85,14 +85,21 @@ impl std::fmt::Debug for Bundles {
 
 impl Bundles {
     /// Opens the bundles below `data_dir` and removes unfinished downloads. Leaves `keep_free` bytes of the disk free.
-    pub(crate) fn open(data_dir: &Path, keep_free: u64, fetch: Fetch, metrics: &Metrics) -> io::Result<Self> {
+    pub fn open(
+        data_dir: &Path,
+        role: &'static str,
+        keep_free: u64,
+        fetch: Fetch,
+        metrics: &Metrics,
+    ) -> io::Result<Self> {
         let root = data_dir.join("bundles");
         Ok(Self {
+            role,
             // Files are not synced. Damage by a power failure is noticed at their next use, and they are fetched again.
             contents: Arc::new(Store::open(&root.join("contents"), keep_free)?.unsynced()),
             lists: Arc::new(Store::open(&root.join("lists"), keep_free)?.unsynced()),
             fetch,
-            metrics: BundleMetrics::new(metrics),
+            metrics: BundleMetrics::new(metrics, role),
             places: Semaphore::new(FETCHES_MAX),
             turns: Mutex::default(),
         })
@@ -102,7 +109,7 @@ impl Bundles {
     /// is unreachable; any other error is returned, worded for the developer. `before` runs on a blocking thread, right
     /// before the folder is created. If the future is dropped while it unpacks, a partial folder remains; otherwise
     /// nothing does.
-    pub(crate) async fn prepare(
+    pub async fn prepare(
         self: &Arc<Self>,
         cluster: &ClusterName,
         bundle: &Bundle,
@@ -132,7 +139,7 @@ impl Bundles {
                 Err(UnpackError::Content(path)) if tries < TRIES => {
                     tracing::warn!(%cluster, bundle = %digest, path, "a kept content is damaged or gone: fetched again");
                 }
-                Err(UnpackError::Full(bytes)) => return Err(no_room(bytes)),
+                Err(UnpackError::Full(bytes)) => return Err(no_room(self.role, bytes)),
                 Err(error) => return Err(format!("the files could not be unpacked: {error}")),
             }
         }
@@ -165,7 +172,7 @@ impl Bundles {
         let _place = self.places.acquire().await;
         let bytes = missing.iter().map(|(_, bytes)| bytes).sum();
         if let Err(StoreError::Full) = self.contents.check_room(bytes) {
-            return Err(FetchError::Refused(no_room(bytes)));
+            return Err(FetchError::Refused(no_room(self.role, bytes)));
         }
         let count = missing.len() as u64;
         self.fetch_contents(fetch::BundleRequest { cluster, digest, bundle }, missing, say).await?;
@@ -208,7 +215,7 @@ impl Bundles {
     }
 
     /// Removes what no bundle in `in_use` needs and what has not been used for `unused_kept`. Blocks.
-    pub(crate) fn sweep(&self, in_use: &HashSet<Digest>, unused_kept: Duration) -> io::Result<()> {
+    pub fn sweep(&self, in_use: &HashSet<Digest>, unused_kept: Duration) -> io::Result<()> {
         let unused_since = SystemTime::now().checked_sub(unused_kept).unwrap_or(SystemTime::UNIX_EPOCH);
         let lists = self.lists.sweep(|digest| in_use.contains(digest), unused_since)?;
         let mut needed = HashSet::new();
@@ -232,6 +239,6 @@ impl Bundles {
     }
 }
 
-fn no_room(bytes: u64) -> String {
-    format!("this host's disk has no room for the service's files ({} MiB)", bytes.div_ceil(1 << 20))
+fn no_room(role: &str, bytes: u64) -> String {
+    format!("this {role}'s disk has no room for the service's files ({} MiB)", bytes.div_ceil(1 << 20))
 }

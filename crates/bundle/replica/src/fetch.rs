@@ -27,7 +27,7 @@ const SAY_EVERY: Duration = Duration::from_secs(2);
 
 /// Why a fetch failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum FetchError {
+pub enum FetchError {
     /// Control is unreachable or busy. The same request can succeed later.
     #[error("control cannot send the service's files: {0}")]
     Away(String),
@@ -37,7 +37,7 @@ pub(crate) enum FetchError {
 }
 
 /// Requests parts of a bundle from control.
-pub(crate) type Fetch = Arc<
+pub type Fetch = Arc<
     dyn Fn(
             FetchBundleRequest,
         )
@@ -67,7 +67,7 @@ impl BundleRequest<'_> {
 
 /// The wait before the next request, which grows with each failure.
 #[derive(Debug)]
-pub(crate) struct FetchBackoff(Backoff);
+pub struct FetchBackoff(Backoff);
 
 impl Default for FetchBackoff {
     fn default() -> Self {
@@ -76,7 +76,8 @@ impl Default for FetchBackoff {
 }
 
 impl FetchBackoff {
-    pub(crate) async fn wait(&mut self) {
+    /// Waits, and a little longer next time.
+    pub async fn wait(&mut self) {
         tokio::time::sleep(self.0.next_wait(rand::random())).await;
     }
 }
@@ -96,6 +97,7 @@ impl Bundles {
             pauses.wait().await;
         };
         let (lists, digest, size) = (Arc::clone(&self.lists), ask.digest, ask.bundle.size);
+        let role = self.role;
         let keep = move || {
             let damaged =
                 || FetchError::Refused("control sent another list of files than it announced".to_owned());
@@ -108,11 +110,11 @@ impl Bundles {
             if list.size() != size {
                 return Err(damaged());
             }
-            lists.put(text.as_bytes()).map(|_| ()).map_err(|error| not_kept(&error, text.len() as u64))
+            lists.put(text.as_bytes()).map(|_| ()).map_err(|error| not_kept(role, &error, text.len() as u64))
         };
         tokio::task::spawn_blocking(keep)
             .await
-            .map_err(|_panicked| FetchError::Refused("the host failed".to_owned()))?
+            .map_err(|_panicked| FetchError::Refused(format!("the {} failed", self.role)))?
     }
 
     async fn list_once(&self, ask: BundleRequest<'_>) -> Result<Vec<u8>, FetchError> {
@@ -139,14 +141,15 @@ impl Bundles {
         let (store, of_writer) = (Arc::clone(&self.contents), Arc::clone(&missing));
         let writing = tokio::task::spawn_blocking(move || write(&store, &of_writer, arriving));
         let fed = self.feed(ask, &missing, pieces, say).await;
-        let written = writing.await.map_err(|_panicked| FetchError::Refused("the host failed".to_owned()))?;
+        let written =
+            writing.await.map_err(|_panicked| FetchError::Refused(format!("the {} failed", self.role)))?;
         // If both sides failed, the disk is the cause.
         match written {
             Ok(true) => fed,
             Ok(false) => {
                 fed.and_then(|()| Err(FetchError::Refused("its files did not arrive whole".to_owned())))
             }
-            Err(error) => Err(not_kept(&error, missing.iter().map(|(_, bytes)| bytes).sum())),
+            Err(error) => Err(not_kept(self.role, &error, missing.iter().map(|(_, bytes)| bytes).sum())),
         }
     }
 
@@ -291,12 +294,12 @@ fn write(
     Ok(true)
 }
 
-fn not_kept(error: &StoreError, bytes: u64) -> FetchError {
+fn not_kept(role: &str, error: &StoreError, bytes: u64) -> FetchError {
     FetchError::Refused(match error {
-        StoreError::Full => no_room(bytes),
+        StoreError::Full => no_room(role, bytes),
         StoreError::Mismatch { .. } | StoreError::TooLarge(_) => {
             "control sent another content than it announced; its disk may be damaged".to_owned()
         }
-        StoreError::Io(cause) => format!("this host cannot keep the service's files: {cause}"),
+        StoreError::Io(cause) => format!("this {role} cannot keep the service's files: {cause}"),
     })
 }

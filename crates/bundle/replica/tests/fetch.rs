@@ -2,114 +2,16 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use super::*;
-use atoll_bundle::Entry;
-use atoll_wire::node::{BundlePiece, FetchBundleRequest};
-use futures_util::{FutureExt, StreamExt, stream};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-
-/// Has everything, and answers as it is set to.
-#[derive(Debug, Default)]
-pub(crate) struct FakeControl {
-    contents: Mutex<HashMap<Digest, Vec<u8>>>,
-    lists: Mutex<HashMap<String, String>>,
-    /// It does not answer.
-    pub(crate) away: AtomicBool,
-    /// It refuses.
-    pub(crate) refuses: AtomicBool,
-    /// It sends other bytes than it should.
-    pub(crate) lies: AtomicBool,
-    /// Each answer breaks off after this many bytes; 0: never.
-    pub(crate) breaks_after: AtomicU64,
-    /// Bytes of contents sent.
-    pub(crate) sent: AtomicU64,
-}
-
-impl FakeControl {
-    /// Makes a bundle of executable files and of links.
-    pub(crate) fn bundle(&self, files: &[(&str, &[u8])], links: &[(&str, &str)]) -> Bundle {
-        let mut entries = Vec::new();
-        for (path, content) in files {
-            let sha256 = Digest::of(content);
-            self.contents.lock().unwrap().insert(sha256, content.to_vec());
-            let (path, size) = ((*path).to_owned(), content.len() as u64);
-            entries.push(Entry::File { path, executable: true, size, sha256 });
-        }
-        for (path, target) in links {
-            entries.push(Entry::Link { path: (*path).to_owned(), target: (*target).to_owned() });
-        }
-        let list = List::new(entries).unwrap();
-        self.announce(list.text(), list.size())
-    }
-
-    /// A list as it is, checked or not.
-    fn announce(&self, text: &str, size: u64) -> Bundle {
-        let digest = Digest::of(text.as_bytes()).to_string();
-        self.lists.lock().unwrap().insert(digest.clone(), text.to_owned());
-        Bundle { digest, size }
-    }
-
-    pub(crate) fn fetch(self: &Arc<Self>) -> Fetch {
-        let control = Arc::clone(self);
-        Arc::new(move |request| {
-            let answer = control.answer(&request);
-            async move { Ok(stream::iter(answer?).boxed()) }.boxed()
-        })
-    }
-
-    /// Each secret's value is its name with a `!`.
-    pub(crate) fn secrets(self: &Arc<Self>, names: &'static [&'static str]) -> crate::secrets::SecretFetcher {
-        let control = Arc::clone(self);
-        Arc::new(move |_, _| {
-            let values = names.iter().map(|name| ((*name).to_owned(), format!("{name}!").into_bytes()));
-            let answer = match control.away.load(Relaxed) {
-                true => Err(FetchError::Away("it sleeps".to_owned())),
-                false => Ok(values.collect()),
-            };
-            async move { answer }.boxed()
-        })
-    }
-
-    fn answer(
-        &self,
-        request: &FetchBundleRequest,
-    ) -> Result<Vec<Result<BundlePiece, FetchError>>, FetchError> {
-        if self.away.load(Relaxed) {
-            return Err(FetchError::Away("it sleeps".to_owned()));
-        }
-        if self.refuses.load(Relaxed) {
-            return Err(FetchError::Refused("not for you".to_owned()));
-        }
-        let mut pieces = Vec::new();
-        if request.contents.is_empty() {
-            let text = self.lists.lock().unwrap()[&request.digest].clone();
-            pieces.push(Ok(BundlePiece { index: 0, data: text.into_bytes() }));
-            return Ok(pieces);
-        }
-        let mut left = match self.breaks_after.load(Relaxed) {
-            0 => u64::MAX,
-            bytes => bytes,
-        };
-        for (index, want) in (0..).zip(&request.contents) {
-            let content = self.contents.lock().unwrap()[&want.sha256.parse().unwrap()].clone();
-            for chunk in content[want.offset as usize..].chunks(1000) {
-                if left == 0 {
-                    pieces.push(Err(FetchError::Away("it fell over".to_owned())));
-                    return Ok(pieces);
-                }
-                let take = chunk.len().min(left as usize);
-                left -= take as u64;
-                self.sent.fetch_add(take as u64, Relaxed);
-                let mut data = chunk[..take].to_vec();
-                if self.lies.load(Relaxed) {
-                    data[0] ^= 1;
-                }
-                pieces.push(Ok(BundlePiece { index, data }));
-            }
-        }
-        Ok(pieces)
-    }
-}
+use atoll_bundle::{Digest, Store};
+use atoll_bundle_replica::{Bundles, ProgressReporter};
+use atoll_model::Bundle;
+use atoll_process::Metrics;
+use atoll_testkit::FakeControl;
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::sync::watch;
 
 struct Fixture {
     folder: tempfile::TempDir,
@@ -120,7 +22,7 @@ struct Fixture {
 fn fixture() -> Fixture {
     let folder = tempfile::tempdir().unwrap();
     let control = Arc::<FakeControl>::default();
-    let bundles = Bundles::open(folder.path(), 0, control.fetch(), &Metrics::new()).unwrap();
+    let bundles = Bundles::open(folder.path(), "host", 0, control.fetch(), &Metrics::new()).unwrap();
     std::fs::create_dir(folder.path().join("instance")).unwrap();
     Fixture { bundles: Arc::new(bundles), control, folder }
 }
@@ -136,9 +38,14 @@ impl Fixture {
         std::fs::read(self.folder.path().join("instance/files").join(path)).unwrap()
     }
 
+    fn count(&self, store: &str) -> usize {
+        Store::open(&self.folder.path().join("bundles").join(store), 0).unwrap().contents().unwrap().len()
+    }
+
     /// Again with what is on the disk.
     fn restart(&mut self) {
-        let bundles = Bundles::open(self.folder.path(), 0, self.control.fetch(), &Metrics::new()).unwrap();
+        let bundles =
+            Bundles::open(self.folder.path(), "host", 0, self.control.fetch(), &Metrics::new()).unwrap();
         self.bundles = Arc::new(bundles);
     }
 }
@@ -205,7 +112,8 @@ async fn what_is_wrong_is_said_and_leaves_nothing() {
     fixture.control.lies.store(true, Relaxed);
     assert!(fixture.prepare(&bundle, &say()).await.unwrap_err().contains("another content"));
     fixture.control.lies.store(false, Relaxed);
-    let full = Bundles::open(fixture.folder.path(), u64::MAX / 2, fixture.control.fetch(), &Metrics::new());
+    let full =
+        Bundles::open(fixture.folder.path(), "host", u64::MAX / 2, fixture.control.fetch(), &Metrics::new());
     fixture.bundles = Arc::new(full.unwrap());
     assert!(fixture.prepare(&bundle, &say()).await.unwrap_err().contains("no room"));
     fixture.restart();
@@ -220,7 +128,7 @@ async fn what_is_wrong_is_said_and_leaves_nothing() {
         fixture.prepare(&hostile, &say()).await.unwrap_err();
     }
     assert_eq!(std::fs::read_dir(fixture.folder.path().join("instance")).unwrap().count(), 0);
-    assert_eq!(fixture.bundles.lists.contents().unwrap().len(), 1);
+    assert_eq!(fixture.count("lists"), 1);
     fixture.prepare(&bundle, &say()).await.unwrap();
 }
 
@@ -269,10 +177,10 @@ async fn what_no_instance_uses_goes_after_a_while() {
     fixture.prepare(&new, &say()).await.unwrap();
     let in_use = HashSet::from([new.digest.parse().unwrap()]);
     fixture.bundles.sweep(&in_use, Duration::from_secs(60)).unwrap();
-    assert_eq!(fixture.bundles.contents.contents().unwrap().len(), 3);
+    assert_eq!(fixture.count("contents"), 3);
     fixture.bundles.sweep(&in_use, Duration::ZERO).unwrap();
-    assert_eq!(fixture.bundles.lists.contents().unwrap().len(), 1);
-    assert_eq!(fixture.bundles.contents.contents().unwrap().len(), 2);
+    assert_eq!(fixture.count("lists"), 1);
+    assert_eq!(fixture.count("contents"), 2);
     fixture.control.away.store(true, Relaxed);
     fixture.prepare(&new, &say()).await.unwrap();
 }
