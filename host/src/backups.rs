@@ -49,6 +49,10 @@ impl Backups {
         check: impl Future<Output = Result<(), String>>,
     ) -> Result<Vec<KeptBackup>, String> {
         let _place = self.backing_up.acquire().await;
+        if instance.is_none() && !question.before.is_empty() && !question.exclude.is_empty() {
+            // The backup would have an outdated copy in place of the excluded files.
+            return Err("the service does not run, and its backup needs what `before` writes".to_owned());
+        }
         // Without a program, its files are at rest.
         if let Some(instance) = instance.filter(|_| !question.before.is_empty()) {
             run_before(instance, question.before)
@@ -57,8 +61,9 @@ impl Backups {
         }
         check.await?;
         let keep = usize::try_from(question.keep).unwrap_or(usize::MAX);
-        let kept = self
-            .work(question.ticket, question.password, move |repository| repository.back_up(&folder, keep));
+        let kept = self.work(question.ticket, question.password, move |repository| {
+            repository.back_up(&folder, &question.exclude, keep)
+        });
         let kept = kept.await?.into_iter().map(|kept| KeptBackup {
             id: kept.id,
             at_ms: kept.at_ms,

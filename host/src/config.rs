@@ -178,6 +178,13 @@ impl Config {
         own.into_iter().chain(["/run/podman/podman.sock", "/run/docker.sock"].map(PathBuf::from)).collect()
     }
 
+    /// Whether the socket of a container engine exists.
+    #[must_use]
+    pub fn has_engine(&self) -> bool {
+        let sockets = self.engine_sockets(std::env::var_os("XDG_RUNTIME_DIR").map(Into::into));
+        sockets.iter().any(|socket| socket.exists())
+    }
+
     /// The address where others reach a sidecar that listens at `bound`.
     pub(crate) fn advertised(&self, bound: &str) -> String {
         match (self.sidecar_advertise, bound.parse::<SocketAddr>()) {

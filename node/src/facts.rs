@@ -13,7 +13,7 @@ use atoll_process::clock::unix_ms;
 use atoll_wire::node::HostNetwork;
 use atoll_wire::node::host_network::Mode;
 use atoll_wire::record::{
-    AnycastAddress, ApplyError, Dispute, EdgeNetwork, HostEgress, NodeFacts, anycast_address,
+    AnycastAddress, ApplyError, Dispute, EdgeNetwork, HostEgress, HostFeatures, NodeFacts, anycast_address,
 };
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -85,6 +85,8 @@ pub(crate) async fn run(
             facts.identity_conflicts =
                 gossip.identity_conflicts().iter().take(CONFLICTS_MAX).map(conflict_fact).collect();
             facts.host_egress = roles.host().map(|host| host_egress(&host.network()));
+            facts.host_features =
+                roles.host().map(|_| HostFeatures { container_engine: started_with.host.has_engine() });
             facts.held_removals = gossip.held_removals() as u64;
             if config.roles.has(Role::Control) {
                 describe_gossip(facts, &gossip);

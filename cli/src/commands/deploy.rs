@@ -62,10 +62,9 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
 /// Warns that a service counts as unchanged although most of its files were not looked at.
 fn note_unseen_files(app: &CompiledApp, accepted: &AcceptedDeploy) {
     let is_unchanged = |name: &ServiceName| accepted.unchanged.iter().any(|service| service == name.as_str());
-    let in_folder = app
-        .services
-        .iter()
-        .filter(|(_, spec)| !spec.working_dir.is_empty() && !spec.is_external() && spec.schedule.is_none());
+    let in_folder = app.services.iter().filter(|(_, spec)| {
+        !matches!(&*spec.working_dir, "" | "/") && !spec.is_external() && spec.schedule.is_none()
+    });
     for (name, _) in in_folder.filter(|(name, _)| is_unchanged(name)) {
         let name = format!("{}/{name}", app.app);
         out::note(&format!(

@@ -213,7 +213,7 @@ pub struct TokenView {
 }
 
 /// Whether the platform can serve requests.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct Ready {
     /// Whether every region is warm.
     pub ready: bool,
@@ -225,10 +225,14 @@ pub struct Ready {
 }
 
 /// The nodes that a region needs to serve requests, as far as control sees them: alive and not draining.
-#[derive(Debug, Default, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct RegionReady {
     pub warm: bool,
     pub edge: bool,
     pub gateway: bool,
     pub host: bool,
+    /// Whether one of its hosts reports that it has no container engine.
+    pub lacks_container_engine: bool,
+    /// Whether one of its hosts runs programs without private networks.
+    pub lacks_private_networks: bool,
 }

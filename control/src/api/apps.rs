@@ -170,6 +170,7 @@ pub(super) async fn deploy(
     let defaults = api.store.get(PlatformDefaults::TAIL).unwrap_or_default();
     egress::check_hosts(&world, &compiled, options.service.as_ref(), &defaults)?;
     ports::check_nodes(&world, &compiled)?;
+    backups::check_hosts(&world, &compiled)?;
     let mut warnings = advertise::check(&world, &compiled, options.service.as_ref())?;
     warnings.extend(unused_hosts(&compiled).filter(|_| options.service.is_none()));
     warnings.extend(protection::bypassed_rules(&compiled).into_iter().filter(|_| options.service.is_none()));

@@ -192,6 +192,7 @@ impl BackupLoop {
             keep: spec.keep.unwrap_or(BackupSpec::KEEP_DEFAULT),
             instance: user.map(|placement| placement.instance.to_string()).unwrap_or_default(),
             before: spec.before,
+            exclude: spec.exclude,
             has_backups: self
                 .store
                 .get::<Backups>(&Backups::tail(&set.cluster, &set.id))

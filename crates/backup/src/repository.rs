@@ -69,11 +69,16 @@ impl Repository {
     }
 
     /// Backs up what is in `folder`, and then removes all but the newest backups. Returns those that are left, oldest first.
-    /// Files that did not change are not read again.
+    /// Files that did not change are not read again. `exclude` has paths below `folder` that are left out.
     ///
     /// # Errors
     /// A file or the storage can't be read or written. What was there before is still there.
-    pub fn back_up(&self, folder: &Path, keep: usize) -> Result<Vec<StoredBackup>, BackupError> {
+    pub fn back_up(
+        &self,
+        folder: &Path,
+        exclude: &[String],
+        keep: usize,
+    ) -> Result<Vec<StoredBackup>, BackupError> {
         let repository = self.connect()?;
         let credentials = Credentials::password(&self.password);
         let repository = match repository.config_id()? {
@@ -91,7 +96,7 @@ impl Repository {
             }
         };
         let unreadable = FirstReadError::default();
-        let source = BackupSource::new(folder, unreadable.clone())?;
+        let source = BackupSource::new(folder, exclude, unreadable.clone())?;
         let options = BackupOptions::default().as_path(PathBuf::from("/")).no_scan(true);
         let snapshot = SnapshotOptions::default().host("atoll".to_owned()).to_snapshot()?;
         let indexed = repository.to_indexed_ids()?;
@@ -176,10 +181,10 @@ mod tests {
         fs::set_permissions(data.join("rows/one"), fs::Permissions::from_mode(0o640)).unwrap();
         std::os::unix::fs::symlink("rows/one", data.join("link")).unwrap();
 
-        let first = repository.back_up(&data, 2).unwrap();
+        let first = repository.back_up(&data, &[], 2).unwrap();
         assert_eq!((first.len(), first[0].files), (1, 4));
         fs::write(data.join("rows/one"), "12").unwrap();
-        let second = repository.back_up(&data, 2).unwrap();
+        let second = repository.back_up(&data, &[], 2).unwrap();
         assert_eq!(second.len(), 2);
         assert!(second[1].added_bytes < 10_000, "what did not change is not sent again: {second:?}");
 
@@ -191,14 +196,19 @@ mod tests {
         assert_eq!(fs::metadata(back.join("rows/one")).unwrap().permissions().mode() & 0o777, 0o640);
         assert!(back.join("rows/empty").is_dir());
 
-        let third = repository.back_up(&data, 2).unwrap();
+        let third = repository.back_up(&data, &[], 2).unwrap();
         assert_eq!(third.len(), 2);
         assert_eq!(third[0], second[1]);
         assert!(matches!(repository.restore(&first[0].id, &back), Err(BackupError::Gone(_))));
         repository.restore(&third[1].id, &back).unwrap();
         assert_eq!(fs::read_to_string(back.join("rows/one")).unwrap(), "12");
 
+        fs::write(data.join("rows-copy"), "12").unwrap();
+        let partial = repository.back_up(&data, &["rows".to_owned()], 2).unwrap();
+        repository.restore(&partial[1].id, &back).unwrap();
+        assert_eq!((back.join("rows").exists(), back.join("rows-copy").exists()), (false, true));
+
         let stranger = Repository { password: "b".to_owned(), ..repository };
-        assert!(stranger.back_up(&data, 2).is_err());
+        assert!(stranger.back_up(&data, &[], 2).is_err());
     }
 }

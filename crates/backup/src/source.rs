@@ -49,6 +49,7 @@ impl FirstReadError {
 /// other rights than the program's. So files are opened below the folder, and never through a link.
 pub(crate) struct BackupSource {
     files: LocalSource,
+    excluded: Vec<PathBuf>,
     root: Arc<Root>,
     unreadable: FirstReadError,
 }
@@ -88,7 +89,7 @@ impl Root {
 }
 
 impl BackupSource {
-    pub(crate) fn new(folder: &Path, unreadable: FirstReadError) -> RusticResult<Self> {
+    pub(crate) fn new(folder: &Path, exclude: &[String], unreadable: FirstReadError) -> RusticResult<Self> {
         let files = LocalSource::new(
             LocalSourceSaveOptions::default(),
             &Excludes::default(),
@@ -104,7 +105,9 @@ impl BackupSource {
             )
         })?;
         let root = Arc::new(Root { path: folder.to_owned(), folder: opened });
-        Ok(Self { files, root, unreadable })
+        let excluded =
+            exclude.iter().map(String::as_str).chain([IDENTITY_FILE]).map(|path| folder.join(path));
+        Ok(Self { files, excluded: excluded.collect(), root, unreadable })
     }
 }
 
@@ -118,7 +121,7 @@ impl ReadSource for BackupSource {
 
     fn entries(&self) -> Entries {
         let (root, unreadable) = (Arc::clone(&self.root), self.unreadable.clone());
-        Entries { files: self.files.entries(), identity: root.path.join(IDENTITY_FILE), root, unreadable }
+        Entries { files: self.files.entries(), excluded: self.excluded.clone(), root, unreadable }
     }
 }
 
@@ -128,7 +131,7 @@ pub const IDENTITY_FILE: &str = ".identity.json";
 
 pub(crate) struct Entries {
     files: <LocalSource as ReadSource>::Iter,
-    identity: PathBuf,
+    excluded: Vec<PathBuf>,
     root: Arc<Root>,
     unreadable: FirstReadError,
 }
@@ -137,8 +140,8 @@ impl Iterator for Entries {
     type Item = RusticResult<ReadSourceEntry<File>>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let identity = &self.identity;
-        let entry = self.files.find(|entry| !entry.as_ref().is_ok_and(|entry| entry.path == *identity))?;
+        let is_excluded = |path: &Path| self.excluded.iter().any(|excluded| path.starts_with(excluded));
+        let entry = self.files.find(|entry| !entry.as_ref().is_ok_and(|entry| is_excluded(&entry.path)))?;
         let entry = entry.inspect_err(|error| self.unreadable.note_error(error, None));
         Some(entry.map(|ReadSourceEntry { path, node, open }| {
             let file = |_by_path| File {

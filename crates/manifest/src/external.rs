@@ -44,6 +44,7 @@ const OF_PROGRAMS: &[&str] = &[
     "sleep",
     "backup",
     "regions",
+    "region",
     "check",
 ];
 

@@ -14,15 +14,10 @@ pub(super) fn read(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> File
         problems.add(value.span(), &key, what);
         return Files::default();
     };
-    if items.is_empty() || items.len() > PATTERNS_MAX {
-        let what = if items.is_empty() {
-            "`files` is empty; leave it out to run in the manifest's own folder, on this machine alone"
-                .to_owned()
-        } else {
-            format!(
-                "`files` has at most {PATTERNS_MAX} entries; a folder, with `/` at its end, stands for all that is in it"
-            )
-        };
+    if items.len() > PATTERNS_MAX {
+        let what = format!(
+            "`files` has at most {PATTERNS_MAX} entries; a folder, with `/` at its end, stands for all that is in it"
+        );
         problems.add(value.span(), &key, what);
         return Files::default();
     }

@@ -232,11 +232,15 @@ fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_
             }
             let patterns = files::read(&table, problems);
             let defaults = match patterns.listed.is_empty() && !is_container {
+                // `files = []`: a program of the host, for which the manifest's folder need not exist there.
+                true if table.get("files").is_some() => {
+                    &service::Defaults { working_dir: "/".to_owned(), ..defaults.clone() }
+                }
                 true => &defaults,
                 // With a bundle, the location of the developer's files does not matter.
                 false => &service::Defaults { working_dir: String::new(), ..defaults.clone() },
             };
-            if let Some(at) = table.span_of("files") {
+            if let Some(at) = table.span_of("files").filter(|_| !patterns.listed.is_empty()) {
                 file_positions.insert(name.clone(), problems.position(at.start));
                 files.insert(name.clone(), patterns);
             }

@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 pub(crate) mod container;
 mod ports;
+mod region;
 
 use super::balance;
 use super::check::read_checks;
@@ -36,6 +37,7 @@ pub(super) const KEYS: &[&str] = &[
     "labels",
     "env",
     "regions",
+    "region",
     "drain",
     "stop_timeout",
     "min_healthy_time",
@@ -469,6 +471,9 @@ fn read_regions(
     positions: &mut BTreeMap<RegionName, (String, Position)>,
     problems: &mut Problems<'_>,
 ) -> BTreeMap<RegionName, Scale> {
+    if table.get("region").is_some() {
+        return region::read(table, positions, problems);
+    }
     let mut regions = defaults.regions.clone();
     // If the app's `[regions]` are invalid, don't report them as missing too.
     let mut any_named = defaults.names_regions;

@@ -373,7 +373,6 @@ fn files_are_patterns_and_hide_where_the_manifest_lies() {
     assert!(error.ends_with(": service.web.files: `*.py` matches nothing"), "{error}");
     for (wrong, what) in [
         ("\"bin/\"", "`files` is a list"),
-        ("[]", "`files` is empty"),
         ("[\"../x\"]", "can't leave the manifest's folder"),
         ("[\"/etc/\"]", "can't start with `/`"),
         ("[1]", "expected a string"),

@@ -1,5 +1,6 @@
 //! How the volumes of a service are backed up.
 
+use crate::image::Volume;
 use crate::schedule::Schedule;
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
@@ -23,11 +24,16 @@ pub struct BackupSpec {
     /// A command that runs beside the instance before each backup, such as one that writes a database's dump into the volume.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub before: Vec<String>,
+    /// Files and folders that are left out, each as `VOLUME/PATH`, such as the files of a database that `before` copies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exclude: Vec<String>,
 }
 
 impl BackupSpec {
     /// How many backups are kept by default.
     pub const KEEP_DEFAULT: u32 = 7;
+    /// Maximum entries of [`Self::exclude`].
+    pub const EXCLUDE_MAX: usize = 32;
     /// The valid range of [`Self::keep`].
     pub const KEEP: RangeInclusive<u32> = 1..=365;
 
@@ -35,6 +41,18 @@ impl BackupSpec {
     #[must_use]
     pub fn is_default(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// What is wrong with an entry of [`Self::exclude`].
+    #[must_use]
+    pub fn exclude_fault(path: &str, volumes: &[Volume]) -> Option<&'static str> {
+        let mut parts = path.split('/');
+        if !parts.next().is_some_and(|first| volumes.iter().any(|volume| volume.name.as_str() == first)) {
+            return Some("a path begins with the name of a volume of the service, such as \"data/cache\"");
+        }
+        let is_plain = |part: &str| !matches!(part, "" | "." | "..") && !part.contains(['*', '?', '\0']);
+        (path.len() > 255 || !parts.all(is_plain))
+            .then_some("a path has at most 255 bytes, and no wildcards, `.`, `..` or `/` at its end")
     }
 
     /// When the next backup is due after one that was begun at `after_ms`, ms since 1970; `None`: never.

@@ -545,6 +545,7 @@ impl ServiceSpec {
         let length = self.scaling.queue.iter().flat_map(|queue| &queue.length);
         let paths = self.volumes.iter().filter_map(|volume| volume.path.as_ref());
         let commands = self.run.iter().chain(&self.release_command).chain(&self.backup.before);
+        let commands = commands.chain(&self.backup.exclude);
         let words = commands.chain(length).chain(paths).chain(self.container.texts());
         let run: usize = words.map(|text| text.len() + 8).sum();
         let (env, labels): (usize, usize) = (pairs(&self.env), pairs(&self.labels));

@@ -314,6 +314,8 @@ export type BackupAsked = {
 export type BackupSpec = {
   /** A command that runs beside the instance before each backup, such as one that writes a database's dump into the volume. */
   before?: string[];
+  /** Files and folders that are left out, each as `VOLUME/PATH`, such as the files of a database that `before` copies. */
+  exclude?: string[];
   /** How many are kept. Default: 7. */
   keep?: number | null;
   /** Whether there are none. */
@@ -1963,6 +1965,10 @@ export type RegionReady = {
   edge: boolean;
   gateway: boolean;
   host: boolean;
+  /** Whether one of its hosts reports that it has no container engine. */
+  lacks_container_engine: boolean;
+  /** Whether one of its hosts runs programs without private networks. */
+  lacks_private_networks: boolean;
   warm: boolean;
 };
 

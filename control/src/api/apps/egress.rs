@@ -24,16 +24,19 @@ pub(super) fn check_hosts(
     if faults.is_empty() { Ok(()) } else { Err(DeployRejection::Invalid(faults)) }
 }
 
+/// Whether programs on a host can connect without their sidecars.
+pub(super) const fn shares_network(host: &HostEgress, defaults: &PlatformDefaults) -> bool {
+    host.shared_network || (host.follows_default && !defaults.isolate_networks)
+}
+
 /// Any host of the service's regions may get an instance.
 fn obstacle(world: &World, spec: &ServiceSpec, defaults: &PlatformDefaults) -> Option<String> {
-    let is_shared =
-        |host: &HostEgress| host.shared_network || (host.follows_default && !defaults.isolate_networks);
     let mut hosts = world.alive_with(Role::Host).filter(|(_, seen)| spec.regions.contains_key(&seen.region));
     hosts.find_map(|(node, seen)| match &seen.facts.host_egress {
         None => Some(format!(
             "{node} is of a version without `http` and `inspect`: the operator has to upgrade it"
         )),
-        Some(host) if is_shared(host) && spec.limits_egress_requests() => Some(format!(
+        Some(host) if shares_network(host, defaults) && spec.limits_egress_requests() => Some(format!(
             "`http` can't be enforced on {node}, where programs can bypass their sidecars: it needs \
              `host.network = \"isolated\"` (`atoll dev --isolate`)"
         )),

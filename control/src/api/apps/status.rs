@@ -1,12 +1,14 @@
 //! Summaries: a running app, the platform's readiness, and removals that are held back.
 
 use super::deploys::status as deploy_status;
+use super::egress::shares_network;
 use super::lists::{instances_of, services_of};
 use crate::api::app_filter::app_name;
 use crate::api::{Api, Problem};
 use crate::apps::{Caller, DeployRejection};
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::App;
+use crate::state::store::objects::PlatformDefaults;
 use atoll_api_types::apps::{AppStatus, CollectorFailure, EdgeView};
 use atoll_api_types::nodes::{Ready, RegionReady};
 use atoll_model::Role;
@@ -62,11 +64,15 @@ pub(in crate::api) async fn ready(State(api): State<Api>) -> Response {
     let world = api.world();
     let mut regions: BTreeMap<String, RegionReady> =
         api.config.regions.iter().map(|region| (region.to_string(), RegionReady::default())).collect();
+    let defaults: PlatformDefaults = api.store.get(PlatformDefaults::TAIL).unwrap_or_default();
     for (name, seen) in world.nodes.iter().filter(|(_, seen)| seen.alive && !seen.facts.draining) {
         let Some(region) = regions.get_mut(seen.region.as_str()) else { continue };
         region.edge |= seen.serves(Role::Edge) && api.attached.is_attached(name);
         region.gateway |= seen.roles.has(Role::Gateway) && !seen.facts.gateway_address.is_empty();
         region.host |= seen.serves(Role::Host) && api.attached.is_attached(name);
+        region.lacks_container_engine |= seen.facts.host_features.is_some_and(|host| !host.container_engine);
+        region.lacks_private_networks |=
+            seen.facts.host_egress.is_some_and(|host| shares_network(&host, &defaults));
     }
     let edges = world.alive_with(Role::Edge).filter(|(name, _)| api.attached.is_attached(name)).count();
     for region in regions.values_mut() {

@@ -64,6 +64,14 @@ pub(super) fn check(name: &ServiceName, spec: &ServiceSpec, now_ms: u64, faults:
     for (key, what) in spec.container_faults() {
         faults.add(at(key), what);
     }
+    if spec.backup.exclude.len() > BackupSpec::EXCLUDE_MAX {
+        faults.add(at("backup.exclude"), format!("at most {} paths", BackupSpec::EXCLUDE_MAX));
+    }
+    if let Some(what) =
+        spec.backup.exclude.iter().find_map(|path| BackupSpec::exclude_fault(path, &spec.volumes))
+    {
+        faults.add(at("backup.exclude"), what);
+    }
     let mut names = BTreeSet::new();
     for (i, volume) in spec.volumes.iter().enumerate().take(Volume::COUNT_MAX) {
         if !names.insert(&volume.name) {

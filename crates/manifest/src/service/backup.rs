@@ -6,7 +6,7 @@ use crate::section::Section;
 use atoll_model::backup::BackupSpec;
 use toml::de::DeValue;
 
-pub(crate) const KEYS: &[&str] = &["schedule", "time_zone", "keep", "before"];
+pub(crate) const KEYS: &[&str] = &["schedule", "time_zone", "keep", "before", "exclude"];
 
 /// Reads how the volumes of a service are backed up.
 pub(crate) fn read(
@@ -26,8 +26,16 @@ pub(crate) fn read(
     table.check_keys(KEYS, problems);
     let (least, most) = (*BackupSpec::KEEP.start(), *BackupSpec::KEEP.end());
     let before = table.get("before").and_then(|_| read_run(&table, "before", variables, problems));
+    let mut exclude = Vec::new();
+    for (path, at) in table.list::<String>("exclude", BackupSpec::EXCLUDE_MAX, problems) {
+        match BackupSpec::exclude_fault(&path, variables.volumes) {
+            Some(what) => problems.add(at, &table.path_of("exclude"), what),
+            None => exclude.push(path),
+        }
+    }
     BackupSpec {
         off: false,
+        exclude,
         schedule: read_cron(&table, problems),
         keep: table
             .get("keep")
@@ -69,6 +77,8 @@ mod tests {
         for (keys, error) in [
             ("run = [\"./db\"]\nbackup = false".to_owned(), "nothing to back up"),
             (format!("run = [\"./db\"]\n{volume}[service.db.backup]\nkeep = 0"), "keep"),
+            (format!("run = [\"./db\"]\nbackup.exclude = [\"live\"]\n{volume}"), "name of a volume"),
+            (format!("run = [\"./db\"]\nbackup.exclude = [\"data/*.log\"]\n{volume}"), "wildcards"),
             (format!("run = [\"./db\"]\n{volume}[service.db.backup]\nschedule = \"0 3\""), "no cron line"),
         ] {
             let found = backup(&keys).unwrap_err();

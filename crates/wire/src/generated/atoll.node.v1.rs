@@ -519,6 +519,9 @@ pub struct BackUpVolumes {
     /// Earlier backups are kept. Volumes that have become empty must not push them out.
     #[prost(bool, tag = "7")]
     pub has_backups: bool,
+    /// Files and folders that are left out, each as VOLUME/PATH.
+    #[prost(string, repeated, tag = "90")]
+    pub exclude: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Tells the host to write the files of a backup into new volumes. The answer is a ServeAnswer.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

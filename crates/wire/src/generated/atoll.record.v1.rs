@@ -157,6 +157,15 @@ pub struct NodeFacts {
     /// Absent unless the node is a host that applies `Spec.egress_inspected`.
     #[prost(message, optional, tag = "60")]
     pub host_egress: ::core::option::Option<HostEgress>,
+    /// Absent unless the node is a host that applies `BackUpVolumes.exclude`.
+    #[prost(message, optional, tag = "90")]
+    pub host_features: ::core::option::Option<HostFeatures>,
+}
+/// What a host can run.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HostFeatures {
+    #[prost(bool, tag = "1")]
+    pub container_engine: bool,
 }
 /// What a host can enforce of egress rules.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
