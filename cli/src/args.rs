@@ -4,6 +4,7 @@ mod access;
 mod apps;
 mod ca;
 mod dashboard;
+mod databases;
 mod doctor;
 mod examples;
 mod instances;
@@ -18,6 +19,7 @@ pub(crate) use access::*;
 pub(crate) use apps::*;
 pub(crate) use ca::*;
 pub(crate) use dashboard::*;
+pub(crate) use databases::*;
 pub(crate) use doctor::*;
 pub(crate) use instances::*;
 pub(crate) use observe::*;
@@ -111,6 +113,12 @@ pub(crate) enum Command {
     /// Write an atoll.toml from another platform's file: fly.toml, koyeb.yaml, compose.yaml or Procfile
     #[command(after_help = examples::IMPORT)]
     Import(ImportArgs),
+    /// Add PostgreSQL, Redis or MySQL to atoll.toml, with a volume, a password and backups
+    #[command(after_help = examples::ADD)]
+    Add(AddArgs),
+    /// Open psql, redis-cli or mysql on a database
+    #[command(after_help = examples::CONNECT)]
+    Connect(ConnectArgs),
     /// Open an app in the browser
     #[command(after_help = examples::OPEN)]
     Open(OpenArgs),

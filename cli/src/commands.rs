@@ -1,6 +1,7 @@
 //! The commands.
 
 mod access;
+mod add;
 mod addresses;
 mod alerts;
 mod backups;
@@ -9,6 +10,7 @@ mod ca;
 mod cache;
 mod ci;
 mod completions;
+mod connect;
 mod context;
 mod control;
 mod dashboard;
@@ -164,6 +166,8 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Tokens(command) => block_on(tokens::tokens(command, global)).map(done),
         Command::Run(args) => block_on(jobs::run(args, global)),
         Command::Exec(args) => block_on(exec::run(args, global)),
+        Command::Add(args) => block_on(add::run(args, global)).map(done),
+        Command::Connect(args) => block_on(connect::run(args, global)),
         Command::Forward(args) => block_on(forward::run(args, global)).map(done),
         Command::Remote(args) => remote::run(args, global).map(done),
         Command::Credential { operation } => remote::credential(&operation, global).map(done),

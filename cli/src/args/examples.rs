@@ -464,6 +464,25 @@ organization if it is not `default`. On GitHub the job needs `permissions: id-to
 `id_tokens` variable ATOLL_ID_TOKEN whose `aud` is the host in ATOLL_API. `atoll deploy` then gets a token by itself,
 which is valid for 15 minutes. docs/guides/apps/ci-and-git.md has a workflow to copy.";
 
+pub(super) const ADD: &str = "\
+Examples:
+  atoll add postgres                             the service `db`, and DATABASE_URL for the other services
+  atoll add redis                                the service `cache`, and REDIS_URL
+  atoll add mysql --name legacy --variable LEGACY_DSN --for worker
+  atoll add postgres --image pgvector/pgvector:pg17 --region was
+
+It only changes the manifest; `atoll deploy` starts the database.";
+
+pub(super) const CONNECT: &str = "\
+Examples:
+  atoll connect db                               a database of the app in ./atoll.toml
+  atoll connect shop/db -- -c 'select count(*) from orders'
+  atoll connect db < schema.sql
+  atoll connect cache -- get visits
+
+The client runs beside the database, so this machine needs neither it nor the password. It exits with the client's
+status. The arguments are in the audit log; standard input is not.";
+
 pub(super) const EXEC: &str = "\
 Examples:
   atoll exec shop/web                            a shell beside a healthy instance

@@ -1,5 +1,6 @@
 //! Volumes and their backups.
 
 pub(crate) mod backups;
+pub(crate) mod databases;
 pub(crate) mod volume_safety;
 pub(crate) mod volumes;

@@ -1,0 +1,61 @@
+//! Arguments of the commands for databases.
+
+use atoll_model::{RegionName, ServiceName};
+use clap::{Args, ValueEnum};
+use std::path::PathBuf;
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct AddArgs {
+    /// The database
+    #[arg(value_enum)]
+    pub database: Database,
+    /// The service's name [default: `db`, or `cache` for Redis]
+    #[arg(long, value_name = "NAME")]
+    pub name: Option<ServiceName>,
+    /// The region where it runs [default: the first one in the manifest]
+    #[arg(long, value_name = "REGION")]
+    pub region: Option<RegionName>,
+    /// The variable with its URL [default: DATABASE_URL, or REDIS_URL]
+    #[arg(long, value_name = "NAME")]
+    pub variable: Option<String>,
+    /// Give the URL only to this service; can be repeated [default: all but other databases]
+    #[arg(long = "for", value_name = "SERVICE")]
+    pub clients: Vec<ServiceName>,
+    /// How it runs [default: `image`, or `host` if a host of the region has no container engine]
+    #[arg(long, value_enum)]
+    pub runtime: Option<DatabaseRuntime>,
+    /// Use this image in place of the official one, on which it must be based
+    #[arg(long, value_name = "IMAGE")]
+    pub image: Option<String>,
+    /// Path of the manifest
+    #[arg(short, long, default_value = "atoll.toml", value_name = "FILE")]
+    pub file: PathBuf,
+}
+
+/// The databases that `add` and `connect` know.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Database {
+    #[value(alias = "postgresql")]
+    Postgres,
+    Redis,
+    Mysql,
+}
+
+/// Values of `add --runtime`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum DatabaseRuntime {
+    /// In a container
+    Image,
+    /// With the programs that are installed on the hosts
+    Host,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ConnectArgs {
+    /// The database's service; without APP, of the app in ./atoll.toml
+    #[arg(value_name = "[APP/]SERVICE")]
+    pub of: String,
+    /// Further arguments for psql, redis-cli or mysql
+    #[arg(last = true, value_name = "ARGUMENTS")]
+    pub arguments: Vec<String>,
+}

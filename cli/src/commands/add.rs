@@ -1,0 +1,178 @@
+//! `atoll add`
+
+mod edit;
+mod template;
+
+use super::deploy::parse_manifest;
+use crate::args::{AddArgs, DatabaseRuntime, Global};
+use crate::failure::{self, Failure, Outcome};
+use crate::out::{self, Format};
+use atoll_api_types::nodes::{Ready, RegionReady};
+use atoll_manifest::{MANIFEST_BYTES_MAX, Manifest};
+use atoll_model::{RegionName, ServiceName, ServiceSpec};
+use atoll_process::files::write_atomic;
+use atoll_process::text;
+use edit::ManifestText;
+use serde_json::json;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::time::Duration;
+use template::DatabaseService;
+
+/// How long to wait for the platform: a manifest can be edited without one.
+const PLATFORM_WAIT: Duration = Duration::from_secs(5);
+
+pub(super) async fn run(args: AddArgs, global: &Global) -> Outcome {
+    if args.image.is_some() && args.runtime == Some(DatabaseRuntime::Host) {
+        return Err(
+            Failure::usage("`--runtime host` uses no image").fix("leave out `--image` or `--runtime`")
+        );
+    }
+    let manifest = parse_manifest(&args.file)?;
+    let text = text::read_file(&args.file, MANIFEST_BYTES_MAX as u64)
+        .map_err(|error| failure::io(format!("cannot read {}", manifest.file), &error))?;
+    let text = ManifestText::parse(&text).map_err(|error| unchanged(&manifest, error.message()))?;
+    let region =
+        args.region.clone().or_else(|| text.first_region()).or_else(|| manifest.regions().next().cloned());
+    let region = region.ok_or_else(|| Failure::usage("which region?").fix("choose one with --region"))?;
+    let hosts = hosts_of(&region, global).await;
+    let lacks_engine = hosts.as_ref().is_some_and(|hosts| hosts.lacks_container_engine);
+    let image = match args.runtime {
+        Some(DatabaseRuntime::Host) => None,
+        None if lacks_engine && args.image.is_none() => None,
+        _ => Some(args.image.clone().unwrap_or_else(|| args.database.image().to_owned())),
+    };
+    let name = args.name.clone().unwrap_or_else(|| args.database.service_name());
+    let service = DatabaseService { database: args.database, name, region, image };
+    let variable = args.variable.as_deref().unwrap_or_else(|| args.database.variable());
+    let clients = clients(&manifest, &args.clients)?;
+    check_names(&manifest, &service, variable, &clients)?;
+    let edited = text.with_database(&service, variable, &clients);
+    if let Err(errors) = atoll_manifest::parse(&edited, &manifest.file, &manifest.folder) {
+        let errors = errors.iter().map(|error| format!("{}: {}", error.key, error.what));
+        return Err(unchanged(&manifest, "it would not be valid").details(errors));
+    }
+    replace(&args.file, &edited)
+        .map_err(|error| failure::io(format!("cannot write {}", manifest.file), &error))?;
+    if global.output == Format::Json {
+        let DatabaseService { name, region, image, .. } = &service;
+        out::json(&json!({
+            "service": name, "region": region, "image": image, "secret": service.secret(), "variable": variable,
+            "clients": clients,
+        }));
+    }
+    report(&manifest, &service, variable, &clients);
+    note_hosts(&service, hosts.as_ref(), args.runtime.is_none() && args.image.is_none());
+    out::note(&format!("then run `atoll deploy`, and `atoll connect {}`", service.name));
+    Ok(())
+}
+
+fn unchanged(manifest: &Manifest, why: &str) -> Failure {
+    Failure::usage(format!("{} was not changed: {why}", manifest.file))
+}
+
+/// What the region's hosts can run; `None` if the platform does not say.
+async fn hosts_of(region: &RegionName, global: &Global) -> Option<RegionReady> {
+    let api = super::api(global).ok()?;
+    let mut ready: Ready = tokio::time::timeout(PLATFORM_WAIT, api.get_as("/v1/ready")).await.ok()?.ok()?;
+    ready.regions.remove(region.as_str())
+}
+
+/// The services that get the URL.
+fn clients(manifest: &Manifest, chosen: &[ServiceName]) -> Outcome<Vec<ServiceName>> {
+    let runs = |name: &ServiceName| manifest.services.get(name).is_some_and(|spec| !spec.is_external());
+    if let Some(name) = chosen.iter().find(|name| !runs(name)) {
+        return Err(unchanged(manifest, &format!("it runs no service `{name}`")).place("--for"));
+    }
+    let is_client = |(name, spec): &(&ServiceName, &ServiceSpec)| match chosen {
+        [] => runs(name) && super::connect::database_of(&json!(spec)).is_none(),
+        chosen => chosen.contains(name),
+    };
+    Ok(manifest.services.iter().filter(is_client).map(|(name, _)| name.clone()).collect())
+}
+
+/// Refuses to replace anything: the app would use another database from its next deploy on.
+fn check_names(
+    manifest: &Manifest,
+    service: &DatabaseService,
+    variable: &str,
+    clients: &[ServiceName],
+) -> Outcome {
+    let (name, secret) = (&service.name, service.secret());
+    if manifest.services.contains_key(name) {
+        return Err(unchanged(manifest, &format!("it already has a service `{name}`"))
+            .fix("choose another with --name"));
+    }
+    if manifest
+        .services
+        .values()
+        .flat_map(ServiceSpec::variable_secrets)
+        .any(|(used, _)| used.as_str() == secret)
+    {
+        return Err(unchanged(manifest, &format!("it already uses the secret `{secret}`"))
+            .fix("choose another service name with --name"));
+    }
+    if variable == format!("{}_URL", name.as_str().to_uppercase().replace('-', "_")) {
+        return Err(unchanged(manifest, &format!("`calls` sets {variable} for a service named `{name}`"))
+            .fix("choose another --name or --variable"));
+    }
+    let has_variable = |spec: &ServiceSpec| {
+        spec.env.contains_key(variable)
+            || spec.secrets.contains_key(variable)
+            || spec.templates.contains_key(variable)
+    };
+    match clients.iter().find(|client| manifest.services.get(*client).is_some_and(has_variable)) {
+        Some(client) => Err(unchanged(manifest, &format!("`{client}` already has {variable}"))
+            .fix("remove it from `env`, or choose another with --variable")),
+        None => Ok(()),
+    }
+}
+
+/// Replaces the file's content as a whole. Keeps its mode, and a link to it.
+fn replace(file: &Path, text: &str) -> std::io::Result<()> {
+    let file = file.canonicalize()?;
+    write_atomic(&file, text.as_bytes(), file.metadata()?.permissions().mode() & 0o777)
+}
+
+fn report(manifest: &Manifest, service: &DatabaseService, variable: &str, clients: &[ServiceName]) {
+    let DatabaseService { name, region, .. } = service;
+    let source = service
+        .image
+        .as_ref()
+        .map_or_else(|| "the hosts' own programs".to_owned(), |image| format!("the image {image}"));
+    out::note(&format!("added `{name}` to {}: it runs in {region}, with {source}", manifest.file));
+    match clients.iter().map(ServiceName::as_str).collect::<Vec<_>>().join(", ").as_str() {
+        "" => out::note(&format!("its URL is {}", service.url())),
+        clients => out::note(&format!("{variable} has its URL in {clients}")),
+    }
+}
+
+/// Says what the region's hosts need. `is_detected`: nobody has chosen the runtime.
+fn note_hosts(service: &DatabaseService, hosts: Option<&RegionReady>, is_detected: bool) {
+    let region = &service.region;
+    let lacks_engine = hosts.is_some_and(|hosts| hosts.lacks_container_engine);
+    match &service.image {
+        None => {
+            let why = if is_detected {
+                format!("a host in {region} has no container engine, so ")
+            } else {
+                String::new()
+            };
+            out::note(&format!(
+                "note: {why}each host there needs `apt-get install {}`",
+                service.database.package()
+            ));
+        }
+        Some(_) if lacks_engine => out::note(&format!("warning: a host in {region} has no container engine")),
+        Some(_) if hosts.is_none() && is_detected => out::note(&format!(
+            "note: no platform said whether the hosts in {region} have a container engine; without one, use `--runtime host`"
+        )),
+        Some(_) => {}
+    }
+    if hosts.is_some_and(|hosts| hosts.lacks_private_networks) {
+        out::note(&format!(
+            "warning: the URL needs private networks, and a host in {region} has none: set `host.network = \"isolated\"` \
+             (`atoll dev --isolate`); `atoll doctor` says why they are off"
+        ));
+    }
+}

@@ -1,0 +1,187 @@
+//! Adds a database to a manifest's text, and keeps its comments and layout.
+
+use super::template::DatabaseService;
+use atoll_model::{RegionName, ServiceName};
+use toml_edit::{Array, DocumentMut, InlineTable, Item, RawString, TomlError, Value};
+
+/// The text of a valid manifest.
+#[derive(Debug)]
+pub(super) struct ManifestText {
+    document: DocumentMut,
+    has_crlf: bool,
+}
+
+impl ManifestText {
+    pub(super) fn parse(text: &str) -> Result<Self, TomlError> {
+        Ok(Self { document: text.parse()?, has_crlf: text.contains("\r\n") })
+    }
+
+    /// The first one of `[regions]`, in the order of the file.
+    pub(super) fn first_region(&self) -> Option<RegionName> {
+        self.document.get("regions")?.as_table_like()?.iter().next()?.0.parse().ok()
+    }
+
+    /// Returns the text with the service, its password, and its URL in `variable` of each client.
+    pub(super) fn with_database(
+        mut self,
+        service: &DatabaseService,
+        variable: &str,
+        clients: &[ServiceName],
+    ) -> String {
+        for client in clients {
+            let Some(client) = self.document.get_mut("service").and_then(|all| all.get_mut(client.as_str()))
+            else {
+                continue;
+            };
+            match child(client, "calls").and_then(Item::as_array_mut) {
+                Some(calls) => push(calls, service.name.as_str().into()),
+                None => insert(client, "calls", Array::from_iter([service.name.as_str()]).into()),
+            }
+            match child(client, "env") {
+                Some(env) => insert(env, variable, service.url().into()),
+                None => insert(client, "env", InlineTable::from_iter([(variable, service.url())]).into()),
+            }
+        }
+        let (secret, generated) = (service.secret(), InlineTable::from_iter([("generate", true)]));
+        let secrets = match self.document.get_mut("secrets") {
+            Some(secrets) => {
+                insert(secrets, &secret, generated.into());
+                String::new()
+            }
+            None => format!("[secrets]\n{secret} = {generated}\n\n"),
+        };
+        let edited = self.document.to_string();
+        let mut edited = format!("{}\n\n{secrets}", edited.trim_end());
+        if self.has_crlf {
+            edited = edited.replace("\r\n", "\n").replace('\n', "\r\n");
+        }
+        // Its scripts must not get carriage returns.
+        edited + &service.text()
+    }
+}
+
+/// Unlike [`Item::get_mut`], this does not create the key.
+fn child<'a>(table: &'a mut Item, key: &str) -> Option<&'a mut Item> {
+    table.as_table_like_mut()?.get_mut(key)
+}
+
+/// Adds a key at the end of a table of any style.
+fn insert(table: &mut Item, key: &str, value: Value) {
+    // The space before `}` belongs to the last value, and would come before the comma.
+    if let Some((_, last)) = table.as_inline_table_mut().and_then(|inline| inline.iter_mut().last())
+        && last.decor().suffix().and_then(RawString::as_str) == Some(" ")
+    {
+        last.decor_mut().set_suffix("");
+    }
+    if let Some(table) = table.as_table_like_mut() {
+        table.insert(key, Item::Value(value));
+    }
+}
+
+/// Adds an element, on a line of its own if the last one has that.
+fn push(array: &mut Array, value: Value) {
+    let prefix = array.iter().last().and_then(|last| last.decor().prefix()?.as_str());
+    let Some(indent) =
+        prefix.and_then(|prefix| prefix.rsplit_once('\n')).map(|(_, indent)| indent.to_owned())
+    else {
+        return array.push(value);
+    };
+    // What follows the last element, such as its comment, stays on its line.
+    let mut rest = String::new();
+    if let Some(last) = array.iter_mut().last() {
+        rest.extend(last.decor().suffix().and_then(RawString::as_str));
+        last.decor_mut().set_suffix("");
+    }
+    rest.extend(array.trailing().as_str());
+    let (comments, closing) = rest.rsplit_once('\n').unwrap_or(("", ""));
+    array.push_formatted(value.decorated(format!("{comments}\n{indent}"), ""));
+    array.set_trailing(format!("\n{closing}"));
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::args::Database;
+    use std::path::Path;
+
+    const BEFORE: &str = r#"# The shop.
+manifest = 1
+app      = "shop"
+
+[regions]
+was = { min = 1 }   # first
+fra = { min = 2 }
+
+[secrets]
+key = { generate = true }   # sessions
+
+[service.web]
+run   = ["./web"]
+calls = [
+  "api",  # prices
+]
+env   = { KEY = "${secret:key}" }   # inline
+
+[service.api]
+run   = ["./api"]
+calls = ["web"]
+
+[service.api.env]
+# Quiet.
+LOG = "warn"
+
+[service.dotted]
+run   = ["./dotted"]
+env.A = "1"
+
+[service.bare]
+run = ["./bare"]
+
+# The end.
+"#;
+
+    fn added(text: &str, database: Database, image: Option<&str>) -> String {
+        let text = ManifestText::parse(text).unwrap();
+        let (name, region) = ("db".parse().unwrap(), text.first_region().unwrap());
+        let service = DatabaseService { database, name, region, image: image.map(str::to_owned) };
+        text.with_database(
+            &service,
+            "URL",
+            &["web", "api", "dotted", "bare"].map(|name| name.parse().unwrap()),
+        )
+    }
+
+    #[test]
+    fn comments_and_layout_stay() {
+        let url = "URL = \"postgresql://app:${secret:db-password}@db:5432/app\"";
+        let expected = BEFORE
+            .replace("# sessions\n", "# sessions\ndb-password = { generate = true }\n")
+            .replace("# prices\n", "# prices\n  \"db\",\n")
+            .replace("key}\" }", &format!("key}}\", {url} }}"))
+            .replace("[\"web\"]", "[\"web\", \"db\"]")
+            .replace("\"warn\"\n", &format!("\"warn\"\n{url}\n"))
+            .replace("env.A = \"1\"\n", &format!("env.A = \"1\"\nenv.{url}\ncalls = [\"db\"]\n"))
+            .replace("[\"./bare\"]\n", &format!("[\"./bare\"]\ncalls = [\"db\"]\nenv = {{ {url} }}\n"));
+        let own_part = |text: String| text.split_once("# PostgreSQL").unwrap().0.to_owned();
+        assert_eq!(own_part(added(BEFORE, Database::Postgres, None)), format!("{expected}\n"));
+        let windows = added(&BEFORE.replace('\n', "\r\n"), Database::Postgres, None);
+        assert_eq!(own_part(windows), format!("{expected}\n").replace('\n', "\r\n"));
+    }
+
+    #[test]
+    fn every_variant_is_a_complete_service() {
+        for database in [Database::Postgres, Database::Redis, Database::Mysql] {
+            for image in [None, Some(database.image()), Some("mariadb:11")] {
+                let text = added(BEFORE, database, image);
+                let manifest = atoll_manifest::parse(&text, "atoll.toml", Path::new("/app"));
+                let manifest = manifest.unwrap_or_else(|errors| panic!("{errors:?}\n{text}"));
+                let db = &manifest.services[&"db".parse::<ServiceName>().unwrap()];
+                assert_eq!(db.regions.keys().map(RegionName::as_str).collect::<Vec<_>>(), ["was"]);
+                assert_eq!((db.image.is_some(), db.volumes.len(), db.checks.len()), (image.is_some(), 1, 1));
+                assert_ne!(db.working_dir, "/app", "hosts don't have the manifest's folder");
+                assert!(!db.backup.before.is_empty() && !db.backup.exclude.is_empty());
+            }
+        }
+    }
+}

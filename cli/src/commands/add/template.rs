@@ -1,0 +1,104 @@
+//! The manifest text of each database.
+//!
+//! In a template, `@word@` is a placeholder, and a line that begins with `?image `, `?host `, `?mysql ` or `?mariadb ` is
+//! only for that variant.
+
+use crate::args::Database;
+use atoll_model::{RegionName, ServiceName};
+
+/// A database, as a service of an app.
+#[derive(Debug)]
+pub(super) struct DatabaseService {
+    pub database: Database,
+    pub name: ServiceName,
+    pub region: RegionName,
+    /// `None`: it uses the host's programs.
+    pub image: Option<String>,
+}
+
+impl DatabaseService {
+    /// The name of the secret with its password.
+    pub(super) fn secret(&self) -> String {
+        format!("{}-password", self.name)
+    }
+
+    pub(super) fn url(&self) -> String {
+        let (name, password) = (&self.name, format!("${{secret:{}}}", self.secret()));
+        match self.database {
+            Database::Postgres => format!("postgresql://app:{password}@{name}:5432/app"),
+            Database::Redis => format!("redis://default:{password}@{name}:6379"),
+            Database::Mysql => format!("mysql://app:{password}@{name}:3306/app"),
+        }
+    }
+
+    /// Its tables in the manifest.
+    pub(super) fn text(&self) -> String {
+        let template = match self.database {
+            Database::Postgres => include_str!("templates/postgres.toml.in"),
+            Database::Redis => include_str!("templates/redis.toml.in"),
+            Database::Mysql => include_str!("templates/mysql.toml.in"),
+        };
+        // Debian has MariaDB in place of MySQL.
+        let is_mariadb = self.image.as_ref().is_none_or(|image| image.contains("mariadb"));
+        let variants = [
+            if self.image.is_some() { "image" } else { "host" },
+            if is_mariadb { "mariadb" } else { "mysql" },
+        ];
+        let lines = template.split_inclusive('\n').filter_map(|line| {
+            match line.strip_prefix('?').and_then(|rest| rest.split_once(' ')) {
+                Some((variant, line)) => variants.contains(&variant).then_some(line),
+                None => Some(line),
+            }
+        });
+        let [server, client, dump] = if is_mariadb {
+            ["mariadbd", "mariadb", "mariadb-dump"]
+        } else {
+            ["mysqld", "mysql", "mysqldump"]
+        };
+        let values = [
+            ("@name@", self.name.as_str()),
+            ("@region@", self.region.as_str()),
+            ("@secret@", &self.secret()),
+            ("@unprivileged@", if self.image.is_some() { "" } else { "$$unprivileged " }),
+            ("@server@", server),
+            ("@client@", client),
+            ("@dump@", dump),
+            ("@image@", &toml_edit::Value::from(self.image.as_deref().unwrap_or_default()).to_string()),
+        ];
+        values
+            .iter()
+            .fold(lines.collect(), |text: String, (placeholder, value)| text.replace(placeholder, value))
+    }
+}
+
+impl Database {
+    /// The official image. Its tag pins the format of the data files.
+    pub(super) const fn image(self) -> &'static str {
+        match self {
+            Self::Postgres => "postgres:17",
+            Self::Redis => "redis:8",
+            Self::Mysql => "mysql:8.4",
+        }
+    }
+
+    /// Debian's package with its programs.
+    pub(super) const fn package(self) -> &'static str {
+        match self {
+            Self::Postgres => "postgresql",
+            Self::Redis => "redis-server",
+            Self::Mysql => "mariadb-server",
+        }
+    }
+
+    pub(super) fn service_name(self) -> ServiceName {
+        let name = if self == Self::Redis { "cache" } else { "db" };
+        name.parse().expect("both are names")
+    }
+
+    pub(super) const fn variable(self) -> &'static str {
+        match self {
+            Self::Postgres | Self::Mysql => "DATABASE_URL",
+            Self::Redis => "REDIS_URL",
+        }
+    }
+}

@@ -1,0 +1,245 @@
+//! Databases of `atoll add`, with the host's own PostgreSQL, Redis and MariaDB.
+
+use atoll_testkit::{Atoll, CliOutput, Options, Platform, require, wait_until};
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Child, Stdio};
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Becomes the client for the URL in a variable, as an app's driver would read it.
+pub(crate) const CLIENT: &str = r#"
+import os, sys, urllib.parse
+text = os.environ[sys.argv[1]]
+url = urllib.parse.urlparse(text)
+os.environ["MYSQL_PWD"] = urllib.parse.unquote(url.password)
+words = {
+    "postgresql": ["psql", "-qAt", "-v", "ON_ERROR_STOP=1", text],
+    "redis": ["redis-cli", "-e", "--no-auth-warning", "-u", text],
+    "mysql": ["mariadb", "-N", "-h", url.hostname, "-P", str(url.port), "-u", url.username, url.path[1:]],
+}[url.scheme]
+os.execvp(words[0], words)
+"#;
+
+/// Its one service runs in another region than the databases.
+const SHOP: &str = r#"manifest = 1
+app = "shop"
+
+[regions]
+was = { min = 1 }
+
+[service.web]
+run   = ["sleep", "3600"]  # a comment
+files = ["client.py"]
+port  = false
+"#;
+
+/// A database, and its language.
+struct Engine {
+    kind: &'static str,
+    variable: &'static str,
+    /// The client's options for bare values.
+    options: &'static [&'static str],
+    schema: &'static str,
+    /// A transaction that adds row `&` and counts it, as a replacement for `sed`.
+    write: &'static str,
+    /// Prints the number of rows, the last row and the counter, which are equal in a consistent database.
+    read: &'static str,
+}
+
+const SQL_SCHEMA: &str = "create table orders (id int primary key, note text); create table total (n int); \
+                          insert into total values (0);\n";
+const SQL_WRITE: &str =
+    "begin; insert into orders values (&, repeat(md5('&'), 30)); update total set n = n + 1; commit;";
+const SQL_READ: &str = "select count(*), coalesce(max(id), 0), (select n from total) from orders;\n";
+
+const ENGINES: [Engine; 3] = [
+    Engine {
+        kind: "postgres",
+        variable: "DATABASE_URL",
+        options: &["-qAt"],
+        schema: SQL_SCHEMA,
+        write: SQL_WRITE,
+        read: SQL_READ,
+    },
+    Engine {
+        kind: "redis",
+        variable: "CACHE_URL",
+        options: &[],
+        schema: "set total 0\n",
+        write: r"multi\nrpush orders &\nincr total\nexec",
+        read: "multi\nllen orders\nlindex orders -1\nget total\nexec\n",
+    },
+    Engine {
+        kind: "mysql",
+        variable: "LEGACY_URL",
+        options: &["-N"],
+        schema: SQL_SCHEMA,
+        write: SQL_WRITE,
+        read: SQL_READ,
+    },
+];
+
+impl Engine {
+    fn service(&self) -> String {
+        format!("shop/{}", self.kind)
+    }
+
+    fn connect(&self, atoll: &Atoll, input: &str) -> CliOutput {
+        let service = self.service();
+        atoll.run_with(&[&["connect", &service, "--"], self.options].concat(), input.as_bytes())
+    }
+
+    /// Reads as the app does: from the other region, with the URL.
+    fn read_by_url(&self, atoll: &Atoll) -> CliOutput {
+        atoll.run_with(
+            &["exec", "shop/web", "--", "python3", "client.py", self.variable],
+            self.read.as_bytes(),
+        )
+    }
+
+    /// Adds rows until it is dropped.
+    fn writer(&self, atoll: &Atoll) -> Writer {
+        let script =
+            format!("seq 1 100000000 | sed \"s/.*/{}/\" | python3 client.py {}", self.write, self.variable);
+        let mut command = atoll.command();
+        command
+            .args(["exec", "shop/web", "--", "sh", "-c", &script])
+            .stdin(Stdio::null())
+            .stdout(Stdio::null());
+        Writer(command.spawn().unwrap())
+    }
+}
+
+struct Writer(Child);
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        let _ended = self.0.kill();
+        let _status = self.0.wait();
+    }
+}
+
+/// The number of rows in the output of [`Engine::read`]; `None` if there are none, or the client failed.
+fn rows(output: &CliOutput) -> Option<u64> {
+    let words = output.stdout.split(|char: char| !char.is_ascii_digit());
+    let [count, last, total] = words.filter_map(|word| word.parse().ok()).collect::<Vec<u64>>()[..] else {
+        return None;
+    };
+    assert!(count == last && count == total, "the data is inconsistent: {output:?}");
+    Some(count)
+}
+
+fn shop(platform: &Platform) -> PathBuf {
+    let folder = platform.manifest("shop", SHOP);
+    fs::write(folder.join("client.py"), CLIENT).unwrap();
+    folder
+}
+
+#[test]
+fn databases_are_restored_with_every_committed_row() {
+    require!("basics", "postgresql", "redis", "mariadb", "root", "namespaces");
+    restore_under_load(&[]);
+}
+
+#[test]
+fn sandboxed_databases_are_restored_with_every_committed_row() {
+    require!("basics", "postgresql", "redis", "mariadb", "root", "namespaces");
+    restore_under_load(&["--sandbox"]);
+}
+
+fn restore_under_load(arguments: &[&str]) {
+    let no_engine = ["--engine", "unix:///nonexistent/podman.sock"];
+    let platform =
+        Platform::start(Options::regions(&["fra", "was"]).arguments(&no_engine).arguments(arguments));
+    let (atoll, folder) = (platform.atoll(), shop(&platform));
+    for Engine { kind, variable, .. } in &ENGINES {
+        let add = ["add", kind, "--name", kind, "--variable", variable, "--region", "fra", "-o", "json"];
+        let added = atoll.run_in(&folder, &add).expect_code(0).json();
+        assert!(added["image"].is_null() && added["clients"] == serde_json::json!(["web"]), "{added}");
+    }
+    platform.deploy(&folder);
+
+    let committed = ENGINES.each_ref().map(|engine| back_up_under_load(&atoll, engine));
+    // The backups keep the generated passwords.
+    for engine in &ENGINES {
+        let secret = format!("{}-password", engine.kind);
+        let _done = atoll
+            .run_with(&["secrets", "set", &secret, "--app", "shop"], br#"it's "a\b $c@d/%e"#)
+            .expect_code(0);
+    }
+    wait_until("the services have the new passwords", PATIENCE, || {
+        let deploy = platform.api("/v1/apps/shop")["deploy"].clone();
+        platform.api(&format!("/v1/deploys/{}", deploy.as_str().unwrap()))["state"] == "done"
+    });
+    let backups = platform.api("/v1/backups?app=shop");
+    for (engine, committed) in ENGINES.iter().zip(committed) {
+        let latest = rows(&engine.read_by_url(&atoll).expect_code(0)).unwrap();
+        let backup =
+            backups.as_array().unwrap().iter().find(|backup| backup["service"] == engine.kind).unwrap();
+        let _done = atoll.run(&["backups", "restore", backup["id"].as_str().unwrap()]).expect_code(0);
+        let restored = rows(&engine.connect(&atoll, engine.read).expect_code(0)).unwrap();
+        assert!(
+            (committed..latest).contains(&restored),
+            "{}: {committed}, {restored}, {latest}",
+            engine.kind
+        );
+        wait_until("the app reaches it", PATIENCE, || rows(&engine.read_by_url(&atoll)) == Some(restored));
+
+        // A restart does not go back to the backup.
+        let next = engine.write.replace('&', &(restored + 1).to_string()).replace(r"\n", "\n");
+        let _done = engine.connect(&atoll, &format!("{next}\n")).expect_code(0);
+        let _done = atoll.run(&["restart", &engine.service()]).expect_code(0);
+        assert_eq!(rows(&engine.connect(&atoll, engine.read)), Some(restored + 1), "{}", engine.kind);
+    }
+    for (client, refusal) in [
+        ("PGPASSWORD=wrong psql -h postgres -U app -c 'select 1'", "authentication failed"),
+        ("redis-cli -e -h redis ping", "NOAUTH"),
+        ("mariadb -h mysql -u root -e 'select 1'", "denied"),
+    ] {
+        let refused = atoll.run(&["exec", "shop/web", "--", "sh", "-c", client]);
+        assert!(refused.code != 0 && format!("{refused:?}").contains(refusal), "{refused:?}");
+    }
+    let logs = atoll.run(&["logs", "shop"]).expect_code(0).stdout;
+    assert!(!logs.contains("$c@d"), "{logs}");
+}
+
+/// Returns how many rows were committed before the backup began.
+fn back_up_under_load(atoll: &Atoll, engine: &Engine) -> u64 {
+    let _done = engine.connect(atoll, engine.schema).expect_code(0);
+    let _writer = engine.writer(atoll);
+    let count = || rows(&engine.connect(atoll, engine.read).expect_code(0)).unwrap_or(0);
+    wait_until("rows are written", PATIENCE, || count() > 500);
+    let committed = count();
+    let _done = atoll.run(&["backups", "create", &engine.service()]).expect_code(0);
+    let after = count();
+    wait_until("the writer has run throughout", PATIENCE, || count() > after);
+    committed
+}
+
+#[test]
+fn add_changes_nothing_when_it_would_replace_something() {
+    require!("basics");
+    let folder = tempfile::tempdir().unwrap();
+    let (atoll, file) = (Atoll::new(folder.path()), folder.path().join("atoll.toml"));
+    fs::write(&file, SHOP).unwrap();
+    let added = atoll.run_in(folder.path(), &["add", "postgres", "--runtime", "host"]).expect_code(0);
+    assert!(added.stderr.contains("DATABASE_URL has its URL in web"), "{added:?}");
+    let text = fs::read_to_string(&file).unwrap();
+    assert!(text.starts_with(SHOP), "{text}");
+    for (arguments, error) in [
+        ("mysql", "already has a service `db`"),
+        ("mysql --name other", "`web` already has DATABASE_URL"),
+        ("redis --name redis", "`calls` sets REDIS_URL"),
+        ("redis --for absent", "no service `absent`"),
+        ("redis --variable 1st", "would not be valid"),
+        ("redis --image a\"b", "would not be valid"),
+        ("redis --image redis:7 --runtime host", "uses no image"),
+    ] {
+        let words: Vec<&str> = ["add"].into_iter().chain(arguments.split(' ')).collect();
+        let refused = atoll.run_in(folder.path(), &words).expect_code(2);
+        assert!(refused.stderr.contains(error), "{refused:?}");
+        assert_eq!(fs::read_to_string(&file).unwrap(), text);
+    }
+}
