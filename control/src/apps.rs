@@ -33,6 +33,7 @@ pub(crate) mod routes;
 pub(crate) mod secret_users;
 pub(crate) mod secret_values;
 pub(crate) mod secrets;
+pub(crate) mod seeding;
 mod start;
 mod start_order;
 pub(crate) mod validate;

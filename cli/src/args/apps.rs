@@ -38,6 +38,12 @@ pub(crate) struct DeployArgs {
     /// How long a preview exists after its last deploy
     #[arg(long, value_name = "TIME", default_value = "7d", requires = "preview")]
     pub ttl: String,
+    /// Restore the app's latest backups into a new preview, run its `scrub_command`s, and close its egress
+    #[arg(long, requires = "preview")]
+    pub from_backup: bool,
+    /// Let a preview with such data connect to the outside, as the manifest says
+    #[arg(long, requires = "preview")]
+    pub allow_egress: bool,
 }
 
 #[derive(Debug, Clone, Args)]

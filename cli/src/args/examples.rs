@@ -89,6 +89,7 @@ Examples:
   atoll deploy --revision previous shop    undo the last change
   atoll deploy --cancel         cancel the running deploy; what ran before it keeps running
   atoll deploy --preview pr-12 --ttl 3d    a copy beside the app, which goes by itself
+  atoll deploy --preview pr-12 --from-backup    the same with the data of the app's latest backups
 
 A deploy leaves unchanged services alone; `atoll restart` restarts them. A new deploy replaces one that
 is still running.

@@ -2,6 +2,7 @@
 
 mod compatibility;
 mod compose;
+mod preview;
 
 use super::plan::print_plan;
 use super::rollout::{wait, wait_to_the_end};
@@ -40,8 +41,8 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
     }
     // Other services stay as they are.
     manifest.builds.retain(|name, _| service.as_ref().is_none_or(|service| service == name));
-    let preview = args.preview.as_deref().map(|name| preview(&mut manifest, name, &args.ttl)).transpose()?;
-    preparation.narrow(&manifest, service.as_ref(), preview.is_some());
+    let preview = preview::parameters(&mut manifest, &args)?;
+    preparation.narrow(&manifest, service.as_ref(), args.preview.is_some());
     if args.dry_run {
         return show_plan(&manifest, &preparation, service.as_ref(), global, false).await;
     }
@@ -56,6 +57,7 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
         .map_err(|failure| in_file(&manifest, failure))
         .map_err(|failure| busy_fix(failure, manifest.app.as_str()))?;
     note_unseen_files(&app, &decode(&answer));
+    preview::note_data(&app, &decode(&answer), args.allow_egress);
     wait_to_the_end(&api, answer, manifest.app.as_str(), args.no_wait, "deployed", global).await
 }
 
@@ -72,18 +74,6 @@ fn note_unseen_files(app: &CompiledApp, accepted: &AcceptedDeploy) {
              add `files` or run `atoll restart {name}`"
         ));
     }
-}
-
-/// Gives the app the name of its preview. Returns the request's parameter.
-fn preview(manifest: &mut Manifest, name: &str, ttl: &str) -> Outcome<String> {
-    let ttl_ms = atoll_model::duration::parse_duration_ms(ttl)
-        .map_err(|error| Failure::usage(error.to_string()).place("--ttl"))?;
-    let named = format!("{}-{name}", manifest.app).parse();
-    manifest.app = named.map_err(|error: atoll_model::NameError| {
-        Failure::usage(error.to_string()).place("--preview").fix("use a short name such as pr-12")
-    })?;
-    out::note(&format!("preview {}, removed after {ttl} without a deploy", manifest.app));
-    Ok(format!("preview_ttl_ms={ttl_ms}"))
 }
 
 /// Returns the single service to deploy, if `--service` or `APP/SERVICE` names one.

@@ -154,6 +154,8 @@ async fn deploy_from(folder: &Path, app: &str, branch: &str, global: &Global) ->
         confirm: None,
         preview,
         ttl: PREVIEW_TTL.to_owned(),
+        from_backup: false,
+        allow_egress: false,
     };
     // Messages name the files as the repository does.
     std::env::set_current_dir(folder).map_err(|error| failure::io("cannot enter the folder", &error))?;

@@ -1,6 +1,7 @@
 //! Deploys, plans, rollbacks and staged releases.
 
 use crate::protection::LimitBound;
+use crate::volumes::BackupView;
 use atoll_model::{RegionName, ServiceName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -31,6 +32,10 @@ pub struct AcceptedDeploy {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     pub starts_first: Vec<String>,
+    /// The backups that a preview gets before anything starts.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub restores: Vec<BackupView>,
     /// What a rollback changes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]

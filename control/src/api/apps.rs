@@ -9,6 +9,7 @@ pub(super) mod git;
 pub(super) mod jobs;
 pub(super) mod lists;
 mod ports;
+mod preview_data;
 pub(super) mod redeploys;
 pub(super) mod secrets;
 pub(super) mod status;
@@ -22,7 +23,7 @@ use super::pages::PageQuery;
 use super::{Api, Problem, policy};
 use crate::apps::validate::{ineffective_settings, unused_hosts};
 use crate::apps::{Caller, DeployRejection, accept, accept_delete, plan_changes};
-use crate::apps::{Context, advertise, effect, preview};
+use crate::apps::{Context, advertise, effect, preview, seeding};
 use crate::artifacts::images::PinContext;
 use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, RevisionKey};
@@ -31,11 +32,12 @@ use atoll_api_types::apps::{AppDetail, AppView};
 use atoll_api_types::deploys::AcceptedDeploy;
 use atoll_api_types::deploys::{Plan, PlannedChange, Removal};
 use atoll_model::app::CompiledApp;
-use atoll_model::{OrgName, ServiceName};
+use atoll_model::{AppName, OrgName, ServiceName};
 use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use http::StatusCode;
+use preview_data::DataOptions;
 use serde::Deserialize;
 
 #[derive(Debug, Default, Deserialize)]
@@ -45,6 +47,8 @@ pub(super) struct DeployOptions {
     confirm: Option<usize>,
     service: Option<ServiceName>,
     preview_ttl_ms: Option<u64>,
+    from_backup: Option<AppName>,
+    allow_egress: bool,
 }
 
 impl DeployOptions {
@@ -132,7 +136,10 @@ async fn pinned(
         ("confirm" = Option<u64>, Query, description = "how many services may be removed"),
         ("service" = Option<String>, Query, description = "deploy this one; the others, and the domains, stay as they are"),
         ("preview_ttl_ms" = Option<u64>, Query, minimum = 1000, maximum = 7_776_000_000_u64, description =
-            "deploy a preview, which is removed so long after its last deploy; not with `service`")),
+            "deploy a preview, which is removed so long after its last deploy; not with `service`"),
+        ("from_backup" = Option<String>, Query, description =
+            "restore the latest backups of this app into a new preview, and run its scrub commands before it is served"),
+        ("allow_egress" = Option<bool>, Query, description = "don't close the egress of a preview with such data")),
     request_body = CompiledApp,
     responses((status = 202, body = AcceptedDeploy), (status = 200, body = Plan, description = "with dry_run"),
         (status = 409, body = Problem), (status = 422, body = Problem), (status = 507, body = Problem)))]
@@ -144,7 +151,7 @@ pub(super) async fn deploy(
 ) -> Result<Response, Problem> {
     let caller = request.caller.clone();
     let app = app_name(&app)?;
-    let compiled: CompiledApp = decode(&request.body)?;
+    let mut compiled: CompiledApp = decode(&request.body)?;
     if compiled.app != app {
         return Err(Problem::invalid(
             "app",
@@ -162,6 +169,9 @@ pub(super) async fn deploy(
     if !ineffective.is_empty() {
         return Err(DeployRejection::Invalid(ineffective).into());
     }
+    let (is_preview, from_backup) = (options.preview_ttl_ms.is_some(), options.from_backup.as_ref());
+    let data = DataOptions { is_preview, from_backup, allow_egress: options.allow_egress };
+    preview_data::guard(&api, &caller, data, &mut compiled)?;
     let compiled = pinned(&api, &caller.org, options.service.as_ref(), compiled).await?;
     let (context, world) = (api.context(), api.world());
     if options.service.is_none() {
@@ -204,7 +214,13 @@ pub(super) async fn deploy(
             return Err(Problem::conflict("not-a-preview", "Not a preview", what));
         }
         let planned = plan_changes(change, &context, &caller.org, &compiled)?;
-        let accepted = accept(change, &context, &caller, &compiled, options.confirm)?;
+        let data = match &options.from_backup {
+            Some(from) => seeding::plan(change, (&world, context.now_ms), (&caller.org, from), &compiled)?,
+            None => seeding::SeedingPlan::default(),
+        };
+        let restores: Vec<_> = data.backups.iter().flat_map(backups::shown).collect();
+        restores.iter().for_each(|backup| caller.asked.note(&format!("restore backup {} of {}", backup.id, backup.app)));
+        let accepted = accept(change, &context, &caller, &compiled, options.confirm, data.seeding)?;
         let expires_ms = options.preview_ttl_ms.map(|ttl_ms| context.now_ms + ttl_ms);
         let stored = change.get::<App>(AppKey(&caller.org, &compiled.app));
         if let Some(stored) =
@@ -220,8 +236,8 @@ pub(super) async fn deploy(
         let unprotected = protection::unprotected(&compiled, &context.zone).into_iter().map(|domain| {
             format!("the app also answers at {domain}, without the rules of its other domains: name it in `domains`, or leave `domains` out")
         });
-        let warnings = warnings.into_iter().chain(unprotected).collect();
-        Ok((StatusCode::ACCEPTED, AcceptedDeploy { warnings, ..accepted.into() }))
+        let warnings = warnings.into_iter().chain(unprotected).chain(data.warnings).collect();
+        Ok((StatusCode::ACCEPTED, AcceptedDeploy { warnings, restores, ..accepted.into() }))
     })
     .await
 }

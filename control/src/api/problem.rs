@@ -224,6 +224,10 @@ impl From<DeployRejection> for Problem {
                 problem.0.deploy = Some(deploy.to_string());
                 problem
             }
+            DeployRejection::Unscrubbed(_) => {
+                Self::conflict("not-scrubbed", "The data is not scrubbed", text)
+            }
+            DeployRejection::HasOtherData(_) => Self::conflict("has-other-data", "It has other data", text),
             DeployRejection::NotDeploying(_) => {
                 Self::conflict("not-deploying", "No deploy is under way", text)
             }

@@ -16,7 +16,7 @@ use crate::apps::removal_guard::must_confirm;
 use crate::state::caller::Caller;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{
-    App, Cause, Deploy, DeployState, Domain, Release, Revision, Service, ServiceChange, TokenRole,
+    App, Cause, Deploy, DeployState, Domain, Release, Revision, Seeding, Service, ServiceChange, TokenRole,
 };
 use crate::state::store::{Change, StoreError};
 use atoll_model::app::CompiledApp;
@@ -30,6 +30,7 @@ pub(crate) fn accept(
     caller: &Caller,
     app: &CompiledApp,
     confirmed: Option<usize>,
+    seeding: Option<Seeding>,
 ) -> Result<StartedDeploy, DeployRejection> {
     let org = &caller.org;
     check(change, context, org, app, confirmed)?;
@@ -82,8 +83,13 @@ pub(crate) fn accept(
         services: changes,
         restart_before,
         commands,
+        seeding,
         ..DeployWork::default()
     };
+    // An entry holds the command back, here until the data is there.
+    for name in work.commands.keys().filter(|_| work.seeding.is_some()) {
+        work.needs.entry(name.clone()).or_default();
+    }
     inherit(change, context, undone, &mut work)?;
     let accepted = begin(change, context, caller, &app.app, work)?;
     add_domains(change, context, caller, app)?;

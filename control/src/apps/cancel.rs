@@ -17,6 +17,10 @@ pub(super) fn make_way(
     app: &AppName,
 ) -> Result<Option<ObjectId>, DeployRejection> {
     let stored = change.get::<App>(AppKey(org, app));
+    if stored.as_ref().is_some_and(|stored| stored.unscrubbed_source().is_some()) {
+        // The newer deploy would serve that data.
+        return Err(DeployRejection::Unscrubbed(app.clone()));
+    }
     let Some(mut running) = stored.and_then(|stored| unfinished(change, org, &stored.deploy)) else {
         return Ok(None);
     };

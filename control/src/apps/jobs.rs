@@ -5,7 +5,7 @@ use super::{Context, records};
 use crate::state::caller::Caller;
 use crate::state::store::keys::{DeployKey, RevisionKey};
 use crate::state::store::objects::{
-    Cause, Deploy, Job, JobEnd, JobOutput, JobPlace, KeptLine, Revision, Service,
+    Cause, Deploy, Job, JobEnd, JobOutput, JobPlace, KeptLine, Revision, Scrub, Service,
 };
 use crate::state::store::{Change, StoreError};
 use atoll_model::{
@@ -54,6 +54,8 @@ pub(crate) struct JobParameters {
     pub deploy: Option<(ObjectId, RevisionId)>,
     /// Whether it waits for [`start_held`].
     pub is_held: bool,
+    /// Set if the deploy waits for the scrub command.
+    pub scrub: Option<Scrub>,
 }
 
 /// Creates a job, with the service's current revision unless a deploy waits for it. It is placed later.
@@ -79,10 +81,6 @@ pub(crate) fn start(
     if change.list::<Job>(&format!("{cluster}/")).iter().filter(|job| job.end.is_none()).count() >= OPEN_MAX {
         return Err(JobRefusal::TooMany(cluster.clone()));
     }
-    let bytes = placement_bytes(&spec_of(&wish.run, deploy.is_some(), &revision.spec));
-    if bytes > RECORD_BYTES_MAX {
-        return Err(JobRefusal::TooLong(bytes));
-    }
     let job = Job {
         id: InstanceId::from_parts(now_ms, rand::random()),
         cluster: cluster.clone(),
@@ -94,10 +92,15 @@ pub(crate) fn start(
         by: by.map(|caller| caller.name.clone()).unwrap_or_default(),
         created_ms: now_ms,
         is_held: wish.is_held,
+        scrub: wish.scrub,
         place: None,
         end: None,
         is_on_host: false,
     };
+    let bytes = placement_bytes(&spec_of(&job, &revision.spec));
+    if bytes > RECORD_BYTES_MAX {
+        return Err(JobRefusal::TooLong(bytes));
+    }
     change.put(&job)?;
     tracing::info!(%cluster, job = %job.id, by = job.by, "job created");
     Ok(job)
@@ -136,7 +139,7 @@ pub(crate) fn place(
     tracing::info!(cluster = %job.cluster, job = %job.id, host = %place.host, "placing a job");
     (job.place, job.is_on_host) = (Some(place), true);
     change.put(&job)?;
-    let spec = spec_of(&job.run, job.deploy.is_some(), &revision.spec);
+    let spec = spec_of(&job, &revision.spec);
     if let Some(placement) = job.as_placement() {
         records::place_job(change, &placement, &spec);
     }
@@ -144,11 +147,10 @@ pub(crate) fn place(
 }
 
 /// What a host is to run. The words of a command of its own stay as they are; hosts take `$$` for a `$`.
-fn spec_of(run: &[String], is_release: bool, of: &ServiceSpec) -> ServiceSpec {
-    let command = match (run, is_release) {
-        (_, true) => Some(of.release_command.clone()),
-        ([], false) => None,
-        _ => Some(run.iter().map(|word| word.replace('$', "$$")).collect()),
+fn spec_of(job: &Job, of: &ServiceSpec) -> ServiceSpec {
+    let command = match job.run.as_slice() {
+        [] => job.deploy.as_ref().map(|_| job.command_in(of).to_vec()),
+        own => Some(own.iter().map(|word| word.replace('$', "$$")).collect()),
     };
     let (mut run, mut container) = (of.run.clone(), of.container.clone());
     match command {
@@ -188,6 +190,10 @@ pub(crate) fn end(
     if !output.is_empty() {
         change.put(&JobOutput { job: job.tail(), lines: output.clone() })?;
     }
+    if job.volumes().is_some() {
+        // An instance waits for them.
+        leave_host(change, &job)?;
+    }
     tell_deploy(change, context, &job, &end, output)?;
     if let (Some(due_ms), Some(mut service)) = (job.due_ms, change.get::<Service>(&job.cluster)) {
         // Times that passed during the job are skipped.
@@ -225,7 +231,7 @@ fn tell_deploy(
         (why, _) => format!("has no result: {why}"),
     };
     let cause = Cause {
-        message: format!("its release command {how}"),
+        message: format!("its {} command {how}", if job.scrub.is_some() { "scrub" } else { "release" }),
         service: Some(job.cluster.service.clone()),
         output: output.iter().rev().take(CAUSE_LINES).rev().map(|line| line.line.clone()).collect(),
         ..Cause::default()

@@ -7,6 +7,8 @@ use super::rejection::DeployRejection;
 use crate::state::store::Change;
 use crate::state::store::objects::Secret;
 use atoll_model::app::CompiledApp;
+use atoll_model::external::EgressRule;
+use atoll_model::mesh::AllowRule;
 use atoll_model::protection::AuthRule;
 use atoll_model::route::RouteMatch;
 use atoll_model::{
@@ -113,6 +115,18 @@ pub(crate) fn adapt(change: &Change<'_>, context: &Context, org: &OrgName, app: 
     });
     hosts.push(HostSpec { routes: rest.map(hidden).collect(), ..HostSpec::default() });
     CompiledApp { app, services, hosts, generated_secrets }
+}
+
+/// Cuts a preview off from all that is outside of the platform, its external services included.
+pub(crate) fn close_egress(app: &mut CompiledApp) {
+    for spec in app.services.values_mut() {
+        if spec.is_external() {
+            spec.allow = vec![AllowRule { from: Vec::new(), http: Vec::new(), grpc: Vec::new() }];
+        } else {
+            (spec.egress, spec.egress_by_gateway) = (vec![EgressRule::NONE], false);
+            (spec.egress_inspected, spec.egress_fields) = (Vec::new(), Vec::new());
+        }
+    }
 }
 
 /// Refuses an app whose domains let different clients in. On a preview's names, the rules of one would hide the other's.

@@ -74,6 +74,8 @@ pub(crate) fn publish(
     let mut services = Vec::new();
     let mut specs = BTreeMap::new();
     let deploy = latest_deploy(change, org, app);
+    let is_unscrubbed =
+        change.get::<App>(AppKey(org, app)).is_some_and(|app| app.unscrubbed_source().is_some());
     for service in change.list::<Service>(&format!("{org}/{app}/")) {
         // What held before the deploy still holds while it waits for release commands.
         let waits = deploy.as_ref().is_some_and(|deploy| deploy.holds_back(&service.cluster.service));
@@ -127,7 +129,8 @@ pub(crate) fn publish(
         let own = claimed.iter().filter(|_| has_hosts).filter(is_its);
         let domains: Vec<String> =
             of_platform.into_iter().chain(own.map(|own| &own.domain)).cloned().collect();
-        if domains.is_empty() {
+        // A public service may run already, because a release or scrub command calls it.
+        if domains.is_empty() || is_unscrubbed {
             forget_virtual_hosts(change, service, 0);
         } else {
             let subsets = routes::subsets(change, &hosts, org, app);

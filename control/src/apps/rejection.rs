@@ -16,6 +16,14 @@ pub(crate) enum DeployRejection {
     Running(ObjectId),
     #[error("the app is being removed by deploy {0}: wait until it is gone")]
     Removing(ObjectId),
+    #[error(
+        "the data of {0} is not restored and scrubbed yet: wait until its deploy has ended; if that has failed, the \
+         preview is gone in a moment"
+    )]
+    Unscrubbed(AppName),
+    /// The name of a preview that is to get backups is in use.
+    #[error("{0}")]
+    HasOtherData(String),
     #[error("no deploy of {0} is under way")]
     NotDeploying(AppName),
     /// Another organization has an app of this name.

@@ -7,7 +7,9 @@ use super::rejection::DeployRejection;
 use super::{Context, object_id, records};
 use crate::state::caller::Caller;
 use crate::state::store::keys::{AppKey, DeployKey};
-use crate::state::store::objects::{App, Deploy, DeployState, Rollback, Service, ServiceChange};
+use crate::state::store::objects::{
+    App, Deploy, DeployState, PreviewData, Rollback, Seeding, Service, ServiceChange,
+};
 use crate::state::store::{Change, StoreError};
 use atoll_model::{
     AppName, ClusterName, HostSpec, InstanceId, ObjectId, RegionName, RevisionId, ServiceName,
@@ -144,6 +146,8 @@ pub(super) struct DeployWork {
     pub(super) history: Option<Vec<ObjectId>>,
     /// Set if earlier revisions are deployed.
     pub(super) rollback: Option<Rollback>,
+    /// Set if it is a new preview that gets another app's data.
+    pub(super) seeding: Option<Seeding>,
 }
 
 /// Stores a deploy and makes it the app's running one.
@@ -166,6 +170,7 @@ pub(super) fn start(
         repairs,
         history,
         rollback,
+        seeding,
     } = work;
     let org = &caller.org;
     let id = object_id(context.now_ms);
@@ -180,6 +185,7 @@ pub(super) fn start(
         hosts: Vec::new(),
         cookie_key: String::new(),
         expires_ms: None,
+        data: seeding.as_ref().map(|seeding| PreviewData { from: seeding.from.clone(), is_ready: false }),
     });
     if stored.deploy != id {
         stored.past.push(std::mem::replace(&mut stored.deploy, id.clone()));
@@ -216,6 +222,7 @@ pub(super) fn start(
         repairs,
         history_before,
         rollback,
+        seeding,
     };
     change.put(&deploy)?;
     Ok(deploy)

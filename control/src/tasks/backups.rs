@@ -8,7 +8,7 @@ mod sharing;
 pub(crate) use repositories::{InBucket, Repositories, RepositoryLocation, repository};
 pub(crate) use sharing::unshared_folder;
 
-use crate::apps::records;
+use crate::apps::{records, seeding};
 use crate::metrics::BackupMetrics;
 use crate::state::attach::AttachedNodes;
 use crate::state::store::keys::{AppKey, RevisionKey};
@@ -237,7 +237,8 @@ impl BackupLoop {
     }
 
     async fn restore(&self, set: VolumeSet, restoring: RestoreInProgress) -> Result<bool, StoreError> {
-        let permit = self.repositories.permit(&set.host, &repository(&set.cluster, &restoring.of));
+        let source = restoring.source.as_ref().unwrap_or(&set.cluster);
+        let permit = self.repositories.permit(&set.host, &repository(source, &restoring.of));
         let question = RestoreVolumes {
             set: set.id.to_string(),
             ticket: permit.ticket,
@@ -266,6 +267,9 @@ impl BackupLoop {
             let now = change.get::<VolumeSet>(&VolumeSet::tail(&set.cluster, &set.id));
             match (now.filter(|now| !now.removing), restored) {
                 (None, _) => Ok(()),
+                (Some(now), result) if restoring.source.is_some() => {
+                    seeding::note_restore(change, now, result.map_err(|why| format!("{why}{hint}")))
+                }
                 (Some(now), Ok(())) => take_over(change, now, Some(&restoring.of), unix_ms()),
                 (Some(now), Err(why)) => {
                     let restoring = RestoreInProgress { failure: format!("{why}{hint}"), ..restoring };

@@ -55,7 +55,10 @@ fn next(job: &Job, world: &World, since_ms: u64, now_ms: u64, chance: u64) -> Jo
     let Some(place) = &job.place else {
         let takes = |region: &RegionName| {
             let hosts = world.alive_with(Role::Host).filter(|(_, seen)| seen.takes_instances());
-            hosts.filter(|(_, seen)| seen.region == *region).map(|(name, _)| name).collect::<Vec<_>>()
+            let hosts = hosts.filter(|(_, seen)| seen.region == *region).map(|(name, _)| name);
+            hosts
+                .filter(|host| job.volumes().is_none_or(|volumes| volumes.host == **host))
+                .collect::<Vec<_>>()
         };
         let found =
             job.regions.iter().map(|region| (region, takes(region))).find(|(_, hosts)| !hosts.is_empty());

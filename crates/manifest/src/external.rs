@@ -37,6 +37,7 @@ const OF_PROGRAMS: &[&str] = &[
     "schedule",
     "time_zone",
     "release_command",
+    "scrub_command",
     "release",
     "resources",
     "volume",

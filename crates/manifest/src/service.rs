@@ -53,6 +53,7 @@ pub(super) const KEYS: &[&str] = &[
     "schedule",
     "time_zone",
     "release_command",
+    "scrub_command",
     "image",
     "build",
     "entrypoint",
@@ -145,6 +146,9 @@ pub(super) fn read(
         Some(_) => read_run(table, "release_command", &variables(false), problems),
         None => Some(Vec::new()),
     };
+    let scrub_command = table
+        .get("scrub_command")
+        .and_then(|_| read_run(table, "scrub_command", &variables(false), problems));
     let backup = backup::read(table, &variables(port), problems);
     let container = container::read(table, &variables(port), problems);
     let mut regions = read_regions(table, defaults, region_positions, problems);
@@ -207,6 +211,7 @@ pub(super) fn read(
         release,
         schedule,
         release_command: release_command?,
+        scrub_command: scrub_command.unwrap_or_default(),
         image: image::read(table, problems),
         container,
         resources: image::read_resources(table, problems),

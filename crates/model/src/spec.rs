@@ -226,6 +226,9 @@ pub struct ServiceSpec {
     /// deploy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub release_command: Vec<String>,
+    /// A command that removes sensitive data from a preview that is restored from backups, before it gets any traffic.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub scrub_command: Vec<String>,
     /// The container image in which it runs. `run` then takes the place of the image's own command, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<Image>,
@@ -358,6 +361,7 @@ impl ServiceSpec {
             release: _,
             schedule,
             release_command: _,
+            scrub_command: _,
             image,
             container,
             resources,
@@ -545,7 +549,7 @@ impl ServiceSpec {
         let length = self.scaling.queue.iter().flat_map(|queue| &queue.length);
         let paths = self.volumes.iter().filter_map(|volume| volume.path.as_ref());
         let commands = self.run.iter().chain(&self.release_command).chain(&self.backup.before);
-        let commands = commands.chain(&self.backup.exclude);
+        let commands = commands.chain(&self.scrub_command).chain(&self.backup.exclude);
         let words = commands.chain(length).chain(paths).chain(self.container.texts());
         let run: usize = words.map(|text| text.len() + 8).sum();
         let (env, labels): (usize, usize) = (pairs(&self.env), pairs(&self.labels));

@@ -12,6 +12,8 @@ export type Accepted = {
   domains: string[];
   /** The unfinished deploy that this one replaces. */
   replaces?: string | null;
+  /** The backups that a preview gets before anything starts. */
+  restores?: BackupView[];
   /** The revision that each service will run. */
   revisions: Record<string, string>;
   /** The services that start before the release commands, because these call them. */
@@ -2404,6 +2406,8 @@ export type ServiceSpec = {
   scaling?: Scaling;
   /** When it runs, as a job. Default: all the time. */
   schedule?: Schedule | null;
+  /** A command that removes sensitive data from a preview that is restored from backups, before it gets any traffic. */
+  scrub_command?: string[];
   /** Environment variables with secrets, which hosts get from control. */
   secrets?: Record<string, SecretUse>;
   /** Time without requests after which instances sleep, in regions whose `min` is 0, ms. */

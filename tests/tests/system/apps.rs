@@ -12,6 +12,7 @@ pub(crate) mod images;
 pub(crate) mod jobs;
 pub(crate) mod lifecycle;
 pub(crate) mod logs;
+pub(crate) mod preview_data;
 pub(crate) mod previews;
 pub(crate) mod program_output;
 pub(crate) mod pushes;

@@ -17,7 +17,7 @@ use axum::response::Response;
 use axum::{Extension, Json};
 use http::StatusCode;
 
-fn shown(backups: &Backups) -> impl Iterator<Item = BackupView> {
+pub(super) fn shown(backups: &Backups) -> impl Iterator<Item = BackupView> {
     backups.kept.iter().filter(|_| !backups.removing).map(|kept| BackupView {
         id: kept.id.clone(),
         volumes_id: backups.set.to_string(),
@@ -32,7 +32,7 @@ fn shown(backups: &Backups) -> impl Iterator<Item = BackupView> {
     })
 }
 
-fn check_place(api: &Api) -> Result<(), Problem> {
+pub(super) fn check_place(api: &Api) -> Result<(), Problem> {
     let text =
         "this platform keeps no backups: its operator can name a place for them with `[control.backups]`";
     match api.config.backups {
@@ -154,7 +154,12 @@ pub(in crate::api) async fn restore(
         let (id, place) =
             (ObjectId::from_parts(now_ms, rand::random()), (&backups.cluster, &backups.region, &host));
         let set = VolumeSet {
-            restoring: Some(RestoreInProgress { of: backups.set, backup, failure: String::new() }),
+            restoring: Some(RestoreInProgress {
+                of: backups.set,
+                source: None,
+                backup,
+                failure: String::new(),
+            }),
             ..VolumeSet::existing(id, place, backups.names, now_ms)
         };
         change.put(&set)?;

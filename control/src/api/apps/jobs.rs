@@ -33,8 +33,7 @@ fn view(job: &Job, revision: Option<&Revision>) -> JobView {
         service: job.cluster.service.to_string(),
         revision: revision.map(|revision| revision.number),
         run: match revision {
-            Some(revision) if job.deploy.is_some() => revision.spec.release_command.clone(),
-            Some(revision) if job.run.is_empty() => revision.spec.run.clone(),
+            Some(revision) if job.run.is_empty() => job.command_in(&revision.spec).to_vec(),
             _ => job.run.clone(),
         },
         state: state.to_owned(),

@@ -3,7 +3,7 @@
 use crate::api::operation::Operation;
 use crate::state::caller::Caller;
 use crate::state::store::Store;
-use crate::state::store::objects::{Deploy, Job};
+use crate::state::store::objects::{App, Deploy, Job};
 
 /// What concerns no app in particular, and reveals none: the caller, the roots, and uploads that only their hash leads
 /// to.
@@ -11,8 +11,11 @@ const NO_APP: [&str; 5] = ["/v1/whoami", "/v1/ca/roots", "/v1/ready", "/v1/bundl
 
 /// Whether the caller may use an operation with this query.
 pub(in crate::api) fn allows(store: &Store, caller: &Caller, operation: &Operation, query: &str) -> bool {
-    let is_own = |app: &str| caller.apps.iter().any(|own| own.as_str() == app);
     let (org, object) = (&caller.org, &caller.asked.object);
+    let is_named = |app: &str| caller.apps.iter().any(|own| own.as_str() == app);
+    // Until a preview is scrubbed, a command in it can read the data of the app.
+    let source = |app: &str| store.get_raw::<App>(&format!("{org}/{app}"))?.unscrubbed_source().cloned();
+    let is_own = |app: &str| is_named(app) && source(app).is_none_or(|source| is_named(source.as_str()));
     match operation.template.as_str() {
         _ if caller.apps.is_empty() => true,
         template if NO_APP.contains(&template) => true,

@@ -44,6 +44,7 @@ async fn filled() -> Platform {
                 hosts: vec![],
                 cookie_key: String::new(),
                 expires_ms: None,
+                data: None,
             })?;
         }
         Ok::<_, StoreError>(())

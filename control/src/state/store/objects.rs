@@ -12,6 +12,7 @@ mod protection;
 mod purges;
 mod release;
 mod secret;
+mod seeding;
 mod volume;
 
 pub(crate) use atoll_api_types::domains::DnsRecordSet;
@@ -31,6 +32,7 @@ pub(crate) use protection::{AddressList, ChunkFacts, OrgQuotas, Quotas};
 pub(crate) use purges::{AppPurges, Purged};
 pub(crate) use release::{EndedRelease, OpenPages, Release};
 pub(crate) use secret::Secret;
+pub(crate) use seeding::{PreviewData, Scrub, SeededVolumes, Seeding, SeedingPhase};
 pub(crate) use volume::{RestoreInProgress, VolumeSet};
 
 use super::StoredObject;
@@ -70,6 +72,17 @@ pub(crate) struct App {
     /// When it is removed, ms since 1970: it is a preview.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_ms: Option<u64>,
+    /// Set if it is a preview with the data of another app.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data: Option<PreviewData>,
+}
+
+impl App {
+    /// The app whose data it has, for as long as that data must not be exposed.
+    #[must_use]
+    pub(crate) fn unscrubbed_source(&self) -> Option<&AppName> {
+        self.data.as_ref().filter(|data| !data.is_ready).map(|data| &data.from)
+    }
 }
 
 /// A service and the revision that it should run.

@@ -19,6 +19,7 @@ fn job(due_ms: Option<u64>) -> Job {
         by: String::new(),
         created_ms: 0,
         is_held: false,
+        scrub: None,
         place: None,
         end: None,
         is_on_host: false,

@@ -158,7 +158,7 @@ impl Trial {
     async fn submit(&mut self, new: Manifest, crashes: &str) {
         let app = compile("shop", new, crashes);
         self.platform
-            .command(move |change, context, caller| apps::accept(change, context, caller, &app, None))
+            .command(move |change, context, caller| apps::accept(change, context, caller, &app, None, None))
             .await
             .unwrap();
         self.model.begin(new);
@@ -243,7 +243,7 @@ impl Trial {
         app.services.retain(|name, _| name.as_str() == "web");
         let accepted = self.platform.command(move |change, context, caller| {
             let app = preview::adapt(change, context, &caller.org, app);
-            apps::accept(change, context, caller, &app, None)
+            apps::accept(change, context, caller, &app, None, None)
         });
         accepted.await.unwrap();
         assert!(self.platform.wait("shop-pr").await);

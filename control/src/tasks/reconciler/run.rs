@@ -7,7 +7,7 @@ use super::output::Outputs;
 use super::plan::{Action, Situation};
 use super::progress::{DeployStatus, DeployStatuses, EdgeStatus};
 use super::releases::Releases;
-use super::verdict::{OUTPUT_LINES_MAX, Verdict, judge, progress};
+use super::verdict::{OUTPUT_LINES_MAX, Verdict, judge, progress, restore_failure};
 use super::view::View;
 use crate::apps::release::{ReleaseCommand, ReleaseCommandError};
 use crate::apps::{self, Context, DeployRejection, advertise, domains, jobs, purges, records, release};
@@ -16,8 +16,8 @@ use crate::metrics::ControlMetrics;
 use crate::state::attach::AttachedNodes;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{
-    App, Cause, Deploy, DeployState, Domain, KeptLine, Kill, Placement, PlacementState, Revision, Service,
-    VolumeSet,
+    App, Cause, Deploy, DeployState, Domain, KeptLine, Kill, Placement, PlacementState, Revision,
+    SeedingPhase, Service, VolumeSet,
 };
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::world::{NodeSeen, World};
@@ -96,6 +96,8 @@ pub(super) enum Step {
     Fail(OrgName, ObjectId, Cause, Vec<KeptLine>),
     /// The services serve that a service's release command calls.
     StartCommand(OrgName, ObjectId, ServiceName),
+    /// A preview's backups are restored, or its present commands have ended.
+    AdvanceSeeding(OrgName, ObjectId),
     Release(ClusterName, ReleaseStep),
     /// The load of a service needs another number of instances.
     Scale(ClusterName, BTreeMap<RegionName, u32>),
@@ -111,6 +113,7 @@ impl Step {
         match self {
             Self::Promote(_, deploy) | Self::Finish(_, deploy) | Self::Fail(_, deploy, ..) => Some(deploy),
             Self::StartCommand(..)
+            | Self::AdvanceSeeding(..)
             | Self::Release(..)
             | Self::Scale(..)
             | Self::EndPages(_)
@@ -364,6 +367,13 @@ pub(super) fn running_step(
     situation: &Situation<'_>,
 ) -> Option<Step> {
     let (org, id) = (deploy.org.clone(), deploy.id.clone());
+    if deploy.can_advance_seeding() {
+        return Some(Step::AdvanceSeeding(org, id));
+    }
+    if let Some(seeding) = deploy.seeding.as_ref().filter(|seeding| seeding.phase == SeedingPhase::Restore) {
+        return restore_failure(deploy, seeding, situation)
+            .map(|cause| Step::Fail(org, id, cause, Vec::new()));
+    }
     let services = desired.services_of(deploy);
     if deploy.waits_for.is_empty() {
         return match judge(deploy, &services, situation) {
@@ -422,6 +432,7 @@ pub(super) fn apply(
                 apps::fail(change, context, &org, &deploy, cause, output)?;
             }
             Step::StartCommand(org, deploy, service) => jobs::start_held(change, &org, &deploy, &service)?,
+            Step::AdvanceSeeding(org, deploy) => apps::seeding::advance(change, context, &org, &deploy)?,
             Step::Release(cluster, next) => go_on(change, context, &cluster, next)?,
             Step::Scale(cluster, regions) => scale(change, &cluster, regions)?,
             Step::EndPages(cluster) => release::end_pages(change, context, &cluster)?,

@@ -208,6 +208,7 @@ impl Simulation {
             hosts_before: None,
             restart_before: BTreeMap::new(),
             waits_for: BTreeMap::new(),
+            seeding: None,
             needs: BTreeMap::new(),
             starts_first: BTreeSet::new(),
             repairs: BTreeSet::new(),

@@ -1,7 +1,9 @@
 //! Judges a deploy: whether it failed and why, has settled, or how far it is.
 
 use super::plan::{DesiredService, PlacedInstance, Situation};
-use crate::state::store::objects::{Cause, Deploy, Placement, PlacementState, VolumeSet};
+use crate::state::store::objects::{
+    Cause, Deploy, Placement, PlacementState, SeededVolumes, Seeding, VolumeSet,
+};
 use crate::state::world::{InstanceState, ObservedInstance};
 pub(crate) use atoll_api_types::deploys::{AwaitedInstance, Counts};
 use atoll_model::{NodeName, RegionName, ServiceName};
@@ -41,6 +43,33 @@ pub(crate) fn judge(deploy: &Deploy, wanted: &[&DesiredService], situation: &Sit
         true => Verdict::Settled,
         false => Verdict::Underway,
     }
+}
+
+/// Why a preview's backups will not be restored.
+#[must_use]
+pub(crate) fn restore_failure(
+    deploy: &Deploy,
+    seeding: &Seeding,
+    situation: &Situation<'_>,
+) -> Option<Cause> {
+    let waited_ms = situation.memory.watched_for(deploy.started_ms, situation.now_ms);
+    let is_late = waited_ms > situation.timing.healthy_deadline_ms;
+    seeding.restores.iter().find_map(|SeededVolumes { id, service, region, host }| {
+        let why = match &seeding.failure {
+            Some((failed, why)) if failed == id => why.clone(),
+            _ if is_late && !situation.world.is_alive(host) => {
+                format!("control has lost contact with host {host}")
+            }
+            _ => return None,
+        };
+        let message = format!("its backup was not restored: {why}");
+        Some(Cause {
+            message,
+            service: Some(service.clone()),
+            region: Some(region.clone()),
+            ..Cause::default()
+        })
+    })
 }
 
 /// Counts instances by region and service, for display.

@@ -97,7 +97,7 @@ impl View {
         names.append(&mut self.restless);
         // A release command comes before new instances.
         let with_commands: Vec<&Deploy> =
-            self.desired.deploys.values().filter(|deploy| !deploy.waits_for.is_empty()).collect();
+            self.desired.deploys.values().filter(|deploy| deploy.is_preparing()).collect();
         let wait = |name: &&ClusterName| {
             let holds_back = |deploy: &&Deploy| {
                 (&deploy.org, &deploy.app) == (&name.org, &name.app) && deploy.holds_back(&name.service)

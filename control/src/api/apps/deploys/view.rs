@@ -18,6 +18,7 @@ impl From<apps::StartedDeploy> for AcceptedDeploy {
             domains: accepted.domains,
             waits_for: by_name(accepted.waits_for, String::from),
             starts_first: accepted.starts_first.into_iter().map(String::from).collect(),
+            restores: Vec::new(),
             changes: accepted.changes,
             warnings: accepted.warnings,
         }

@@ -1,6 +1,6 @@
 //! Deploys: their state, and why they failed.
 
-use super::Rollback;
+use super::{Rollback, Seeding, SeedingPhase};
 use atoll_model::{AppName, HostSpec, InstanceId, ObjectId, OrgName, RegionName, RevisionId, ServiceName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -122,14 +122,37 @@ pub(crate) struct Deploy {
     /// Set if it deploys earlier revisions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<Rollback>,
+    /// Set until a preview's data is restored and scrubbed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seeding: Option<Seeding>,
 }
 
 impl Deploy {
-    /// Whether a service must stay as it is until release commands have ended.
+    /// Whether release commands or a preview's data come before its instances.
+    #[must_use]
+    pub(crate) fn is_preparing(&self) -> bool {
+        !self.state.is_final() && (!self.waits_for.is_empty() || self.seeding.is_some())
+    }
+
+    /// Whether its seeding waits for nothing, and can take its next step.
+    #[must_use]
+    pub(crate) fn can_advance_seeding(&self) -> bool {
+        self.seeding.as_ref().is_some_and(|seeding| match seeding.phase {
+            SeedingPhase::Restore => seeding.restores.is_empty(),
+            SeedingPhase::Release | SeedingPhase::Scrub => self.waits_for.is_empty(),
+        })
+    }
+
+    /// Whether a service must stay as it is while the deploy [is preparing](Self::is_preparing).
     #[must_use]
     pub(crate) fn holds_back(&self, service: &ServiceName) -> bool {
-        let goes_first = self.starts_first.contains(service) && !self.waits_for.contains_key(service);
-        !self.state.is_final() && !self.waits_for.is_empty() && !goes_first
+        let may_go_first = match self.seeding.as_ref().map(|seeding| seeding.phase) {
+            Some(SeedingPhase::Restore) => false,
+            // A database's own scrub command is its client.
+            Some(SeedingPhase::Scrub) => true,
+            Some(SeedingPhase::Release) | None => !self.waits_for.contains_key(service),
+        };
+        self.is_preparing() && !(may_go_first && self.starts_first.contains(service))
     }
 
     /// Whether it leaves a service alone: same revision, same instances.

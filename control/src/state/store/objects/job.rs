@@ -1,7 +1,7 @@
 //! What the store keeps of jobs: commands that run to their end.
 
-use super::{KeptLine, Placement, PlacementState};
-use atoll_model::{ClusterName, InstanceId, NodeName, ObjectId, RegionName, RevisionId};
+use super::{KeptLine, Placement, PlacementState, Scrub, SeededVolumes};
+use atoll_model::{ClusterName, InstanceId, NodeName, ObjectId, RegionName, RevisionId, ServiceSpec};
 use serde::{Deserialize, Serialize};
 
 /// A command that runs once, with the files and the environment of a service.
@@ -28,6 +28,9 @@ pub(crate) struct Job {
     /// Whether it is a release command that waits for the services that it calls.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_held: bool,
+    /// Set if its deploy waits for the scrub command, not the release command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scrub: Option<Scrub>,
     /// Where it runs or ran; `None` until a host is chosen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub place: Option<JobPlace>,
@@ -83,6 +86,22 @@ impl Job {
         format!("{}/{}", self.cluster, self.id)
     }
 
+    /// The volumes that it gets in place of empty ones. It runs on their host.
+    #[must_use]
+    pub(crate) fn volumes(&self) -> Option<&SeededVolumes> {
+        self.scrub.as_ref()?.volumes.as_ref()
+    }
+
+    /// The command of its revision that it runs if it has none of its own.
+    #[must_use]
+    pub(crate) fn command_in<'a>(&self, spec: &'a ServiceSpec) -> &'a [String] {
+        match (&self.deploy, &self.scrub) {
+            (_, Some(_)) => &spec.scrub_command,
+            (Some(_), None) => &spec.release_command,
+            (None, None) => &spec.run,
+        }
+    }
+
     /// The job as an instance on its host, which it is to the host; `None` if no host has it.
     #[must_use]
     pub(crate) fn as_placement(&self) -> Option<Placement> {
@@ -97,7 +116,7 @@ impl Job {
             placed_ms: place.at_ms,
             state_ms: place.at_ms,
             restart: None,
-            volumes: None,
+            volumes: self.volumes().map(|volumes| volumes.id.clone()),
         })
     }
 }

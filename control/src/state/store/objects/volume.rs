@@ -41,6 +41,9 @@ pub(crate) struct VolumeSet {
 pub(crate) struct RestoreInProgress {
     /// The volumes of which it is a backup. The new ones take their place.
     pub of: ObjectId,
+    /// The service that has those, if it is another one: the new volumes are a preview's, and take no one's place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<ClusterName>,
     /// SHA-256 in hex.
     pub backup: String,
     /// Why the last attempt failed.

@@ -1,0 +1,344 @@
+//! Gives a new preview the data of another app: restores that app's latest backups, then runs the scrub commands.
+//!
+//! The other app's objects are only read. Until the last command has succeeded, edges get no virtual host of the preview.
+//! If its deploy fails, the preview is removed with its volumes, as after any first deploy.
+
+use super::fault::Fault;
+use super::jobs::{self, JobParameters, JobRefusal};
+use super::rejection::DeployRejection;
+use super::{Context, object_id, records, start_order};
+use crate::state::caller::Caller;
+use crate::state::store::keys::AppKey;
+use crate::state::store::objects::{
+    App, Backups, Cause, Deploy, RestoreInProgress, Scrub, SeededVolumes, Seeding, SeedingPhase, VolumeSet,
+};
+use crate::state::store::{Change, StoreError};
+use crate::state::world::World;
+use atoll_model::app::CompiledApp;
+use atoll_model::{
+    AppName, ClusterName, ObjectId, OrgName, Protocol, RegionName, Role, ServiceName, ServiceSpec,
+};
+use std::collections::{BTreeSet, VecDeque};
+
+/// What a deploy with `from_backup` does about the data.
+#[derive(Debug, Default)]
+pub(crate) struct SeedingPlan {
+    /// `None`: the preview has the data already.
+    pub seeding: Option<Seeding>,
+    /// The backups that are restored; `kept` has only that one.
+    pub backups: Vec<Backups>,
+    pub warnings: Vec<String>,
+}
+
+/// Chooses the backups of the app `from`, and creates the preview's volumes that get them.
+pub(crate) fn plan(
+    change: &mut Change<'_>,
+    (world, now_ms): (&World, u64),
+    (org, from): (&OrgName, &AppName),
+    preview: &CompiledApp,
+) -> Result<SeedingPlan, DeployRejection> {
+    let mut plan = SeedingPlan::default();
+    if has_data_of(change, org, from, &preview.app)? {
+        let name = &preview.app;
+        plan.warnings.push(format!(
+            "{name} keeps the data that it has: nothing is restored or scrubbed again. For the latest backups, run \
+             `atoll delete {name}` first"
+        ));
+        return Ok(plan);
+    }
+    let (mut restores, mut faults) = (Vec::new(), Vec::new());
+    for (service, spec) in preview.services.iter().filter(|(_, spec)| !spec.volumes.is_empty()) {
+        if spec.backup.off {
+            plan.warnings.push(format!("`{service}` has `backup = false`, so it starts with empty volumes"));
+            continue;
+        }
+        let source = ClusterName { org: org.clone(), app: from.clone(), service: service.clone() };
+        for region in spec.regions.keys() {
+            let chosen = latest(change, &source, region, spec)
+                .and_then(|backups| Ok((volumes_for(&backups, &preview.app, world, now_ms)?, backups)));
+            match chosen {
+                Ok((set, backups)) => {
+                    change.put(&set)?;
+                    restores.push(SeededVolumes {
+                        id: set.id,
+                        service: service.clone(),
+                        region: set.region,
+                        host: set.host,
+                    });
+                    plan.backups.push(backups);
+                }
+                Err(message) => faults.push(Fault { field: format!("services.{service}.volumes"), message }),
+            }
+        }
+    }
+    if restores.is_empty() && faults.is_empty() {
+        let message = "no service has volumes that are backed up, so there is nothing to restore".to_owned();
+        faults.push(Fault { field: "from_backup".to_owned(), message });
+    }
+    let scrubs = scrubs(org, preview, &restores);
+    faults.extend(scrubs_in_use(org, preview, &scrubs));
+    if !faults.is_empty() {
+        return Err(DeployRejection::Invalid(faults));
+    }
+    if scrubs.is_empty() {
+        plan.warnings.push(format!(
+            "no service has a `scrub_command`, so the preview serves the data of {from} as it is"
+        ));
+    }
+    let seeding =
+        Seeding { from: from.clone(), phase: SeedingPhase::Restore, restores, failure: None, scrubs };
+    Ok(SeedingPlan { seeding: Some(seeding), ..plan })
+}
+
+/// Whether the preview exists with the data of `from`. Refuses a name that has other data.
+fn has_data_of(
+    change: &Change<'_>,
+    org: &OrgName,
+    from: &AppName,
+    name: &AppName,
+) -> Result<bool, DeployRejection> {
+    let refuse = |text| Err(DeployRejection::HasOtherData(text));
+    match change.get::<App>(AppKey(org, name)) {
+        Some(stored) if stored.data.as_ref().is_some_and(|data| data.from == *from) => Ok(true),
+        Some(_) => {
+            refuse(format!("{name} exists without the data of {from}: run `atoll delete {name}` first"))
+        }
+        None => match change.list::<VolumeSet>(&format!("{org}/{name}/")).iter().find(|set| !set.removing) {
+            Some(set) => refuse(format!(
+                "an earlier app named {name} has left volumes: choose another name, or run `atoll volumes remove {}`",
+                set.id
+            )),
+            None => Ok(false),
+        },
+    }
+}
+
+/// The backups that have a service's newest one in a region, with only that one in `kept`. The error is for the user.
+fn latest(
+    change: &Change<'_>,
+    source: &ClusterName,
+    region: &RegionName,
+    spec: &ServiceSpec,
+) -> Result<Backups, String> {
+    let name = format!("{}/{}", source.app, source.service);
+    let fix = format!(
+        "make one with `atoll backups create {name}`, or give the service `backup = false` to start empty"
+    );
+    let all = change.list::<Backups>(&format!("{source}/")).into_iter();
+    let usable =
+        all.filter(|backups| backups.region == *region && !backups.removing && !backups.kept.is_empty());
+    let newest = usable.max_by_key(|backups| backups.kept.last().map(|backup| backup.at_ms));
+    let mut newest = newest.ok_or_else(|| format!("{name} has no backup in {region}: {fix}"))?;
+    if let Some(volume) = spec.volumes.iter().find(|volume| !newest.names.contains(&volume.name)) {
+        return Err(format!("{name} has no backup of the volume `{}` in {region}: {fix}", volume.name));
+    }
+    newest.kept = newest.kept.pop().into_iter().collect();
+    Ok(newest)
+}
+
+/// New volumes of the preview that get the backup. If there is a choice, they don't share the original's disk.
+fn volumes_for(
+    backups: &Backups,
+    preview: &AppName,
+    world: &World,
+    now_ms: u64,
+) -> Result<VolumeSet, String> {
+    let region = &backups.region;
+    let hosts =
+        world.alive_with(Role::Host).filter(|(_, seen)| seen.takes_instances() && seen.region == *region);
+    let host = hosts.map(|(host, _)| host).min_by_key(|host| (**host == backups.host, rand::random::<u32>()));
+    let host = host.ok_or_else(|| format!("region {region} has no live host that could take the data"))?;
+    let cluster = ClusterName { app: preview.clone(), ..backups.cluster.clone() };
+    let restoring = backups.kept.last().map(|backup| RestoreInProgress {
+        of: backups.set.clone(),
+        source: Some(backups.cluster.clone()),
+        backup: backup.id.clone(),
+        failure: String::new(),
+    });
+    let set = VolumeSet::existing(object_id(now_ms), (&cluster, region, host), backups.names.clone(), now_ms);
+    Ok(VolumeSet { restoring, ..set })
+}
+
+/// A service whose data is reached through its port. Its scrub command is a client; that of others gets their files.
+fn is_database(spec: &ServiceSpec) -> bool {
+    spec.protocol == Protocol::Tcp && !spec.volumes.is_empty()
+}
+
+/// The runs of the scrub commands: one for each, or one for each set of volumes that it gets.
+fn scrubs(org: &OrgName, app: &CompiledApp, restores: &[SeededVolumes]) -> VecDeque<Scrub> {
+    let all: BTreeSet<ServiceName> = app.services.keys().cloned().collect();
+    let databases =
+        || app.services.iter().filter(|(_, spec)| is_database(spec)).map(|(name, _)| name.clone());
+    let mut scrubs = VecDeque::new();
+    for (service, spec) in app.services.iter().filter(|(_, spec)| !spec.scrub_command.is_empty()) {
+        let called = start_order::needs(org, app, &[service.clone()].into(), &all).into_values().flatten();
+        let scrub =
+            Scrub { service: service.clone(), needs: called.chain(databases()).collect(), volumes: None };
+        let own: Vec<_> =
+            restores.iter().filter(|volumes| volumes.service == *service && !is_database(spec)).collect();
+        scrubs.extend(own.iter().map(|volumes| Scrub { volumes: Some((*volumes).clone()), ..scrub.clone() }));
+        scrubs.extend(own.is_empty().then_some(scrub));
+    }
+    scrubs
+}
+
+/// Finds scrub commands whose volumes an instance would have already, because another command calls the service.
+fn scrubs_in_use(org: &OrgName, app: &CompiledApp, scrubs: &VecDeque<Scrub>) -> Vec<Fault> {
+    let all: BTreeSet<ServiceName> = app.services.keys().cloned().collect();
+    let releasing = app.services.iter().filter(|(_, spec)| !spec.release_command.is_empty());
+    let of_releases = start_order::needs(org, app, &releasing.map(|(name, _)| name.clone()).collect(), &all);
+    let started: BTreeSet<&ServiceName> =
+        of_releases.values().chain(scrubs.iter().map(|scrub| &scrub.needs)).flatten().collect();
+    let with_volumes: BTreeSet<&ServiceName> =
+        scrubs.iter().filter(|scrub| scrub.volumes.is_some()).map(|scrub| &scrub.service).collect();
+    let fault = |service| Fault {
+        field: format!("services.{service}.scrub_command"),
+        message: format!(
+            "it needs the volumes before `{service}` starts, but another release or scrub command calls `{service}`: \
+             scrub its data from that service"
+        ),
+    };
+    with_volumes.intersection(&started).map(fault).collect()
+}
+
+/// Tells the preview's deploy how the restore of some volumes ended.
+pub(crate) fn note_restore(
+    change: &mut Change<'_>,
+    set: VolumeSet,
+    result: Result<(), String>,
+) -> Result<(), StoreError> {
+    let ClusterName { org, app, .. } = &set.cluster;
+    let deploy = change.get::<App>(AppKey(org, app)).and_then(|app| super::running(change, org, &app.deploy));
+    let Some(mut deploy) = deploy else { return Ok(()) };
+    let Some(seeding) = &mut deploy.seeding else { return Ok(()) };
+    match result {
+        Ok(()) => {
+            seeding.restores.retain(|volumes| volumes.id != set.id);
+            change.put(&VolumeSet { restoring: None, ..set })?;
+        }
+        Err(why) => seeding.failure = Some((set.id, why)),
+    }
+    change.put(&deploy)
+}
+
+/// Goes on once the restores or the present commands have ended.
+pub(crate) fn advance(
+    change: &mut Change<'_>,
+    context: &Context,
+    org: &OrgName,
+    id: &ObjectId,
+) -> Result<(), StoreError> {
+    let Some(mut deploy) = super::running(change, org, id).filter(Deploy::can_advance_seeding) else {
+        return Ok(());
+    };
+    let Some(mut seeding) = deploy.seeding.take() else { return Ok(()) };
+    if seeding.phase == SeedingPhase::Restore {
+        deploy.seeding = Some(Seeding { phase: SeedingPhase::Release, ..seeding });
+    } else if let Some(scrub) = seeding.scrubs.pop_front() {
+        deploy.seeding = Some(Seeding { phase: SeedingPhase::Scrub, ..seeding });
+        let service = Some(scrub.service.clone());
+        match start_scrub(change, context, &mut deploy, scrub) {
+            Ok(()) => {}
+            Err(JobRefusal::Store(error)) => return Err(error),
+            Err(refusal) => {
+                let message = format!("its scrub command can't start: {refusal}");
+                return super::fail(
+                    change,
+                    context,
+                    org,
+                    id,
+                    Cause { message, service, ..Cause::default() },
+                    Vec::new(),
+                );
+            }
+        }
+    } else if let Some(mut app) = change.get::<App>(AppKey(org, &deploy.app)) {
+        app.data.iter_mut().for_each(|data| data.is_ready = true);
+        change.put(&app)?;
+    }
+    change.put(&deploy)?;
+    records::publish(change, context, org, &deploy.app).map(drop)
+}
+
+/// Creates the job, which is held as a release command is until the services that it needs serve.
+fn start_scrub(
+    change: &mut Change<'_>,
+    context: &Context,
+    deploy: &mut Deploy,
+    scrub: Scrub,
+) -> Result<(), JobRefusal> {
+    let cluster =
+        ClusterName { org: deploy.org.clone(), app: deploy.app.clone(), service: scrub.service.clone() };
+    let revision = deploy.services.get(&scrub.service).and_then(|service| service.to.clone());
+    let revision = revision.ok_or_else(|| JobRefusal::NoService(cluster.clone()))?;
+    deploy.starts_first.extend(scrub.needs.iter().cloned());
+    deploy.needs.insert(scrub.service.clone(), scrub.needs.clone());
+    let wish = JobParameters {
+        region: scrub.volumes.as_ref().map(|volumes| volumes.region.clone()),
+        deploy: Some((deploy.id.clone(), revision)),
+        is_held: true,
+        scrub: Some(scrub),
+        ..JobParameters::default()
+    };
+    let caller = Caller::platform(deploy.org.clone(), &deploy.by);
+    let job = jobs::start(change, context.now_ms, Some(&caller), &cluster, wish)?;
+    deploy.waits_for.insert(cluster.service, job.id);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use atoll_model::Volume;
+    use std::collections::BTreeMap;
+
+    fn service(protocol: Protocol, has_volume: bool, calls: &[&str]) -> ServiceSpec {
+        let volume: Volume = serde_json::from_str(r#"{ "name": "data" }"#).unwrap();
+        ServiceSpec {
+            protocol,
+            volumes: has_volume.then_some(volume).into_iter().collect(),
+            calls: calls.iter().map(|name| name.parse().unwrap()).collect(),
+            scrub_command: vec!["scrub".to_owned()],
+            ..ServiceSpec::default()
+        }
+    }
+
+    #[test]
+    fn a_database_is_scrubbed_by_a_client_and_files_once_in_each_region() {
+        let planned = |calls: &[&str]| {
+            let services = [
+                ("db", service(Protocol::Tcp, true, &[])),
+                ("web", service(Protocol::Http, false, calls)),
+                ("wiki", service(Protocol::Http, true, &[])),
+            ];
+            let app = CompiledApp {
+                app: "shop-pr".parse().unwrap(),
+                services: services.map(|(name, spec)| (name.parse().unwrap(), spec)).into(),
+                hosts: Vec::new(),
+                generated_secrets: BTreeMap::new(),
+            };
+            let restores =
+                [("db", "fra"), ("wiki", "fra"), ("wiki", "was")].map(|(service, region)| SeededVolumes {
+                    id: object_id(1),
+                    service: service.parse().unwrap(),
+                    region: region.parse().unwrap(),
+                    host: "host".parse().unwrap(),
+                });
+            let scrubs = scrubs(&OrgName::default_org(), &app, &restores);
+            (scrubs_in_use(&OrgName::default_org(), &app, &scrubs), scrubs)
+        };
+        let (faults, scrubs) = planned(&[]);
+        let runs: Vec<_> = scrubs
+            .iter()
+            .map(|scrub| {
+                (scrub.service.as_str(), scrub.volumes.as_ref().map(|volumes| volumes.region.as_str()))
+            })
+            .collect();
+        assert_eq!(runs, [("db", None), ("web", None), ("wiki", Some("fra")), ("wiki", Some("was"))]);
+        assert!(
+            faults.is_empty() && scrubs.iter().all(|scrub| scrub.needs == ["db".parse().unwrap()].into())
+        );
+        assert_eq!(planned(&["wiki"]).0[0].field, "services.wiki.scrub_command");
+    }
+}
