@@ -1,6 +1,7 @@
 //! The container of an instance whose service has an image.
 
 use super::files::FOLDER;
+use super::volumes::MountProgress;
 use super::{INSTANCE_VARIABLE, Instance};
 use crate::container::{self, ContainerEnvironment, LocalImage, Mount};
 use crate::expand::expand;
@@ -157,18 +158,26 @@ impl PreparedContainer {
     /// Gives the container its volumes, which no other instance uses any more.
     pub(super) async fn adopt_volumes(self) -> Result<ContainerFacts, String> {
         let Self { plan, image, first_id, facts } = self;
-        let (containers, name) = (&plan.context.runtime.containers, container::name(&plan.instance));
-        for volume in &plan.mounts {
-            let adopted = containers.adopt_volume(&name, (&plan.spec, &image), volume, first_id).await;
-            adopted.map_err(|error| error.to_string())?;
-        }
-        Ok(facts)
+        plan.adopt_volumes(&image, first_id).await.map(|()| facts)
     }
 }
 
 impl Plan {
+    async fn adopt_volumes(&self, image: &LocalImage, first_id: Option<u32>) -> Result<(), String> {
+        let (containers, name) = (&self.context.runtime.containers, container::name(&self.instance));
+        for volume in &self.mounts {
+            let adopted = containers.adopt_volume(&name, (&self.spec, image), volume, first_id).await;
+            adopted.map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+
     /// Makes the container, and waits until the sidecar listens in it. The instance's secrets are there.
-    pub(super) async fn carry_out(mut self, say: &ProgressReporter) -> Result<PreparedContainer, String> {
+    pub(super) async fn carry_out(
+        mut self,
+        say: &ProgressReporter,
+        mounting: Option<&MountProgress>,
+    ) -> Result<PreparedContainer, String> {
         self.first.set(None);
         self.tell();
         let instance = self.instance.clone();
@@ -185,6 +194,13 @@ impl Plan {
         };
         let first_id = containers.first_user_id((&self.cluster, &self.spec), running).await;
         let first_id = first_id.map_err(|error| error.to_string())?;
+        // Podman enters the working directory when it makes the container, and that may be a volume. Volumes that are
+        // in use have been adopted already.
+        let lock = mounting.map(MountProgress::try_lock);
+        if !matches!(lock, Some(None)) {
+            self.adopt_volumes(&image, first_id).await?;
+        }
+        drop(lock);
         let created = containers.create(&name, (&self.spec, &image), around, first_id).await;
         let created = created.map_err(|error| error.to_string())?;
         let engine = containers.engine().map_err(|error| error.to_string())?;

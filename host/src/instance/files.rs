@@ -158,7 +158,7 @@ impl Instance {
                 context.storage.bundles.prepare(&cluster, &bundle, &say, &folder, FOLDER, before).await?;
             }
             let container = match container {
-                Some(plan) => Some(plan.carry_out(&say).await?),
+                Some(plan) => Some(plan.carry_out(&say, mounting.as_ref()).await?),
                 None => None,
             };
             let lock = match &mounting {

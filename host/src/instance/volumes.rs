@@ -43,6 +43,11 @@ impl MountProgress {
         Ok(())
     }
 
+    /// Takes the volumes if nobody has them.
+    pub(super) fn try_lock(&self) -> Option<VolumeLock> {
+        self.volumes.try_hold(&self.claim.set)
+    }
+
     /// Waits until the previous instance has ended. Returns the lock, unless the instance has it already.
     pub(super) async fn lock(&self, say: &ProgressReporter) -> Result<Option<VolumeLock>, String> {
         if self.is_held {
