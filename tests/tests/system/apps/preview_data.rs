@@ -1,6 +1,7 @@
 //! Previews that are restored from the app's backups.
 
 use crate::data::databases::CLIENT;
+use atoll_testkit::containers::Engine;
 use atoll_testkit::{Atoll, CliOutput, Options, Platform, require, wait_until};
 use std::fs;
 use std::net::TcpListener;
@@ -98,13 +99,24 @@ fn wait_until_gone(platform: &Platform, app: &str) {
 #[test]
 fn a_preview_is_served_only_with_scrubbed_data() {
     require!("basics", "postgresql", "redis", "root", "namespaces");
-    let platform = Platform::start(Options::regions(&["fra"]).arguments(&["--sandbox"]));
+    scrub_databases(Options::regions(&["fra"]), "host");
+}
+
+#[test]
+fn a_preview_s_containers_get_the_data_of_other_users() {
+    require!("basics", "postgresql", "redis", "namespaces");
+    let Some(engine) = Engine::with_stock_images() else { return };
+    scrub_databases(engine.options(&["fra"]), "image");
+}
+
+fn scrub_databases(options: Options, runtime: &str) {
+    let platform = Platform::start(options.arguments(&["--sandbox"]));
     let (atoll, folder) = (platform.atoll(), platform.manifest("shop", SHOP));
     fs::write(folder.join("client.py"), CLIENT).unwrap();
     fs::write(folder.join("scrub.sh"), "echo no such column >&2; exit 7").unwrap();
     for kind in ["postgres", "redis"] {
         let _added =
-            atoll.run_in(&folder, &["add", kind, "--runtime", "host", "--for", "web"]).expect_code(0);
+            atoll.run_in(&folder, &["add", kind, "--runtime", runtime, "--for", "web"]).expect_code(0);
     }
     let own_scrub =
         "[service.cache]\nscrub_command = [\"redis-cli\", \"-e\", \"-h\", \"cache\", \"del\", \"session\"]\n";

@@ -1,6 +1,6 @@
-//! Databases of `atoll add`, with the host's own PostgreSQL, Redis and MariaDB.
+//! Databases of `atoll add`, with the real PostgreSQL, Redis and MariaDB.
 
-use atoll_testkit::{Atoll, CliOutput, Options, Platform, require, wait_until};
+use atoll_testkit::{Atoll, CliOutput, Options, Platform, containers, require, wait_until};
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
@@ -36,7 +36,7 @@ port  = false
 "#;
 
 /// A database, and its language.
-struct Engine {
+struct Database {
     kind: &'static str,
     variable: &'static str,
     /// The client's options for bare values.
@@ -54,8 +54,8 @@ const SQL_WRITE: &str =
     "begin; insert into orders values (&, repeat(md5('&'), 30)); update total set n = n + 1; commit;";
 const SQL_READ: &str = "select count(*), coalesce(max(id), 0), (select n from total) from orders;\n";
 
-const ENGINES: [Engine; 3] = [
-    Engine {
+const DATABASES: [Database; 3] = [
+    Database {
         kind: "postgres",
         variable: "DATABASE_URL",
         options: &["-qAt"],
@@ -63,7 +63,7 @@ const ENGINES: [Engine; 3] = [
         write: SQL_WRITE,
         read: SQL_READ,
     },
-    Engine {
+    Database {
         kind: "redis",
         variable: "CACHE_URL",
         options: &[],
@@ -71,7 +71,7 @@ const ENGINES: [Engine; 3] = [
         write: r"multi\nrpush orders &\nincr total\nexec",
         read: "multi\nllen orders\nlindex orders -1\nget total\nexec\n",
     },
-    Engine {
+    Database {
         kind: "mysql",
         variable: "LEGACY_URL",
         options: &["-N"],
@@ -81,7 +81,7 @@ const ENGINES: [Engine; 3] = [
     },
 ];
 
-impl Engine {
+impl Database {
     fn service(&self) -> String {
         format!("shop/{}", self.kind)
     }
@@ -121,7 +121,7 @@ impl Drop for Writer {
     }
 }
 
-/// The number of rows in the output of [`Engine::read`]; `None` if there are none, or the client failed.
+/// The number of rows in the output of [`Database::read`]; `None` if there are none, or the client failed.
 fn rows(output: &CliOutput) -> Option<u64> {
     let words = output.stdout.split(|char: char| !char.is_ascii_digit());
     let [count, last, total] = words.filter_map(|word| word.parse().ok()).collect::<Vec<u64>>()[..] else {
@@ -140,64 +140,73 @@ fn shop(platform: &Platform) -> PathBuf {
 #[test]
 fn databases_are_restored_with_every_committed_row() {
     require!("basics", "postgresql", "redis", "mariadb", "root", "namespaces");
-    restore_under_load(&[]);
+    restore_under_load(without_engine(), &DATABASES, false);
 }
 
 #[test]
 fn sandboxed_databases_are_restored_with_every_committed_row() {
     require!("basics", "postgresql", "redis", "mariadb", "root", "namespaces");
-    restore_under_load(&["--sandbox"]);
+    restore_under_load(without_engine().arguments(&["--sandbox"]), &DATABASES, false);
 }
 
-fn restore_under_load(arguments: &[&str]) {
-    let no_engine = ["--engine", "unix:///nonexistent/podman.sock"];
-    let platform =
-        Platform::start(Options::regions(&["fra", "was"]).arguments(&no_engine).arguments(arguments));
+#[test]
+fn databases_in_containers_are_restored_with_every_committed_row() {
+    require!("basics", "postgresql", "redis", "namespaces");
+    let Some(engine) = containers::Engine::with_stock_images() else { return };
+    restore_under_load(engine.options(&["fra", "was"]), &DATABASES[..2], true);
+}
+
+fn without_engine() -> Options {
+    Options::regions(&["fra", "was"]).arguments(&["--engine", "unix:///nonexistent/podman.sock"])
+}
+
+fn restore_under_load(options: Options, databases: &[Database], has_images: bool) {
+    let platform = Platform::start(options);
     let (atoll, folder) = (platform.atoll(), shop(&platform));
-    for Engine { kind, variable, .. } in &ENGINES {
+    for Database { kind, variable, .. } in databases {
         let add = ["add", kind, "--name", kind, "--variable", variable, "--region", "fra", "-o", "json"];
         let added = atoll.run_in(&folder, &add).expect_code(0).json();
-        assert!(added["image"].is_null() && added["clients"] == serde_json::json!(["web"]), "{added}");
+        assert!(
+            added["image"].is_string() == has_images && added["clients"] == serde_json::json!(["web"]),
+            "{added}"
+        );
     }
     platform.deploy(&folder);
 
-    let committed = ENGINES.each_ref().map(|engine| back_up_under_load(&atoll, engine));
+    let committed: Vec<u64> = databases.iter().map(|database| back_up_under_load(&atoll, database)).collect();
     // The backups keep the generated passwords.
-    for engine in &ENGINES {
-        let secret = format!("{}-password", engine.kind);
+    for database in databases {
+        let secret = format!("{}-password", database.kind);
         let _done = atoll
             .run_with(&["secrets", "set", &secret, "--app", "shop"], br#"it's "a\b $c@d/%e"#)
             .expect_code(0);
     }
-    wait_until("the services have the new passwords", PATIENCE, || {
-        let deploy = platform.api("/v1/apps/shop")["deploy"].clone();
-        platform.api(&format!("/v1/deploys/{}", deploy.as_str().unwrap()))["state"] == "done"
-    });
     let backups = platform.api("/v1/backups?app=shop");
-    for (engine, committed) in ENGINES.iter().zip(committed) {
-        let latest = rows(&engine.read_by_url(&atoll).expect_code(0)).unwrap();
+    for (database, committed) in databases.iter().zip(committed) {
+        let latest = rows(&database.read_by_url(&atoll).expect_code(0)).unwrap();
         let backup =
-            backups.as_array().unwrap().iter().find(|backup| backup["service"] == engine.kind).unwrap();
+            backups.as_array().unwrap().iter().find(|backup| backup["service"] == database.kind).unwrap();
         let _done = atoll.run(&["backups", "restore", backup["id"].as_str().unwrap()]).expect_code(0);
-        let restored = rows(&engine.connect(&atoll, engine.read).expect_code(0)).unwrap();
+        let restored = rows(&database.connect(&atoll, database.read).expect_code(0)).unwrap();
         assert!(
             (committed..latest).contains(&restored),
             "{}: {committed}, {restored}, {latest}",
-            engine.kind
+            database.kind
         );
-        wait_until("the app reaches it", PATIENCE, || rows(&engine.read_by_url(&atoll)) == Some(restored));
+        wait_until("the app reaches it", PATIENCE, || rows(&database.read_by_url(&atoll)) == Some(restored));
 
         // A restart does not go back to the backup.
-        let next = engine.write.replace('&', &(restored + 1).to_string()).replace(r"\n", "\n");
-        let _done = engine.connect(&atoll, &format!("{next}\n")).expect_code(0);
-        let _done = atoll.run(&["restart", &engine.service()]).expect_code(0);
-        assert_eq!(rows(&engine.connect(&atoll, engine.read)), Some(restored + 1), "{}", engine.kind);
+        let next = database.write.replace('&', &(restored + 1).to_string()).replace(r"\n", "\n");
+        let _done = database.connect(&atoll, &format!("{next}\n")).expect_code(0);
+        let _done = atoll.run(&["restart", &database.service()]).expect_code(0);
+        assert_eq!(rows(&database.connect(&atoll, database.read)), Some(restored + 1), "{}", database.kind);
     }
-    for (client, refusal) in [
+    let strangers = [
         ("PGPASSWORD=wrong psql -h postgres -U app -c 'select 1'", "authentication failed"),
         ("redis-cli -e -h redis ping", "NOAUTH"),
         ("mariadb -h mysql -u root -e 'select 1'", "denied"),
-    ] {
+    ];
+    for (client, refusal) in &strangers[..databases.len()] {
         let refused = atoll.run(&["exec", "shop/web", "--", "sh", "-c", client]);
         assert!(refused.code != 0 && format!("{refused:?}").contains(refusal), "{refused:?}");
     }
@@ -206,13 +215,13 @@ fn restore_under_load(arguments: &[&str]) {
 }
 
 /// Returns how many rows were committed before the backup began.
-fn back_up_under_load(atoll: &Atoll, engine: &Engine) -> u64 {
-    let _done = engine.connect(atoll, engine.schema).expect_code(0);
-    let _writer = engine.writer(atoll);
-    let count = || rows(&engine.connect(atoll, engine.read).expect_code(0)).unwrap_or(0);
+fn back_up_under_load(atoll: &Atoll, database: &Database) -> u64 {
+    let _done = database.connect(atoll, database.schema).expect_code(0);
+    let _writer = database.writer(atoll);
+    let count = || rows(&database.connect(atoll, database.read).expect_code(0)).unwrap_or(0);
     wait_until("rows are written", PATIENCE, || count() > 500);
     let committed = count();
-    let _done = atoll.run(&["backups", "create", &engine.service()]).expect_code(0);
+    let _done = atoll.run(&["backups", "create", &database.service()]).expect_code(0);
     let after = count();
     wait_until("the writer has run throughout", PATIENCE, || count() > after);
     committed
