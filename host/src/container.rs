@@ -17,6 +17,7 @@ mod kept;
 mod layout;
 mod libpod;
 mod oci_index;
+mod owners;
 mod pull;
 mod seed;
 mod session;
@@ -30,7 +31,6 @@ pub(crate) use engine::Engine;
 pub(crate) use exec::exec;
 pub(crate) use session::ExecSession;
 pub(crate) use spec::{ContainerEnvironment, Mount, name, port, secret_files, uploaded_files, volumes};
-pub(crate) use user_ranges::{POOL, RANGE_SIZE};
 
 use crate::config::Config;
 use crate::process::SavedProcess;
@@ -259,7 +259,7 @@ impl Containers {
         if spec.container.is_writable() && blocking(move || seed::is_new(&new)).await? {
             seed::seed(&self.engine()?, &seed_name(name), &image.reference, volume).await?;
         }
-        blocking(move || crate::volumes::owners::shift(&used, first_id)).await
+        blocking(move || owners::shift(&used, first_id)).await
     }
 
     /// The network of containers, as the engine names it. Isolated ones by podman need no firewall rules. Those of Docker

@@ -41,6 +41,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::warn;
 
+/// The folder with its bundle, within an instance's folder.
+const FILES: &str = "files";
 /// Queue capacity for events. Senders wait when it is full.
 const INBOX: usize = 64;
 /// An environment variable of every process of an instance. Its value is the instance's id.

@@ -4,7 +4,6 @@
 //! identity has lost its data, and is neither given to a program nor backed up.
 
 mod identity;
-pub(crate) mod owners;
 
 use atoll_model::{ClusterName, InstanceId, ObjectId, ServiceSpec, Volume};
 use atoll_process::files::{private_dir, write_atomic};

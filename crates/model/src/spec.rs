@@ -1,12 +1,13 @@
 //! The specification of a service, as a revision stores it.
 
+pub mod container;
 pub mod port;
 
+use self::container::ContainerSpec;
 use self::port::NamedPort;
 use crate::backup::BackupSpec;
 use crate::balance::BalanceSpec;
 use crate::catalog::{Catalog, EndpointTls};
-use crate::container::ContainerSpec;
 use crate::egress::{EgressRules, InspectedEgress};
 use crate::external::{EgressField, EgressRule, ExternalEndpointUrl};
 use crate::image::{Image, Resources, Volume};

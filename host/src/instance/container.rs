@@ -1,8 +1,7 @@
 //! The container of an instance whose service has an image.
 
-use super::files::FOLDER;
 use super::volumes::MountProgress;
-use super::{INSTANCE_VARIABLE, Instance};
+use super::{FILES, INSTANCE_VARIABLE, Instance};
 use crate::container::{self, ContainerEnvironment, LocalImage, Mount};
 use crate::expand::expand;
 use crate::family::kill_strays;
@@ -225,7 +224,7 @@ impl Plan {
             let value = values.get(password.as_str()).cloned().unwrap_or_default();
             String::from_utf8(value).map_err(|_| format!("the secret `{password}` is no text"))
         };
-        let files = self.folder.join(FOLDER);
+        let files = self.folder.join(FILES);
         let image = self.context.runtime.containers.fetch_image(&self.spec, &files, password, say).await;
         let image = image.map_err(|error| error.to_string())?;
         // The engine has the image now.
@@ -277,7 +276,7 @@ impl Plan {
         environment.extend(values);
         environment.extend(self.own.clone());
         let mut mounts: Vec<Mount> = self.mounts.iter().cloned().chain(files).collect();
-        let (wanted, bundle) = (self.spec.container.mounts.clone(), self.folder.join(FOLDER));
+        let (wanted, bundle) = (self.spec.container.mounts.clone(), self.folder.join(FILES));
         let uploaded = tokio::task::spawn_blocking(move || container::uploaded_files(&wanted, &bundle)).await;
         let uploaded = uploaded.map_err(|cause| cause.to_string())?;
         mounts.extend(uploaded.map_err(|cause| format!("the files of its mounts can't be read: {cause}"))?);

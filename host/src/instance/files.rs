@@ -3,7 +3,7 @@
 //! nothing else is missing.
 
 use super::container::ContainerFacts;
-use super::{INSTANCE_VARIABLE, Instance};
+use super::{FILES, INSTANCE_VARIABLE, Instance};
 use crate::family::kill_strays;
 use crate::supervisor::{Event, Exit};
 use crate::volumes::{self, VolumeLock};
@@ -20,8 +20,6 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// The folder's name within the instance's folder.
-pub(super) const FOLDER: &str = "files";
 /// The folder with a job's own volumes, within the instance's folder.
 const OWN_VOLUMES: &str = "volumes";
 
@@ -90,7 +88,7 @@ impl Instance {
     /// The program's working directory.
     pub(super) fn working_dir(&self) -> PathBuf {
         match self.saved.spec.bundle {
-            Some(_) => self.folder.join(FOLDER),
+            Some(_) => self.folder.join(FILES),
             None => PathBuf::from(&self.saved.spec.working_dir),
         }
     }
@@ -155,7 +153,7 @@ impl Instance {
                 let before = move || {
                     kill_strays(INSTANCE_VARIABLE, instance.as_str());
                 };
-                context.storage.bundles.prepare(&cluster, &bundle, &say, &folder, FOLDER, before).await?;
+                context.storage.bundles.prepare(&cluster, &bundle, &say, &folder, FILES, before).await?;
             }
             let container = match container {
                 Some(plan) => Some(plan.carry_out(&say, mounting.as_ref()).await?),

@@ -1,7 +1,7 @@
 //! How the container of a service is set up, and which defaults its image gives.
 
+use super::{Check, CheckKind};
 use crate::image::Volume;
-use crate::spec::{Check, CheckKind};
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 use utoipa::ToSchema;

@@ -1,6 +1,6 @@
 //! Moves the owners of a volume's files into the range of user ids that its container has.
 
-use crate::container::{POOL, RANGE_SIZE};
+use super::user_ranges::{POOL, RANGE_SIZE};
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
@@ -19,7 +19,7 @@ fn shifted(id: u32, first_id: Option<u32>) -> u32 {
 
 /// Shifts all owners, unless the folder is in the range already. No program may be using it. Links are not followed.
 /// Blocks.
-pub(crate) fn shift(folder: &Path, first_id: Option<u32>) -> io::Result<()> {
+pub(super) fn shift(folder: &Path, first_id: Option<u32>) -> io::Result<()> {
     let top = fs::metadata(folder)?;
     if top.uid() >= POOL.end {
         // A sandboxed program had it, and the image's user may be anybody.
