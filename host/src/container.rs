@@ -188,15 +188,17 @@ impl Containers {
     /// podman have one mapping for all their containers. `running` has the services with instances here.
     pub(crate) async fn first_user_id(
         &self,
-        (cluster, spec): (&ClusterName, &ServiceSpec),
+        (cluster, spec, image): (&ClusterName, &ServiceSpec, &LocalImage),
         running: BTreeSet<String>,
     ) -> Result<Option<u32>, ContainerError> {
         let engine = self.engine()?;
         let is_rootful = std::fs::metadata(engine.socket()).is_ok_and(|socket| socket.uid() == 0);
-        if !(spec.container.is_writable()
-            && is_rootful
-            && user_ranges::is_available()
-            && engine.is_podman().await?)
+        // That driver gives the folder of all containers to the root of the newest one, and locks the others out.
+        if image.config.is_on_vfs
+            || !(spec.container.is_writable()
+                && is_rootful
+                && user_ranges::is_available()
+                && engine.is_podman().await?)
         {
             return Ok(None);
         }

@@ -16,6 +16,9 @@ pub(crate) struct ImageConfig {
     cmd: Option<Vec<String>>,
     exposed_ports: Option<BTreeMap<String, serde_json::Value>>,
     healthcheck: Option<ImageHealthcheck>,
+    /// Whether the engine stores it with the driver `vfs`.
+    #[serde(skip)]
+    pub(super) is_on_vfs: bool,
 }
 
 impl ImageConfig {
@@ -24,6 +27,7 @@ impl ImageConfig {
         let config = facts.get_mut("Config").map(serde_json::Value::take).unwrap_or_default();
         let config = serde_json::from_value::<Option<Self>>(config);
         let mut config = config.map_err(|cause| engine.broken(&cause.to_string()))?.unwrap_or_default();
+        config.is_on_vfs = facts["GraphDriver"]["Name"] == "vfs";
         // Podman leaves the health check out of the answer that it shares with Docker.
         if engine.is_podman().await? {
             let own = engine.ask_podman(Method::GET, &format!("/images/{reference}/json"), None).await?;

@@ -191,7 +191,7 @@ impl Plan {
             let board = self.context.reporting.board.lock().unwrap_or_else(PoisonError::into_inner);
             board.values().map(|shown| shown.saved.cluster.to_string()).collect()
         };
-        let first_id = containers.first_user_id((&self.cluster, &self.spec), running).await;
+        let first_id = containers.first_user_id((&self.cluster, &self.spec, &image), running).await;
         let first_id = first_id.map_err(|error| error.to_string())?;
         // Podman enters the working directory when it makes the container, and that may be a volume. Volumes that are
         // in use have been adopted already.
