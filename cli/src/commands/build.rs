@@ -4,8 +4,9 @@ use crate::failure::{self, Failure, Outcome};
 use crate::out;
 use atoll_bundle::{PackedBundle, pack};
 use atoll_manifest::{Build, Manifest, ManifestError};
-use atoll_model::ServiceName;
+use atoll_model::container::ImageHealthcheck;
 use atoll_model::files::Files;
+use atoll_model::{Check, ServiceName};
 use std::ffi::{OsStr, OsString};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
@@ -21,6 +22,8 @@ const NAMES: [&str; 2] = ["Dockerfile", "Containerfile"];
 pub(super) struct BuiltImage {
     pub packed: PackedBundle,
     pub folder: ScratchFolder,
+    /// Its `HEALTHCHECK`, which podman does not read from a layout.
+    pub healthcheck: Option<Check>,
 }
 
 /// The folder that has the image. It is removed with this value.
@@ -54,11 +57,24 @@ pub(super) fn build(manifest: &Manifest, service: &ServiceName, build: &Build) -
     run(engine, service, &arguments.iter().map(OsString::as_os_str).collect::<Vec<_>>())?;
     let id = std::fs::read_to_string(&id_file)
         .map_err(|error| failure::io(format!("{engine} has not said which image it built"), &error))?;
+    let healthcheck = healthcheck(engine, id.trim())?;
     save(engine, service, id.trim(), &layout)?;
     let everything = Files { listed: "./".parse().into_iter().collect(), ..Files::default() };
     let packed = pack(&layout, &everything, &mut |_| {});
     let packed = packed.map_err(|error| wrong(format!("its image can't be packed: {error}")))?;
-    Ok(BuiltImage { packed, folder })
+    Ok(BuiltImage { packed, folder, healthcheck })
+}
+
+fn healthcheck(engine: &str, id: &str) -> Outcome<Option<Check>> {
+    let output = Command::new(engine).args(["image", "inspect", id]).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| failure::io(format!("cannot run {engine}"), &error))?;
+    let facts: serde_json::Value = serde_json::from_slice(&output.stdout).map_err(|error| {
+        Failure::failed(format!("{engine} does not describe the image that it built: {error}"))
+    })?;
+    let places = [&facts[0]["Config"]["Healthcheck"], &facts[0]["Healthcheck"]];
+    Ok(places
+        .into_iter()
+        .find_map(|place| serde_json::from_value::<ImageHealthcheck>(place.clone()).ok()?.check()))
 }
 
 /// An error at the service's `build`.
@@ -127,6 +143,8 @@ fn run(program: &str, service: &ServiceName, arguments: &[&OsStr]) -> Outcome {
     let cannot = |error: &std::io::Error| failure::io(format!("cannot run {program}"), error);
     let output = std::io::stderr().as_fd().try_clone_to_owned().map_err(|error| cannot(&error))?;
     let mut command = Command::new(program);
+    // Podman's default format has no `HEALTHCHECK` and no `SHELL`.
+    command.env("BUILDAH_FORMAT", "docker");
     // Docker would add a description of the build to the image, as a second one.
     command.env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1");
     let status = command.args(arguments).stdin(Stdio::null()).stdout(output).status();

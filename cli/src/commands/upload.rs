@@ -8,11 +8,11 @@ use crate::failure::{Exit, Failure, Outcome};
 use crate::out;
 use crate::program::{program_digest, program_fault, start_fault};
 use atoll_bundle::{ContentSource, Digest, Entry, List, PackError, PackedBundle, pack};
-use atoll_manifest::{Manifest, ManifestError, variables_of};
+use atoll_manifest::{Build, Manifest, ManifestError, variables_of};
 use atoll_model::app::CompiledApp;
 use atoll_model::files::Files;
 use atoll_model::size::format_size;
-use atoll_model::{Bundle, ServiceName, ServiceSpec};
+use atoll_model::{Bundle, Check, ServiceName, ServiceSpec};
 use http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ const SAY_EVERY: Duration = Duration::from_secs(2);
 /// Returns the app as it would be deployed. Builds its images, and uploads nothing.
 pub(super) async fn planned(manifest: &Manifest) -> Outcome<CompiledApp> {
     let packed = pack_all(manifest).await?;
-    Ok(with_bundles(manifest, &packed.all))
+    Ok(with_bundles(manifest, &packed))
 }
 
 /// Uploads the files of the app's services. Returns the app with the names of their bundles.
@@ -51,7 +51,7 @@ pub(super) async fn upload(api: &Api, manifest: &Manifest) -> Outcome<CompiledAp
             sent.push(digest);
         }
     }
-    Ok(with_bundles(manifest, &packed.all))
+    Ok(with_bundles(manifest, &packed))
 }
 
 /// The bundle of each service that has one.
@@ -60,16 +60,24 @@ type Bundles = BTreeMap<ServiceName, Arc<PackedBundle>>;
 #[derive(Debug, Default)]
 struct AllPacked {
     all: Bundles,
+    /// The health check of each image that was built.
+    checks: Vec<(Build, Check)>,
     /// Keeps the files of built images until they are uploaded.
     _images: Vec<ScratchFolder>,
 }
 
-fn with_bundles(manifest: &Manifest, packed: &Bundles) -> CompiledApp {
+fn with_bundles(manifest: &Manifest, packed: &AllPacked) -> CompiledApp {
     let mut app = manifest.compile();
     for spec in app.services.values_mut().filter(|spec| !spec.working_dir.is_empty()) {
         spec.program = program_digest(spec);
     }
-    for (service, packed) in packed {
+    for (service, recipe) in &manifest.builds {
+        if let Some(spec) = app.services.get_mut(service).filter(|spec| spec.container.read_only.is_none()) {
+            spec.container.healthcheck =
+                packed.checks.iter().find(|(of, _)| of == recipe).map(|(_, check)| check.clone());
+        }
+    }
+    for (service, packed) in &packed.all {
         if let Some(spec) = app.services.get_mut(service) {
             spec.bundle = Some(Bundle { digest: packed.list.digest().to_string(), size: packed.list.size() });
         }
@@ -99,18 +107,19 @@ async fn pack_all(manifest: &Manifest) -> Outcome<AllPacked> {
         }
         all.insert(service.clone(), packed);
     }
-    let mut images = Vec::new();
+    let (mut images, mut checks) = (Vec::new(), Vec::new());
     for (service, recipe) in &manifest.builds {
         let mut same = manifest.builds.iter().filter(|(_, other)| *other == recipe);
         if let Some(packed) = same.find_map(|(name, _)| all.get(name).cloned()) {
             all.insert(service.clone(), packed);
             continue;
         }
-        let (manifest, name, recipe) = (manifest.clone(), service.clone(), recipe.clone());
-        let built = tokio::task::spawn_blocking(move || build(&manifest, &name, &recipe)).await;
+        let (manifest, name, own) = (manifest.clone(), service.clone(), recipe.clone());
+        let built = tokio::task::spawn_blocking(move || build(&manifest, &name, &own)).await;
         let built = built.map_err(|error| Failure::failed(format!("cannot build the images: {error}")))??;
         all.insert(service.clone(), Arc::new(built.packed));
         images.push(built.folder);
+        checks.extend(built.healthcheck.map(|check| (recipe.clone(), check)));
     }
     for (service, spec) in manifest.services.iter().filter(|(_, spec)| !spec.container.mounts.is_empty()) {
         let (folder, wanted, image) =
@@ -125,7 +134,7 @@ async fn pack_all(manifest: &Manifest) -> Outcome<AllPacked> {
         say_passed(service, &packed.passed);
         all.insert(service.clone(), Arc::new(packed));
     }
-    Ok(AllPacked { all, _images: images })
+    Ok(AllPacked { all, checks, _images: images })
 }
 
 async fn pack_one(folder: PathBuf, files: Files) -> Outcome<Result<PackedBundle, PackError>> {
