@@ -21,7 +21,8 @@ CGROUP = "atoll-integrations"
 @contextlib.contextmanager
 def docker_host(containerd_store: bool = False, **environment: str) -> Iterator[None]:
     """A registry, dockerd without a network, and Atoll."""
-    folder, control = Path.cwd(), start_registry()
+    folder = Path.cwd()
+    control = start_registry() + f'\nbackups = {{ folder = "{folder}/backups" }}'
     # dockerd writes to /etc/docker and /opt/containerd, whatever its options.
     sh("mount -t tmpfs none /opt && mkdir upper work && "
        "mount -t overlay etc -o lowerdir=/etc,upperdir=upper,workdir=work /etc")
@@ -125,6 +126,53 @@ def build(builder: str, containerd_store: bool = False, **environment: str) -> N
             serves(text)
 
 
+STOCK_IMAGE = """FROM scratch
+COPY busybox /bin/
+RUN ["/bin/busybox", "--install", "-s", "/bin"]
+RUN echo app:x:999:999::/:/bin/sh >/etc/passwd && echo app:x:999: >/etc/group && install -d -o 999 -m 750 /data \
+ && echo seeded >/data/index.html
+EXPOSE 3000
+HEALTHCHECK --interval=1s --retries=1 --start-period=1m CMD test ! -e /ill
+ENTRYPOINT ["/bin/sh", "-c", "chown -R app /data && exec su app -c \\"exec $0 $*\\""]
+CMD ["false"]
+"""
+STOCK_SERVICE = """[service.web]
+build = "."
+args = ["httpd", "-f", "-p", "3000", "-h", "/data"]
+public = true
+volume = [{ name = "data", path = "/data" }]
+backup = { before = ["sh", "-c", "echo dumped >$VOLUME_DATA/dump"] }
+resources = { disk = "8MiB" }
+"""
+
+
+def stock(containerd_store: bool = False) -> None:
+    with docker_host(containerd_store):
+        write("web/Dockerfile", STOCK_IMAGE)
+        shutil.copy(shutil.which("busybox") or "", "web")
+        write("storage.conf", f'[storage]\ndriver = "vfs"\ngraphroot = "{Path.cwd()}/p"\nrunroot = "/run/p"\n')
+        os.environ |= {"CONTAINERS_STORAGE_CONF": f"{Path.cwd()}/storage.conf", "BUILDAH_ISOLATION": "chroot"}
+        deploy("web", STOCK_SERVICE)
+        serves("seeded\n")
+        done = atoll("exec", "web/web", "--", "sh", "-c", "cat; stat -c %u:%a /data; exit 7", stdin="in\n", must=False)
+        check("exec has its input, output and status", (done.status, done.text) == (7, "in\n999:750\n"), done)
+        sent = "".join(f"{number}\x10\x11\n" for number in range(500_000))
+        check("much input passes unchanged", atoll("exec", "web/web", "--", "cat", stdin=sent).text == sent)
+        typed = sh(["script", "-qec", f"stty rows 24 cols 91; {ATOLL} exec web/web -- sh -c 'sleep 1; stty size'",
+                    "/dev/null"], must=False)
+        check("a terminal has its size", "24 91" in typed.text, typed)
+        atoll("backups", "create", "web/web")
+        check("`before` runs in the container", get("web", "/dump").text == "dumped\n")
+
+        atoll("exec", "web/web", "--", "touch", "/ill")
+        until("the image's HEALTHCHECK counts", lambda: "exit status: 1" in atoll("status", "web", must=False).text)
+        atoll("exec", "web/web", "--", "sh", "-c", "head -c 9000000 /dev/urandom >/large", must=False)
+        until("the layer is limited", lambda: "more than its limit of 8 MiB" in atoll("logs", "web").text)
+        serves("seeded\n")
+        atoll("delete", "web", "--yes")
+        until("nothing is left", lambda: not containers() and not sh("docker volume ls -q").text)
+
+
 def raised_minimum() -> None:
     """Docker 29.0 to 29.2 refuse API versions below 1.44, and so does Docker 26 with this variable."""
     pull(DOCKER_MIN_API_VERSION="1.44")
@@ -135,6 +183,9 @@ CASES = [
     Case("20-pull", pull, OLD),
     Case("20-build-by-podman", functools.partial(build, "podman"), OLD),
     Case("20-release", release, OLD),
+    Case("20-stock", stock, OLD),
+    Case("26-stock", stock, NEW),
+    Case("26-containerd-stock", functools.partial(stock, containerd_store=True), NEW),
     Case("26-pull", pull, NEW),
     Case("26-names", names, NEW),
     Case("26-build-by-podman", functools.partial(build, "podman", DOCKER_MIN_API_VERSION="1.44"), NEW),

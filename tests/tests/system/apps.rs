@@ -8,6 +8,7 @@ pub(crate) mod compose;
 pub(crate) mod deploy_reports;
 pub(crate) mod deploying;
 pub(crate) mod exec;
+pub(crate) mod guestbook;
 pub(crate) mod images;
 pub(crate) mod jobs;
 pub(crate) mod lifecycle;

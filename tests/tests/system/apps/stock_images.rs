@@ -138,8 +138,8 @@ fn data_survives_a_restart_and_a_restore(platform: &Platform) {
     let _made = platform.atoll().run(&["backups", "create", "stock/db"]).expect_code(0);
     assert_eq!(sh(platform, "db", "grep -c 'CREATE TABLE' $PGDATA/dump.sql"), "1", "`before` has run");
     sql("insert into t values (2)");
-    let listed = platform.atoll().run(&["-o", "json", "backups", "stock"]).expect_code(0).json();
-    let id = listed.pointer("/items/0/id").or_else(|| listed.pointer("/0/id")).unwrap().as_str().unwrap();
+    let listed = platform.api("/v1/backups?app=stock");
+    let id = listed[0]["id"].as_str().unwrap();
     let _restored = platform.atoll().run(&["backups", "restore", id]).expect_code(0);
     assert_eq!(sql("select sum(n) from t"), "1");
 }
@@ -147,7 +147,7 @@ fn data_survives_a_restart_and_a_restore(platform: &Platform) {
 /// The entrypoint turns options into a command of `redis-server`.
 fn a_job_passes_the_entrypoint(platform: &Platform) {
     let job = platform.atoll().run(&["run", "stock/cache", "--", "--version"]).expect_code(0);
-    assert!(job.stdout.contains("Redis server") || job.stdout.contains("v="), "{job:?}");
+    assert!(job.stdout.contains("v="), "{job:?}");
 }
 
 fn the_image_s_healthcheck_counts(platform: &Platform) {

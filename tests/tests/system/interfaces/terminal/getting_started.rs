@@ -1,8 +1,7 @@
 //! `docs/tutorial/getting-started.md`: its files are written and its commands typed as they stand there.
 
-use atoll_testkit::{Platform, atoll_binary};
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use crate::support::tutorial::{Shell, code_blocks};
+use atoll_testkit::Platform;
 
 const PAGE: &str = include_str!("../../../../../docs/tutorial/getting-started.md");
 
@@ -16,17 +15,6 @@ enum Block {
 }
 
 fn blocks() -> Vec<Block> {
-    let mut texts = vec![String::new()];
-    for line in PAGE.lines() {
-        match line.strip_prefix("    ") {
-            Some(code) => texts.last_mut().unwrap().push_str(&format!("{code}\n")),
-            // An empty line may be within a block.
-            None if line.is_empty() => texts.last_mut().unwrap().push('\n'),
-            None => texts.push(String::new()),
-        }
-    }
-    let texts =
-        texts.into_iter().map(|text| format!("{}\n", text.trim_matches('\n'))).filter(|text| text != "\n");
     let block = |text: String| match text.lines().next().unwrap_or_default() {
         "manifest = 1" => Block::File("atoll.toml", text),
         "# server.py" => Block::File("server.py", text),
@@ -37,14 +25,11 @@ fn blocks() -> Vec<Block> {
                 .collect(),
         ),
     };
-    texts.map(block).collect()
+    code_blocks(PAGE).into_iter().map(block).collect()
 }
 
 pub(super) fn is_followed_as_it_stands(platform: &Platform) {
-    let top = platform.scratch("getting-started");
-    std::fs::create_dir(top.join("bin")).unwrap();
-    std::os::unix::fs::symlink(atoll_binary(), top.join("bin/atoll")).unwrap();
-    let mut shell = Shell { platform, top: top.clone(), folder: top, said: String::new() };
+    let mut shell = Shell::new(platform, "getting-started");
     let mut manifests = 0;
     for block in blocks() {
         match block {
@@ -73,39 +58,5 @@ pub(super) fn is_followed_as_it_stands(platform: &Platform) {
         "hello is deleted",
     ] {
         assert!(shell.said.contains(answer), "nothing said `{answer}`:\n{}", shell.said);
-    }
-}
-
-/// Where the reader types.
-struct Shell<'p> {
-    platform: &'p Platform,
-    top: PathBuf,
-    folder: PathBuf,
-    said: String,
-}
-
-impl Shell<'_> {
-    fn types(&mut self, line: &str) {
-        let edge = &self.platform.edges()[0];
-        let place = self.top.join("place");
-        let ca = self.platform.public_ca().display().to_string();
-        let local = line
-            .replace("~/.local/state/atoll/dev/public-ca.pem", &ca)
-            .replace(":8443", &format!(":{}", edge.https.port()));
-        let script = format!("CA={ca}\n{local}\npwd > '{}'", place.display());
-        let path = format!("{}:{}", self.top.join("bin").display(), std::env::var("PATH").unwrap());
-        let mut command = Command::new("sh");
-        command.args(["-ec", &script]).current_dir(&self.folder).env("PATH", path);
-        for (name, value) in self.platform.atoll().command().get_envs() {
-            if let Some(value) = value {
-                command.env(name, value);
-            }
-        }
-        let output = command.output().unwrap();
-        let said =
-            [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
-        assert!(output.status.success(), "`{line}`: {}\n{said}", output.status);
-        self.said.push_str(&said);
-        self.folder = Path::new(std::fs::read_to_string(place).unwrap().trim()).to_owned();
     }
 }
