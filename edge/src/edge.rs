@@ -15,6 +15,7 @@ use crate::listen::worker::{self, Listeners};
 use crate::observe::access_log::{AccessLog, Field};
 use crate::protection::{self, Protections};
 use crate::state::records::{self, RecordWatcher};
+use crate::state::sites::SiteLoader;
 use crate::state::views::Views;
 use crate::state::{EdgeState, limit_usage};
 use crate::tls::certificates::{CertificateWriter, Certificates, DesiredCertificates, Fetcher, SealedError};
@@ -94,6 +95,9 @@ pub enum BindError {
     /// The certificates on disk can't be used.
     #[error(transparent)]
     Certificates(#[from] SealedError),
+    /// The folder of static sites can't be used.
+    #[error("can't use the folder `sites` in the data folder")]
+    Sites(#[source] io::Error),
     /// A GeoIP database or the firewall's rules can't be used.
     #[error("{0}")]
     Protection(String),
@@ -129,6 +133,7 @@ pub struct BoundEdge {
     records: Subscription,
     fetcher: Fetcher,
     keeper: CertificateWriter,
+    sites: SiteLoader,
     cache_memory: CacheMemory,
     released: Drain,
     open: Sockets,
@@ -190,6 +195,8 @@ fn bind(config: Config, handles: Handles) -> Result<BoundEdge, BindError> {
         .transpose()?;
     let (certificates, journal) = Certificates::load(&handles.data_dir)?;
     let protections = Protections::open(&config, handles.region.clone(), &handles.data_dir, &handles.metrics);
+    let fetch = atoll_bundle_replica::fetch_from(handles.node_plane.clone());
+    let sites = SiteLoader::open(&handles.data_dir, fetch, &handles.metrics).map_err(BindError::Sites)?;
     let shared = Arc::new(EdgeState {
         protections: Arc::new(protections.map_err(BindError::Protection)?),
         site: Site::new(&config, &handles.region, handles.site),
@@ -231,6 +238,7 @@ fn bind(config: Config, handles: Handles) -> Result<BoundEdge, BindError> {
         records,
         fetcher,
         keeper,
+        sites,
         cache_memory,
         released: handles.released,
         open: handles.sockets,
@@ -275,6 +283,7 @@ impl BoundEdge {
             records,
             fetcher: self.fetcher,
             keeper: self.keeper,
+            sites: self.sites,
             cache_memory: self.cache_memory,
             released: self.released,
             open: self.open,
@@ -298,6 +307,7 @@ struct ServingEdge {
     records: RecordWatcher,
     fetcher: Fetcher,
     keeper: CertificateWriter,
+    sites: SiteLoader,
     cache_memory: CacheMemory,
     released: Drain,
     open: Sockets,
@@ -314,6 +324,7 @@ impl ServingEdge {
             records,
             fetcher,
             keeper,
+            sites,
             http,
             https,
             peers,
@@ -341,6 +352,7 @@ impl ServingEdge {
         let (ticket_keys, node_plane) = (shared.tls.ticket_keys.clone(), fetcher.node_plane.clone());
         let follow = async move { ticket_keys.follow(node_plane).await };
         tasks.spawn("edge ticket keys", until_forced(released.clone(), follow));
+        tasks.spawn("edge sites", until_forced(released.clone(), sites.run(Arc::clone(&shared.views.sites))));
         tasks.spawn("edge certificates", until_forced(released.clone(), fetcher.run()));
         tasks.spawn("edge certificates on disk", until_forced(released, keeper.run()));
         if let Some(cache) = shared.cache.store.clone() {

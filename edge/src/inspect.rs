@@ -87,12 +87,18 @@ impl Inspector {
         {
             return Err(format!("the cluster `{name}` is not known yet"));
         }
+        let reached = routes.into_iter().flat_map(|routes| routes.clusters());
+        for name in reached.map(|name| &**name).chain(host.routes().iter().map(|route| &*route.cluster)) {
+            if let Some(site) = snapshot.clusters.get(name).and_then(|cluster| cluster.site.as_ref()) {
+                site.check().map_err(|why| format!("the site `{name}` is not ready: {why}"))?;
+            }
+        }
         for route in host.routes() {
             let name = &route.cluster;
             let Some(cluster) = snapshot.clusters.get(name) else {
                 return Err(format!("the cluster `{name}` is not known yet"));
             };
-            if !placed_nowhere {
+            if !placed_nowhere && cluster.site.is_none() {
                 self.reaches(name, &cluster.regions)?;
             }
         }

@@ -16,6 +16,7 @@ pub(crate) mod plain;
 mod protect;
 mod query;
 pub(crate) mod route;
+mod site;
 mod sticky;
 
 use crate::state::clients::ClientConnection;
@@ -198,7 +199,13 @@ impl ClientRequests {
         let delay = fault.and_then(|fault| fault.delay_ms).map(Duration::from_millis);
         context.note_host(&host);
         context.admit(self.admit()?);
-        let may_cache = !is_personal(&exchange.request)
+        if let Some(slot) = routed.cluster.site.as_ref().filter(|_| edits.is_none() && delay.is_none())
+            && let Some(response) = self.site_fast_path(slot, &exchange.request, &routed, context)
+        {
+            return Ok(FastPath::Done(response));
+        }
+        let may_cache = routed.cluster.site.is_none()
+            && !is_personal(&exchange.request)
             && exchange.connection.tls.is_some()
             && routed.may_cache(&RequestFacts::of(shared, exchange, &host));
         let Some(cache) = shared.cache.store.as_ref().filter(|_| may_cache) else {

@@ -10,6 +10,7 @@ pub(crate) mod peers;
 pub(crate) mod places;
 pub(crate) mod records;
 pub(crate) mod site;
+pub(crate) mod sites;
 pub(crate) mod views;
 
 use crate::protection::Protections;

@@ -201,6 +201,7 @@ fn facts(config: &NodeConfig, admin: SocketAddr, gossip: &Gossip) -> NodeFacts {
         admin_address: admin.to_string(),
         http3: config.roles.has(Role::Edge) && config.edge.http3,
         host_routes: config.roles.has(Role::Edge),
+        static_sites: config.roles.has(Role::Edge),
         named_ports: true,
         edge_protection: config.roles.has(Role::Edge).then(|| config.edge.protection()),
         wire_version_min: 1,

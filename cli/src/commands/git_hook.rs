@@ -223,7 +223,9 @@ fn only_files(manifest: &Manifest) -> Outcome {
             .fix("build it in CI and name it with `image`, or use `atoll deploy`"));
     }
     let bare = |name: &&atoll_model::ServiceName| {
-        !manifest.files.contains_key(*name) && manifest.services[*name].image.is_none()
+        !manifest.files.contains_key(*name)
+            && !manifest.sites.contains_key(*name)
+            && manifest.services[*name].image.is_none()
     };
     match manifest.services.keys().find(bare) {
         Some(name) => Err(Failure::usage(format!("service {name} has neither `files` nor an image"))

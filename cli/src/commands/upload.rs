@@ -1,6 +1,7 @@
 //! Packs the `files` of a manifest, and uploads what control doesn't have.
 
 mod mounts;
+mod site;
 
 use super::build::{ScratchFolder, build};
 use crate::api::{Api, Uploader, encode};
@@ -107,6 +108,13 @@ async fn pack_all(manifest: &Manifest) -> Outcome<AllPacked> {
         }
         all.insert(service.clone(), packed);
     }
+    for (service, folder) in &manifest.sites {
+        let (top, folder) = (manifest.folder.clone(), folder.clone());
+        let packed = tokio::task::spawn_blocking(move || site::bundle(&top, &folder)).await;
+        let packed = packed.map_err(|error| Failure::failed(format!("cannot pack the files: {error}")))?;
+        let packed = packed.map_err(|error| wrong_key(manifest, service, "static", &error))?;
+        all.insert(service.clone(), Arc::new(packed));
+    }
     let (mut images, mut checks) = (Vec::new(), Vec::new());
     for (service, recipe) in &manifest.builds {
         let mut same = manifest.builds.iter().filter(|(_, other)| *other == recipe);
@@ -127,10 +135,7 @@ async fn pack_all(manifest: &Manifest) -> Outcome<AllPacked> {
         let packed =
             tokio::task::spawn_blocking(move || mounts::bundle(&folder, &wanted, image.as_deref())).await;
         let packed = packed.map_err(|error| Failure::failed(format!("cannot pack the files: {error}")))?;
-        let packed = packed.map_err(|error| {
-            let key = format!("service.{service}.mount");
-            wrong(&ManifestError { key, ..manifest.run_error(service, error.to_string()) })
-        })?;
+        let packed = packed.map_err(|error| wrong_key(manifest, service, "mount", &error))?;
         say_passed(service, &packed.passed);
         all.insert(service.clone(), Arc::new(packed));
     }
@@ -163,6 +168,16 @@ fn say_passed(service: &ServiceName, passed: &[String]) {
 
 fn wrong(error: &ManifestError) -> Failure {
     Failure::usage(out::harmless(&error.to_string()))
+}
+
+fn wrong_key(
+    manifest: &Manifest,
+    service: &ServiceName,
+    key: &str,
+    error: &dyn std::error::Error,
+) -> Failure {
+    let key = format!("service.{service}.{key}");
+    wrong(&ManifestError { key, ..manifest.run_error(service, error.to_string()) })
 }
 
 fn not_packed(manifest: &Manifest, service: &ServiceName, error: &PackError) -> Failure {

@@ -100,6 +100,8 @@ fn service_change(effect: Effect, old: Option<&ServiceSpec>, new: &ServiceSpec) 
         moves.into_iter().chain(others).collect::<Vec<_>>().join("; ")
     };
     match effect {
+        Effect::Create if new.site.is_some() => ("create", "static files, served by the edges".to_owned()),
+        Effect::Keep if new.site.is_some() => ("keep", "unchanged".to_owned()),
         Effect::Create => {
             let image = new.image.as_ref().filter(|image| !image.reference.is_empty());
             let image = image.map(|image| format!("; image {}", image.reference)).unwrap_or_default();

@@ -41,7 +41,7 @@ pub(crate) fn adapt(change: &Change<'_>, context: &Context, org: &OrgName, app: 
             spec.regions
                 .values_mut()
                 .for_each(|scale| *scale = Scale { min: scale.min.min(1), max: scale.max.min(1) });
-        } else if !spec.is_external() {
+        } else if !spec.is_external() && spec.site.is_none() {
             // Most of the time, nobody looks at it.
             spec.regions.values_mut().for_each(|scale| *scale = Scale { min: 0, max: scale.max.min(1) });
             spec.sleep_after_ms.get_or_insert(Scaling::SLEEP_AFTER_DEFAULT_MS);

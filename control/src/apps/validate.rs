@@ -154,7 +154,7 @@ fn service(name: &ServiceName, spec: &ServiceSpec, context: &Context, faults: &m
             format!("its command, environment and labels have {bytes} bytes; at most {most} KiB fit");
         faults.add(format!("services.{name}"), message);
     }
-    if spec.regions.is_empty() {
+    if spec.regions.is_empty() && spec.site.is_none() {
         faults.add(at("regions"), "it runs in no region: name at least one");
     }
     for (region, scale) in &spec.regions {

@@ -277,6 +277,16 @@ impl Bundles {
         }
     }
 
+    /// Why edges can't serve this bundle as a static site; `None` if they can.
+    #[must_use]
+    pub(crate) fn site_fault(&self, org: &OrgName, bundle: &Bundle, is_spa: bool) -> Option<String> {
+        let (store, list) = (self.of(org).ok()?, self.list(org, &bundle.digest.parse().ok()?)?);
+        let site = atoll_site::Site::new(&list, is_spa, |digest| {
+            store.contents.read_all(digest, atoll_site::RULES_BYTES_MAX)
+        });
+        site.err().map(|error| error.to_string())
+    }
+
     /// Opens a file of the organization.
     pub(crate) fn content(&self, org: &OrgName, digest: &Digest) -> io::Result<std::fs::File> {
         let store = self.of(org).map_err(io::Error::other)?;

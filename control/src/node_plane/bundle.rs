@@ -1,12 +1,13 @@
-//! Sends bundles to hosts and to other control nodes. A host only gets the bundles of services that are placed on it.
+//! Sends bundles to nodes. A host only gets the bundles of services that are placed on it, and an edge those of static
+//! sites.
 
 use super::placed::placed_on;
 use crate::artifacts::bundles::Bundles;
 use crate::state::store::Store;
 use crate::state::store::keys::RevisionKey;
-use crate::state::store::objects::{Node, Revision};
+use crate::state::store::objects::{Node, Revision, Service};
 use atoll_bundle::{Digest, List};
-use atoll_model::{ClusterName, NodeName, OrgName};
+use atoll_model::{ClusterName, NodeName, OrgName, Role};
 use atoll_wire::node::{BundlePiece, FetchBundleRequest};
 use bytes::Bytes;
 use std::collections::{HashMap, HashSet};
@@ -67,12 +68,17 @@ impl BundleSender {
         &self,
         store: &Store,
         node: &Node,
+        has_role: impl Fn(Role) -> bool,
         request: &FetchBundleRequest,
     ) -> Result<Pieces, Status> {
         let cluster = request.cluster.parse::<ClusterName>();
         let cluster = cluster.map_err(|_| Status::invalid_argument("the cluster is not well formed"))?;
         let wanted = BundleQuery::read(request)?;
-        if !is_placed(store, node, &cluster, &wanted.digest) {
+        let is_for_edge = has_role(Role::Edge) && is_site(store, &cluster, &wanted.digest);
+        if !is_for_edge && !has_role(Role::Host) {
+            return Err(Status::permission_denied("only hosts get bundles, and edges those of static sites"));
+        }
+        if !is_for_edge && !is_placed(store, node, &cluster, &wanted.digest) {
             return Err(Status::permission_denied(format!(
                 "no instance of {cluster} with that bundle is placed on this host"
             )));
@@ -131,6 +137,17 @@ fn is_placed(store: &Store, node: &Node, cluster: &ClusterName, digest: &Digest)
     here.iter().any(|revision| {
         let revision = store.get::<Revision>(RevisionKey(cluster, revision));
         revision.and_then(|revision| revision.spec.bundle).is_some_and(|bundle| bundle.digest == digest)
+    })
+}
+
+/// Whether the bundle has the files that the service serves as a static site, or is about to.
+fn is_site(store: &Store, cluster: &ClusterName, digest: &Digest) -> bool {
+    let service = store.get::<Service>(cluster);
+    let ids = service.iter().flat_map(|service| service.current.iter().chain(&service.target));
+    let mut specs =
+        ids.filter_map(|id| store.get::<Revision>(RevisionKey(cluster, id))).map(|revision| revision.spec);
+    specs.any(|spec| {
+        spec.site.is_some() && spec.bundle.is_some_and(|bundle| bundle.digest == digest.to_string())
     })
 }
 

@@ -454,13 +454,9 @@ impl NodePlane for NodePlaneService {
             return Ok(Response::new(ReceiverStream::new(pieces)));
         }
         let (identity, node) = self.node(&request)?;
-        if !(node.roles.has(Role::Host) && identity.roles.has(Role::Host)) {
-            self.metrics.refused.inc();
-            tracing::warn!(node = %node.name, "refused a bundle to a node without the role host");
-            return Err(Status::permission_denied("only hosts get bundles"));
-        }
+        let has_role = |role| node.roles.has(role) && identity.roles.has(role);
         let request = request.into_inner();
-        let pieces = self.sending.send(&self.store, &node, &request).inspect_err(|status| {
+        let pieces = self.sending.send(&self.store, &node, has_role, &request).inspect_err(|status| {
             self.metrics.refused.inc();
             tracing::warn!(node = %node.name, cluster = request.cluster, why = status.message(), "a bundle was refused");
         })?;

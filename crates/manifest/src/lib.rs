@@ -86,6 +86,8 @@ pub struct Manifest {
     pub files: BTreeMap<ServiceName, Files>,
     /// The images that the deploying client builds. It sets [`ServiceSpec::bundle`] of their services.
     pub builds: BTreeMap<ServiceName, Build>,
+    /// The folder of each service with `static`. The deploying client packs it and sets [`ServiceSpec::bundle`].
+    pub sites: BTreeMap<ServiceName, String>,
     /// The settings of the app's domains.
     pub hosts: Vec<HostSpec>,
     /// The secrets that control generates for the app.
@@ -188,7 +190,7 @@ fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_
     }
     let mut services = BTreeMap::new();
     let (mut files, mut file_positions) = (BTreeMap::new(), BTreeMap::new());
-    let (mut run_positions, mut builds) = (BTreeMap::new(), BTreeMap::new());
+    let (mut run_positions, mut builds, mut sites) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     let mut variable_positions = env::positions(root, problems);
     if let Some(section) = section {
         if section.len() > SERVICES_MAX {
@@ -217,6 +219,7 @@ fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_
             if let Some(build) = build::read(&table, problems) {
                 builds.insert(name.clone(), build);
             }
+            sites.extend(service::site::read_folder(&table, problems).map(|folder| (name.clone(), folder)));
             variable_positions.extend(env::positions(&table, problems));
             let is_container = image::is_container(&table);
             if let Some(at) = table.span_of("files").filter(|_| is_container) {
@@ -226,7 +229,7 @@ fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_
                     "the files of a container are in its image; `mount` adds others",
                 );
             }
-            let run_key = ["run", "image", "build"].into_iter().find_map(|key| table.span_of(key));
+            let run_key = ["run", "image", "static", "build"].into_iter().find_map(|key| table.span_of(key));
             if let Some(run) = run_key {
                 run_positions.insert(name.clone(), problems.position(run.start));
             }
@@ -266,6 +269,7 @@ fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_
         services,
         files,
         builds,
+        sites,
         hosts,
         generated_secrets,
         route_files,

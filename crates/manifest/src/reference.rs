@@ -202,6 +202,8 @@ fn each_example_is_taken_and_each_default_is_what_holds_without_the_key() {
                 "entrypoint" | "args" | "read_only" | "user" | "working_dir" | "stop_signal" | "init" => {
                     place.replace("run = [\"./web\"]", "image = \"a.b/c\"")
                 }
+                "static" => place.replace("run = [\"./web\"]\n", ""),
+                "spa" | "keep_assets" => place.replace("run = [\"./web\"]", "static = \"dist\""),
                 "ports" => place.replace('@', "@\nport = 8080"),
                 "port" if row.example.contains('"') => with_ports(place),
                 "max" => place.replace("min = 1", "min = 6"),

@@ -4,6 +4,7 @@ pub(crate) mod backup;
 pub(crate) mod container;
 mod ports;
 mod region;
+pub(crate) mod site;
 
 use super::balance;
 use super::check::read_checks;
@@ -64,6 +65,9 @@ pub(super) const KEYS: &[&str] = &[
     "stop_signal",
     "init",
     "mount",
+    "static",
+    "spa",
+    "keep_assets",
     "resources",
     "volume",
     "scale",
@@ -121,6 +125,10 @@ pub(super) fn read(
     problems: &mut Problems<'_>,
 ) -> Option<ServiceSpec> {
     table.check_keys(KEYS, problems);
+    if site::is_static(table) {
+        return Some(site::read(table, problems));
+    }
+    site::refuse_keys(table, problems);
     let schedule = read_schedule(table, problems);
     let port = has_port(table) && schedule.is_none();
     let fixed_port = if image::is_container(table) { None } else { image::read_port(table, problems) };
@@ -214,6 +222,7 @@ pub(super) fn read(
         scrub_command: scrub_command.unwrap_or_default(),
         image: image::read(table, problems),
         container,
+        site: None,
         resources: image::read_resources(table, problems),
         volumes,
         sleep_after_ms: sleep.map(|(after_ms, _)| after_ms),

@@ -67,6 +67,7 @@ pub mod schedule;
 pub mod secret;
 pub mod selector;
 pub mod share;
+pub mod site;
 pub mod size;
 pub mod spec;
 pub mod spelling;

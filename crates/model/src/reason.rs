@@ -125,6 +125,8 @@ reasons! {
     NotCached = "not-cached", 504, "destination_unavailable", "The request allows only a stored response, and no fresh one is stored.";
     /// The request waited for another one's fetch of the same resource. That failed, and so did one retry.
     FetchFailed = "fetch-failed", 503, "proxy_internal_response", "The request waited for another one's fetch of the same resource, which failed twice.";
+    /// The edge lacks the files of a static site.
+    SiteUnavailable = "site-unavailable", 503, "destination_unavailable", "The edge does not have the files of this static site.";
     /// No reachable region has a healthy instance.
     NoRegion = "no-region", 503, "destination_unavailable", "No region has a healthy instance of the service.";
     /// The tunnel to the gateway broke, or none is open.

@@ -20,6 +20,7 @@ use crate::release::ReleaseSpec;
 use crate::scaling::Scaling;
 use crate::schedule::Schedule;
 use crate::secret::SecretUse;
+use crate::site::StaticSite;
 use crate::telemetry::TelemetrySpec;
 use crate::template::VariableTemplate;
 use crate::traffic::TrafficSpec;
@@ -236,6 +237,9 @@ pub struct ServiceSpec {
     /// How its container is set up.
     #[serde(default, skip_serializing_if = "ContainerSpec::is_default")]
     pub container: ContainerSpec,
+    /// Set if the edges serve the files of its bundle. It then has nothing to run, and no regions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<StaticSite>,
     /// What an instance may use of its host.
     #[serde(default, skip_serializing_if = "Resources::is_default")]
     pub resources: Resources,
@@ -365,6 +369,7 @@ impl ServiceSpec {
             scrub_command: _,
             image,
             container,
+            site,
             resources,
             volumes,
             sleep_after_ms: _,
@@ -405,6 +410,7 @@ impl ServiceSpec {
             && *program == other.program
             && schedule.is_some() == other.schedule.is_some()
             && *image == other.image
+            && *site == other.site
             && *container == other.container
             && *resources == other.resources
             && *volumes == other.volumes

@@ -17,7 +17,12 @@ impl Key {
     /// `authority` is as the client wrote it, because the instance sees it and may respond by it.
     #[must_use]
     pub fn resource(host: &str, authority: &str, path_and_query: &str) -> Self {
-        let parts = [host.as_bytes(), authority.as_bytes(), path_and_query.as_bytes()];
+        Self::of_parts(&[host.as_bytes(), authority.as_bytes(), path_and_query.as_bytes()])
+    }
+
+    /// A key whose first part is no virtual host's id, for responses that the edge makes itself.
+    #[must_use]
+    pub fn of_parts(parts: &[&[u8]]) -> Self {
         Self(parts.join(&0).into())
     }
 

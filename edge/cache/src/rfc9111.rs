@@ -2,12 +2,12 @@
 //! milliseconds since 1970, spans are seconds where HTTP has them.
 
 pub mod app_rules;
-pub(crate) mod conditional;
+pub mod conditional;
 pub(crate) mod date;
 pub mod directives;
 pub mod freshness;
 pub mod invalidation;
-pub(crate) mod range;
+pub mod range;
 pub(crate) mod storing;
 pub(crate) mod update;
 pub(crate) mod vary;

@@ -60,6 +60,9 @@ impl ClientRequests {
         if let Some(delay) = delay {
             tokio::time::sleep(delay).await;
         }
+        if let Some(slot) = &routed.cluster.site {
+            return Box::pin(self.site_slow_path(slot, exchange, (&routed, edits), context)).await;
+        }
         let Some(cache) = &self.worker.shared.cache.store else {
             return self.bypass_cache(exchange, &host, routed, edits, context).await;
         };

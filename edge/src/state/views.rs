@@ -9,6 +9,7 @@ pub(crate) mod release;
 
 use super::peers::{self, PeerEdge};
 use super::places::EdgeLabels;
+use super::sites::{SiteSlot, Sites};
 use crate::protection::{HostRules, Protections, TableError, Tables};
 use crate::tls::host_settings::{HostTls, HostTlsError};
 use arc_swap::ArcSwap;
@@ -49,6 +50,8 @@ pub(crate) struct Cluster {
     pub(crate) pages: Option<Arc<OpenPages>>,
     /// How requests divide while a release is under way.
     pub(crate) release: Option<Arc<ReleaseSplit>>,
+    /// Set if the edge serves it from its disk.
+    pub(crate) site: Option<Arc<SiteSlot>>,
 }
 
 /// What selects the addresses at which domains are served.
@@ -115,6 +118,7 @@ pub(crate) struct Views {
     current: Arc<ArcSwap<Snapshot>>,
     gateways: Gateways,
     ports_changed: Arc<watch::Sender<()>>,
+    pub(crate) sites: Arc<Sites>,
 }
 
 impl Views {
@@ -323,6 +327,7 @@ impl ViewWriter {
     fn cluster(&mut self, entry: &Entry) -> Result<(), ApplyError> {
         if entry.deleted {
             self.working.clusters.remove(&entry.key);
+            self.views.sites.want(&entry.key, None);
             self.listen(&entry.key, Vec::new());
             return Ok(());
         }
@@ -333,7 +338,9 @@ impl ViewWriter {
         let listeners = body.listeners.iter().filter_map(record::Listener::read).filter(is_here).collect();
         let pages = body.open_pages.take().map(|pages| Arc::new(OpenPages::from(pages)));
         let release = ReleaseSplit::of(&body).map(Arc::new);
+        let site = body.site.take();
         let policy = body.policy_of(&entry.key)?;
+        let site = self.views.sites.want(&entry.key, site);
         let known = self.working.clusters.get(&entry.key);
         let regions = self.regions.share(policy.regions.as_slice().into());
         let to = Destination::renewed(known.map(|known| &known.to), policy.name.clone(), policy.into());
@@ -341,7 +348,7 @@ impl ViewWriter {
         let name = Arc::clone(&to.text);
         let shareable = known.map(|known| Arc::clone(&known.shareable)).unwrap_or_default();
         let counts = self.counts.of(&app);
-        let cluster = Cluster { regions, to, app, counts, shareable, pages, release };
+        let cluster = Cluster { regions, to, app, counts, shareable, pages, release, site };
         self.working.clusters.insert_shared(&name, Arc::new(cluster));
         self.listen(&entry.key, listeners);
         Ok(())

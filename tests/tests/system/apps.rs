@@ -23,5 +23,6 @@ pub(crate) mod rollbacks;
 pub(crate) mod scaling;
 pub(crate) mod secrets;
 pub(crate) mod starting_and_stopping;
+pub(crate) mod static_sites;
 pub(crate) mod stock_images;
 pub(crate) mod templates;

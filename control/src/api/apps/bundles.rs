@@ -7,8 +7,9 @@ use crate::artifacts::bundles::{BundleError, Bundles};
 use crate::state::caller::Caller;
 use atoll_api_types::bundles::{BundleRequest, BundleView, ContentView};
 use atoll_bundle::{BYTES_MAX, Digest, List, StoreError};
-use atoll_model::OrgName;
 use atoll_model::app::CompiledApp;
+use atoll_model::site::StaticSite;
+use atoll_model::{OrgName, Role};
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
@@ -113,18 +114,29 @@ pub(in crate::api) async fn upload(
     Ok(Json(ContentView { sha256, size }))
 }
 
-/// Rejects an app whose bundles were not uploaded by its organization.
+/// Rejects an app whose bundles were not uploaded by its organization, or whose static sites can't be served.
 pub(in crate::api) async fn check(api: &Api, org: &OrgName, app: &CompiledApp) -> Result<(), Problem> {
-    let named: Vec<_> =
-        app.services.iter().filter_map(|(name, spec)| Some((name.clone(), spec.bundle.clone()?))).collect();
+    let named: Vec<_> = app
+        .services
+        .iter()
+        .filter_map(|(name, spec)| Some((name.clone(), spec.bundle.clone()?, spec.site)))
+        .collect();
     if named.is_empty() {
         return Ok(());
     }
     let (bundles, org) = (api.bundles.clone(), org.clone());
+    let world = api.world();
+    let outdated = world.alive_with(Role::Edge).find(|(_, seen)| !seen.facts.static_sites);
+    let outdated = outdated.map(|(name, _)| {
+        format!("the edge {name} is too old for static sites: ask the operator to upgrade it")
+    });
     blocking(move || {
-        let fault = |(name, bundle)| {
-            let message = bundles.fault(&org, &bundle)?;
-            Some(Fault { field: format!("services.{name}.bundle"), message })
+        let fault = |(name, bundle, site): (_, _, Option<StaticSite>)| {
+            if let Some(message) = bundles.fault(&org, &bundle) {
+                return Some(Fault { field: format!("services.{name}.bundle"), message });
+            }
+            let message = bundles.site_fault(&org, &bundle, site?.spa).or_else(|| outdated.clone())?;
+            Some(Fault { field: format!("services.{name}.static"), message })
         };
         let faults: Vec<Fault> = named.into_iter().filter_map(fault).collect();
         if faults.is_empty() { Ok(()) } else { Err(DeployRejection::Invalid(faults).into()) }

@@ -171,6 +171,7 @@ fn compiled(
     for (name, spec) in &mut app.services {
         if manifest.files.contains_key(name)
             || manifest.builds.contains_key(name)
+            || spec.site.is_some()
             || !spec.container.mounts.is_empty()
         {
             spec.bundle = Some(Bundle { digest: "a".repeat(64), size: 1 });

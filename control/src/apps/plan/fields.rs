@@ -34,6 +34,7 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
         scrub_command,
         image,
         container,
+        site,
         resources,
         volumes,
         sleep_after_ms,
@@ -78,6 +79,12 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
     let all = [
         ("image", old.image != *image),
         ("run", old.run != *run),
+        ("static", old.site.is_some() != site.is_some()),
+        ("spa", old.site.zip(*site).is_some_and(|(old, new)| old.spa != new.spa)),
+        (
+            "keep_assets",
+            old.site.zip(*site).is_some_and(|(old, new)| old.keep_assets_ms != new.keep_assets_ms),
+        ),
         ("entrypoint", before.entrypoint != *entrypoint),
         ("args", before.args != *args),
         ("read_only", image.is_some() && old.image.is_some() && before.read_only != *read_only),

@@ -5,8 +5,9 @@ use crate::apps::{Context, routes};
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Domain, Revision, Secret, Service};
+use atoll_model::site::StaticSite;
 use atoll_model::{
-    AllowRule, ClusterName, Kind, Listener, RegionName, RequestLimits, SecretName, ServiceSpec,
+    AllowRule, Bundle, ClusterName, Kind, Listener, RegionName, RequestLimits, SecretName, ServiceSpec,
 };
 use atoll_wire::record;
 use std::collections::BTreeSet;
@@ -48,6 +49,7 @@ pub(super) fn cluster(
         telemetry: revision.spec.telemetry.as_deref().map(record::Telemetry::from),
         traffic: (!revision.spec.traffic.is_default()).then(|| (&revision.spec.traffic).into()),
         outside: external_of(change, revision, service),
+        site: site_of(current_of(change, service).as_ref(), revision),
         listeners: listeners_of(change, zone, revision, service).iter().map(record::Listener::from).collect(),
         egress: match revision.spec.egress_by_gateway {
             true => revision.spec.egress_destinations().map(ToString::to_string).collect(),
@@ -93,6 +95,23 @@ pub(super) fn region_cluster(
         (region, version)
     };
     regions.into_iter().map(&mut desire).collect()
+}
+
+/// The files that edges serve. They change when a deploy is promoted, together with the app's other services.
+fn site_of(current: Option<&Revision>, target: &Revision) -> Option<record::Site> {
+    let files = |revision: &Revision| {
+        let Bundle { digest, size } =
+            revision.spec.bundle.clone().filter(|_| revision.spec.site.is_some())?;
+        Some(record::Bundle { digest, size })
+    };
+    let served = current.filter(|current| current.spec.site.is_some()).unwrap_or(target);
+    let (site, bundle) = (served.spec.site?, files(served));
+    Some(record::Site {
+        next: files(target).filter(|next| Some(next) != bundle.as_ref()),
+        bundle,
+        spa: site.spa,
+        keep_assets_ms: site.keep_assets_ms.unwrap_or(StaticSite::KEEP_ASSETS_MS_DEFAULT),
+    })
 }
 
 /// Where the service is, if no host runs it.

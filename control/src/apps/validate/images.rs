@@ -2,7 +2,8 @@
 
 use super::Faults;
 use atoll_model::image::{Image, Volume};
-use atoll_model::{BackupSpec, Scaling, ServiceName, ServiceSpec};
+use atoll_model::site::StaticSite;
+use atoll_model::{BackupSpec, Protocol, Scaling, ServiceName, ServiceSpec};
 use std::collections::BTreeSet;
 
 pub(super) fn check(name: &ServiceName, spec: &ServiceSpec, now_ms: u64, faults: &mut Faults) {
@@ -20,7 +21,7 @@ pub(super) fn check(name: &ServiceName, spec: &ServiceSpec, now_ms: u64, faults:
             image_faults(image, spec, &at, faults);
         }
         // Nothing runs.
-        None if spec.is_external() => {}
+        None if spec.is_external() || spec.site.is_some() => {}
         None => {
             if !has_program {
                 faults.add(at("run"), "there is no program to run");
@@ -28,6 +29,21 @@ pub(super) fn check(name: &ServiceName, spec: &ServiceSpec, now_ms: u64, faults:
             if spec.bundle.is_none() && !spec.working_dir.starts_with('/') {
                 faults.add(at("working_dir"), "the working directory must be absolute");
             }
+        }
+    }
+    if let Some(site) = spec.site {
+        let bare = ServiceSpec {
+            site: spec.site,
+            bundle: spec.bundle.clone(),
+            public: spec.public,
+            ..ServiceSpec::default()
+        };
+        if *spec != (ServiceSpec { protocol: Protocol::Http, ..bare }) || spec.bundle.is_none() {
+            let what = "a static site has a bundle, speaks HTTP and may be public; nothing else applies to it, also no `[[allow]]` or `[[tcp]]`";
+            faults.add(at("site"), what);
+        }
+        if site.keep_assets_ms > Some(StaticSite::KEEP_ASSETS_MS_MAX) {
+            faults.add(at("site.keep_assets_ms"), "assets are kept for 30 days at most");
         }
     }
     for (field, what) in spec.resources.faults() {

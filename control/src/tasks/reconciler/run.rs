@@ -46,6 +46,8 @@ const CLOCK_SET_MS: u64 = 2_000;
 const STORE_RETRY: Duration = Duration::from_millis(500);
 /// Maximum wait for one edge's answer.
 const EDGE_ANSWER: Duration = Duration::from_secs(2);
+/// The slowest rate at which an edge is expected to fetch a static site: 2 Mbit/s.
+const SITE_BYTES_PER_MS: u64 = 250;
 /// Wait before an edge that does not serve yet is asked again.
 const EDGE_RETRY: Duration = Duration::from_millis(150);
 /// How long a deploy waits for the ACME CA, ms.
@@ -268,7 +270,7 @@ impl Reconciler {
             return Some(Step::Finish(deploy.org.clone(), deploy.id.clone()));
         }
         if situation.memory.watched_for(deploy.state_ms, situation.now_ms)
-            > situation.timing.serve_deadline_ms
+            > situation.timing.serve_deadline_ms + self.site_bytes(deploy) / SITE_BYTES_PER_MS
         {
             let why = missing.iter().map(|edge| {
                 let detail = said.get(edge).map_or("it has not answered", |said| said.detail.as_str());
@@ -312,6 +314,18 @@ impl Reconciler {
                 }
             }
         }
+    }
+
+    /// The size of the static sites that edges fetch for a deploy.
+    fn site_bytes(&self, deploy: &Deploy) -> u64 {
+        let size = |(name, id): (&ServiceName, &atoll_model::RevisionId)| {
+            let cluster =
+                ClusterName { org: deploy.org.clone(), app: deploy.app.clone(), service: name.clone() };
+            let spec = self.store.get::<Revision>(RevisionKey(&cluster, id))?.spec;
+            spec.site.and(spec.bundle).map(|bundle| bundle.size)
+        };
+        let changed = deploy.services.iter().filter(|(_, change)| change.from != change.to);
+        changed.filter_map(|(name, change)| size((name, change.to.as_ref()?))).sum()
     }
 
     /// Leaves out the edges that have applied a deploy, but serve none of its domains because of `advertise`.

@@ -145,8 +145,22 @@ impl Bundles {
         }
     }
 
-    /// Ensures that the whole bundle is in the store.
-    async fn ready(
+    /// The contents of the stored bundles.
+    #[must_use]
+    pub fn contents(&self) -> &Store {
+        &self.contents
+    }
+
+    /// The list of a bundle, whose contents may be missing. Asks nobody.
+    pub async fn stored_list(&self, digest: Digest) -> Option<List> {
+        self.kept(digest).await.map(|(list, _missing)| list)
+    }
+
+    /// Ensures that the whole bundle is in the store. Retries while control is unreachable.
+    ///
+    /// # Errors
+    /// Control refuses, or the disk has no room.
+    pub async fn ready(
         &self,
         cluster: &ClusterName,
         digest: Digest,

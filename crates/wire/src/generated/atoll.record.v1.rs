@@ -128,6 +128,9 @@ pub struct NodeFacts {
     /// Whether an edge applies `VirtualHost.host_routes`.
     #[prost(bool, tag = "29")]
     pub host_routes: bool,
+    /// Whether an edge serves `Cluster.site`.
+    #[prost(bool, tag = "61")]
+    pub static_sites: bool,
     /// The processor, as images name it: "amd64", "arm64". Empty: unknown.
     #[prost(string, tag = "45")]
     pub processor: ::prost::alloc::string::String,
@@ -588,6 +591,24 @@ pub struct Cluster {
     pub port: u32,
     #[prost(message, repeated, tag = "18")]
     pub ports: ::prost::alloc::vec::Vec<NamedPort>,
+    /// Present if edges serve it from their disks.
+    #[prost(message, optional, tag = "19")]
+    pub site: ::core::option::Option<Site>,
+}
+/// A static site.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Site {
+    /// The files to serve.
+    #[prost(message, optional, tag = "1")]
+    pub bundle: ::core::option::Option<Bundle>,
+    #[prost(bool, tag = "2")]
+    pub spa: bool,
+    /// How long the assets of the files before are still served.
+    #[prost(uint64, tag = "3")]
+    pub keep_assets_ms: u64,
+    /// The files of a deploy that is under way, to be fetched ahead.
+    #[prost(message, optional, tag = "4")]
+    pub next: ::core::option::Option<Bundle>,
 }
 /// A further port of a service.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -71,7 +71,7 @@ pub(crate) fn strip_forced(headers: &mut HeaderMap, directives: &ResponseDirecti
 
 /// Sets how long the client's own cache may keep the response, in place of what the origin says. The response counts as
 /// new there: its age in this cache is removed.
-pub(crate) fn set_browser_ttl(headers: &mut HeaderMap, rule: Option<&CacheRule>) {
+pub fn set_browser_ttl(headers: &mut HeaderMap, rule: Option<&CacheRule>) {
     let Some(seconds) = rule.and_then(|rule| rule.browser_ttl_s) else { return };
     let Ok(value) = HeaderValue::try_from(format!("max-age={seconds}")) else { return };
     for name in [EXPIRES, PRAGMA, http::header::AGE, http::header::DATE] {

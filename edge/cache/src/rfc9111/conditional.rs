@@ -12,7 +12,7 @@ const TAGS_MAX: usize = 128;
 
 /// The result of a client's condition on a stored response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Precondition {
+pub enum Precondition {
     /// Send the response.
     Send,
     /// Send a 304: the client has the response already.
@@ -24,7 +24,7 @@ pub(crate) enum Precondition {
 /// Evaluates the condition of a client's GET or HEAD on a stored 200 (RFC 9110, section 13.2.2), which was received at
 /// `response_ms`.
 #[must_use]
-pub(crate) fn evaluate(request: &HeaderMap, stored: &HeaderMap, response_ms: u64) -> Precondition {
+pub fn evaluate(request: &HeaderMap, stored: &HeaderMap, response_ms: u64) -> Precondition {
     if request.contains_key(IF_MATCH) || request.contains_key(IF_UNMODIFIED_SINCE) {
         return Precondition::Forward;
     }
@@ -119,7 +119,7 @@ pub(crate) fn strip(request: &mut HeaderMap) {
 /// Whether the client's `If-Range` allows a part of the stored response. Without the field it may have one (RFC 9110,
 /// section 13.1.5).
 #[must_use]
-pub(crate) fn if_range_matches(request: &HeaderMap, stored: &HeaderMap) -> bool {
+pub fn if_range_matches(request: &HeaderMap, stored: &HeaderMap) -> bool {
     let Some(condition) = request.get(IF_RANGE) else { return true };
     let bytes = condition.as_bytes().trim_ascii();
     if bytes.starts_with(b"\"") || bytes.starts_with(b"W/") {

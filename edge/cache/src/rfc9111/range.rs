@@ -8,7 +8,7 @@ const BYTES_MAX: usize = 1024;
 
 /// What a `Range` selects of a body.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Selection {
+pub enum Selection {
     /// The whole body: there is no range that the cache accepts.
     Whole,
     /// These parts, in the requested order: the first and last byte of each.
@@ -20,7 +20,7 @@ pub(crate) enum Selection {
 /// Reads a `Range` for a body of `length` bytes. Selects the whole body if ranges overlap, if there are more than 16,
 /// or if the unit is not bytes.
 #[must_use]
-pub(crate) fn select(range: &[u8], length: u64) -> Selection {
+pub fn select(range: &[u8], length: u64) -> Selection {
     let Some(specs) =
         std::str::from_utf8(range).ok().filter(|text| text.len() <= BYTES_MAX).and_then(specs_of)
     else {

@@ -135,6 +135,7 @@ fn nothing_is_said_of_what_is_another_apps() {
         shareable: Arc::default(),
         pages: None,
         release: None,
+        site: None,
     };
     snapshot.clusters.insert("o/shop/web", Arc::new(cluster));
     let of = |app, host, target| resolve_request(&snapshot, app, host, target, &[]);
