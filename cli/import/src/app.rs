@@ -57,6 +57,7 @@ pub(crate) struct Remark {
 
 /// Where a program comes from if not from the folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "an import has one for each service")]
 pub(crate) enum Origin {
     /// A published image.
     Image(String),
@@ -86,6 +87,7 @@ pub(crate) struct Limits {
 
 /// What a service runs in.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "an import has one for each service")]
 pub(crate) enum Container {
     /// The image's reference.
     Image(String),

@@ -275,7 +275,13 @@ fn build(build: Option<Node>, services: &mut [Service], notes: &mut Notes) {
     let origin = match (image, builder) {
         (Some(image), _) => Origin::Image(image),
         (None, Some(builder)) => Origin::Builder(format!("`{builder}`")),
-        (None, None) => Origin::Dockerfile(Build { context: ".".to_owned(), dockerfile, args, target }),
+        (None, None) => Origin::Dockerfile(Build {
+            context: ".".to_owned(),
+            dockerfile,
+            args,
+            target,
+            ..Build::default()
+        }),
     };
     for service in services {
         service.origin = Some((line, "build".to_owned(), origin.clone()));

@@ -1,24 +1,81 @@
 //! Parses `build` of a service.
 
+mod dockerfile;
+
 use super::error::Problems;
 use super::section::Section;
+use atoll_model::SecretName;
 use std::collections::BTreeMap;
 
-pub(super) const KEYS: &[&str] = &["context", "dockerfile", "args", "target"];
+pub(super) const KEYS: &[&str] = &[
+    "context",
+    "dockerfile",
+    "args",
+    "target",
+    "secrets",
+    "runtime",
+    "install",
+    "install_files",
+    "command",
+    "path",
+    "image",
+];
+/// With one of these keys, the manifest describes the build. Without any, a Dockerfile does.
+const COMMAND_KEYS: &[&str] = &["runtime", "install", "command"];
+const RUNTIMES: &[&str] = &["python", "node", "go", "rust", "ruby", "php", "java"];
 const ARGUMENTS_MAX: usize = 256;
+const SECRETS_MAX: usize = 32;
+const PATHS_MAX: usize = 64;
 
-/// How the deploying client builds a service's image.
+/// How a service is built from its source.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Build {
-    /// The folder that the build can copy from, relative to the manifest's. Without [`Self::dockerfile`], it can be a
-    /// Dockerfile instead, whose folder is then the context.
+    /// The folder of the source, relative to the manifest's. Without [`Self::dockerfile`], it can be a Dockerfile
+    /// instead, whose folder is then the context.
     pub context: String,
     /// The Dockerfile, relative to the context.
     pub dockerfile: Option<String>,
-    /// Values for the Dockerfile's `ARG` instructions.
+    /// Variables of the build, which are the values of a Dockerfile's `ARG` instructions.
     pub args: BTreeMap<String, String>,
     /// The stage to build instead of the last one.
     pub target: Option<String>,
+    /// The secrets that the build can read, by their variables.
+    pub secrets: BTreeMap<String, SecretName>,
+    /// The required version of each runtime, such as `python` and `3.12`.
+    pub runtime: BTreeMap<String, String>,
+    /// The shell command that installs dependencies.
+    pub install: Option<String>,
+    /// The files and folders that [`Self::install`] reads. Empty: the whole source.
+    pub install_files: Vec<String>,
+    /// The shell command that builds the app.
+    pub command: Option<String>,
+    /// Folders of the result that come first in `PATH`.
+    pub path: Vec<String>,
+    /// The base image in which the commands run. Default: they run in the sandbox.
+    pub image: Option<String>,
+}
+
+impl Build {
+    /// Whether the manifest describes the build, rather than a Dockerfile.
+    #[must_use]
+    pub fn has_commands(&self) -> bool {
+        self.install.is_some() || self.command.is_some() || !self.runtime.is_empty()
+    }
+
+    /// Whether the result is a container image, rather than a folder.
+    #[must_use]
+    pub fn makes_image(&self) -> bool {
+        self.image.is_some() || !self.has_commands()
+    }
+}
+
+/// Whether the service has a `build` whose result is a container image.
+pub(super) fn makes_image(service: &Section<'_, '_>) -> bool {
+    service.get("build").is_some_and(|build| {
+        build.get_ref().as_table().is_none_or(|table| {
+            table.get("image").is_some() || COMMAND_KEYS.iter().all(|key| table.get(*key).is_none())
+        })
+    })
 }
 
 /// Reads `build = "PATH"`, or the table.
@@ -28,16 +85,97 @@ pub(super) fn read(service: &Section<'_, '_>, problems: &mut Problems<'_>) -> Op
     }
     let table = service.table("build", problems)?;
     table.check_keys(KEYS, problems);
-    let mut text = |key: &str| {
-        let (text, at) = table.string(key, problems)?;
-        if text.is_empty() {
-            problems.add(at, &table.path_of(key), "it is empty; leave it out");
+    check_combination(&table, problems);
+    let [context, dockerfile, target, install, command, image] =
+        ["context", "dockerfile", "target", "install", "command", "image"].map(|key| {
+            let (text, at) = table.string(key, problems)?;
+            if text.is_empty() {
+                problems.add(at, &table.path_of(key), "it is empty; leave it out");
+            } else if let Some(what) = atoll_model::Image::reference_fault(&text).filter(|_| key == "image") {
+                problems.add(at, &table.path_of(key), what);
+            }
+            Some(text)
+        });
+    let [args, secrets, runtime] = ["args", "secrets", "runtime"].map(|key| table.table(key, problems));
+    Some(Build {
+        context: context.unwrap_or_else(|| ".".to_owned()),
+        dockerfile,
+        args: args.map(|args| read_args(&args, problems)).unwrap_or_default(),
+        target,
+        secrets: secrets.map(|secrets| read_secrets(&secrets, problems)).unwrap_or_default(),
+        runtime: runtime.map(|runtime| read_runtime(&runtime, problems)).unwrap_or_default(),
+        install,
+        install_files: read_paths(&table, "install_files", problems),
+        command,
+        path: read_paths(&table, "path", problems),
+        image,
+    })
+}
+
+/// Reports keys that would have no effect.
+fn check_combination(table: &Section<'_, '_>, problems: &mut Problems<'_>) {
+    let mut refuse = |keys: &[&str], what: &str| {
+        for (key, at) in keys.iter().filter_map(|key| Some((key, table.span_of(key)?))) {
+            problems.add(at, &table.path_of(key), what);
         }
-        Some(text)
     };
-    let (context, dockerfile, target) = (text("context"), text("dockerfile"), text("target"));
-    let args = table.table("args", problems).map(|args| read_args(&args, problems)).unwrap_or_default();
-    Some(Build { context: context.unwrap_or_else(|| ".".to_owned()), dockerfile, args, target })
+    if COMMAND_KEYS.iter().any(|key| table.get(key).is_some()) {
+        let what = "it is for a Dockerfile, and this build has `install`, `command` or `runtime`";
+        refuse(&["dockerfile", "target"], what);
+    } else {
+        refuse(&["path", "image"], "it needs `install`, `command` or `runtime`");
+    }
+    if table.get("install").is_none() {
+        refuse(&["install_files"], "it belongs to `install`, which is missing");
+    }
+}
+
+fn read_runtime(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> BTreeMap<String, String> {
+    table.check_keys(RUNTIMES, problems);
+    if table.is_empty() {
+        problems.add(table.span(), table.path(), "it names no runtime, such as `python = \"3.12\"`");
+    }
+    let version = |name: &&str| Some(((*name).to_owned(), table.string(name, problems)?.0));
+    RUNTIMES.iter().filter_map(version).collect()
+}
+
+/// Reads paths inside the context.
+fn read_paths(table: &Section<'_, '_>, key: &str, problems: &mut Problems<'_>) -> Vec<String> {
+    let listed = table.list::<String>(key, PATHS_MAX, problems);
+    let inside = |(text, at): (String, _)| {
+        let path = text.strip_prefix("./").unwrap_or(&text).trim_end_matches('/');
+        let is_plain = |part: &str| {
+            !matches!(part, "" | "." | "..")
+                && !part.contains(|char: char| char.is_control() || ":*$\"\\".contains(char))
+        };
+        if !path.split('/').all(is_plain) {
+            let what = "expected a path inside the context, without `..`, `:`, `$`, quotes and wildcards";
+            problems.add(at, &table.path_of(key), what);
+        }
+        path.to_owned()
+    };
+    listed.into_iter().map(inside).collect()
+}
+
+fn read_secrets(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> BTreeMap<String, SecretName> {
+    if table.len() > SECRETS_MAX {
+        problems.add(table.span(), table.path(), format!("a build has at most {SECRETS_MAX} secrets"));
+        return BTreeMap::new();
+    }
+    let secret = |(name, at): (&str, _)| {
+        let is_variable = name.starts_with(|char: char| !char.is_ascii_digit())
+            && name.chars().all(|char| char.is_ascii_alphanumeric() || char == '_');
+        if !is_variable {
+            problems.add(at, &table.path_of(name), "a variable's name has letters, digits and `_`");
+            return None;
+        }
+        let (text, at) = table.string(name, problems)?;
+        // The text may be the secret's value, which an error must not repeat.
+        let what = "expected the name of a secret, which `atoll secrets set NAME` stores";
+        let secret = text.parse().map_err(|_| problems.add(at, &table.path_of(name), what)).ok()?;
+        Some((name.to_owned(), secret))
+    };
+    table.keys_with_spans().filter_map(secret).collect()
 }
 
 fn read_args(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> BTreeMap<String, String> {
@@ -52,7 +190,7 @@ fn read_args(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> BTreeMap<S
         }
         let (value, at) = table.string(name, problems)?;
         if value.contains("${secret:") {
-            let what = "a build runs on the deploying machine, which can't read the platform's secrets";
+            let what = "arguments can end up in the result: name secrets under `secrets`";
             problems.add(at, &table.path_of(name), what);
         }
         Some((name.to_owned(), value))
@@ -66,8 +204,9 @@ mod tests {
     use std::path::Path;
 
     fn build(value: &str) -> Result<Build, String> {
-        let text =
-            format!("manifest = 1\napp = \"shop\"\nregions.fra.min = 1\n[service.web]\nbuild = {value}\n");
+        let text = format!(
+            "manifest = 1\napp = \"shop\"\nregions.fra.min = 1\n[service.web]\nrun = [\"a\"]\nbuild = {value}\n"
+        );
         match crate::parse(&text, "atoll.toml", Path::new("/")) {
             Ok(manifest) => Ok(manifest.builds.into_values().next().unwrap()),
             Err(errors) => Err(errors[0].to_string()),
@@ -83,8 +222,16 @@ mod tests {
             dockerfile: Some("b/File".to_owned()),
             args: [("V".to_owned(), "$1".to_owned())].into(),
             target: Some("c".to_owned()),
+            ..Build::default()
         };
         assert_eq!(read, Ok(expected));
+    }
+
+    #[test]
+    fn commands_make_an_image_only_with_a_base_image() {
+        let read = build(r#"{ install = "a", install_files = ["./b/"], path = ["c/d"] }"#).unwrap();
+        assert_eq!((&read.install_files[0][..], &read.path[0][..], read.makes_image()), ("b", "c/d", false));
+        assert!(build(r#"{ command = "a", image = "node:22" }"#).unwrap().makes_image());
     }
 
     #[test]
@@ -95,7 +242,15 @@ mod tests {
             (r#"{ target = "" }"#, "build.target: it is empty"),
             ("{ args = { A = 1 } }", "build.args.A: expected a string"),
             (r#"{ args = { "A=B" = "c" } }"#, "contain `=`"),
-            (r#"{ args = { A = "${secret:a}" } }"#, "can't read the platform's secrets"),
+            (r#"{ args = { A = "${secret:a}" } }"#, "name secrets under `secrets`"),
+            (r#"{ secrets = { "1" = "a" } }"#, "letters, digits"),
+            (r#"{ secrets = { A = "Hunter 2" } }"#, "expected the name of a secret"),
+            (r#"{ runtime = { pyton = "3" } }"#, "did you mean `python`"),
+            (r#"{ install = "a", target = "b" }"#, "build.target: it is for a Dockerfile"),
+            (r#"{ image = "python" }"#, "build.image: it needs `install`"),
+            (r#"{ command = "a", install_files = ["b"] }"#, "belongs to `install`"),
+            (r#"{ command = "a", path = ["../b"] }"#, "inside the context"),
+            (r#"{ command = "a", path = ["/b"] }"#, "inside the context"),
         ] {
             let found = build(value).unwrap_err();
             assert!(found.contains(error), "{value}: {found}");

@@ -14,17 +14,17 @@ const IMAGE_KEYS: &[&str] = &["name", "user", "password"];
 
 /// Whether the service runs in a container.
 pub(super) fn is_container(service: &Section<'_, '_>) -> bool {
-    ["image", "build"].iter().any(|key| service.get(key).is_some())
+    service.get("image").is_some() || super::build::makes_image(service)
 }
 
-/// Reads the container image of a service, if it has one. With `build`, the deploying client makes it.
+/// Reads the container image of a service, if it has one. With `build`, a deploy makes it.
 pub(super) fn read(service: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<Image> {
     let port = read_port(service, problems);
     if service.get("build").is_some() {
         if let Some(at) = service.span_of("image") {
-            problems.add(at, &service.path_of("image"), "`build` makes the image: leave one of them out");
+            problems.add(at, &service.path_of("image"), "`build` makes what runs: leave one of them out");
         }
-        return Some(Image { port, ..Image::default() });
+        return is_container(service).then(|| Image { port, ..Image::default() });
     }
     let value = service.get("image")?;
     if !value.get_ref().is_table() {

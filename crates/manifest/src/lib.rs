@@ -84,7 +84,7 @@ pub struct Manifest {
     /// The files that hosts unpack as a service's working directory, for services with `files`. The deploying client
     /// packs them and sets [`ServiceSpec::bundle`].
     pub files: BTreeMap<ServiceName, Files>,
-    /// The images that the deploying client builds. It sets [`ServiceSpec::bundle`] of their services.
+    /// How services are built. The deploying client has them built, and sets [`ServiceSpec::bundle`] of their services.
     pub builds: BTreeMap<ServiceName, Build>,
     /// The folder of each service with `static`. The deploying client packs it and sets [`ServiceSpec::bundle`].
     pub sites: BTreeMap<ServiceName, String>,
@@ -222,19 +222,20 @@ fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_
             sites.extend(service::site::read_folder(&table, problems).map(|folder| (name.clone(), folder)));
             variable_positions.extend(env::positions(&table, problems));
             let is_container = image::is_container(&table);
-            if let Some(at) = table.span_of("files").filter(|_| is_container) {
-                problems.add(
-                    at,
-                    &table.path_of("files"),
-                    "the files of a container are in its image; `mount` adds others",
-                );
+            let is_built = table.get("build").is_some();
+            if let Some(at) = table.span_of("files").filter(|_| is_container || is_built) {
+                let what = match is_container {
+                    true => "the files of a container are in its image; `mount` adds others",
+                    false => "its files are the result of `build`; `.atollignore` leaves files out",
+                };
+                problems.add(at, &table.path_of("files"), what);
             }
             let run_key = ["run", "image", "static", "build"].into_iter().find_map(|key| table.span_of(key));
             if let Some(run) = run_key {
                 run_positions.insert(name.clone(), problems.position(run.start));
             }
             let patterns = files::read(&table, problems);
-            let defaults = match patterns.listed.is_empty() && !is_container {
+            let defaults = match patterns.listed.is_empty() && !is_container && !is_built {
                 // `files = []`: a program of the host, for which the manifest's folder need not exist there.
                 true if table.get("files").is_some() => {
                     &service::Defaults { working_dir: "/".to_owned(), ..defaults.clone() }

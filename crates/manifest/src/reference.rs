@@ -29,7 +29,11 @@ const TABLES: &[(&str, &[&str], &str)] = &[
         "[service.dns]\nrun = [\"./dns\"]\nprotocol = \"udp\"\n[[udp]]\n@\nlisten = 53\nto = \"dns\"\n",
     ),
     ("`[service.NAME]`", service::KEYS, "[service.web]\n@\nrun = [\"./web\"]\n"),
-    ("`[service.NAME.build]`", super::build::KEYS, "[service.web]\n[service.web.build]\n@\n"),
+    (
+        "`[service.NAME.build]`",
+        super::build::KEYS,
+        "[service.web]\nrun = [\"./web\"]\n[service.web.build]\n@\n",
+    ),
     ("`[[service.NAME.check]]`", check::KEYS, "[[service.api.check]]\n@\nkind = \"http\"\npath = \"/\"\n"),
     (
         "`[service.NAME.timeout]`",
@@ -198,6 +202,10 @@ fn each_example_is_taken_and_each_default_is_what_holds_without_the_key() {
                 "where" | "tls" => place.replace("run = [\"./web\"]", "endpoints = [\"a:1\"]"),
                 "other_names" => place.replace('@', "@\nsni = [\"a.example.com\"]"),
                 "egress_via" => place.replace('@', "@\negress = [\"a:1\"]"),
+                "args" if heading.contains("build") => (*place).to_owned(),
+                "install_files" | "path" | "image" if heading.contains("build") => {
+                    place.replace('@', "@\ninstall = \"true\"")
+                }
                 "image" | "build" | "endpoints" | "discover" => place.replace("run = [\"./web\"]\n", ""),
                 "entrypoint" | "args" | "read_only" | "user" | "working_dir" | "stop_signal" | "init" => {
                     place.replace("run = [\"./web\"]", "image = \"a.b/c\"")

@@ -58,7 +58,7 @@ fn read_build(mut fields: Fields, draft: &mut Draft, project: &mut Project<'_>, 
     if dockerfile.is_none() && !has("Dockerfile") && has("Containerfile") {
         dockerfile = Some("Containerfile".to_owned());
     }
-    let build = Build { context, dockerfile, args, target };
+    let build = Build { context, dockerfile, args, target, ..Build::default() };
     draft.dockerfile = project.folder.read(&dockerfile_path(&build));
     if draft.dockerfile.is_some() {
         draft.service.container = Some(Container::Build(build));

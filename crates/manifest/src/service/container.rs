@@ -27,7 +27,7 @@ pub(super) fn read(
                 problems.add(
                     at,
                     &table.path_of(key),
-                    "it sets up a container, and this service has no `image` or `build`",
+                    "it sets up a container, and this service has no `image` or `build` that makes one",
                 );
             }
         }
