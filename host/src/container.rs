@@ -220,15 +220,16 @@ impl Containers {
         }
         let mut request = spec::creation(spec, (&image.reference, &image.config), &around)?;
         let create = async {
-            let mut made = replace(&engine, name, &request, first_id).await;
-            // Podman's init is a package of its own, which it only recommends.
-            let lacks_init = spec.container.init.is_none()
-                && made.as_ref().is_err_and(|error| error.to_string().contains("container-init binary"));
+            // The engines' inits are packages of their own. Podman misses it now, and Docker only at the start.
+            let is_optional = spec.container.init.is_none() && request["HostConfig"]["Init"] == true;
+            let lacks_init = match replace(&engine, name, &request, first_id).await {
+                Err(error) if is_optional && error.to_string().contains("container-init binary") => true,
+                made => made.map(|()| is_optional)? && is_docker_without_init(&engine).await?,
+            };
             if lacks_init {
                 request["HostConfig"]["Init"] = false.into();
-                made = replace(&engine, name, &request, first_id).await;
+                replace(&engine, name, &request, first_id).await?;
             }
-            made?;
             // Images from scratch have none.
             if spec.container.is_writable() && !has_path(&engine, name, "/tmp").await? {
                 spec::add_tmp(&mut request["HostConfig"]);
@@ -351,6 +352,11 @@ async fn replace(
         None => engine.ask(Method::POST, &format!("/containers/create?name={name}"), Some(request)).await,
     };
     made.map(drop)
+}
+
+async fn is_docker_without_init(engine: &Engine) -> Result<bool, engine::EngineError> {
+    Ok(!engine.is_podman().await?
+        && engine.ask(Method::GET, "/info", None).await?["InitCommit"]["ID"] == "N/A")
 }
 
 async fn has_path(engine: &Engine, name: &str, path: &str) -> Result<bool, engine::EngineError> {

@@ -15,6 +15,8 @@ DOCKER_20 = debian("Docker", "bookworm", "docker.io", "containerd", "runc")
 DOCKER_26 = debian("Docker", "trixie", "docker.io", "docker-cli", "containerd")
 # That of Debian 13 needs a newer libc than Debian 12 has.
 RUNC = debian("runc", "bookworm", "runc")
+# Only the cases of `stock` have an init: the others show that containers run without one.
+TINI = debian("tini", "bookworm", "tini")
 CGROUP = "atoll-integrations"
 
 
@@ -129,8 +131,8 @@ def build(builder: str, containerd_store: bool = False, **environment: str) -> N
 STOCK_IMAGE = """FROM scratch
 COPY busybox /bin/
 RUN ["/bin/busybox", "--install", "-s", "/bin"]
-RUN echo app:x:999:999::/:/bin/sh >/etc/passwd && echo app:x:999: >/etc/group && install -d -o 999 -m 750 /data \
- && echo seeded >/data/index.html
+RUN echo app:x:999:999::/:/bin/sh >/etc/passwd && echo app:x:999: >/etc/group && mkdir -m 750 /data \
+ && chown app /data && echo seeded >/data/index.html
 EXPOSE 3000
 HEALTHCHECK --interval=1s --retries=1 --start-period=1m CMD test ! -e /ill
 ENTRYPOINT ["/bin/sh", "-c", "chown -R app /data && exec su app -c \\"exec $0 $*\\""]
@@ -147,13 +149,15 @@ resources = { disk = "8MiB" }
 
 
 def stock(containerd_store: bool = False) -> None:
-    with docker_host(containerd_store):
+    sh("mkdir init && ln -s $(command -v tini-static) init/docker-init")
+    with docker_host(containerd_store, PATH=f"{Path.cwd()}/init:{os.environ['PATH']}"):
         write("web/Dockerfile", STOCK_IMAGE)
         shutil.copy(shutil.which("busybox") or "", "web")
         write("storage.conf", f'[storage]\ndriver = "vfs"\ngraphroot = "{Path.cwd()}/p"\nrunroot = "/run/p"\n')
         os.environ |= {"CONTAINERS_STORAGE_CONF": f"{Path.cwd()}/storage.conf", "BUILDAH_ISOLATION": "chroot"}
         deploy("web", STOCK_SERVICE)
         serves("seeded\n")
+        check("it has an init", "init" in atoll("exec", "web/web", "--", "cat", "/proc/1/comm").text)
         done = atoll("exec", "web/web", "--", "sh", "-c", "cat; stat -c %u:%a /data; exit 7", stdin="in\n", must=False)
         check("exec has its input, output and status", (done.status, done.text) == (7, "in\n999:750\n"), done)
         sent = "".join(f"{number}\x10\x11\n" for number in range(500_000))
@@ -164,11 +168,11 @@ def stock(containerd_store: bool = False) -> None:
         atoll("backups", "create", "web/web")
         check("`before` runs in the container", get("web", "/dump").text == "dumped\n")
 
-        atoll("exec", "web/web", "--", "touch", "/ill")
-        until("the image's HEALTHCHECK counts", lambda: "exit status: 1" in atoll("status", "web", must=False).text)
         atoll("exec", "web/web", "--", "sh", "-c", "head -c 9000000 /dev/urandom >/large", must=False)
         until("the layer is limited", lambda: "more than its limit of 8 MiB" in atoll("logs", "web").text)
         serves("seeded\n")
+        atoll("exec", "web/web", "--", "touch", "/ill")
+        until("the image's HEALTHCHECK counts", lambda: "exit status: 1" in atoll("status", "web", must=False).text)
         atoll("delete", "web", "--yes")
         until("nothing is left", lambda: not containers() and not sh("docker volume ls -q").text)
 
@@ -183,9 +187,9 @@ CASES = [
     Case("20-pull", pull, OLD),
     Case("20-build-by-podman", functools.partial(build, "podman"), OLD),
     Case("20-release", release, OLD),
-    Case("20-stock", stock, OLD),
-    Case("26-stock", stock, NEW),
-    Case("26-containerd-stock", functools.partial(stock, containerd_store=True), NEW),
+    Case("20-stock", stock, [*OLD, TINI]),
+    Case("26-stock", stock, [*NEW, TINI]),
+    Case("26-containerd-stock", functools.partial(stock, containerd_store=True), [*NEW, TINI]),
     Case("26-pull", pull, NEW),
     Case("26-names", names, NEW),
     Case("26-build-by-podman", functools.partial(build, "podman", DOCKER_MIN_API_VERSION="1.44"), NEW),

@@ -53,7 +53,7 @@ impl Instance {
         let mut warnings: Vec<String> = self.saved.ephemeral_paths.iter().map(ephemeral).collect();
         if self.saved.lacks_init {
             warnings.push(
-                "it has no init process, so orphaned processes are not reaped: ask the operator to install catatonit on its host"
+                "it has no init process, so orphaned processes are not reaped: ask the operator to install catatonit (podman) or tini (Docker)"
                     .to_owned(),
             );
         }
