@@ -103,6 +103,7 @@ fn outcome(explanation: &Value) -> String {
         "redirected" => {
             format!("redirects with {} to {}", cell(&explanation["status"]), cell(&explanation["location"]))
         }
+        "static" => "answers from the files of a static site".to_owned(),
         "responded" => format!("answers with {}", cell(&explanation["status"])),
         reason => format!("refuses with `{}`: {}", out::harmless(reason), cell(&explanation["why"])),
     }

@@ -29,6 +29,8 @@ pub(crate) enum JobRefusal {
         "{cluster} does not run in {region}: add it under `[regions]` of its manifest, or leave the region out"
     )]
     NoRegion { cluster: ClusterName, region: RegionName },
+    #[error("{0} is a static site, and has nothing in which a job could run")]
+    Site(ClusterName),
     #[error("{OPEN_MAX} jobs of {0} have not ended yet: wait for some, or stop them with `atoll jobs stop`")]
     TooMany(ClusterName),
     #[error("there is no job `{0}`; `atoll jobs` lists the last ones")]
@@ -71,6 +73,9 @@ pub(crate) fn start(
     let id = deployed.or_else(|| service.and_then(|service| service.current.or(service.target)));
     let revision = id.and_then(|id| change.get::<Revision>(RevisionKey(cluster, &id)));
     let revision = revision.ok_or_else(|| JobRefusal::NoService(cluster.clone()))?;
+    if revision.spec.site.is_some() {
+        return Err(JobRefusal::Site(cluster.clone()));
+    }
     let mut regions: Vec<RegionName> = revision.spec.regions.keys().cloned().collect();
     if let Some(region) = wish.region {
         if !regions.contains(&region) {

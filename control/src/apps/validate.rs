@@ -51,6 +51,7 @@ pub(crate) fn faults(app: &CompiledApp, context: &Context) -> Vec<Fault> {
             faults.add(format!("services.{name}"), message);
         }
     }
+    images::check_calls(app, &mut faults);
     hosts::check(&app.hosts, &mut faults);
     routes::check(app, &mut faults);
     protection::check(app, &mut faults);

@@ -2410,6 +2410,8 @@ export type ServiceSpec = {
   scrub_command?: string[];
   /** Environment variables with secrets, which hosts get from control. */
   secrets?: Record<string, SecretUse>;
+  /** Set if the edges serve the files of its bundle. It then has nothing to run, and no regions. */
+  site?: StaticSite | null;
   /** Time without requests after which instances sleep, in regions whose `min` is 0, ms. */
   sleep_after_ms?: number | null;
   /** Time between SIGTERM and SIGKILL, ms. Default: the host's default. */
@@ -2537,6 +2539,14 @@ export type Staging = {
   first_site?: string | null;
   /** Whether one site tries them before the others get them. */
   staged: boolean;
+};
+
+/** A static site. Its files are the service's bundle. */
+export type StaticSite = {
+  /** How long the assets of a replaced revision are still served, ms. Default: a day. */
+  keep_assets_ms?: number | null;
+  /** Whether a page that has no file gets `index.html`, for the router of a single-page app. */
+  spa?: boolean;
 };
 
 /** An instance that can't move. */

@@ -10,6 +10,8 @@ export function outcome(said: Explanation): { tone: Tone; text: string } {
   switch (said.answer) {
     case "forwarded":
       return { tone: "good", text: `Goes to region ${said.chosen}` };
+    case "static":
+      return { tone: "good", text: "The edge answers from the files of a static site" };
     case "redirected":
       return { tone: "accent", text: `Redirected with ${said.status} to ${said.location}` };
     case "responded":

@@ -130,6 +130,12 @@ fn resolve_request(
     if *routed.cluster.app != *app {
         return Err(would("unknown", &format!("here the address is not of {app}, or not yet")));
     }
+    if routed.cluster.site.is_some() {
+        return Err(would(
+            "static",
+            "a static site's files are cached by their content, not by their address",
+        ));
+    }
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let target = app_rules::target(&format!("{}{query}", sample.path), routed.rule.as_deref()).into_owned();
     let (virtual_host, key_host) = (routed.host.id.to_string(), routed.key_host().into_owned());

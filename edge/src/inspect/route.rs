@@ -200,6 +200,12 @@ fn explain_forward(
         }
     };
     explained["cluster"] = json!(&**name);
+    if let Some(slot) = &routed.cluster.site {
+        let is_served = slot.served.load().is_some();
+        explained["answer"] = if is_served { "static" } else { Reason::SiteUnavailable.code() }.into();
+        explained["why"] = json!(slot.check().err());
+        return explained;
+    }
     let (home, summaries) = (&shared.tunnel_facts.region, snapshot.summaries.of(name));
     let summaries = summaries.map_or(&[][..], |all| &all[..]);
     let chosen = regions::explain(

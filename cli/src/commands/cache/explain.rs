@@ -80,6 +80,7 @@ fn in_words(would: &str) -> String {
         "miss" => "asks the instance, and stores the response if allowed",
         "pass" => "asks the instance, for this request only",
         "bypass" => "asks the instance, bypassing the cache",
+        "static" => "answers from memory, or from its disk",
         "refuse" => "answers with an error",
         "unknown" => "cannot tell",
         // From an edge of another version.

@@ -168,7 +168,7 @@ impl From<JobRefusal> for Problem {
         match refusal {
             JobRefusal::NoService(_) | JobRefusal::None(_) => Self::not_found(text),
             JobRefusal::NoRegion { .. } => Self::invalid("region", text),
-            JobRefusal::TooLong(_) => Self::invalid("run", text),
+            JobRefusal::TooLong(_) | JobRefusal::Site(_) => Self::invalid("run", text),
             JobRefusal::TooMany(_) => Self::conflict("too-many-jobs", "Too many jobs", text),
             JobRefusal::Ended(_) => Self::conflict("job-ended", "The job has ended", text),
             JobRefusal::Store(error) => error.into(),

@@ -1,10 +1,25 @@
 //! Checks what a service runs: a program or an image, what it may use of its host, and its volumes.
 
 use super::Faults;
+use atoll_model::app::CompiledApp;
 use atoll_model::image::{Image, Volume};
 use atoll_model::site::StaticSite;
 use atoll_model::{BackupSpec, Protocol, Scaling, ServiceName, ServiceSpec};
 use std::collections::BTreeSet;
+
+/// Only edges have the files of a site.
+pub(super) fn check_calls(app: &CompiledApp, faults: &mut Faults) {
+    for (name, call) in
+        app.services.iter().flat_map(|(name, spec)| spec.calls.iter().map(move |call| (name, call)))
+    {
+        if call.app.is_none() && app.services.get(&call.service).is_some_and(|called| called.site.is_some()) {
+            faults.add(
+                format!("services.{name}.calls"),
+                format!("`{call}` is a static site, which only edges serve"),
+            );
+        }
+    }
+}
 
 pub(super) fn check(name: &ServiceName, spec: &ServiceSpec, now_ms: u64, faults: &mut Faults) {
     let at = |field: &str| format!("services.{name}.{field}");

@@ -85,6 +85,10 @@ fn edges_serve_a_site_without_instances() {
     site.platform.deploy(&site.folder);
     assert!(site.platform.instances("site").is_empty());
     let _healthy = site.platform.atoll().run(&["status", "site"]).expect_code(0);
+    let explained = site.platform.atoll().run(&["explain", "https://site.localhost/"]).expect_code(0);
+    assert!(explained.stdout.contains("answers from the files of a static site"), "{explained:?}");
+    let job = site.platform.atoll().run(&["run", "site/web", "--", "ls"]);
+    assert!(job.code != 0 && job.stderr.contains("is a static site"), "{job:?}");
 
     files_are_served_as_by_a_web_server(&site);
     a_bad_rule_changes_nothing(&site);
