@@ -20,6 +20,7 @@ const KINDS: &[(&str, &str)] = &[
     ("program", "run = [\"./old\"]\npublic = true"),
     ("image", "image = \"a.example/old\"\npublic = true"),
     ("external", "endpoints = [\"old.example:1\"]\npublic = true"),
+    ("site", "static = \"old\"\npublic = true"),
     ("job", "run = [\"./old\"]\nschedule = \"0 0 * * *\""),
     ("worker", "run = [\"./old\"]\nport = false"),
     ("tcp", "run = [\"./old\"]\nprotocol = \"tcp\""),
@@ -151,9 +152,10 @@ fn compiled(
     is_set: bool,
     context: &Context,
 ) -> Option<CompiledApp> {
+    let labels = if kind.starts_with("static") { "" } else { "labels = { version = \"v10\" }" };
     let text = format!(
         "manifest = 1\napp = \"shop\"\n[regions.fra]\nmin = 1\nmax = 2\n[service.api]\nrun = [\"./api\"]\n\
-         [service.web]\n{kind}\nlabels = {{ version = \"v10\" }}\n{table}\n"
+         [service.web]\n{kind}\n{labels}\n{table}\n"
     );
     let line = if is_set { example.as_str() } else { "" };
     let is_replaced = |other: &str| other == example || (is_set && other.starts_with(&format!("{key} = ")));
@@ -174,7 +176,8 @@ fn compiled(
             || spec.site.is_some()
             || !spec.container.mounts.is_empty()
         {
-            spec.bundle = Some(Bundle { digest: "a".repeat(64), size: 1 });
+            let size = manifest.sites.get(name).map_or(1, |folder| folder.len() as u64);
+            spec.bundle = Some(Bundle { digest: "a".repeat(64), size });
         }
     }
     let is_taken = ineffective_settings(&app).is_empty()
@@ -251,6 +254,7 @@ async fn try_change(platform: &Platform, old: CompiledApp, new: CompiledApp) -> 
 fn plan_word<'k>(table_word: &'k str, key: &'k str) -> &'k str {
     match (table_word, key) {
         ("", "build") => "image",
+        ("", "static") => "files",
         ("", "domains") => "shop.localhost",
         ("", "port") => "protocol",
         ("", "where") => "regions",

@@ -19,6 +19,7 @@ mount = [{ source = "./site", path = "/var/www/html" }]
 image = "postgres:17"
 protocol = "tcp"
 drain = "1s"
+check = [{ kind = "exec", run = ["pg_isready", "-h", "127.0.0.1"], grace = "2m", timeout = "20s" }]
 env = { POSTGRES_PASSWORD = "a password", POSTGRES_USER = "app", PGUSER = "app" }
 volume = [{ name = "data", path = "/var/lib/postgresql/data" }]
 backup = { before = ["sh", "-c", "pg_dump -f $VOLUME_DATA/dump.sql && psql -c checkpoint"] }
