@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Networks that sidecars and gateways refuse, whatever the operator allows.
+/// Networks that sidecars and gateways refuse, whatever private networks the operator allows.
 pub const UNREACHABLE_NETWORKS: [&str; 10] = [
     "0.0.0.0/8",
     "169.254.0.0/16",

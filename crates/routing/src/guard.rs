@@ -63,9 +63,17 @@ impl SsrfGuard {
         match kind(ip) {
             Some(SsrfDenial::Loopback) if self.loopback => Ok(()),
             Some(SsrfDenial::Private) if self.networks.iter().any(|network| network.contains(&ip)) => Ok(()),
+            Some(SsrfDenial::Unusable) if self.names_documentation_address(ip) => Ok(()),
             Some(refused) => Err(refused),
             None => Ok(()),
         }
+    }
+
+    /// Closed networks put their package caches at addresses for documentation (RFC 5737). The operator must name the
+    /// range itself: a larger network does not include it.
+    fn names_documentation_address(&self, ip: IpAddr) -> bool {
+        matches!(ip, IpAddr::V4(ip) if ip.is_documentation())
+            && self.networks.iter().any(|network| network.prefix_len() >= 24 && network.contains(&ip))
     }
 }
 
@@ -139,6 +147,17 @@ mod tests {
                 assert!(guard.check(SocketAddr::new(ip, 80)).is_err(), "{ip}");
             }
         }
+    }
+
+    #[test]
+    fn an_address_for_documentation_is_allowed_only_by_its_own_range() {
+        let networks = ["203.0.113.0/24", "192.0.0.0/24"].map(|network| network.parse().unwrap()).into();
+        let guard = SsrfGuard { networks, ..SsrfGuard::default() };
+        let allowed = ["203.0.113.8:443", "192.0.2.8:443", "192.0.0.8:443"];
+        assert_eq!(
+            allowed.map(|address| guard.check(address.parse().unwrap()).is_ok()),
+            [true, false, false]
+        );
     }
 
     #[test]
