@@ -12,11 +12,11 @@ use std::collections::HashMap;
 use std::fmt::Write;
 
 /// Most entries in a bundle.
-pub const ENTRIES_MAX: usize = 20_000;
-/// Most bytes of all files in a bundle together: 512 MiB.
-pub const BYTES_MAX: u64 = 512 << 20;
-/// Longest canonical text of a list: 8 MiB.
-pub const LIST_BYTES_MAX: usize = 8 << 20;
+pub const ENTRIES_MAX: usize = 250_000;
+/// Most bytes of all files in a bundle together: 4 GiB.
+pub const BYTES_MAX: u64 = 4 << 30;
+/// Longest canonical text of a list: 48 MiB.
+pub const LIST_BYTES_MAX: usize = 48 << 20;
 
 const HEAD: &str = "atoll bundle 1\n";
 
@@ -70,7 +70,7 @@ pub enum ListError {
     #[error("a bundle has at most {ENTRIES_MAX} files and links")]
     TooMany,
     /// The files have more than [`BYTES_MAX`] bytes together.
-    #[error("the files of a bundle have at most {} MiB together", BYTES_MAX >> 20)]
+    #[error("the files of a bundle have at most {} GiB together", BYTES_MAX >> 30)]
     TooLarge,
     /// The canonical text has more than [`LIST_BYTES_MAX`] bytes.
     #[error("the names of a bundle's files have at most {} MiB together", LIST_BYTES_MAX >> 20)]
@@ -260,11 +260,16 @@ fn check_names(entries: &[Entry], tree: &Tree<'_>) -> Result<(), ListError> {
         return Err(ListError::Twice(pair[0].path().to_owned()));
     }
     let mut folded: HashMap<String, &str> = HashMap::new();
+    let mut before = "";
     for path in entries.iter().map(Entry::path) {
-        if let Some(above) = ancestors(path).find(|above| tree.entry(above).is_some()) {
+        // The folders that it shares with the entry before have been checked.
+        let shared = before.bytes().zip(path.bytes()).take_while(|(a, b)| a == b).count();
+        let folders = || ancestors(path).filter(move |above| above.len() >= shared);
+        before = path;
+        if let Some(above) = folders().find(|above| tree.entry(above).is_some()) {
             return Err(ListError::Below { path: path.to_owned(), above: above.to_owned() });
         }
-        for name in ancestors(path).chain([path]) {
+        for name in folders().chain([path]) {
             let other = *folded.entry(name.to_lowercase()).or_insert(name);
             if other != name {
                 return Err(ListError::Case(other.to_owned(), name.to_owned()));

@@ -19,7 +19,7 @@ const READS: u32 = 3;
 /// Folder of version control, which no bundle contains.
 const LEFT_OUT: &str = ".git";
 /// File that Python puts into the top folder of a virtual environment.
-const VENV_MARK: &str = "pyvenv.cfg";
+pub(crate) const VENV_MARK: &str = "pyvenv.cfg";
 
 /// Why the files can't be packed.
 #[derive(Debug, thiserror::Error)]
@@ -53,8 +53,7 @@ pub enum PackError {
     /// A folder is a virtual environment, whose links lead to the Python of the machine that it was made on.
     #[error(
         "`{0}/` is a Python virtual environment, which works only where it was made: leave it out with `\"!{0}/\"`, \
-         bring the packages in a folder (`pip install --target=packages -r requirements.txt`), and run `python3` \
-         with `PYTHONPATH = \"packages\"` in the service's `env`"
+         or replace `files` with a `build` that installs the packages"
     )]
     VirtualEnvironment(String),
     /// A name is not valid UTF-8, so no list can contain it.
@@ -132,10 +131,58 @@ pub struct PackedBundle {
 /// Packs what `files` lists in `folder`. `progress` gets the number of bytes read since its last call.
 pub fn pack(folder: &Path, files: &Files, progress: &mut dyn FnMut(u64)) -> Result<PackedBundle, PackError> {
     let left_out = LeftOut::new(folder, &files.left_out)?;
-    let mut walk = FolderWalk { folder, left_out, found: BTreeMap::new(), passed: Vec::new(), bytes: 0 };
+    let mut all = |_: &str, _: &Metadata| Ok(true);
+    let mut walk = FolderWalk::new(folder, left_out, &mut all);
     for pattern in &files.listed {
         walk.pattern(pattern)?;
     }
+    read_all(walk, progress)?.into_bundle(folder)
+}
+
+/// Decides whether a path is packed. It sees a folder before what is in it.
+pub(crate) type PathFilter<'a> = &'a mut dyn FnMut(&str, &Metadata) -> Result<bool, PackError>;
+
+/// Packs what `keeps` accepts of a folder. It sees a folder before what is in it. No ignore file applies.
+pub fn pack_filtered(folder: &Path, keeps: PathFilter<'_>) -> Result<PackedBundle, PackError> {
+    find(folder, keeps)?.into_bundle(folder)
+}
+
+/// As [`pack_filtered`], before the entries are checked as a whole.
+pub(crate) fn find(folder: &Path, keeps: PathFilter<'_>) -> Result<FoundFiles, PackError> {
+    let mut walk = FolderWalk::new(folder, LeftOut::none(), keeps);
+    walk.all_below("")?;
+    read_all(walk, &mut |_| {})
+}
+
+/// The parts of a [`PackedBundle`].
+pub(crate) struct FoundFiles {
+    pub(crate) entries: Vec<Entry>,
+    sources: HashMap<Digest, ContentSource>,
+    passed: Vec<String>,
+}
+
+impl FoundFiles {
+    /// Adds the file at `path` in `folder`, under the name `name`.
+    pub(crate) fn add(&mut self, folder: &Path, path: &str, name: &str) -> Result<(), PackError> {
+        let (sha256, source) = read(folder, path, &mut |_| {})?;
+        self.entries.push(Entry::File {
+            path: name.to_owned(),
+            executable: false,
+            size: source.size,
+            sha256,
+        });
+        self.sources.entry(sha256).or_insert(source);
+        Ok(())
+    }
+
+    pub(crate) fn into_bundle(self, folder: &Path) -> Result<PackedBundle, PackError> {
+        let list = List::new(self.entries).map_err(|error| explained(folder, error))?;
+        Ok(PackedBundle { list, sources: self.sources, passed: self.passed })
+    }
+}
+
+fn read_all(walk: FolderWalk<'_>, progress: &mut dyn FnMut(u64)) -> Result<FoundFiles, PackError> {
+    let folder = walk.folder;
     let mut entries = Vec::with_capacity(walk.found.len());
     let mut sources = HashMap::new();
     for (path, found) in walk.found {
@@ -150,8 +197,7 @@ pub fn pack(folder: &Path, files: &Files, progress: &mut dyn FnMut(u64)) -> Resu
             }
         });
     }
-    let list = List::new(entries).map_err(|error| explained(folder, error))?;
-    Ok(PackedBundle { list, sources, passed: walk.passed })
+    Ok(FoundFiles { entries, sources, passed: walk.passed })
 }
 
 /// Names the cause of a refused list, where that is known.
@@ -173,12 +219,17 @@ enum EntryKind {
 struct FolderWalk<'a> {
     folder: &'a Path,
     left_out: LeftOut,
+    keeps: PathFilter<'a>,
     found: BTreeMap<String, EntryKind>,
     passed: Vec<String>,
     bytes: u64,
 }
 
-impl FolderWalk<'_> {
+impl<'a> FolderWalk<'a> {
+    fn new(folder: &'a Path, left_out: LeftOut, keeps: PathFilter<'a>) -> Self {
+        Self { folder, left_out, keeps, found: BTreeMap::new(), passed: Vec::new(), bytes: 0 }
+    }
+
     fn pattern(&mut self, pattern: &FilePattern) -> Result<(), PackError> {
         let Some((last, above)) = pattern.parts().split_last() else {
             return self.all_below("").map(|_| ());
@@ -245,7 +296,7 @@ impl FolderWalk<'_> {
         for name in self.names(folder)?.into_iter().filter(|name| name != LEFT_OUT) {
             let path = join(folder, &name);
             let facts = self.facts(&path)?;
-            if self.left_out.has(&path, facts.is_dir()) {
+            if self.left_out.has(&path, facts.is_dir()) || !(self.keeps)(&path, &facts)? {
                 continue;
             }
             if facts.is_dir() {
@@ -333,7 +384,7 @@ fn join(folder: &str, name: &str) -> String {
     if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") }
 }
 
-fn at(path: &str, source: io::Error) -> PackError {
+pub(crate) fn at(path: &str, source: io::Error) -> PackError {
     let path = if path.is_empty() { "." } else { path };
     PackError::Io { path: path.to_owned(), source }
 }
@@ -351,7 +402,6 @@ fn read(
     progress: &mut dyn FnMut(u64),
 ) -> Result<(Digest, ContentSource), PackError> {
     let file = folder.join(path);
-    let mut piece = vec![0; PIECE];
     for _ in 0..READS {
         let mut open = open(&file).map_err(|source| at(path, source))?;
         let facts = open.metadata().map_err(|source| at(path, source))?;
@@ -359,6 +409,7 @@ fn read(
             return Err(PackError::Special(path.to_owned()));
         }
         let (mut hasher, mut size) = (Hasher::new(), 0);
+        let mut piece = vec![0; usize::try_from(facts.len()).map_or(PIECE, |bytes| bytes.clamp(1, PIECE))];
         loop {
             let count = open.read(&mut piece).map_err(|source| at(path, source))?;
             size += count as u64;
@@ -493,7 +544,7 @@ mod tests {
         fs::write(top.path().join("api/.venv/pyvenv.cfg"), "").unwrap();
         symlink("/usr/bin/python3", top.path().join("api/.venv/bin/python")).unwrap();
         let why = paths(top.path(), &["./"]).unwrap_err();
-        assert!(why.contains("`\"!api/.venv/\"`") && why.contains("PYTHONPATH"), "{why}");
+        assert!(why.contains("`\"!api/.venv/\"`") && why.contains("`build`"), "{why}");
         assert!(paths(top.path(), &["./", "!api/.venv/"]).is_ok());
     }
 

@@ -1,5 +1,7 @@
 //! Stores contents on disk, each under its own digest, read-only and always complete.
 
+pub(crate) mod batch;
+
 use crate::digest::{Digest, Hasher};
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Read, Write};

@@ -15,7 +15,8 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
 const PIECE: usize = 128 * 1024;
-const FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+pub(crate) const FOLDER: OFlags =
+    OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// Why a bundle was not unpacked. Nothing of it is left.
 #[derive(Debug, thiserror::Error)]
@@ -133,8 +134,23 @@ fn make_folder(above: BorrowedFd<'_>, name: &str) -> io::Result<()> {
     Ok(mkdirat(above, name, Mode::RWXU | Mode::RGRP | Mode::XGRP | Mode::ROTH | Mode::XOTH)?)
 }
 
+/// Opens a regular file below a folder in which others can write. No link is followed.
+pub fn open_below(root: &Path, path: &str) -> io::Result<File> {
+    let root = rustix::fs::open(root, FOLDER, Mode::empty())?;
+    open_file(root.as_fd(), path, OFlags::RDONLY)
+}
+
+pub(crate) fn open_file(root: BorrowedFd<'_>, path: &str, access: OFlags) -> io::Result<File> {
+    let (folder, name) = open_above(root, path)?;
+    // A pipe must not make us wait for its writer.
+    let flags = access | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let file = File::from(openat(folder.as_ref().map_or(root, AsFd::as_fd), name, flags, Mode::empty())?);
+    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is no regular file")) }
+}
+
 /// Opens the folder of `path` without following a link, and returns it with the last name. `None` is the root.
-fn open_above<'p>(root: BorrowedFd<'_>, path: &'p str) -> io::Result<(Option<OwnedFd>, &'p str)> {
+pub(crate) fn open_above<'p>(root: BorrowedFd<'_>, path: &'p str) -> io::Result<(Option<OwnedFd>, &'p str)> {
+    crate::path::check(path).map_err(io::Error::other)?;
     let mut names: Vec<&str> = path.split('/').collect();
     let last = names.pop().unwrap_or_default();
     let mut folder: Option<OwnedFd> = None;

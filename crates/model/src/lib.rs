@@ -37,6 +37,7 @@ macro_rules! string_schema {
 pub mod app;
 pub mod backup;
 pub mod balance;
+pub mod build;
 pub mod cache;
 pub mod catalog;
 pub mod cluster;
@@ -62,6 +63,7 @@ pub mod reason;
 pub mod release;
 pub mod roles;
 pub mod route;
+pub mod runtime;
 pub mod scaling;
 pub mod schedule;
 pub mod secret;

@@ -166,7 +166,7 @@ impl Bundles {
         while !place.is_done() {
             let before = place.bytes;
             match self.feed_once(ask, &mut place, &pieces, say).await {
-                Ok(true) => {}
+                Ok(true) => continue,
                 // The writer has ended and reports the cause.
                 Ok(false) => return Ok(()),
                 Err(FetchError::Away(why)) => self.away(ask, &why, say),

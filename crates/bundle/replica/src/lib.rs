@@ -26,6 +26,7 @@ use tracing::info;
 const FETCHES_MAX: usize = 4;
 /// Maximum attempts to fetch and unpack a bundle with a damaged file. After that, the start of the instance fails.
 const TRIES: u32 = 3;
+const UNPACKING_SAID_EVERY: Duration = Duration::from_secs(5);
 
 /// Metrics `atoll_ROLE_bundle_*`.
 #[derive(Debug)]
@@ -130,7 +131,7 @@ impl Bundles {
                 before();
                 unpack(&list, &contents, &above, name)
             };
-            let unpacked = tokio::task::spawn_blocking(unpacking).await;
+            let unpacked = saying(say, tokio::task::spawn_blocking(unpacking)).await;
             match unpacked.map_err(|_panicked| "the host failed while it unpacked the files".to_owned())? {
                 Ok(()) => {
                     self.metrics.unpacked.inc();
@@ -250,6 +251,17 @@ impl Bundles {
             );
         }
         Ok(())
+    }
+}
+
+/// Reports that a large bundle is still being unpacked: control takes a new status for progress.
+async fn saying<T>(say: &ProgressReporter, unpacking: impl Future<Output = T>) -> T {
+    let (mut unpacking, began) = (std::pin::pin!(unpacking), tokio::time::Instant::now());
+    loop {
+        match tokio::time::timeout(UNPACKING_SAID_EVERY, &mut unpacking).await {
+            Ok(done) => return done,
+            Err(_) => say.send_replace(format!("unpacking its files ({} s)", began.elapsed().as_secs())),
+        };
     }
 }
 

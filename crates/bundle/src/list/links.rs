@@ -1,7 +1,6 @@
 //! Resolves links within a list, without a file system.
 
 use super::{Entry, ListError};
-use crate::path::ancestors;
 use std::collections::{HashMap, HashSet, VecDeque};
 
 /// Most links that may lead to one another in a row.
@@ -23,7 +22,13 @@ enum LinkFault {
 
 impl<'a> Tree<'a> {
     pub(super) fn new(entries: &'a [Entry]) -> Self {
-        let mut folders: HashSet<&str> = entries.iter().flat_map(|entry| ancestors(entry.path())).collect();
+        let mut folders = HashSet::new();
+        for mut path in entries.iter().map(Entry::path) {
+            // The folders above a known one are known too.
+            while let Some((above, _)) = path.rsplit_once('/').filter(|(above, _)| folders.insert(*above)) {
+                path = above;
+            }
+        }
         folders.extend(entries.iter().filter(|e| matches!(e, Entry::Folder { .. })).map(Entry::path));
         Self { entries: entries.iter().map(|entry| (entry.path(), entry)).collect(), folders }
     }

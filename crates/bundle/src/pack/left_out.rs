@@ -35,6 +35,11 @@ impl LeftOut {
         Ok(Self(matcher))
     }
 
+    /// Leaves out only the file with the patterns.
+    pub(crate) fn none() -> Self {
+        Self(Gitignore::empty())
+    }
+
     /// Whether this path itself stays out. Does not check the folders above it.
     pub(crate) fn has(&self, path: &str, is_folder: bool) -> bool {
         path == FILE || self.0.matched(path, is_folder).is_ignore()

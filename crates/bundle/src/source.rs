@@ -1,0 +1,224 @@
+//! Packs the source of a build, without what `.gitignore`, `.dockerignore` and `.atollignore` leave out.
+
+use crate::list::Entry;
+use crate::pack::{PackError, PackedBundle, VENV_MARK, at, find, left_out};
+use atoll_model::build::{DOCKERFILE, SOURCE_FOLDER};
+use atoll_process::text;
+use ignore::Match;
+use ignore::gitignore::{Gitignore, GitignoreBuilder};
+use std::collections::{HashMap, HashSet};
+use std::fs::Metadata;
+use std::io;
+use std::path::{Path, PathBuf};
+
+const FILE_BYTES_MAX: u64 = 256 * 1024;
+
+/// What belongs to a source besides its ignore files.
+#[derive(Debug, Clone, Default)]
+pub struct SourceRules {
+    /// The top of the repository, from which `.gitignore` files apply. `None`: none does, as all files are committed.
+    pub git_root: Option<PathBuf>,
+    /// Files in the context that git tracks although it ignores them.
+    pub tracked: Vec<String>,
+    /// Whether the build installs dependencies, so that `node_modules` stays out.
+    pub installs: bool,
+    /// The Dockerfile, which is packed beside the context.
+    pub dockerfile: Option<PathBuf>,
+}
+
+/// Packs a canonical `context` as the folder [`SOURCE_FOLDER`]. Links that lead out of it or nowhere are left out, and
+/// named in [`PackedBundle::passed`].
+pub fn pack_source(context: &Path, rules: &SourceRules) -> Result<PackedBundle, PackError> {
+    let mut filter = SourceFilter::new(context, rules)?;
+    let mut found = find(context, &mut |path, facts| filter.keeps(path, facts))?;
+    let packed: HashSet<String> = found
+        .entries
+        .iter()
+        .flat_map(|entry| crate::path::ancestors(entry.path()).chain([entry.path()]))
+        .map(str::to_owned)
+        .collect();
+    let leads_inside = |entry: &Entry| {
+        let Entry::Link { path, target } = entry else { return true };
+        let is_packed = |end: PathBuf| {
+            end.strip_prefix(context).is_ok_and(|end| end.to_str().is_some_and(|end| packed.contains(end)))
+        };
+        !target.starts_with('/') && context.join(path).canonicalize().is_ok_and(is_packed)
+    };
+    let strays: Vec<Entry>;
+    (found.entries, strays) = found.entries.into_iter().partition(leads_inside);
+    for Entry::File { path, .. } | Entry::Link { path, .. } | Entry::Folder { path } in &mut found.entries {
+        *path = format!("{SOURCE_FOLDER}/{path}");
+    }
+    if found.entries.is_empty() {
+        found.entries.push(Entry::Folder { path: SOURCE_FOLDER.to_owned() });
+    }
+    if let Some(file) = &rules.dockerfile {
+        found.add(Path::new(""), &file.to_string_lossy(), DOCKERFILE)?;
+    }
+    let mut bundle = found.into_bundle(context)?;
+    bundle.passed.extend(strays.iter().map(|link| link.path().to_owned()));
+    Ok(bundle)
+}
+
+struct SourceFilter<'a> {
+    context: &'a Path,
+    rules: &'a SourceRules,
+    own: Gitignore,
+    /// Each line of `.dockerignore`, and the pattern if it is an exception.
+    docker: Vec<(Gitignore, Option<String>)>,
+    /// The `.gitignore` of each folder that has been entered.
+    git: HashMap<PathBuf, Gitignore>,
+    /// The tracked files, and the folders above them.
+    tracked: HashSet<&'a str>,
+    /// Folders that git ignores, and that are entered for their tracked files.
+    entered: HashSet<PathBuf>,
+}
+
+impl<'a> SourceFilter<'a> {
+    fn new(context: &'a Path, rules: &'a SourceRules) -> Result<Self, PackError> {
+        let own = matcher(context, left_out::FILE, text::lines(&read(context, left_out::FILE)?))?;
+        let mut docker = Vec::new();
+        for line in text::lines(&read(context, ".dockerignore")?).map(str::trim) {
+            let pattern = line.trim_start_matches('!').trim().trim_start_matches("./").trim_matches('/');
+            if !pattern.is_empty() && !line.starts_with('#') {
+                // Docker's patterns begin at the top.
+                let rule = matcher(context, ".dockerignore", [format!("/{pattern}").as_str()])?;
+                docker.push((rule, line.starts_with('!').then(|| pattern.to_owned())));
+            }
+        }
+        let tracked =
+            rules.tracked.iter().flat_map(|path| crate::path::ancestors(path).chain([path.as_str()]));
+        let tracked = tracked.collect();
+        let mut filter =
+            Self { context, rules, own, docker, git: HashMap::new(), tracked, entered: HashSet::new() };
+        let in_repository =
+            |folder: &&Path| rules.git_root.as_ref().is_some_and(|root| folder.starts_with(root));
+        for folder in context.ancestors().take_while(in_repository) {
+            filter.enter(folder)?;
+        }
+        Ok(filter)
+    }
+
+    fn enter(&mut self, folder: &Path) -> Result<(), PackError> {
+        let lines = read(folder, ".gitignore")?;
+        let mut builder = GitignoreBuilder::new(folder);
+        for line in text::lines(&lines) {
+            // As in git, an invalid pattern matches nothing.
+            let _is_invalid = builder.add_line(None, line).is_err();
+        }
+        let rules = builder.build().map_err(|error| invalid(".gitignore", &error))?;
+        self.git.insert(folder.to_owned(), rules);
+        Ok(())
+    }
+
+    fn keeps(&mut self, path: &str, facts: &Metadata) -> Result<bool, PackError> {
+        let (place, is_folder) = (self.context.join(path), facts.is_dir());
+        let name = path.rsplit('/').next().unwrap_or(path);
+        let is_installed =
+            || (name == "node_modules" && self.rules.installs) || place.join(VENV_MARK).is_file();
+        let is_kept = name != ".env"
+            && match self.own.matched_path_or_any_parents(&place, is_folder) {
+                Match::Ignore(_) => false,
+                Match::Whitelist(_) => true,
+                Match::None if is_folder && is_installed() => false,
+                Match::None => {
+                    self.docker_keeps(path, &place, is_folder) && self.git_keeps(path, &place, is_folder)
+                }
+            };
+        if is_kept && is_folder && self.rules.git_root.is_some() {
+            self.enter(&place)?;
+        }
+        Ok(is_kept)
+    }
+
+    fn docker_keeps(&self, path: &str, place: &Path, is_folder: bool) -> bool {
+        let may_be_below = |exception: &str| {
+            let literal = exception.split(['*', '?', '[']).next().unwrap_or_default();
+            let folder = format!("{path}/");
+            literal.starts_with(&folder)
+                || (literal != exception && exception.contains('/') && folder.starts_with(literal))
+        };
+        let decides = |(rule, exception): &&(Gitignore, Option<String>)| {
+            rule.matched_path_or_any_parents(place, is_folder).is_ignore()
+                || (is_folder && exception.as_deref().is_some_and(may_be_below))
+        };
+        self.docker.iter().rev().find(decides).is_none_or(|(_, exception)| exception.is_some())
+    }
+
+    fn git_keeps(&mut self, path: &str, place: &Path, is_folder: bool) -> bool {
+        let files = place.ancestors().skip(1).filter_map(|folder| self.git.get(folder));
+        let nearest = files.map(|rules| rules.matched(place, is_folder)).find(|found| !found.is_none());
+        let is_ignored = nearest.is_some_and(|found| found.is_ignore())
+            || place.parent().is_some_and(|folder| self.entered.contains(folder));
+        let is_tracked = self.tracked.contains(path);
+        if is_ignored && is_tracked && is_folder {
+            self.entered.insert(place.to_owned());
+        }
+        !is_ignored || is_tracked
+    }
+}
+
+fn read(folder: &Path, name: &str) -> Result<String, PackError> {
+    match text::read_file(&folder.join(name), FILE_BYTES_MAX) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+        read => read.map_err(|source| at(name, source)),
+    }
+}
+
+fn matcher<'t>(
+    root: &Path,
+    file: &str,
+    lines: impl IntoIterator<Item = &'t str>,
+) -> Result<Gitignore, PackError> {
+    let mut builder = GitignoreBuilder::new(root);
+    for line in lines {
+        builder.add_line(None, line).map_err(|error| invalid(file, &error))?;
+    }
+    builder.build().map_err(|error| invalid(file, &error))
+}
+
+fn invalid(file: &str, error: &ignore::Error) -> PackError {
+    PackError::Pattern { place: format!("a line of {file}"), why: error.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    /// Packs the folder `app` of a repository with these ignore files, and names what is left of its other files.
+    fn packed(ignore_files: &[(&str, &str)], tracked: &[&str]) -> String {
+        let top = tempfile::tempdir().unwrap();
+        let top = top.path().canonicalize().unwrap();
+        let never = [".env", "lib/.env", ".git/config", "env/pyvenv.cfg", "node_modules/x"];
+        let files =
+            ["a.md", "dist/x", "dist/y", "lib/b.md", "lib/c"].into_iter().chain(never).map(|path| (path, ""));
+        for (path, text) in files.chain(ignore_files.iter().copied()) {
+            let file = top.join("app").join(path);
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, text).unwrap();
+        }
+        std::os::unix::fs::symlink("/etc/hostname", top.join("app/outside")).unwrap();
+        let tracked = tracked.iter().map(|path| (*path).to_owned()).collect();
+        let rules = SourceRules { git_root: Some(top.clone()), tracked, installs: true, dockerfile: None };
+        let bundle = pack_source(&top.join("app"), &rules).unwrap();
+        let paths = bundle.list.entries().iter().filter_map(|entry| entry.path().strip_prefix("source/"));
+        paths.filter(|path| !path.ends_with("ignore")).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn each_ignore_file_applies_by_the_rules_of_its_tool() {
+        assert_eq!(packed(&[], &[]), "a.md dist/x dist/y lib/b.md lib/c");
+        assert_eq!(
+            packed(&[("../.gitignore", "*.md\ndist/"), ("lib/.gitignore", "!b.md")], &[]),
+            "lib/b.md lib/c"
+        );
+        assert_eq!(packed(&[(".gitignore", "dist\nlib")], &["dist/x"]), "a.md dist/x");
+        assert_eq!(packed(&[(".dockerignore", "# a\n*.md\n./dist/")], &[]), "lib/b.md lib/c");
+        assert_eq!(packed(&[(".dockerignore", "*\n!lib/c\n!dist")], &[]), "dist/x dist/y lib/c");
+        assert_eq!(
+            packed(&[(".gitignore", "dist/*"), (".atollignore", "!dist/\nlib\n!.env")], &[]),
+            "a.md dist/x dist/y"
+        );
+    }
+}
