@@ -31,7 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum size of a response that is read into memory.
-const ANSWER_BYTES_MAX: usize = 32 * 1024 * 1024;
+const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// How long to wait for a response's headers.
 const ANSWER_WAIT: Duration = Duration::from_secs(30);
 /// How long to wait before telling the user about it.

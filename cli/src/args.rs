@@ -282,6 +282,9 @@ pub(crate) enum Command {
     /// Start a container and stand for it; hosts start it
     #[command(hide = true)]
     Container(ContainerArgs),
+    /// Run the steps of a build; hosts start it
+    #[command(hide = true)]
+    Builder,
     /// Run a command that the terminal on standard input controls; hosts start it
     #[command(hide = true)]
     Session {

@@ -6,6 +6,7 @@ mod addresses;
 mod alerts;
 mod backups;
 mod build;
+mod bundles;
 mod ca;
 mod cache;
 mod ci;
@@ -107,6 +108,9 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         }
         Command::Sidecar(args) => sidecar(args),
         Command::Container(args) => container(args),
+        Command::Builder => atoll_host::run_builder()
+            .map(|has_result| if has_result { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+            .map_err(|error| Failure::failed(format!("cannot build: {error}"))),
         Command::Sandbox { described, command } => {
             atoll_host::enter_sandbox(&described, &command).map(ExitCode::from).map_err(Failure::failed)
         }

@@ -5,6 +5,7 @@
 pub(crate) mod accept;
 pub(crate) mod addresses;
 pub(crate) mod advertise;
+pub(crate) mod builds;
 pub(crate) mod cancel;
 pub(crate) mod ci;
 pub(crate) mod domain_ownership;

@@ -1,5 +1,6 @@
 //! Serves nodes: joining, identities, certificates, and the connection over which control asks them.
 
+mod build;
 mod bundle;
 mod challenge;
 mod join;

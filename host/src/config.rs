@@ -1,8 +1,10 @@
 //! The configuration of a host.
 
+use atoll_model::Resources;
 use atoll_model::external::EgressRule;
 use atoll_wire::sidecar::EgressGuard;
 use serde::{Deserialize, Deserializer, Serialize};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
@@ -60,6 +62,60 @@ pub struct Config {
     /// What virtual machines are made of, for the sandbox `vm`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vm: Option<VmConfig>,
+    /// The limits and the surroundings of builds.
+    #[serde(skip_serializing_if = "BuildsConfig::is_default")]
+    pub builds: BuildsConfig,
+}
+
+/// `[host.builds]`: the limits and the surroundings of builds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct BuildsConfig {
+    /// Whether builds are placed on this host. Default true.
+    pub enabled: bool,
+    /// Thousandths of a processor that a build may use; 0: no limit. Default 4000.
+    pub cpu_millis: u32,
+    /// Memory that a build may use, bytes; 0: no limit. Default 4 GiB.
+    pub memory_bytes: u64,
+    /// Disk space that a build may use, with its app's cache, bytes. Default 20 GiB.
+    pub disk_bytes: u64,
+    /// How long a build may run, ms. Default 30 minutes.
+    pub timeout_ms: u64,
+    /// Disk space for the caches of all apps, bytes. Default 40 GiB.
+    pub caches_bytes_max: u64,
+    /// Private networks that builds may reach besides `host.egress_networks`, such as that of a package mirror.
+    pub egress_networks: Vec<String>,
+    /// Variables of every build, such as `PIP_INDEX_URL`. All tenants can read them.
+    pub env: BTreeMap<String, String>,
+}
+
+impl Default for BuildsConfig {
+    fn default() -> Self {
+        Self {
+            enabled: true,
+            cpu_millis: 4_000,
+            memory_bytes: 4 << 30,
+            disk_bytes: 20 << 30,
+            timeout_ms: 30 * 60_000,
+            caches_bytes_max: 40 << 30,
+            egress_networks: Vec::new(),
+            env: BTreeMap::new(),
+        }
+    }
+}
+
+impl BuildsConfig {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The limits of processors, memory and processes.
+    pub(crate) fn resources(&self) -> Resources {
+        const PROCESSES_MAX: u32 = 4_096;
+        let cpu_millis = Some(self.cpu_millis).filter(|millis| *millis > 0);
+        let memory_bytes = Some(self.memory_bytes).filter(|bytes| *bytes > 0);
+        Resources { cpu_millis, memory_bytes, processes: memory_bytes.map(|_| PROCESSES_MAX) }
+    }
 }
 
 /// The network in which instances run.
@@ -154,15 +210,17 @@ impl Default for Config {
             egress_deny: Vec::new(),
             sandbox: SandboxMode::Auto,
             vm: None,
+            builds: BuildsConfig::default(),
         }
     }
 }
 
 impl Config {
     /// Where services may go, for their sidecars.
-    pub(crate) fn egress_guard(&self) -> EgressGuard {
+    pub(crate) fn egress_guard(&self, is_build: bool) -> EgressGuard {
+        let of_builds = self.builds.egress_networks.iter().filter(|_| is_build);
         EgressGuard {
-            networks: self.egress_networks.clone(),
+            networks: self.egress_networks.iter().chain(of_builds).cloned().collect(),
             loopback: self.egress_loopback,
             deny: self.egress_deny.iter().map(ToString::to_string).collect(),
             own: self.egress_refused.iter().map(ToString::to_string).collect(),

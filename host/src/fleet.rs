@@ -6,6 +6,7 @@ use crate::process::{SavedProcess, signal_group};
 use crate::procfs;
 use crate::state::{self, InstanceRecord, SavedCall};
 use crate::supervisor::{DesiredState, Event};
+use atoll_model::build::BuildOrder;
 use atoll_model::{ClusterName, InstanceId, Kind, ObjectId, ServiceSpec};
 use atoll_process::{Drain, clock};
 use atoll_wire::record;
@@ -44,6 +45,8 @@ pub(crate) struct Assignment {
     pub calls: Vec<SavedCall>,
     /// Whether it is a job, which runs once to its end.
     pub is_job: bool,
+    /// Set if it is a job that builds its bundle.
+    pub build: Option<BuildOrder>,
     /// The folders that it gets of its service's volumes.
     pub volumes: Option<ObjectId>,
     /// Whether they have data already, so that the host must find them instead of creating them.
@@ -167,12 +170,17 @@ impl Fleet {
             },
             (None, spec) => {
                 let why = spec.as_ref().err().cloned();
-                let Assignment { cluster, revision, calls, is_job, volumes, volumes_exist, .. } = *assignment;
+                let Assignment { cluster, revision, calls, is_job, build, volumes, volumes_exist, .. } =
+                    *assignment;
                 let new = InstanceRecord::new(instance, cluster, revision, spec.unwrap_or_default(), calls);
                 let has_new_volumes = volumes.is_some() && !volumes_exist;
-                let is_isolated = self.context.runtime.network.isolates(assignment.isolate_by_default);
+                // The steps of a Dockerfile are root in the network of their job.
+                let makes_image = build.as_ref().is_some_and(|order| order.recipe.makes_image);
+                let is_isolated =
+                    makes_image || self.context.runtime.network.isolates(assignment.isolate_by_default);
                 let saved = InstanceRecord {
                     is_job,
+                    build,
                     is_isolated,
                     volumes,
                     has_new_volumes,

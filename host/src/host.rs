@@ -9,6 +9,7 @@ mod streams;
 mod usage;
 
 use crate::backups::Backups;
+use crate::builds::Builds;
 use crate::config::Config;
 use crate::container::Containers;
 use crate::fleet::Fleet;
@@ -159,6 +160,11 @@ impl Host {
         let ask_secrets = node_plane::ask_secrets(handles.node_plane.clone());
         let streams = Streams::new(handles.node_plane.clone(), handles.launcher.clone(), metrics.clone());
         let backups = Backups::new(handles.node_plane.clone());
+        let builds = Builds::new(&config, &handles.data_dir, handles.node_plane.clone(), &handles.metrics);
+        let build_support = BuildSupport {
+            commands: config.builds.enabled,
+            images: config.builds.enabled && network.isolates(true) && crate::builder::makes_images(),
+        };
         let issue = node_plane::issue(handles.node_plane, handles.identity);
         let volumes = Arc::new(Volumes::new(&handles.data_dir));
         let containers = Containers::new(&config, &handles.data_dir);
@@ -185,6 +191,7 @@ impl Host {
             storage: Storage {
                 data_dir: handles.data_dir,
                 bundles: Arc::new(bundles),
+                builds: Arc::new(builds),
                 volumes: Arc::clone(&volumes),
                 ask_secrets,
             },
@@ -210,7 +217,17 @@ impl Host {
         };
         let (board, socket) = (Arc::clone(&context.reporting.board), context.mesh.sidecars.path().to_owned());
         let workloads = Arc::clone(&context.mesh.workloads);
-        let view = HostView { board, socket, volumes, streams, backups, sandboxes, network, workloads };
+        let view = HostView {
+            board,
+            socket,
+            volumes,
+            streams,
+            backups,
+            sandboxes,
+            network,
+            workloads,
+            build_support,
+        };
         Ok(BoundHost {
             context: Arc::new(context),
             name: handles.name,
@@ -301,7 +318,24 @@ async fn sweep_bundles(context: Arc<HostContext>) {
             warn!(%cause, "bundles could not be swept");
         }
         context.runtime.containers.sweep_images(unused_kept).await;
+        let context = Arc::clone(&context);
+        if let Ok(Err(cause)) = tokio::task::spawn_blocking(move || sweep_build_caches(&context)).await {
+            warn!(%cause, "the caches of builds could not be swept");
+        }
     }
+}
+
+/// Removes the caches that are old or too many, unless a build here uses them. Blocks.
+fn sweep_build_caches(context: &HostContext) -> io::Result<()> {
+    let caches = &context.storage.builds.caches;
+    for name in caches.surplus(std::time::SystemTime::now())? {
+        // No build can start meanwhile.
+        let board = context.reporting.board.lock().unwrap_or_else(PoisonError::into_inner);
+        if !board.values().filter_map(|shown| shown.saved.build.as_ref()).any(|order| order.cache == name) {
+            caches.discard(&name)?;
+        }
+    }
+    caches.remove_discarded()
 }
 
 fn reporter(gossip: Gossip, name: NodeName, scope: Scope) -> Reporter {
@@ -325,9 +359,25 @@ pub struct HostView {
     sandboxes: Arc<Sandboxes>,
     network: network::NetworkSupport,
     workloads: Arc<Workloads>,
+    build_support: BuildSupport,
+}
+
+/// The kinds of builds that a host runs.
+#[derive(Debug, Clone, Copy)]
+pub struct BuildSupport {
+    /// Those whose commands are in the manifest.
+    pub commands: bool,
+    /// Those of a Dockerfile.
+    pub images: bool,
 }
 
 impl HostView {
+    /// The kinds of builds that the host runs.
+    #[must_use]
+    pub const fn build_support(&self) -> BuildSupport {
+        self.build_support
+    }
+
     /// Removes an instance's volumes, with their data. The error says why that can't be.
     ///
     /// # Errors

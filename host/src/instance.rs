@@ -1,6 +1,7 @@
 //! Runs one instance: carries out the actions of its [`Supervisor`], and reports events back to it.
 
 mod actions;
+mod build;
 mod calls;
 mod container;
 mod context;
@@ -27,6 +28,7 @@ use crate::supervisor::{
 };
 use atoll_model::{Check, CheckKind, InstanceId, Kind};
 use atoll_wire::sidecar::SidecarStatus;
+use build::BuildState;
 use files::{PreparationStep, ProgramInputs};
 use output::Output;
 use program::ProgramState;
@@ -84,6 +86,7 @@ pub(crate) struct Instance {
     folder: PathBuf,
     inputs: ProgramInputs,
     program: ProgramState,
+    build: BuildState,
     sidecar: SidecarHandle,
     output: Output,
     queue: QueueState,
@@ -130,6 +133,7 @@ impl Instance {
         let sidecar = SidecarHandle::new(&context, &saved, &folder, sidecar);
         let mut instance = Self {
             inputs: ProgramInputs::default(),
+            build: BuildState::default(),
             program: ProgramState::new(&saved, program),
             output: Output::new(&context, &folder, &sidecar.state.subscribe()),
             queue: QueueState::new(saved.spec.scaling.queue.is_some()),
@@ -157,6 +161,7 @@ impl Instance {
             self.inputs.volumes = self.context.storage.volumes.take_over(&self.saved.instance);
         }
         self.hold_ports()?;
+        self.watch_build();
         if self.program.process.is_some() && !self.saved.separated.is_empty() {
             let found = self.context.runtime.sandboxes.of_running(&self.occupant());
             self.program.isolation = found.map_or_else(Isolation::Lost, Isolation::Sandbox);
@@ -193,6 +198,7 @@ impl Instance {
                 }
             }
             self.give_up_files();
+            self.give_up_build();
             self.release_volumes().await;
         }
     }

@@ -73,6 +73,8 @@ pub(crate) struct SandboxSpec {
     /// The program, if its path is absolute.
     pub program: Option<PathBuf>,
     pub volumes: Vec<PathBuf>,
+    /// A program of the platform that it runs, wherever that is installed.
+    pub tool: Option<PathBuf>,
     pub resources: Resources,
     /// The port on which its program listens; 0 without one.
     pub port: u16,
@@ -280,7 +282,15 @@ impl Sandboxes {
         let bundle = Some(&occupant.working_dir).filter(|_| occupant.has_bundle()).cloned();
         let secrets = Some(occupant.folder.join(SECRETS)).filter(|secrets| secrets.is_dir());
         let trust = Some(occupant.folder.join(crate::inspection::TRUST)).filter(|trust| trust.is_dir());
-        occupant.volumes.iter().cloned().chain(bundle).chain(secrets).chain(trust).collect()
+        occupant
+            .volumes
+            .iter()
+            .chain(&occupant.tool)
+            .cloned()
+            .chain(bundle)
+            .chain(secrets)
+            .chain(trust)
+            .collect()
     }
 
     /// The way into the sandbox of a program that runs, for commands beside it. The error is for whoever wants to run
@@ -457,6 +467,7 @@ mod tests {
                 working_dir: working_dir.into(),
                 program: Some(program.into()),
                 volumes: Vec::new(),
+                tool: None,
                 resources: Resources::default(),
                 port: 0,
                 calls: Vec::new(),

@@ -3,6 +3,7 @@
 use crate::container;
 use crate::process::SavedProcess;
 use crate::supervisor::{Exit, Sleep};
+use atoll_model::build::BuildOrder;
 use atoll_model::{ClusterName, InstanceId, Kind, ObjectId, Protocol, ServiceSpec};
 use atoll_process::clock;
 use atoll_process::files::write_atomic;
@@ -76,6 +77,9 @@ pub(crate) struct InstanceRecord {
     /// Whether it is a job.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_job: bool,
+    /// Set if it is a job that builds its bundle.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub build: Option<BuildOrder>,
     #[serde(default)]
     pub sleep: Sleep,
     /// The folders that it has of its service's volumes.
@@ -141,6 +145,7 @@ impl InstanceRecord {
             container: None,
             is_isolated: false,
             is_job: false,
+            build: None,
             sleep: Sleep::default(),
             volumes: None,
             has_new_volumes: false,

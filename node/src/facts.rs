@@ -85,8 +85,11 @@ pub(crate) async fn run(
             facts.identity_conflicts =
                 gossip.identity_conflicts().iter().take(CONFLICTS_MAX).map(conflict_fact).collect();
             facts.host_egress = roles.host().map(|host| host_egress(&host.network()));
-            facts.host_features =
-                roles.host().map(|_| HostFeatures { container_engine: started_with.host.has_engine() });
+            facts.host_features = roles.host().map(|host| HostFeatures {
+                container_engine: started_with.host.has_engine(),
+                builds: host.build_support().commands,
+                image_builds: host.build_support().images,
+            });
             facts.held_removals = gossip.held_removals() as u64;
             if config.roles.has(Role::Control) {
                 describe_gossip(facts, &gossip);

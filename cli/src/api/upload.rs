@@ -7,7 +7,6 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, Request, StatusCode, header};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use std::fs::File;
 use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,10 +33,16 @@ impl Uploader {
         Self { api: api.clone(), sent }
     }
 
-    /// Uploads `size` bytes of a file. Returns `None` if control finds that the contents don't
+    /// Uploads `size` bytes of a file or a batch. Returns `None` if control finds that the contents don't
     /// match their hash.
-    pub(crate) async fn put(&self, path: &str, file: File, size: u64) -> Outcome<Option<()>> {
-        let mut request = self.request(path, file, size)?;
+    pub(crate) async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        file: impl Read + Send + 'static,
+        size: u64,
+    ) -> Outcome<Option<()>> {
+        let mut request = self.request(method, path, file, size)?;
         self.api.authorize(request.headers_mut()).await?;
         let answer = self.watched(self.api.endpoints.send(request, Duration::MAX)).await?;
         let status = answer.status();
@@ -49,15 +54,21 @@ impl Uploader {
         Ok(Some(()))
     }
 
-    fn request(&self, path: &str, file: File, size: u64) -> Outcome<Request<Body>> {
-        let mut request = self.api.request(Method::PUT, path, None, None)?.map(|_| self.body(file, size));
+    fn request(
+        &self,
+        method: Method,
+        path: &str,
+        file: impl Read + Send + 'static,
+        size: u64,
+    ) -> Outcome<Request<Body>> {
+        let mut request = self.api.request(method, path, None, None)?.map(|_| self.body(file, size));
         let headers = request.headers_mut();
         headers.insert(header::CONTENT_LENGTH, HeaderValue::from(size));
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
         Ok(request)
     }
 
-    fn body(&self, file: File, size: u64) -> Body {
+    fn body(&self, file: impl Read + Send + 'static, size: u64) -> Body {
         let (pieces, mut arriving) = mpsc::channel(PIECES);
         let sent = Arc::clone(&self.sent);
         tokio::task::spawn_blocking(move || {

@@ -14,15 +14,24 @@ pub(crate) struct DeployArgs {
     /// Deploy only this service; leave other services and the domains as they are
     #[arg(long, value_name = "NAME", conflicts_with = "revision")]
     pub service: Option<String>,
-    /// Cancel the running deploy; what ran before it keeps running
+    /// Cancel the running deploy or build; what ran before it keeps running
     #[arg(long, conflicts_with_all = ["file", "dry_run", "confirm", "revision", "service", "no_wait"])]
     pub cancel: bool,
     /// Path of the manifest, or of a Compose file
     #[arg(short, long, default_value = "atoll.toml", value_name = "FILE")]
     pub file: PathBuf,
-    /// Build the images of services with `build`; a deploy does so anyway
+    /// Build the services with `build`; a deploy does so anyway
     #[arg(long, conflicts_with_all = ["revision", "cancel"])]
     pub build: bool,
+    /// Build images on this machine, with podman or Docker, instead of on a host
+    #[arg(long, conflicts_with_all = ["revision", "cancel"])]
+    pub local_build: bool,
+    /// Build again although the source is unchanged, without installed dependencies, layers and base images of earlier builds
+    #[arg(long, conflicts_with_all = ["revision", "cancel", "dry_run", "local_build"])]
+    pub rebuild: bool,
+    /// Whether the files were pushed to control, where nothing may be built.
+    #[arg(skip)]
+    pub is_pushed: bool,
     /// Don't wait for the deploy to finish
     #[arg(long)]
     pub no_wait: bool,

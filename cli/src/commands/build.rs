@@ -1,4 +1,6 @@
-//! Builds the images of services with `build`, by the container engine of this machine.
+//! Builds the services with `build`. This file uses the container engine of this machine, and [`platform`] a host.
+
+pub(super) mod platform;
 
 use crate::failure::{self, Failure, Outcome};
 use crate::out;
@@ -30,6 +32,15 @@ pub(super) struct BuiltImage {
 #[derive(Debug)]
 pub(super) struct ScratchFolder(PathBuf);
 
+impl ScratchFolder {
+    fn create() -> Outcome<Self> {
+        let folder = std::env::temp_dir().join(format!("atoll-build-{:016x}", rand::random::<u64>()));
+        atoll_process::files::private_dir(&folder)
+            .map_err(|error| failure::io(format!("cannot create {}", folder.display()), &error))?;
+        Ok(Self(folder))
+    }
+}
+
 impl Drop for ScratchFolder {
     fn drop(&mut self) {
         // What stays is in the machine's folder for temporary files.
@@ -40,11 +51,15 @@ impl Drop for ScratchFolder {
 /// Builds the image of a service and packs it. Blocks; the engine's output goes to standard error.
 pub(super) fn build(manifest: &Manifest, service: &ServiceName, build: &Build) -> Outcome<BuiltImage> {
     let wrong = |what: String| Failure::usage(out::harmless(&fault(manifest, service, what).to_string()));
-    let (context, file) = locate(&manifest.folder, build).map_err(wrong)?;
-    let scratch = std::env::temp_dir().join(format!("atoll-build-{:016x}", rand::random::<u64>()));
-    atoll_process::files::private_dir(&scratch)
-        .map_err(|error| failure::io(format!("cannot create {}", scratch.display()), &error))?;
-    let folder = ScratchFolder(scratch);
+    let folder = ScratchFolder::create()?;
+    let (context, file) = inputs(manifest, service, build, &folder)?;
+    let file =
+        file.ok_or_else(|| wrong("only images can be built on this machine: add `image`".to_owned()))?;
+    if let Some(name) = build.secrets.keys().find(|name| std::env::var_os(name).is_none()) {
+        return Err(wrong(format!(
+            "a build on this machine can't read the platform's secrets: set the variable {name}"
+        )));
+    }
     let (id_file, layout) = (folder.0.join("id"), folder.0.join("image"));
     out::note(&format!("{service}  building {}", out::harmless(&file.display().to_string())));
     let engine = ENGINES.into_iter().find(|engine| is_there(engine)).ok_or_else(|| {
@@ -82,6 +97,27 @@ fn fault(manifest: &Manifest, service: &ServiceName, what: String) -> ManifestEr
     ManifestError { key: format!("service.{service}.build"), ..manifest.run_error(service, what) }
 }
 
+/// Finds the context, and the Dockerfile of an image. One that is generated is written into `scratch`.
+fn inputs(
+    manifest: &Manifest,
+    service: &ServiceName,
+    build: &Build,
+    scratch: &ScratchFolder,
+) -> Outcome<(PathBuf, Option<PathBuf>)> {
+    let wrong = |what: String| Failure::usage(out::harmless(&fault(manifest, service, what).to_string()));
+    if !build.has_commands() {
+        return locate(&manifest.folder, build).map(|(context, file)| (context, Some(file))).map_err(wrong);
+    }
+    let (context, file) = (manifest.folder.join(&build.context), scratch.0.join("Dockerfile"));
+    if !context.is_dir() {
+        return Err(wrong(format!("the context `{}` is no folder", build.context)));
+    }
+    let Some(text) = build.dockerfile() else { return Ok((context, None)) };
+    std::fs::write(&file, text)
+        .map_err(|error| failure::io(format!("cannot write {}", file.display()), &error))?;
+    Ok((context, Some(file)))
+}
+
 /// Finds the context and the Dockerfile.
 fn locate(folder: &Path, build: &Build) -> Result<(PathBuf, PathBuf), String> {
     let (shown, path) = (&build.context, folder.join(&build.context));
@@ -105,6 +141,7 @@ fn arguments(build: &Build, id_file: &Path, file: &Path, context: &Path) -> Vec<
         vec!["build".into(), "--iidfile".into(), id_file.into(), "--file".into(), file.into()];
     all.extend(build.args.iter().map(|(name, value)| format!("--build-arg={name}={value}").into()));
     all.extend(build.target.iter().map(|stage| format!("--target={stage}").into()));
+    all.extend(build.secrets.keys().map(|name| format!("--secret=id={name},env={name}").into()));
     all.push(context.into());
     all
 }

@@ -4,6 +4,7 @@ mod compatibility;
 mod compose;
 mod preview;
 
+use super::build::platform::BuildOptions;
 use super::plan::print_plan;
 use super::rollout::{wait, wait_to_the_end};
 use super::support::busy_fix;
@@ -36,21 +37,27 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
     let (mut manifest, mut preparation) = compose::read(&args.file, global).await?;
     let service = one_service(&manifest, args.of.as_deref(), args.service.as_deref())?;
     if args.build && manifest.builds.is_empty() {
-        let what = format!("no service of {} has `build`, the folder of its Dockerfile", manifest.file);
+        let what = format!("no service of {} has `build`", manifest.file);
         return Err(Failure::usage(what).fix("add it, or deploy without --build"));
     }
-    // Other services stay as they are.
-    manifest.builds.retain(|name, _| service.as_ref().is_none_or(|service| service == name));
+    narrow(&mut manifest, service.as_ref());
+    if let Some(name) = manifest.builds.iter().find(|(_, build)| args.local_build && !build.makes_image()) {
+        let what =
+            format!("--local-build makes images, and the build of {} runs in a host's sandbox", name.0);
+        return Err(Failure::usage(what).fix("add `image` to its `build`, or deploy without --local-build"));
+    }
+    let DeployArgs { local_build: is_local, rebuild, is_pushed, dry_run, .. } = args;
+    let options = BuildOptions { is_local, rebuild, is_pushed, dry_run };
     let preview = preview::parameters(&mut manifest, &args)?;
     preparation.narrow(&manifest, service.as_ref(), args.preview.is_some());
     if args.dry_run {
-        return show_plan(&manifest, &preparation, service.as_ref(), global, false).await;
+        return show_plan(&manifest, &preparation, service.as_ref(), global, (options, false)).await;
     }
     let api = api_to_change(global)?;
     let confirm = args.confirm.map(|count| format!("confirm={count}"));
     let query = query(confirm.into_iter().chain(service.as_ref().map(of_service)).chain(preview));
     compatibility::check(&api, &manifest).await?;
-    let app = upload::upload(&api, &manifest).await?;
+    let app = upload::upload(&api, &manifest, options).await?;
     preparation.run(&api, &manifest, &app, &plan_query(service.as_ref())).await?;
     let answer = watch::send(&api, &app, &query)
         .await
@@ -59,6 +66,13 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
     note_unseen_files(&app, &decode(&answer));
     preview::note_data(&app, &decode(&answer), args.allow_egress);
     wait_to_the_end(&api, answer, manifest.app.as_str(), args.no_wait, "deployed", global).await
+}
+
+/// Builds only this service, if one is named: the others stay as they are.
+fn narrow(manifest: &mut Manifest, service: Option<&ServiceName>) {
+    let is_deployed = |name: &ServiceName| service.is_none_or(|service| service == name);
+    manifest.sites.retain(|name, _| is_deployed(name) || !manifest.builds.contains_key(name));
+    manifest.builds.retain(|name, _| is_deployed(name));
 }
 
 /// Warns that a service counts as unchanged although most of its files were not looked at.
@@ -116,9 +130,10 @@ fn plan_query(service: Option<&ServiceName>) -> String {
 pub(super) async fn plan(args: PlanArgs, global: &Global) -> Outcome {
     let (mut manifest, mut preparation) = compose::read(&args.file, global).await?;
     let service = one_service(&manifest, None, args.service.as_deref())?;
-    manifest.builds.retain(|name, _| service.as_ref().is_none_or(|service| service == name));
+    narrow(&mut manifest, service.as_ref());
     preparation.narrow(&manifest, service.as_ref(), false);
-    show_plan(&manifest, &preparation, service.as_ref(), global, args.exit_code).await
+    let options = BuildOptions { dry_run: true, ..BuildOptions::default() };
+    show_plan(&manifest, &preparation, service.as_ref(), global, (options, args.exit_code)).await
 }
 
 async fn show_plan(
@@ -126,11 +141,11 @@ async fn show_plan(
     preparation: &compose::Preparation,
     service: Option<&ServiceName>,
     global: &Global,
-    exit_code: bool,
+    (options, exit_code): (BuildOptions, bool),
 ) -> Outcome {
     let api = Api::new(&chosen(global)?)?;
     compatibility::check(&api, manifest).await?;
-    let app = preparation.for_plan(upload::planned(manifest).await?);
+    let app = preparation.for_plan(upload::upload(&api, manifest, options).await?);
     let mut answer =
         watch::send(&api, &app, &plan_query(service)).await.map_err(|failure| in_file(manifest, failure))?;
     preparation.correct(&mut answer);
@@ -198,7 +213,7 @@ pub(super) fn read_manifest(file: &Path) -> Outcome<Manifest> {
         .services
         .iter()
         // Programs among a service's `files` are checked when the files are packed.
-        .filter(|(name, _)| !manifest.files.contains_key(*name))
+        .filter(|(name, _)| !manifest.files.contains_key(*name) && !manifest.builds.contains_key(*name))
         .filter_map(|(name, spec)| Some(manifest.run_error(name, program_fault(spec)?)))
         .chain(unread)
         .collect();

@@ -4,7 +4,7 @@ use super::deploy;
 use crate::args::{DeployArgs, Global};
 use crate::failure::{self, Failure, Outcome};
 use crate::out;
-use atoll_manifest::Manifest;
+use atoll_manifest::{Build, Manifest};
 use atoll_model::names::NAME_BYTES_MAX;
 use data_encoding::HEXLOWER;
 use std::fs;
@@ -149,6 +149,9 @@ async fn deploy_from(folder: &Path, app: &str, branch: &str, global: &Global) ->
         cancel: false,
         file: PathBuf::from("atoll.toml"),
         build: false,
+        local_build: false,
+        rebuild: false,
+        is_pushed: true,
         no_wait: false,
         dry_run: false,
         confirm: None,
@@ -204,7 +207,17 @@ fn check_manifest(folder: &Path, app: &str) -> Outcome {
     }
     let pages = manifest.route_files.iter().map(|file| file.path.as_str());
     let clients = manifest.hosts.iter().filter_map(|host| host.tls.as_ref()?.client.as_ref());
-    let mut read = pages.chain(clients.filter(|client| client.is_path()).map(|client| client.ca.as_str()));
+    let dockerfile = |build: &Build| Some(format!("{}/{}", build.context, build.dockerfile.as_ref()?));
+    let of_build = |build: &Build| {
+        [
+            Some(build.context.clone()),
+            build.dockerfile.clone().filter(|path| path.starts_with('/')),
+            dockerfile(build),
+        ]
+    };
+    let sources: Vec<String> = manifest.builds.values().flat_map(of_build).flatten().collect();
+    let authorities = clients.filter(|client| client.is_path()).map(|client| client.ca.as_str());
+    let mut read = pages.chain(authorities).chain(sources.iter().map(String::as_str));
     let is_external = |path: &&str| {
         // Whether a file is there is nobody's business either.
         climbs_out(Path::new(path))
@@ -216,20 +229,19 @@ fn check_manifest(folder: &Path, app: &str) -> Outcome {
     only_files(&manifest)
 }
 
-/// Control builds no images, and hosts don't see its folders.
+/// Hosts don't see control's folders.
 fn only_files(manifest: &Manifest) -> Outcome {
-    if let Some(name) = manifest.builds.keys().next() {
-        return Err(Failure::usage(format!("service {name} has `build`, and a push builds no images"))
-            .fix("build it in CI and name it with `image`, or use `atoll deploy`"));
-    }
     let bare = |name: &&atoll_model::ServiceName| {
         !manifest.files.contains_key(*name)
+            && !manifest.builds.contains_key(*name)
             && !manifest.sites.contains_key(*name)
             && manifest.services[*name].image.is_none()
     };
     match manifest.services.keys().find(bare) {
-        Some(name) => Err(Failure::usage(format!("service {name} has neither `files` nor an image"))
-            .fix("list what it needs, such as `files = [\"./\"]`")),
+        Some(name) => {
+            Err(Failure::usage(format!("service {name} has neither `files`, `build` nor an image"))
+                .fix("list what it needs, such as `files = [\"./\"]`"))
+        }
         None => Ok(()),
     }
 }

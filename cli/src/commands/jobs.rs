@@ -45,7 +45,7 @@ pub(super) async fn run(args: RunArgs, global: &Global) -> Outcome<ExitCode> {
     }
     out::note(&format!("job {id}"));
     let ended = tokio::select! {
-        ended = follow(&api, app, &id, global.output) => ended?,
+        ended = follow(&api, app, &id, global.output, false) => ended?,
         _ = tokio::signal::ctrl_c() => {
             out::note(&format!("\ndetached; it continues. `atoll jobs stop {id}` stops it"));
             return Err(interrupted());
@@ -66,7 +66,8 @@ pub(super) async fn run(args: RunArgs, global: &Global) -> Outcome<ExitCode> {
 }
 
 /// Prints what a job writes until it has ended. Returns its report. A restart of control is waited for.
-async fn follow(api: &Api, app: &str, id: &str, format: Format) -> Outcome<Value> {
+/// With `as_notes`, the lines go to standard error.
+pub(super) async fn follow(api: &Api, app: &str, id: &str, format: Format, as_notes: bool) -> Outcome<Value> {
     let path = format!("/v1/jobs/{}", encode(id));
     // The report has the output too.
     let mut is_shown = format == Format::Json;
@@ -81,7 +82,7 @@ async fn follow(api: &Api, app: &str, id: &str, format: Format) -> Outcome<Value
             Err(failure) => return Err(failure),
             Ok((job, _)) if job.state != "waiting" && !is_shown => {
                 is_shown = true;
-                if let Err(failure) = logs::follow_job(api, app, id).await {
+                if let Err(failure) = logs::follow_job(api, app, id, as_notes).await {
                     let why = out::harmless(&failure.what);
                     out::note(&format!(
                         "its output can't be followed: {why}; `atoll jobs show {id}` has the end of it"
@@ -157,9 +158,9 @@ fn for_people(row: &mut Value) {
         row["by"] = "schedule".into();
     }
     let how = match (job.status, job.signal) {
+        _ if !job.why.is_empty() => format!("failed: {}", job.why),
         (Some(status), _) if status > 0 => format!("failed: status {status}"),
         (None, Some(signal)) => format!("failed: signal {signal}"),
-        (None, None) if !job.why.is_empty() => format!("failed: {}", job.why),
         _ => return,
     };
     row["state"] = how.into();

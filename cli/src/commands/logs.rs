@@ -44,8 +44,13 @@ pub(super) async fn run(mut args: LogsArgs, global: &Global) -> Outcome {
     {
         (asked.app, asked.instance) = (None, Some(instance));
     }
-    let view =
-        View { format: global.output, labelled: asked.instance.is_none(), times: args.times, ends: true };
+    let view = View {
+        format: global.output,
+        labelled: asked.instance.is_none(),
+        times: args.times,
+        ends: true,
+        as_notes: false,
+    };
     let all = async {
         if asked.follow { follow(&api, &asked, view).await } else { show(&api, &asked, view).await }
     };
@@ -56,7 +61,7 @@ pub(super) async fn run(mut args: LogsArgs, global: &Global) -> Outcome {
 }
 
 /// Prints what a job writes, until it has ended.
-pub(super) async fn follow_job(api: &Api, app: &str, id: &str) -> Outcome {
+pub(super) async fn follow_job(api: &Api, app: &str, id: &str, as_notes: bool) -> Outcome {
     let asked = LogOptions {
         app: Some(app.to_owned()),
         instance: Some(id.to_owned()),
@@ -64,7 +69,8 @@ pub(super) async fn follow_job(api: &Api, app: &str, id: &str) -> Outcome {
         follow: true,
         ..LogOptions::default()
     };
-    follow(api, &asked, View { format: Format::Table, labelled: false, times: false, ends: false }).await
+    follow(api, &asked, View { format: Format::Table, labelled: false, times: false, ends: false, as_notes })
+        .await
 }
 
 impl LogOptions {
@@ -140,6 +146,8 @@ struct View {
     times: bool,
     /// Whether to say that an instance has ended.
     ends: bool,
+    /// Whether lines go to standard error, indented.
+    as_notes: bool,
 }
 
 /// What has been read so far.
@@ -318,7 +326,7 @@ fn show_line(fields: &Value, view: View) {
     if fields["cut"].as_bool().unwrap_or(false) {
         shown.push_str(&out::for_stdout(Paint::Dim, " [… the line was longer]"));
     }
-    out::data(&shown);
+    if view.as_notes { out::note(&format!("  {shown}")) } else { out::data(&shown) }
 }
 
 #[cfg(test)]

@@ -28,7 +28,20 @@ pub(super) async fn run(args: RestartArgs, global: &Global) -> Outcome {
 pub(super) async fn cancel(of: Option<String>, global: &Global) -> Outcome {
     let app = named_or_here(of)?;
     let api = api_to_change(global)?;
-    let answer = api.change(Method::POST, &format!("/v1/apps/{}/cancel", encode(&app)), None).await?;
+    let builds = super::build::platform::cancel_all(&api, &app).await?;
+    for job in &builds {
+        out::note(&out::harmless(&format!("the build {job} of {app} is cancelled")));
+    }
+    let answer = match api.change(Method::POST, &format!("/v1/apps/{}/cancel", encode(&app)), None).await {
+        // No deploy runs beside them.
+        Err(failure) if !builds.is_empty() && failure.exit == crate::failure::Exit::Failed => {
+            if global.output == Format::Json {
+                out::json(&serde_json::json!({ "app": app, "builds": builds }));
+            }
+            return Ok(());
+        }
+        answer => answer?,
+    };
     out::note(&format!(
         "the deploy of {} is cancelled; what ran before it keeps running",
         out::harmless(&app)

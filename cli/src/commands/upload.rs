@@ -3,52 +3,36 @@
 mod mounts;
 mod site;
 
+use super::build::platform::{BuildOptions, PlatformBuilds, build_all};
 use super::build::{ScratchFolder, build};
-use crate::api::{Api, Uploader, encode};
+use super::bundles::{self, saying};
+use crate::api::Api;
 use crate::failure::{Exit, Failure, Outcome};
 use crate::out;
 use crate::program::{program_digest, program_fault, start_fault};
-use atoll_bundle::{ContentSource, Digest, Entry, List, PackError, PackedBundle, pack};
+use atoll_bundle::{Digest, Entry, PackError, PackedBundle, pack};
 use atoll_manifest::{Build, Manifest, ManifestError, variables_of};
 use atoll_model::app::CompiledApp;
 use atoll_model::files::Files;
 use atoll_model::size::format_size;
 use atoll_model::{Bundle, Check, ServiceName, ServiceSpec};
-use http::Method;
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
-use tokio::sync::Mutex;
-use tokio::time::Instant;
 
-/// Number of parallel uploads.
-const UPLOADS: usize = 4;
-/// Attempts to upload a file if control becomes unreachable.
-const TRIES: u32 = 3;
-/// How often control is asked what is missing: its cleanup can remove files that it has just
-/// reported.
-const ROUNDS: usize = 3;
-const SAY_AFTER: Duration = Duration::from_secs(1);
-const SAY_EVERY: Duration = Duration::from_secs(2);
-
-/// Returns the app as it would be deployed. Builds its images, and uploads nothing.
-pub(super) async fn planned(manifest: &Manifest) -> Outcome<CompiledApp> {
-    let packed = pack_all(manifest).await?;
-    Ok(with_bundles(manifest, &packed))
-}
-
-/// Uploads the files of the app's services. Returns the app with the names of their bundles.
-pub(super) async fn upload(api: &Api, manifest: &Manifest) -> Outcome<CompiledApp> {
-    let packed = pack_all(manifest).await?;
+/// Builds the app's services and uploads their files. Returns the app with the names of their bundles. A dry run
+/// uploads nothing, and builds only on this machine.
+pub(super) async fn upload(api: &Api, manifest: &Manifest, options: BuildOptions) -> Outcome<CompiledApp> {
+    let mut packed = pack_files(manifest).await?;
+    packed.built = build_all(api, manifest, options).await?;
+    add_results(api, manifest, &mut packed, options.dry_run).await?;
+    let packed = pack_containers(manifest, packed).await?;
     let mut sent: Vec<Digest> = Vec::new();
-    for (service, packed) in &packed.all {
+    for (service, packed) in packed.all.iter().filter(|_| !options.dry_run) {
         let digest = packed.list.digest();
         if !sent.contains(&digest) {
-            let done = upload_one(api, packed).await?;
-            out::note(&format!("{service}  {}", done.text(&packed.list)));
+            out::note(&format!("{service}  {}", bundles::upload(api, packed).await?));
             sent.push(digest);
         }
     }
@@ -61,6 +45,8 @@ type Bundles = BTreeMap<ServiceName, Arc<PackedBundle>>;
 #[derive(Debug, Default)]
 struct AllPacked {
     all: Bundles,
+    /// What the platform has built. A service that is not in `all` runs the result as it is.
+    built: PlatformBuilds,
     /// The health check of each image that was built.
     checks: Vec<(Build, Check)>,
     /// Keeps the files of built images until they are uploaded.
@@ -78,6 +64,13 @@ fn with_bundles(manifest: &Manifest, packed: &AllPacked) -> CompiledApp {
                 packed.checks.iter().find(|(of, _)| of == recipe).map(|(_, check)| check.clone());
         }
     }
+    for (service, result) in &packed.built {
+        if let Some(spec) = app.services.get_mut(service) {
+            spec.bundle = Some(result.bundle.clone());
+            spec.container.healthcheck =
+                result.healthcheck.clone().filter(|_| spec.container.read_only.is_none());
+        }
+    }
     for (service, packed) in &packed.all {
         if let Some(spec) = app.services.get_mut(service) {
             spec.bundle = Some(Bundle { digest: packed.list.digest().to_string(), size: packed.list.size() });
@@ -87,7 +80,7 @@ fn with_bundles(manifest: &Manifest, packed: &AllPacked) -> CompiledApp {
 }
 
 /// Packs each service's files. Services with the same list share a bundle.
-async fn pack_all(manifest: &Manifest) -> Outcome<AllPacked> {
+async fn pack_files(manifest: &Manifest) -> Outcome<AllPacked> {
     let mut all = Bundles::new();
     let mut known: Vec<(&Files, Arc<PackedBundle>)> = Vec::new();
     for (service, files) in &manifest.files {
@@ -108,15 +101,47 @@ async fn pack_all(manifest: &Manifest) -> Outcome<AllPacked> {
         }
         all.insert(service.clone(), packed);
     }
-    for (service, folder) in &manifest.sites {
+    for (service, folder) in manifest.sites.iter().filter(|(site, _)| !manifest.builds.contains_key(*site)) {
         let (top, folder) = (manifest.folder.clone(), folder.clone());
         let packed = tokio::task::spawn_blocking(move || site::bundle(&top, &folder)).await;
         let packed = packed.map_err(|error| Failure::failed(format!("cannot pack the files: {error}")))?;
         let packed = packed.map_err(|error| wrong_key(manifest, service, "static", &error))?;
         all.insert(service.clone(), Arc::new(packed));
     }
+    Ok(AllPacked { all, ..AllPacked::default() })
+}
+
+/// Adds the results from which other bundles are made: a static site, or an image with mounts.
+async fn add_results(api: &Api, manifest: &Manifest, packed: &mut AllPacked, dry_run: bool) -> Outcome {
+    for (service, result) in &packed.built {
+        let site = manifest.sites.get(service);
+        if site.is_none()
+            && manifest.services.get(service).is_none_or(|spec| spec.container.mounts.is_empty())
+        {
+            continue;
+        }
+        let mut bundle = match bundles::fetch(api, &result.bundle).await {
+            // It has not been built.
+            Err(failure) if dry_run && failure.exit == Exit::Failed => continue,
+            bundle => bundle?,
+        };
+        match site.map(|folder| atoll_site::published(&bundle.list, folder)).transpose() {
+            Ok(published) => bundle.list = published.unwrap_or(bundle.list),
+            Err(_) if dry_run => continue,
+            Err(error) => return Err(wrong_key(manifest, service, "static", &error)),
+        }
+        packed.all.insert(service.clone(), Arc::new(bundle));
+    }
+    Ok(())
+}
+
+/// Builds the images that the platform has not built, and adds the files that containers mount.
+async fn pack_containers(
+    manifest: &Manifest,
+    AllPacked { mut all, built, .. }: AllPacked,
+) -> Outcome<AllPacked> {
     let (mut images, mut checks) = (Vec::new(), Vec::new());
-    for (service, recipe) in &manifest.builds {
+    for (service, recipe) in manifest.builds.iter().filter(|(service, _)| !built.contains_key(*service)) {
         let mut same = manifest.builds.iter().filter(|(_, other)| *other == recipe);
         if let Some(packed) = same.find_map(|(name, _)| all.get(name).cloned()) {
             all.insert(service.clone(), packed);
@@ -139,7 +164,7 @@ async fn pack_all(manifest: &Manifest) -> Outcome<AllPacked> {
         say_passed(service, &packed.passed);
         all.insert(service.clone(), Arc::new(packed));
     }
-    Ok(AllPacked { all, checks, _images: images })
+    Ok(AllPacked { all, built, checks, _images: images })
 }
 
 async fn pack_one(folder: PathBuf, files: Files) -> Outcome<Result<PackedBundle, PackError>> {
@@ -210,112 +235,6 @@ fn fault_of(spec: &ServiceSpec, packed: &PackedBundle) -> Option<String> {
     }
 }
 
-/// The result of an upload.
-#[derive(Debug, Default)]
-struct UploadResult {
-    contents: usize,
-    bytes: u64,
-}
-
-impl UploadResult {
-    fn text(&self, list: &List) -> String {
-        let files = list.entries().iter().filter(|entry| matches!(entry, Entry::File { .. })).count();
-        let files = if files == 1 { "1 file".to_owned() } else { format!("{files} files") };
-        match self.contents {
-            0 => format!("{files}, none new"),
-            new => format!("{files}, {new} new, {} uploaded", format_size(self.bytes)),
-        }
-    }
-}
-
-async fn upload_one(api: &Api, packed: &PackedBundle) -> Outcome<UploadResult> {
-    let entries =
-        serde_json::to_value(packed.list.entries()).map_err(|error| Failure::failed(error.to_string()))?;
-    let offer = json!({ "entries": entries });
-    let mut done = UploadResult::default();
-    for _ in 0..ROUNDS {
-        let answer = api.change(Method::POST, "/v1/bundles", Some(&offer)).await?;
-        let missing = missing(&answer, packed)?;
-        if missing.is_empty() {
-            return Ok(done);
-        }
-        let total = missing.iter().map(|(_, source)| source.size).sum();
-        done.contents += missing.len();
-        done.bytes += total;
-        send_all(api, missing, total).await?;
-    }
-    Err(Failure::failed("control still misses files after they were uploaded").fix("deploy again"))
-}
-
-/// Returns the files that control asks for.
-fn missing(answer: &Value, packed: &PackedBundle) -> Outcome<Vec<(Digest, ContentSource)>> {
-    let odd = || Failure::failed("the API asks for files that are not in the bundle");
-    let digests = answer["missing"].as_array().ok_or_else(odd)?;
-    let source = |digest: &Value| {
-        let digest: Digest = digest.as_str()?.parse().ok()?;
-        Some((digest, packed.sources.get(&digest)?.clone()))
-    };
-    digests.iter().map(|digest| source(digest).ok_or_else(odd)).collect()
-}
-
-async fn send_all(api: &Api, contents: Vec<(Digest, ContentSource)>, total: u64) -> Outcome {
-    let sent = Arc::new(AtomicU64::new(0));
-    let queue = Mutex::new(contents.into_iter());
-    let sender = || async {
-        let mut uploader = Uploader::new(api, Arc::clone(&sent));
-        loop {
-            let next = queue.lock().await.next();
-            let Some((digest, source)) = next else { return Ok::<(), Failure>(()) };
-            send(&mut uploader, digest, &source).await?;
-        }
-    };
-    let sending = futures_util::future::try_join_all((0..UPLOADS).map(|_| sender()));
-    let say = || {
-        format!(
-            "uploading: {} of {}",
-            format_size(sent.load(Ordering::Relaxed).min(total)),
-            format_size(total)
-        )
-    };
-    saying(sending, say).await.map(|_| ())
-}
-
-async fn send(uploader: &mut Uploader, digest: Digest, source: &ContentSource) -> Outcome {
-    let changed = || {
-        Failure::failed(format!("`{}` changed during the upload", out::harmless(&source.path)))
-            .fix("deploy again once the file no longer changes")
-    };
-    let path = format!("/v1/blobs/{}", encode(&digest.to_string()));
-    let mut tries = 0;
-    loop {
-        tries += 1;
-        let file = source.open().map_err(|error| match error {
-            PackError::Changes(_) => changed(),
-            error => Failure::failed(out::harmless(&error.to_string())),
-        })?;
-        match uploader.put(&path, file, source.size).await {
-            Err(failure) if failure.exit == Exit::Unreachable && tries < TRIES => {
-                tokio::time::sleep(Duration::from_millis(300 * u64::from(tries))).await;
-            }
-            Err(failure) => return Err(failure),
-            Ok(None) => return Err(changed()),
-            Ok(Some(())) => return Ok(()),
-        }
-    }
-}
-
-/// Prints progress while `work` runs, once it takes more than a second.
-async fn saying<T>(work: impl Future<Output = T>, say: impl Fn() -> String) -> T {
-    tokio::pin!(work);
-    let mut due = tokio::time::interval_at(Instant::now() + SAY_AFTER, SAY_EVERY);
-    loop {
-        tokio::select! {
-            done = &mut work => return done,
-            _ = due.tick() => out::note(&say()),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
@@ -337,7 +256,10 @@ mod tests {
         std::fs::create_dir(folder.path().join("static")).unwrap();
         std::fs::write(folder.path().join("static/x"), "x").unwrap();
         std::fs::write(folder.path().join("web"), "#!/bin/sh\n").unwrap();
-        let plan = async |more: &str| planned(&manifest(folder.path(), more)).await;
+        let plan = async |more: &str| {
+            let manifest = manifest(folder.path(), more);
+            pack_files(&manifest).await.map(|packed| with_bundles(&manifest, &packed))
+        };
         let run = "run = [\"./web\"]\nfiles = [\"web\", \"static/\"]";
         let why = plan(run).await.unwrap_err();
         assert_eq!(why.exit, Exit::Usage);

@@ -5,7 +5,7 @@ use super::settings::Settings;
 use crate::args::edge_ip;
 use crate::failure::{self, Failure, Outcome};
 use atoll_control::BackupsConfig;
-use atoll_host::SandboxMode;
+use atoll_host::{BuildsConfig, SandboxMode};
 use atoll_model::{NodeName, RegionName, Role, Roles, SiteName};
 use atoll_node::config::{
     AdminConfig, AnycastConfig, CaConfig, ControlConfig, DnsConfig, EdgeConfig, GatewayConfig, GossipConfig,
@@ -15,6 +15,10 @@ use atoll_process::files;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+
+/// Builds reach the package mirrors of the developer's network, as they would on this machine.
+const BUILD_NETWORKS: [&str; 6] =
+    ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"];
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// Simulated round trip inside a region with `--wan`, ms.
@@ -165,6 +169,10 @@ impl Layout {
                 container_network: settings.images.container_network.clone(),
                 network: settings.network,
                 sandbox: if settings.sandbox { SandboxMode::Auto } else { SandboxMode::Off },
+                builds: BuildsConfig {
+                    egress_networks: BUILD_NETWORKS.map(String::from).into(),
+                    ..BuildsConfig::default()
+                },
                 ..HostConfig::default()
             };
             nodes.push(host);

@@ -28,6 +28,9 @@ pub struct JobView {
     pub signal: Option<i32>,
     /// Why it has no exit status.
     pub why: String,
+    /// What it has made, if it is a build that is done.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result: Option<atoll_model::build::BuildResult>,
 }
 
 /// A job with its last lines.

@@ -1,6 +1,7 @@
 //! Apps: list, show, deploy and delete.
 
 pub(super) mod backups;
+pub(super) mod builds;
 pub(super) mod bundles;
 pub(super) mod canaries;
 pub(super) mod deploys;

@@ -10,7 +10,8 @@ pub(super) mod openapi;
 
 use super::access::{api_tokens, audit, ci, orgs, quotas};
 use super::apps::{
-    self, backups, bundles, canaries, deploys, jobs, lists, redeploys, secrets, status, streams, volumes,
+    self, backups, builds, bundles, canaries, deploys, jobs, lists, redeploys, secrets, status, streams,
+    volumes,
 };
 use super::edge::{addresses, cache, dns, domains, explain, protection, purges};
 use super::observe::{alerts, doctor, endpoints, logs, requests, top, traffic};
@@ -67,7 +68,7 @@ table! {
     }
     Deploy {
         apps::deploy, apps::remove,
-        bundles::offer, bundles::upload,
+        bundles::offer, bundles::show, bundles::upload, bundles::upload_batch, builds::create,
         redeploys::rollback, redeploys::scale, redeploys::restart, redeploys::cancel, canaries::order,
         domains::put, domains::remove, domains::put_at_site, domains::remove_at_site,
         dns::add, dns::remove, dns::set, dns::unset,

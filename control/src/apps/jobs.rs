@@ -5,16 +5,20 @@ use super::{Context, records};
 use crate::state::caller::Caller;
 use crate::state::store::keys::{DeployKey, RevisionKey};
 use crate::state::store::objects::{
-    Cause, Deploy, Job, JobEnd, JobOutput, JobPlace, KeptLine, Revision, Scrub, Service,
+    Cause, Deploy, Job, JobBuild, JobEnd, JobOutput, JobPlace, KeptLine, Revision, Scrub, Service,
 };
 use crate::state::store::{Change, StoreError};
+use atoll_model::spec::BuiltFiles;
 use atoll_model::{
-    ClusterName, InstanceId, ObjectId, OrgName, Protocol, RegionName, RevisionId, ServiceName, ServiceSpec,
+    ClusterName, InstanceId, ObjectId, OrgName, Protocol, RegionName, RevisionId, SecretName, SecretUse,
+    ServiceName, ServiceSpec,
 };
 use std::collections::BTreeMap;
 
 /// Ended jobs that are kept of each service.
 const ENDED_KEPT: usize = 20;
+/// Ended builds that are kept of each app. Only their results are reused.
+const BUILDS_KEPT: usize = 64;
 /// Last lines of a release command in the cause of its deploy's failure.
 const CAUSE_LINES: usize = 20;
 /// Maximum unfinished jobs of a service.
@@ -101,6 +105,7 @@ pub(crate) fn start(
         place: None,
         end: None,
         is_on_host: false,
+        build: None,
     };
     let bytes = placement_bytes(&spec_of(&job, &revision.spec));
     if bytes > RECORD_BYTES_MAX {
@@ -136,7 +141,13 @@ pub(crate) fn place(
     place: JobPlace,
 ) -> Result<(), StoreError> {
     let Some(mut job) = change.get::<Job>(&job.tail()).filter(|job| job.end.is_none()) else { return Ok(()) };
-    let Some(revision) = change.get::<Revision>(RevisionKey(&job.cluster, &job.revision)) else {
+    let spec = match &job.build {
+        Some(build) => Some(spec_of_build(build)),
+        None => {
+            change.get::<Revision>(RevisionKey(&job.cluster, &job.revision)).map(|of| spec_of(&job, &of.spec))
+        }
+    };
+    let Some(spec) = spec else {
         let why = "its revision is not kept any more".to_owned();
         let failed = JobEnd { at_ms: place.at_ms, status: -1, why, ..JobEnd::default() };
         return end(change, context, &job, failed, Vec::new());
@@ -144,11 +155,25 @@ pub(crate) fn place(
     tracing::info!(cluster = %job.cluster, job = %job.id, host = %place.host, "placing a job");
     (job.place, job.is_on_host) = (Some(place), true);
     change.put(&job)?;
-    let spec = spec_of(&job, &revision.spec);
     if let Some(placement) = job.as_placement() {
-        records::place_job(change, &placement, &spec);
+        records::place_job(change, &placement, &spec, job.build.as_ref().map(|build| &build.order));
     }
     Ok(())
+}
+
+/// A host runs its builder instead of `run`. Older hosts refuse `built`.
+fn spec_of_build(build: &JobBuild) -> ServiceSpec {
+    let variable = |(name, secret): (&String, &SecretName)| {
+        (name.clone(), SecretUse { secret: secret.clone(), file: false })
+    };
+    ServiceSpec {
+        run: vec!["false".to_owned()],
+        protocol: Protocol::None,
+        bundle: Some(build.source.clone()),
+        built: Some(BuiltFiles::default()),
+        secrets: build.order.recipe.secrets.iter().map(variable).collect(),
+        ..ServiceSpec::default()
+    }
 }
 
 /// What a host is to run. The words of a command of its own stay as they are; hosts take `$$` for a `$`.
@@ -208,7 +233,8 @@ pub(crate) fn end(
     let mut ended = change.list::<Job>(&format!("{}/", job.cluster));
     ended.retain(|other| other.end.is_some() && other.id != job.id);
     ended.sort_by_key(|job| job.end.as_ref().map(|end| end.at_ms));
-    let surplus = (ended.len() + 1).saturating_sub(ENDED_KEPT);
+    let surplus =
+        (ended.len() + 1).saturating_sub(if job.build.is_some() { BUILDS_KEPT } else { ENDED_KEPT });
     ended.iter().take(surplus).for_each(|job| remove(change, job));
     Ok(())
 }
@@ -267,7 +293,7 @@ pub(crate) fn leave_host(change: &mut Change<'_>, job: &Job) -> Result<(), Store
     change.put(&job)
 }
 
-fn remove(change: &mut Change<'_>, job: &Job) {
+pub(super) fn remove(change: &mut Change<'_>, job: &Job) {
     if let Some(placement) = job.as_placement() {
         records::displace_job(change, &placement);
     }
@@ -276,6 +302,6 @@ fn remove(change: &mut Change<'_>, job: &Job) {
 }
 
 /// Removes every job of an app or service, and what still runs of them.
-pub(super) fn forget(change: &mut Change<'_>, prefix: &str) {
+pub(crate) fn forget(change: &mut Change<'_>, prefix: &str) {
     change.list::<Job>(prefix).iter().for_each(|job| remove(change, job));
 }

@@ -4,6 +4,7 @@
 //! Organizations share nothing. A file that another organization uploaded is neither reported nor reused, even if it is
 //! identical. Files and lists that no revision uses are removed after a while.
 
+mod batch;
 mod receive;
 #[cfg(test)]
 mod tests;
@@ -15,7 +16,7 @@ use atoll_bundle::{Digest, LIST_BYTES_MAX, List, Store, StoreError};
 use atoll_model::{Bundle, OrgName};
 use atoll_process::Metrics;
 use prometheus_client::metrics::counter::Counter;
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,10 +27,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast};
 const UPLOADS_MAX: usize = 64;
 /// Maximum concurrent uploads and offers of one organization, so that a slow one leaves room for others.
 const OF_ORG_MAX: usize = 8;
-/// Maximum lists that are checked at a time: each can have 16 MiB and take a second.
+/// Maximum lists that are checked at a time: each can have 64 MiB and take seconds.
 const CHECKS_MAX: usize = 4;
 /// Maximum time that a request waits for its turn.
 const TURN_WAIT: Duration = Duration::from_secs(10);
+
+/// Maximum lists whose contents are kept in memory, with up to 16 MiB each.
+const SUMMARIES_MAX: usize = 8;
 
 /// News that may wait for a control node that copies bundles. One that is later begins anew.
 const NEWS_MAX: usize = 1_024;
@@ -123,6 +127,15 @@ struct Inner {
     uploads: Arc<Semaphore>,
     checks: Arc<Semaphore>,
     news: broadcast::Sender<BundleEvent>,
+    /// The latest first. A node fetches a large bundle in hundreds of requests.
+    summaries: Mutex<VecDeque<(Digest, Arc<BundleSummary>)>>,
+}
+
+/// What a list says, without its paths.
+#[derive(Debug)]
+pub(crate) struct BundleSummary {
+    pub size: u64,
+    pub contents: HashSet<Digest>,
 }
 
 /// The bundles of one organization.
@@ -183,6 +196,7 @@ impl Bundles {
                 uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
                 checks: Arc::new(Semaphore::new(CHECKS_MAX)),
                 news: broadcast::Sender::new(NEWS_MAX),
+                summaries: Mutex::default(),
             }),
             None,
         )
@@ -240,6 +254,7 @@ impl Bundles {
         if missing.is_empty() {
             let is_new = store.lists.touch(&list.digest()).is_none();
             store.lists.put(list.text().as_bytes())?;
+            self.summarize(list);
             if is_new {
                 self.tell(BundleEvent::Added(org.clone(), list.digest()));
             }
@@ -262,16 +277,42 @@ impl Bundles {
         store.list(digest)
     }
 
+    /// The canonical text of a bundle's list.
+    pub(crate) fn list_text(&self, org: &OrgName, digest: &Digest) -> io::Result<Vec<u8>> {
+        self.of(org).map_err(io::Error::other)?.lists.read_all(digest, LIST_BYTES_MAX as u64)
+    }
+
+    /// As [`Self::list`], mostly without reading it.
+    #[must_use]
+    pub(crate) fn summary(&self, org: &OrgName, digest: &Digest) -> Option<Arc<BundleSummary>> {
+        let store = self.of(org).ok()?;
+        store.lists.touch(digest)?;
+        let kept = self.0.summaries.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = kept.iter().find(|(of, _)| of == digest).map(|(_, summary)| Arc::clone(summary));
+        drop(kept);
+        known.or_else(|| Some(self.summarize(&store.list(digest)?)))
+    }
+
+    fn summarize(&self, list: &List) -> Arc<BundleSummary> {
+        let contents = list.contents().into_iter().map(|(digest, _)| digest).collect();
+        let summary = Arc::new(BundleSummary { size: list.size(), contents });
+        let mut kept = self.0.summaries.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.retain(|(of, _)| *of != list.digest());
+        kept.push_front((list.digest(), Arc::clone(&summary)));
+        kept.truncate(SUMMARIES_MAX);
+        summary
+    }
+
     /// Why an app can't be deployed with this bundle; `None` if it can.
     #[must_use]
     pub(crate) fn fault(&self, org: &OrgName, bundle: &Bundle) -> Option<String> {
         let Ok(digest) = bundle.digest.parse() else {
             return Some("the bundle's digest is no SHA-256 in hexadecimal digits".to_owned());
         };
-        match self.list(org, &digest) {
+        match self.summary(org, &digest) {
             None => Some(format!("there is no bundle {digest}: upload it first, by POST /v1/bundles")),
-            Some(list) if list.size() != bundle.size => {
-                Some(format!("the bundle has {} bytes, not {}", list.size(), bundle.size))
+            Some(list) if list.size != bundle.size => {
+                Some(format!("the bundle has {} bytes, not {}", list.size, bundle.size))
             }
             Some(_) => None,
         }

@@ -1,12 +1,12 @@
 //! Sends bundles to nodes. A host only gets the bundles of services that are placed on it, and an edge those of static
 //! sites.
 
-use super::placed::placed_on;
+use super::placed::{builds_on, placed_on};
 use crate::artifacts::bundles::Bundles;
 use crate::state::store::Store;
 use crate::state::store::keys::RevisionKey;
-use crate::state::store::objects::{Node, Revision, Service};
-use atoll_bundle::{Digest, List};
+use crate::state::store::objects::{Job, Node, Revision, Service};
+use atoll_bundle::Digest;
 use atoll_model::{ClusterName, NodeName, OrgName, Role};
 use atoll_wire::node::{BundlePiece, FetchBundleRequest};
 use bytes::Bytes;
@@ -132,6 +132,10 @@ impl BundleQuery {
 /// Whether an instance on this node runs, or should run, with the bundle.
 fn is_placed(store: &Store, node: &Node, cluster: &ClusterName, digest: &Digest) -> bool {
     let digest = digest.to_string();
+    let is_source = |job: Job| job.build.is_some_and(|build| build.source.digest == digest);
+    if builds_on(store, node, cluster).into_iter().any(is_source) {
+        return true;
+    }
     let here: HashSet<_> =
         placed_on(store, node, cluster).into_iter().map(|placement| placement.revision).collect();
     here.iter().any(|revision| {
@@ -161,7 +165,7 @@ struct BundleStream {
 
 impl BundleStream {
     fn run(self, org: &OrgName, digest: &Digest, wanted: &[(Digest, u64)]) {
-        let Some(list) = self.bundles.list(org, digest) else {
+        let Some(list) = self.bundles.summary(org, digest) else {
             tracing::error!(%org, bundle = %digest, "a bundle that is in use is not here");
             self.give(Err(Status::not_found(format!(
                 "control has not got the bundle {digest}: deploy again"
@@ -169,7 +173,10 @@ impl BundleStream {
             return;
         };
         if wanted.is_empty() {
-            let mut text = Bytes::from(list.text().to_owned());
+            let Ok(mut text) = self.bundles.list_text(org, digest).map(Bytes::from) else {
+                self.give(Err(Status::data_loss("control cannot read the bundle's list: deploy again")));
+                return;
+            };
             while !text.is_empty() {
                 let data = text.split_to(text.len().min(PIECE));
                 if !self.give(Ok(BundlePiece { index: 0, data: data.into() })) {
@@ -178,13 +185,17 @@ impl BundleStream {
             }
             return;
         }
-        if let Err(status) = self.contents(org, &list, wanted) {
+        if let Err(status) = self.contents(org, &list.contents, wanted) {
             self.give(Err(status));
         }
     }
 
-    fn contents(&self, org: &OrgName, list: &List, wanted: &[(Digest, u64)]) -> Result<(), Status> {
-        let listed: HashSet<Digest> = list.contents().into_iter().map(|(digest, _)| digest).collect();
+    fn contents(
+        &self,
+        org: &OrgName,
+        listed: &HashSet<Digest>,
+        wanted: &[(Digest, u64)],
+    ) -> Result<(), Status> {
         for (index, (digest, offset)) in (0..).zip(wanted) {
             if !listed.contains(digest) {
                 return Err(Status::invalid_argument("that content is not in the bundle"));

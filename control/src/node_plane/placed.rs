@@ -13,3 +13,11 @@ pub(super) fn placed_on(store: &Store, node: &Node, cluster: &ClusterName) -> Ve
     placed.retain(|placement| placement.host == node.name);
     placed
 }
+
+/// The builds of an app that run on a node.
+pub(super) fn builds_on(store: &Store, node: &Node, cluster: &ClusterName) -> Vec<Job> {
+    let mut jobs = store.list::<Job>(&format!("{cluster}/"));
+    let is_here = |job: &Job| job.place.as_ref().is_some_and(|place| place.host == node.name);
+    jobs.retain(|job| job.build.is_some() && job.end.is_none() && is_here(job));
+    jobs
+}

@@ -4,7 +4,7 @@ use super::placed::placed_on;
 use crate::apps::secret_values::{missing, open};
 use crate::state::store::Store;
 use crate::state::store::keys::RevisionKey;
-use crate::state::store::objects::{Node, Placement, Revision, Secret, Service};
+use crate::state::store::objects::{Job, Node, Placement, Revision, Secret, Service};
 use crate::state::store::seal::Sealer;
 use atoll_model::{ClusterName, RegionName, Role, SecretName, TelemetrySpec};
 use std::collections::BTreeMap;
@@ -17,6 +17,11 @@ pub(super) fn of_instance(
     placement: &Placement,
 ) -> Result<BTreeMap<String, Vec<u8>>, Status> {
     let cluster = &placement.cluster;
+    if let Some(build) =
+        store.get::<Job>(&format!("{cluster}/{}", placement.instance)).and_then(|job| job.build)
+    {
+        return values(store, sealer, cluster, build.order.recipe.secrets.values());
+    }
     let revision = store.get::<Revision>(RevisionKey(cluster, &placement.revision));
     let revision =
         revision.ok_or_else(|| Status::not_found("the instance's revision is not kept any more"))?;

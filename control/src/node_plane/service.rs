@@ -1,5 +1,6 @@
 //! Implements the calls of the node plane.
 
+use super::build::BuildCall;
 use super::bundle::BundleSender;
 use super::challenge::Challenges;
 use super::join::{JoinError, NodeClaim, RateLimit, join};
@@ -31,11 +32,12 @@ use atoll_process::clock::unix_ms;
 use atoll_process::text::chain;
 use atoll_wire::node::node_plane_server::NodePlane;
 use atoll_wire::node::{
-    BundleNews, BundlePiece, ChallengeReply, ChallengeRequest, ControlMessage, FetchBundleRequest,
-    FetchCertificatesReply, FetchCertificatesRequest, FetchEdgeKeyReply, FetchEdgeKeyRequest,
-    FetchSecretsReply, FetchSecretsRequest, FetchTicketKeysReply, FetchTicketKeysRequest, FetchZoneKeyReply,
-    FetchZoneKeyRequest, IdentityReply, IssueWorkloadRequest, JoinRequest, NodeMessage, RecoverRequest,
-    RenewRequest, RepositoryRequest, StreamPiece, WatchBundlesRequest, stream_piece,
+    BuildPiece, BundleNews, BundlePiece, ChallengeReply, ChallengeRequest, ControlMessage,
+    FetchBundleRequest, FetchCertificatesReply, FetchCertificatesRequest, FetchEdgeKeyReply,
+    FetchEdgeKeyRequest, FetchSecretsReply, FetchSecretsRequest, FetchTicketKeysReply,
+    FetchTicketKeysRequest, FetchZoneKeyReply, FetchZoneKeyRequest, IdentityReply, IssueWorkloadRequest,
+    JoinRequest, NodeMessage, OfferBuildReply, RecoverRequest, RenewRequest, RepositoryRequest, StreamPiece,
+    UploadBuildReply, WatchBundlesRequest, stream_piece,
 };
 use atoll_wire::stats::{Report, ReportReply};
 use atoll_wire::{RSA_PREFIX, SITE_PREFIX};
@@ -210,6 +212,14 @@ impl NodePlaneService {
         let node = Node { org, name, site, region, roles, epoch, joined_ms: unix_ms(), removed: false };
         let stored = self.store.change(move |change| change.put(&node)).await;
         stored.map(|_| ()).map_err(|error| unavailable(&error))
+    }
+
+    /// Lets only the host of a running build pass.
+    async fn build_call(&self, request: Request<Streaming<BuildPiece>>) -> Result<BuildCall, Status> {
+        let (_, node) = self.node(&request)?;
+        BuildCall::accept(&self.store, &self.bundles, &node, request.into_inner()).await.inspect_err(|_| {
+            self.metrics.refused.inc();
+        })
     }
 
     /// Lets only edges pass: nobody else may have the keys of public TLS.
@@ -461,6 +471,20 @@ impl NodePlane for NodePlaneService {
             tracing::warn!(node = %node.name, cluster = request.cluster, why = status.message(), "a bundle was refused");
         })?;
         Ok(Response::new(ReceiverStream::new(pieces)))
+    }
+
+    async fn offer_build(
+        &self,
+        request: Request<Streaming<BuildPiece>>,
+    ) -> Result<Response<OfferBuildReply>, Status> {
+        self.build_call(request).await?.offer(&self.store).await.map(Response::new)
+    }
+
+    async fn upload_build(
+        &self,
+        request: Request<Streaming<BuildPiece>>,
+    ) -> Result<Response<UploadBuildReply>, Status> {
+        self.build_call(request).await?.upload().await.map(|()| Response::new(UploadBuildReply {}))
     }
 
     type WatchBundlesStream = ReceiverStream<Result<BundleNews, Status>>;

@@ -2,7 +2,7 @@
 
 use crate::artifacts::bundles::{BundleError, Bundles};
 use crate::state::store::Leader;
-use atoll_bundle::{Digest, LIST_BYTES_MAX, List};
+use atoll_bundle::{Digest, LIST_BYTES_MAX, List, batch_head};
 use atoll_model::OrgName;
 use atoll_wire::node::bundle_news::What;
 use atoll_wire::node::node_plane_client::NodePlaneClient;
@@ -18,7 +18,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 /// Files that are copied at a time.
-const FILES_AT_ONCE: usize = 6;
+const FILES_AT_ONCE: usize = 1_024;
 /// Time until the leader is asked again, after an error.
 const AGAIN: Duration = Duration::from_secs(5);
 /// Time until everything is compared again, after a bundle could not be copied.
@@ -109,7 +109,7 @@ impl Copies<'_> {
     /// Copies a bundle, unless it is here.
     async fn copy(&self, org: &OrgName, digest: Digest) -> Result<(), CopyError> {
         let of = org.clone();
-        if self.on_disk(move |bundles| Ok(bundles.list(&of, &digest))).await?.is_some() {
+        if self.on_disk(move |bundles| Ok(bundles.summary(&of, &digest))).await?.is_some() {
             return Ok(());
         }
         let ask = |contents| {
@@ -132,15 +132,31 @@ impl Copies<'_> {
         }
         let list = std::str::from_utf8(&text).ok().and_then(|text| List::parse(text).ok());
         let list = list.filter(|list| list.digest() == digest).ok_or(CopyError::Other)?;
-        let missing = self.offer(org, &list).await?;
-        stream::iter(missing.into_iter().map(Ok))
-            .try_for_each_concurrent(FILES_AT_ONCE, |content| async move {
-                let wanted = WantedContent { sha256: content.to_string(), offset: 0 };
-                let body = ask(vec![wanted]).await?.map_ok(|piece| Bytes::from(piece.data));
-                self.bundles.receive(org, content, body.boxed()).await?;
-                Ok::<_, CopyError>(())
-            })
-            .await?;
+        let sizes: HashMap<Digest, u64> = list.contents().into_iter().collect();
+        for batch in self.offer(org, &list).await?.chunks(FILES_AT_ONCE) {
+            let head = |content: &Digest| {
+                Bytes::from(batch_head(content, sizes.get(content).map_or(0, |size| *size)))
+            };
+            // The leader sends no piece for an empty file.
+            let (empty, others): (Vec<Digest>, Vec<Digest>) =
+                batch.iter().partition(|content| sizes.get(content) == Some(&0));
+            let wanted =
+                others.iter().map(|content| WantedContent { sha256: content.to_string(), offset: 0 });
+            let wanted: Vec<WantedContent> = wanted.collect();
+            let mut current = None;
+            let pieces = match others.is_empty() {
+                true => stream::empty().boxed(),
+                false => ask(wanted).await?.boxed(),
+            };
+            let framed = pieces.map_ok(|piece| {
+                let is_first = current.replace(piece.index) != Some(piece.index);
+                let head =
+                    others.get(piece.index as usize).filter(|_| is_first).map(head).unwrap_or_default();
+                stream::iter([Ok::<_, Status>(head), Ok(Bytes::from(piece.data))])
+            });
+            let heads: Vec<_> = empty.iter().map(head).map(Ok).collect();
+            self.bundles.receive_batch(org, stream::iter(heads).chain(framed.try_flatten()).boxed()).await?;
+        }
         match self.offer(org, &list).await?.is_empty() {
             true => Ok(()),
             false => Err(CopyError::Other),

@@ -2,11 +2,12 @@
 //!
 //! [`next`] decides about one job, [`due_ms`] about a service's schedule. [`Jobs`] is the loop around them.
 
+use crate::apps::builds::{self, HostChoice};
 use crate::apps::jobs::{self, JobParameters, JobRefusal};
 use crate::apps::{Caller, Context, DeployRejection, accept_delete};
 use crate::state::attach::AttachedNodes;
 use crate::state::store::keys::RevisionKey;
-use crate::state::store::objects::{App, Job, JobEnd, JobPlace, KeptLine, Revision, Service};
+use crate::state::store::objects::{App, Job, JobBuild, JobEnd, JobPlace, KeptLine, Revision, Service};
 use crate::state::store::{Change, Store, StoreError, StoredObject};
 use crate::state::world::{InstanceState, World};
 use crate::tasks::reconciler::last_output;
@@ -23,6 +24,8 @@ use tokio::task::JoinSet;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Maximum wait for a host that takes a job.
 const PLACED_WITHIN_MS: u64 = 60_000;
+/// Maximum wait of a build for other builds.
+const QUEUED_MS_MAX: u64 = 3_600_000;
 /// Maximum wait for a host's first report about a job.
 const TAKEN_WITHIN_MS: u64 = 30_000;
 /// How long a job's host may be away. It may go on working meanwhile.
@@ -106,6 +109,29 @@ fn next(job: &Job, world: &World, since_ms: u64, now_ms: u64, chance: u64) -> Jo
     JobAction::Wait
 }
 
+/// Decides about a build that has no host yet, and adds it to those that are `running` if it gets one.
+fn next_for_build(
+    (job, build): (&Job, &JobBuild),
+    world: &World,
+    running: &mut Vec<(ClusterName, NodeName)>,
+    (since_ms, now_ms): (u64, u64),
+) -> JobAction {
+    let waited_ms = now_ms.saturating_sub(since_ms);
+    match builds::choose_host(job, build, world, running) {
+        HostChoice::Host(region, host) => {
+            running.push((job.cluster.clone(), host.clone()));
+            JobAction::Place(JobPlace { region, host, at_ms: now_ms })
+        }
+        HostChoice::Busy if waited_ms > QUEUED_MS_MAX => {
+            JobAction::GiveUp("it has waited an hour for other builds".to_owned())
+        }
+        HostChoice::None if waited_ms > PLACED_WITHIN_MS => {
+            JobAction::GiveUp("no host of its regions takes it".to_owned())
+        }
+        HostChoice::Busy | HostChoice::None => JobAction::Wait,
+    }
+}
+
 /// When a service's next scheduled job is due, ms since 1970; `None` while one runs. Times that pass meanwhile are skipped. If
 /// control was away, one job makes up for all that it missed.
 fn due_ms(schedule: &Schedule, followed_ms: u64, jobs: &[Job]) -> Option<u64> {
@@ -130,6 +156,12 @@ impl JobSnapshot {
         self.revision = Some(store.catch_up(self.revision, |changed| self.read_changed(store, changed)));
     }
 
+    /// The builds that run, with their hosts.
+    fn running_builds(&self) -> Vec<(ClusterName, NodeName)> {
+        let builds = self.open.values().filter(|job| job.build.is_some() && job.end.is_none());
+        builds.filter_map(|job| Some((job.cluster.clone(), job.place.as_ref()?.host.clone()))).collect()
+    }
+
     /// Reads the keys that have changed; everything for `None`.
     fn read_changed(&mut self, store: &Store, changed: Option<&BTreeSet<String>>) {
         let apps = match changed {
@@ -145,7 +177,15 @@ impl JobSnapshot {
             Some(keys) => keys.iter().filter_map(|key| cluster_of(key)).collect(),
             None => {
                 (self.open, self.due) = (BTreeMap::new(), BTreeMap::new());
-                store.tails::<Service>("").iter().filter_map(|tail| tail.parse().ok()).collect()
+                // Builds have no service.
+                let (services, jobs) = (store.tails::<Service>(""), store.tails::<Job>(""));
+                let of_jobs = jobs.iter().filter_map(|tail| Some(tail.rsplit_once('/')?.0));
+                services
+                    .iter()
+                    .map(String::as_str)
+                    .chain(of_jobs)
+                    .filter_map(|tail| tail.parse().ok())
+                    .collect()
             }
         };
         for cluster in clusters {
@@ -223,6 +263,7 @@ impl Jobs {
             known.refresh(&self.store);
             let world = self.world.borrow_and_update().clone();
             silence.0.retain(|id, _| known.open.contains_key(id));
+            let mut building = known.running_builds();
             for job in known.open.values() {
                 if ending.of.contains(&job.id) {
                     continue;
@@ -234,7 +275,11 @@ impl Jobs {
                     continue;
                 }
                 let since_ms = silence.since(job, &world, now_ms);
-                match next(job, &world, since_ms, now_ms, rand::random()) {
+                let action = match job.build.as_deref().filter(|_| job.place.is_none()) {
+                    Some(build) => next_for_build((job, build), &world, &mut building, (since_ms, now_ms)),
+                    None => next(job, &world, since_ms, now_ms, rand::random()),
+                };
+                match action {
                     JobAction::Wait => {}
                     JobAction::Place(place) => steps.push(Step::Place(job.clone(), place)),
                     JobAction::Ended(end) => ending.read(&self.attached, job, end),

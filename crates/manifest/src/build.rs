@@ -5,6 +5,9 @@ mod dockerfile;
 use super::error::Problems;
 use super::section::Section;
 use atoll_model::SecretName;
+use atoll_model::build::{BuildRecipe, PATH_RULE, VARIABLE_RULE, is_inside, is_variable};
+use atoll_model::runtime::{Runtime, VersionRange};
+use atoll_model::spec::BuiltFiles;
 use std::collections::BTreeMap;
 
 pub(super) const KEYS: &[&str] = &[
@@ -22,7 +25,6 @@ pub(super) const KEYS: &[&str] = &[
 ];
 /// With one of these keys, the manifest describes the build. Without any, a Dockerfile does.
 const COMMAND_KEYS: &[&str] = &["runtime", "install", "command"];
-const RUNTIMES: &[&str] = &["python", "node", "go", "rust", "ruby", "php", "java"];
 const ARGUMENTS_MAX: usize = 256;
 const SECRETS_MAX: usize = 32;
 const PATHS_MAX: usize = 64;
@@ -66,6 +68,22 @@ impl Build {
     #[must_use]
     pub fn makes_image(&self) -> bool {
         self.image.is_some() || !self.has_commands()
+    }
+
+    /// What a host needs besides the source. The commands for an image are in its [`Self::dockerfile`].
+    #[must_use]
+    pub fn recipe(&self) -> BuildRecipe {
+        let Self { args, target, secrets, runtime, install, install_files, command, path, .. } = self.clone();
+        let variables = BuildRecipe { args, secrets, ..BuildRecipe::default() };
+        match self.makes_image() {
+            true => BuildRecipe { makes_image: true, target, ..variables },
+            false => BuildRecipe { runtime, install, install_files, command, path, ..variables },
+        }
+    }
+
+    /// What instances must know of the result, unless that is an image.
+    pub(super) fn built_files(&self) -> Option<BuiltFiles> {
+        (!self.makes_image()).then(|| BuiltFiles { path: self.path.clone() })
     }
 }
 
@@ -131,12 +149,19 @@ fn check_combination(table: &Section<'_, '_>, problems: &mut Problems<'_>) {
 }
 
 fn read_runtime(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> BTreeMap<String, String> {
-    table.check_keys(RUNTIMES, problems);
+    let names = Runtime::ALL.map(|runtime| runtime.name);
+    table.check_keys(&names, problems);
     if table.is_empty() {
         problems.add(table.span(), table.path(), "it names no runtime, such as `python = \"3.12\"`");
     }
-    let version = |name: &&str| Some(((*name).to_owned(), table.string(name, problems)?.0));
-    RUNTIMES.iter().filter_map(version).collect()
+    let version = |name: &str| {
+        let (range, at) = table.string(name, problems)?;
+        if let Err(error) = range.parse::<VersionRange>() {
+            problems.add(at, &table.path_of(name), error.to_string());
+        }
+        Some((name.to_owned(), range))
+    };
+    names.into_iter().filter_map(version).collect()
 }
 
 /// Reads paths inside the context.
@@ -144,13 +169,8 @@ fn read_paths(table: &Section<'_, '_>, key: &str, problems: &mut Problems<'_>) -
     let listed = table.list::<String>(key, PATHS_MAX, problems);
     let inside = |(text, at): (String, _)| {
         let path = text.strip_prefix("./").unwrap_or(&text).trim_end_matches('/');
-        let is_plain = |part: &str| {
-            !matches!(part, "" | "." | "..")
-                && !part.contains(|char: char| char.is_control() || ":*$\"\\".contains(char))
-        };
-        if !path.split('/').all(is_plain) {
-            let what = "expected a path inside the context, without `..`, `:`, `$`, quotes and wildcards";
-            problems.add(at, &table.path_of(key), what);
+        if !is_inside(path) {
+            problems.add(at, &table.path_of(key), PATH_RULE);
         }
         path.to_owned()
     };
@@ -163,10 +183,8 @@ fn read_secrets(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> BTreeMa
         return BTreeMap::new();
     }
     let secret = |(name, at): (&str, _)| {
-        let is_variable = name.starts_with(|char: char| !char.is_ascii_digit())
-            && name.chars().all(|char| char.is_ascii_alphanumeric() || char == '_');
-        if !is_variable {
-            problems.add(at, &table.path_of(name), "a variable's name has letters, digits and `_`");
+        if !is_variable(name) {
+            problems.add(at, &table.path_of(name), VARIABLE_RULE);
             return None;
         }
         let (text, at) = table.string(name, problems)?;
@@ -246,6 +264,7 @@ mod tests {
             (r#"{ secrets = { "1" = "a" } }"#, "letters, digits"),
             (r#"{ secrets = { A = "Hunter 2" } }"#, "expected the name of a secret"),
             (r#"{ runtime = { pyton = "3" } }"#, "did you mean `python`"),
+            (r#"{ runtime = { node = "lts" } }"#, "runtime.node: expected a version"),
             (r#"{ install = "a", target = "b" }"#, "build.target: it is for a Dockerfile"),
             (r#"{ image = "python" }"#, "build.image: it needs `install`"),
             (r#"{ command = "a", install_files = ["b"] }"#, "belongs to `install`"),

@@ -248,7 +248,10 @@ fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_
                 file_positions.insert(name.clone(), problems.position(at.start));
                 files.insert(name.clone(), patterns);
             }
-            if let Some(spec) = service::read(&table, defaults, &siblings, &mut region_positions, problems) {
+            if let Some(mut spec) =
+                service::read(&table, defaults, &siblings, &mut region_positions, problems)
+            {
+                spec.built = builds.get(&name).filter(|_| spec.site.is_none()).and_then(Build::built_files);
                 check_size(&spec, &table, problems);
                 services.insert(name, spec);
             }

@@ -213,6 +213,7 @@ pub(super) fn read(
         allow: Vec::new(),
         proxy_env: proxy_env?,
         bundle: None,
+        built: None,
         program: None,
         min_healthy_ms,
         limits,

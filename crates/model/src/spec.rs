@@ -49,6 +49,14 @@ pub struct Bundle {
     pub size: u64,
 }
 
+/// Marks a bundle as the result of a build in the sandbox. Hosts adapt it to the folder into which they unpack it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct BuiltFiles {
+    /// Folders of the bundle that come first in `PATH`.
+    pub path: Vec<String>,
+}
+
 /// The kind of a health check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase", tag = "kind")]
@@ -207,6 +215,9 @@ pub struct ServiceSpec {
     /// The bundle that hosts unpack as the working directory, instead of `working_dir`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle: Option<Bundle>,
+    /// Set if a build in the sandbox has made the bundle.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub built: Option<BuiltFiles>,
     /// SHA-256 of the files in `working_dir` that `run` names, in hex. Without a bundle, it shows that the program has
     /// changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -360,6 +371,7 @@ impl ServiceSpec {
             allow: _,
             proxy_env,
             bundle,
+            built,
             program,
             min_healthy_ms: _,
             limits: _,
@@ -407,6 +419,7 @@ impl ServiceSpec {
             && *egress_fields == other.egress_fields
             && *egress_by_gateway == other.egress_by_gateway
             && *bundle == other.bundle
+            && *built == other.built
             && *program == other.program
             && schedule.is_some() == other.schedule.is_some()
             && *image == other.image

@@ -87,6 +87,7 @@ impl From<&ServiceSpec> for record::Spec {
                 .map(record::Check::from)
                 .chain(egress::marker(spec))
                 .chain(workload::marker(spec))
+                .chain(workload::built_marker(spec))
                 .collect(),
             // What the names mean depends on the app: control fills them in.
             calls: Vec::new(),
@@ -95,6 +96,7 @@ impl From<&ServiceSpec> for record::Spec {
                 .bundle
                 .as_ref()
                 .map(|bundle| record::Bundle { digest: bundle.digest.clone(), size: bundle.size }),
+            built: spec.built.as_ref().map(|built| record::BuiltFiles { path: built.path.clone() }),
             command,
             port: spec.port.map_or(0, u32::from),
             ports: named_ports(spec),
@@ -128,10 +130,9 @@ impl TryFrom<record::Spec> for ServiceSpec {
         let Some(protocol) = Protocol::from_name(&spec.protocol) else {
             return Err(SpecError::Protocol(spec.protocol));
         };
-        let checks = spec
-            .checks
-            .into_iter()
-            .filter(|check| ![egress::MARKER, workload::MARKER].contains(&check.kind.as_str()));
+        let checks = spec.checks.into_iter().filter(|check| {
+            ![egress::MARKER, workload::MARKER, workload::BUILT_MARKER].contains(&check.kind.as_str())
+        });
         Ok(Self {
             run,
             secrets,
@@ -148,6 +149,7 @@ impl TryFrom<record::Spec> for ServiceSpec {
             checks: checks.map(Check::try_from).collect::<Result<_, _>>()?,
             proxy_env: spec.proxy_env,
             bundle: spec.bundle.map(|bundle| Bundle { digest: bundle.digest, size: bundle.size }),
+            built: spec.built.map(|built| atoll_model::spec::BuiltFiles { path: built.path }),
             image: spec.image.map(workload::image).transpose()?,
             container: workload::decode_container(&spec.container)?,
             resources: spec.resources.map(workload::resources).unwrap_or_default(),

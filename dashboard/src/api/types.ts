@@ -12,8 +12,6 @@ export type Accepted = {
   domains: string[];
   /** The unfinished deploy that this one replaces. */
   replaces?: string | null;
-  /** The backups that a preview gets before anything starts. */
-  restores?: BackupView[];
   /** The revision that each service will run. */
   revisions: Record<string, string>;
   /** The services that start before the release commands, because these call them. */
@@ -316,8 +314,6 @@ export type BackupAsked = {
 export type BackupSpec = {
   /** A command that runs beside the instance before each backup, such as one that writes a database's dump into the volume. */
   before?: string[];
-  /** Files and folders that are left out, each as `VOLUME/PATH`, such as the files of a database that `before` copies. */
-  exclude?: string[];
   /** How many are kept. Default: 7. */
   keep?: number | null;
   /** Whether there are none. */
@@ -1967,10 +1963,6 @@ export type RegionReady = {
   edge: boolean;
   gateway: boolean;
   host: boolean;
-  /** Whether one of its hosts reports that it has no container engine. */
-  lacks_container_engine: boolean;
-  /** Whether one of its hosts runs programs without private networks. */
-  lacks_private_networks: boolean;
   warm: boolean;
 };
 
@@ -2406,12 +2398,8 @@ export type ServiceSpec = {
   scaling?: Scaling;
   /** When it runs, as a job. Default: all the time. */
   schedule?: Schedule | null;
-  /** A command that removes sensitive data from a preview that is restored from backups, before it gets any traffic. */
-  scrub_command?: string[];
   /** Environment variables with secrets, which hosts get from control. */
   secrets?: Record<string, SecretUse>;
-  /** Set if the edges serve the files of its bundle. It then has nothing to run, and no regions. */
-  site?: StaticSite | null;
   /** Time without requests after which instances sleep, in regions whose `min` is 0, ms. */
   sleep_after_ms?: number | null;
   /** Time between SIGTERM and SIGKILL, ms. Default: the host's default. */
@@ -2539,14 +2527,6 @@ export type Staging = {
   first_site?: string | null;
   /** Whether one site tries them before the others get them. */
   staged: boolean;
-};
-
-/** A static site. Its files are the service's bundle. */
-export type StaticSite = {
-  /** How long the assets of a replaced revision are still served, ms. Default: a day. */
-  keep_assets_ms?: number | null;
-  /** Whether a page that has no file gets `index.html`, for the router of a single-page app. */
-  spa?: boolean;
 };
 
 /** An instance that can't move. */

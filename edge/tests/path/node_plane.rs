@@ -27,6 +27,18 @@ impl NodePlane for Plane {
         Err(Status::unimplemented("as control of version 0.1"))
     }
 
+    async fn offer_build(
+        &self,
+        _: Request<Streaming<BuildPiece>>,
+    ) -> Result<Response<OfferBuildReply>, Status> {
+        no()
+    }
+    async fn upload_build(
+        &self,
+        _: Request<Streaming<BuildPiece>>,
+    ) -> Result<Response<UploadBuildReply>, Status> {
+        no()
+    }
     async fn join(&self, _: Request<JoinRequest>) -> Result<Response<IdentityReply>, Status> {
         no()
     }

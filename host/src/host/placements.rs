@@ -5,6 +5,7 @@ use crate::fleet::{Assignment, InstanceCommand};
 use crate::state::SavedCall;
 use crate::supervisor::DesiredState;
 use atoll_gossip::{Entry, Gossip, Subscription};
+use atoll_model::build::BuildOrder;
 use atoll_model::{InstanceId, Kind, NodeName, Protocol, ServiceSpec};
 use atoll_wire::record::{self, Placement, placement};
 use std::convert::Infallible;
@@ -123,7 +124,13 @@ fn assignment(instance: InstanceId, placement: Placement) -> Result<Assignment, 
         Ok(calls) => (spec, calls),
         Err(why) => (Err(older(why)), Vec::new()),
     };
+    let build = Some(placement.build).filter(|json| !json.is_empty()).map(|json| build_order(&json));
+    let (spec, build) = match build.transpose() {
+        Ok(build) => (spec, build),
+        Err(why) => (Err(older(why)), None),
+    };
     Ok(Assignment {
+        build,
         instance,
         cluster,
         revision: placement.revision,
@@ -135,6 +142,12 @@ fn assignment(instance: InstanceId, placement: Placement) -> Result<Assignment, 
         volumes_exist,
         isolate_by_default: placement.isolate_by_default,
     })
+}
+
+fn build_order(json: &str) -> Result<BuildOrder, String> {
+    let order: BuildOrder = serde_json::from_str(json).map_err(|cause| cause.to_string())?;
+    order.cache.parse::<atoll_bundle::Digest>().map_err(|cause| format!("cache: {cause}"))?;
+    order.recipe.fault().map_or(Ok(order), |(field, why)| Err(format!("{field}: {why}")))
 }
 
 fn call(call: record::Call) -> Result<SavedCall, String> {

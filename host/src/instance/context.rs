@@ -1,6 +1,7 @@
 //! What all instances of a host share.
 
 use super::{InstanceSnapshot, Reporter};
+use crate::builds::Builds;
 use crate::config::Config;
 use crate::container::Containers;
 use crate::logs::{Janitor, LogFile};
@@ -58,6 +59,8 @@ pub(crate) struct Storage {
     pub(crate) data_dir: PathBuf,
     /// The files of services that are deployed with a bundle.
     pub(crate) bundles: Arc<Bundles>,
+    /// The caches of builds, and the way of their results to control.
+    pub(crate) builds: Arc<Builds>,
     /// The folders that outlive instances.
     pub(crate) volumes: Arc<Volumes>,
     /// Requests the secrets of instances.

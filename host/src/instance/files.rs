@@ -121,6 +121,7 @@ impl Instance {
         let stopped = stop.clone();
         let (context, cluster) = (Arc::clone(&self.context), self.saved.cluster.clone());
         let (folder, instance) = (self.folder.clone(), self.saved.instance.clone());
+        let is_built = self.saved.spec.built.is_some() && self.saved.build.is_none() && container.is_none();
         let prepared = async move {
             enforced?;
             if inspects_tls {
@@ -154,6 +155,11 @@ impl Instance {
                     kill_strays(INSTANCE_VARIABLE, instance.as_str());
                 };
                 context.storage.bundles.prepare(&cluster, &bundle, &say, &folder, FILES, before).await?;
+                if is_built {
+                    let files = folder.join(FILES);
+                    let relocated = tokio::task::spawn_blocking(move || atoll_bundle::relocate(&files)).await;
+                    relocated.map_err(|cause| cause.to_string())?.map_err(|error| error.to_string())?;
+                }
             }
             let container = match container {
                 Some(plan) => Some(plan.carry_out(&say, mounting.as_ref()).await?),

@@ -30,6 +30,10 @@ impl Instance {
 
     /// Where commands beside the program run.
     pub(super) fn enclosure(&self) -> Isolation {
+        if self.saved.build.is_some() {
+            // That of an image has no sandbox.
+            return Isolation::Lost("no command can run beside a build".to_owned());
+        }
         if self.has_container() {
             let name = crate::container::name(&self.saved.instance);
             return match self.context.runtime.containers.socket() {

@@ -12,7 +12,7 @@ use crate::state::InstanceRecord;
 use crate::streams::Isolation;
 use crate::supervisor::{Event, Exit};
 use crate::{procfs, program};
-use atoll_model::{ClusterName, Protocol};
+use atoll_model::{ClusterName, Protocol, Resources};
 use atoll_process::clock;
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
@@ -69,6 +69,7 @@ impl Instance {
                 self.program.target = Some(target(&self.saved, family, &self.program.container));
                 self.program.process = Some(process);
                 self.find_container();
+                self.watch_build();
                 Event::Started { pid, port, at_ms: clock::unix_ms() }
             }
             Err(why) => self.start_failed(why),
@@ -103,7 +104,7 @@ impl Instance {
         let environment = self.environment();
         let (spec, folder, output) =
             (self.saved.spec.clone(), self.working_dir(), self.output.log.path().to_owned());
-        let sandbox = self.sandbox_maker();
+        let (builder, sandbox) = (self.builder().await?, self.sandbox_maker());
         // In a virtual machine, the program's output is a console.
         let relay = self
             .context
@@ -115,8 +116,10 @@ impl Instance {
         let (own_folder, app) = (self.folder.clone(), self.saved.cluster.app.clone());
         let start = move || {
             kill_strays(INSTANCE_VARIABLE, instance.as_str());
-            let mut command =
-                program::command(&spec, &folder, &environment).map_err(|cause| cause.to_string())?;
+            let mut command = match builder {
+                Some(builder) => builder,
+                None => program::command(&spec, &folder, &environment).map_err(|cause| cause.to_string())?,
+            };
             let door = sandbox()?;
             if let Some(door) = &door {
                 command = door.of_program(&command);
@@ -149,22 +152,40 @@ impl Instance {
     /// Makes the program's sandbox, if the host may. Blocks.
     fn sandbox_maker(&self) -> impl FnOnce() -> Result<Option<Launcher>, String> + Send + use<> {
         let (sandboxes, occupant) = (Arc::clone(&self.context.runtime.sandboxes), self.occupant());
-        move || sandboxes.prepare(&occupant)
+        // Podman needs root, and separates the steps itself.
+        let makes_image = self.saved.build.as_ref().is_some_and(|order| order.recipe.makes_image);
+        move || if makes_image { Ok(None) } else { sandboxes.prepare(&occupant) }
     }
 
     /// Who its sandbox is for.
     pub(super) fn occupant(&self) -> SandboxSpec {
         let saved = &self.saved;
+        let cache = saved.build.as_ref().map(|order| self.context.storage.builds.caches.folder(order));
         SandboxSpec {
             cluster: saved.cluster.clone(),
             instance: saved.instance.clone(),
             folder: self.folder.clone(),
             working_dir: self.working_dir(),
             program: saved.spec.run.first().map(PathBuf::from).filter(|program| program.is_absolute()),
-            volumes: saved.spec.volumes.iter().map(|volume| self.volume_folder(volume)).collect(),
-            resources: saved.spec.resources,
+            volumes: saved
+                .spec
+                .volumes
+                .iter()
+                .map(|volume| self.volume_folder(volume))
+                .chain(cache)
+                .collect(),
+            tool: saved.build.as_ref().map(|_| self.context.runtime.launcher.clone()),
+            resources: self.resources(),
             port: if self.has_port() { saved.port } else { 0 },
             calls: self.listener_ports().collect(),
+        }
+    }
+
+    /// What its sandbox limits. The host decides that for a build.
+    fn resources(&self) -> Resources {
+        match self.saved.build.is_some() && !self.context.runtime.sandboxes.kind().is_empty() {
+            true => self.context.config.builds.resources(),
+            false => self.saved.spec.resources,
         }
     }
 
@@ -187,6 +208,11 @@ impl Instance {
         environment.extend(self.inputs.secrets.clone());
         environment.extend(self.template_values());
         environment.extend(self.own_variables());
+        if let Some((built, path)) = self.saved.spec.built.as_ref().zip(environment.get_mut("PATH")) {
+            let folders =
+                built.path.iter().map(|folder| format!("{}:", self.working_dir().join(folder).display()));
+            path.insert_str(0, &folders.collect::<String>());
+        }
         environment
     }
 
@@ -222,8 +248,7 @@ impl Instance {
         self.leave_network();
         // In its own network, nobody else can have the port.
         let was_well = self.supervisor.checks_pass() || self.has_own_network();
-        let (sandboxes, limit) =
-            (Arc::clone(&self.context.runtime.sandboxes), self.saved.spec.resources.memory_bytes);
+        let (sandboxes, limit) = (Arc::clone(&self.context.runtime.sandboxes), self.resources().memory_bytes);
         let limit = limit.filter(|_| !self.saved.separated.is_empty());
         let family = self.program.target.take().map(|target| target.family().clone());
         let stop_until = self.program.stop_until.take();
@@ -235,17 +260,19 @@ impl Instance {
             let known = family.map_or(0, |family| end_strays(&family, grace));
             let strays = known + kill_strays(INSTANCE_VARIABLE, instance.as_str());
             let mut tail = log.tail_since(mark);
-            if let Some(limit) = limit.filter(|_| sandboxes.ran_out_of_memory(&instance)) {
+            let exceeded = limit.filter(|_| sandboxes.ran_out_of_memory(&instance));
+            if let Some(limit) = exceeded {
                 tail.push_str(&over_memory("", limit));
             }
             sandboxes.remove(&instance);
-            (tail, !was_well && procfs::is_taken(port), strays)
+            (tail, !was_well && procfs::is_taken(port), strays, exceeded)
         };
-        let (tail, port_taken, strays) = tokio::task::spawn_blocking(look).await.unwrap_or_default();
+        let (tail, port_taken, strays, exceeded_memory) =
+            tokio::task::spawn_blocking(look).await.unwrap_or_default();
         if is_killed || (strays > 0 && is_overdue()) {
             self.note_kill().await;
         }
-        if self.saved.is_job {
+        if self.saved.is_job && self.saved.build.is_none() {
             // Nothing follows: who reads the output is told so.
             self.output.log.close();
         }
@@ -260,6 +287,9 @@ impl Instance {
             at_ms: clock::unix_ms(),
             ..Exit::default()
         };
+        if self.saved.build.is_some() {
+            return self.finish_build(exit, exceeded_memory);
+        }
         Event::Exited { exit, port_taken }
     }
 }

@@ -53,7 +53,7 @@ impl SidecarHandle {
             hostname: saved.hostname(),
             egress: saved.spec.egress.iter().map(ToString::to_string).collect(),
             egress_inspected: saved.spec.egress_inspected.iter().map(Into::into).collect(),
-            egress_guard: Some(context.config.egress_guard()),
+            egress_guard: Some(context.config.egress_guard(saved.build.is_some())),
             egress_by_gateway: saved.spec.egress_by_gateway,
             zone: context.location.zone.clone(),
             takes_telemetry: true,

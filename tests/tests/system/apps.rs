@@ -2,6 +2,7 @@
 
 pub(crate) mod app_secrets;
 pub(crate) mod awkward_programs;
+pub(crate) mod builds;
 pub(crate) mod bundles;
 pub(crate) mod ci;
 pub(crate) mod compose;

@@ -11,6 +11,7 @@ fn recent_fields(spec: &ServiceSpec) -> impl Iterator<Item = (&'static str, &'st
         (spec.port.is_some(), "port", "a number as `port` without an image"),
         (spec.container.has_overrides(), "container", "settings of a container, such as `args` or `mount`"),
         (!spec.scrub_command.is_empty(), "scrub_command", "`scrub_command`"),
+        (spec.built.is_some(), "built", "a `build` with commands and without `image`"),
         (spec.site.is_some(), "site", "`static`"),
         (!spec.ports.is_empty(), "ports", "`ports`"),
         (!spec.templates.is_empty(), "templates", "references in `env`"),

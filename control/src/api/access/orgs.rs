@@ -153,6 +153,8 @@ pub(in crate::api) async fn remove(
 /// nothing.
 fn forget(change: &mut Change<'_>, org: &OrgName) -> usize {
     let prefix = format!("{org}/");
+    // Builds of apps that were never deployed.
+    crate::apps::jobs::forget(change, &prefix);
     let tokens = change.list::<ApiToken>(&prefix);
     for token in &tokens {
         change.remove::<ApiToken>(&format!("{org}/{}", token.hash));

@@ -5,7 +5,7 @@ use crate::apps::DeployRejection;
 use crate::apps::fault::Fault;
 use crate::artifacts::bundles::{BundleError, Bundles};
 use crate::state::caller::Caller;
-use atoll_api_types::bundles::{BundleRequest, BundleView, ContentView};
+use atoll_api_types::bundles::{BatchView, BundleRequest, BundleView, ContentView};
 use atoll_bundle::{BYTES_MAX, Digest, List, StoreError};
 use atoll_model::app::CompiledApp;
 use atoll_model::site::StaticSite;
@@ -16,8 +16,8 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use http::StatusCode;
 
-/// Maximum size of a bundle's description. The list itself has at most 8 MiB; JSON takes more.
-const BODY_BYTES_MAX: usize = 16 << 20;
+/// Maximum size of a bundle's description. The list itself has at most 48 MiB; JSON takes more.
+const BODY_BYTES_MAX: usize = 64 << 20;
 
 impl From<BundleError> for Problem {
     fn from(error: BundleError) -> Self {
@@ -77,7 +77,7 @@ pub(in crate::api) async fn offer(
             List::new(request.entries).map_err(|error| Problem::invalid("entries", error.to_string()))?;
         let offer = bundles.offer(&org, &list)?;
         let missing = offer.missing.iter().map(Digest::to_string).collect();
-        Ok(BundleView { digest: offer.digest.to_string(), size: list.size(), missing })
+        Ok(BundleView { digest: offer.digest.to_string(), size: list.size(), missing, takes_batches: true })
     })
     .await?;
     if !view.missing.is_empty() {
@@ -92,7 +92,7 @@ pub(in crate::api) async fn offer(
     params(("sha256" = String, Path, description = "of the body; 64 hexadecimal digits in lower case")),
     request_body(content = Vec<u8>, content_type = "application/octet-stream"),
     responses((status = 200, body = ContentView), (status = 422, body = Problem, description = "the body is another content"),
-        (status = 413, body = Problem, description = "it has more than 512 MiB"), (status = 507, body = Problem)))]
+        (status = 413, body = Problem, description = "it has more than 4 GiB"), (status = 507, body = Problem)))]
 pub(in crate::api) async fn upload(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
@@ -112,6 +112,41 @@ pub(in crate::api) async fn upload(
     }
     let size = for_uploads(&api, &caller.org).receive(&caller.org, digest, body.into_data_stream()).await?;
     Ok(Json(ContentView { sha256, size }))
+}
+
+/// Uploads many files of a bundle: for each a line `SHA256 SIZE`, and then its bytes
+#[utoipa::path(post, path = "/v1/blobs",
+    request_body(content = Vec<u8>, content_type = "application/octet-stream"),
+    responses((status = 200, body = BatchView), (status = 400, body = Problem, description = "the body is no whole batch"),
+        (status = 422, body = Problem, description = "a file is another content"),
+        (status = 413, body = Problem, description = "it has more than a bundle may have"), (status = 507, body = Problem)))]
+pub(in crate::api) async fn upload_batch(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    body: Body,
+) -> Result<Json<BatchView>, Problem> {
+    caller.asked.settle();
+    let (files, size) =
+        for_uploads(&api, &caller.org).receive_batch(&caller.org, body.into_data_stream()).await?;
+    Ok(Json(BatchView { files, size }))
+}
+
+/// Lists the files of a bundle, such as the result of a build
+#[utoipa::path(get, path = "/v1/bundles/{digest}", params(("digest" = String, Path,)),
+    responses((status = 200, body = BundleRequest), (status = 404, body = Problem)))]
+pub(in crate::api) async fn show(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    Path(digest): Path<String>,
+) -> Result<Response, Problem> {
+    let _turn = api.bundles.check_place().await?;
+    let bundles = api.bundles.clone();
+    blocking(move || {
+        let list = digest.parse().ok().and_then(|digest| bundles.list(&caller.org, &digest));
+        let list = list.ok_or_else(|| Problem::not_found("there is no such bundle"))?;
+        Ok(Json(BundleRequest { entries: list.entries().to_vec() }).into_response())
+    })
+    .await
 }
 
 /// Rejects an app whose bundles were not uploaded by its organization, or whose static sites can't be served.

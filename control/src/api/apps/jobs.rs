@@ -33,6 +33,7 @@ fn view(job: &Job, revision: Option<&Revision>) -> JobView {
         service: job.cluster.service.to_string(),
         revision: revision.map(|revision| revision.number),
         run: match revision {
+            _ if let Some(build) = &job.build => vec!["build".to_owned(), build.service.to_string()],
             Some(revision) if job.run.is_empty() => job.command_in(&revision.spec).to_vec(),
             _ => job.run.clone(),
         },
@@ -45,6 +46,7 @@ fn view(job: &Job, revision: Option<&Revision>) -> JobView {
         status: end.map(|end| end.status).filter(|status| *status >= 0),
         signal: end.map(|end| end.signal).filter(|signal| *signal != 0),
         why: end.map(|end| end.why.clone()).unwrap_or_default(),
+        result: job.result().cloned(),
     }
 }
 

@@ -7,7 +7,15 @@ use crate::state::store::objects::{App, Deploy, Job};
 
 /// What concerns no app in particular, and reveals none: the caller, the roots, and uploads that only their hash leads
 /// to.
-const NO_APP: [&str; 5] = ["/v1/whoami", "/v1/ca/roots", "/v1/ready", "/v1/bundles", "/v1/blobs/{sha256}"];
+const NO_APP: [&str; 7] = [
+    "/v1/whoami",
+    "/v1/ca/roots",
+    "/v1/ready",
+    "/v1/bundles",
+    "/v1/bundles/{digest}",
+    "/v1/blobs",
+    "/v1/blobs/{sha256}",
+];
 
 /// Whether the caller may use an operation with this query.
 pub(in crate::api) fn allows(store: &Store, caller: &Caller, operation: &Operation, query: &str) -> bool {

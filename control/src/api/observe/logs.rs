@@ -168,7 +168,10 @@ fn asked(api: &Api, caller: &Caller, options: Options) -> Result<LogQuery, Probl
     let app: Option<AppName> = name.map(|app| app.parse().map_err(|_| unknown("app", app))).transpose()?;
     if let Some(app) = &app {
         let known = api.store.get::<App>(AppKey(&caller.org, app));
-        known.ok_or_else(|| unknown("app", app.as_str()))?;
+        // An app is built before its first deploy.
+        if known.is_none() && api.store.tails::<Job>(&format!("{}/{app}/", caller.org)).is_empty() {
+            return Err(unknown("app", app.as_str()));
+        }
     }
     let prefix = app.map_or_else(|| format!("{}/", caller.org), |app| format!("{}/{app}/", caller.org));
     let name = options.service.as_deref();

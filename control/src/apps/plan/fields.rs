@@ -25,6 +25,7 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
         port,
         ports,
         bundle,
+        built,
         program,
         min_healthy_ms,
         limits,
@@ -113,6 +114,7 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
                 != (egress, egress_inspected, egress_fields),
         ),
         ("egress_via", old.egress_by_gateway != *egress_by_gateway),
+        ("build", old.built != *built),
         ("files", old.bundle != *bundle),
         (
             "resources",

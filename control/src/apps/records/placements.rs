@@ -3,6 +3,7 @@
 use super::target_of;
 use crate::state::store::objects::{Placement, PlacementState, PlatformDefaults, Service, VolumeSet};
 use crate::state::store::{Change, StoreError};
+use atoll_model::build::BuildOrder;
 use atoll_model::{CallTarget, Kind, ServiceSpec};
 use atoll_wire::record::{self, placement::VolumesOrigin};
 
@@ -63,6 +64,7 @@ fn placement_body(change: &Change<'_>, placement: &Placement, spec: &ServiceSpec
             .get::<PlatformDefaults>(PlatformDefaults::TAIL)
             .unwrap_or_default()
             .isolate_networks,
+        build: String::new(),
         spec: Some(record::Spec {
             calls: calls_of(change, placement, spec),
             volume_set: placement.volumes.as_ref().map(ToString::to_string).unwrap_or_default(),
@@ -72,8 +74,14 @@ fn placement_body(change: &Change<'_>, placement: &Placement, spec: &ServiceSpec
 }
 
 /// Publishes a job to its host.
-pub(crate) fn place_job(change: &mut Change<'_>, job: &Placement, spec: &ServiceSpec) {
-    let body = placement_body(change, job, spec);
+pub(crate) fn place_job(
+    change: &mut Change<'_>,
+    job: &Placement,
+    spec: &ServiceSpec,
+    build: Option<&BuildOrder>,
+) {
+    let build = build.and_then(|order| serde_json::to_string(order).ok()).unwrap_or_default();
+    let body = record::Placement { build, ..placement_body(change, job, spec) };
     change.desire(Kind::JOB, job.region.as_str(), &job.record_key(), &body);
 }
 

@@ -61,6 +61,14 @@ pub(super) fn check(name: &ServiceName, spec: &ServiceSpec, now_ms: u64, faults:
             faults.add(at("site.keep_assets_ms"), "assets are kept for 30 days at most");
         }
     }
+    if let Some(built) = &spec.built {
+        if spec.image.is_some() || spec.bundle.is_none() {
+            faults.add(at("built"), "it describes the bundle of a service without an image");
+        }
+        if !built.path.iter().all(|path| atoll_model::build::is_inside(path)) {
+            faults.add(at("built.path"), atoll_model::build::PATH_RULE);
+        }
+    }
     for (field, what) in spec.resources.faults() {
         faults.add(at(&format!("resources.{field}")), what);
     }

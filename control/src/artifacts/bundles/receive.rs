@@ -14,25 +14,25 @@ const PIECES: usize = 8;
 /// An upload that brings no data for this long is abandoned.
 const IDLE_MAX: Duration = Duration::from_secs(20);
 
-enum Piece {
+pub(super) enum Piece {
     Data(Bytes),
     End,
 }
 
 /// Bytes that are reserved for an upload, and released if it fails.
-struct Claim {
-    store: Arc<OrgStore>,
-    bytes: u64,
+pub(super) struct Claim {
+    pub(super) store: Arc<OrgStore>,
+    pub(super) bytes: u64,
 }
 
 impl Claim {
-    fn grow(&mut self, bytes: u64, most: u64) -> Result<(), BundleError> {
+    pub(super) fn grow(&mut self, bytes: u64, most: u64) -> Result<(), BundleError> {
         self.store.grow(bytes, most)?;
         self.bytes += bytes;
         Ok(())
     }
 
-    fn keep(mut self) {
+    pub(super) fn keep(&mut self) {
         self.bytes = 0;
     }
 }
@@ -52,20 +52,31 @@ impl Bundles {
         digest: Digest,
         body: impl Stream<Item = Result<Bytes, E>> + Unpin,
     ) -> Result<u64, BundleError> {
-        let turns = (self.place(org).await?, in_turn(&self.0.uploads).await?);
-        let (pieces, arriving) = mpsc::channel(PIECES);
-        let (bundles, org) = (self.clone(), org.clone());
-        let writing = tokio::task::spawn_blocking(move || {
-            let _turns = turns;
-            bundles.write(&org, digest, arriving)
-        });
-        feed(body, pieces).await;
-        let written = writing.await.map_err(|error| std::io::Error::other(error.to_string()))?;
+        let written =
+            self.take(org, body, move |bundles, org, arriving| bundles.write(org, digest, arriving)).await;
         if let Ok(bytes) = written {
             self.0.metrics.uploads.inc();
             self.0.metrics.uploaded_bytes.inc_by(bytes);
         }
         written
+    }
+
+    /// Waits for a turn, and passes a body to `write`, which blocks.
+    pub(super) async fn take<E, T: Send + 'static>(
+        &self,
+        org: &OrgName,
+        body: impl Stream<Item = Result<Bytes, E>> + Unpin,
+        write: impl FnOnce(&Self, &OrgName, mpsc::Receiver<Piece>) -> Result<T, BundleError> + Send + 'static,
+    ) -> Result<T, BundleError> {
+        let turns = (self.place(org).await?, in_turn(&self.0.uploads).await?);
+        let (pieces, arriving) = mpsc::channel(PIECES);
+        let (bundles, org) = (self.clone(), org.clone());
+        let writing = tokio::task::spawn_blocking(move || {
+            let _turns = turns;
+            write(&bundles, &org, arriving)
+        });
+        feed(body, pieces).await;
+        writing.await.map_err(|error| std::io::Error::other(error.to_string()))?
     }
 
     fn write(

@@ -26,7 +26,7 @@ pub(crate) use certificates::{
 pub(crate) use checkpoint::{Checkpoint, Rollback};
 pub(crate) use defaults::PlatformDefaults;
 pub(crate) use deploy::{Cause, Deploy, DeployState, KeptLine, ServiceChange};
-pub(crate) use job::{Job, JobEnd, JobOutput, JobPlace};
+pub(crate) use job::{Job, JobBuild, JobEnd, JobOutput, JobPlace};
 pub(crate) use kill::Kill;
 pub(crate) use protection::{AddressList, ChunkFacts, OrgQuotas, Quotas};
 pub(crate) use purges::{AppPurges, Purged};

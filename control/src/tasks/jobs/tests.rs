@@ -23,6 +23,7 @@ fn job(due_ms: Option<u64>) -> Job {
         place: None,
         end: None,
         is_on_host: false,
+        build: None,
     }
 }
 
@@ -97,4 +98,31 @@ fn a_schedule_skips_what_passes_during_a_job_and_makes_up_for_an_outage_once() {
     assert_eq!(due(12, &[]), Some(15));
     // What people start does not move the schedule.
     assert_eq!(due(1, &[placed(job(None))]), Some(5));
+}
+
+#[test]
+fn builds_of_an_app_run_one_at_a_time_on_hosts_that_can_and_have_room() {
+    let source = atoll_model::Bundle { digest: String::new(), size: 0 };
+    let order = atoll_model::build::BuildOrder::default();
+    let mut build =
+        JobBuild { service: "web".parse().unwrap(), key: String::new(), source, order, result: None };
+    let (mut world, mut running) = (world(), Vec::new());
+    let mut decide = |app: &str, build: &JobBuild, world: &World| {
+        let job = Job { cluster: format!("default/{app}/atoll-build").parse().unwrap(), ..job(None) };
+        match next_for_build((&job, build), world, &mut running, (0, 2 * MINUTE_MS)) {
+            JobAction::Place(_) => "place",
+            JobAction::Wait => "wait",
+            JobAction::Ended(_) | JobAction::GiveUp(_) => "give up",
+        }
+    };
+    assert_eq!(decide("a", &build, &world), "give up", "the host is of an earlier version");
+    for seen in world.nodes.values_mut() {
+        seen.facts.host_features = Some(record::HostFeatures { builds: true, ..Default::default() });
+    }
+    assert_eq!(
+        ["a", "a", "b", "c"].map(|app| decide(app, &build, &world)),
+        ["place", "wait", "place", "wait"]
+    );
+    build.order.recipe.makes_image = true;
+    assert_eq!(decide("d", &build, &world), "give up");
 }

@@ -8,7 +8,7 @@ use atoll_model::{Protocol, ServiceSpec};
 
 const OWN_KEYS: [&str; 2] = ["spa", "keep_assets"];
 /// The keys of other services that apply to it too.
-const SHARED_KEYS: [&str; 2] = ["static", "public"];
+const SHARED_KEYS: [&str; 3] = ["static", "public", "build"];
 
 pub(crate) fn is_static(service: &Section<'_, '_>) -> bool {
     service.get("static").is_some()
@@ -44,6 +44,10 @@ pub(super) fn read(service: &Section<'_, '_>, problems: &mut Problems<'_>) -> Se
             &service.path_of(key),
             "`static` says that the edges serve its files, and it has no instances",
         );
+    }
+    if let Some(at) = service.span_of("build").filter(|_| crate::build::makes_image(service)) {
+        let what = "a static site is built in the sandbox: give `install` or `command`, and no `image`";
+        problems.add(at, &service.path_of("build"), what);
     }
     let [public, spa] = ["public", "spa"]
         .map(|key| service.get(key).and_then(|_| service.boolean(key, problems)) == Some(true));

@@ -20,6 +20,14 @@ pub(super) fn marker(spec: &ServiceSpec) -> Option<record::Check> {
         .then(|| record::Check { kind: MARKER.to_owned(), ..record::Check::default() })
 }
 
+/// As [`MARKER`], for builds and their results.
+pub(super) const BUILT_MARKER: &str = "built-files";
+
+/// Keeps a build and its result off the hosts that would take them for plain files.
+pub(super) fn built_marker(spec: &ServiceSpec) -> Option<record::Check> {
+    spec.built.as_ref().map(|_| record::Check { kind: BUILT_MARKER.to_owned(), ..record::Check::default() })
+}
+
 pub(super) fn encode_container(container: &ContainerSpec) -> String {
     match container.is_default() {
         true => String::new(),

@@ -990,6 +990,27 @@ pub struct ServeAnswer {
     #[prost(string, tag = "2")]
     pub why_not: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BuildPiece {
+    /// In the first piece: org/app/service of the job, and its id.
+    #[prost(string, tag = "1")]
+    pub cluster: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub job: ::prost::alloc::string::String,
+    /// In the first piece of an offer: the HEALTHCHECK of an image.
+    #[prost(string, tag = "3")]
+    pub healthcheck_json: ::prost::alloc::string::String,
+    #[prost(bytes = "vec", tag = "4")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OfferBuildReply {
+    /// The contents to upload, by their positions among the list's distinct contents.
+    #[prost(uint32, repeated, tag = "1")]
+    pub missing: ::prost::alloc::vec::Vec<u32>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UploadBuildReply {}
 /// Generated client implementations.
 pub mod node_plane_client {
     #![allow(
@@ -1311,6 +1332,57 @@ pub mod node_plane_client {
                 .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "FetchBundle"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Takes the file list of a build's result from the host that runs the build. Once no content is missing, that is the
+        /// build's result.
+        pub async fn offer_build(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::BuildPiece>,
+        ) -> std::result::Result<
+            tonic::Response<super::OfferBuildReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/atoll.node.v1.NodePlane/OfferBuild",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "OfferBuild"));
+            self.inner.client_streaming(req, path, codec).await
+        }
+        /// Takes contents of a build's result, as a batch.
+        pub async fn upload_build(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::BuildPiece>,
+        ) -> std::result::Result<
+            tonic::Response<super::UploadBuildReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/atoll.node.v1.NodePlane/UploadBuild",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "UploadBuild"));
+            self.inner.client_streaming(req, path, codec).await
+        }
         /// Names the bundles that control has, and each new one, to another control node that copies them.
         pub async fn watch_bundles(
             &mut self,
@@ -1545,6 +1617,20 @@ pub mod node_plane_server {
             request: tonic::Request<super::FetchBundleRequest>,
         ) -> std::result::Result<
             tonic::Response<Self::FetchBundleStream>,
+            tonic::Status,
+        >;
+        /// Takes the file list of a build's result from the host that runs the build. Once no content is missing, that is the
+        /// build's result.
+        async fn offer_build(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::BuildPiece>>,
+        ) -> std::result::Result<tonic::Response<super::OfferBuildReply>, tonic::Status>;
+        /// Takes contents of a build's result, as a batch.
+        async fn upload_build(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::BuildPiece>>,
+        ) -> std::result::Result<
+            tonic::Response<super::UploadBuildReply>,
             tonic::Status,
         >;
         /// Server streaming response type for the WatchBundles method.
@@ -2136,6 +2222,96 @@ pub mod node_plane_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/atoll.node.v1.NodePlane/OfferBuild" => {
+                    #[allow(non_camel_case_types)]
+                    struct OfferBuildSvc<T: NodePlane>(pub Arc<T>);
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::ClientStreamingService<super::BuildPiece>
+                    for OfferBuildSvc<T> {
+                        type Response = super::OfferBuildReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::BuildPiece>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodePlane>::offer_build(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = OfferBuildSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/atoll.node.v1.NodePlane/UploadBuild" => {
+                    #[allow(non_camel_case_types)]
+                    struct UploadBuildSvc<T: NodePlane>(pub Arc<T>);
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::ClientStreamingService<super::BuildPiece>
+                    for UploadBuildSvc<T> {
+                        type Response = super::UploadBuildReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::BuildPiece>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodePlane>::upload_build(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UploadBuildSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.client_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

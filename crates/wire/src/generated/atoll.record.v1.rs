@@ -169,6 +169,12 @@ pub struct NodeFacts {
 pub struct HostFeatures {
     #[prost(bool, tag = "1")]
     pub container_engine: bool,
+    /// Whether it runs the commands of builds.
+    #[prost(bool, tag = "100")]
+    pub builds: bool,
+    /// Whether it builds Dockerfiles.
+    #[prost(bool, tag = "101")]
+    pub image_builds: bool,
 }
 /// What a host can enforce of egress rules.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1123,6 +1129,9 @@ pub struct Placement {
     /// Whether a host with `network = "auto"` gives the instance a network of its own.
     #[prost(bool, tag = "8")]
     pub isolate_by_default: bool,
+    /// For a job that builds the spec's bundle: `atoll_model::build::BuildOrder` as JSON.
+    #[prost(string, tag = "100")]
+    pub build: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `Placement`.
 pub mod placement {
@@ -1286,6 +1295,10 @@ pub struct Spec {
     /// `atoll_model::ContainerSpec` as JSON; empty: nothing is set.
     #[prost(string, tag = "26")]
     pub container: ::prost::alloc::string::String,
+    /// Present if a build has made the bundle. `checks` then has an entry of the kind "built-files", for which older hosts
+    /// refuse the placement.
+    #[prost(message, optional, tag = "100")]
+    pub built: ::core::option::Option<BuiltFiles>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InspectedEgress {
@@ -1660,6 +1673,12 @@ pub mod region_summary {
             }
         }
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BuiltFiles {
+    /// Folders of the bundle that come first in PATH.
+    #[prost(string, repeated, tag = "1")]
+    pub path: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The other edges that are asked for a stored response before the region is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

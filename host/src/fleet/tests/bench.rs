@@ -170,6 +170,12 @@ impl Bench {
                 sandboxes: Arc::new(Sandboxes::open(&self.config, &data_dir, Path::new("")).unwrap()),
             },
             storage: Storage {
+                builds: Arc::new(crate::builds::Builds::new(
+                    &self.config,
+                    &data_dir,
+                    tonic::transport::Endpoint::from_static("http://127.0.0.1:1").connect_lazy(),
+                    &Metrics::default(),
+                )),
                 data_dir,
                 bundles: Arc::new(bundles),
                 volumes,
@@ -282,6 +288,7 @@ impl Bench {
             spec: Ok(spec),
             calls,
             is_job: false,
+            build: None,
             volumes,
             volumes_exist,
             isolate_by_default: false,

@@ -201,8 +201,9 @@ fn a_deploy_builds(platform: &Platform, engine: &Engine) {
         write_image(&folder.join("app"), &[("start", START), ("www/name", name)]);
         let mut command = platform.atoll().command();
         engine.lend(&mut command);
-        let output =
-            CliOutput::from(command.current_dir(&folder).args(["deploy", "--build"]).output().unwrap());
+        let output = CliOutput::from(
+            command.current_dir(&folder).args(["deploy", "--build", "--local-build"]).output().unwrap(),
+        );
         output.expect_code(0).stderr
     };
     let served = || platform.curl(&platform.edges()[0], "built", "/name").run().body;

@@ -37,6 +37,7 @@ fn every_answer_is_described() {
     calls.as_object_mut().unwrap().extend(known_dns_calls(&platform).as_object().cloned().unwrap());
     calls.as_object_mut().unwrap().extend(known_protection_calls(&platform).as_object().cloned().unwrap());
     calls.as_object_mut().unwrap().extend(known_request_calls(&platform).as_object().cloned().unwrap());
+    calls.as_object_mut().unwrap().extend(known_build_calls(&platform).as_object().cloned().unwrap());
     fs::write(&known, calls.to_string()).unwrap();
 
     let output = run(&schemathesis, &platform, &known, &seen);
@@ -118,6 +119,20 @@ fn known_request_calls(platform: &Platform) -> Value {
         "GET /v1/apps/{app}/endpoints": [{ "path": { "app": "shop" }, "query": {} }],
         "GET /v1/apps/{app}/policy-suggestion": [{ "path": { "app": "shop" }, "query": {} }],
         "GET /v1/apps/{app}/openapi": [{ "path": { "app": "shop" }, "query": {} }],
+    })
+}
+
+fn known_build_calls(platform: &Platform) -> Value {
+    let bundle = changed(
+        platform,
+        "POST",
+        "/v1/bundles",
+        &json!({ "entries": [{ "kind": "folder", "path": "source" }] }),
+    );
+    let build = json!({ "service": "web", "source": { "digest": bundle["digest"], "size": 0 }, "recipe": { "command": "true" } });
+    json!({
+        "GET /v1/bundles/{digest}": [{ "path": { "digest": bundle["digest"] } }],
+        "POST /v1/apps/{app}/builds": [{ "path": { "app": "shop" }, "json": build }],
     })
 }
 
@@ -249,6 +264,7 @@ fn known_calls(platform: &Platform) -> Value {
         }),
         "DELETE /v1/ci/trusts/{id}": several(|n| json!({ "path": { "id": trusts[n] } })),
         "POST /v1/bundles": [{ "json": { "entries": [entry] } }],
+        "POST /v1/blobs": [{ "bytes": format!("{digest} {}\n{content}", content.len()) }],
         "PUT /v1/blobs/{sha256}": [{ "path": { "sha256": digest }, "bytes": content }],
         "POST /v1/apps/{app}/rollback": [{ "path": { "app": "known" }, "json": { "service": "web" } }],
         "PATCH /v1/apps/{app}/services/{service}/scale":

@@ -1,7 +1,10 @@
 //! What the store keeps of jobs: commands that run to their end.
 
 use super::{KeptLine, Placement, PlacementState, Scrub, SeededVolumes};
-use atoll_model::{ClusterName, InstanceId, NodeName, ObjectId, RegionName, RevisionId, ServiceSpec};
+use atoll_model::build::{BuildOrder, BuildResult};
+use atoll_model::{
+    Bundle, ClusterName, InstanceId, NodeName, ObjectId, RegionName, RevisionId, ServiceName, ServiceSpec,
+};
 use serde::{Deserialize, Serialize};
 
 /// A command that runs once, with the files and the environment of a service.
@@ -40,6 +43,23 @@ pub(crate) struct Job {
     /// Whether its host has it. It keeps the output for some time after the end, for those who read it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_on_host: bool,
+    /// Set if it is a build. No revision is stored for it then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub build: Option<Box<JobBuild>>,
+}
+
+/// What a job builds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct JobBuild {
+    /// The service for which it was started.
+    pub service: ServiceName,
+    /// SHA-256 of all that decides about the result, in hex.
+    pub key: String,
+    pub source: Bundle,
+    pub order: BuildOrder,
+    /// Set once its host has uploaded all of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result: Option<BuildResult>,
 }
 
 /// The host of a job.
@@ -84,6 +104,13 @@ impl Job {
     #[must_use]
     pub(crate) fn tail(&self) -> String {
         format!("{}/{}", self.cluster, self.id)
+    }
+
+    /// What it has made, if it is a build that has succeeded.
+    #[must_use]
+    pub(crate) fn result(&self) -> Option<&BuildResult> {
+        self.end.as_ref().filter(|end| end.status == 0 && end.signal == 0)?;
+        self.build.as_ref()?.result.as_ref()
     }
 
     /// The volumes that it gets in place of empty ones. It runs on their host.

@@ -1,0 +1,88 @@
+//! Builds: jobs that make a bundle or an image from a source.
+
+use super::bundles::blocking;
+use crate::api::app_filter::app_name;
+use crate::api::changes::{ChangeRequest, change, decode};
+use crate::api::{Api, Problem};
+use crate::apps::builds::{self, BuildRefusal};
+use crate::state::store::objects::Job;
+use atoll_api_types::builds::{BuildRequest, BuildView};
+use atoll_model::RegionName;
+use atoll_process::clock::unix_ms;
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::response::{IntoResponse, Response};
+use http::StatusCode;
+
+/// Builds a source on a host, unless the same source and recipe have been built
+#[utoipa::path(post, path = "/v1/apps/{app}/builds",
+    params(("app" = String, Path, description = "it need not exist yet"), ("Idempotency-Key" = Option<String>, Header,)),
+    request_body = BuildRequest,
+    responses((status = 200, body = BuildView, description = "nothing was started"),
+        (status = 201, body = BuildView, description = "`/v1/jobs/{id}` and `/v1/logs` show how it goes"),
+        (status = 409, body = Problem), (status = 422, body = Problem)))]
+pub(in crate::api) async fn create(
+    State(api): State<Api>,
+    Path(app): Path<String>,
+    request: ChangeRequest,
+) -> Result<Response, Problem> {
+    let caller = request.caller.clone();
+    let cluster = builds::cluster(&caller.org, app_name(&app)?);
+    let asked: BuildRequest = decode(&request.body)?;
+    if let Some((field, why)) = asked.recipe.fault() {
+        return Err(Problem::invalid(format!("build.{field}"), why));
+    }
+    let regions = regions(&api, &asked.regions)?;
+    let build = builds::describe(&api.store, &cluster, &asked, api.config.docker_hub_mirror.as_ref())?;
+    let earlier = builds::earlier(&api.store, &cluster, &build.key).filter(|_| !asked.rebuild);
+    let (bundles, org, source) = (api.bundles.clone(), caller.org.clone(), asked.source);
+    let (earlier, source_fault) = blocking(move || {
+        let is_kept =
+            |job: &Job| job.result().is_some_and(|result| bundles.fault(&org, &result.bundle).is_none());
+        Ok((earlier.filter(is_kept), bundles.fault(&org, &source)))
+    })
+    .await?;
+    let obstacle = builds::obstacle(&api.world.borrow(), &regions, &build).filter(|_| earlier.is_none());
+    if earlier.is_some() || obstacle.is_some() || asked.dry_run {
+        // Nothing changes.
+        caller.asked.settle();
+        let view = BuildView {
+            job: earlier.as_ref().map(|job| job.id.to_string()),
+            result: earlier.and_then(|job| job.result().cloned()),
+            unsupported: obstacle.unwrap_or_default().to_owned(),
+        };
+        return Ok(Json(view).into_response());
+    }
+    if let Some(why) = source_fault {
+        return Err(Problem::invalid("source", why));
+    }
+    change(&api, request, move |change| {
+        let job = builds::start(change, (&caller.name, unix_ms()), cluster, build, regions)?;
+        caller.asked.note(&format!("job {}", job.id));
+        Ok((StatusCode::CREATED, BuildView { job: Some(job.id.to_string()), ..BuildView::default() }))
+    })
+    .await
+}
+
+fn regions(api: &Api, asked: &[RegionName]) -> Result<Vec<RegionName>, Problem> {
+    let known = &api.config.regions;
+    if let Some(unknown) = asked.iter().find(|region| !known.contains(region)) {
+        let known: Vec<&str> = known.iter().map(RegionName::as_str).collect();
+        return Err(Problem::invalid(
+            "regions",
+            format!("unknown region `{unknown}`; the regions are {}", known.join(", ")),
+        ));
+    }
+    Ok(known.iter().filter(|region| asked.is_empty() || asked.contains(region)).cloned().collect())
+}
+
+impl From<BuildRefusal> for Problem {
+    fn from(refusal: BuildRefusal) -> Self {
+        let text = refusal.to_string();
+        match refusal {
+            BuildRefusal::NoSecret(_) | BuildRefusal::BinarySecret(_) => Self::invalid("build.secrets", text),
+            BuildRefusal::TooMany => Self::conflict("too-many-jobs", "Too many jobs", text),
+            BuildRefusal::Store(error) => error.into(),
+        }
+    }
+}

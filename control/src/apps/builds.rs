@@ -1,0 +1,178 @@
+//! Starts builds, finds earlier ones, and chooses their hosts. A build is a job of the app's service [`SERVICE`].
+
+use super::jobs;
+use super::secret_values::missing;
+use crate::state::store::keys::AppKey;
+use crate::state::store::objects::{App, Job, JobBuild, Org, Secret};
+use crate::state::store::{Change, Store, StoreError};
+use crate::state::world::{NodeSeen, World};
+use atoll_api_types::builds::BuildRequest;
+use atoll_bundle::Digest;
+use atoll_model::build::{BuildOrder, SERVICE};
+use atoll_model::{
+    AppName, ClusterName, InstanceId, NodeName, OrgName, RegionName, RevisionId, Role, SecretName,
+};
+use serde_json::json;
+
+/// Maximum unfinished builds of an organization.
+const OPEN_MAX: usize = 16;
+/// Ended builds that are kept of an organization's apps that do not exist.
+const ORPHANS_KEPT: usize = 64;
+/// Maximum builds that run on a host.
+const OF_HOST_MAX: usize = 2;
+
+/// Why a build was not started.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BuildRefusal {
+    #[error("{0}")]
+    NoSecret(String),
+    #[error("the secret `{0}` is no text, so it can't be a variable of the build")]
+    BinarySecret(SecretName),
+    #[error(
+        "{OPEN_MAX} builds of the organization have not ended yet: wait, or stop some with `atoll jobs stop`"
+    )]
+    TooMany,
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// The service whose jobs are the app's builds.
+pub(crate) fn cluster(org: &OrgName, app: AppName) -> ClusterName {
+    ClusterName { org: org.clone(), app, service: SERVICE.parse().expect("it is a valid name") }
+}
+
+/// Describes the build that a request asks for.
+pub(crate) fn describe(
+    store: &Store,
+    ClusterName { org, app, .. }: &ClusterName,
+    request: &BuildRequest,
+    docker_hub_mirror: Option<&String>,
+) -> Result<JobBuild, BuildRefusal> {
+    let recipe = request.recipe.clone();
+    let version = |name: &SecretName| match Secret::of_app(org, app, name, |tail| store.get_raw(tail)) {
+        Some(secret) if secret.is_text => Ok((secret.version, secret.set_ms)),
+        Some(_) => Err(BuildRefusal::BinarySecret(name.clone())),
+        None => Err(BuildRefusal::NoSecret(missing(app, name))),
+    };
+    let secrets = recipe.secrets.values().map(version).collect::<Result<Vec<_>, _>>()?;
+    let hash = |value: serde_json::Value| Digest::of(value.to_string().as_bytes()).to_string();
+    let key = hash(json!([request.source.digest, recipe, secrets]));
+    let cache = hash(json!([org, store.get::<Org>(org.as_str()).map(|org| org.id), app]));
+    let docker_hub_mirror = docker_hub_mirror.filter(|_| recipe.makes_image).cloned();
+    let order = BuildOrder { recipe, cache, is_fresh: request.rebuild, docker_hub_mirror };
+    Ok(JobBuild {
+        service: request.service.clone(),
+        key,
+        source: request.source.clone(),
+        order,
+        result: None,
+    })
+}
+
+/// The latest build with this key that has succeeded.
+pub(crate) fn earlier(store: &Store, cluster: &ClusterName, key: &str) -> Option<Job> {
+    let jobs = store.list::<Job>(&format!("{cluster}/")).into_iter();
+    jobs.filter(|job| has_key(job, key) && job.result().is_some()).max_by_key(|job| job.created_ms)
+}
+
+fn has_key(job: &Job, key: &str) -> bool {
+    job.build.as_ref().is_some_and(|build| build.key == key)
+}
+
+/// Creates the job, unless the same build is under way.
+pub(crate) fn start(
+    change: &mut Change<'_>,
+    (by, now_ms): (&str, u64),
+    cluster: ClusterName,
+    build: JobBuild,
+    regions: Vec<RegionName>,
+) -> Result<Job, BuildRefusal> {
+    let of_org =
+        change.list::<Job>(&format!("{}/", cluster.org)).into_iter().filter(|job| job.build.is_some());
+    let (open, mut ended): (Vec<Job>, Vec<Job>) = of_org.partition(|job| job.end.is_none());
+    let is_as_fresh =
+        |job: &Job| job.build.as_ref().is_some_and(|own| own.order.is_fresh >= build.order.is_fresh);
+    if let Some(same) =
+        open.iter().find(|job| job.cluster == cluster && has_key(job, &build.key) && is_as_fresh(job))
+    {
+        return Ok(same.clone());
+    }
+    if open.len() >= OPEN_MAX {
+        return Err(BuildRefusal::TooMany);
+    }
+    ended.retain(|job| change.get::<App>(AppKey(&job.cluster.org, &job.cluster.app)).is_none());
+    ended.sort_by_key(|job| job.created_ms);
+    ended.iter().rev().skip(ORPHANS_KEPT).for_each(|job| jobs::remove(change, job));
+    let job = Job {
+        id: InstanceId::from_parts(now_ms, rand::random()),
+        cluster,
+        revision: RevisionId::from_parts(now_ms, rand::random()),
+        run: Vec::new(),
+        regions,
+        deploy: None,
+        due_ms: None,
+        by: by.to_owned(),
+        created_ms: now_ms,
+        is_held: false,
+        scrub: None,
+        place: None,
+        end: None,
+        is_on_host: false,
+        build: Some(Box::new(build)),
+    };
+    change.put(&job)?;
+    tracing::info!(cluster = %job.cluster, job = %job.id, by, "build created");
+    Ok(job)
+}
+
+fn hosts_in<'a>(
+    world: &'a World,
+    regions: &'a [RegionName],
+) -> impl Iterator<Item = (&'a NodeName, &'a NodeSeen)> {
+    world.alive_with(Role::Host).filter(|(_, seen)| seen.takes_instances() && regions.contains(&seen.region))
+}
+
+fn can_run(host: &NodeSeen, build: &JobBuild) -> bool {
+    let features = host.facts.host_features.unwrap_or_default();
+    if build.order.recipe.makes_image { features.image_builds } else { features.builds }
+}
+
+/// Why none of the regions' hosts can run the build. `None` also if there are no hosts now.
+pub(crate) fn obstacle(world: &World, regions: &[RegionName], build: &JobBuild) -> Option<&'static str> {
+    hosts_in(world, regions).next()?;
+    let why = match build.order.recipe.makes_image {
+        true => "no host builds images: that takes this version, root, podman and isolated networks",
+        false => "no host runs builds: they are of an earlier version, or `host.builds.enabled` is off",
+    };
+    (!hosts_in(world, regions).any(|(_, host)| can_run(host, build))).then_some(why)
+}
+
+/// Where a build can run now.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum HostChoice {
+    Host(RegionName, NodeName),
+    /// It must wait for other builds.
+    Busy,
+    None,
+}
+
+/// Prefers the same host for all builds of an app, since that has its cache. They run one at a time. `running` has the
+/// platform's builds with their hosts.
+pub(crate) fn choose_host(
+    job: &Job,
+    build: &JobBuild,
+    world: &World,
+    running: &[(ClusterName, NodeName)],
+) -> HostChoice {
+    let capable: Vec<_> = hosts_in(world, &job.regions).filter(|(_, host)| can_run(host, build)).collect();
+    if capable.is_empty() {
+        return HostChoice::None;
+    }
+    let has_room = |name: &NodeName| running.iter().filter(|(_, host)| host == name).count() < OF_HOST_MAX;
+    let rank = |name: &NodeName| Digest::of(format!("{}/{name}", job.cluster).as_bytes());
+    let free = capable.into_iter().filter(|(name, _)| has_room(name)).max_by_key(|(name, _)| rank(name));
+    match free.filter(|_| running.iter().all(|(cluster, _)| *cluster != job.cluster)) {
+        Some((name, host)) => HostChoice::Host(host.region.clone(), name.clone()),
+        None => HostChoice::Busy,
+    }
+}

@@ -1,0 +1,165 @@
+//! Builds a Dockerfile with podman, and saves the image as an OCI layout.
+//!
+//! Podman runs as a program of the job, with a store of the app's own, not as the host's engine. So no layer, cache mount
+//! or private image of another app can be named, and pulls, `ADD` and the steps all go through the job's sidecar.
+
+use super::step::{self, StepError, announce};
+use super::{BuilderTask, TASK_VARIABLE};
+use atoll_bundle::{PackedBundle, pack_filtered, remove_tree};
+use atoll_model::Check;
+use atoll_model::build::{DOCKERFILE, SOURCE_FOLDER};
+use atoll_model::container::ImageHealthcheck;
+use nix::sched::{CloneFlags, unshare};
+use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_change};
+use rustix::process::{Resource, getrlimit};
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+/// Podman's temporary state. It has its own, which also hides the operator's logins.
+const RUN_FOLDER: &str = "/run/containers";
+/// What package managers need as root.
+const CAPABILITIES: &str =
+    "CHOWN,DAC_OVERRIDE,FOWNER,FSETID,KILL,NET_BIND_SERVICE,SETFCAP,SETGID,SETUID,SYS_CHROOT";
+const CPU_PERIOD_US: u64 = 100_000;
+/// Where the steps find the host's CAs, and the variables that say so.
+const CA_FILE: &str = "/run/atoll-ca.pem";
+const CA_VARIABLES: [&str; 5] =
+    ["SSL_CERT_FILE", "PIP_CERT", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "NODE_EXTRA_CA_CERTS"];
+
+/// Whether this process can build images.
+pub(crate) fn makes_images() -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let is_installed = |program| std::env::split_paths(&path).any(|folder| folder.join(program).is_file());
+    rustix::process::geteuid().is_root() && ["podman", "unshare"].into_iter().all(is_installed)
+}
+
+/// Writes the layout into `work`, which does not exist yet. Also returns the image's health check, which a layout loses.
+pub(super) fn build(task: &BuilderTask, work: &Path) -> Result<(PackedBundle, Option<Check>), StepError> {
+    if task.order.is_fresh {
+        remove_tree(&task.cache.join("storage"))?;
+    }
+    prepare(task)?;
+    let id_file = Path::new(RUN_FOLDER).join("image-id");
+    announce(format_args!("building the image"));
+    let mut build = podman(task);
+    build.arg("build").args(isolation(task)).args(operator_settings(task)).args(recipe_arguments(task));
+    build.arg("--iidfile").arg(&id_file).arg("--file").arg(task.source.join(DOCKERFILE));
+    step::run("the Dockerfile's last step", build.arg(task.source.join(SOURCE_FOLDER)))?;
+    let id = fs::read_to_string(id_file)?;
+    let facts = podman(task).args(["image", "inspect", id.trim()]).stderr(Stdio::inherit()).output()?;
+    let facts: serde_json::Value = serde_json::from_slice(&facts.stdout).map_err(io::Error::from)?;
+    let places = [&facts[0]["Config"]["Healthcheck"], &facts[0]["Healthcheck"]];
+    let healthcheck = places
+        .into_iter()
+        .find_map(|place| serde_json::from_value::<ImageHealthcheck>(place.clone()).ok()?.check());
+    let mut save = podman(task);
+    step::run(
+        "saving the image",
+        save.args(["save", "--quiet", "--format=oci-dir", "--output"]).arg(work).arg(id.trim()),
+    )?;
+    Ok((pack_filtered(work, &mut |_, _| Ok(true))?, healthcheck))
+}
+
+/// Gives this process mounts of its own, which end with it, and writes podman's settings.
+fn prepare(task: &BuilderTask) -> io::Result<()> {
+    fs::create_dir_all(task.cache.join("tmp"))?;
+    fs::create_dir_all(RUN_FOLDER)?;
+    unshare(CloneFlags::CLONE_NEWNS)?;
+    mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
+    mount("tmpfs", RUN_FOLDER, "tmpfs", MountFlags::NOSUID, c"mode=0700")?;
+    let folder = Path::new(RUN_FOLDER);
+    fs::write(folder.join("auth.json"), r#"{"auths":{}}"#)?;
+    fs::write(folder.join("ignore"), "")?;
+    fs::write(folder.join("registries.conf"), registries(task.order.docker_hub_mirror.as_deref()))
+}
+
+fn registries(mirror: Option<&str>) -> String {
+    let mut text = "unqualified-search-registries = [\"docker.io\"]\n".to_owned();
+    if let Some(mirror) = mirror {
+        // Its certificate is not for the name by which the job reaches this machine.
+        let own_port = ["localhost:", "127.0.0.1:"].iter().find_map(|host| mirror.strip_prefix(host));
+        let location = own_port.map_or_else(|| mirror.to_owned(), |rest| format!("host.internal:{rest}"));
+        let insecure = own_port.is_some();
+        text += &format!(
+            "[[registry]]\nprefix = \"docker.io\"\nlocation = {location:?}\ninsecure = {insecure}\n"
+        );
+    }
+    text
+}
+
+/// Podman as the first process of a namespace, so that all steps end with it.
+fn podman(task: &BuilderTask) -> Command {
+    let (mut command, folder) = (Command::new("unshare"), Path::new(RUN_FOLDER));
+    command.args(["--pid", "--fork", "--kill-child", "--mount-proc", "podman"]);
+    command.args(["--cgroup-manager=cgroupfs", "--events-backend=none"]);
+    command.arg("--root").arg(task.cache.join("storage"));
+    command.arg("--runroot").arg(folder.join("storage")).arg("--tmpdir").arg(folder.join("libpod"));
+    command.env_remove(TASK_VARIABLE).envs(&task.environment).stdin(Stdio::null());
+    // Cache mounts are below TMPDIR.
+    command.env("TMPDIR", task.cache.join("tmp")).env("HOME", folder);
+    command.env("REGISTRY_AUTH_FILE", folder.join("auth.json"));
+    command.env("CONTAINERS_REGISTRIES_CONF", folder.join("registries.conf"));
+    command
+}
+
+fn isolation(task: &BuilderTask) -> Vec<String> {
+    // The "host" is the job's own network.
+    let mut all = ["--network=host", "--cap-drop=all", "--force-rm"].map(String::from).to_vec();
+    all.push(format!("--cap-add={CAPABILITIES}"));
+    // Podman's defaults are more than some hosts may grant.
+    for (name, resource, wanted) in [("nofile", Resource::Nofile, 65_536), ("nproc", Resource::Nproc, 32_768)]
+    {
+        let limit = getrlimit(resource).maximum.map_or(wanted, |most| most.min(wanted));
+        all.push(format!("--ulimit={name}={limit}:{limit}"));
+    }
+    if let Some(bytes) = task.resources.memory_bytes {
+        all.extend([format!("--memory={bytes}"), format!("--memory-swap={bytes}")]);
+    }
+    if let Some(millis) = task.resources.cpu_millis {
+        all.push(format!("--cpu-period={CPU_PERIOD_US}"));
+        all.push(format!("--cpu-quota={}", u64::from(millis) * CPU_PERIOD_US / 1_000));
+    }
+    all
+}
+
+/// The operator's registries and CAs, for the steps but not in the image. Podman passes on proxies by itself.
+fn operator_settings(task: &BuilderTask) -> Vec<String> {
+    let applies = |(name, value): &(&String, &String)| {
+        !value.starts_with('/') && !name.to_lowercase().ends_with("_proxy")
+    };
+    let mut variables: Vec<(&str, &str)> = task
+        .environment
+        .iter()
+        .filter(applies)
+        .map(|(name, value)| (name.as_str(), value.as_str()))
+        .collect();
+    let mut all = Vec::new();
+    if let Some(file) = task.environment.get("SSL_CERT_FILE").filter(|file| Path::new(file).is_file()) {
+        all.push(format!("--volume={file}:{CA_FILE}:ro"));
+        variables.extend(CA_VARIABLES.map(|name| (name, CA_FILE)));
+    }
+    let arguments = |(name, value)| [format!("--env={name}={value}"), format!("--unsetenv={name}")];
+    all.extend(variables.into_iter().flat_map(arguments));
+    all
+}
+
+fn recipe_arguments(task: &BuilderTask) -> Vec<String> {
+    let recipe = &task.order.recipe;
+    // The default format has no `HEALTHCHECK` and no `SHELL`. The client has applied the ignore files.
+    let mut all = vec![
+        "--format=docker".to_owned(),
+        "--layers".to_owned(),
+        format!("--ignorefile={RUN_FOLDER}/ignore"),
+    ];
+    all.extend(recipe.args.iter().map(|(name, value)| format!("--build-arg={name}={value}")));
+    all.extend(
+        recipe
+            .secrets
+            .keys()
+            .map(|name| format!("--secret=id={name},src={}", task.secrets.join(name).display())),
+    );
+    all.extend(recipe.target.iter().map(|stage| format!("--target={stage}")));
+    all
+}

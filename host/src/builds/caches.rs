@@ -1,0 +1,143 @@
+//! The caches of builds: a folder for each app, below `builds/` in the data folder.
+
+use atoll_bundle::remove_tree;
+use atoll_model::build::BuildOrder;
+use atoll_process::files::{private_dir, write_atomic};
+use prometheus_client::metrics::counter::Counter;
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+const UNUSED_KEPT: Duration = Duration::from_secs(14 * 24 * 3_600);
+/// The file with a cache's size in bytes. Its time is that of the last use.
+const SIZE_FILE: &str = "size";
+/// Prefix of folders that wait for their removal.
+const DISCARDED: &str = ".discarded-";
+/// What a file without content counts as, so that their number is bounded too.
+const FILE_BYTES_MIN: u64 = 4_096;
+
+/// The caches of a host. All functions block.
+#[derive(Debug, Clone)]
+pub(crate) struct BuildCaches {
+    root: PathBuf,
+    bytes_max: u64,
+    evicted: Counter,
+}
+
+impl BuildCaches {
+    pub(super) const fn new(root: PathBuf, bytes_max: u64, evicted: Counter) -> Self {
+        Self { root, bytes_max, evicted }
+    }
+
+    /// The builder's folder. The app's commands can write into theirs, so podman has another one.
+    pub(crate) fn folder(&self, order: &BuildOrder) -> PathBuf {
+        self.root.join(&order.cache).join(if order.recipe.makes_image { "images" } else { "commands" })
+    }
+
+    /// Creates the builder's folder if it is missing.
+    pub(crate) fn open(&self, order: &BuildOrder) -> io::Result<PathBuf> {
+        let folder = self.folder(order);
+        private_dir(&self.root)?;
+        private_dir(&self.root.join(&order.cache))?;
+        private_dir(&folder)?;
+        Ok(folder)
+    }
+
+    /// Measures an app's cache, and notes its size and its use.
+    pub(super) fn measure(&self, order: &BuildOrder) -> u64 {
+        let folder = self.root.join(&order.cache);
+        let bytes = disk_usage(&folder);
+        // Without the note, it is the first to be removed.
+        let _noted = write_atomic(&folder.join(SIZE_FILE), bytes.to_string().as_bytes(), 0o600).is_ok();
+        bytes
+    }
+
+    /// The caches that are too old, and the least recently used ones for which there is no room.
+    pub(crate) fn surplus(&self, now: SystemTime) -> io::Result<Vec<String>> {
+        let usage = |name: String| {
+            let file = self.root.join(&name).join(SIZE_FILE);
+            let used =
+                fs::metadata(&file).and_then(|facts| facts.modified()).unwrap_or(SystemTime::UNIX_EPOCH);
+            (used, fs::read_to_string(file).ok().and_then(|text| text.parse().ok()).unwrap_or(0_u64), name)
+        };
+        let mut all: Vec<_> =
+            self.names()?.into_iter().filter(|name| !name.starts_with(DISCARDED)).map(usage).collect();
+        all.sort_unstable();
+        let mut total = 0_u64;
+        let is_surplus = |(used, bytes, _): &(SystemTime, u64, String)| {
+            total = total.saturating_add(*bytes);
+            total > self.bytes_max || now.duration_since(*used).is_ok_and(|age| age > UNUSED_KEPT)
+        };
+        Ok(all.into_iter().rev().filter(is_surplus).map(|(.., name)| name).collect())
+    }
+
+    /// Detaches a cache from its name at once. [`Self::remove_discarded`] frees its space.
+    pub(crate) fn discard(&self, name: &str) -> io::Result<()> {
+        fs::rename(
+            self.root.join(name),
+            self.root.join(format!("{DISCARDED}{:016x}", rand::random::<u64>())),
+        )?;
+        self.evicted.inc();
+        Ok(())
+    }
+
+    pub(crate) fn remove_discarded(&self) -> io::Result<()> {
+        let names = self.names()?;
+        names
+            .iter()
+            .filter(|name| name.starts_with(DISCARDED))
+            .try_for_each(|name| remove_tree(&self.root.join(name)))
+    }
+
+    fn names(&self) -> io::Result<Vec<String>> {
+        match fs::read_dir(&self.root) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            entries => entries?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect(),
+        }
+    }
+}
+
+/// The bytes below a folder that changes meanwhile. Hard links share their file's size.
+pub(super) fn disk_usage(folder: &Path) -> u64 {
+    let (mut folders, mut bytes) = (vec![folder.to_owned()], 0_u64);
+    while let Some(folder) = folders.pop() {
+        let entries = match fs::read_dir(&folder) {
+            // Nothing may hide below a path that is too long to open.
+            Err(error) if error.kind() == io::ErrorKind::InvalidFilename => return u64::MAX,
+            entries => entries.into_iter().flatten().flatten(),
+        };
+        for (facts, entry) in entries.filter_map(|entry| Some((entry.metadata().ok()?, entry))) {
+            let links = if facts.is_dir() { 1 } else { facts.nlink().max(1) };
+            bytes = bytes.saturating_add(facts.blocks().saturating_mul(512).max(FILE_BYTES_MIN) / links);
+            folders.extend(facts.is_dir().then(|| entry.path()));
+        }
+    }
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn the_least_recently_used_caches_go_first() {
+        let top = tempfile::tempdir().unwrap();
+        let (caches, now) =
+            (BuildCaches::new(top.path().join("builds"), 250_000, Counter::default()), SystemTime::now());
+        for (name, age_s) in [("a", 10), ("b", 30), ("c", 20)] {
+            let order = BuildOrder { cache: name.to_owned(), ..BuildOrder::default() };
+            fs::write(caches.open(&order).unwrap().join("file"), vec![1; 100_000]).unwrap();
+            assert!(caches.measure(&order) >= 100_000);
+            let note = fs::File::open(caches.root.join(name).join(SIZE_FILE)).unwrap();
+            note.set_modified(now - Duration::from_secs(age_s)).unwrap();
+        }
+        assert_eq!(caches.surplus(now).unwrap(), ["b"]);
+        caches.discard("b").unwrap();
+        caches.remove_discarded().unwrap();
+        assert_eq!(caches.names().unwrap().len(), 2);
+        assert_eq!(caches.surplus(now + UNUSED_KEPT).unwrap(), ["a", "c"]);
+    }
+}

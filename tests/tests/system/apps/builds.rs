@@ -1,0 +1,213 @@
+//! Builds on the platform: commands with the host's toolchains, and Dockerfiles.
+
+use atoll_testkit::containers::Engine;
+use atoll_testkit::{CliOutput, Options, Platform, require, wait_until};
+use serde_json::Value;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const SOON: Duration = Duration::from_secs(60);
+const HEAD: &str = "manifest = 1\napp = \"shop\"\nregions = { fra = { min = 1 }, was = { min = 1 } }\n";
+/// Makes a virtual environment with a script, as pip writes it.
+const INSTALL: &str = r##"python3 -m venv --without-pip .venv
+printf '#!%s\n' "$PWD/.venv/bin/python3" | cat - serve.py > .venv/bin/serve
+chmod +x .venv/bin/serve
+echo run >> "$HOME/installs"; wc -l < "$HOME/installs" > installs; test ! -e text
+"##;
+const SERVE: &str = "import http.server as h, os, sys
+assert sys.prefix == os.path.abspath('.venv'), sys.prefix
+h.HTTPServer(('127.0.0.1', int(os.environ['PORT'])), h.SimpleHTTPRequestHandler).serve_forever()
+";
+const PYTHON: &str = r#"runtime = { python = ">=3.8" }
+install = "sh -e install.sh"
+install_files = ["install.sh", "serve.py"]
+command = 'echo "$(cat text) $MODE ${#TOKEN} ${DB:-none} $(ls -A | xargs)" > page'
+path = [".venv/bin"]
+args = { MODE = "fast" }
+secrets = { TOKEN = "token" }
+"#;
+
+struct App {
+    platform: Platform,
+    folder: PathBuf,
+}
+
+impl App {
+    fn start(options: Options) -> Self {
+        let platform = Platform::start(options);
+        for (name, value) in [("token", "12345"), ("db", "run-time")] {
+            let _set = platform.atoll().run_with(&["secrets", "set", name], value.as_bytes()).expect_code(0);
+        }
+        Self { folder: platform.manifest("shop", HEAD), platform }
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::write(self.folder.join(name), text).unwrap();
+    }
+
+    fn set_build(&self, build: &str) {
+        let service = |name: &str, keys: &str| {
+            format!("[service.{name}]\n{keys}\ndrain = '0s'\n[service.{name}.build]\n{build}\n")
+        };
+        let web = service(
+            "web",
+            "run = ['serve']\npublic = true\nrelease_command = ['python3', '-c', 'import sys; assert \".venv\" in sys.prefix']\nenv.DB = { secret = 'db' }",
+        );
+        self.write("atoll.toml", &format!("{HEAD}{web}{}", service("admin", "run = ['serve']")));
+    }
+
+    fn run(&self, words: &[&str]) -> CliOutput {
+        self.platform.atoll().run_in(&self.folder, words)
+    }
+
+    fn get(&self, path: &str) -> String {
+        let body = self.platform.curl(&self.platform.edges()[0], "shop", path).run().body;
+        String::from_utf8(body).unwrap().trim().to_owned()
+    }
+
+    fn builds(&self) -> Vec<Value> {
+        let jobs = self.platform.api("/v1/jobs").as_array().cloned().unwrap();
+        jobs.into_iter().filter(|job| job["service"] == "atoll-build").collect()
+    }
+}
+
+#[test]
+fn commands_are_built_once_and_run_in_every_region() {
+    require!("basics", "venv");
+    let app = App::start(Options::regions(&["fra", "was"]));
+    dependencies_are_reused(&app);
+    a_failure_names_its_step_and_changes_nothing(&app);
+    a_build_is_cancelled_like_a_deploy(&app);
+    let builds = app.builds().len();
+    let _rolled_back = app.run(&["rollback"]).expect_code(0);
+    assert!(app.get("/page").starts_with("one ") && app.builds().len() == builds);
+    a_static_site_is_its_folder_of_the_result(&app);
+}
+
+#[test]
+fn sandboxed_builds_have_their_own_user_and_limits() {
+    require!("basics", "venv", "root", "namespaces");
+    let app = App::start(Options::regions(&["fra", "was"]).arguments(&["--sandbox"]));
+    dependencies_are_reused(&app);
+    app.set_build("command = 'test $(id -u) != 0; cat /proc/self/cgroup; exit 7'");
+    let failed = app.run(&["deploy"]).expect_code(3);
+    assert!(failed.stderr.contains("status 7") && failed.stderr.contains("/atoll/i-"), "{failed:?}");
+}
+
+fn dependencies_are_reused(app: &App) {
+    let files =
+        [("install.sh", INSTALL), ("serve.py", SERVE), ("text", "one"), (".env", "A=b"), ("a.log", "")];
+    for (name, text) in files.into_iter().chain([(".gitignore", "*.log")]) {
+        app.write(name, text);
+    }
+    app.set_build(PYTHON);
+    assert_eq!(app.run(&["plan", "--exit-code"]).code, 10);
+    assert!(app.builds().is_empty(), "a plan starts nothing");
+    let deployed = app.run(&["deploy"]).expect_code(0);
+    assert!(
+        deployed.stderr.contains("==> install: sh -e install.sh") && !deployed.stdout.contains("==>"),
+        "{deployed:?}"
+    );
+    assert_eq!(
+        app.get("/page"),
+        "one fast 5 none .gitignore .venv atoll.toml install.sh installs serve.py text"
+    );
+    let _unchanged = app.run(&["deploy"]).expect_code(0);
+    let _no_changes = app.run(&["plan", "--exit-code"]).expect_code(0);
+    assert_eq!(app.builds().len(), 1, "for two services, two regions and two deploys");
+    app.write("text", "two");
+    let deployed = app.run(&["deploy"]).expect_code(0);
+    assert!(app.get("/page").starts_with("two ") && app.get("/installs") == "1", "{deployed:?}");
+    let prefix =
+        app.run(&["exec", "shop/web", "--", "python3", "-c", "import sys; print(sys.prefix)"]).expect_code(0);
+    assert!(prefix.stdout.trim().ends_with("/files/.venv"), "{prefix:?}");
+}
+
+fn a_failure_names_its_step_and_changes_nothing(app: &App) {
+    for (build, code, texts) in [
+        ("command = 'echo out of cheese; exit 7'", 3, ["the step `command` (", "status 7", "out of cheese"]),
+        ("runtime.python = '2.5'", 3, ["needs python 2.5", "the host has 3.", "apt install"]),
+        ("install = 'true'\ninstall_files = ['a.log']", 3, ["`a.log`", "install_files", "ignore files"]),
+        ("command = 'true'\nsecrets.A = 'absent'", 2, ["build.secrets", "`absent`", "secrets set"]),
+    ] {
+        app.set_build(build);
+        let failed = app.run(&["deploy"]).expect_code(code);
+        assert!(texts.iter().all(|text| failed.stderr.contains(text)), "{failed:?}");
+    }
+    assert!(app.get("/page").starts_with("two "));
+}
+
+fn a_build_is_cancelled_like_a_deploy(app: &App) {
+    let mark = app.platform.scratch("mark").join("pid");
+    app.set_build(&format!("command = 'echo $$ > {0}.new; mv {0}.new {0}; sleep 1000'", mark.display()));
+    let mut deploy = app.platform.atoll().start(&app.folder, &["deploy"]);
+    wait_until("the command runs", SOON, || mark.exists());
+    let _cancelled = app.run(&["deploy", "--cancel"]).expect_code(0);
+    assert_eq!(deploy.wait().unwrap().code(), Some(3));
+    let process = Path::new("/proc").join(fs::read_to_string(mark).unwrap().trim()).join("cwd");
+    wait_until("the command has ended", SOON, || !process.exists());
+}
+
+fn a_static_site_is_its_folder_of_the_result(app: &App) {
+    let build = "command = 'mkdir dist node_modules; echo big > node_modules/a; echo made > dist/index.html'";
+    let head = HEAD.replace("shop", "site");
+    app.write("atoll.toml", &format!("{head}[service.web]\nstatic = 'dist'\npublic = true\nbuild.{build}"));
+    let deployed = app.run(&["deploy"]).expect_code(0);
+    assert!(deployed.stderr.contains("result: 1 file,"), "{deployed:?}");
+    assert_eq!(app.platform.curl(&app.platform.edges()[0], "site", "/").run().body, b"made\n");
+    let _no_changes = app.run(&["plan", "--exit-code"]).expect_code(0);
+}
+
+const DOCKERFILE: &str = r#"FROM python:3.13-slim AS app
+ARG MODE
+WORKDIR /app
+RUN --mount=type=cache,target=/cache echo run >> /cache/count && wc -l < /cache/count > count
+COPY . .
+RUN --mount=type=secret,id=TOKEN echo "$(cat text) $MODE $(wc -c < /run/secrets/TOKEN) $(ls -A | xargs)" > page
+HEALTHCHECK --interval=1s CMD touch /app/checked
+CMD ["python3", "-m", "http.server", "8080"]
+FROM app AS broken
+RUN echo out of cheese; exit 7
+"#;
+
+#[test]
+fn a_dockerfile_is_built_on_a_host() {
+    require!("basics", "namespaces");
+    let Some(engine) = Engine::with_stock_images() else { return };
+    let app = App::start(engine.options(&["fra"]));
+    let deploy = |name: &str, keys: &str, build: &str| {
+        let head = format!(
+            "manifest = 1\napp = '{name}'\nregions.fra.min = 1\n[service.web]\npublic = true\nstop_timeout = '200ms'"
+        );
+        app.write("atoll.toml", &format!("{head}\n{keys}\n[service.web.build]\n{build}"));
+        app.run(&["deploy"])
+    };
+    for (name, text) in
+        [("Dockerfile", DOCKERFILE), (".dockerignore", "Dockerfile\n*.toml\n.*"), ("text", "one")]
+    {
+        app.write(name, text);
+    }
+    let build = "args.MODE = 'fast'\nsecrets.TOKEN = 'token'";
+    let _deployed = deploy(
+        "shop",
+        "mount = [{ source = 'text', path = '/app/mounted' }]",
+        &format!("{build}\ntarget = 'app'"),
+    )
+    .expect_code(0);
+    assert_eq!(
+        [app.get("/page"), app.get("/mounted"), app.get("/checked")],
+        ["one fast 5 count text", "one", ""]
+    );
+    let failed = deploy("shop", "", build).expect_code(3);
+    assert!(
+        failed.stderr.contains("RUN echo out of cheese; exit 7` exited")
+            && failed.stderr.contains("Using cache"),
+        "{failed:?}"
+    );
+
+    let commands = "image = 'python:3.13-slim'\ncommand = 'echo ${#TOKEN} > page'\nsecrets.TOKEN = 'token'";
+    let other = deploy("other", "run = ['python3', '-m', 'http.server', '8080']", commands).expect_code(0);
+    assert!(!other.stderr.contains("Using cache"), "apps share no layers: {other:?}");
+    assert_eq!(app.platform.curl(&app.platform.edges()[0], "other", "/page").run().body, b"5\n");
+}
