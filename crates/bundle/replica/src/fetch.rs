@@ -197,7 +197,6 @@ impl Bundles {
             offset: if at == 0 { place.offset } else { 0 },
         });
         let mut stream = (self.fetch)(ask.request(wanted.collect())).await?;
-        let mut said = Instant::now();
         while place.index < until {
             let Some(piece) = next(&mut stream).await? else {
                 return Err(FetchError::Away("it ended too early".to_owned()));
@@ -208,8 +207,8 @@ impl Bundles {
             if pieces.send(piece.data.into()).await.is_err() {
                 return Ok(false);
             }
-            if said.elapsed() >= SAY_EVERY {
-                said = Instant::now();
+            if place.said.elapsed() >= SAY_EVERY {
+                place.said = Instant::now();
                 let mib = |bytes: u64| bytes >> 20;
                 say.send_replace(format!(
                     "fetching its files: {} of {} MiB",
@@ -235,12 +234,14 @@ struct FetchPosition<'a> {
     offset: u64,
     bytes: u64,
     total: u64,
+    /// When it was last reported. A single request may be over before a report is due.
+    said: Instant,
 }
 
 impl<'a> FetchPosition<'a> {
     fn new(contents: &'a [(Digest, u64)]) -> Self {
         let total = contents.iter().map(|(_, bytes)| bytes).sum();
-        let mut place = Self { contents, index: 0, offset: 0, bytes: 0, total };
+        let mut place = Self { contents, index: 0, offset: 0, bytes: 0, total, said: Instant::now() };
         place.pass();
         place
     }
