@@ -95,6 +95,9 @@ pub(crate) enum Command {
     /// Announce an edge's anycast addresses to routers, for as long as it serves
     #[command(after_help = examples::ANYCAST)]
     Anycast(AnycastArgs),
+    /// Detect the app in this folder, write its atoll.toml, and deploy it
+    #[command(after_help = examples::LAUNCH)]
+    Launch(LaunchArgs),
     /// Deploy an app from its manifest and wait until it serves
     #[command(after_help = examples::DEPLOY)]
     Deploy(DeployArgs),

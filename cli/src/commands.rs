@@ -35,6 +35,7 @@ mod ids;
 mod import;
 mod init;
 mod jobs;
+mod launch;
 mod lists;
 mod logs;
 mod manual;
@@ -124,6 +125,7 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Deploy(args) => block_on(deploy::run(args, global)).map(done),
         Command::Plan(args) => block_on(deploy::plan(args, global)).map(done),
         Command::Delete(args) => block_on(delete::run(args, global)).map(done),
+        Command::Launch(args) => block_on(launch::run(args, global)).map(done),
         Command::Init(args) => block_on(init::run(args, global)).map(done),
         Command::Import(args) => block_on(import::run(args, global)).map(done),
         Command::Open(args) => block_on(open::run(args, global)).map(done),

@@ -2,13 +2,16 @@
 
 /// A command as a manifest's `run`, with the variables that were set in front of it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Command {
-    pub(crate) env: Vec<(String, String)>,
-    pub(crate) run: Vec<String>,
+pub struct Command {
+    /// The variables.
+    pub env: Vec<(String, String)>,
+    /// The program and its arguments.
+    pub run: Vec<String>,
 }
 
 /// Escapes text that is not to be expanded.
-pub(crate) fn literal(word: &str) -> String {
+#[must_use]
+pub fn literal(word: &str) -> String {
     word.replace('$', "$$")
 }
 
@@ -18,7 +21,8 @@ pub(crate) fn of_words<'a>(words: impl IntoIterator<Item = &'a str>) -> Command 
 }
 
 /// A command line as in a shell. It gets a shell only if it needs one: without it, signals reach the program itself.
-pub(crate) fn of_line(line: &str) -> Command {
+#[must_use]
+pub fn of_line(line: &str) -> Command {
     let mut command = of_arguments(line);
     if command.run.first().is_some_and(|program| program == "exec") {
         // Only a shell has `exec`. Without one, there is nothing to replace; its options are left to a shell.
@@ -167,12 +171,18 @@ pub fn in_folder(run: &[String], folder: &str) -> Vec<String> {
     let folder = for_shell(&literal(folder));
     let line = match run {
         [shell, flag, line] if shell == "sh" && flag == "-c" => format!("cd {folder} && {line}"),
-        run => {
-            let words: Vec<String> = run.iter().map(|word| for_shell(word)).collect();
-            format!("cd {folder} && exec {}", words.join(" "))
-        }
+        run => format!("cd {folder} && exec {}", shell_line(run)),
     };
     vec!["sh".to_owned(), "-c".to_owned(), line]
+}
+
+/// A `run` as one command of a line for `sh -c`.
+#[must_use]
+pub fn shell_line(run: &[String]) -> String {
+    match run {
+        [shell, flag, line] if shell == "sh" && flag == "-c" => format!("({line}\n)"),
+        run => run.iter().map(|word| for_shell(word)).collect::<Vec<_>>().join(" "),
+    }
 }
 
 /// Quotes a word of `run` for a shell. Atoll replaces variables before the shell reads the line; a `$$` becomes a `$`,

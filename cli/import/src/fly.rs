@@ -286,7 +286,7 @@ fn build(build: Option<Node>, services: &mut [Service], notes: &mut Notes) {
     for service in services {
         service.origin = Some((line, "build".to_owned(), origin.clone()));
     }
-    let buildpacks = "Atoll builds images by a Dockerfile alone, without buildpacks or their settings";
+    let buildpacks = "Atoll builds without buildpacks or their settings";
     let compression = "the container engine decides how layers are compressed";
     let ignore =
         "a build reads only `.dockerignore`: copy the patterns there, or these files can get into the image";

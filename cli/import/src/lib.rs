@@ -23,11 +23,12 @@ mod settle;
 mod tree;
 mod write;
 
-pub use command::in_folder;
+pub use command::{Command, in_folder, literal, of_line as command_of_line, shell_line};
 pub use folder::{PathKind, SourceFolder};
 pub use format::Format;
 pub use names::app_name;
 pub use notes::{Note, SourceLocation};
+pub use procfile::process as procfile_process;
 pub use write::regions as regions_table;
 
 use app::{App, Service};
@@ -91,6 +92,8 @@ pub struct Guess<'a> {
     pub env: &'a [(String, String)],
     /// What it is based on, such as `Node`.
     pub what: &'a str,
+    /// Whether the caller adds a build to the services that have no image.
+    pub is_built: bool,
 }
 
 /// `files` of a program that runs on hosts: its folder, without local secrets and what works only on this machine.

@@ -16,12 +16,7 @@ pub(crate) fn read(text: &str, notes: &mut Notes) -> Result<App, ImportError> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let is_name = |name: &str| {
-            !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_')
-        };
-        let process = line.split_once(':').map(|(name, command)| (name.trim_end(), command.trim()));
-        let Some((name, command)) = process.filter(|(name, command)| is_name(name) && !command.is_empty())
-        else {
+        let Some((name, command)) = process(line) else {
             notes.lost(number, "Procfile", "the line is no process (`NAME: COMMAND`), and was not read");
             continue;
         };
@@ -39,6 +34,16 @@ pub(crate) fn read(text: &str, notes: &mut Notes) -> Result<App, ImportError> {
         service.set_release_command(release);
     }
     Ok(app)
+}
+
+/// The name and the command in a line of a Procfile.
+#[must_use]
+pub fn process(line: &str) -> Option<(&str, &str)> {
+    let is_name = |name: &str| {
+        !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_')
+    };
+    let process = line.split_once(':').map(|(name, command)| (name.trim_end(), command.trim()));
+    process.filter(|(name, command)| is_name(name) && !command.is_empty())
 }
 
 fn process_of(name: &str, command: &str, line: usize) -> Service {

@@ -54,6 +54,7 @@ pub(crate) fn find(app: &mut App, options: &Options<'_>, folder: &dyn SourceFold
         let Some((line, key, origin)) = origin else { continue };
         match service.run.is_empty() {
             true => missing.push((service, line, key, origin)),
+            false if is_here(&origin) && options.guess.is_some_and(|guess| guess.is_built) => {}
             false => without_image(line, &key, &origin, notes),
         }
     }
@@ -138,8 +139,7 @@ fn without_image(line: usize, key: &str, origin: &Origin, notes: &mut Notes) {
              before you deploy"
         }
         Origin::Builder(_) => {
-            "Atoll builds images by a Dockerfile alone: add one and name its folder with `build`, or build the program \
-             before you deploy"
+            "Atoll uses no buildpacks: describe the build under `build`, with its commands or the folder of a Dockerfile"
         }
     };
     notes.lost(line, key, what);

@@ -95,6 +95,21 @@ pub(crate) struct InitArgs {
     /// The app's name [default: the folder's name]
     #[arg(value_name = "APP")]
     pub app: Option<String>,
+    /// Write the build as a Dockerfile that you can edit; hosts then need a container engine
+    #[arg(long)]
+    pub dockerfile: bool,
+    /// Add no databases, even if the app has drivers for them
+    #[arg(long)]
+    pub no_databases: bool,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct LaunchArgs {
+    #[command(flatten)]
+    pub init: InitArgs,
+    /// Ask nothing: add the databases that the app has drivers for, and deploy
+    #[arg(short, long)]
+    pub yes: bool,
 }
 
 #[derive(Debug, Clone, Args)]

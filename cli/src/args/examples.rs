@@ -3,7 +3,8 @@
 pub(super) const ALL: &str = "\
 Get started:
   atoll dev --demo       run the platform on this machine, with an example app
-  atoll init             write an atoll.toml for the program in this folder
+  atoll launch           detect the app in this folder, and deploy it
+  atoll init             only write its atoll.toml
   atoll import           write one from a fly.toml, koyeb.yaml, compose.yaml or Procfile
   atoll deploy           deploy the app in ./atoll.toml
   atoll doctor           find out why something does not work
@@ -106,14 +107,26 @@ Examples:
 On a terminal, `atoll delete` asks for confirmation. Elsewhere it doesn't ask, but needs the app's name
 or --yes.";
 
+pub(super) const LAUNCH: &str = "\
+Examples:
+  atoll launch                  show what is in this folder, offer its databases, and deploy it
+  atoll launch shop --yes       name the app `shop`, and ask nothing
+  atoll launch -y -o json       print the finished deploy as JSON
+
+`atoll launch --yes` does what `atoll init` and `atoll deploy` do. If the folder has an atoll.toml, it deploys
+that. docs/guides/apps/launch.md says what is detected.";
+
 pub(super) const INIT: &str = "\
 Examples:
   atoll init                    name the app after this folder
   atoll init shop               name the app `shop`
+  atoll init --dockerfile       also write a Dockerfile, and build with it
+  atoll init -o json            print what was found and written
 
-`atoll init` recognizes Node, Python, Go, Rust and static files, and says what it found. If the folder has
-a fly.toml, koyeb.yaml or Procfile, it imports that, as `atoll import` does. It never overwrites an
-atoll.toml. docs/reference/manifest.md lists all keys of the file.";
+`atoll init` recognizes a Dockerfile, a Procfile, Python, Node, Go, Rust, Ruby, PHP, Java and static files, and
+says what it found. It adds the databases that the app has drivers for. If the folder has a fly.toml or
+koyeb.yaml, it imports that, as `atoll import` does. It never overwrites a file.
+docs/reference/manifest.md lists all keys of atoll.toml.";
 
 pub(super) const IMPORT: &str = "\
 Examples:

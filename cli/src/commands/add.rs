@@ -13,7 +13,7 @@ use atoll_model::{RegionName, ServiceName, ServiceSpec};
 use atoll_process::files::write_atomic;
 use atoll_process::text;
 use edit::ManifestText;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
@@ -23,6 +23,16 @@ use template::DatabaseService;
 const PLATFORM_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(args: AddArgs, global: &Global) -> Outcome {
+    let (name, summary) = add(&args, global).await?;
+    if global.output == Format::Json {
+        out::json(&summary);
+    }
+    out::note(&format!("then run `atoll deploy`, and `atoll connect {name}`"));
+    Ok(())
+}
+
+/// Adds the database to the manifest, and says so. Returns its service's name, and a summary for `-o json`.
+pub(super) async fn add(args: &AddArgs, global: &Global) -> Outcome<(ServiceName, Value)> {
     if args.image.is_some() && args.runtime == Some(DatabaseRuntime::Host) {
         return Err(
             Failure::usage("`--runtime host` uses no image").fix("leave out `--image` or `--runtime`")
@@ -54,17 +64,14 @@ pub(super) async fn run(args: AddArgs, global: &Global) -> Outcome {
     }
     replace(&args.file, &edited)
         .map_err(|error| failure::io(format!("cannot write {}", manifest.file), &error))?;
-    if global.output == Format::Json {
-        let DatabaseService { name, region, image, .. } = &service;
-        out::json(&json!({
-            "service": name, "region": region, "image": image, "secret": service.secret(), "variable": variable,
-            "clients": clients,
-        }));
-    }
     report(&manifest, &service, variable, &clients);
     note_hosts(&service, hosts.as_ref(), args.runtime.is_none() && args.image.is_none());
-    out::note(&format!("then run `atoll deploy`, and `atoll connect {}`", service.name));
-    Ok(())
+    let DatabaseService { name, region, image, .. } = &service;
+    let summary = json!({
+        "service": name, "region": region, "image": image, "secret": service.secret(), "variable": variable,
+        "clients": clients,
+    });
+    Ok((service.name, summary))
 }
 
 fn unchanged(manifest: &Manifest, why: &str) -> Failure {
@@ -72,7 +79,7 @@ fn unchanged(manifest: &Manifest, why: &str) -> Failure {
 }
 
 /// What the region's hosts can run; `None` if the platform does not say.
-async fn hosts_of(region: &RegionName, global: &Global) -> Option<RegionReady> {
+pub(super) async fn hosts_of(region: &RegionName, global: &Global) -> Option<RegionReady> {
     let api = super::api(global).ok()?;
     let mut ready: Ready = tokio::time::timeout(PLATFORM_WAIT, api.get_as("/v1/ready")).await.ok()?.ok()?;
     ready.regions.remove(region.as_str())

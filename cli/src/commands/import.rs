@@ -2,10 +2,11 @@
 
 mod folder;
 
-use super::scaffold::guess;
+use super::scaffold::LocalRepository;
 use crate::args::{Global, ImportArgs, SourceFormat};
 use crate::failure::{self, Failure, Outcome};
 use crate::out::{self, Format as Output};
+use atoll_detect::{ContainerEngine, Project};
 use atoll_import::{DeployedApp, Format, Import, Note, Options, SOURCE_BYTES_MAX};
 use atoll_model::{AppName, RegionName};
 use atoll_process::text;
@@ -19,7 +20,22 @@ pub(super) async fn run(args: ImportArgs, global: &Global) -> Outcome {
     let source = read(args.source, args.format)?;
     let regions = super::scaffold::regions(global).await;
     let from_manifest = folder::between(args.file.parent().unwrap_or_else(|| Path::new("")), &source.folder);
-    let import = source.translate(app.as_ref(), &regions, &from_manifest, None)?;
+    // A build's paths are relative to the manifest, and Compose files have their own builds.
+    let project = Some(source.detect()).filter(|_| from_manifest == "." && source.format != Format::Compose);
+    let needs_files =
+        |project: &Project| project.at_root().is_some_and(|program| !program.generated.is_empty());
+    if project.as_ref().is_some_and(needs_files) {
+        out::note(
+            "note: this app's build is left out, because it needs further files: `atoll init` writes all of them",
+        );
+    }
+    let project = project.filter(|project| !needs_files(project));
+    let context = ImportContext {
+        folder_from_manifest: &from_manifest,
+        project: project.as_ref(),
+        ..ImportContext::HERE
+    };
+    let import = source.translate(app.as_ref(), &regions, &context)?;
     let prints = args.file == Path::new("-");
     if !prints {
         let fix = "`--force` overwrites it; `--file -` only prints the new one";
@@ -46,6 +62,20 @@ pub(super) struct Source {
     folder: PathBuf,
     text: String,
     format: Format,
+}
+
+/// What an import is made for.
+struct ImportContext<'a> {
+    folder_from_manifest: &'a str,
+    deployed: Option<&'a DeployedApp>,
+    /// Gives its build to the services that have no image, and its command to one that has none.
+    project: Option<&'a Project>,
+    hides_dockerfile: bool,
+}
+
+impl ImportContext<'_> {
+    const HERE: Self =
+        Self { folder_from_manifest: ".", deployed: None, project: None, hides_dockerfile: false };
 }
 
 /// Reads a file, standard input, or the first file of another platform in the current folder.
@@ -103,45 +133,72 @@ impl Source {
         folder::absolute(&self.folder)
     }
 
-    /// Makes a manifest for the file's own folder.
-    pub(super) fn import(&self, app: Option<&AppName>, regions: &[RegionName]) -> Outcome<Import> {
-        self.translate(app, regions, ".", None)
+    /// What the file's folder has, apart from a Dockerfile, which the import finds itself.
+    fn detect(&self) -> Project {
+        let found = atoll_detect::detect(&LocalRepository(&self.here()), ContainerEngine::Missing);
+        let mut project = found.unwrap_or_else(|_| Project::placeholder());
+        project.use_databases(&project.databases());
+        project
+    }
+
+    /// Makes a manifest for the file's own folder, in which `project` was detected.
+    pub(super) fn import(
+        &self,
+        app: Option<&AppName>,
+        regions: &[RegionName],
+        project: &Project,
+        engine: ContainerEngine,
+    ) -> Outcome<Import> {
+        // A program with a command is the language's, which detection has preferred to the Dockerfile.
+        let hides_dockerfile = engine == ContainerEngine::Missing
+            && project.at_root().is_some_and(|program| !program.run.is_empty());
+        self.translate(
+            app,
+            regions,
+            &ImportContext { project: Some(project), hides_dockerfile, ..ImportContext::HERE },
+        )
     }
 
     /// Makes a manifest that is deployed without being saved.
     pub(super) fn for_deploy(&self, regions: &[RegionName], deployed: &DeployedApp) -> Outcome<Import> {
-        self.translate(None, regions, ".", Some(deployed))
+        self.translate(None, regions, &ImportContext { deployed: Some(deployed), ..ImportContext::HERE })
     }
 
     fn translate(
         &self,
         app: Option<&AppName>,
         regions: &[RegionName],
-        folder_from_manifest: &str,
-        deployed: Option<&DeployedApp>,
+        context: &ImportContext<'_>,
     ) -> Outcome<Import> {
         let here = self.here();
         let fallback_app = super::scaffold::app_of(&here);
-        let guess = guess::guess(&here);
+        let program = context.project.and_then(Project::at_root).filter(|program| !program.run.is_empty());
         let options = Options {
             file: &self.name,
             app,
             fallback_app: &fallback_app,
             regions,
-            guess: guess.as_ref().map(|guess| atoll_import::Guess {
-                run: &guess.run,
-                files: &guess.files,
-                env: &guess.env,
-                what: &guess.what,
+            guess: program.map(|program| atoll_import::Guess {
+                run: &program.run,
+                files: &program.files,
+                env: &[],
+                what: &program.what,
+                is_built: program.build.is_some(),
             }),
-            folder_from_manifest,
-            deployed,
+            folder_from_manifest: context.folder_from_manifest,
+            deployed: context.deployed,
         };
-        atoll_import::import(&self.text, self.format, &options, &LocalFolder(&here)).map_err(|error| {
-            let place = format!("{}:{}", error.file.as_ref().unwrap_or(&self.name), error.line);
-            Failure::usage(format!("cannot import {}: {}", self.name, out::harmless(&error.what)))
-                .place(out::harmless(&place))
-        })
+        let folder = LocalFolder { path: &here, hides_dockerfile: context.hides_dockerfile };
+        let mut import =
+            atoll_import::import(&self.text, self.format, &options, &folder).map_err(|error| {
+                let place = format!("{}:{}", error.file.as_ref().unwrap_or(&self.name), error.line);
+                Failure::usage(format!("cannot import {}: {}", self.name, out::harmless(&error.what)))
+                    .place(out::harmless(&place))
+            })?;
+        if let Some(project) = context.project {
+            import.manifest = project.completed(&import.manifest);
+        }
+        Ok(import)
     }
 }
 
@@ -195,6 +252,10 @@ impl From<SourceFormat> for Format {
 mod tests {
     use super::*;
 
+    fn imported(source: &Source, engine: ContainerEngine) -> Outcome<Import> {
+        source.import(None, &["fra".parse().expect("it is a name")], &source.detect(), engine)
+    }
+
     #[test]
     fn a_file_of_the_folder_becomes_a_manifest() {
         let folder = tempfile::tempdir().unwrap();
@@ -203,17 +264,21 @@ mod tests {
         write("index.js", "");
         write("package.json", "{}");
         let source = Source::of_folder(folder.path(), "fly.toml").unwrap();
-        let import = source.import(None, &["fra".parse().unwrap()]).unwrap();
+        let import = imported(&source, ContainerEngine::Unknown).unwrap();
         assert!(import.manifest.contains("run = [\"node\", \"index.js\"]"), "{}", import.manifest);
         write("Dockerfile", "FROM node\nCMD [\"node\", \"index.js\"]\n");
-        let import = source.import(None, &["fra".parse().unwrap()]).unwrap();
+        let import = imported(&source, ContainerEngine::Unknown).unwrap();
         assert!(
             import.manifest.contains("build = \".\"") && !import.manifest.contains("run ="),
             "{}",
             import.manifest
         );
+        write("package.json", r#"{ "dependencies": { "express": "5" } }"#);
+        let manifest = imported(&source, ContainerEngine::Missing).unwrap().manifest;
+        assert!(manifest.contains("npm install") && !manifest.contains("files = [\"./"), "{manifest}");
         write("fly.toml", "app = ");
-        let why = Source::of_folder(folder.path(), "fly.toml").unwrap().import(None, &[]).unwrap_err();
+        let why = imported(&Source::of_folder(folder.path(), "fly.toml").unwrap(), ContainerEngine::Unknown)
+            .unwrap_err();
         assert_eq!(why.place.as_deref(), Some("fly.toml:1"));
     }
 }

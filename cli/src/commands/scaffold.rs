@@ -1,6 +1,8 @@
 //! What `atoll init` and `atoll import` need to write a first manifest.
 
-pub(super) mod guess;
+mod repository;
+
+pub(super) use repository::LocalRepository;
 
 use crate::api::Api;
 use crate::args::Global;
@@ -54,4 +56,34 @@ pub(super) async fn regions(global: &Global) -> Vec<RegionName> {
     let known: BTreeSet<RegionName> =
         sites.iter().flatten().filter_map(|site| site.region.parse().ok()).collect();
     if known.is_empty() { "fra".parse().into_iter().collect() } else { known.into_iter().collect() }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn a_folder_s_name_becomes_an_app_s() {
+        for (folder, app) in [
+            ("/home/me/My Shop_2", "my-shop-2"),
+            ("/home/me/2024-site", "site"),
+            ("/", "app"),
+            ("/x/größe", "gr-e"),
+            ("/x/a-very-long-name-that-goes-on-and-on-and-on", "a-very-long-name-that-goes-on-an"),
+        ] {
+            assert_eq!(app_of(Path::new(folder)).as_str(), app);
+        }
+    }
+
+    #[test]
+    fn a_manifest_that_is_there_stays() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("atoll.toml");
+        write(&path, "mine", false, "").unwrap();
+        assert!(write(&path, "other", false, "").unwrap_err().what.contains("already"));
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), "mine");
+        write(&path, "new", true, "").unwrap();
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), "new");
+    }
 }

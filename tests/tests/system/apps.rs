@@ -12,6 +12,7 @@ pub(crate) mod exec;
 pub(crate) mod guestbook;
 pub(crate) mod images;
 pub(crate) mod jobs;
+pub(crate) mod launching;
 pub(crate) mod lifecycle;
 pub(crate) mod logs;
 pub(crate) mod preview_data;

@@ -95,7 +95,15 @@ impl Database {
         name.parse().expect("both are names")
     }
 
-    pub(super) const fn variable(self) -> &'static str {
+    pub(in crate::commands) const fn title(self) -> &'static str {
+        match self {
+            Self::Postgres => "PostgreSQL",
+            Self::Redis => "Redis",
+            Self::Mysql => "MySQL",
+        }
+    }
+
+    pub(in crate::commands) const fn variable(self) -> &'static str {
         match self {
             Self::Postgres | Self::Mysql => "DATABASE_URL",
             Self::Redis => "REDIS_URL",

@@ -7,19 +7,26 @@ use std::path::{Path, PathBuf};
 /// Files that only keep an empty folder in a repository.
 const PLACEHOLDERS: [&str; 4] = [".gitkeep", ".keep", ".gitignore", ".DS_Store"];
 
-pub(super) struct LocalFolder<'a>(pub(super) &'a Path);
+pub(super) struct LocalFolder<'a> {
+    pub(super) path: &'a Path,
+    /// Set if the hosts could not build the folder's own Dockerfile.
+    pub(super) hides_dockerfile: bool,
+}
 
 impl LocalFolder<'_> {
     fn path(&self, path: &str) -> PathBuf {
         match path.strip_prefix("~/").zip(std::env::var_os("HOME")) {
             Some((rest, home)) => Path::new(&home).join(rest),
-            None => self.0.join(path),
+            None => self.path.join(path),
         }
     }
 }
 
 impl SourceFolder for LocalFolder<'_> {
     fn read(&self, path: &str) -> Option<String> {
+        if self.hides_dockerfile && path.trim_start_matches("./") == "Dockerfile" {
+            return None;
+        }
         let file = Some(self.path(path)).filter(|file| file.is_file())?;
         text::read_file(&file, SOURCE_BYTES_MAX as u64).ok()
     }
@@ -62,7 +69,7 @@ mod tests {
     #[test]
     fn a_folder_with_a_placeholder_is_empty() {
         let folder = tempfile::tempdir().unwrap();
-        let kind = |path| LocalFolder(folder.path()).kind(path);
+        let kind = |path| LocalFolder { path: folder.path(), hides_dockerfile: false }.kind(path);
         std::fs::write(folder.path().join(".gitkeep"), "").unwrap();
         assert_eq!(
             [".", ".gitkeep", "a"].map(kind),

@@ -1,0 +1,79 @@
+//! The files that detection reads.
+
+/// A repository's files. Paths are relative to its root, which is the empty path.
+pub trait Repository {
+    /// The text of a file; `None` if it is missing, too long or no text.
+    fn read(&self, path: &str) -> Option<String>;
+    /// Whether there is a file or folder.
+    fn exists(&self, path: &str) -> bool;
+    /// The names in a folder, in any order.
+    fn names(&self, path: &str) -> Vec<String>;
+}
+
+/// A folder of a repository.
+#[derive(Clone)]
+pub(crate) struct Folder<'r> {
+    repository: &'r dyn Repository,
+    path: String,
+}
+
+impl<'r> Folder<'r> {
+    pub(crate) fn root(repository: &'r dyn Repository) -> Self {
+        Self { repository, path: String::new() }
+    }
+
+    pub(crate) fn top(&self) -> Self {
+        Self::root(self.repository)
+    }
+
+    pub(crate) fn below(&self, name: &str) -> Self {
+        Self { repository: self.repository, path: join(&self.path, name) }
+    }
+
+    pub(crate) fn path(&self) -> &str {
+        &self.path
+    }
+
+    pub(crate) fn read(&self, name: &str) -> Option<String> {
+        self.repository.read(&join(&self.path, name))
+    }
+
+    pub(crate) fn read_toml(&self, name: &str) -> Option<toml::Table> {
+        self.read(name)?.parse().ok()
+    }
+
+    pub(crate) fn read_json(&self, name: &str) -> Option<serde_json::Value> {
+        serde_json::from_str(&self.read(name)?).ok()
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.repository.exists(&join(&self.path, name))
+    }
+
+    /// Whether a build gets this lock file: some repositories ignore theirs.
+    pub(crate) fn uploads(&self, name: &str) -> bool {
+        let names_it = |list: String| list.lines().any(|line| line.trim().trim_start_matches('/') == name);
+        self.has(name)
+            && ![".gitignore", ".dockerignore"].iter().filter_map(|list| self.read(list)).any(names_it)
+    }
+
+    /// The first of these that the folder has.
+    pub(crate) fn first<'n>(&self, names: &[&'n str]) -> Option<&'n str> {
+        names.iter().copied().find(|name| self.has(name))
+    }
+
+    /// The names in the folder, sorted, without hidden ones.
+    pub(crate) fn names(&self) -> Vec<String> {
+        let mut names = self.repository.names(&self.path);
+        names.retain(|name| !name.starts_with('.'));
+        names.sort();
+        names
+    }
+}
+
+pub(crate) fn join(folder: &str, name: &str) -> String {
+    match (folder, name) {
+        (path, "" | ".") | ("", path) => path.to_owned(),
+        _ => format!("{folder}/{name}"),
+    }
+}

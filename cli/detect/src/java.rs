@@ -1,0 +1,71 @@
+//! Java: the executable jar that Maven or Gradle builds.
+
+use crate::folder::Folder;
+use crate::program::{Database, Program};
+use crate::version::Releases;
+
+const RELEASES: Releases = Releases { default: &[21] };
+/// What stands before the version in the files of Heroku, Maven and Gradle.
+const VERSION_SIGNS: &[&str] = &[
+    "java.runtime.version=",
+    "<java.version>",
+    "<maven.compiler.release>",
+    "JavaLanguageVersion.of(",
+    "JavaVersion.VERSION_",
+];
+const DRIVERS: &[(Database, &[&str])] = &[
+    (Database::Postgres, &["org.postgresql"]),
+    (Database::Mysql, &["mysql-connector"]),
+    (Database::Redis, &["data-redis", "jedis"]),
+];
+
+pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
+    let file = folder.first(&["pom.xml", "build.gradle.kts", "build.gradle"])?;
+    let text = folder.read("system.properties").unwrap_or_default() + &folder.read(file)?;
+    let (tool, wrapper, arguments, output) = match file {
+        "pom.xml" => ("mvn", "mvnw", "--batch-mode -DskipTests package", "target"),
+        _ => ("gradle", "gradlew", "--no-daemon assemble", "build/libs"),
+    };
+    let command = if folder.has(wrapper) { format!("sh ./{wrapper}") } else { tool.to_owned() };
+    let is_spring = text.contains("org.springframework.boot");
+    let port: &[&str] =
+        if is_spring { &["-Dserver.port=$PORT", "-Dserver.forward-headers-strategy=native"] } else { &[] };
+    let mut program = Program::new(if is_spring { "Spring Boot" } else { "Java" })
+        .run(&[&["java"], port, &["-jar", "app.jar"]].concat())
+        .build_step(&format!("{command} {arguments}"))
+        // The largest jar is the one with the dependencies.
+        .build_step(&format!("cp \"$(ls -S {output}/*.jar | head -n 1)\" app.jar"))
+        .drivers(DRIVERS, |name| text.contains(name));
+    if program.databases.iter().any(|database| *database != Database::Redis) {
+        program = program.note("next: DATABASE_URL is no JDBC URL: set the app's data source in `env`");
+    }
+    let named = VERSION_SIGNS.iter().find_map(|sign| text.split_once(sign)).map(|(_, rest)| {
+        let rest = rest.trim_start_matches("1.").trim_start_matches("1_");
+        format!(">={}", rest.split(|char: char| !char.is_ascii_digit()).next().unwrap_or_default())
+    });
+    let version = RELEASES.named([named]);
+    let image = match tool {
+        "mvn" => format!("maven:3-eclipse-temurin-{}", version.tag),
+        _ => format!("gradle:jdk{}", version.tag),
+    };
+    Some(program.runtime("java", &version.required, image))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::tests::check;
+
+    #[test]
+    fn cases() {
+        check(&[
+            (
+                &[("pom.xml", "org.springframework.boot <java.version>17</java.version>"), ("mvnw", "")],
+                &["-Dserver.port=$PORT", "sh ./mvnw --batch-mode", "java = \">=17\""],
+            ),
+            (
+                &[("build.gradle", "JavaVersion.VERSION_1_8 org.postgresql")],
+                &["gradle --no-daemon", "\">=8\"", "Postgres"],
+            ),
+        ]);
+    }
+}

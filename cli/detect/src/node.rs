@@ -1,0 +1,224 @@
+//! Node: what `package.json` says.
+
+mod package;
+
+use crate::folder::Folder;
+use crate::port;
+use crate::program::{Database, Program, Site, Sqlite, owned};
+use atoll_import::{command_of_line, literal};
+use package::Package;
+
+const MAIN_FILES: &[&str] =
+    &["server.js", "index.js", "app.js", "server.mjs", "index.mjs", "src/index.js", "src/server.js"];
+/// Frameworks whose build makes a server: the package that tells, the name, and the command.
+const SERVERS: &[(&str, &str, &[&str])] = &[
+    ("next", "Next.js", &["next", "start"]),
+    ("nuxt", "Nuxt", &["node", ".output/server/index.mjs"]),
+    ("@astrojs/node", "Astro", &["node", "dist/server/entry.mjs"]),
+    ("@sveltejs/adapter-node", "SvelteKit", &["node", "build/index.js"]),
+    ("@nestjs/core", "NestJS", &["node", "dist/main.js"]),
+];
+/// Tools whose build makes a site: the package, the name, the folder, and whether it is a single-page app.
+const SITES: &[(&str, &str, &str, bool)] = &[
+    ("next", "Next.js", "out", false),
+    ("astro", "Astro", "dist", false),
+    ("@11ty/eleventy", "Eleventy", "_site", false),
+    ("@docusaurus/core", "Docusaurus", "build", false),
+    ("@sveltejs/adapter-static", "SvelteKit", "build", false),
+    ("gatsby", "Gatsby", "public", false),
+    ("parcel", "Parcel", "dist", true),
+    ("react-scripts", "Create React App", "build", true),
+    ("@vue/cli-service", "Vue", "dist", true),
+    ("vite", "Vite", "dist", true),
+];
+/// How `start` scripts begin that are for development.
+const DEVELOPMENT_SERVERS: &[&str] = &[
+    "vite",
+    "astro",
+    "react-scripts",
+    "vue-cli-service",
+    "docusaurus",
+    "eleventy",
+    "parcel",
+    "gatsby",
+    "ng serve",
+    "webpack serve",
+    "webpack-dev-server",
+    "next dev",
+    "nuxt dev",
+    "nest start",
+    "npm run dev",
+];
+const DRIVERS: &[(Database, &[&str])] = &[
+    (Database::Postgres, &["pg", "postgres", "pg-promise"]),
+    (Database::Mysql, &["mysql", "mysql2"]),
+    (Database::Redis, &["redis", "ioredis", "bullmq", "bull"]),
+];
+/// Packages that sign sessions, and the variable from which they usually get the key.
+const SECRETS: &[(&str, &str)] = &[
+    ("next-auth", "NEXTAUTH_SECRET"),
+    ("better-auth", "BETTER_AUTH_SECRET"),
+    ("express-session", "SESSION_SECRET"),
+];
+
+/// A program that serves: by its `start` script, its framework, or its main file.
+pub(crate) fn server(folder: &Folder<'_>) -> Option<Program> {
+    let package = Package::read(folder)?;
+    let exports = |config: String| {
+        ["output:'export'", "output:\"export\""].iter().any(|line| config.replace(' ', "").contains(line))
+    };
+    if config(folder, "next").is_some_and(exports) {
+        return None;
+    }
+    let framework = SERVERS.iter().find(|(name, ..)| package.uses(name));
+    let libraries = [("express", "Express"), ("fastify", "Fastify"), ("koa", "Koa"), ("hono", "Hono")];
+    let library = libraries.into_iter().find(|(name, _)| package.uses(name)).map(|(_, what)| what);
+    let mut program = Program::new(framework.map(|(_, what, _)| *what).or(library).unwrap_or("Node"));
+    let is_for_production = |line: &&str| {
+        let line = line.split_once("cross-env ").map_or(*line, |(_, rest)| rest);
+        !DEVELOPMENT_SERVERS
+            .iter()
+            .any(|start| line.split(' ').take(start.split(' ').count()).eq(start.split(' ')))
+    };
+    match (package.script("start").filter(is_for_production), framework) {
+        (Some(line), _) => start(&package, line, &mut program),
+        (None, Some((.., run))) => program.run = owned(run),
+        (None, None) if library.is_none() && SITES.iter().any(|(name, ..)| package.uses(name)) => {
+            return None;
+        }
+        (None, None) => {
+            let main =
+                package.main().into_iter().chain(MAIN_FILES.iter().copied()).find(|name| folder.has(name));
+            program.run = owned(&["node", &literal(main?)]);
+        }
+    }
+    let main = program.run.get(1).filter(|_| program.run[0] == "node");
+    let code = main.and_then(|main| folder.read(main).or_else(|| folder.read(&format!("{main}.js"))));
+    let code = code.or_else(|| {
+        ["src/main.ts", "src/index.ts", "src/server.ts"].iter().find_map(|name| folder.read(name))
+    });
+    program.port = port::of_command(&program.run).or_else(|| port::of_source(&code?));
+    Some(with_services(folder, &package, program))
+}
+
+/// A site that a build makes, such as with Vite.
+pub(crate) fn site(folder: &Folder<'_>) -> Option<Program> {
+    let package = Package::read(folder)?;
+    package.script("build")?;
+    let (tool, what, usual, spa) = SITES.iter().find(|(name, ..)| package.uses(name))?;
+    let named = config(folder, tool).and_then(|code| {
+        let name = code.split_once("outDir")?.1.strip_prefix(':')?.trim_start().strip_prefix(['"', '\''])?;
+        Some(name.split(['"', '\'']).next()?.trim_start_matches("./").to_owned())
+    });
+    let output = named.filter(|name| !name.is_empty() && !name.contains("..") && !name.starts_with('/'));
+    let site = Site { folder: output.unwrap_or_else(|| (*usual).to_owned()), spa: *spa };
+    Some(package.built(Program { site: Some(site), ..Program::new(format!("{what}, as a static site")) }))
+}
+
+/// The build alone, for the commands of a Procfile.
+pub(crate) fn dependencies(folder: &Folder<'_>) -> Option<Program> {
+    Some(with_services(folder, &Package::read(folder)?, Program::new("Node")))
+}
+
+/// Without npm in between, signals reach the program directly.
+fn start(package: &Package<'_>, line: &str, program: &mut Program) {
+    let mut command = command_of_line(line);
+    if command.run.first().is_some_and(|first| first == "nodemon")
+        && command.run.len() == 2
+        && !line.ends_with(".ts")
+    {
+        "node".clone_into(&mut command.run[0]);
+    }
+    if package.script("prestart").is_some() || line.contains("npm_") {
+        program.run = owned(&["npm", "start"]);
+    } else {
+        program.run = command.run;
+        program.env.extend(command.env);
+    }
+}
+
+/// Adds the build, the databases, the migrations and the secrets.
+fn with_services(folder: &Folder<'_>, package: &Package<'_>, mut program: Program) -> Program {
+    program.env.entry("NODE_ENV".to_owned()).or_insert_with(|| "production".to_owned());
+    let secrets = SECRETS.iter().filter(|(name, _)| package.uses(name));
+    program.secrets.extend(secrets.map(|(_, variable)| ((*variable).to_owned(), 50)));
+    if let Some(schema) = folder.read("prisma/schema.prisma").filter(|_| package.uses("prisma")) {
+        let providers: &[(_, &[&str])] =
+            &[(Database::Postgres, &["\"postgresql\""]), (Database::Mysql, &["\"mysql\""])];
+        program = program
+            .drivers(providers, |name| schema.contains(name))
+            .build_step(&package.in_folder("prisma generate"));
+        program.sqlite = schema.contains("\"sqlite\"").then_some(Sqlite::InInstance);
+        if folder.has("prisma/migrations") {
+            program.release_command = owned(&["prisma", "migrate", "deploy"]);
+        }
+    }
+    if let Some(script) =
+        ["migrate:deploy", "db:migrate", "migrate"].into_iter().find(|name| package.script(name).is_some())
+        && program.release_command.is_empty()
+    {
+        program.release_command = owned(&["npm", "run", script]);
+    }
+    if package.uses("sqlite3") || package.uses("better-sqlite3") {
+        program.sqlite = Some(Sqlite::InInstance);
+    }
+    package.built(program.drivers(DRIVERS, |name| package.uses(name)))
+}
+
+/// The configuration file of a tool, such as `vite.config.ts`.
+fn config(folder: &Folder<'_>, tool: &str) -> Option<String> {
+    let code =
+        ["js", "mjs", "ts", "mts"].iter().find_map(|end| folder.read(&format!("{tool}.config.{end}")))?;
+    Some(code.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::tests::check;
+
+    #[test]
+    fn cases() {
+        let package = |text| ("package.json", text);
+        let next = package(
+            r#"{"scripts":{"build":"next build","start":"next start"},"dependencies":{"next":"16"}}"#,
+        );
+        let vite = package(
+            r#"{"scripts":{"start":"vite --open","build":"vite build"},"devDependencies":{"vite":"7"}}"#,
+        );
+        let prisma = package(
+            r#"{"scripts":{"start":"A=b nodemon a.js"},"dependencies":{"prisma":"6","express-session":"1"}}"#,
+        );
+        check(&[
+            (
+                &[package("{}"), ("index.js", "app.listen(3000)")],
+                &[r#"["node", "index.js"]"#, "port = 3000", "files ="],
+            ),
+            (&[package(r#"{"scripts":{"prestart":"a","start":"b"}}"#)], &[r#"["npm", "start"]"#]),
+            (&[next], &[r#"["next", "start"]"#, "npm run build", "node_modules/.bin", "NODE_ENV"]),
+            (&[next, ("next.config.mjs", "{ output: 'export' }")], &["static = \"out\"", "!spa"]),
+            (
+                &[vite, ("index.html", ""), ("src/index.js", "")],
+                &["static = \"dist\"", "spa = true", "npm run build"],
+            ),
+            (&[vite, ("vite.config.ts", "build: { outDir: './www' }")], &["static = \"www\""]),
+            (
+                &[package(
+                    r#"{"scripts":{"start":"astro dev","build":"astro build"},"dependencies":{"astro":"5"}}"#,
+                )],
+                &["static = \"dist\""],
+            ),
+            (&[package(r#"{"dependencies":{"astro":"5","@astrojs/node":"9"}}"#)], &["dist/server/entry.mjs"]),
+            (
+                &[prisma, ("prisma/schema.prisma", "provider = \"postgresql\""), ("prisma/migrations/a", "")],
+                &[
+                    r#"["node", "a.js"]"#,
+                    "A = \"b\"",
+                    "prisma generate",
+                    r#"["prisma", "migrate", "deploy"]"#,
+                    "Postgres",
+                    "session-secret",
+                ],
+            ),
+        ]);
+    }
+}

@@ -1,0 +1,185 @@
+//! A `package.json`, and how its package manager installs and builds it.
+
+use crate::folder::{Folder, join};
+use crate::program::{Program, owned, quoted};
+use crate::version::{self, Releases};
+use serde_json::Value;
+
+const RELEASES: Releases = Releases { default: &[22] };
+const LOCK_FILES: &[&str] =
+    &["pnpm-lock.yaml", "yarn.lock", "package-lock.json", "npm-shrinkwrap.json", "bun.lock", "bun.lockb"];
+/// With these, an installation reads more than `package.json` and the lock file.
+const INSTALL_SCRIPTS: &[&str] = &["preinstall", "install", "postinstall", "prepare"];
+const INSTALL_SETTINGS: &[&str] = &[".npmrc", ".yarnrc", ".yarnrc.yml", "pnpm-workspace.yaml", "patches"];
+
+pub(super) struct Package<'r> {
+    folder: Folder<'r>,
+    json: Value,
+    /// Where dependencies are installed: the same folder, or the root of its workspace.
+    root: Folder<'r>,
+    root_json: Value,
+}
+
+impl<'r> Package<'r> {
+    pub(super) fn read(folder: &Folder<'r>) -> Option<Self> {
+        let json = folder.read_json("package.json")?;
+        let top = folder.top();
+        let workspace = top.read_json("package.json");
+        let workspace =
+            workspace.filter(|json| !json["workspaces"].is_null() || top.has("pnpm-workspace.yaml"));
+        let (root, root_json) = workspace.map_or_else(|| (folder.clone(), json.clone()), |json| (top, json));
+        Some(Self { folder: folder.clone(), json, root, root_json })
+    }
+
+    pub(super) fn uses(&self, name: &str) -> bool {
+        self.dependencies().any(|(used, _)| used == name)
+    }
+
+    pub(super) fn script(&self, name: &str) -> Option<&str> {
+        self.json["scripts"][name].as_str().map(str::trim).filter(|line| !line.is_empty())
+    }
+
+    pub(super) fn main(&self) -> Option<&str> {
+        self.json["main"].as_str().filter(|name| !name.is_empty())
+    }
+
+    /// A step of the build that runs in the package's own folder.
+    pub(super) fn in_folder(&self, step: &str) -> String {
+        if self.is_member() {
+            format!("(cd ./{} && {step})", quoted(self.folder.path()))
+        } else {
+            step.to_owned()
+        }
+    }
+
+    /// Adds the installation, the `build` script and the version of Node.
+    pub(super) fn built(&self, mut program: Program) -> Program {
+        let lock = LOCK_FILES.iter().copied().find(|name| self.root.uploads(name));
+        let (manager, install) = self.manager(lock);
+        if self.dependencies().next().is_some() || self.is_member() {
+            let build = program.build_mut();
+            build.install = Some(format!("{manager} {install}"));
+            if self.installs_alone() {
+                build.install_files = owned(&["package.json"].into_iter().chain(lock).collect::<Vec<_>>());
+            }
+            build.path =
+                self.is_member().then(|| join(self.folder.path(), "node_modules/.bin")).into_iter().collect();
+            build.path.push("node_modules/.bin".to_owned());
+        }
+        if let Some(script) =
+            ["heroku-postbuild", "build"].into_iter().find(|name| self.script(name).is_some())
+        {
+            program = program.build_step(&self.in_folder(&format!("{manager} run {script}")));
+            if self.uses("next") {
+                program = program.build_step(&self.in_folder("rm -rf .next/cache"));
+            }
+        }
+        program.notes.extend(lock.and_then(|lock| self.mismatch(lock, &manager)));
+        program.builds_at_root = self.is_member();
+        let files = [".nvmrc", ".node-version"].map(|name| self.root.read(name));
+        let engines =
+            [&self.json, &self.root_json].map(|json| json["engines"]["node"].as_str().map(str::to_owned));
+        let version =
+            RELEASES.named(files.into_iter().chain([version::of_tool(&self.root, "nodejs")]).chain(engines));
+        program.runtime("node", &version.required, format!("node:{}-slim", version.tag))
+    }
+
+    fn is_member(&self) -> bool {
+        self.folder.path() != self.root.path()
+    }
+
+    fn dependencies(&self) -> impl Iterator<Item = (&str, &str)> {
+        let all =
+            ["dependencies", "devDependencies"].into_iter().filter_map(|key| self.json[key].as_object());
+        all.flatten().filter_map(|(name, range)| Some((name.as_str(), range.as_str()?)))
+    }
+
+    fn installs_alone(&self) -> bool {
+        self.root_json["workspaces"].is_null()
+            && self.root.first(INSTALL_SETTINGS).is_none()
+            && INSTALL_SCRIPTS.iter().all(|name| self.script(name).is_none())
+            && self
+                .dependencies()
+                .all(|(_, range)| !["file:", "link:", "."].iter().any(|local| range.starts_with(local)))
+    }
+
+    /// The package manager's command, and its arguments that refuse a lock file that does not match. Hosts have only
+    /// npm, which fetches the others.
+    fn manager(&self, lock: Option<&str>) -> (String, &'static str) {
+        let text = || lock.and_then(|lock| self.root.read(lock)).unwrap_or_default();
+        let fetched = |name: &str, package: &str, usual: &str| {
+            let named = self.root_json["packageManager"]
+                .as_str()
+                .and_then(|named| named.strip_prefix(name)?.strip_prefix('@'));
+            let version = named.and_then(|version| version.split('+').next()).unwrap_or(usual);
+            format!("npx --yes --package {} {name}", quoted(&format!("{package}@{version}")))
+        };
+        match lock {
+            Some("pnpm-lock.yaml") => {
+                let format = text().lines().next().and_then(|line| line.chars().find(char::is_ascii_digit));
+                let usual = match format {
+                    Some('5') => "7",
+                    Some('6') => "8",
+                    _ => "10",
+                };
+                (fetched("pnpm", "pnpm", usual), "install --frozen-lockfile")
+            }
+            Some("yarn.lock") if text().contains("__metadata:") => {
+                let yarn = fetched("yarn", "@yarnpkg/cli-dist", "4");
+                (format!("YARN_NODE_LINKER=node-modules {yarn}"), "install --immutable")
+            }
+            Some("yarn.lock") => (fetched("yarn", "yarn", "1"), "install --frozen-lockfile"),
+            Some("bun.lock" | "bun.lockb") => (fetched("bun", "bun", "1"), "install --frozen-lockfile"),
+            Some(_) => ("npm".to_owned(), "ci"),
+            None => ("npm".to_owned(), "install"),
+        }
+    }
+
+    /// Says it before the build does, if the lock file lacks a dependency.
+    fn mismatch(&self, lock: &str, manager: &str) -> Option<String> {
+        let text = self.root.read(lock).filter(|_| lock != "bun.lockb")?;
+        let signs =
+            |name: &str| [format!("{name}\""), format!("{name}@"), format!("{name}:"), format!("{name}'")];
+        let (name, _) =
+            self.dependencies().find(|(name, _)| !signs(name).iter().any(|sign| text.contains(sign)))?;
+        let manager = manager.rsplit(' ').next()?;
+        Some(format!(
+            "warning: {lock} does not match package.json: it lacks `{name}`, so the build will fail; run `{manager} install`"
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::tests::check;
+
+    #[test]
+    fn cases() {
+        let (app, express) = (
+            ("app.js", ""),
+            ("package.json", r#"{"dependencies":{"express":"5"},"engines":{"node":">=18"}}"#),
+        );
+        let named = (
+            "package.json",
+            r#"{"dependencies":{"a":"5"},"packageManager":"pnpm@9.1.0; x+sha","scripts":{"prepare":"b"}}"#,
+        );
+        check(&[
+            (&[app, express], &["\"npm install\"", "node = \">=18\"", "install_files = [\"package.json\"]"]),
+            (
+                &[app, express, ("package-lock.json", "\"node_modules/express\""), (".nvmrc", "v20.1.0")],
+                &["\"npm ci\"", "node = \"20\"", "!warning"],
+            ),
+            (
+                &[app, express, ("package-lock.json", "{}")],
+                &["package-lock.json does not match package.json: it lacks `express`"],
+            ),
+            (&[app, express, ("yarn.lock", "express@5:")], &["yarn@1 yarn install --frozen-lockfile"]),
+            (&[app, express, ("yarn.lock", "__metadata:")], &["cli-dist@4 yarn install --immutable"]),
+            (
+                &[app, express, ("pnpm-lock.yaml", "lockfileVersion: '6.0'")],
+                &["pnpm@8 pnpm install --frozen-lockfile"],
+            ),
+            (&[app, named, ("pnpm-lock.yaml", "a:")], &["'pnpm@9.1.0; x' pnpm", "!install_files"]),
+        ]);
+    }
+}

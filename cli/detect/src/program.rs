@@ -1,0 +1,208 @@
+//! What a provider finds out about a program.
+
+use crate::folder::join;
+use atoll_import::{PROGRAM_FILES, in_folder, literal};
+use atoll_manifest::Build;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Where the providers' servers listen outside a container.
+pub(crate) const LOOPBACK: &str = "127.0.0.1";
+/// `files` for a folder of which every file can be downloaded.
+pub(crate) const DOCUMENT_ROOT: &[&str] = &["./", "!atoll.toml", "!.*"];
+
+/// How a program is built and started. Commands have the syntax of a manifest's `run`.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Program {
+    /// What was found, for the user.
+    pub what: String,
+    /// Empty for a site, and for an image that has its own command.
+    pub run: Vec<String>,
+    /// Set if the edges serve its files.
+    pub site: Option<Site>,
+    /// `None`: its [`Self::files`] are uploaded as they are.
+    pub build: Option<Build>,
+    /// `files` of the manifest, if there is no build.
+    pub files: Vec<String>,
+    /// Its variables.
+    pub env: BTreeMap<String, String>,
+    /// The variables that need a generated secret, and its length.
+    pub secrets: BTreeMap<String, u8>,
+    /// The databases for which it has a driver.
+    pub databases: BTreeSet<Database>,
+    /// `release_command` of the manifest.
+    pub release_command: Vec<String>,
+    /// What the user should know.
+    pub notes: Vec<String>,
+    /// Files that it needs in the repository.
+    pub generated: Vec<GeneratedFile>,
+    /// The port, if it does not listen on `$PORT`.
+    pub(crate) port: Option<u16>,
+    pub(crate) is_worker: bool,
+    /// Set if it uses SQLite unless it is given another database.
+    pub(crate) sqlite: Option<Sqlite>,
+    /// Whether its service has the volume `data`.
+    pub has_volume: bool,
+    /// The runtime's name and version, and the image that has it.
+    pub(crate) runtime: Option<Runtime>,
+    /// The last step of a build, if there is one, which does what the exclusions in `files` do without one.
+    pub(crate) cleanup: Option<&'static str>,
+    /// Whether it is built from the repository's root, as a member of a workspace is.
+    pub(crate) builds_at_root: bool,
+}
+
+/// A static site.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Site {
+    /// Its folder.
+    pub folder: String,
+    /// Whether it is a single-page app.
+    pub spa: bool,
+}
+
+/// A file to write beside the manifest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GeneratedFile {
+    /// Relative to the repository's root.
+    pub path: String,
+    /// Its content.
+    pub text: String,
+}
+
+/// A database server that a program uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Database {
+    /// PostgreSQL.
+    Postgres,
+    /// MySQL or MariaDB.
+    Mysql,
+    /// Redis.
+    Redis,
+}
+
+/// Where a program's SQLite file is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sqlite {
+    /// In `$VOLUME_DATA`, if that is set.
+    InVolume,
+    /// Among the instance's files.
+    InInstance,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Runtime {
+    pub(crate) name: &'static str,
+    pub(crate) version: String,
+    pub(crate) image: String,
+}
+
+impl Program {
+    pub(crate) fn new(what: impl Into<String>) -> Self {
+        Self { what: what.into(), files: owned(PROGRAM_FILES), ..Self::default() }
+    }
+
+    pub(crate) fn run(mut self, run: &[&str]) -> Self {
+        self.run = owned(run);
+        self
+    }
+
+    pub(crate) fn note(mut self, note: impl Into<String>) -> Self {
+        self.notes.push(note.into());
+        self
+    }
+
+    pub(crate) fn variable(mut self, name: &str, value: &str) -> Self {
+        self.env.insert(name.to_owned(), value.to_owned());
+        self
+    }
+
+    /// Sets the runtime. A version is checked by a build, even if that has nothing else to do.
+    pub(crate) fn runtime(mut self, name: &'static str, version: &str, image: String) -> Self {
+        if version != "*" || self.build.is_some() {
+            self.build_mut().runtime.insert(name.to_owned(), version.to_owned());
+        }
+        self.runtime = Some(Runtime { name, version: version.to_owned(), image });
+        self
+    }
+
+    pub(crate) fn build_mut(&mut self) -> &mut Build {
+        let runtime = self.runtime.iter().map(|runtime| (runtime.name.to_owned(), runtime.version.clone()));
+        self.build.get_or_insert_with(|| Build {
+            context: ".".to_owned(),
+            runtime: runtime.collect(),
+            ..Build::default()
+        })
+    }
+
+    /// Adds a line to the build's `command`.
+    pub(crate) fn build_step(mut self, step: &str) -> Self {
+        let command = &mut self.build_mut().command;
+        *command = Some(command.take().map_or_else(|| step.to_owned(), |before| format!("{before}\n{step}")));
+        self
+    }
+
+    /// Notes the databases of which `uses` knows a driver.
+    pub(crate) fn drivers(mut self, drivers: &[(Database, &[&str])], uses: impl Fn(&str) -> bool) -> Self {
+        let used = drivers.iter().filter(|(_, names)| names.iter().any(|name| uses(name)));
+        self.databases.extend(used.map(|(database, _)| database));
+        // Both would be DATABASE_URL.
+        if self.databases.contains(&Database::Postgres) {
+            self.databases.remove(&Database::Mysql);
+        }
+        self
+    }
+
+    pub(crate) fn starts(&self) -> bool {
+        !self.run.is_empty() || self.site.is_some()
+    }
+
+    /// The same program, built and run in its runtime's image.
+    pub(crate) fn in_container(mut self) -> Self {
+        let Some(image) = self.runtime.as_ref().map(|runtime| runtime.image.clone()) else { return self };
+        self.build_mut().image = Some(image);
+        for word in self.run.iter_mut().chain(self.env.values_mut()) {
+            *word = word.replace(LOOPBACK, "0.0.0.0");
+        }
+        self
+    }
+
+    /// The same program, in a manifest that is above its folder.
+    pub(crate) fn below(mut self, folder: &str) -> Self {
+        self.what = format!("{} in {folder}/", self.what);
+        for file in &mut self.generated {
+            file.path = join(folder, &file.path);
+        }
+        if let Some(build) = self.build.as_mut().filter(|_| !self.builds_at_root) {
+            build.context = folder.to_owned();
+            return self;
+        }
+        for command in [&mut self.run, &mut self.release_command].into_iter().filter(|run| !run.is_empty()) {
+            *command = in_folder(command, folder);
+        }
+        if let Some(site) = &mut self.site {
+            site.folder = join(folder, &site.folder);
+        }
+        for entry in self.files.iter_mut().filter(|entry| !entry.starts_with('!')) {
+            *entry = format!("{folder}/{}", entry.trim_start_matches("./"));
+        }
+        self
+    }
+}
+
+pub(crate) fn owned(words: &[&str]) -> Vec<String> {
+    words.iter().map(|word| (*word).to_owned()).collect()
+}
+
+/// Quotes text from the repository for a build's shell.
+pub(crate) fn quoted(word: &str) -> String {
+    let is_plain = |char: char| char.is_ascii_alphanumeric() || "-_./@".contains(char);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
+/// The word of `run` for a program that a build has put into `bin`.
+pub(crate) fn built_program(name: &str) -> String {
+    format!("./bin/{}", literal(name))
+}

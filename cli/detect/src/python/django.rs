@@ -1,0 +1,126 @@
+//! Django. Few projects take their hosts, key and database from the environment, so a generated module adapts their
+//! settings.
+
+use super::packages::Packages;
+use super::{gunicorn, variables_ending};
+use crate::folder::Folder;
+use crate::program::{GeneratedFile, Program, Sqlite, owned};
+
+const MODULE: &str = "atoll_settings";
+
+pub(super) fn detect(folder: &Folder<'_>, packages: &mut Packages) -> Option<Program> {
+    let of_manage = settings_module(&folder.read("manage.py")?)?;
+    let beside_settings = of_manage.split('.').next().map(str::to_owned);
+    let mut folders = beside_settings.into_iter().chain(folder.names()).filter(|name| is_module(name));
+    let (package, wsgi) =
+        folders.find_map(|name| folder.below(&name).read("wsgi.py").map(|code| (name, code)))?;
+    // Where the two differ, manage.py has the settings for development.
+    let settings = settings_module(&wsgi).unwrap_or(of_manage);
+    let code = settings_code(folder, &settings);
+    for name in ["django", "gunicorn", "whitenoise"] {
+        packages.require(name);
+    }
+    let secret = variables_ending(&code, "SECRET_KEY").next().unwrap_or("DJANGO_SECRET_KEY");
+    let mut program = Program::new("Django").run(&gunicorn(&format!("{package}.wsgi")));
+    program.env.insert("DJANGO_SETTINGS_MODULE".to_owned(), MODULE.to_owned());
+    program
+        .env
+        .extend(variables_ending(&code, "ALLOWED_HOSTS").map(|name| (name.to_owned(), "*".to_owned())));
+    if code.contains("django.contrib.staticfiles") {
+        program = program.build_step("python manage.py collectstatic --noinput");
+        // A build has no secrets and no database, but the settings must load.
+        let mut args = program.env.clone();
+        args.insert(secret.to_owned(), "only-for-the-build".to_owned());
+        if code.contains("DATABASE_URL") || code.contains("env.db") {
+            args.insert("DATABASE_URL".to_owned(), "sqlite:////tmp/build.sqlite3".to_owned());
+        }
+        program.build_mut().args = args;
+    }
+    program.secrets.insert(secret.to_owned(), 50);
+    program.release_command = owned(&["python", "manage.py", "migrate", "--noinput"]);
+    program.sqlite = code.contains("sqlite").then_some(Sqlite::InVolume);
+    if !code.contains("DATABASES") {
+        program.release_command.clear();
+    }
+    let text = include_str!("settings.py.in").replace("@settings@", &settings).replace("@secret@", secret);
+    program.generated.push(GeneratedFile { path: format!("{MODULE}.py"), text });
+    if code.lines().any(|line| line.starts_with("DEBUG = True")) {
+        program = program.note(format!(
+            "warning: {settings} has DEBUG = True, so error pages show code and settings to everyone: set DEBUG = False \
+             in {MODULE}.py"
+        ));
+    }
+    Some(program)
+}
+
+/// The default that a script gives to DJANGO_SETTINGS_MODULE.
+fn settings_module(code: &str) -> Option<String> {
+    let after = code.split("DJANGO_SETTINGS_MODULE").skip(1);
+    after.filter_map(|rest| rest.split(['"', '\'']).nth(2)).find(|name| is_module(name)).map(str::to_owned)
+}
+
+fn is_module(name: &str) -> bool {
+    name.split('.')
+        .all(|part| !part.is_empty() && part.chars().all(|char| char.is_ascii_alphanumeric() || char == '_'))
+}
+
+/// The settings without comments, with the modules on which they are usually based.
+fn settings_code(folder: &Folder<'_>, module: &str) -> String {
+    let path = module.replace('.', "/");
+    let above = path.rsplit_once('/').map_or("", |(above, _)| above);
+    let bases =
+        [above, &path].map(|folder| ["base", "common", "__init__"].map(|name| format!("{folder}/{name}.py")));
+    let files = [format!("{path}.py")].into_iter().chain(bases.into_iter().flatten());
+    let code = files
+        .filter(|file| !file.starts_with('/'))
+        .filter_map(|file| folder.read(&file))
+        .collect::<Vec<_>>()
+        .join("\n");
+    code.lines().filter(|line| !line.trim_start().starts_with('#')).collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::tests::check;
+
+    #[test]
+    fn cases() {
+        let manage = ("manage.py", "os.environ.setdefault('DJANGO_SETTINGS_MODULE', 'shop.settings')");
+        let wsgi = ("shop/wsgi.py", "");
+        let plain = ("shop/settings.py", "DEBUG = True\n'django.contrib.staticfiles'\nDATABASES = 'sqlite3'");
+        let production = ("shop/wsgi.py", r#"setdefault("DJANGO_SETTINGS_MODULE", "shop.settings.live")"#);
+        let base =
+            ("shop/settings/base.py", "K = os.environ.get(\n  'SECRET_KEY')\nH = env.list('ALLOWED_HOSTS')");
+        check(&[
+            (
+                &[manage, wsgi, plain, ("requirements.txt", "Django")],
+                &[
+                    "python manage.py migrate --noinput && exec gunicorn shop.wsgi --bind 127.0.0.1:$PORT",
+                    "volume = [{ name = \"data\" }]",
+                    "requirements.txt gunicorn whitenoise",
+                    "collectstatic",
+                    "from shop.settings import *",
+                    "DEBUG = True",
+                    "!release_command",
+                ],
+            ),
+            (
+                &[manage, wsgi, plain, ("requirements.txt", "psycopg[binary]")],
+                &["release_command = [\"python\"", "!volume ="],
+            ),
+            (
+                &[manage, wsgi, plain, ("Procfile", "web: ./manage.py migrate; gunicorn a")],
+                &["\"./manage.py migrate; gunicorn a\""],
+            ),
+            (
+                &[manage, production, base],
+                &[
+                    "from shop.settings.live import *",
+                    "\nSECRET_KEY = { secret = \"secret-key\" }",
+                    "\nALLOWED_HOSTS = \"*\"",
+                    "!collectstatic",
+                ],
+            ),
+        ]);
+    }
+}

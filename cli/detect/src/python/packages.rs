@@ -1,0 +1,213 @@
+//! A Python project's dependencies, and how they are installed into `.venv`.
+
+use crate::folder::Folder;
+use crate::program::{Program, owned, quoted};
+use std::collections::BTreeSet;
+use toml::{Table, Value};
+
+/// The installers get an environment of their own, so that they are not in the result.
+const TOOLS: &str = "\"$tools\"";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Installer {
+    Uv,
+    Poetry,
+    Pipenv,
+    Pip,
+    /// A `pyproject.toml` without a lock file.
+    Project,
+}
+
+#[derive(Debug)]
+pub(super) struct Packages {
+    installer: Option<Installer>,
+    /// What the installer reads. Empty if it may read any file.
+    files: Vec<&'static str>,
+    names: BTreeSet<String>,
+    /// What the app needs in production, and the repository does not list.
+    added: Vec<&'static str>,
+    python: Option<String>,
+}
+
+impl Packages {
+    pub(super) fn read(folder: &Folder<'_>) -> Self {
+        let project = Value::from(folder.read_toml("pyproject.toml").unwrap_or_default());
+        let pipfile = Value::from(folder.read_toml("Pipfile").unwrap_or_default());
+        let at =
+            |root: &Value, path: &str| path.split('.').try_fold(root, |value, key| value.get(key)).cloned();
+        let (listed, poetry) =
+            (at(&project, "project.dependencies"), at(&project, "tool.poetry.dependencies"));
+        let (installer, mut files) = match () {
+            () if folder.uploads("uv.lock") => (Some(Installer::Uv), vec!["pyproject.toml", "uv.lock"]),
+            () if folder.uploads("poetry.lock") => {
+                (Some(Installer::Poetry), vec!["pyproject.toml", "poetry.lock"])
+            }
+            () if folder.has("requirements.txt") => (Some(Installer::Pip), vec!["requirements.txt"]),
+            () if folder.uploads("Pipfile.lock") => {
+                (Some(Installer::Pipenv), vec!["Pipfile", "Pipfile.lock"])
+            }
+            () if poetry.is_some() => (Some(Installer::Poetry), vec!["pyproject.toml"]),
+            () if listed.is_some() => (Some(Installer::Project), vec!["pyproject.toml"]),
+            () => (None, Vec::new()),
+        };
+        let lines: Vec<String> = match installer {
+            Some(Installer::Pip) => requirements(folder),
+            Some(Installer::Pipenv) => entries(at(&pipfile, "packages")),
+            _ => [entries(listed), entries(poetry)].concat(),
+        };
+        let is_local =
+            |line: &String| line.starts_with(['-', '.']) || line.contains("file:") || line.contains("path =");
+        let is_package = project.get("build-system").is_some() || at(&project, "tool.uv.sources").is_some();
+        if lines.iter().any(is_local) || (installer == Some(Installer::Uv) && is_package) {
+            files.clear();
+        }
+        // These import pkg_resources, which later versions of setuptools lack.
+        let is_old =
+            |line: &String| ["gunicorn==19.", "gunicorn==20."].iter().any(|old| line.starts_with(old));
+        let names: BTreeSet<String> = lines.iter().map(|line| name_of(line)).collect();
+        let needs_setuptools = lines.iter().any(is_old) && !names.contains("setuptools");
+        let python = [
+            at(&project, "project.requires-python"),
+            at(&project, "tool.poetry.dependencies.python"),
+            at(&pipfile, "requires.python_version"),
+        ];
+        let python = python.iter().flatten().find_map(Value::as_str).map(str::to_owned);
+        Self {
+            installer,
+            files,
+            names,
+            added: needs_setuptools.then_some("setuptools<81").into_iter().collect(),
+            python,
+        }
+    }
+
+    pub(super) const fn are_listed(&self) -> bool {
+        self.installer.is_some()
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.names.contains(name)
+    }
+
+    /// The versions of Python that the project accepts.
+    pub(super) fn python(&self) -> Option<String> {
+        self.python.clone()
+    }
+
+    /// Installs a package too, unless the repository lists it.
+    pub(super) fn require(&mut self, name: &'static str) {
+        if self.names.insert(name.to_owned()) {
+            self.added.push(name);
+        }
+    }
+
+    pub(super) fn install(&self, program: &mut Program) {
+        if !self.are_listed() && self.added.is_empty() {
+            return;
+        }
+        let added: String = self.added.iter().map(|name| format!(" {}", quoted(name))).collect();
+        let (venv, pip) = ("python3 -m venv .venv".to_owned(), ".venv/bin/pip install");
+        let tool = |name: &str| {
+            format!("tools=$(mktemp -d)\npython3 -m venv {TOOLS}\n{TOOLS}/bin/pip install --quiet {name}")
+        };
+        let in_venv = format!("VIRTUAL_ENV=\"$PWD/.venv\" {TOOLS}/bin");
+        let uv = format!("UV_LINK_MODE=copy UV_PYTHON_DOWNLOADS=never {TOOLS}/bin/uv");
+        let then =
+            |install: &str| if added.is_empty() { String::new() } else { format!("\n{install}{added}") };
+        // Each installer refuses a lock file that does not match.
+        let mut steps = match self.installer {
+            None => vec![venv, format!("{pip}{added}")],
+            Some(Installer::Pip) => vec![venv, format!("{pip} -r requirements.txt{added}")],
+            Some(Installer::Uv) => {
+                vec![tool("uv"), format!("{uv} sync --locked --no-dev{}", then(&format!("{uv} pip install")))]
+            }
+            Some(Installer::Project) => {
+                vec![tool("uv"), venv, format!("{uv} pip install -r pyproject.toml{added}")]
+            }
+            Some(Installer::Poetry) => {
+                vec![
+                    tool("poetry"),
+                    venv,
+                    format!("{in_venv}/poetry install --only main --no-root{}", then(pip)),
+                ]
+            }
+            Some(Installer::Pipenv) => {
+                vec![tool("pipenv"), venv, format!("{in_venv}/pipenv install --deploy{}", then(pip))]
+            }
+        };
+        if !matches!(self.installer, None | Some(Installer::Pip)) {
+            steps.push(format!("rm -r {TOOLS}"));
+        }
+        let build = program.build_mut();
+        build.install = Some(steps.join("\n"));
+        build.install_files = owned(&self.files);
+        build.path = owned(&[".venv/bin"]);
+    }
+}
+
+/// The lines of `requirements.txt`, and of the files that it includes.
+fn requirements(folder: &Folder<'_>) -> Vec<String> {
+    let mut files = vec!["requirements.txt".to_owned()];
+    let mut lines = Vec::new();
+    for at in 0..8 {
+        let Some(file) = files.get(at).cloned() else { break };
+        let above = file.rsplit_once('/').map_or("", |(above, _)| above);
+        for line in folder.read(&file).unwrap_or_default().lines().map(str::trim) {
+            files.extend(line.strip_prefix("-r").map(|other| crate::folder::join(above, other.trim())));
+            if !line.starts_with('#') && !line.starts_with("--hash") {
+                lines.push(line.to_owned());
+            }
+        }
+    }
+    lines
+}
+
+/// A list of requirements, or a table of them, as lines.
+fn entries(all: Option<Value>) -> Vec<String> {
+    let of_table = |table: Table| table.iter().map(|(name, value)| format!("{name} {value}")).collect();
+    match all {
+        Some(Value::Table(table)) => of_table(table),
+        Some(Value::Array(list)) => list.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// The normalized name in a requirement such as `Flask_Login[x]>=1`.
+fn name_of(line: &str) -> String {
+    let name = line.split(|char: char| !char.is_ascii_alphanumeric() && !"-_.".contains(char)).next();
+    name.unwrap_or_default().to_lowercase().replace(['_', '.'], "-")
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::tests::check;
+
+    #[test]
+    fn cases() {
+        let app = ("main.py", "app = FastAPI()");
+        let project = (
+            "pyproject.toml",
+            "[project]\nrequires-python = '>=3.11'\ndependencies = ['fastapi[all]', 'asyncpg']",
+        );
+        let poetry =
+            ("pyproject.toml", "[tool.poetry.dependencies]\npython = '^3.10'\nfastapi = '*'\nuvicorn = '*'");
+        check(&[
+            (
+                &[app, project, ("uv.lock", "")],
+                &["uv sync --locked", "uv pip install uvicorn", "\">=3.11\"", "Postgres"],
+            ),
+            (&[app, project, ("uv.lock", ""), (".gitignore", "uv.lock")], &["-r pyproject.toml uvicorn"]),
+            (&[app, poetry, ("poetry.lock", "")], &["poetry install", "\">=3.10\"", "!install uvicorn"]),
+            (
+                &[app, ("Pipfile", "[packages]\nfastapi = '*'"), ("Pipfile.lock", "")],
+                &["pipenv install --deploy"],
+            ),
+            (
+                &[app, ("requirements.txt", "-r a/b.txt"), ("a/b.txt", "-r c.txt"), ("a/c.txt", "redis")],
+                &["Redis", "!install_files"],
+            ),
+            (&[app, ("requirements.txt", "-r requirements.txt\n# psycopg")], &["!Postgres"]),
+            (&[app, ("requirements.txt", "gunicorn==20.1.0")], &["'setuptools<81'", "install_files"]),
+        ]);
+    }
+}

@@ -1,0 +1,90 @@
+//! Ruby: Rails, or another Rack application.
+
+use crate::folder::Folder;
+use crate::program::{Database, Program, Sqlite, owned};
+use crate::version::{self, Releases};
+
+const RELEASES: Releases = Releases { default: &[3, 4] };
+const DRIVERS: &[(Database, &[&str])] = &[
+    (Database::Postgres, &["pg"]),
+    (Database::Mysql, &["mysql2", "trilogy"]),
+    (Database::Redis, &["redis", "sidekiq"]),
+];
+
+pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
+    let gemfile = folder.read("Gemfile")?;
+    let arguments = |call: &'static str| {
+        let lines = gemfile.lines().filter_map(move |line| line.trim_start().strip_prefix(call));
+        lines.filter_map(|rest| rest.split(['"', '\'']).nth(1))
+    };
+    let uses = |name: &str| arguments("gem ").any(|gem| gem == name);
+    let mut program = if folder.has("bin/rails") {
+        rails(folder, &uses)
+    } else if !folder.has("config.ru") {
+        Program::new("Ruby")
+    } else if uses("puma") {
+        Program::new("Ruby, with Puma").run(&["bundle", "exec", "puma", "-b", "tcp://127.0.0.1:$PORT"])
+    } else {
+        Program::new("Ruby, with Rack").run(&["bundle", "exec", "rackup", "-o", "127.0.0.1", "-p", "$PORT"])
+    };
+    program = program.variable("RACK_ENV", "production");
+    program = program.variable("BUNDLE_PATH", "vendor/bundle").variable("BUNDLE_WITHOUT", "development:test");
+    let (env, is_locked) = (program.env.clone(), folder.uploads("Gemfile.lock"));
+    let build = program.build_mut();
+    build.args.extend(env);
+    build.install =
+        Some(if is_locked { "BUNDLE_FROZEN=true bundle install" } else { "bundle install" }.to_owned());
+    if is_locked && !["path:", "file:", "gemspec"].iter().any(|local| gemfile.contains(local)) {
+        build.install_files = owned(&["Gemfile", "Gemfile.lock"]);
+    }
+    let named = [
+        folder.read(".ruby-version"),
+        version::of_tool(folder, "ruby"),
+        arguments("ruby ").next().map(str::to_owned),
+    ];
+    let version = RELEASES.named(named);
+    Some(program.drivers(DRIVERS, uses).runtime("ruby", &version.required, format!("ruby:{}", version.tag)))
+}
+
+fn rails(folder: &Folder<'_>, uses: &dyn Fn(&str) -> bool) -> Program {
+    let mut program = Program::new("Rails")
+        .run(&["bundle", "exec", "rails", "server", "-b", "127.0.0.1", "-p", "$PORT"])
+        .variable("RAILS_ENV", "production")
+        .variable("RAILS_LOG_TO_STDOUT", "1")
+        .variable("RAILS_SERVE_STATIC_FILES", "1");
+    program.secrets.insert("SECRET_KEY_BASE".to_owned(), 64);
+    if folder.has("app/assets") {
+        program =
+            program.build_step("SECRET_KEY_BASE=only-for-the-build bundle exec rails assets:precompile");
+    }
+    if folder.has("config/database.yml") {
+        program.release_command = owned(&["bundle", "exec", "rails", "db:prepare"]);
+    }
+    program.sqlite = uses("sqlite3").then_some(Sqlite::InInstance);
+    program
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::tests::check;
+
+    #[test]
+    fn cases() {
+        let (rails, database) = (("bin/rails", ""), ("config/database.yml", ""));
+        check(&[
+            (
+                &[("Gemfile", "ruby '3.3.1'\ngem 'pg'"), rails, database, ("app/assets/a", "")],
+                &["release_command", "assets:precompile", "secret-key-base", "ruby = \"3.3\"", "Postgres"],
+            ),
+            (
+                &[("Gemfile", "gem 'sqlite3'\n# gem 'redis'"), rails, database],
+                &["db:prepare && exec", "is lost", "!Redis"],
+            ),
+            (
+                &[("Gemfile", "gem \"puma\""), ("Gemfile.lock", ""), ("config.ru", "")],
+                &["\"puma\"", "BUNDLE_FROZEN"],
+            ),
+            (&[("Gemfile", "gem 'jekyll'"), ("index.html", "")], &["static = "]),
+        ]);
+    }
+}

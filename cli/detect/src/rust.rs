@@ -1,0 +1,82 @@
+//! Rust: the binary of a package, or the first one of a workspace.
+
+use crate::folder::Folder;
+use crate::port;
+use crate::program::{Database, Program, built_program, quoted};
+use crate::version::Releases;
+use toml::{Table, Value};
+
+const RELEASES: Releases = Releases { default: &[1, 95] };
+const DRIVERS: &[(Database, &[&str])] = &[
+    (Database::Postgres, &["postgres\"", "postgres ="]),
+    (Database::Mysql, &["mysql\"", "mysql ="]),
+    (Database::Redis, &["redis ="]),
+];
+
+pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
+    let cargo = folder.read_toml("Cargo.toml")?;
+    let (package, name) = [folder.clone()].into_iter().chain(members(folder, &cargo)).find_map(|member| {
+        let name = binary(&member)?;
+        Some((member, name))
+    })?;
+    let locked = if folder.uploads("Cargo.lock") { " --locked" } else { "" };
+    let workspace = if package.path() == folder.path() { "" } else { " --workspace" };
+    let mut program = Program::new("Rust")
+        .run(&[&built_program(&name)])
+        .build_step(&format!("cargo build --release{locked}{workspace} --bin {}", quoted(&name)))
+        .build_step(&format!("install -D -t bin {}", quoted(&format!("target/release/{name}"))))
+        .build_step("rm -rf target");
+    program.port = package.read("src/main.rs").as_deref().and_then(port::of_source);
+    let least = cargo.get("package").and_then(|package| package.get("rust-version")?.as_str());
+    let version = RELEASES.named([least.map(|least| format!(">={least}"))]);
+    let text = package.read("Cargo.toml").unwrap_or_default();
+    let program = program.drivers(DRIVERS, |sign| text.contains(sign));
+    Some(program.runtime("rust", &version.required, format!("rust:{}", version.tag)))
+}
+
+fn members<'r>(folder: &Folder<'r>, cargo: &Table) -> Vec<Folder<'r>> {
+    let listed = cargo.get("workspace").and_then(|workspace| workspace.get("members")?.as_array());
+    let folders = |member: &str| match member.strip_suffix("/*").map(|above| folder.below(above)) {
+        Some(above) => above.names().iter().map(|name| above.below(name)).collect(),
+        None => vec![folder.below(member)],
+    };
+    listed.into_iter().flatten().filter_map(Value::as_str).flat_map(folders).collect()
+}
+
+/// The name of a package's program, if it has one.
+fn binary(folder: &Folder<'_>) -> Option<String> {
+    let cargo = folder.read_toml("Cargo.toml")?;
+    let package = cargo.get("package")?;
+    let named = |value: Option<&Value>| value.and_then(Value::as_str).map(str::to_owned);
+    let listed = cargo.get("bin").and_then(|all| all.get(0)).and_then(|first| first.get("name"));
+    let is_library = folder.has("src/lib.rs") && !folder.has("src/main.rs");
+    named(package.get("default-run"))
+        .or_else(|| named(listed))
+        .or_else(|| named(package.get("name")).filter(|_| !is_library))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::tests::check;
+
+    #[test]
+    fn cases() {
+        let shop = (
+            "Cargo.toml",
+            "[package]\nname = \"shop\"\nrust-version = \"1.80\"\n[dependencies]\ntokio-postgres = \"1\"",
+        );
+        let workspace = [
+            ("Cargo.toml", "[workspace]\nmembers = [\"crates/*\"]"),
+            ("crates/a/Cargo.toml", "[package]\nname = \"a\""),
+            ("crates/a/src/lib.rs", ""),
+            ("crates/b/Cargo.toml", "[package]\nname = \"b\"\n[[bin]]\nname = \"server\""),
+        ];
+        check(&[
+            (
+                &[shop, ("Cargo.lock", "")],
+                &["[\"./bin/shop\"]", "--locked --bin shop", "\">=1.80\"", "Postgres"],
+            ),
+            (&workspace, &["--release --workspace --bin server"]),
+        ]);
+    }
+}

@@ -1,0 +1,240 @@
+//! The first manifest of the current folder, as `atoll init` and `atoll launch` write it.
+
+use crate::args::{AddArgs, Database, Global, InitArgs};
+use crate::commands::add;
+use crate::commands::import::{self, Source};
+use crate::commands::scaffold::{LocalRepository, app_of, exists, regions, write};
+use crate::failure::{self, Failure, Outcome};
+use crate::out;
+use atoll_detect::{self as detect, ContainerEngine, Project};
+use atoll_import::Import;
+use atoll_model::{AppName, RegionName};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+pub(in crate::commands) const FILE: &str = "atoll.toml";
+const FIX: &str = "edit the file, or remove it first; `atoll plan` shows what it would deploy";
+/// Files that say how an app is deployed elsewhere. A compose file is often there only for a database.
+const IMPORTED: &[&str] = &["fly.toml", "koyeb.yaml"];
+const COMPOSE: &[&str] = &["compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"];
+
+/// What was found in the folder. Nothing is written before [`Self::save`].
+pub(in crate::commands) struct Draft {
+    args: InitArgs,
+    folder: PathBuf,
+    named: Option<AppName>,
+    regions: Vec<RegionName>,
+    engine: ContainerEngine,
+    project: Project,
+    /// Another platform's file, which can be imported.
+    source: Option<Source>,
+    /// If not, the project is a placeholder.
+    pub(in crate::commands) is_detected: bool,
+}
+
+impl Draft {
+    pub(in crate::commands) async fn detect(args: &InitArgs, global: &Global) -> Outcome<Self> {
+        let folder =
+            std::env::current_dir().map_err(|error| failure::io("cannot find the current folder", &error))?;
+        let named = args.app.as_deref().map(str::parse::<AppName>).transpose();
+        let named = named.map_err(|error| Failure::usage(error.to_string()))?;
+        if Path::new(FILE).exists() {
+            return Err(exists(Path::new(FILE), FIX));
+        }
+        let regions = regions(global).await;
+        let hosts = match regions.first() {
+            Some(region) => add::hosts_of(region, global).await.filter(|hosts| hosts.host),
+            None => None,
+        };
+        let engine = match hosts {
+            _ if args.dockerfile => ContainerEngine::Present,
+            Some(hosts) if hosts.lacks_container_engine => ContainerEngine::Missing,
+            Some(_) => ContainerEngine::Present,
+            None => ContainerEngine::Unknown,
+        };
+        let found = detect::detect(&LocalRepository(&folder), engine).ok();
+        let is_detected = found.is_some();
+        let project = found.unwrap_or_else(Project::placeholder);
+        let mut draft =
+            Self { args: args.clone(), folder, named, regions, engine, project, source: None, is_detected };
+        draft.source = draft.importable_source();
+        draft.is_detected |= draft.source.is_some();
+        Ok(draft)
+    }
+
+    fn importable_source(&self) -> Option<Source> {
+        let source = IMPORTED.iter().find_map(|name| Source::of_folder(&self.folder, name))?;
+        let why = match self.import(&source) {
+            _ if self.project.at_root().is_some_and(|program| program.site.is_some()) => {
+                format!("{} is not imported, because the edges serve a static site", source.name)
+            }
+            Ok(_) => return Some(source),
+            Err(why) => format!("{}; looked at the other files instead", why.what),
+        };
+        out::note(&why);
+        None
+    }
+
+    fn import(&self, source: &Source) -> Outcome<Import> {
+        source.import(self.named.as_ref(), &self.regions, &self.project, self.engine)
+    }
+
+    /// Says what was found.
+    pub(in crate::commands) fn show(&self) {
+        if let Some(source) = &self.source {
+            out::note(&format!("found {}", source.name));
+        }
+        if self.source.is_some() && self.project.at_root().is_none() {
+            return;
+        }
+        for program in self.project.services.iter().map(|service| &service.program) {
+            let runtimes =
+                program.build.iter().flat_map(|build| &build.runtime).filter(|(_, version)| *version != "*");
+            let runtimes: String = runtimes.map(|(name, version)| format!(" ({name} {version})")).collect();
+            out::note(&out::harmless(&format!("found {}{runtimes}", program.what)));
+            for (label, command) in
+                [("starts with", &program.run), ("migrates with", &program.release_command)]
+            {
+                let words = command.strip_prefix(&["sh", "-c"].map(str::to_owned)).unwrap_or(command);
+                if self.is_detected && !words.is_empty() {
+                    out::note(&out::harmless(&format!("  {label}: {}", words.join(" "))));
+                }
+            }
+        }
+    }
+
+    /// The databases that the app has a driver for, and no URL yet.
+    pub(in crate::commands) fn databases(&self) -> BTreeSet<detect::Database> {
+        let imported = self.source.as_ref().and_then(|source| self.import(source).ok());
+        let imported = imported.map(|import| import.manifest).unwrap_or_default();
+        let mut databases = self.project.databases();
+        databases.retain(|database| {
+            !self.args.no_databases && !imported.contains(Database::from(*database).variable())
+        });
+        databases
+    }
+
+    /// Writes the manifest with these databases, and the files that it needs. Returns a summary for `-o json`.
+    pub(in crate::commands) async fn save(
+        mut self,
+        databases: &BTreeSet<detect::Database>,
+        global: &Global,
+    ) -> Outcome<Value> {
+        self.project.use_databases(databases);
+        if self.args.dockerfile && !self.project.eject_dockerfiles() {
+            let what =
+                "no Dockerfile was written: the folder has one already, a static site, or no known language";
+            return Err(Failure::usage(what).fix("leave out --dockerfile"));
+        }
+        let import = self.source.as_ref().map(|source| self.import(source)).transpose()?;
+        let app = self.named.clone().unwrap_or_else(|| app_of(&self.folder));
+        let text = import
+            .as_ref()
+            .map_or_else(|| self.project.manifest(&app, &self.regions), |import| import.manifest.clone());
+        let manifest = atoll_manifest::parse(&text, FILE, &self.folder).map_err(|errors| {
+            Failure::usage(format!("{FILE} was not written: it would not be valid"))
+                .details(errors.iter().map(|error| out::harmless(&format!("{}: {}", error.key, error.what))))
+        })?;
+        let mut files = self.write_generated_files()?;
+        write(Path::new(FILE), &text, false, FIX)?;
+        files.push(FILE.to_owned());
+        out::note(&out::harmless(&format!("wrote {}", files.join(", "))));
+        for database in databases {
+            add::add(&self.add_args(*database), global).await?;
+        }
+        if let Some((source, import)) = self.source.as_ref().zip(import) {
+            import::tell(&source.name, &import.notes);
+        }
+        let notes = self.notes();
+        notes.iter().for_each(|note| out::note(&out::harmless(note)));
+        let found: Vec<&str> =
+            self.project.services.iter().map(|service| service.program.what.as_str()).collect();
+        let databases: Vec<&str> =
+            databases.iter().map(|database| Database::from(*database).title()).collect();
+        Ok(
+            json!({ "app": manifest.app, "found": found, "databases": databases, "files": files, "notes": notes }),
+        )
+    }
+
+    /// Files that are there already stay as they are: they may have been edited.
+    fn write_generated_files(&self) -> Outcome<Vec<String>> {
+        let mut written = Vec::new();
+        for file in self.project.services.iter().flat_map(|service| &service.program.generated) {
+            if written.contains(&file.path) {
+                continue;
+            }
+            if Path::new(&file.path).exists() {
+                out::note(&out::harmless(&format!("{} already exists; it is used as it is", file.path)));
+            } else {
+                write(Path::new(&file.path), &file.text, false, FIX)?;
+                written.push(file.path.clone());
+            }
+        }
+        Ok(written)
+    }
+
+    fn add_args(&self, database: detect::Database) -> AddArgs {
+        // An import has its own names of services: all of them get the URL.
+        let users = self.project.services.iter().filter(|_| self.source.is_none());
+        let users = users.filter(|service| service.program.databases.contains(&database));
+        let clients = users.filter_map(|service| service.name.parse().ok()).collect();
+        let (database, file) = (database.into(), FILE.into());
+        AddArgs {
+            database,
+            name: None,
+            region: None,
+            variable: None,
+            clients,
+            runtime: None,
+            image: None,
+            file,
+        }
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let is_used = self.source.is_none() || self.project.at_root().is_some();
+        let services = self.project.services.iter().filter(|_| is_used);
+        let mut notes: Vec<String> =
+            services.clone().flat_map(|service| service.program.notes.clone()).collect();
+        if let Some(source) = self.source.as_ref().filter(|_| services.count() > 1) {
+            notes
+                .push(format!("note: the processes are those of {}, not those of the Procfile", source.name));
+        }
+        if let Some(compose) = import::find(Path::new(""), COMPOSE) {
+            let file = compose.display();
+            notes.push(format!("for the services of {file} instead, run `atoll import {file} --force`"));
+        }
+        if self.folder.join(".env").is_file() {
+            let what = "note: .env is not uploaded: put its values under `[env]`, or make them secrets with `atoll secrets import .env --app APP`";
+            notes.push(what.to_owned());
+        }
+        let has_volume = self.project.services.iter().any(|service| service.program.has_volume);
+        notes.extend(local_database(&self.folder).map(|name| match has_volume {
+            true => format!("note: the data in {name} is not copied into the volume"),
+            false => format!(
+                "warning: what an instance writes to {name} is lost when it is replaced: keep the database in a `[[service.NAME.volume]]`"
+            ),
+        }));
+        notes
+    }
+}
+
+/// The name of an SQLite file in the folder.
+fn local_database(folder: &Path) -> Option<String> {
+    let names = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let is_database = |path: &PathBuf| {
+        path.extension().is_some_and(|end| end == "sqlite3" || end == "sqlite" || end == "db")
+    };
+    Some(names.filter(is_database).min()?.file_name()?.to_string_lossy().into_owned())
+}
+
+impl From<detect::Database> for Database {
+    fn from(database: detect::Database) -> Self {
+        match database {
+            detect::Database::Postgres => Self::Postgres,
+            detect::Database::Mysql => Self::Mysql,
+            detect::Database::Redis => Self::Redis,
+        }
+    }
+}

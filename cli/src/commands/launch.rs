@@ -1,0 +1,54 @@
+//! `atoll launch`
+
+use super::init::{Draft, FILE};
+use super::support::agreed;
+use super::{api, deploy};
+use crate::args::{Database, DeployArgs, Global, LaunchArgs};
+use crate::failure::{Failure, Outcome};
+use crate::out;
+use atoll_api_types::nodes::Ready;
+use atoll_detect::{LOOKED_FOR, UnknownProject};
+use std::collections::BTreeSet;
+use std::io::IsTerminal;
+use std::path::Path;
+
+pub(super) async fn run(args: LaunchArgs, global: &Global) -> Outcome {
+    let asks = !args.yes;
+    if asks && !std::io::stdin().is_terminal() {
+        return Err(Failure::usage("`atoll launch` asks questions, and this is no terminal")
+            .fix("add --yes to accept what it detects"));
+    }
+    // What is written depends on the platform's hosts, so nothing is written without one.
+    let _reachable: Ready = api(global)?.get_as("/v1/ready").await?;
+    if !Path::new(FILE).exists() {
+        write_manifest(&args, global).await?;
+    } else if args.init.dockerfile || args.init.no_databases {
+        return Err(Failure::usage(format!("{FILE} already exists, and these options are for a new one"))
+            .fix("remove the file, or run `atoll deploy`"));
+    } else {
+        out::note(&format!("{FILE} already exists; it is deployed as it is"));
+    }
+    if asks && !agreed("deploy now?")? {
+        out::note("nothing was deployed; run `atoll deploy` when you are ready");
+        return Ok(());
+    }
+    deploy::run(DeployArgs { of: args.init.app, file: FILE.into(), ..DeployArgs::default() }, global).await
+}
+
+async fn write_manifest(args: &LaunchArgs, global: &Global) -> Outcome {
+    let draft = Draft::detect(&args.init, global).await?;
+    if !draft.is_detected {
+        return Err(Failure::usage(format!("{UnknownProject}; looked for:"))
+            .details(LOOKED_FOR.iter().map(|sign| (*sign).to_owned()))
+            .fix("add a Procfile with `web: COMMAND`, or run `atoll init` and edit atoll.toml"));
+    }
+    draft.show();
+    let mut chosen = BTreeSet::new();
+    for database in draft.databases() {
+        let title = Database::from(database).title();
+        if args.yes || agreed(&format!("the app has a driver for {title}; add {title} to it?"))? {
+            chosen.insert(database);
+        }
+    }
+    draft.save(&chosen, global).await.map(drop)
+}

@@ -1,0 +1,44 @@
+//! `atoll launch` and `atoll init`, in repositories that need nothing from a registry.
+
+use atoll_testkit::{Options, Platform, require};
+use std::fs;
+
+const SERVER: &str = "import http.server as h, sys\nh.test(h.SimpleHTTPRequestHandler, port=int(sys.argv[1]), bind='127.0.0.1')\n";
+
+#[test]
+fn a_repository_gets_from_source_to_its_url() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["fra"]));
+    let folder = platform.scratch("launched");
+    let atoll = |arguments: &[&str]| platform.atoll().run_in(&folder, arguments);
+    let manifest = folder.join("atoll.toml");
+
+    let unknown = atoll(&["launch", "--yes"]).expect_code(2);
+    assert!(
+        ["Procfile", "go.mod", "index.html"].iter().all(|sign| unknown.stderr.contains(sign)),
+        "{unknown:?}"
+    );
+    fs::write(folder.join("serve.py"), SERVER).unwrap();
+    fs::write(folder.join("Procfile"), "web: python3 serve.py $PORT\r\n").unwrap();
+    fs::write(folder.join("page"), "launched").unwrap();
+    assert!(atoll(&["launch"]).expect_code(2).stderr.contains("--yes"));
+    assert!(!manifest.exists());
+
+    assert_eq!(atoll(&["init", "shop", "-o", "json"]).expect_code(0).json()["files"][0], "atoll.toml");
+    let of_init = fs::read_to_string(&manifest).unwrap();
+    fs::remove_file(&manifest).unwrap();
+    let launched = atoll(&["launch", "shop", "--yes"]).expect_code(0);
+    assert!(format!("{launched:?}").contains("https://shop.localhost"), "{launched:?}");
+    assert_eq!(fs::read_to_string(&manifest).unwrap(), of_init);
+    assert_eq!(platform.curl(&platform.edges()[0], "shop", "/page").run().text(), "launched");
+    assert!(atoll(&["launch", "other", "--yes"]).expect_code(2).stderr.contains("manifest of shop"));
+
+    // A requirements file as PowerShell saves it.
+    fs::remove_file(&manifest).unwrap();
+    let requirements = "\u{feff}flask\r\npsycopg\r\n".encode_utf16().flat_map(u16::to_le_bytes);
+    fs::write(folder.join("requirements.txt"), requirements.collect::<Vec<u8>>()).unwrap();
+    let written = atoll(&["init", "--dockerfile", "-o", "json"]).expect_code(0).json();
+    assert_eq!(written["databases"][0], "PostgreSQL");
+    assert!(fs::read_to_string(&manifest).unwrap().contains("DATABASE_URL"));
+    assert!(fs::read_to_string(folder.join("Dockerfile")).unwrap().contains("-r requirements.txt"));
+}
