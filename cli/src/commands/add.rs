@@ -87,7 +87,9 @@ pub(super) async fn hosts_of(region: &RegionName, global: &Global) -> Option<Reg
 
 /// The services that get the URL.
 fn clients(manifest: &Manifest, chosen: &[ServiceName]) -> Outcome<Vec<ServiceName>> {
-    let runs = |name: &ServiceName| manifest.services.get(name).is_some_and(|spec| !spec.is_external());
+    let runs = |name: &ServiceName| {
+        manifest.services.get(name).is_some_and(|spec| !spec.is_external() && spec.site.is_none())
+    };
     if let Some(name) = chosen.iter().find(|name| !runs(name)) {
         return Err(unchanged(manifest, &format!("it runs no service `{name}`")).place("--for"));
     }

@@ -122,7 +122,7 @@ pub(crate) fn close_egress(app: &mut CompiledApp) {
     for spec in app.services.values_mut() {
         if spec.is_external() {
             spec.allow = vec![AllowRule { from: Vec::new(), http: Vec::new(), grpc: Vec::new() }];
-        } else {
+        } else if spec.site.is_none() {
             (spec.egress, spec.egress_by_gateway) = (vec![EgressRule::NONE], false);
             (spec.egress_inspected, spec.egress_fields) = (Vec::new(), Vec::new());
         }
@@ -211,5 +211,16 @@ mod tests {
             split,
             route(r#"{"to":"web","split":[{"to":"web","weight":9},{"select":"version = v2","weight":1}]}"#)
         );
+    }
+
+    #[test]
+    fn a_static_site_has_no_egress_to_close() {
+        let text = "manifest = 1\napp = \"a\"\n[service.web]\nstatic = \"dist\"";
+        let app = atoll_manifest::parse(text, "atoll.toml", std::path::Path::new("/"))
+            .expect("a manifest")
+            .compile();
+        let mut closed = app.clone();
+        close_egress(&mut closed);
+        assert_eq!(closed, app);
     }
 }
