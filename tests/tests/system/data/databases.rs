@@ -201,6 +201,18 @@ fn restore_under_load(options: Options, databases: &[Database], has_images: bool
         let _done = atoll.run(&["restart", &database.service()]).expect_code(0);
         assert_eq!(rows(&database.connect(&atoll, database.read)), Some(restored + 1), "{}", database.kind);
     }
+    if has_images {
+        // Each container counts its processes from 1, so the id in the lock file is taken at the next start.
+        let postgres = &databases[0];
+        let before = rows(&postgres.connect(&atoll, postgres.read));
+        let kill = "kill -9 $(head -1 $VOLUME_DATA/live/postmaster.pid)";
+        let _killed = atoll.run(&["exec", &postgres.service(), "--", "sh", "-c", kill]);
+        let has_restarted = |one: &serde_json::Value| one["service"] == "postgres" && one["restarts"] != 0;
+        wait_until("it recovers from a crash", PATIENCE, || {
+            platform.instances("shop").iter().any(has_restarted)
+                && rows(&postgres.read_by_url(&atoll)) == before
+        });
+    }
     let strangers = [
         ("PGPASSWORD=wrong psql -h postgres -U app -c 'select 1'", "authentication failed"),
         ("redis-cli -e -h redis ping", "NOAUTH"),
@@ -232,9 +244,9 @@ fn add_changes_nothing_when_it_would_replace_something() {
     require!("basics");
     let folder = tempfile::tempdir().unwrap();
     let (atoll, file) = (Atoll::new(folder.path()), folder.path().join("atoll.toml"));
-    fs::write(&file, SHOP).unwrap();
+    fs::write(&file, format!("{SHOP}[service.site]\nstatic = \"dist\"\n")).unwrap();
     let added = atoll.run_in(folder.path(), &["add", "postgres", "--runtime", "host"]).expect_code(0);
-    assert!(added.stderr.contains("DATABASE_URL has its URL in web"), "{added:?}");
+    assert!(added.stderr.contains("DATABASE_URL has its URL in web\n"), "{added:?}");
     let text = fs::read_to_string(&file).unwrap();
     assert!(text.starts_with(SHOP), "{text}");
     for (arguments, error) in [
