@@ -12,6 +12,8 @@ export type Accepted = {
   domains: string[];
   /** The unfinished deploy that this one replaces. */
   replaces?: string | null;
+  /** The backups that a preview gets before anything starts. */
+  restores?: BackupView[];
   /** The revision that each service will run. */
   revisions: Record<string, string>;
   /** The services that start before the release commands, because these call them. */
@@ -314,6 +316,8 @@ export type BackupAsked = {
 export type BackupSpec = {
   /** A command that runs beside the instance before each backup, such as one that writes a database's dump into the volume. */
   before?: string[];
+  /** Files and folders that are left out, each as `VOLUME/PATH`, such as the files of a database that `before` copies. */
+  exclude?: string[];
   /** How many are kept. Default: 7. */
   keep?: number | null;
   /** Whether there are none. */
@@ -366,6 +370,14 @@ export type BasicAuth = {
   secret: SecretName;
 };
 
+/** A batch of files that was uploaded. */
+export type BatchView = {
+  /** The number of files that control did not have. */
+  files: number;
+  /** Their size together, in bytes. */
+  size: number;
+};
+
 /** How much a service gets at a time from one gateway or from one calling instance. What is more fails at once. */
 export type BreakerSpec = {
   /** Byte streams: TCP connections, and WebSockets and other upgraded connections. */
@@ -374,6 +386,69 @@ export type BreakerSpec = {
   pending?: number | null;
   /** Requests, with those that wait. */
   requests?: number | null;
+};
+
+/** How a source is built. A host refuses fields that it does not know. */
+export type BuildRecipe = {
+  /** Variables of the build. */
+  args?: Record<string, string>;
+  /** The shell command that builds the app. */
+  command?: string | null;
+  /** The shell command that installs dependencies. */
+  install?: string | null;
+  /** What `install` sees of the source. Empty: all. */
+  install_files?: string[];
+  /** Whether the source bundle's `Dockerfile` is built. Otherwise the commands run in the sandbox. */
+  makes_image?: boolean;
+  /** Folders that come first in `PATH`. */
+  path?: string[];
+  /** The range of versions that it needs of each runtime. */
+  runtime?: Record<string, string>;
+  /** Variables of the build, each with the name of its secret. */
+  secrets?: Record<string, string>;
+  /** For a static site, the only folder that is kept of the result. */
+  site?: string | null;
+  /** The Dockerfile's stage to build. Default: the last one. */
+  target?: string | null;
+};
+
+/** What to build. */
+export type BuildRequest = {
+  /** Only look for an earlier build. The source need not be uploaded. */
+  dry_run?: boolean;
+  /** Build again, without the results, installed dependencies and layers of earlier builds. */
+  rebuild?: boolean;
+  recipe: BuildRecipe;
+  /** The regions where it may run; any by default. */
+  regions?: string[];
+  /** The service that it is for, as `/v1/jobs` shows it. */
+  service: string;
+  /** A bundle with the context in the folder `source`, and for an image the file `Dockerfile` beside it. */
+  source: Bundle;
+};
+
+/** What a build has made. */
+export type BuildResult = {
+  /** The files, or the image as an OCI layout. */
+  bundle: Bundle;
+  /** The image's `HEALTHCHECK`. */
+  healthcheck?: Check | null;
+};
+
+/** The build of a source and a recipe. */
+export type BuildView = {
+  /** The id of the job that builds it, or has built it. Null if none was started. */
+  job?: string | null;
+  /** Null until the job is done. */
+  result?: BuildResult | null;
+  /** Why no host can run it; empty if one can. */
+  unsupported: string;
+};
+
+/** Marks a bundle as the result of a build in the sandbox. Hosts adapt it to the folder into which they unpack it. */
+export type BuiltFiles = {
+  /** Folders of the bundle that come first in `PATH`. */
+  path?: string[];
 };
 
 /** The files of an instance's working directory: an archive that is identified by its content. */
@@ -386,7 +461,7 @@ export type Bundle = {
 
 /** The contents of a bundle. */
 export type BundleRequest = {
-  /** Files `{kind: "file", path, executable, size, sha256}`, links `{kind: "link", path, target}` and folders without content `{kind: "folder", path}`; at most 20,000, and 512 MiB together. */
+  /** Files `{kind: "file", path, executable, size, sha256}`, links `{kind: "link", path, target}` and folders without content `{kind: "folder", path}`; at most 250,000, and 4 GiB together. */
   entries: (Record<string, unknown>)[];
 };
 
@@ -398,6 +473,8 @@ export type BundleView = {
   missing: string[];
   /** The size of all files together, in bytes: what `bundle.size` says. */
   size: number;
+  /** Whether `POST /v1/blobs` takes many of them at once. Earlier versions lack it. */
+  takes_batches: boolean;
 };
 
 /** The roots that clients of the API should trust. */
@@ -1384,6 +1461,8 @@ export type JobView = {
   id: string;
   /** The region where it runs; null until a host has taken it. */
   region?: string | null;
+  /** What it has made, if it is a build that is done. */
+  result?: BuildResult | null;
   /** The revision's number; null if it is not kept any more. */
   revision?: number | null;
   run: string[];
@@ -1963,6 +2042,10 @@ export type RegionReady = {
   edge: boolean;
   gateway: boolean;
   host: boolean;
+  /** Whether one of its hosts reports that it has no container engine. */
+  lacks_container_engine: boolean;
+  /** Whether one of its hosts runs programs without private networks. */
+  lacks_private_networks: boolean;
   warm: boolean;
 };
 
@@ -2336,6 +2419,8 @@ export type ServiceSpec = {
   backup?: BackupSpec;
   /** How requests divide among its instances. A change replaces no instance. */
   balance?: BalanceSpec;
+  /** Set if a build in the sandbox has made the bundle. */
+  built?: BuiltFiles | null;
   /** The bundle that hosts unpack as the working directory, instead of `working_dir`. */
   bundle?: Bundle | null;
   /** The services that it calls. Each instance has a listener of its sidecar for each of them. */
@@ -2398,8 +2483,12 @@ export type ServiceSpec = {
   scaling?: Scaling;
   /** When it runs, as a job. Default: all the time. */
   schedule?: Schedule | null;
+  /** A command that removes sensitive data from a preview that is restored from backups, before it gets any traffic. */
+  scrub_command?: string[];
   /** Environment variables with secrets, which hosts get from control. */
   secrets?: Record<string, SecretUse>;
+  /** Set if the edges serve the files of its bundle. It then has nothing to run, and no regions. */
+  site?: StaticSite | null;
   /** Time without requests after which instances sleep, in regions whose `min` is 0, ms. */
   sleep_after_ms?: number | null;
   /** Time between SIGTERM and SIGKILL, ms. Default: the host's default. */
@@ -2527,6 +2616,14 @@ export type Staging = {
   first_site?: string | null;
   /** Whether one site tries them before the others get them. */
   staged: boolean;
+};
+
+/** A static site. Its files are the service's bundle. */
+export type StaticSite = {
+  /** How long the assets of a replaced revision are still served, ms. Default: a day. */
+  keep_assets_ms?: number | null;
+  /** Whether a page that has no file gets `index.html`, for the router of a single-page app. */
+  spa?: boolean;
 };
 
 /** An instance that can't move. */
