@@ -55,6 +55,13 @@ impl Repository<'_> {
     }
 }
 
+fn allow_pushes(platform: &Platform) {
+    let config = platform.data().join("nodes/fra1-control.toml");
+    let text = fs::read_to_string(&config).unwrap();
+    fs::write(&config, text.replacen("\ngit = false\n", "\ngit = true\n", 1)).unwrap();
+    platform.restart("fra1-control", Signal::TERM);
+}
+
 #[test]
 fn a_push_deploys_and_shows_how_it_went() {
     require!("basics", "busybox");
@@ -72,10 +79,7 @@ fn a_push_deploys_and_shows_how_it_went() {
     let (pushed, said) = here.git(&["push", "atoll", "main"]);
     assert!(!pushed && said.contains("control.git"), "{said}");
 
-    let config = platform.data().join("nodes/fra1-control.toml");
-    let text = fs::read_to_string(&config).unwrap();
-    fs::write(&config, text.replacen("\ngit = false\n", "\ngit = true\n", 1)).unwrap();
-    platform.restart("fra1-control", Signal::TERM);
+    allow_pushes(&platform);
 
     let (pushed, said) = here.git(&["push", "atoll", "main"]);
     assert!(pushed && said.contains("remote: pushed is deployed"), "{said}");
@@ -110,4 +114,29 @@ fn a_push_deploys_and_shows_how_it_went() {
     assert!(!pushed && said.contains("Authentication failed"), "{said}");
     let (fetched, said) = here.git(&["fetch", "atoll"]);
     assert!(!fetched && said.contains("only takes pushes"), "{said}");
+}
+
+#[test]
+fn a_push_is_built_on_a_host() {
+    require!("basics", "busybox");
+    let platform = Platform::start(Options::regions(&["fra"]));
+    allow_pushes(&platform);
+    let manifest = |build: &str| MANIFEST.replace(r#"files  = ["./"]"#, &format!("build = {{ {build} }}"));
+    let folder = platform.manifest("pushed", &manifest(r#"command = "tr a-z A-Z < text > page""#));
+    fs::write(folder.join("text"), "built").unwrap();
+    let here = Repository { platform: &platform, folder: folder.clone() };
+    assert!(here.git(&["init", "--quiet", "--initial-branch=main"]).0);
+    here.commit();
+    let _added = platform.atoll().run_in(&folder, &["remote"]).expect_code(0);
+    let (done, said) = here.git(&["push", "atoll", "main"]);
+    assert!(done && said.contains("==> command: tr"), "{said}");
+    assert_eq!(platform.curl(&platform.edges()[0], "pushed", "/page").run().body, b"BUILT");
+    for (build, because) in [
+        (r#"command = "exit 4""#, "exited with status 4"),
+        (r#"command = "true", context = "..""#, "leads out of the repository"),
+        (r#"dockerfile = "/no/such/file""#, "leads out of the repository"),
+    ] {
+        fs::write(folder.join("atoll.toml"), manifest(build)).unwrap();
+        here.refused(because);
+    }
 }
