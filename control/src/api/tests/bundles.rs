@@ -46,7 +46,10 @@ async fn a_bundle_is_uploaded_piece_by_piece_and_then_deployed() {
         assert_eq!((status, kept["size"].as_u64()), (200, Some(content.len() as u64)), "{kept}");
     }
     let (_, second) = offer(&platform, both).await;
-    assert_eq!(second, json!({ "digest": first["digest"], "size": 11, "missing": [] }));
+    assert_eq!(
+        second,
+        json!({ "digest": first["digest"], "size": 11, "missing": [], "takes_batches": true })
+    );
     let (status, problem) = deploy(&platform, None, with_bundle(&first["digest"], 12)).await;
     assert_eq!(status, 422, "{problem}");
     let (status, accepted) = deploy(&platform, None, with_bundle(&first["digest"], 11)).await;
@@ -83,7 +86,8 @@ async fn hostile_uploads_are_refused() {
     assert_eq!(put(&platform, "nobody", &digest, b"program").await.0, 401);
     // By hand: a client would not announce what it does not send.
     let head = format!(
-        "PUT /v1/blobs/{digest} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {token}\r\ncontent-length: 536870913\r\n\r\n"
+        "PUT /v1/blobs/{digest} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {token}\r\ncontent-length: {}\r\n\r\n",
+        atoll_bundle::BYTES_MAX + 1
     );
     let mut stream = tokio::net::TcpStream::connect(platform.address).await.unwrap();
     tokio::io::AsyncWriteExt::write_all(&mut stream, head.as_bytes()).await.unwrap();
@@ -102,7 +106,7 @@ async fn hostile_uploads_are_refused() {
         (json!([file("a", b"a"), file("A", b"b")]), "differ only"),
         (json!([file("a", b"a"), link("l", "../..")]), "leaves the bundle"),
         (json!([file("a", b"a"), link("l", "/etc")]), "not allowed"),
-        (json!([{ "kind": "file", "path": "a", "size": 1_u64 << 40, "sha256": digest }]), "512 MiB"),
+        (json!([{ "kind": "file", "path": "a", "size": 1_u64 << 40, "sha256": digest }]), "4 GiB"),
         (json!([{ "kind": "device", "path": "a" }]), "device"),
         (json!([{ "kind": "file", "path": "a", "size": 1, "sha256": "x" }]), "64 hexadecimal"),
         (json!([{ "kind": "folder", "path": "a", "mode": "4755" }]), "mode"),
