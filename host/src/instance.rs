@@ -17,6 +17,8 @@ mod volumes;
 
 pub(crate) use context::{HostContext, Location, Mesh, Reporting, Runtime, Storage};
 
+pub(crate) use crate::program::INSTANCE_VARIABLE;
+
 use crate::config::Config;
 use crate::logs::LogFile;
 use crate::process::first::FirstProcess;
@@ -47,8 +49,6 @@ use tracing::warn;
 const FILES: &str = "files";
 /// Queue capacity for events. Senders wait when it is full.
 const INBOX: usize = 64;
-/// An environment variable of every process of an instance. Its value is the instance's id.
-pub(crate) const INSTANCE_VARIABLE: &str = "ATOLL_INSTANCE";
 /// An environment variable of its sidecar. Its value is the instance's id.
 pub(crate) const SIDECAR_VARIABLE: &str = "ATOLL_SIDECAR_OF";
 

@@ -2,6 +2,7 @@
 
 use crate::expand::{ExpandError, expand};
 use atoll_model::ServiceSpec;
+use atoll_process::deferred_env::deferred_name;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -94,11 +95,20 @@ pub(crate) fn command(
     Ok(command)
 }
 
+/// An environment variable of every process of an instance. Its value is the instance's id.
+pub(crate) const INSTANCE_VARIABLE: &str = "ATOLL_INSTANCE";
+
 /// Wraps a command: `launcher` runs first, with these words, and then becomes the command.
 pub(crate) fn launched(command: &Command, launcher: &Path, words: &[&str]) -> Command {
     let mut wrapped = Command::new(launcher);
     wrapped.args(words).arg("--").arg(command.get_program()).args(command.get_args()).env_clear();
-    wrapped.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    // The sandbox looks for QEMU there.
+    wrapped.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+    for (name, value) in command.get_envs().filter_map(|(name, value)| Some((name, value?))) {
+        // By this one, the host finds a launcher that was left behind.
+        let name = if name == INSTANCE_VARIABLE { name.to_owned() } else { deferred_name(name) };
+        wrapped.env(name, value);
+    }
     if let Some(folder) = command.get_current_dir() {
         wrapped.current_dir(folder);
     }

@@ -5,6 +5,7 @@
 
 pub mod admin;
 pub mod clock;
+pub mod deferred_env;
 pub mod drain;
 pub mod files;
 pub mod hot_restart;

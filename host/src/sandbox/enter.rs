@@ -3,6 +3,7 @@
 use super::vm::{self, Machine};
 use super::{PRIVATE, Sandbox, ownership, syscalls};
 use crate::program::start_fault;
+use atoll_process::deferred_env::next_command;
 use nix::sched::{CloneFlags, unshare};
 use rustix::fs::{FileType, Mode, OFlags, fstat, open};
 use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_bind, mount_change};
@@ -15,7 +16,6 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Component, Path, PathBuf};
-use std::process::Command;
 
 /// Enters the sandbox that `described` describes, and becomes the command. It returns only if that fails, or with the exit
 /// status of a command that has a virtual machine. The process must have a single thread.
@@ -32,7 +32,7 @@ pub fn enter(described: &str, command: &[OsString]) -> Result<u8, String> {
         let ended = vm::run(&machine, sandbox.user, command);
         return ended.map_err(|cause| format!("its virtual machine can't be started: {cause}"));
     }
-    let cause = Command::new(program).args(arguments).exec();
+    let cause = next_command(program, arguments).exec();
     Err(start_fault(Path::new(program), &cause))
 }
 

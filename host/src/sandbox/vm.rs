@@ -86,7 +86,15 @@ async fn run_in(
     // As `/proc/net/tcp` has it.
     fs::write(here.join("port"), format!("{:04X}", machine.port))?;
     fs::write(here.join("script"), here.join("run").display().to_string())?;
-    fs::write(here.join("run"), script(machine, std::env::vars_os(), &std::env::current_dir()?, command))?;
+    fs::write(
+        here.join("run"),
+        script(
+            machine,
+            atoll_process::deferred_env::next_environment().into_iter(),
+            &std::env::current_dir()?,
+            command,
+        ),
+    )?;
     let mut stop = signal(SignalKind::terminate())?;
     let mut qemu = Command::new(QEMU);
     // Of its own group: what is meant for the program must not end the machine.

@@ -4,6 +4,7 @@
 //! `atoll` and `atoll-sidecar` do this before anything else, and then become the program.
 
 use super::{SocketKind, capture, helper};
+use crate::deferred_env::next_command;
 use nix::sched::{CloneFlags, unshare};
 use rustix::mount::{MountPropagationFlags, mount_bind, mount_change};
 use rustix::process::{getegid, geteuid};
@@ -14,7 +15,7 @@ use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{ExitCode, Stdio};
 
 /// `create-network RESOLV_CONF -- COMMAND…`, with a unix socket as standard input. The launcher writes a byte when the
 /// namespace exists, and waits for one. If the command can't be run, it writes the error's number.
@@ -38,9 +39,7 @@ pub fn run_if_asked() -> Option<ExitCode> {
         (JOIN, [resolv_conf, pid, start_time, _, program, rest @ ..]) => {
             let (pid, start_time) = process(pid, start_time)?;
             let joined = helper::enter(pid, start_time).and_then(|()| use_resolver(resolv_conf.as_ref()));
-            joined.and_then(|()| {
-                Err(context(&program.to_string_lossy(), Command::new(program).args(rest).exec()))
-            })
+            joined.and_then(|()| Err(context(&program.to_string_lossy(), next_command(program, rest).exec())))
         }
         (PROBE, [resolv_conf]) => {
             create(resolv_conf.as_ref()).and_then(|()| capture::install(SocketKind::make)).map(drop)
@@ -68,7 +67,7 @@ fn launch(resolv_conf: &Path, program: &OsString, arguments: &[OsString]) -> io:
     create(resolv_conf)?;
     host.write_all(&[0])?;
     host.read_exact(&mut [0]).map_err(|cause| context("the host gave up the start", cause))?;
-    let cause = Command::new(program).args(arguments).stdin(Stdio::null()).exec();
+    let cause = next_command(program, arguments).stdin(Stdio::null()).exec();
     host.write_all(&cause.raw_os_error().unwrap_or_default().to_be_bytes())?;
     Err(cause)
 }

@@ -32,6 +32,12 @@ name = "data"
 run   = ["sleep", "1000"]
 files = ["page"]
 port  = false
+
+[service.preloaded]
+run   = ["busybox", "sleep", "1000"]
+files = ["page"]
+port  = false
+env   = { LD_PRELOAD = "./absent.so" }
 "#;
 
 #[test]
@@ -55,6 +61,17 @@ fn programs_are_separated_from_each_other_and_from_the_host() {
         let output = run(&["exec", &format!("apart/{service}"), "--", "sh", "-c", script], 0);
         output.stdout.trim().to_owned()
     };
+    // The loader complains in each process that gets the variable, and busybox has no loader. Launchers are root's.
+    let preloaded = run(&["exec", "apart/preloaded", "--", "busybox", "env"], 0);
+    assert!(
+        preloaded.stdout.contains("\nLD_PRELOAD=./absent.so\n") && preloaded.stderr.is_empty(),
+        "{preloaded:?}"
+    );
+    assert!(
+        !preloaded.stdout.contains("DEFERRED")
+            && !run(&["logs", "apart/preloaded"], 0).stdout.contains("absent.so")
+    );
+
     let web = |script: &str| beside("web", script);
     let (user, other) = (web("id -u"), beside("other", "id -u"));
     assert!(user != "0" && other != "0" && user != other, "{user} {other}");
