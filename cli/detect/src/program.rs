@@ -23,7 +23,7 @@ pub struct Program {
     pub build: Option<Build>,
     /// `files` of the manifest, if there is no build.
     pub files: Vec<String>,
-    /// Its variables.
+    /// `env` of the manifest.
     pub env: BTreeMap<String, String>,
     /// The variables that need a generated secret, and its length.
     pub secrets: BTreeMap<String, u8>,
@@ -53,7 +53,7 @@ pub struct Program {
 /// A static site.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Site {
-    /// Its folder.
+    /// The folder whose files the edges serve.
     pub folder: String,
     /// Whether it is a single-page app.
     pub spa: bool,
@@ -64,18 +64,18 @@ pub struct Site {
 pub struct GeneratedFile {
     /// Relative to the repository's root.
     pub path: String,
-    /// Its content.
+    /// The whole file, ready to write.
     pub text: String,
 }
 
 /// A database server that a program uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Database {
-    /// PostgreSQL.
+    /// What `atoll add postgres` provides.
     Postgres,
     /// MySQL or MariaDB.
     Mysql,
-    /// Redis.
+    /// What `atoll add redis` provides.
     Redis,
 }
 

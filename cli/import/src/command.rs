@@ -3,7 +3,7 @@
 /// A command as a manifest's `run`, with the variables that were set in front of it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Command {
-    /// The variables.
+    /// The leading `NAME=value` assignments.
     pub env: Vec<(String, String)>,
     /// The program and its arguments.
     pub run: Vec<String>,

@@ -13,7 +13,7 @@ pub trait SourceFolder {
 /// What is at a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PathKind {
-    /// Nothing.
+    /// The path does not exist.
     Missing,
     /// A file, socket or device.
     File,
