@@ -132,10 +132,6 @@ fn of_language(folder: &Folder<'_>, engine: ContainerEngine) -> Option<Program> 
     let has_instances = program.site.is_none() || procfile.has_processes();
     let program =
         if engine == ContainerEngine::Present && has_instances { program.in_container() } else { program };
-    let program = match program.cleanup.filter(|_| program.build.is_some()) {
-        Some(step) => program.build_step(step),
-        None => program,
-    };
     Some(procfile.applied_to(program)).filter(Program::starts)
 }
 

@@ -1,43 +1,55 @@
-//! PHP: Laravel, or a folder with `index.php`.
+//! PHP: Laravel, or a folder with `index.php`. A generated script serves it with PHP-FPM behind nginx.
 
 use crate::folder::Folder;
-use crate::program::{DOCUMENT_ROOT, Program, Sqlite, owned};
+use crate::program::{GeneratedFile, Program, Sqlite, owned};
 use crate::version::Releases;
 
 const RELEASES: Releases = Releases { default: &[8, 4] };
-/// The server sends every file below its root.
-const REMOVE_HIDDEN: &str =
-    "find . \\( -name '.?*' ! -name .well-known -o -name atoll.toml \\) -prune -exec rm -rf {} +";
+const SERVER_SCRIPT: &str = "atoll-php.sh";
+/// PHP's own images have neither nginx nor Composer.
+const INSTALL_NGINX: &str = "apt-get update -q && apt-get install -qy --no-install-recommends nginx unzip";
+const INSTALL_COMPOSER: &str = "curl -fsSL -o /usr/local/bin/composer https://getcomposer.org/download/latest-2.x/composer.phar \
+                                && chmod +x /usr/local/bin/composer";
 
 pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
-    let root = ["public", "web", "."].into_iter().find(|name| folder.below(name).has("index.php"))?;
+    let usual = ["public", "web", "."].map(str::to_owned);
+    let root =
+        heroku_root(folder).into_iter().chain(usual).find(|name| folder.below(name).has("index.php"))?;
     let is_laravel = folder.has("artisan");
     let mut program = Program::new(if is_laravel { "Laravel" } else { "PHP" })
-        .run(&["php", "-S", "127.0.0.1:$PORT", "-t", root])
-        .variable("PHP_CLI_SERVER_WORKERS", "4")
-        .note("note: this is PHP's built-in server; for production traffic, add a Dockerfile with PHP-FPM or FrankenPHP");
+        .run(&["sh", SERVER_SCRIPT, "127.0.0.1:$PORT", &atoll_import::literal(&root)])
+        .build_step(&format!("sh {SERVER_SCRIPT} --check"));
+    let text = include_str!("php-server.sh.in").to_owned();
+    program.generated.push(GeneratedFile { path: SERVER_SCRIPT.to_owned(), text });
+    program.image_setup.push(INSTALL_NGINX);
     let composer = folder.read_json("composer.json");
-    let required = composer.as_ref().and_then(|json| json["require"]["php"].as_str()).map(str::to_owned);
-    let version = RELEASES.named([required]);
-    let mut image = format!("php:{}-cli", version.tag);
     if composer.is_some() && (folder.has("composer.lock") || !folder.uploads("vendor")) {
+        program.image_setup.push(INSTALL_COMPOSER);
         program = program.build_step("composer validate --no-check-all --no-check-publish");
         program = program.build_step("composer install --no-dev --no-interaction --optimize-autoloader");
-        // PHP's own images have no Composer.
-        image = "composer:2".to_owned();
     }
     if is_laravel {
         program = program.variable("APP_ENV", "production").variable("LOG_CHANNEL", "stderr");
         program.secrets.insert("APP_KEY".to_owned(), 32);
         program.release_command = owned(&["php", "artisan", "migrate", "--force"]);
         program.sqlite = Some(Sqlite::InInstance);
+    } else if folder.below(&root).has(".htaccess") {
+        program = program.note(format!(
+            "warning: nginx does not read .htaccess; unknown paths go to index.php, and other rules, such as those that \
+             deny access, belong in {SERVER_SCRIPT}"
+        ));
     }
-    program = program.runtime("php", &version.required, image);
-    if root == "." {
-        program.files = owned(DOCUMENT_ROOT);
-        program.cleanup = Some(REMOVE_HIDDEN);
-    }
-    Some(program)
+    let required = composer.as_ref().and_then(|json| json["require"]["php"].as_str()).map(str::to_owned);
+    let version = RELEASES.named([required]);
+    Some(program.runtime("php", &version.required, format!("php:{}-fpm", version.tag)))
+}
+
+/// The document root in a Procfile for Heroku's servers, which is their last argument.
+fn heroku_root(folder: &Folder<'_>) -> Option<String> {
+    let procfile = folder.read("Procfile")?;
+    let line = procfile.lines().find(|line| line.contains("heroku-php-"))?;
+    let root = line.split_whitespace().last()?.trim_end_matches('/');
+    (!root.contains("..") && !root.starts_with('/')).then(|| root.to_owned())
 }
 
 #[cfg(test)]
@@ -49,14 +61,27 @@ mod tests {
     fn cases() {
         let composer = ("composer.json", r#"{"require":{"php":"^8.2"}}"#);
         check(&[
-            (&[("index.php", "")], &["\"!.*\"", "!build"]),
-            (&[("index.php", ""), composer], &["composer install", "-exec rm", "\">=8.2\""]),
-            (&[("web/index.php", ""), ("Procfile", "web: heroku-php-apache2 web/")], &["\"-t\", \"web\""]),
+            (
+                &[("index.php", "")],
+                &["\"127.0.0.1:$PORT\", \".\"]", "--check", "atoll-php.sh:\n", "!apt-get"],
+            ),
+            (&[("index.php", ""), composer], &["composer install", "\">=8.2\"", "!warning"]),
+            (&[("index.php", ""), (".htaccess", "")], &["does not read .htaccess"]),
+            (
+                &[("site/index.php", ""), ("Procfile", "web: vendor/bin/heroku-php-apache2 site/")],
+                &["$PORT\", \"site\"]"],
+            ),
             (
                 &[("public/index.php", ""), ("artisan", ""), composer],
-                &["length = 32", "migrate --force && exec php", "!-exec rm"],
+                &["length = 32", "migrate --force && exec sh atoll-php.sh"],
             ),
         ]);
-        check_with(ContainerEngine::Present, &[(&[("index.php", "")], &["php:8.4-cli", "-exec rm"])]);
+        check_with(
+            ContainerEngine::Present,
+            &[
+                (&[("index.php", "")], &["php:8.4-fpm", "0.0.0.0:$PORT", "nginx unzip", "!composer.phar"]),
+                (&[("index.php", ""), composer], &["composer.phar"]),
+            ],
+        );
     }
 }

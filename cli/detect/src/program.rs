@@ -7,8 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Where the providers' servers listen outside a container.
 pub(crate) const LOOPBACK: &str = "127.0.0.1";
-/// `files` for a folder of which every file can be downloaded.
-pub(crate) const DOCUMENT_ROOT: &[&str] = &["./", "!atoll.toml", "!.*"];
 
 /// How a program is built and started. Commands have the syntax of a manifest's `run`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -44,8 +42,8 @@ pub struct Program {
     pub has_volume: bool,
     /// The runtime's name and version, and the image that has it.
     pub(crate) runtime: Option<Runtime>,
-    /// The last step of a build, if there is one, which does what the exclusions in `files` do without one.
-    pub(crate) cleanup: Option<&'static str>,
+    /// Steps that add to the runtime's image what a host is expected to have.
+    pub(crate) image_setup: Vec<&'static str>,
     /// Whether it is built from the repository's root, as a member of a workspace is.
     pub(crate) builds_at_root: bool,
 }
@@ -159,6 +157,11 @@ impl Program {
     pub(crate) fn in_container(mut self) -> Self {
         let Some(image) = self.runtime.as_ref().map(|runtime| runtime.image.clone()) else { return self };
         self.build_mut().image = Some(image);
+        if !self.image_setup.is_empty() {
+            let setup = self.image_setup.join("\n");
+            let install = &mut self.build_mut().install;
+            *install = Some(install.take().map_or_else(|| setup.clone(), |rest| format!("{setup}\n{rest}")));
+        }
         for word in self.run.iter_mut().chain(self.env.values_mut()) {
             *word = word.replace(LOOPBACK, "0.0.0.0");
         }

@@ -105,7 +105,7 @@ fn use_sqlite(name: &str, program: &mut Program, sqlite: Sqlite) {
     let migration = std::mem::take(&mut program.release_command);
     let migrates = program.run.iter().any(|word| word.contains("migrate") || word.contains("db upgrade"));
     if !migration.is_empty() && !migrates {
-        let is_script = program.run.first().is_some_and(|first| first == "sh");
+        let is_script = matches!(&program.run[..], [shell, flag, _] if shell == "sh" && flag == "-c");
         let exec = if is_script { "" } else { "exec " };
         let line = format!("{} && {exec}{}", shell_line(&migration), shell_line(&program.run));
         program.run = vec!["sh".to_owned(), "-c".to_owned(), line];

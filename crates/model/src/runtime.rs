@@ -24,7 +24,7 @@ impl Runtime {
         Self::new("go", "go", "version", "golang"),
         Self::new("rust", "cargo", "--version", "cargo"),
         Self::new("ruby", "ruby", "--version", "ruby-full ruby-bundler"),
-        Self::new("php", "php", "--version", "php-cli composer"),
+        Self::new("php", "php", "--version", "php-cli php-fpm nginx composer"),
         Self::new("java", "java", "-version", "default-jdk-headless"),
     ];
 

@@ -42,3 +42,32 @@ fn a_repository_gets_from_source_to_its_url() {
     assert!(fs::read_to_string(&manifest).unwrap().contains("DATABASE_URL"));
     assert!(fs::read_to_string(folder.join("Dockerfile")).unwrap().contains("-r requirements.txt"));
 }
+
+#[test]
+fn php_is_served_by_fpm_behind_nginx() {
+    require!("basics", "php");
+    let platform = Platform::start(Options::regions(&["fra"]));
+    let folder = platform.scratch("php");
+    let page =
+        "<?php echo PHP_SAPI, ' ', $_SERVER['HTTPS'], ' ', $_SERVER['REQUEST_URI'], ' ', $_POST['a'] ?? '-';";
+    for (name, text) in
+        [("index.php", page), ("a.css", "p {}"), ("a.png", "<?php echo 'run';"), (".secret", "")]
+    {
+        fs::write(folder.join(name), text).unwrap();
+    }
+    let _launched = platform.atoll().run_in(&folder, &["launch", "shop", "--yes"]).expect_code(0);
+    let curl = |path: &str| platform.curl(&platform.edges()[0], "shop", path);
+    for path in ["/", "/cart?id=1", "/index.php/cart", "/a.png/b.php"] {
+        assert_eq!(curl(path).run().text(), format!("fpm-fcgi on {path} -"));
+    }
+    assert_eq!(curl("/").arguments(["-d", "a=b"]).run().text(), "fpm-fcgi on / b");
+    assert_eq!(curl("/a.css").run().header("content-type"), Some("text/css"));
+    for path in ["/.secret", "/atoll.toml", "/atoll-php.sh"] {
+        assert_eq!(curl(path).run().status, 404, "{path}");
+    }
+
+    let script = fs::read_to_string(folder.join("atoll-php.sh")).unwrap();
+    fs::write(folder.join("atoll-php.sh"), script.replace("-v nginx", "-v no-such-server")).unwrap();
+    let failed = platform.atoll().run_in(&folder, &["deploy"]).expect_code(3);
+    assert!(failed.stderr.contains("apt install nginx"), "{failed:?}");
+}
