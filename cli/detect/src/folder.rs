@@ -50,9 +50,9 @@ impl<'r> Folder<'r> {
         self.repository.exists(&join(&self.path, name))
     }
 
-    /// Whether a build gets this lock file: some repositories ignore theirs.
+    /// Whether a build gets this file or folder: some repositories ignore their lock files.
     pub(crate) fn uploads(&self, name: &str) -> bool {
-        let names_it = |list: String| list.lines().any(|line| line.trim().trim_start_matches('/') == name);
+        let names_it = |list: String| list.lines().any(|line| line.trim().trim_matches('/') == name);
         self.has(name)
             && ![".gitignore", ".dockerignore"].iter().filter_map(|list| self.read(list)).any(names_it)
     }

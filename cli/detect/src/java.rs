@@ -1,4 +1,4 @@
-//! Java: the executable jar that Maven or Gradle builds.
+//! Java: the executable jar that Maven or Gradle builds, or the distribution of Gradle's plugin `application`.
 
 use crate::folder::Folder;
 use crate::program::{Database, Program};
@@ -30,12 +30,22 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     let is_spring = text.contains("org.springframework.boot");
     let port: &[&str] =
         if is_spring { &["-Dserver.port=$PORT", "-Dserver.forward-headers-strategy=native"] } else { &[] };
-    let mut program = Program::new(if is_spring { "Spring Boot" } else { "Java" })
-        .run(&[&["java"], port, &["-jar", "app.jar"]].concat())
-        .build_step(&format!("{command} {arguments}"))
-        // The largest jar is the one with the dependencies.
-        .build_step(&format!("cp \"$(ls -S {output}/*.jar | head -n 1)\" app.jar"))
-        .drivers(DRIVERS, |name| text.contains(name));
+    let program = Program::new(if is_spring { "Spring Boot" } else { "Java" });
+    let program = if tool == "gradle" && !is_spring && is_application(&text) {
+        // Its jar has neither a main class nor the dependencies.
+        program
+            .run(&["./.dist/bin/start"])
+            .build_step(&format!("{command} --no-daemon installDist"))
+            .build_step("mv build/install/* .dist")
+            .build_step("cp \"$(ls -d .dist/bin/* | grep -v '\\.bat$' | head -n 1)\" .dist/bin/start")
+    } else {
+        program
+            .run(&[&["java"], port, &["-jar", "app.jar"]].concat())
+            .build_step(&format!("{command} {arguments}"))
+            // The largest jar is the one with the dependencies.
+            .build_step(&format!("cp \"$(ls -S {output}/*.jar | head -n 1)\" app.jar"))
+    };
+    let mut program = program.drivers(DRIVERS, |name| text.contains(name));
     if program.databases.iter().any(|database| *database != Database::Redis) {
         program = program.note("next: DATABASE_URL is no JDBC URL: set the app's data source in `env`");
     }
@@ -49,6 +59,11 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
         _ => format!("gradle:jdk{}", version.tag),
     };
     Some(program.runtime("java", &version.required, image))
+}
+
+/// Whether a Gradle build has the plugin `application`, in any way of writing it.
+fn is_application(build: &str) -> bool {
+    ["'application'", "\"application\"", "application {"].iter().any(|sign| build.contains(sign))
 }
 
 #[cfg(test)]
@@ -66,6 +81,11 @@ mod tests {
                 &[("build.gradle", "JavaVersion.VERSION_1_8 org.postgresql")],
                 &["gradle --no-daemon", "\">=8\"", "Postgres"],
             ),
+            (
+                &[("build.gradle", "plugins { id 'application' }")],
+                &["installDist", "[\"./.dist/bin/start\"]"],
+            ),
+            (&[("build.gradle.kts", "application {\norg.springframework.boot")], &["assemble", "app.jar"]),
         ]);
     }
 }

@@ -5,6 +5,8 @@ use crate::program::{Database, Program, Sqlite, owned};
 use crate::version::{self, Releases};
 
 const RELEASES: Releases = Releases { default: &[3, 4] };
+/// What Bundler reads.
+const INSTALL_FILES: &[&str] = &["Gemfile", "Gemfile.lock", "vendor/cache", ".ruby-version"];
 const DRIVERS: &[(Database, &[&str])] = &[
     (Database::Postgres, &["pg"]),
     (Database::Mysql, &["mysql2", "trilogy"]),
@@ -20,6 +22,8 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     let uses = |name: &str| arguments("gem ").any(|gem| gem == name);
     let mut program = if folder.has("bin/rails") {
         rails(folder, &uses)
+    } else if !folder.has("config.ru") && uses("sinatra") && folder.has("app.rb") {
+        Program::new("Sinatra").run(&["bundle", "exec", "ruby", "app.rb", "-o", "127.0.0.1", "-p", "$PORT"])
     } else if !folder.has("config.ru") {
         Program::new("Ruby")
     } else if uses("puma") {
@@ -35,7 +39,8 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     build.install =
         Some(if is_locked { "BUNDLE_FROZEN=true bundle install" } else { "bundle install" }.to_owned());
     if is_locked && !["path:", "file:", "gemspec"].iter().any(|local| gemfile.contains(local)) {
-        build.install_files = owned(&["Gemfile", "Gemfile.lock"]);
+        let files = INSTALL_FILES.iter().filter(|name| folder.uploads(name));
+        build.install_files = files.map(|name| (*name).to_owned()).collect();
     }
     let named = [
         folder.read(".ruby-version"),
@@ -83,6 +88,15 @@ mod tests {
             (
                 &[("Gemfile", "gem \"puma\""), ("Gemfile.lock", ""), ("config.ru", "")],
                 &["\"puma\"", "BUNDLE_FROZEN"],
+            ),
+            (
+                &[
+                    ("Gemfile", "gem 'sinatra'"),
+                    ("Gemfile.lock", ""),
+                    ("app.rb", ""),
+                    ("vendor/cache/a.gem", ""),
+                ],
+                &["\"ruby\", \"app.rb\"", "\"Gemfile.lock\", \"vendor/cache\"]"],
             ),
             (&[("Gemfile", "gem 'jekyll'"), ("index.html", "")], &["static = "]),
         ]);

@@ -11,6 +11,7 @@ const LOCK_FILES: &[&str] =
 /// With these, an installation reads more than `package.json` and the lock file.
 const INSTALL_SCRIPTS: &[&str] = &["preinstall", "install", "postinstall", "prepare"];
 const INSTALL_SETTINGS: &[&str] = &[".npmrc", ".yarnrc", ".yarnrc.yml", "pnpm-workspace.yaml", "patches"];
+const MANAGER_FOLDER: &str = ".package-manager";
 
 pub(super) struct Package<'r> {
     folder: Folder<'r>,
@@ -66,6 +67,11 @@ impl<'r> Package<'r> {
                 self.is_member().then(|| join(self.folder.path(), "node_modules/.bin")).into_iter().collect();
             build.path.push("node_modules/.bin".to_owned());
         }
+        if let Some(step) = self.keep_manager(&manager).filter(|_| program.site.is_none()) {
+            let build = program.build_mut();
+            build.install = Some(build.install.iter().fold(step, |step, rest| format!("{step}\n{rest}")));
+            build.path.push(format!("{MANAGER_FOLDER}/node_modules/.bin"));
+        }
         if let Some(script) =
             ["heroku-postbuild", "build"].into_iter().find(|name| self.script(name).is_some())
         {
@@ -82,6 +88,17 @@ impl<'r> Package<'r> {
         let version =
             RELEASES.named(files.into_iter().chain([version::of_tool(&self.root, "nodejs")]).chain(engines));
         program.runtime("node", &version.required, format!("node:{}-slim", version.tag))
+    }
+
+    /// The step that puts a package manager into the result, if a script or the Procfile may call it at run time.
+    fn keep_manager(&self, manager: &str) -> Option<String> {
+        let (package, name) = manager.split_once("--package ")?.1.rsplit_once(' ')?;
+        let scripts = self.json["scripts"].as_object().into_iter().flatten();
+        let procfile = self.folder.read("Procfile").unwrap_or_default();
+        let mut lines = scripts.filter_map(|(_, line)| line.as_str()).chain(procfile.lines());
+        let is_called =
+            lines.any(|line| line.split(|char: char| !char.is_alphanumeric()).any(|word| word == name));
+        is_called.then(|| format!("npm install --no-save --prefix {MANAGER_FOLDER} {package}"))
     }
 
     fn is_member(&self) -> bool {
@@ -178,6 +195,15 @@ mod tests {
             (
                 &[app, express, ("pnpm-lock.yaml", "lockfileVersion: '6.0'")],
                 &["pnpm@8 pnpm install --frozen-lockfile"],
+            ),
+            (&[app, express, ("pnpm-lock.yaml", "express:")], &["!.package-manager"]),
+            (
+                &[("package.json", r#"{"scripts":{"start":"a && pnpm run serve"}}"#), ("pnpm-lock.yaml", "")],
+                &["--prefix .package-manager pnpm@10", "\".package-manager/node_modules/.bin\""],
+            ),
+            (
+                &[express, ("yarn.lock", "express@5:"), ("Procfile", "web: yarn start")],
+                &[".package-manager yarn@1\n"],
             ),
             (&[app, named, ("pnpm-lock.yaml", "a:")], &["'pnpm@9.1.0; x' pnpm", "!install_files"]),
         ]);
