@@ -23,9 +23,11 @@ pub(crate) fn detect(folder: &Folder<'_>) -> Option<Program> {
     let workspace = if package.path() == folder.path() { "" } else { " --workspace" };
     let mut program = Program::new("Rust")
         .run(&[&built_program(&name)])
+        // Dependencies stay compiled in the app's cache. Cargo tells by their times that the app's own files are new.
+        .build_step("export CARGO_TARGET_DIR=\"$HOME/.cache/cargo-target\"")
+        .build_step("find . -type f -exec touch {} +")
         .build_step(&format!("cargo build --release{locked}{workspace} --bin {}", quoted(&name)))
-        .build_step(&format!("install -D -t bin {}", quoted(&format!("target/release/{name}"))))
-        .build_step("rm -rf target");
+        .build_step(&format!("install -D -t bin \"$CARGO_TARGET_DIR\"/release/{}", quoted(&name)));
     program.port = package.read("src/main.rs").as_deref().and_then(port::of_source);
     let least = cargo.get("package").and_then(|package| package.get("rust-version")?.as_str());
     let version = RELEASES.named([least.map(|least| format!(">={least}"))]);
@@ -76,7 +78,7 @@ mod tests {
                 &[shop, ("Cargo.lock", "")],
                 &["[\"./bin/shop\"]", "--locked --bin shop", "\">=1.80\"", "Postgres"],
             ),
-            (&workspace, &["--release --workspace --bin server"]),
+            (&workspace, &["--release --workspace --bin server", "TARGET_DIR\"/release/server"]),
         ]);
     }
 }

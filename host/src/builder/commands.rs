@@ -54,6 +54,11 @@ fn variables(task: &BuilderTask, work: &Path) -> io::Result<BTreeMap<String, Str
     }
     variables.insert("HOME".to_owned(), home.display().to_string());
     variables.extend(recipe.args.clone());
+    if recipe.runtime.is_empty() || recipe.runtime.contains_key("java") {
+        // Java takes its home from the user database, so Maven and Gradle would share a cache between apps, or have none.
+        let options = variables.entry("JAVA_TOOL_OPTIONS".to_owned()).or_default();
+        *options = format!("-Duser.home=\"{}\" {options}", home.display());
+    }
     for name in recipe.secrets.keys() {
         variables.insert(name.clone(), fs::read_to_string(task.secrets.join(name))?);
     }
