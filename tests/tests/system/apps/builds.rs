@@ -1,10 +1,13 @@
 //! Builds on the platform: commands with the host's toolchains, and Dockerfiles.
 
 use atoll_testkit::containers::Engine;
-use atoll_testkit::{CliOutput, Options, Platform, require, wait_until};
+use atoll_testkit::{CliOutput, Options, Platform, processes, require, wait_until};
+use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
@@ -157,6 +160,100 @@ fn a_static_site_is_its_folder_of_the_result(app: &App) {
     assert!(deployed.stderr.contains("result: 1 file,"), "{deployed:?}");
     assert_eq!(app.platform.curl(&app.platform.edges()[0], "site", "/").run().body, b"made\n");
     let _no_changes = app.run(&["plan", "--exit-code"]).expect_code(0);
+}
+
+/// A build of a site that runs until the test lets it end.
+struct HeldBuild {
+    marks: PathBuf,
+    deploy: Child,
+}
+
+impl HeldBuild {
+    fn start(app: &App, name: &str) -> Self {
+        let marks = app.platform.scratch(name);
+        let wait = format!("cd {}; echo $$ >> pids; until test -e go; do sleep 0.1; done", marks.display());
+        set_site(app, &format!("({wait}); mkdir dist; echo {name} > dist/index.html"));
+        let mut deploy = app.platform.atoll().command();
+        deploy.current_dir(&app.folder).arg("deploy").stdout(Stdio::null()).stderr(Stdio::piped());
+        let held = Self { deploy: deploy.spawn().unwrap(), marks };
+        wait_until("the command runs", SOON, || !held.pids().is_empty());
+        held
+    }
+
+    /// One for each start of the command.
+    fn pids(&self) -> Vec<u32> {
+        let text = fs::read_to_string(self.marks.join("pids")).unwrap_or_default();
+        text.lines().map(|line| line.parse().unwrap()).collect()
+    }
+
+    fn release(&self) {
+        fs::write(self.marks.join("go"), "").unwrap();
+    }
+}
+
+fn set_site(app: &App, command: &str) {
+    let head =
+        "manifest = 1\napp = 'shop'\nregions.fra.min = 1\n[service.web]\nstatic = 'dist'\npublic = true";
+    app.write("atoll.toml", &format!("{head}\nbuild.command = '{command}'"));
+}
+
+#[test]
+fn a_build_outlives_its_client_and_its_host_and_ends_at_its_limits() {
+    require!("basics");
+    let app = App::start(Options::regions(&["fra"]));
+    ctrl_c_detaches(&app);
+    a_build_runs_on_while_its_host_restarts(&app);
+    a_build_that_is_lost_with_its_machine_fails(&app);
+    app.platform.set("fra1-host", "host.builds", "timeout_ms", "8000");
+    app.platform.set("fra1-host", "host.builds", "disk_bytes", "20000000");
+    app.platform.restart("fra1-host", Signal::TERM);
+    for (name, command, key) in
+        [("slow", "true", "timeout_ms"), ("big", "head -c 30000000 /dev/zero > big", "disk_bytes")]
+    {
+        let pid = app.platform.scratch(name).join("pid");
+        set_site(&app, &format!("{command}; sleep 1000 & echo $! > {}; wait", pid.display()));
+        let failed = app.run(&["deploy"]).expect_code(3);
+        assert!(failed.stderr.contains(&format!("host.builds.{key}")), "{failed:?}");
+        let pid = fs::read_to_string(pid).unwrap().trim().parse().unwrap();
+        wait_until("the build's processes have ended", SOON, || !processes::is_alive(pid));
+    }
+    assert_eq!(app.get("/"), "restarted");
+    set_site(&app, "mkdir dist; echo small > dist/index.html");
+    let _has_room_again = app.run(&["deploy"]).expect_code(0);
+}
+
+fn ctrl_c_detaches(app: &App) {
+    let mut held = HeldBuild::start(app, "detached");
+    // The signal must not come before the client follows the job.
+    let mut lines = BufReader::new(held.deploy.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line.contains("==> command")));
+    processes::signal(held.deploy.id(), Signal::INT);
+    assert!(lines.any(|line| line.contains("the build continues")));
+    assert_eq!(held.deploy.wait().unwrap().code(), Some(130));
+    held.release();
+    let _picked_up = app.run(&["deploy"]).expect_code(0);
+    assert_eq!((app.get("/"), held.pids().len()), ("detached".to_owned(), 1));
+}
+
+fn a_build_runs_on_while_its_host_restarts(app: &App) {
+    for (name, signal) in [("upgraded", Signal::TERM), ("restarted", Signal::KILL)] {
+        let held = HeldBuild::start(app, name);
+        app.platform.restart("fra1-host", signal);
+        held.release();
+        let pids = held.marks.join("pids");
+        let _deployed = CliOutput::from(held.deploy.wait_with_output().unwrap()).expect_code(0);
+        assert_eq!((app.get("/"), fs::read_to_string(pids).unwrap().lines().count()), (name.to_owned(), 1));
+    }
+}
+
+fn a_build_that_is_lost_with_its_machine_fails(app: &App) {
+    let held = HeldBuild::start(app, "lost");
+    let shell = rustix::process::Pid::from_raw(held.pids()[0].try_into().unwrap());
+    processes::signal(app.platform.node("fra1", "host").pid, Signal::STOP);
+    rustix::process::kill_process_group(rustix::process::getpgid(shell).unwrap(), Signal::KILL).unwrap();
+    processes::kill(app.platform.node("fra1", "host").pid);
+    let failed = CliOutput::from(held.deploy.wait_with_output().unwrap()).expect_code(3);
+    assert!(failed.stderr.contains("its host was restarted meanwhile"), "{failed:?}");
 }
 
 const DOCKERFILE: &str = r#"FROM python:3.13-slim AS app
