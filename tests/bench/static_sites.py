@@ -5,11 +5,14 @@ import json
 import os
 import pathlib
 import random
+import re
+import signal
 import socket
 import statistics
 import subprocess
 import sys
 import time
+from typing import Any
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "suites"))
 from platform_for_suites import ROOT, platform, until
@@ -68,6 +71,20 @@ def start_nginx(folder: pathlib.Path) -> tuple[subprocess.Popen[bytes], int]:
     return nginx, port
 
 
+def restart_without_log(folder: pathlib.Path) -> int:
+    """`atoll dev` gives the edge an access log, and nginx has none here. Returns the edge's new pid."""
+
+    def edge() -> dict[str, Any]:
+        return next(node for node in json.loads((folder / "data/dev.json").read_text())["nodes"] if node["name"] == "fra1-edge")
+
+    config, before = folder / "data/nodes/fra1-edge.toml", edge()["pid"]
+    config.write_text(re.sub(r"(?m)^access_log = .*$", "", config.read_text()))
+    os.kill(before, signal.SIGKILL)
+    until("the edge is back", lambda: edge()["pid"] not in (before, 0, None)
+          and subprocess.run(["curl", "-sfo/dev/null", f"{edge()['admin']}/readyz"], check=False).returncode == 0)
+    return int(edge()["pid"])
+
+
 def main() -> None:
     idle = 'manifest = 1\napp = "suite"\n[regions]\nfra = { min = 1 }\n[service.web]\nrun = ["sleep", "9"]\nport = false\n'
     with platform(lambda _: idle) as (folder, _, port):
@@ -83,7 +100,7 @@ def main() -> None:
         write_site(app)
         print(f"the first deploy: {deploy_s():.1f} s")
         print("a deploy of one changed file:", shown([deploy_s() for _ in range(ROUNDS)], "s"), flush=True)
-        [edge] = [node["pid"] for node in told["nodes"] if node["name"] == "fra1-edge"]
+        edge = restart_without_log(folder)
         nginx, nginx_port = start_nginx(app)
         try:
             for name, files, options, count in SCENARIOS:
