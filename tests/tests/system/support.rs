@@ -2,4 +2,5 @@
 
 pub(crate) mod bind;
 pub(crate) mod browser;
+pub(crate) mod extra_host;
 pub(crate) mod tutorial;

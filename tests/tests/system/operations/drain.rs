@@ -1,60 +1,15 @@
 //! Nodes and regions are drained under load: what they served others do, and it holds over restarts.
 
+use crate::support::extra_host::ExtraHost;
 use atoll_testkit::{CliOutput, Curl, Load, LoadReport, Options, Platform, processes, require, wait_until};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use serde_json::Value;
-use std::fs;
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(30);
 const PER_SECOND: u32 = 60;
-
-/// A second host at a site, run by the test.
-struct ExtraHost {
-    child: Child,
-    log: PathBuf,
-}
-
-impl ExtraHost {
-    fn join(platform: &Platform, name: &str) -> Self {
-        let create = ["tokens", "create", "--role", "host", "--site", "fra1", "--node", name];
-        let token = platform.atoll().run(&create).expect_code(0).stdout;
-        let folder = platform.scratch(name);
-        fs::write(folder.join("token"), token.trim()).unwrap();
-        let control = platform.setting("fra1-control", "control", "node_plane_listen");
-        let seed = platform.setting("fra1-control", "gossip", "listen");
-        let text = format!(
-            "name = {name:?}\nsite = \"fra1\"\nregion = \"fra\"\nroles = [\"host\"]\ndata_dir = {:?}\n\
-             [join]\ncontrol = [{control:?}]\ntoken_file = {:?}\n[gossip]\nseeds = [{seed:?}]\n\
-             [host]\nsandbox = \"off\"\nstop_instances_on_exit = true\n",
-            folder.join("data"),
-            folder.join("token")
-        );
-        fs::write(folder.join("node.toml"), text).unwrap();
-        let log = folder.join("log");
-        let output = fs::File::create(&log).unwrap();
-        let mut command = platform.anonymous().command();
-        command.arg("node").arg("--config").arg(folder.join("node.toml"));
-        command.stdin(Stdio::null()).stdout(output.try_clone().unwrap()).stderr(output);
-        let host = Self { child: command.spawn().unwrap(), log };
-        wait_until(&format!("{name} has joined"), SOON, || state(platform, name) == "alive");
-        host
-    }
-}
-
-impl Drop for ExtraHost {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            eprintln!("--- {}\n{}", self.log.display(), fs::read_to_string(&self.log).unwrap_or_default());
-        }
-        // Gently, so that its instances end with it.
-        processes::signal(self.child.id(), Signal::TERM);
-        let _reaped = self.child.wait();
-    }
-}
 
 fn atoll(platform: &Platform, arguments: &[&str]) -> CliOutput {
     platform.atoll().run(arguments)

@@ -1,0 +1,58 @@
+//! A second host in the region `fra`.
+
+use atoll_testkit::{Platform, processes, wait_until};
+use rustix::process::Signal;
+use serde_json::Value;
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Child, Stdio};
+use std::time::Duration;
+
+const SOON: Duration = Duration::from_secs(30);
+
+/// A second host at a site, run by the test.
+pub(crate) struct ExtraHost {
+    child: Child,
+    log: PathBuf,
+}
+
+impl ExtraHost {
+    pub(crate) fn join(platform: &Platform, name: &str) -> Self {
+        let create = ["tokens", "create", "--role", "host", "--site", "fra1", "--node", name];
+        let token = platform.atoll().run(&create).expect_code(0).stdout;
+        let folder = platform.scratch(name);
+        fs::write(folder.join("token"), token.trim()).unwrap();
+        let control = platform.setting("fra1-control", "control", "node_plane_listen");
+        let seed = platform.setting("fra1-control", "gossip", "listen");
+        let text = format!(
+            "name = {name:?}\nsite = \"fra1\"\nregion = \"fra\"\nroles = [\"host\"]\ndata_dir = {:?}\n\
+             [join]\ncontrol = [{control:?}]\ntoken_file = {:?}\n[gossip]\nseeds = [{seed:?}]\n\
+             [host]\nsandbox = \"off\"\nstop_instances_on_exit = true\n",
+            folder.join("data"),
+            folder.join("token")
+        );
+        fs::write(folder.join("node.toml"), text).unwrap();
+        let log = folder.join("log");
+        let output = fs::File::create(&log).unwrap();
+        let mut command = platform.anonymous().command();
+        command.arg("node").arg("--config").arg(folder.join("node.toml"));
+        command.stdin(Stdio::null()).stdout(output.try_clone().unwrap()).stderr(output);
+        let host = Self { child: command.spawn().unwrap(), log };
+        wait_until(&format!("{name} has joined"), SOON, || {
+            let is_it = |node: &Value| node["name"] == name && node["state"] == "alive";
+            platform.api("/v1/nodes").as_array().unwrap().iter().any(is_it)
+        });
+        host
+    }
+}
+
+impl Drop for ExtraHost {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("--- {}\n{}", self.log.display(), fs::read_to_string(&self.log).unwrap_or_default());
+        }
+        // Gently, so that its instances end with it.
+        processes::signal(self.child.id(), Signal::TERM);
+        let _reaped = self.child.wait();
+    }
+}
