@@ -231,7 +231,7 @@ pub(crate) enum Command {
     /// List, set, import and remove secrets, which services get as environment variables or files
     #[command(after_help = examples::SECRETS)]
     Secrets(SecretsArgs),
-    /// List the volumes of instances, and remove those that nobody needs any more
+    /// List the volumes of instances, move them, and remove those that nobody needs any more
     #[command(after_help = examples::VOLUMES)]
     Volumes(VolumesArgs),
     /// List, create and restore backups of volumes

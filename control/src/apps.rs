@@ -38,6 +38,7 @@ pub(crate) mod seeding;
 mod start;
 mod start_order;
 pub(crate) mod validate;
+pub(crate) mod volume_moves;
 pub(crate) mod volumes;
 
 pub(crate) use crate::state::caller::Caller;

@@ -105,6 +105,34 @@ impl BackupMetrics {
     }
 }
 
+/// Metrics of moves of volumes.
+#[derive(Debug, Clone)]
+pub(crate) struct MoveMetrics {
+    pub active: Gauge,
+    pub done: Counter,
+    pub failed: Counter,
+    pub relayed_bytes: Counter,
+}
+
+impl MoveMetrics {
+    #[must_use]
+    pub(crate) fn new(metrics: &Metrics) -> Self {
+        Self {
+            active: metrics
+                .gauge("atoll_control_volume_moves", "Moves of volumes that are under way or queued"),
+            done: metrics.counter("atoll_control_volume_moves_done", "Moves of volumes that succeeded"),
+            failed: metrics.counter(
+                "atoll_control_volume_moves_failed",
+                "Moves of volumes that failed or were cancelled",
+            ),
+            relayed_bytes: metrics.counter(
+                "atoll_control_volume_relayed_bytes",
+                "Data relayed between hosts for moves of volumes",
+            ),
+        }
+    }
+}
+
 /// Metrics of the API, the store and the reconciler.
 #[derive(Debug, Clone)]
 pub(crate) struct ControlMetrics {

@@ -7,6 +7,7 @@ mod upload;
 
 use crate::builder::{BuilderOutcome, LIST_FILE, OUTCOME_FILE, WORK_FOLDER};
 use crate::config::{BuildsConfig, Config};
+use crate::disk_usage::disk_usage;
 use atoll_bundle::{LIST_BYTES_MAX, List, ListError, open_below};
 use atoll_model::build::BuildOrder;
 use atoll_model::size::format_size;
@@ -127,7 +128,7 @@ impl Builds {
 
     async fn measure(&self, job: &BuildJob) -> u64 {
         let (caches, job) = (self.caches.clone(), job.clone());
-        let measure = move || caches.measure(&job.order).saturating_add(caches::disk_usage(&job.folder));
+        let measure = move || caches.measure(&job.order).saturating_add(disk_usage(&job.folder));
         tokio::task::spawn_blocking(measure).await.unwrap_or_default()
     }
 

@@ -38,6 +38,8 @@ pub struct Config {
     pub bundles_unused_kept_ms: u64,
     /// Free disk space that bundles must leave, bytes. Default 256 MiB.
     pub bundles_keep_free_bytes: u64,
+    /// The most that any volume may hold, whatever its `size`, bytes. Default: no limit.
+    pub volume_bytes_max: Option<u64>,
     /// The container engine, podman or Docker, as `unix:///run/podman/podman.sock`. Without it, the host looks where
     /// they usually listen.
     #[serde(deserialize_with = "unix_socket")]
@@ -201,6 +203,7 @@ impl Default for Config {
             log_bytes_max: 8 << 20,
             bundles_unused_kept_ms: 3_600_000,
             bundles_keep_free_bytes: 256 << 20,
+            volume_bytes_max: None,
             engine: None,
             container_network: None,
             network: NetworkMode::Auto,

@@ -18,6 +18,7 @@ use crate::instance::{
 };
 use crate::logs::{self, Janitor};
 use crate::metrics::HostMetrics;
+use crate::moves::VolumeStreams;
 use crate::network::{self, NetworkError};
 use crate::ports::Ports;
 use crate::program::{base_environment, open_to_all};
@@ -167,6 +168,8 @@ impl Host {
         };
         let issue = node_plane::issue(handles.node_plane, handles.identity);
         let volumes = Arc::new(Volumes::new(&handles.data_dir));
+        let volume_streams =
+            VolumeStreams::new(Arc::clone(&volumes), config.bundles_keep_free_bytes, metrics.clone());
         let containers = Containers::new(&config, &handles.data_dir);
         let sandboxes =
             Sandboxes::open(&config, &handles.data_dir, &handles.launcher).map_err(BindError::Sandbox)?;
@@ -221,6 +224,7 @@ impl Host {
             board,
             socket,
             volumes,
+            volume_streams,
             streams,
             backups,
             sandboxes,
@@ -354,6 +358,7 @@ pub struct HostView {
     board: Arc<Mutex<BTreeMap<InstanceId, InstanceSnapshot>>>,
     socket: PathBuf,
     volumes: Arc<Volumes>,
+    volume_streams: VolumeStreams,
     streams: Streams,
     backups: Backups,
     sandboxes: Arc<Sandboxes>,

@@ -13,6 +13,7 @@ mod queue;
 mod record;
 mod sidecar;
 mod stop;
+mod volume_size;
 mod volumes;
 
 pub(crate) use context::{HostContext, Location, Mesh, Reporting, Runtime, Storage};
@@ -162,6 +163,7 @@ impl Instance {
         }
         self.hold_ports()?;
         self.watch_build();
+        self.watch_volume_sizes();
         if self.program.process.is_some() && !self.saved.separated.is_empty() {
             let found = self.context.runtime.sandboxes.of_running(&self.occupant());
             self.program.isolation = found.map_or_else(Isolation::Lost, Isolation::Sandbox);
@@ -191,7 +193,9 @@ impl Instance {
                 None => self.next_event().await,
             };
             self.count(&event);
-            for action in self.supervisor.handle(self.now(), event) {
+            let actions = self.supervisor.handle(self.now(), event);
+            self.end_volume_trial().await;
+            for action in actions {
                 events.extend(self.perform(action).await);
                 if action == Action::Finished {
                     return self.saved.instance;

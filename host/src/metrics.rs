@@ -49,6 +49,8 @@ pub(crate) struct HostMetrics {
     pub bad_placements: Counter,
     /// Open streams: commands beside instances, and connections to their ports.
     pub streams: Gauge,
+    pub moved_bytes: Counter,
+    pub volumes_full: Counter,
 }
 
 impl HostMetrics {
@@ -57,6 +59,8 @@ impl HostMetrics {
         let counter = |name, help| metrics.counter(name, help);
         Self {
             instances: metrics.gauges("atoll_host_instances", "Instances by state"),
+            moved_bytes: counter("atoll_host_volume_moved_bytes", "Data sent or received for moves of volumes"),
+            volumes_full: counter("atoll_host_volumes_full", "Programs killed because a volume exceeded its size"),
             starts: counter("atoll_host_program_starts", "Programs started"),
             start_failures: counter(
                 "atoll_host_program_start_failures",

@@ -116,6 +116,12 @@ impl Streams {
         Self { node_plane, launcher, places: Arc::new(Semaphore::new(STREAMS_MAX)), metrics }
     }
 
+    /// Calls control with a stream that leads to no instance.
+    pub(crate) async fn call_back(&self, ticket: u64) -> Result<(LinkSender, LinkReceiver), String> {
+        let called = call(self.node_plane.clone(), ticket).await;
+        called.map_err(|status| format!("the host can't open a stream to control: {}", status.message()))
+    }
+
     /// Starts the command or connects to the port, and then calls control with the stream. The error is for the client.
     pub(crate) async fn open(self, question: OpenStream, instance: ExecTarget) -> Result<(), String> {
         let place = Arc::clone(&self.places).try_acquire_owned();
@@ -132,7 +138,9 @@ impl Streams {
             Some(To::Port(_)) => {
                 StreamEnd::Port(port::connect(instance.network.as_ref(), instance.address).await?)
             }
-            None => return Err("its host does not know this kind of stream: update it".to_owned()),
+            Some(To::Volumes(_)) | None => {
+                return Err("its host does not know this kind of stream: update it".to_owned());
+            }
         };
         info!(instance = id, "a stream was opened");
         self.metrics.streams.inc();

@@ -3,19 +3,22 @@
 //! Each set of volumes has an identity on disk. Only a set that control calls new is created: any other that lacks its
 //! identity has lost its data, and is neither given to a program nor backed up.
 
+mod custody;
 mod identity;
+pub(crate) mod size;
+
+pub(crate) use identity::Identity;
 
 use atoll_model::{ClusterName, InstanceId, ObjectId, ServiceSpec, Volume};
 use atoll_process::files::{private_dir, write_atomic};
 use atoll_wire::node::HostVolumes;
-use identity::Identity;
 use std::collections::HashMap;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::{Mutex as Lock, OwnedMutexGuard};
+use tokio::sync::{Mutex as Lock, OwnedMutexGuard, watch};
 
 /// How often to look whether an instance has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -36,6 +39,15 @@ pub(crate) enum VolumeError {
          the data is meant to be gone"
     )]
     Emptied(ObjectId),
+    /// This copy is not the valid one, or not yet.
+    #[error("the volumes are being moved between hosts")]
+    Moving,
+    /// A copy can't be made there.
+    #[error("{} is in the way: the operator has to look at it, and remove it", .0.display())]
+    Occupied(PathBuf),
+    /// A deploy has come between two passes of a move.
+    #[error("the service has got another volume meanwhile")]
+    Changed,
     /// The disk failed.
     #[error("cannot write to {}: {cause}", path.display())]
     Disk { path: PathBuf, cause: io::Error },
@@ -84,6 +96,8 @@ pub(crate) struct Volumes {
     locks: Mutex<HashMap<ObjectId, Arc<Lock<()>>>>,
     /// Sets of instances whose program runs, until the host has taken these over.
     reserved: Mutex<HashMap<InstanceId, VolumeLock>>,
+    /// Changes when a move lets programs use a copy, or forbids it.
+    pub(crate) custody_changes: watch::Sender<()>,
 }
 
 /// Keeps a set for one instance until it is dropped.
@@ -100,6 +114,7 @@ impl Volumes {
             identities: Mutex::default(),
             locks: Mutex::default(),
             reserved: Mutex::default(),
+            custody_changes: watch::Sender::default(),
         }
     }
 
@@ -110,7 +125,7 @@ impl Volumes {
         let identify_all = || {
             for set in self.sets()? {
                 let folder = self.folder_of(&set);
-                if !folder.join(identity::FILE).exists() {
+                if !folder.join(identity::FILE).exists() && !self.is_moving(&set) {
                     Identity::of_folder(&set, &folder)?.write(&folder)?;
                 }
             }
@@ -128,6 +143,9 @@ impl Volumes {
         self.upgrade();
         let _alone = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
         let folder = self.folder_of(&claim.set);
+        if self.is_moving(&claim.set) {
+            return Err(VolumeError::Moving);
+        }
         let found = match claim.is_new && !folder.join(identity::FILE).exists() {
             true => None,
             false => Some(self.identity_of(&claim.set)?),
@@ -147,6 +165,12 @@ impl Volumes {
             true => Ok(()),
             false => identity.write(&folder).map_err(disk(&folder)),
         }
+    }
+
+    /// Whether a move keeps programs from using this host's copy.
+    pub(crate) fn is_moving(&self, set: &ObjectId) -> bool {
+        let folder = self.folder_of(set);
+        custody::inactive_identity(&folder).is_some() && !folder.join(identity::FILE).exists()
     }
 
     /// Checks that a backup would not replace data with nothing. Blocks.

@@ -87,6 +87,7 @@ pub(crate) async fn run(
             facts.host_egress = roles.host().map(|host| host_egress(&host.network()));
             facts.host_features = roles.host().map(|host| HostFeatures {
                 container_engine: started_with.host.has_engine(),
+                volume_moves: true,
                 builds: host.build_support().commands,
                 image_builds: host.build_support().images,
             });

@@ -214,13 +214,15 @@ Health:
 pub(super) const DRAIN: &str = "\
 Examples:
   atoll drain ber1-host         move its instances to other hosts; return once it can be stopped
+  atoll drain ber1-host --move-volumes
   atoll drain fra               drain every node of the region, including nodes that join later
   atoll drain fra --off         end the drain
   atoll drain                   show what is drained, and the progress
 
 A drained gateway gets no requests from edges while another gateway serves. A drained edge is removed from
-DNS. A drained host gets no instances; those it has stay if the region has no other host. A drain survives
-restarts of the node and of control. Exit code 5 means that the command timed out; the drain continues.";
+DNS. A drained host gets no instances; those it has stay if the region has no other host, and those with
+volumes unless you add --move-volumes. A drain survives restarts of the node and of control.
+Exit code 5 means that the command timed out; the drain continues.";
 
 pub(super) const GOSSIP: &str = "\
 Examples:
@@ -546,6 +548,8 @@ Examples:
   atoll volumes
   atoll volumes shop
   atoll volumes use o-01k5xj4q0n       takes back what a restored backup has replaced
+  atoll volumes move o-01k5xj4q0n      to another host of the region, with a short pause
+  atoll volumes move o-01k5xj4q0n --to was1-host
   atoll volumes remove o-01k5xj4q0n    removes the data for good
 
 A service gets a volume with `[[service.NAME.volume]]` in atoll.toml.";

@@ -24,6 +24,12 @@ pub(crate) struct DrainArgs {
     /// End the drain, so that it takes requests and instances again
     #[arg(long, requires = "name")]
     pub off: bool,
+    /// Move its volumes to other hosts too, with their instances; each pauses for some seconds
+    #[arg(long, requires = "name", conflicts_with = "off")]
+    pub move_volumes: bool,
+    /// Where volumes go; without it, to other hosts of their region
+    #[arg(long, requires = "move_volumes", value_name = "HOST|REGION")]
+    pub to: Option<String>,
     /// Don't wait until the node or region can be stopped
     #[arg(long)]
     pub no_wait: bool,
@@ -463,6 +469,8 @@ pub(crate) enum VolumesCommand {
         /// Their id, as `atoll volumes` shows it
         id: String,
     },
+    /// Move the volumes of an instance to another host, while it runs
+    Move(VolumeMoveArgs),
     /// Remove the volumes of an instance that is gone, with all their data
     Remove {
         /// Their id, as `atoll volumes` shows it
@@ -471,6 +479,24 @@ pub(crate) enum VolumesCommand {
         #[arg(long)]
         lost: bool,
     },
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct VolumeMoveArgs {
+    /// Their id, as `atoll volumes` shows it
+    pub id: String,
+    /// Where they go; without it, to another host of their region
+    #[arg(long, value_name = "HOST|REGION")]
+    pub to: Option<String>,
+    /// Cancel the move that is under way
+    #[arg(long, conflicts_with_all = ["to", "no_wait", "timeout"])]
+    pub cancel: bool,
+    /// Don't wait until they have moved
+    #[arg(long)]
+    pub no_wait: bool,
+    /// How long to wait until they have moved
+    #[arg(long, default_value = "24h", value_name = "DURATION")]
+    pub timeout: String,
 }
 
 #[derive(Debug, Clone, Args)]

@@ -1,5 +1,6 @@
 //! `atoll drain`: moves work away from a node or region until it can be stopped.
 
+use super::volumes::moves::{self, MoveProgress};
 use super::{api, api_to_change, interrupted};
 use crate::api::decode_all;
 use crate::api::{Api, encode};
@@ -8,6 +9,7 @@ use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_api_types::decode;
 use atoll_api_types::nodes::{DrainResponse, DrainView, DrainedNode, NodeView};
+use atoll_api_types::volumes::VolumeMoveView;
 use atoll_model::duration::parse_duration_ms;
 use http::Method;
 use serde_json::Value;
@@ -42,25 +44,33 @@ pub(super) async fn run(args: DrainArgs, global: &Global) -> Outcome {
         return Ok(());
     }
     let answer = api.change(Method::PUT, &path, None).await?;
+    let mut asked: Vec<VolumeMoveView> = Vec::new();
+    if args.move_volumes {
+        let path = format!("/v1/drains/{}/volume-moves", encode(name));
+        asked = decode_all(
+            moves::request(&api, &path, args.to.as_deref()).await?.as_array().map_or(&[], Vec::as_slice),
+        );
+    }
     if args.no_wait {
         out::note(&format!("drain of {shown} accepted; `atoll drain` shows its progress"));
         if global.output == Format::Json {
             out::json(&answer);
         }
-        return Ok(());
+        return moves::conclude(&asked);
     }
     let until = Instant::now() + Duration::from_millis(timeout_ms);
     let drained = tokio::select! {
-        drained = wait(&api, kind, name, until) => drained?,
+        drained = wait(&api, (kind, name), &mut asked, until) => drained?,
         _ = tokio::signal::ctrl_c() => {
             out::note(&format!("\ndetached; the drain continues. `atoll drain {shown} --off` ends it"));
             return Err(interrupted());
         }
     };
-    conclude(&decode(&drained));
     if global.output == Format::Json {
         out::json(&drained);
     }
+    moves::conclude(&asked)?;
+    conclude(&decode(&drained));
     Ok(())
 }
 
@@ -84,8 +94,14 @@ async fn kind_of(api: &Api, name: &str) -> Outcome<&'static str> {
     }
 }
 
-/// Waits until every affected node can be stopped. Returns the API's last answer.
-async fn wait(api: &Api, kind: &str, name: &str, until: Instant) -> Outcome<Value> {
+/// Waits until every affected node can be stopped, and keeps `asked` up to date. Returns the API's last answer.
+async fn wait(
+    api: &Api,
+    (kind, name): (&str, &str),
+    asked: &mut [VolumeMoveView],
+    until: Instant,
+) -> Outcome<Value> {
+    let mut move_progress = MoveProgress::default();
     let mut said = BTreeMap::<String, String>::new();
     let mut heard_since: Option<Instant> = None;
     loop {
@@ -110,6 +126,14 @@ async fn wait(api: &Api, kind: &str, name: &str, until: Instant) -> Outcome<Valu
                     out::note(&format!("{name}  {text}"));
                     said.insert(name, text);
                 }
+            }
+            for own in asked.iter_mut() {
+                if let Some(now) =
+                    drain.nodes.iter().flat_map(|node| &node.volume_moves).find(|now| now.id == own.id)
+                {
+                    own.clone_from(now);
+                }
+                move_progress.show(own);
             }
             if drain.nodes.iter().all(|node| node.safe) {
                 if heard_since.get_or_insert_with(Instant::now).elapsed() >= HEARD {
@@ -174,7 +198,7 @@ fn consequences(node: &DrainedNode) -> Vec<String> {
         let (cluster, volumes) = (out::cell(&stays.cluster), out::cell(&stays.volumes));
         lines.push(format!(
             "WARNING: an instance of {cluster} stays with its volumes {volumes}; their data is out of reach while this \
-             machine is stopped"
+             machine is stopped, unless you add --move-volumes"
         ));
     }
     let mut alone: Vec<&str> =

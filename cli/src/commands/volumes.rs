@@ -1,5 +1,7 @@
 //! `atoll volumes`
 
+pub(super) mod moves;
+
 use super::{api, api_to_change, ids, lists};
 use crate::api::decode_all;
 use crate::api::{Api, encode};
@@ -36,6 +38,10 @@ pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
                 out::json(&used);
             }
             Ok(())
+        }
+        Some(VolumesCommand::Move(args)) => {
+            let api = api_to_change(global)?;
+            moves::run(&api, &whole_id(&api, &args.id).await?, &args, global).await
         }
         Some(VolumesCommand::Remove { id, lost }) => {
             let api = api_to_change(global)?;
@@ -86,6 +92,9 @@ async fn list(app: Option<String>, global: &Global) -> Outcome {
         .into();
     }
     out::table(&COLUMNS, &rows, "no volumes; `[[service.NAME.volume]]` in atoll.toml makes one");
+    for now in all.iter().filter_map(|row| row.latest_move.as_ref()).filter(|now| now.state != "done") {
+        out::note(&format!("the move of {}: {}", out::cell(&now.volumes), moves::describe(now)));
+    }
     for row in all.iter().filter(|row| row.state == "missing") {
         out::note(&format!("error: {}; {}", out::cell(&row.detail), missing_advice(&out::cell(&row.app))));
     }

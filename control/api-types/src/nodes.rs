@@ -127,6 +127,8 @@ pub struct DrainedNode {
     pub moving: usize,
     /// Instances that can't move, because they have volumes or their region has no other host.
     pub stay: Vec<RemainingInstance>,
+    /// The latest move of each set of volumes, if that began on this node.
+    pub volume_moves: Vec<crate::volumes::VolumeMoveView>,
     /// Whether the node can be stopped: others serve what it served, except for what stays.
     pub safe: bool,
 }

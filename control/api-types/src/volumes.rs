@@ -15,7 +15,7 @@ pub struct VolumesView {
     pub volumes: Vec<String>,
     /// The instance that uses them; `null` if there is none.
     pub instance: Option<String>,
-    /// `used`, `free`, `missing` if their host does not have the data or was removed, `removing`, `restoring` while a backup is written into them, or `replaced` by restored ones.
+    /// `used`, `free`, `missing` if their host does not have the data or was removed, `removing`, `moving`, `restoring` while a backup is written into them, or `replaced` by restored ones.
     pub state: String,
     /// Why they are missing; empty if they are not.
     pub detail: String,
@@ -26,6 +26,45 @@ pub struct VolumesView {
     pub backup_tried_ms: Option<u64>,
     /// Why the last attempt to back them up, or to restore them, failed; empty if it did not.
     pub backup_failure: String,
+    /// `null` if they were never moved.
+    pub latest_move: Option<VolumeMoveView>,
+}
+
+/// The move of one instance's volumes to another host.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct VolumeMoveView {
+    /// Empty if it was refused.
+    pub id: String,
+    /// The id of the volumes, which they keep.
+    pub volumes: String,
+    /// `org/app/service`.
+    pub cluster: String,
+    /// The two hosts.
+    pub from: String,
+    pub to: String,
+    /// The region of `to`.
+    pub region: String,
+    /// The region of the manifest whose instance runs there instead; `null` if the manifest lists that region.
+    pub manifest_region: Option<String>,
+    /// `queued`, `copying`, `switching`, `starting` and `done`; or `reverting` and `failed`; or `refused`.
+    pub state: String,
+    pub asked_ms: u64,
+    /// What has been sent, over all passes.
+    pub sent_bytes: u64,
+    /// The size of the files; 0 before the first pass has ended.
+    pub total_bytes: u64,
+    /// From the order to stop until the new instance was healthy; `null` without an instance.
+    pub pause_ms: Option<u64>,
+    /// Why it has failed or was refused.
+    pub failure: String,
+}
+
+impl VolumeMoveView {
+    /// Whether it has ended, for better or worse.
+    #[must_use]
+    pub fn is_over(&self) -> bool {
+        matches!(self.state.as_str(), "done" | "failed" | "refused")
+    }
 }
 
 /// A backup of the volumes of one instance.

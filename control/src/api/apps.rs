@@ -15,6 +15,7 @@ pub(super) mod redeploys;
 pub(super) mod secrets;
 pub(super) mod status;
 pub(super) mod streams;
+pub(super) mod volume_moves;
 pub(super) mod volumes;
 
 use super::app_filter::app_name;
@@ -182,6 +183,7 @@ pub(super) async fn deploy(
     egress::check_hosts(&world, &compiled, options.service.as_ref(), &defaults)?;
     ports::check_nodes(&world, &compiled)?;
     backups::check_hosts(&world, &compiled)?;
+    volumes::check_hosts(&world, &compiled)?;
     let mut warnings = advertise::check(&world, &compiled, options.service.as_ref())?;
     warnings.extend(unused_hosts(&compiled).filter(|_| options.service.is_none()));
     warnings.extend(protection::bypassed_rules(&compiled).into_iter().filter(|_| options.service.is_none()));

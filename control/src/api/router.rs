@@ -11,7 +11,7 @@ pub(super) mod openapi;
 use super::access::{api_tokens, audit, ci, orgs, quotas};
 use super::apps::{
     self, backups, builds, bundles, canaries, deploys, jobs, lists, redeploys, secrets, status, streams,
-    volumes,
+    volume_moves, volumes,
 };
 use super::edge::{addresses, cache, dns, domains, explain, protection, purges};
 use super::observe::{alerts, doctor, endpoints, logs, requests, top, traffic};
@@ -77,6 +77,7 @@ table! {
         secrets::set, secrets::import, secrets::remove,
         secrets::set_of_app, secrets::import_of_app, secrets::remove_of_app,
         jobs::create, jobs::stop, volumes::remove, volumes::make_used,
+        volume_moves::create, volume_moves::cancel,
         backups::create, backups::restore, backups::remove,
         streams::open,
     }
@@ -89,6 +90,7 @@ table! {
         orgs::list, orgs::create, orgs::remove, quotas::set,
         nodes::list, nodes::remove, sites::list,
         drains::list, drains::node_on, drains::node_off, drains::region_on, drains::region_off,
+        volume_moves::create_for_drain,
         join_tokens::list, join_tokens::create, join_tokens::remove,
         ca::status, ca::check, ca::rotate_intermediate, ca::rotate_root, ca::revoke,
         status::held, status::confirm_held,

@@ -168,7 +168,7 @@ fn current_of(change: &Change<'_>, service: &Service) -> Option<Revision> {
     change.get::<Revision>(RevisionKey(&service.cluster, id))
 }
 
-fn target_of(change: &Change<'_>, service: &Service) -> Option<Revision> {
+pub(crate) fn target_of(change: &Change<'_>, service: &Service) -> Option<Revision> {
     let id = service.target.as_ref()?;
     change.get::<Revision>(RevisionKey(&service.cluster, id))
 }

@@ -12,7 +12,7 @@ use crate::domains::certificates::Certificates;
 use crate::domains::domain_dns::DomainDns;
 use crate::health::alerts::{self, AlertState};
 use crate::health::traffic::{self, Traffic};
-use crate::metrics::{AcmeMetrics, BackupMetrics, CaMetrics, ControlMetrics, NodePlaneMetrics};
+use crate::metrics::{AcmeMetrics, BackupMetrics, CaMetrics, ControlMetrics, MoveMetrics, NodePlaneMetrics};
 use crate::node_plane::{self, NodePlaneService};
 use crate::state::attach::AttachedNodes;
 use crate::state::observer;
@@ -28,12 +28,12 @@ use crate::tasks::jobs::Jobs;
 use crate::tasks::publisher::{HeldRemovals, Publisher};
 use crate::tasks::reconciler::Reconciler;
 use crate::tasks::reconciler::progress::DeployStatuses;
-use crate::tasks::volumes::Removals;
+use crate::tasks::volumes::{Removals, VolumeMoves};
 use atoll_dns::update::UpdateServer;
 use atoll_process::{Drain, Tasks};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
@@ -156,6 +156,15 @@ impl Wiring {
             "control volumes",
             Removals { store: store(), attached: attached() }.run(drain.clone()),
         );
+        let moves = VolumeMoves {
+            store: store(),
+            attached: attached(),
+            world: api.world.clone(),
+            context: api.context.clone(),
+            settle: Duration::from_millis(api.config.timing.settle_ms),
+            metrics: MoveMetrics::new(&handles.metrics),
+        };
+        tasks.spawn_vital("control volume moves", moves.run(drain.clone()));
         if let Some(repositories) = repositories {
             let metrics = BackupMetrics::new(&handles.metrics);
             let backups = BackupLoop { store: store(), attached: attached(), repositories, metrics };

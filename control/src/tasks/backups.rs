@@ -142,7 +142,8 @@ impl BackupLoop {
         let restored = sets.iter().filter(|set| !set.removing);
         let sources: BTreeSet<ObjectId> =
             restored.filter_map(|set| Some(set.restoring.as_ref()?.of.clone())).collect();
-        let sets = sets.into_iter().filter(|set| !set.removing && !set.replaced);
+        let sets =
+            sets.into_iter().filter(|set| !set.removing && !set.replaced && set.active_move().is_none());
         let task = |set: VolumeSet| {
             if let Some(restoring) = set.restoring.clone() {
                 return Some(Task::Restore(set, restoring));
@@ -219,11 +220,14 @@ impl BackupLoop {
             };
             let kept = kept.or_else(|| before.as_ref().map(|before| before.kept.clone())).unwrap_or_default();
             let (asked_ms, removing) = before.map_or((0, false), |before| (before.asked_ms, before.removing));
-            let VolumeSet { id, cluster, region, host, names, .. } = set;
+            // They may have moved meanwhile.
+            let set = change.get::<VolumeSet>(&VolumeSet::tail(&set.cluster, &set.id)).unwrap_or(set);
+            let VolumeSet { id, cluster, region, manifest_region, host, names, .. } = set;
             change.put(&Backups {
                 set: id,
                 cluster,
                 region,
+                manifest_region,
                 host,
                 names,
                 kept,
@@ -313,7 +317,12 @@ pub(crate) fn take_over(
     let origin =
         |id: &ObjectId| sets.get(id).and_then(|set| set.restored_of.clone()).unwrap_or_else(|| id.clone());
     let own = origin(of.unwrap_or(&new.id));
-    let is_near = |placement: &Placement| placement.region == new.region && placement.volumes.is_some();
+    // Volumes that were moved still stand for the region from which they came.
+    let home = |set: &VolumeSet| set.manifest_region.clone().unwrap_or_else(|| set.region.clone());
+    let is_near = |placement: &Placement| {
+        let has_same_home = |id| sets.get(id).is_some_and(|set| home(set) == home(&new));
+        placement.volumes.as_ref().is_some_and(|id| placement.region == new.region || has_same_home(id))
+    };
     let placed: Vec<Placement> =
         change.list::<Placement>(&format!("{cluster}/")).into_iter().filter(is_near).collect();
     let rank = |placement: &&Placement| {
@@ -395,11 +404,15 @@ mod tests {
             restoring: None,
             replaced: false,
             restored_of: None,
+            manifest_region: None,
+            latest_move: None,
+            stale_copies: Vec::new(),
         };
         let backups = |tried_ms, asked_ms, failure: &str| Backups {
             set: set.id.clone(),
             cluster: set.cluster.clone(),
             region: set.region.clone(),
+            manifest_region: None,
             host: set.host.clone(),
             names: Vec::new(),
             kept: Vec::new(),

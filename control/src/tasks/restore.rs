@@ -182,6 +182,16 @@ fn adopt_instance(
         let runs = placement.state == PlacementState::Run;
         let is_new = body.volumes_origin() == record::placement::VolumesOrigin::New;
         let (replaced, restoring) = if runs { (false, None) } else { (set.replaced, set.restoring.clone()) };
+        // They may have moved since the backup. An instance that waits for a copy says nothing about that.
+        let has_moved = set.host != *host && runs && set.active_move().is_none();
+        let set = match has_moved {
+            true => {
+                let home = set.manifest_region.clone().unwrap_or_else(|| set.region.clone());
+                let manifest_region = Some(home).filter(|home| home != region);
+                VolumeSet { host: host.clone(), region: region.clone(), manifest_region, ..set }
+            }
+            false => set,
+        };
         change.put(&VolumeSet { is_new, replaced, restoring, used_ms: now_ms, ..set })?;
     }
     // Instances of an app that the backup lacks stop. Its volumes wait for its next deploy.

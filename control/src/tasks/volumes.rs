@@ -1,6 +1,9 @@
 //! Keeps track of volumes: gives them to instances, and has hosts remove those that nobody needs any more.
 
 mod inventory;
+mod moves;
+
+pub(crate) use moves::VolumeMoves;
 
 use crate::state::attach::{AskError, AttachedNodes};
 use crate::state::store::objects::VolumeSet;
@@ -31,7 +34,7 @@ impl Removals {
         loop {
             revisions.mark_unchanged();
             let all = self.store.list::<VolumeSet>("");
-            for set in all.into_iter().filter(|set| set.removing) {
+            for set in all.into_iter().filter(|set| set.removing && set.active_move().is_none()) {
                 tokio::select! {
                     () = drain.draining() => return,
                     removed = self.remove(&set) => match removed {
@@ -64,6 +67,9 @@ impl Removals {
     async fn remove(&self, set: &VolumeSet) -> Result<(), String> {
         let removed = self.attached.remove_volumes(&set.host, &set.id, REMOVE_WAIT).await;
         removed.map_err(|error: AskError| error.to_string())?;
+        if let Some(copy) = set.stale_copies.first() {
+            return Err(format!("host {} still has a copy from a move", copy.host));
+        }
         let tail = VolumeSet::tail(&set.cluster, &set.id);
         let done = self.store.change(move |change| {
             change.remove::<VolumeSet>(&tail);

@@ -9,7 +9,7 @@ use std::ops::Range;
 use toml::de::DeValue;
 
 pub(super) const RESOURCE_KEYS: &[&str] = &["cpu", "memory", "processes", "disk", "shm"];
-pub(super) const VOLUME_KEYS: &[&str] = &["name", "path"];
+pub(super) const VOLUME_KEYS: &[&str] = &["name", "path", "size"];
 const IMAGE_KEYS: &[&str] = &["name", "user", "password"];
 
 /// Whether the service runs in a container.
@@ -167,7 +167,13 @@ pub(super) fn read_volumes(service: &Section<'_, '_>, problems: &mut Problems<'_
             }
             path
         });
-        volumes.push(Volume { name, path });
+        let size_bytes = table.string("size", problems).and_then(|(text, at)| {
+            let size = parse_size(&text).map_err(|what| what.to_string());
+            let size = size
+                .and_then(|bytes| Volume::size_fault(bytes).map_or(Ok(bytes), |what| Err(what.to_owned())));
+            size.map_err(|what| problems.add(at, &table.path_of("size"), what)).ok()
+        });
+        volumes.push(Volume { name, path, size_bytes });
     }
     volumes
 }
@@ -226,6 +232,7 @@ mod tests {
             ("image = \"a.b/c\"\n[service.web.resources]\ncpu = \"2\"", "a number of processors"),
             ("image = \"a.b/c\"\n[service.web.resources]\ncpu = 0.0001", "three decimal places"),
             ("image = \"a.b/c\"\n[service.web.resources]\nmemory = \"1KiB\"", "expected 4 MiB to 64 TiB"),
+            ("[[service.web.volume]]\nname = \"a\"\nsize = \"1KiB\"", "at least 1 MiB"),
             ("[[service.web.volume]]\nname = \"a\"\npath = \"/a\"", "only a container sees it elsewhere"),
             ("[[service.web.volume]]\nname = \"a\"\n[[service.web.volume]]\nname = \"a\"", "two volumes `a`"),
         ] {

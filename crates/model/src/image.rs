@@ -111,9 +111,18 @@ pub struct Volume {
     /// Where a container sees it, absolute. Other programs get its path from the variable alone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
+    /// The most that it may hold. A program that writes more is killed, and does not start until there is room.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size_bytes: Option<u64>,
 }
 
 impl Volume {
+    /// What is wrong with its size, if anything.
+    #[must_use]
+    pub fn size_fault(bytes: u64) -> Option<&'static str> {
+        (bytes < 1 << 20).then_some("a volume has at least 1 MiB")
+    }
+
     /// Maximum volumes of a service.
     pub const COUNT_MAX: usize = 16;
 
@@ -157,7 +166,7 @@ mod tests {
 
     #[test]
     fn volumes_have_a_variable_and_a_clean_path() {
-        let volume = Volume { name: "pg-data".parse().expect("a name"), path: None };
+        let volume = Volume { name: "pg-data".parse().expect("a name"), path: None, size_bytes: None };
         assert_eq!(
             (volume.variable().as_str(), volume.path_in_container().as_str()),
             ("VOLUME_PG_DATA", "/volumes/pg-data")

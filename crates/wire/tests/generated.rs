@@ -23,6 +23,7 @@ fn the_generated_code_is_that_of_the_proto_files() {
         .bytes(".atoll.record.v1.Record.body")
         .bytes(".atoll.record.v1.SignedRecord.record")
         .bytes(".atoll.node.v1.StreamPiece.frame")
+        .bytes(".atoll.node.v1.VolumeFrame.data")
         .bytes(".atoll.record.v1.AddressChunk.entries")
         .bytes(".atoll.sidecar.v1.SidecarTelemetry.spans")
         .bytes(".otlp.ResourceItems.resource")

@@ -971,6 +971,8 @@ export type DrainedNode = {
   safe: boolean;
   /** Instances that can't move, because they have volumes or their region has no other host. */
   stay: Staying[];
+  /** The latest move of each set of volumes, if that began on this node. */
+  volume_moves: VolumeMoveView[];
 };
 
 /** What one edge would do. */
@@ -2883,6 +2885,36 @@ export type Volume = {
   name: VolumeName;
   /** Where a container sees it, absolute. Other programs get its path from the variable alone. */
   path?: string | null;
+  /** The most that it may hold. A program that writes more is killed, and does not start until there is room. */
+  size_bytes?: number | null;
+};
+
+/** The move of one instance's volumes to another host. */
+export type VolumeMoveView = {
+  asked_ms: number;
+  /** `org/app/service`. */
+  cluster: string;
+  /** Why it has failed or was refused. */
+  failure: string;
+  /** The two hosts. */
+  from: string;
+  /** Empty if it was refused. */
+  id: string;
+  /** The region of the manifest whose instance runs there instead; `null` if the manifest lists that region. */
+  manifest_region?: string | null;
+  /** From the order to stop until the new instance was healthy; `null` without an instance. */
+  pause_ms?: number | null;
+  /** The region of `to`. */
+  region: string;
+  /** What has been sent, over all passes. */
+  sent_bytes: number;
+  /** `queued`, `copying`, `switching`, `starting` and `done`; or `reverting` and `failed`; or `refused`. */
+  state: string;
+  to: string;
+  /** The size of the files; 0 before the first pass has ended. */
+  total_bytes: number;
+  /** The id of the volumes, which they keep. */
+  volumes: string;
 };
 
 export type VolumeName = string;
@@ -2903,9 +2935,11 @@ export type VolumesView = {
   id: string;
   /** The instance that uses them; `null` if there is none. */
   instance?: string | null;
+  /** `null` if they were never moved. */
+  latest_move?: VolumeMoveView | null;
   region: string;
   service: string;
-  /** `used`, `free`, `missing` if their host does not have the data or was removed, `removing`, `restoring` while a backup is written into them, or `replaced` by restored ones. */
+  /** `used`, `free`, `missing` if their host does not have the data or was removed, `removing`, `moving`, `restoring` while a backup is written into them, or `replaced` by restored ones. */
   state: string;
   /** The names of the volumes. */
   volumes: string[];

@@ -1,13 +1,13 @@
 //! The caches of builds: a folder for each app, below `builds/` in the data folder.
 
+use crate::disk_usage::disk_usage;
 use atoll_bundle::remove_tree;
 use atoll_model::build::BuildOrder;
 use atoll_process::files::{private_dir, write_atomic};
 use prometheus_client::metrics::counter::Counter;
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 const UNUSED_KEPT: Duration = Duration::from_secs(14 * 24 * 3_600);
@@ -15,8 +15,6 @@ const UNUSED_KEPT: Duration = Duration::from_secs(14 * 24 * 3_600);
 const SIZE_FILE: &str = "size";
 /// Prefix of folders that wait for their removal.
 const DISCARDED: &str = ".discarded-";
-/// What a file without content counts as, so that their number is bounded too.
-const FILE_BYTES_MIN: u64 = 4_096;
 
 /// The caches of a host. All functions block.
 #[derive(Debug, Clone)]
@@ -97,24 +95,6 @@ impl BuildCaches {
             entries => entries?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect(),
         }
     }
-}
-
-/// The bytes below a folder that changes meanwhile. Hard links share their file's size.
-pub(super) fn disk_usage(folder: &Path) -> u64 {
-    let (mut folders, mut bytes) = (vec![folder.to_owned()], 0_u64);
-    while let Some(folder) = folders.pop() {
-        let entries = match fs::read_dir(&folder) {
-            // Nothing may hide below a path that is too long to open.
-            Err(error) if error.kind() == io::ErrorKind::InvalidFilename => return u64::MAX,
-            entries => entries.into_iter().flatten().flatten(),
-        };
-        for (facts, entry) in entries.filter_map(|entry| Some((entry.metadata().ok()?, entry))) {
-            let links = if facts.is_dir() { 1 } else { facts.nlink().max(1) };
-            bytes = bytes.saturating_add(facts.blocks().saturating_mul(512).max(FILE_BYTES_MIN) / links);
-            folders.extend(facts.is_dir().then(|| entry.path()));
-        }
-    }
-    bytes
 }
 
 #[cfg(test)]

@@ -230,7 +230,7 @@ mod tests {
         let mount =
             Mount { source: "/data/KEY".into(), target: "/run/secrets/KEY".into(), is_writable: false };
         assert_eq!(mounts, [mount]);
-        let volume = Volume { name: "data".parse().unwrap(), path: None };
+        let volume = Volume { name: "data".parse().unwrap(), path: None, size_bytes: None };
         let mounts = volumes(&[volume], |_| "/x".into());
         assert_eq!((mounts[0].target.as_str(), mounts[0].is_writable), ("/volumes/data", true));
     }

@@ -11,6 +11,7 @@ impl HostView {
     pub async fn back_up_volumes(&self, question: BackUpVolumes) -> Result<Vec<KeptBackup>, String> {
         let set = volumes::id(&question.set)?;
         let (folder, volumes) = (self.volumes.folder_of(&set), Arc::clone(&self.volumes));
+        let _not_moved = self.volume_streams.exclude_moves(&set).await;
         let has_backups = question.has_backups;
         let check = blocking(move || volumes.check_for_backup(&set, has_backups));
         let instance = self.running(&question.instance).ok().map(|running| running.surroundings);

@@ -1,14 +1,21 @@
-//! Finds the instance of a stream.
+//! Finds the instance or the volumes of a stream.
 
 use super::HostView;
 use crate::streams::ExecTarget;
-use atoll_wire::node::OpenStream;
+use crate::volumes;
+use atoll_wire::node::{OpenStream, open_stream::To};
 use std::net::SocketAddr;
 use std::sync::PoisonError;
 
 impl HostView {
     /// Opens a stream to one of the instances here, and calls control with it. The error is for control's client.
     pub async fn open_stream(&self, question: OpenStream) -> Result<(), String> {
+        if let Some(To::Volumes(set)) = &question.to {
+            let (set, streams) = (volumes::id(set)?, self.volume_streams.clone());
+            let link = self.streams.call_back(question.ticket).await?;
+            tokio::spawn(streams.serve(set, link));
+            return Ok(());
+        }
         let running = self.running(&question.instance)?;
         self.streams.clone().open(question, running).await
     }

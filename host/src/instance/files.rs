@@ -30,6 +30,8 @@ pub(super) struct ProgramInputs {
     pub(super) preparing: Option<PreparationStep>,
     /// Keeps other instances away from its volumes.
     pub(super) volumes: Option<VolumeLock>,
+    /// Whether its volumes have the note that a program has served with them.
+    pub(super) has_served: bool,
     /// The environment variables that have secrets.
     pub(super) secrets: BTreeMap<String, String>,
     /// The secrets that templates refer to, by name.
@@ -116,6 +118,7 @@ impl Instance {
         let volumes = progress.unwrap_or_else(|| watch::channel(VolumeState::Unreported).1);
         let folders: Vec<PathBuf> = of_service.iter().map(|volume| self.volume_folder(volume)).collect();
         let access = volumes::VolumeAccess::of(&self.saved.spec);
+        let size_limits = self.size_limits();
         let (say, said) = watch::channel(String::new());
         let stop = CancellationToken::new();
         let stopped = stop.clone();
@@ -143,12 +146,13 @@ impl Instance {
                 }
             }
             match &mounting {
-                Some(mounting) => mounting.find(&say).await?,
+                Some(mounting) => drop(mounting.find(&say).await?),
                 None => {
                     let created = folders.iter().try_for_each(|folder| volumes::create(folder, access));
                     created.map_err(|error| error.to_string())?;
                 }
             }
+            volumes::size::room(&size_limits).await.map_err(|full| full.to_string())?;
             if let Some(bundle) = bundle {
                 // Processes that an earlier start left behind must not write into the new folder.
                 let before = move || {

@@ -1,5 +1,6 @@
 //! Starts an instance's program, and cleans up when it has ended.
 
+use super::volume_size::SizeWatch;
 use super::{INSTANCE_VARIABLE, Instance};
 use crate::check::Target;
 use crate::container::over_memory;
@@ -35,6 +36,7 @@ pub(super) struct ProgramState {
     pub(super) stop_until: Option<Instant>,
     /// Whether the running program has got SIGKILL.
     pub(super) is_killed: bool,
+    pub(super) size_watch: Option<SizeWatch>,
 }
 
 impl ProgramState {
@@ -45,7 +47,15 @@ impl ProgramState {
             let family = ProcessFamily::new(process.pid(), INSTANCE_VARIABLE, saved.instance.as_str());
             target(saved, family, &container).reached_at(saved.ip)
         });
-        Self { process, target, isolation: Isolation::None, container, stop_until: None, is_killed: false }
+        Self {
+            process,
+            target,
+            isolation: Isolation::None,
+            container,
+            stop_until: None,
+            is_killed: false,
+            size_watch: None,
+        }
     }
 }
 
@@ -70,6 +80,7 @@ impl Instance {
                 self.program.process = Some(process);
                 self.find_container();
                 self.watch_build();
+                self.watch_volume_sizes();
                 Event::Started { pid, port, at_ms: clock::unix_ms() }
             }
             Err(why) => self.start_failed(why),
@@ -267,8 +278,11 @@ impl Instance {
             sandboxes.remove(&instance);
             (tail, !was_well && procfs::is_taken(port), strays, exceeded)
         };
-        let (tail, port_taken, strays, exceeded_memory) =
+        let (mut tail, port_taken, strays, exceeded_memory) =
             tokio::task::spawn_blocking(look).await.unwrap_or_default();
+        if let Some(full) = self.program.size_watch.take().and_then(|mut watch| watch.try_recv().ok()) {
+            tail.push_str(&format!("\natoll: {full}\n"));
+        }
         if is_killed || (strays > 0 && is_overdue()) {
             self.note_kill().await;
         }

@@ -23,29 +23,30 @@ pub(super) struct MountProgress {
 }
 
 impl MountProgress {
-    /// Waits until the volumes' data is on this host.
-    pub(super) async fn find(&self, say: &ProgressReporter) -> Result<(), String> {
-        loop {
+    /// Waits until the volumes' data is on this host, or on its way. Returns whether it can be used.
+    pub(super) async fn find(&self, say: &ProgressReporter) -> Result<bool, String> {
+        let is_usable = loop {
             let (volumes, claim) = (Arc::clone(&self.volumes), self.claim.clone());
             let provided = tokio::task::spawn_blocking(move || volumes.provide(&claim)).await;
             match provided.map_err(|cause| cause.to_string())? {
-                Ok(()) => break,
+                Ok(()) => break true,
+                Err(VolumeError::Moving) => break false,
                 Err(error @ VolumeError::Missing { .. }) => {
                     self.enter(VolumeState::Missing, say, error.to_string())
                 }
                 Err(error) => return Err(error.to_string()),
             }
             tokio::time::sleep(LOOK_EVERY).await;
-        }
+        };
         if *self.state.borrow() == VolumeState::Missing {
             self.enter(first_state(self.is_held), say, String::new());
         }
-        Ok(())
+        Ok(is_usable)
     }
 
-    /// Takes the volumes if nobody has them.
+    /// Takes the volumes if neither an instance nor a move has them.
     pub(super) fn try_lock(&self) -> Option<VolumeLock> {
-        self.volumes.try_hold(&self.claim.set)
+        self.volumes.try_hold(&self.claim.set).filter(|_| !self.volumes.is_moving(&self.claim.set))
     }
 
     /// Waits until the previous instance has ended. Returns the lock, unless the instance has it already.
@@ -53,16 +54,29 @@ impl MountProgress {
         if self.is_held {
             return Ok(None);
         }
-        let mut lock = self.volumes.try_hold(&self.claim.set);
-        if lock.is_none() {
-            let detail = "it is ready, and waits for the previous instance to give up the volumes";
-            self.enter(VolumeState::Prepared, say, detail.to_owned());
-            lock = Some(self.volumes.hold(&self.claim.set).await);
-            // The wait may have been long.
-            self.find(say).await?;
+        let mut custody_changes = self.volumes.custody_changes.subscribe();
+        loop {
+            let lock = match self.volumes.try_hold(&self.claim.set) {
+                Some(lock) => lock,
+                None => {
+                    let detail = "it is ready, and waits for the previous instance to give up the volumes";
+                    self.enter(VolumeState::Prepared, say, detail.to_owned());
+                    self.volumes.hold(&self.claim.set).await
+                }
+            };
+            // Only what is found under the lock stays as it is.
+            if self.find(say).await? {
+                self.enter(VolumeState::Mounted, say, String::new());
+                return Ok(Some(lock));
+            }
+            drop(lock);
+            self.enter(
+                VolumeState::Prepared,
+                say,
+                format!("it is ready, and waits: {}", VolumeError::Moving),
+            );
+            let _changed = tokio::time::timeout(LOOK_EVERY, custody_changes.changed()).await;
         }
-        self.enter(VolumeState::Mounted, say, String::new());
-        Ok(lock)
     }
 
     fn enter(&self, state: VolumeState, say: &ProgressReporter, detail: String) {
@@ -108,6 +122,19 @@ impl Instance {
             }
             Some(state) => state,
             None => first_state(self.inputs.volumes.is_some()),
+        }
+    }
+
+    /// Notes on the disk that a move can't be undone any more, before the first request reaches the program.
+    pub(super) async fn end_volume_trial(&mut self) {
+        let serves = self.supervisor.checks_pass() && !self.inputs.has_served;
+        let Some(set) = self.saved.volumes.clone().filter(|_| serves) else { return };
+        let volumes = Arc::clone(&self.context.storage.volumes);
+        match tokio::task::spawn_blocking(move || volumes.end_trial(&set)).await {
+            Ok(Err(error)) => {
+                tracing::warn!(instance = %self.saved.instance, %error, "volumes stay on trial")
+            }
+            _ => self.inputs.has_served = true,
         }
     }
 

@@ -12,7 +12,7 @@ pub(super) const FILE: &str = atoll_backup::IDENTITY_FILE;
 
 /// The identity of an instance's volumes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Identity {
+pub(crate) struct Identity {
     pub set: ObjectId,
     /// The service, so that a control that was restored can find out whose data this is.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -2,5 +2,6 @@
 
 pub(crate) mod backups;
 pub(crate) mod databases;
+pub(crate) mod volume_moves;
 pub(crate) mod volume_safety;
 pub(crate) mod volumes;

@@ -5,6 +5,7 @@ use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
 use crate::apps::DeployRejection;
 use crate::apps::fault::Fault;
+use crate::apps::records;
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::objects::{Backups, RestoreInProgress, VolumeSet};
@@ -97,6 +98,7 @@ pub(in crate::api) async fn create(
                 cluster: cluster.clone(),
                 region: set.region,
                 host: set.host,
+                manifest_region: set.manifest_region,
                 names: set.names,
                 kept: Vec::new(),
                 tried_ms: 0,
@@ -124,8 +126,9 @@ pub(in crate::api) async fn restore(
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     check_place(&api)?;
-    let (caller, world, now_ms) = (request.caller.clone(), api.world(), api.context().now_ms);
+    let (caller, world, context) = (request.caller.clone(), api.world(), api.context());
     change(&api, request, move |change| {
+        let now_ms = context.now_ms;
         let (backups, backup) = find(change, &format!("{}/", caller.org), &id)?;
         let sets: Vec<VolumeSet> = change.list(&format!("{}/", backups.cluster));
         let is_on_its_way = |set: &&VolumeSet| {
@@ -160,9 +163,13 @@ pub(in crate::api) async fn restore(
                 backup,
                 failure: String::new(),
             }),
+            manifest_region: backups.manifest_region,
             ..VolumeSet::existing(id, place, backups.names, now_ms)
         };
         change.put(&set)?;
+        if set.manifest_region.is_some() {
+            records::publish(change, &context, &set.cluster.org, &set.cluster.app)?;
+        }
         Ok((StatusCode::ACCEPTED, view(set, None, None, None)))
     })
     .await

@@ -2,15 +2,17 @@
 
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
-use crate::apps::records;
+use crate::apps::fault::Fault;
 use crate::apps::volumes::{give_up, users, why_missing};
+use crate::apps::{DeployRejection, records};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::objects::{Backups, Placement, VolumeSet};
-use crate::state::world::ObservedInstance;
+use crate::state::world::{ObservedInstance, World};
 use crate::tasks::backups::take_over;
-use atoll_api_types::volumes::VolumesView;
-use atoll_model::{ClusterName, OrgName, Role};
+use atoll_api_types::volumes::{VolumeMoveView, VolumesView};
+use atoll_model::app::CompiledApp;
+use atoll_model::{ClusterName, OrgName, Role, ServiceName, ServiceSpec};
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use axum::{Extension, Json};
@@ -53,12 +55,14 @@ pub(in crate::api) fn view(
         state: match &instance {
             _ if set.removing => "removing",
             _ if set.restoring.is_some() => "restoring",
+            _ if set.active_move().is_some() => "moving",
             _ if set.replaced => "replaced",
             _ if missing.is_some() => "missing",
             Some(_) => "used",
             None => "free",
         }
         .to_owned(),
+        latest_move: move_view(&set),
         detail: missing.unwrap_or_default(),
         instance,
         created_ms: set.created_ms,
@@ -66,6 +70,46 @@ pub(in crate::api) fn view(
         backup_tried_ms: backups.as_ref().map(|backups| backups.tried_ms).filter(|at_ms| *at_ms > 0),
         backup_failure: restoring.or_else(|| backups.map(|backups| backups.failure)).unwrap_or_default(),
     }
+}
+
+/// The latest move of some volumes.
+pub(in crate::api) fn move_view(set: &VolumeSet) -> Option<VolumeMoveView> {
+    let now = set.latest_move.as_ref()?;
+    Some(VolumeMoveView {
+        id: now.id.to_string(),
+        from: now.from.host.to_string(),
+        to: now.to.host.to_string(),
+        region: now.to.region.to_string(),
+        manifest_region: now.to.manifest_region.as_ref().map(ToString::to_string),
+        state: now.phase.as_str().to_owned(),
+        asked_ms: now.asked_ms,
+        sent_bytes: now.sent_bytes,
+        total_bytes: now.total_bytes,
+        pause_ms: now.pause_ms,
+        failure: now.failure.clone(),
+        ..move_subject(set)
+    })
+}
+
+/// What a move says about its volumes.
+pub(super) fn move_subject(set: &VolumeSet) -> VolumeMoveView {
+    let (volumes, cluster, from) = (set.id.to_string(), set.cluster.to_string(), set.host.to_string());
+    VolumeMoveView { volumes, cluster, from, ..VolumeMoveView::default() }
+}
+
+/// Refuses `size` while a host would ignore it.
+pub(super) fn check_hosts(world: &World, app: &CompiledApp) -> Result<(), DeployRejection> {
+    let fault = |(name, spec): (&ServiceName, &ServiceSpec)| {
+        let at = spec.volumes.iter().position(|volume| volume.size_bytes.is_some())?;
+        let mut hosts =
+            world.alive_with(Role::Host).filter(|(_, seen)| spec.regions.contains_key(&seen.region));
+        let (node, _) =
+            hosts.find(|(_, seen)| !seen.facts.host_features.is_some_and(|host| host.volume_moves))?;
+        let message = format!("{node} is of a version without `size`: the operator has to upgrade it");
+        Some(Fault { field: format!("services.{name}.volumes[{at}].size_bytes"), message })
+    };
+    let faults: Vec<Fault> = app.services.iter().filter_map(fault).collect();
+    if faults.is_empty() { Ok(()) } else { Err(DeployRejection::Invalid(faults)) }
 }
 
 /// Lists the volumes
@@ -107,7 +151,7 @@ pub(in crate::api) async fn remove(
 ) -> Result<Response, Problem> {
     let (org, world, attached) = (request.caller.org.clone(), api.world(), api.attached.clone());
     change(&api, request, move |change| {
-        let set = find(change, &org, &id)?;
+        let set = find(change, &org, &id).and_then(at_rest)?;
         let users = users(change.list(&format!("{}/", set.cluster)), &set.id);
         let lacks = |user: &Placement| {
             world.instances.get(&user.instance).is_some_and(ObservedInstance::lacks_volumes)
@@ -145,7 +189,7 @@ pub(in crate::api) async fn make_used(
 ) -> Result<Response, Problem> {
     let (org, now_ms, world) = (request.caller.org.clone(), api.context().now_ms, api.world());
     change(&api, request, move |change| {
-        let set = find(change, &org, &id)?;
+        let set = find(change, &org, &id).and_then(at_rest)?;
         if !world.alive_with(Role::Host).any(|(name, seen)| *name == set.host && seen.takes_instances()) {
             let text = format!("host {} has the data, and takes no instances now", set.host);
             return Err(Problem::conflict("no-host", "No host", text));
@@ -162,10 +206,19 @@ pub(in crate::api) async fn make_used(
     .await
 }
 
-fn find(change: &Change<'_>, org: &OrgName, id: &str) -> Result<VolumeSet, Problem> {
+pub(super) fn find(change: &Change<'_>, org: &OrgName, id: &str) -> Result<VolumeSet, Problem> {
     let sets = change.list::<VolumeSet>(&format!("{org}/"));
     let set = sets.into_iter().find(|set| set.id.as_str() == id);
     set.ok_or_else(|| Problem::not_found(format!("there are no volumes `{}`", id.escape_debug())))
+}
+
+fn at_rest(set: VolumeSet) -> Result<VolumeSet, Problem> {
+    let Some(now) = set.active_move() else { return Ok(set) };
+    let text = format!(
+        "they are being moved from {} to {}: wait, or cancel the move; if a host will not come back, the operator has to remove it",
+        now.from.host, now.to.host
+    );
+    Err(Problem::conflict("volumes-moving", "The volumes are being moved", text))
 }
 
 fn in_use(set: &VolumeSet, placement: &Placement) -> Problem {

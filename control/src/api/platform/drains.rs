@@ -1,9 +1,12 @@
 //! Drains nodes and regions, and reports their progress.
 
+use crate::api::apps::volumes::move_view;
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
 use crate::apps::drains;
-use crate::state::store::objects::{DrainMarker, DrainRequest, Job, Node, Placement, PlacementState};
+use crate::state::store::objects::{
+    DrainMarker, DrainRequest, Job, Node, Placement, PlacementState, VolumeSet,
+};
 use crate::state::world::World;
 use atoll_api_types::nodes::{DrainResponse, DrainView, DrainedNode, RemainingInstance};
 use atoll_model::{NameError, NodeName, OrgName, RegionName, Role, Roles};
@@ -51,6 +54,7 @@ struct DrainSnapshot {
     placements: BTreeMap<NodeName, Vec<Placement>>,
     /// Clusters with healthy instances on hosts that are not drained.
     elsewhere: BTreeSet<String>,
+    volumes: Vec<VolumeSet>,
 }
 
 impl DrainSnapshot {
@@ -75,7 +79,14 @@ impl DrainSnapshot {
                 elsewhere.insert(placement.cluster.to_string());
             }
         }
-        Self { world, nodes: api.store.list::<Node>(""), drained, placements, elsewhere }
+        Self {
+            world,
+            nodes: api.store.list::<Node>(""),
+            drained,
+            placements,
+            elsewhere,
+            volumes: api.store.list(""),
+        }
     }
 
     fn node(&self, node: &Node) -> DrainedNode {
@@ -95,6 +106,9 @@ impl DrainSnapshot {
             volumes: placement.volumes.as_ref().map(ToString::to_string),
             elsewhere: self.elsewhere.contains(&placement.cluster.to_string()),
         };
+        let leaves =
+            |set: &&VolumeSet| set.latest_move.as_ref().is_some_and(|now| now.from.host == node.name);
+        let volume_moves: Vec<_> = self.volumes.iter().filter(leaves).filter_map(move_view).collect();
         DrainedNode {
             name: node.name.to_string(),
             region: node.region.to_string(),
@@ -103,7 +117,8 @@ impl DrainSnapshot {
             heard,
             moving: move_.len(),
             stay: stay.into_iter().map(staying).collect(),
-            safe: (heard || !alive) && move_.is_empty(),
+            safe: (heard || !alive) && move_.is_empty() && volume_moves.iter().all(|now| now.is_over()),
+            volume_moves,
         }
     }
 }

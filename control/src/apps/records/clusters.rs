@@ -4,7 +4,7 @@ use super::{current_of, target_of};
 use crate::apps::{Context, routes};
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
-use crate::state::store::objects::{Domain, Revision, Secret, Service};
+use crate::state::store::objects::{Domain, Revision, Secret, Service, VolumeSet};
 use atoll_model::site::StaticSite;
 use atoll_model::{
     AllowRule, Bundle, ClusterName, Kind, Listener, RegionName, RequestLimits, SecretName, ServiceSpec,
@@ -19,7 +19,15 @@ fn regions_of(change: &Change<'_>, service: &Service, revision: &Revision) -> BT
     let beside: Vec<Revision> =
         beside.filter_map(|id| change.get::<Revision>(RevisionKey(&service.cluster, id))).collect();
     let all = [Some(revision), current.as_ref()].into_iter().flatten().chain(&beside);
-    all.flat_map(|revision| revision.spec.regions.keys().cloned()).collect()
+    // An instance follows its volumes to a region that no revision lists.
+    let sets = change.list::<VolumeSet>(&format!("{}/", service.cluster));
+    let locations = sets.iter().filter(|set| !set.removing).flat_map(|set| {
+        [set.location()]
+            .into_iter()
+            .chain(set.active_move().into_iter().flat_map(|now| [now.from.clone(), now.to.clone()]))
+    });
+    let moved = locations.filter(|at| at.manifest_region.is_some()).map(|at| at.region);
+    all.flat_map(|revision| revision.spec.regions.keys().cloned()).chain(moved).collect()
 }
 
 pub(super) fn cluster(

@@ -119,6 +119,9 @@ pub(super) fn check(name: &ServiceName, spec: &ServiceSpec, now_ms: u64, faults:
         if let Some(what) = volume.path.as_deref().and_then(Volume::path_fault) {
             faults.add(at(&format!("volumes[{i}].path")), what);
         }
+        if let Some(what) = volume.size_bytes.and_then(Volume::size_fault) {
+            faults.add(at(&format!("volumes[{i}].size_bytes")), what);
+        }
     }
 }
 
@@ -168,7 +171,7 @@ mod tests {
             Image { reference: "a b".to_owned(), user: "ci".to_owned(), port: Some(0), ..named.clone() };
         let fields = ["services.web.image.reference", "services.web.image", "services.web.image.port"];
         assert_eq!(found(&image(wrong)), fields);
-        let volume = Volume { name: "data".parse().unwrap(), path: Some("x".to_owned()) };
+        let volume = Volume { name: "data".parse().unwrap(), path: Some("x".to_owned()), size_bytes: None };
         let spec = ServiceSpec {
             resources: Resources { memory_bytes: Some(1), ..Resources::default() },
             volumes: vec![Volume { path: None, ..volume.clone() }, volume],

@@ -2,7 +2,7 @@
 //! hosts need no open port for it.
 
 use super::{AskError, AttachedNodes, lock};
-use atoll_model::{InstanceId, NodeName};
+use atoll_model::{InstanceId, NodeName, ObjectId};
 use atoll_streams::{LinkReceiver, LinkSender};
 use atoll_wire::node::{OpenStream, control_message::Ask, node_message::Answer, open_stream::To};
 use std::time::Duration;
@@ -38,10 +38,19 @@ impl AttachedNodes {
         instance: &InstanceId,
         to: To,
     ) -> Result<Link, AskError> {
+        self.open(host, instance.to_string(), to).await
+    }
+
+    /// Asks a host for a stream about its copy of some volumes.
+    pub(crate) async fn open_volume_stream(&self, host: &NodeName, set: &ObjectId) -> Result<Link, AskError> {
+        self.open(host, String::new(), To::Volumes(set.to_string())).await
+    }
+
+    async fn open(&self, host: &NodeName, instance: String, to: To) -> Result<Link, AskError> {
         let (arrived, arriving) = oneshot::channel();
         let ticket = Ticket(self, rand::random());
         lock(&self.0).expected.insert(ticket.1, ExpectedStream { host: host.clone(), arrived });
-        let question = OpenStream { ticket: ticket.1, instance: instance.to_string(), to: Some(to) };
+        let question = OpenStream { ticket: ticket.1, instance, to: Some(to) };
         let mut answers = self.ask(host, Ask::OpenStream(question))?;
         let answer = tokio::time::timeout(OPEN_WAIT, answers.next()).await.map_err(|_| AskError::Timeout)?;
         match answer.ok_or(AskError::Gone)?.answer {

@@ -14,6 +14,7 @@ mod release;
 mod secret;
 mod seeding;
 mod volume;
+mod volume_move;
 
 pub(crate) use atoll_api_types::domains::DnsRecordSet;
 pub(crate) use atoll_api_types::tokens::TokenRole;
@@ -34,6 +35,7 @@ pub(crate) use release::{EndedRelease, OpenPages, Release};
 pub(crate) use secret::Secret;
 pub(crate) use seeding::{PreviewData, Scrub, SeededVolumes, Seeding, SeedingPhase};
 pub(crate) use volume::{RestoreInProgress, VolumeSet};
+pub(crate) use volume_move::{MovePhase, MovedInstance, StaleCopy, VolumeLocation, VolumeMove};
 
 use super::StoredObject;
 use super::keys::{AppKey, DeployKey, RevisionKey};

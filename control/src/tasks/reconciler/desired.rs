@@ -200,6 +200,8 @@ impl DesiredState {
             .iter()
             .filter_map(|placed| find(&placed.placement.revision))
             .any(|revision| revision.failed && revision.spec.release.strategy == Strategy::Immediate);
+        let mut volumes = store.list::<VolumeSet>(&prefix);
+        volumes.retain(VolumeSet::is_usable);
         let target = |revision: &Revision, regions| Target {
             revision: revision.id.clone(),
             alike: BTreeSet::new(),
@@ -208,7 +210,11 @@ impl DesiredState {
             grace_ms: revision.spec.checks.iter().map(|check| check.grace_ms).max().unwrap_or(0),
             has_volumes: !revision.spec.volumes.is_empty(),
             stops_first: revision.spec.release.strategy == Strategy::Immediate || fails_alone,
-            regions,
+            regions: if revision.spec.volumes.is_empty() {
+                regions
+            } else {
+                follow_volumes(regions, &volumes)
+            },
         };
         let full = |revision: &Revision| -> BTreeMap<RegionName, u32> {
             let regions = revision.spec.regions.keys();
@@ -263,8 +269,6 @@ impl DesiredState {
                 .collect(),
             ..target(revision, full(revision))
         });
-        let mut volumes = store.list::<VolumeSet>(&prefix);
-        volumes.retain(VolumeSet::is_usable);
         let failed = revisions.iter().filter(|revision| revision.failed);
         let condemned: BTreeSet<RevisionId> = failed.map(|revision| revision.id.clone()).collect();
         let (aside, placed): (Vec<PlacedInstance>, Vec<PlacedInstance>) =
@@ -337,6 +341,20 @@ impl DesiredState {
         self.removed_nodes = removed;
         self.drained_nodes = drained;
     }
+}
+
+/// Replaces each region whose volumes were moved to one that is not listed.
+fn follow_volumes(
+    mut regions: BTreeMap<RegionName, u32>,
+    volumes: &[VolumeSet],
+) -> BTreeMap<RegionName, u32> {
+    for set in volumes {
+        let listed = set.manifest_region.as_ref().filter(|_| !regions.contains_key(&set.region));
+        if let Some(count) = listed.and_then(|listed| regions.remove(listed)) {
+            regions.insert(set.region.clone(), count);
+        }
+    }
+    regions
 }
 
 /// How a service scales by itself; `None` if nothing decides about that, or nowhere.

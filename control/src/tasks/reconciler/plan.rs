@@ -149,6 +149,9 @@ fn plan_service(
     situation: &Situation<'_>,
     load: &mut PlannedLoad<'_>,
 ) -> Vec<Action> {
+    if service.target.is_some() && service.volumes.iter().any(VolumeSet::is_switching) {
+        return Vec::new();
+    }
     let none = BTreeMap::new();
     let regions = service.target.as_ref().map_or(&none, |target| &target.regions);
     let all: BTreeSet<&RegionName> =

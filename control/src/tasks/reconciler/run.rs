@@ -520,8 +520,9 @@ fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(),
             };
             let chosen =
                 volumes.as_ref().and_then(|id| change.get::<VolumeSet>(&VolumeSet::tail(&cluster, id)));
-            if volumes.is_some() && !chosen.as_ref().is_some_and(VolumeSet::is_usable) {
-                // Others have taken their place since the decision. The next one knows.
+            let is_there = |set: &VolumeSet| set.is_usable() && set.host == host && !set.is_switching();
+            if volumes.is_some() && !chosen.as_ref().is_some_and(is_there) {
+                // They have moved since the decision, or others have taken their place. The next one knows.
                 return Ok(());
             }
             let instance = InstanceId::from_parts(context.now_ms, rand::random());

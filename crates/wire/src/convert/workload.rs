@@ -80,13 +80,21 @@ pub(super) fn resources(resources: record::Resources) -> Resources {
 
 impl From<&Volume> for record::Volume {
     fn from(volume: &Volume) -> Self {
-        Self { name: volume.name.to_string(), path: volume.path.clone().unwrap_or_default() }
+        Self {
+            name: volume.name.to_string(),
+            path: volume.path.clone().unwrap_or_default(),
+            size_bytes: volume.size_bytes.unwrap_or(0),
+        }
     }
 }
 
 pub(super) fn volume(volume: record::Volume) -> Result<Volume, SpecError> {
     let name = volume.name.parse().map_err(|_| SpecError::Volume(volume.name))?;
-    Ok(Volume { name, path: Some(volume.path).filter(|path| !path.is_empty()) })
+    Ok(Volume {
+        name,
+        path: Some(volume.path).filter(|path| !path.is_empty()),
+        size_bytes: Some(volume.size_bytes).filter(|bytes| *bytes > 0),
+    })
 }
 
 impl From<&EgressField> for record::EgressField {
@@ -129,7 +137,11 @@ mod tests {
             run: vec!["./web".to_owned()],
             image: Some(image),
             resources: Resources { cpu_millis: Some(500), memory_bytes: Some(1 << 30), processes: None },
-            volumes: vec![Volume { name: "data".parse().unwrap(), path: Some("/data".to_owned()) }],
+            volumes: vec![Volume {
+                name: "data".parse().unwrap(),
+                path: Some("/data".to_owned()),
+                size_bytes: Some(1 << 30),
+            }],
             scaling: scaling(vec!["./length".to_owned()]),
             stop_timeout_ms: Some(0),
             ..ServiceSpec::default()

@@ -414,7 +414,7 @@ pub struct OpenStream {
     pub ticket: u64,
     #[prost(string, tag = "2")]
     pub instance: ::prost::alloc::string::String,
-    #[prost(oneof = "open_stream::To", tags = "3, 4")]
+    #[prost(oneof = "open_stream::To", tags = "3, 4, 60")]
     pub to: ::core::option::Option<open_stream::To>,
 }
 /// Nested message and enum types in `OpenStream`.
@@ -425,6 +425,9 @@ pub mod open_stream {
         Command(super::RunCommand),
         #[prost(message, tag = "4")]
         Port(super::InstancePort),
+        /// Spec.volume_set. The stream is about these volumes instead of an instance, and its frames are VolumeFrames.
+        #[prost(string, tag = "60")]
+        Volumes(::prost::alloc::string::String),
     }
 }
 /// Runs a command beside the instance, in its folder and with its environment.
@@ -467,6 +470,176 @@ pub mod stream_piece {
         /// Lets the other side send so much more.
         #[prost(uint32, tag = "3")]
         Credit(u32),
+    }
+}
+/// A frame of a stream about volumes. Hosts send an empty one each second.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeFrame {
+    #[prost(oneof = "volume_frame::What", tags = "1, 2, 3")]
+    pub what: ::core::option::Option<volume_frame::What>,
+}
+/// Nested message and enum types in `VolumeFrame`.
+pub mod volume_frame {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum What {
+        /// A part of a pass, which control relays from the source to the target. host/transfer has the format.
+        #[prost(bytes, tag = "1")]
+        Data(::prost::bytes::Bytes),
+        #[prost(message, tag = "2")]
+        Command(super::VolumeCommand),
+        #[prost(message, tag = "3")]
+        Reply(super::VolumeReply),
+    }
+}
+/// A step of a move. The host replies to each, and takes no other after one that has failed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeCommand {
+    #[prost(enumeration = "volume_command::Kind", tag = "1")]
+    pub kind: i32,
+    #[prost(string, tag = "2")]
+    pub identity_json: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub is_last: bool,
+    /// As the target has replied to PREPARE.
+    #[prost(bool, tag = "4")]
+    pub keeps_owners: bool,
+    #[prost(string, tag = "5")]
+    pub new_set: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `VolumeCommand`.
+pub mod volume_command {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        Unknown = 0,
+        /// To the source: reply with the volumes' identity.
+        Describe = 1,
+        /// To the target: make the empty copy.
+        Prepare = 2,
+        /// To the source: send a pass. Before the last one, wait until the instance has ended, and fence the volumes.
+        Send = 3,
+        /// To the target: apply and verify a pass.
+        Receive = 4,
+        /// To the target: let programs use the copy.
+        Activate = 5,
+        /// To the target: wait until the instance has ended, and fence the copy unless it has served.
+        Recall = 6,
+        /// To the source: undo the fence.
+        Reinstate = 7,
+        /// Remove a copy that programs may not use.
+        Discard = 8,
+        /// Turn such a copy into the volumes `new_set`.
+        SetAside = 9,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unknown => "UNKNOWN",
+                Self::Describe => "DESCRIBE",
+                Self::Prepare => "PREPARE",
+                Self::Send => "SEND",
+                Self::Receive => "RECEIVE",
+                Self::Activate => "ACTIVATE",
+                Self::Recall => "RECALL",
+                Self::Reinstate => "REINSTATE",
+                Self::Discard => "DISCARD",
+                Self::SetAside => "SET_ASIDE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "UNKNOWN" => Some(Self::Unknown),
+                "DESCRIBE" => Some(Self::Describe),
+                "PREPARE" => Some(Self::Prepare),
+                "SEND" => Some(Self::Send),
+                "RECEIVE" => Some(Self::Receive),
+                "ACTIVATE" => Some(Self::Activate),
+                "RECALL" => Some(Self::Recall),
+                "REINSTATE" => Some(Self::Reinstate),
+                "DISCARD" => Some(Self::Discard),
+                "SET_ASIDE" => Some(Self::SetAside),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeReply {
+    #[prost(enumeration = "volume_reply::Outcome", tag = "1")]
+    pub outcome: i32,
+    #[prost(string, tag = "2")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub identity_json: ::prost::alloc::string::String,
+    /// Whether the target can give files their owners.
+    #[prost(bool, tag = "4")]
+    pub keeps_owners: bool,
+    /// The size of the files, and of the pass.
+    #[prost(uint64, tag = "5")]
+    pub total_bytes: u64,
+    #[prost(uint64, tag = "6")]
+    pub sent_bytes: u64,
+}
+/// Nested message and enum types in `VolumeReply`.
+pub mod volume_reply {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Outcome {
+        Failed = 0,
+        Done = 1,
+        /// The host has no such copy.
+        Missing = 2,
+        /// The answer to RECALL if clients may have written to the copy.
+        HasServed = 3,
+    }
+    impl Outcome {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Failed => "FAILED",
+                Self::Done => "DONE",
+                Self::Missing => "MISSING",
+                Self::HasServed => "HAS_SERVED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "FAILED" => Some(Self::Failed),
+                "DONE" => Some(Self::Done),
+                "MISSING" => Some(Self::Missing),
+                "HAS_SERVED" => Some(Self::HasServed),
+                _ => None,
+            }
+        }
     }
 }
 /// Tells the host to remove an instance's volumes, with their data. The answer is a ServeAnswer.

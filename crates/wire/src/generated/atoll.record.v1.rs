@@ -169,6 +169,9 @@ pub struct NodeFacts {
 pub struct HostFeatures {
     #[prost(bool, tag = "1")]
     pub container_engine: bool,
+    /// Whether it moves volumes, and keeps them within their size.
+    #[prost(bool, tag = "60")]
+    pub volume_moves: bool,
     /// Whether it runs the commands of builds.
     #[prost(bool, tag = "100")]
     pub builds: bool,
@@ -1353,6 +1356,9 @@ pub struct Volume {
     /// Where a container sees it.
     #[prost(string, tag = "2")]
     pub path: ::prost::alloc::string::String,
+    /// 0: no limit.
+    #[prost(uint64, tag = "60")]
+    pub size_bytes: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SecretUse {

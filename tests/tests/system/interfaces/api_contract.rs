@@ -16,7 +16,11 @@ const EXAMPLES: &str = "6";
 const DOCUMENT: &str = "GET /v1/openapi.json";
 /// What need not go well here: the nodes are needed, and a region that is drained in between is not ready.
 /// The stream needs a WebSocket, and a CI job's token one of its provider. Alerts have no receiver.
-const NOT_WELL: [&str; 6] = [
+/// Whether volumes can move depends on the drains in between.
+const NOT_WELL: [&str; 9] = [
+    "POST /v1/volumes/{id}/move",
+    "DELETE /v1/volumes/{id}/move",
+    "POST /v1/drains/{name}/volume-moves",
     "POST /v1/alerts/test",
     "DELETE /v1/nodes/{name}",
     "GET /v1/ready",

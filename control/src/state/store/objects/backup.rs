@@ -10,6 +10,9 @@ pub(crate) struct Backups {
     pub set: ObjectId,
     pub cluster: ClusterName,
     pub region: RegionName,
+    /// See [`super::VolumeSet::manifest_region`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manifest_region: Option<RegionName>,
     /// The host that made the last one.
     pub host: NodeName,
     /// The volumes' names at the last backup.

@@ -1,5 +1,6 @@
 //! The folders of instances that stay on their hosts.
 
+use super::volume_move::{StaleCopy, VolumeLocation, VolumeMove};
 use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, VolumeName};
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +35,15 @@ pub(crate) struct VolumeSet {
     /// The volumes of which they got a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_of: Option<ObjectId>,
+    /// The region of the manifest from which they were moved. While a manifest lists that one and not theirs, its
+    /// instances run where they are.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manifest_region: Option<RegionName>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub latest_move: Option<VolumeMove>,
+    /// What moves have left on other hosts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stale_copies: Vec<StaleCopy>,
 }
 
 /// A backup on its way into new volumes.
@@ -73,7 +83,37 @@ impl VolumeSet {
             restoring: None,
             replaced: false,
             restored_of: None,
+            manifest_region: None,
+            latest_move: None,
+            stale_copies: Vec::new(),
         }
+    }
+
+    #[must_use]
+    pub(crate) fn location(&self) -> VolumeLocation {
+        VolumeLocation {
+            host: self.host.clone(),
+            region: self.region.clone(),
+            manifest_region: self.manifest_region.clone(),
+        }
+    }
+
+    /// Where they will be if their move succeeds.
+    #[must_use]
+    pub(crate) fn next_location(&self) -> VolumeLocation {
+        self.active_move().map_or_else(|| self.location(), |now| now.to.clone())
+    }
+
+    /// The move that is under way.
+    #[must_use]
+    pub(crate) fn active_move(&self) -> Option<&VolumeMove> {
+        self.latest_move.as_ref().filter(|now| !now.phase.is_over())
+    }
+
+    /// Whether their move decides about the service's instances now.
+    #[must_use]
+    pub(crate) fn is_switching(&self) -> bool {
+        self.active_move().is_some_and(|now| now.phase.places_instances())
     }
 
     /// Whether an instance can get them.

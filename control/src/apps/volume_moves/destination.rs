@@ -1,0 +1,213 @@
+//! Decides whether volumes can move, and to which host.
+
+use crate::state::store::objects::{VolumeLocation, VolumeSet};
+use atoll_model::{NodeName, RegionName, ServiceSpec};
+
+/// A host, as far as a move depends on it.
+#[derive(Debug, Clone)]
+pub(crate) struct CandidateHost {
+    pub name: NodeName,
+    pub region: RegionName,
+    pub is_connected: bool,
+    pub takes_instances: bool,
+    pub moves_volumes: bool,
+    pub has_engine: bool,
+    /// The volumes of all services that it has, or is about to get.
+    pub volume_count: usize,
+}
+
+/// What is known about the volumes that are to move.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct MoveSubject<'a> {
+    pub set: &'a VolumeSet,
+    /// All volumes of its service.
+    pub siblings: &'a [VolumeSet],
+    /// `None` if the service is not deployed.
+    pub spec: Option<&'a ServiceSpec>,
+}
+
+/// Why volumes can't move.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum MoveRefusal {
+    #[error("they are being {0}: wait until that is over")]
+    Busy(&'static str),
+    #[error("host {0} is not connected to control")]
+    Away(NodeName),
+    #[error("host {0} runs an earlier version of Atoll, which can't move volumes: upgrade it first")]
+    TooOld(NodeName),
+    #[error("they are on host {0} already")]
+    SameHost(NodeName),
+    #[error("host {0} is drained, or takes no instances")]
+    Drained(NodeName),
+    #[error("host {0} has no container engine, which the service needs")]
+    NoEngine(NodeName),
+    #[error("there is no host or region `{0}` with a live host")]
+    Unknown(String),
+    #[error("region {0} has no other host: add one, or name another region with `--to`")]
+    Alone(RegionName),
+    #[error("the service runs in region {0} too, with other data: choose a host in another region")]
+    RegionInUse(RegionName),
+    #[error(
+        "the service has several instances' volumes in region {0}, and only a single one can leave its region"
+    )]
+    Several(RegionName),
+}
+
+/// Chooses among the hosts that `to` names, or else among those of the volumes' region.
+pub(crate) fn choose(
+    subject: MoveSubject<'_>,
+    hosts: &[CandidateHost],
+    to: Option<&str>,
+) -> Result<VolumeLocation, MoveRefusal> {
+    let set = subject.set;
+    let busy = [
+        (set.removing, "removed"),
+        (set.restoring.is_some(), "restored"),
+        (set.is_new, "created"),
+        (set.active_move().is_some(), "moved"),
+    ];
+    if let Some((_, what)) = busy.into_iter().find(|(holds, _)| *holds) {
+        return Err(MoveRefusal::Busy(what));
+    }
+    let source = hosts.iter().find(|host| host.name == set.host);
+    source.ok_or_else(|| MoveRefusal::Away(set.host.clone())).and_then(can_transfer)?;
+    let name = to.unwrap_or_else(|| set.region.as_str());
+    let named: Vec<&CandidateHost> = match hosts.iter().find(|host| to == Some(host.name.as_str())) {
+        Some(host) if host.name == set.host => return Err(MoveRefusal::SameHost(host.name.clone())),
+        Some(host) => vec![host],
+        None => hosts.iter().filter(|host| host.region.as_str() == name && host.name != set.host).collect(),
+    };
+    // Instances of a service keep apart.
+    let has_sibling = |host: &CandidateHost| {
+        subject.siblings.iter().any(|other| other.is_usable() && other.next_location().host == host.name)
+    };
+    let ranked = named.into_iter().map(|host| (can_take(subject, host), host));
+    match ranked.min_by_key(|(fits, host)| (fits.is_err(), has_sibling(host), host.volume_count)) {
+        Some((fits, host)) => fits.and_then(|()| location(subject, host)),
+        None if name == set.region.as_str() => Err(MoveRefusal::Alone(set.region.clone())),
+        None => Err(MoveRefusal::Unknown(name.escape_debug().to_string())),
+    }
+}
+
+fn can_transfer(host: &CandidateHost) -> Result<(), MoveRefusal> {
+    match (host.is_connected, host.moves_volumes) {
+        (false, _) => Err(MoveRefusal::Away(host.name.clone())),
+        (_, false) => Err(MoveRefusal::TooOld(host.name.clone())),
+        _ => Ok(()),
+    }
+}
+
+fn can_take(subject: MoveSubject<'_>, host: &CandidateHost) -> Result<(), MoveRefusal> {
+    can_transfer(host)?;
+    match (host.takes_instances, host.has_engine || subject.spec.is_none_or(|spec| spec.image.is_none())) {
+        (false, _) => Err(MoveRefusal::Drained(host.name.clone())),
+        (_, false) => Err(MoveRefusal::NoEngine(host.name.clone())),
+        _ => Ok(()),
+    }
+}
+
+/// Volumes that leave the region for which the manifest wants them take its instance along. Otherwise another one would
+/// start there, without data.
+fn location(subject: MoveSubject<'_>, host: &CandidateHost) -> Result<VolumeLocation, MoveRefusal> {
+    let MoveSubject { set, siblings, spec } = subject;
+    let at = |manifest_region| {
+        Ok(VolumeLocation { host: host.name.clone(), region: host.region.clone(), manifest_region })
+    };
+    if host.region == set.region {
+        return at(set.manifest_region.clone());
+    }
+    let is_listed = |region: &RegionName| spec.is_some_and(|spec| spec.regions.contains_key(region));
+    let home = set.manifest_region.as_ref().filter(|_| !is_listed(&set.region)).unwrap_or(&set.region);
+    if set.replaced || (spec.is_some() && !is_listed(home)) {
+        // No instance gets them where they are.
+        return at(Some(home.clone()).filter(|home| *home != host.region && !is_listed(&host.region)));
+    }
+    let others_in = |region: &RegionName| {
+        let mut others = siblings.iter().filter(|other| other.id != set.id && other.is_usable());
+        others.any(|other| other.region == *region || other.next_location().region == *region)
+    };
+    if others_in(&set.region) {
+        return Err(MoveRefusal::Several(set.region.clone()));
+    }
+    if others_in(&host.region) || (is_listed(&host.region) && host.region != *home) {
+        return Err(MoveRefusal::RegionInUse(host.region.clone()));
+    }
+    at(Some(home.clone()).filter(|home| *home != host.region))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use atoll_model::{ObjectId, Scale};
+
+    fn host(name: &str) -> CandidateHost {
+        CandidateHost {
+            name: name.parse().unwrap(),
+            region: name[..3].parse().unwrap(),
+            is_connected: !name.ends_with("away"),
+            takes_instances: !name.ends_with("drained"),
+            moves_volumes: !name.ends_with("old"),
+            has_engine: false,
+            volume_count: usize::from(name.ends_with('2')),
+        }
+    }
+
+    /// `HOST`, or `HOST:REGION` if they stand for that region of the manifest.
+    fn set(number: usize, place: &str) -> VolumeSet {
+        let (name, home) =
+            place.split_once(':').map_or((place, None), |(name, home)| (name, home.parse().ok()));
+        let (cluster, host) = ("default/shop/db".parse().unwrap(), host(name));
+        let set = VolumeSet::existing(
+            ObjectId::from_parts(number as u64, 1),
+            (&cluster, &host.region, &host.name),
+            Vec::new(),
+            0,
+        );
+        VolumeSet { manifest_region: home, ..set }
+    }
+
+    #[test]
+    fn a_host_is_chosen_or_the_obstacle_named() {
+        let hosts = ["fra-old", "fra1", "fra2", "fra3", "fra-drained", "fra-away", "was1", "sin1"].map(host);
+        for (places, regions, to, expected) in [
+            ("fra1", "fra", None, "fra3"),
+            ("fra1 fra3", "fra", None, "fra2"),
+            ("fra-drained", "fra", Some("fra2"), "fra2"),
+            ("fra1", "fra", Some("fra1"), "already"),
+            ("fra1", "fra", Some("fra-old"), "fra-old runs an earlier version"),
+            ("fra-old", "fra", None, "fra-old runs an earlier version"),
+            ("fra-away", "fra", None, "not connected"),
+            ("fra1", "fra", Some("fra-drained"), "is drained"),
+            ("fra1", "fra", Some("mars"), "no host or region `mars`"),
+            ("was1", "was", None, "no other host"),
+            ("fra1", "fra", Some("was"), "was1:fra"),
+            ("fra1", "", Some("was"), "was1:fra"),
+            ("was1:fra", "fra", Some("sin"), "sin1:fra"),
+            ("was1:fra", "was", Some("sin"), "sin1:was"),
+            ("was1:fra", "fra", Some("fra1"), "fra1"),
+            ("fra1 was1", "was", Some("was"), "was1"),
+            ("fra1", "fra was", Some("was"), "runs in region was too"),
+            ("fra1 was1:sin", "fra sin", Some("was"), "runs in region was too"),
+            ("fra1 fra2", "fra", Some("was"), "several"),
+        ] {
+            let siblings: Vec<VolumeSet> =
+                places.split(' ').enumerate().map(|(at, place)| set(at, place)).collect();
+            let listed =
+                regions.split_whitespace().map(|name| (name.parse().unwrap(), Scale { min: 1, max: 1 }));
+            let spec = Some(ServiceSpec { regions: listed.collect(), ..ServiceSpec::default() })
+                .filter(|_| !regions.is_empty());
+            match choose(
+                MoveSubject { set: &siblings[0], siblings: &siblings, spec: spec.as_ref() },
+                &hosts,
+                to,
+            ) {
+                Ok(location) => assert_eq!(location, set(0, expected).location(), "{places} to {to:?}"),
+                Err(refusal) => assert!(
+                    refusal.to_string().contains(expected) && expected.len() > 6,
+                    "{places} to {to:?}: {refusal}"
+                ),
+            }
+        }
+    }
+}
