@@ -22,7 +22,7 @@ def platform(manifest, *options):
         folder = pathlib.Path(folder)
         environment = {**os.environ, "HOME": str(folder)}
         dev = subprocess.Popen(
-            [atoll, "dev", "--regions", "fra", "--https-port", "0", "--http-port", "0", "--no-context",
+            [atoll, "dev", *([] if "--regions" in options else ["--regions", "fra"]), "--https-port", "0", "--http-port", "0", "--no-context",
              "--data", str(folder / "data"), *options],
             env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         try:
