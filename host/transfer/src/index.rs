@@ -1,13 +1,11 @@
 //! What a pass has read: the tree of files, with a hash of each block.
 
 use crate::attributes::Attributes;
-use crate::message::Message;
+use crate::message::{BLOCK_BYTES, Message};
 use atoll_bundle::{Digest, Hasher};
 use rustix::fs::Stat;
 use std::collections::BTreeMap;
 
-/// The unit of change. A database that writes a page of 8 KiB has this much sent again.
-pub(crate) const BLOCK_BYTES: usize = 32 * 1024;
 /// The limits of an index. Its hashes take 0.5 MiB for each GiB, and an entry takes about 300 bytes.
 pub(crate) const BLOCKS_MAX: (u64, &str) = (1 << 25, "1 TiB");
 pub(crate) const ENTRIES_MAX: (u64, &str) = (2_000_000, "2 million files");

@@ -4,9 +4,10 @@
 
 use crate::attributes::Attributes;
 use crate::error::TransferError;
-use crate::index::BLOCK_BYTES;
 use std::io::Read;
 
+/// The unit of change. A database that writes a page of 8 KiB has this much sent again.
+pub(crate) const BLOCK_BYTES: usize = 32 * 1024;
 const NAME_BYTES_MAX: usize = 255;
 const STRING_BYTES_MAX: usize = 64 * 1024;
 const EXTENDED_MAX: u64 = 256;

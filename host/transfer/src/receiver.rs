@@ -2,8 +2,8 @@
 
 use crate::attributes::Attributes;
 use crate::error::{TransferError, at};
-use crate::index::{self, BLOCK_BYTES, BLOCKS_MAX, DEPTH_MAX, ENTRIES_MAX, Entries};
-use crate::message::{Message, check_name};
+use crate::index::{self, BLOCKS_MAX, DEPTH_MAX, ENTRIES_MAX, Entries};
+use crate::message::{BLOCK_BYTES, Message, check_name};
 use crate::scanner::{OPEN_FLAGS, ScanPolicy, Scanner, WrittenBlocks, joined};
 use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;

@@ -3,10 +3,8 @@
 
 use crate::attributes::Attributes;
 use crate::error::{TransferError, at};
-use crate::index::{
-    BLOCK_BYTES, BLOCKS_MAX, BlockHash, DEPTH_MAX, ENTRIES_MAX, Entries, Entry, FileEntry, FileVersion,
-};
-use crate::message::Message;
+use crate::index::{BLOCKS_MAX, BlockHash, DEPTH_MAX, ENTRIES_MAX, Entries, Entry, FileEntry, FileVersion};
+use crate::message::{BLOCK_BYTES, Message};
 use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 use std::collections::{BTreeSet, HashMap};

@@ -1,7 +1,6 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 use crate::attributes::Attributes;
-use crate::index::BLOCK_BYTES;
-use crate::message::Message;
+use crate::message::{BLOCK_BYTES, Message};
 use crate::{Receiver, Sender, TransferError};
 use proptest::prelude::*;
 use rustix::fs::{CWD, FileType, Mode, XattrFlags};
