@@ -5,8 +5,8 @@ use atoll_http_client::{Limits, Plaintext, describe_status};
 use atoll_identity::ExternalTlsClient;
 use atoll_routing::guard::SsrfGuard;
 use bytes::Bytes;
-use http::Request;
 use http::header::{ACCEPT, HeaderValue};
+use http::{Request, StatusCode};
 use serde_json::Value;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -32,18 +32,35 @@ impl Client {
     }
 
     /// Sends a request, which needs only what is special about it. Errors name the server.
-    pub(crate) async fn ask(&self, url: &str, mut request: Request<Bytes>) -> Result<Value, String> {
-        let name = shown(url);
-        *request.uri_mut() = url.parse().map_err(|_| format!("`{name}` is no URL"))?;
+    pub(crate) async fn ask(&self, url: &str, request: Request<Bytes>) -> Result<Value, String> {
+        let (status, body) = self.fetch(url, request).await?;
+        if !status.is_success() {
+            return Err(describe_status(shown(url), status, &body));
+        }
+        json(&body).ok_or_else(|| format!("{} answers with something else than JSON", shown(url)))
+    }
+
+    /// Like [`Self::ask`], for callers that read errors too. A body that is no JSON is null.
+    pub(crate) async fn send(
+        &self,
+        url: &str,
+        request: Request<Bytes>,
+    ) -> Result<(StatusCode, Value), String> {
+        let (status, body) = self.fetch(url, request).await?;
+        Ok((status, json(&body).unwrap_or_default()))
+    }
+
+    async fn fetch(&self, url: &str, mut request: Request<Bytes>) -> Result<(StatusCode, Bytes), String> {
+        *request.uri_mut() = url.parse().map_err(|_| format!("`{}` is no URL", shown(url)))?;
         request.headers_mut().insert(ACCEPT, HeaderValue::from_static("application/json"));
         let (head, body) =
             self.0.fetch(request, LIMITS).await.map_err(|error| error.to_string())?.into_parts();
-        if !head.status.is_success() {
-            return Err(describe_status(&name, head.status, &body));
-        }
-        let json = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body);
-        serde_json::from_slice(json).map_err(|_| format!("{name} answers with something else than JSON"))
+        Ok((head.status, body))
     }
+}
+
+fn json(body: &[u8]) -> Option<Value> {
+    serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body)).ok()
 }
 
 fn trusting(ca: Option<PathBuf>, and_machine: bool) -> atoll_http_client::ClientBuilder {

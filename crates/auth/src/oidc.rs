@@ -12,22 +12,23 @@ pub use login::Login;
 
 use crate::cipher::{Block, Cipher, derive, hash};
 use crate::edge_key::OpenedSecret;
+use crate::oauth::{client_request, code_challenge, page};
 use crate::provider::{Metadata, Provider};
 use crate::token::{TokenError, is_issuer};
 use crate::user::User;
 use crate::{COOKIE_PREFIX, SCOPED_COOKIE_PREFIX, shown};
 use atoll_model::protection::{Claims, OidcAuth};
 use cookies::SplitCookie;
-use data_encoding::{BASE64, BASE64URL_NOPAD, HEXLOWER};
+use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use http::Request;
-use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::header::AUTHORIZATION;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use std::fmt;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
-use url::{Url, form_urlencoded};
+use url::form_urlencoded;
 
 /// Where the provider sends browsers back to.
 pub const CALLBACK_PATH: &str = "/.atoll/callback";
@@ -148,7 +149,7 @@ impl RelyingParty {
             ("scope", &scopes.join(" ")),
             ("state", &self.seal("login", authority, &login)),
             ("nonce", &login.id),
-            ("code_challenge", &BASE64URL_NOPAD.encode(&hash(&[self.verifier(&login).as_bytes()]))),
+            ("code_challenge", &code_challenge(&self.verifier(&login))),
             ("code_challenge_method", "S256"),
         ]);
         Ok((url.into(), cookies))
@@ -249,28 +250,16 @@ impl RelyingParty {
         login: &Login,
         code: &str,
     ) -> Result<Value, String> {
-        let (id, secret) = (self.spec.client_id.as_str(), self.secret.text.trim());
         let (back, verifier) = (format!("https://{authority}{CALLBACK_PATH}"), self.verifier(login));
-        let mut form = vec![
+        let form = [
             ("grant_type", "authorization_code"),
             ("code", code),
             ("redirect_uri", &back),
             ("code_verifier", &verifier),
         ];
-        let mut request = Request::post("/").header(CONTENT_TYPE, "application/x-www-form-urlencoded");
-        let methods = metadata.token_endpoint_auth_methods_supported.as_ref();
-        if methods.is_none_or(|all| all.iter().any(|method| method == "client_secret_basic")) {
-            // Both are form-encoded first (RFC 6749, section 2.3.1).
-            let pair =
-                [id, secret].map(|text| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>());
-            request =
-                request.header(AUTHORIZATION, format!("Basic {}", BASE64.encode(pair.join(":").as_bytes())));
-        } else {
-            form.extend([("client_id", id), ("client_secret", secret)]);
-        }
-        let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
+        let request = client_request(metadata, &self.spec.client_id, Some(self.secret.text.trim()), &form)?;
         let url = metadata.token_endpoint.as_deref().ok_or("the provider has no `token_endpoint`")?;
-        self.provider.client.ask(url, request.body(form.into()).map_err(|error| error.to_string())?).await
+        self.provider.client.ask(url, request).await
     }
 
     /// Asks for the claims that providers may leave out of an ID token (OpenID Connect Core, section 5.4). Some refuse
@@ -330,10 +319,6 @@ impl RelyingParty {
         let json = self.cipher.open(&format!("{what} {authority}"), BASE64URL_NOPAD.decode(sealed).ok()?)?;
         serde_json::from_slice(&json).ok()
     }
-}
-
-fn page(url: Option<&str>) -> Option<Url> {
-    Url::parse(url?).ok().filter(|url| matches!(url.scheme(), "https" | "http"))
 }
 
 fn parameter(query: &str, wanted: &str) -> Option<String> {

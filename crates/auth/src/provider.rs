@@ -102,6 +102,8 @@ pub(crate) struct Metadata {
     pub(crate) token_endpoint: Option<String>,
     pub(crate) userinfo_endpoint: Option<String>,
     pub(crate) end_session_endpoint: Option<String>,
+    pub(crate) device_authorization_endpoint: Option<String>,
+    pub(crate) scopes_supported: Vec<String>,
     pub(crate) token_endpoint_auth_methods_supported: Option<Vec<String>>,
 }
 
@@ -117,6 +119,13 @@ impl Metadata {
             token_endpoint: text(&document["token_endpoint"]),
             userinfo_endpoint: text(&document["userinfo_endpoint"]),
             end_session_endpoint: text(&document["end_session_endpoint"]),
+            device_authorization_endpoint: text(&document["device_authorization_endpoint"]),
+            scopes_supported: document["scopes_supported"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(text)
+                .collect(),
             token_endpoint_auth_methods_supported: Some(methods).filter(|methods| !methods.is_empty()),
         })
     }
@@ -142,6 +151,10 @@ impl KeySetFreshness {
 }
 
 impl Provider {
+    pub(crate) fn issuer(&self) -> &str {
+        &self.source.0
+    }
+
     /// Verifies a token that must be for one of the audiences.
     ///
     /// # Errors

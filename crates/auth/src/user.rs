@@ -46,6 +46,15 @@ impl User {
         text_of(self.claim(name)?)
     }
 
+    /// The values of a claim that is a list, or a single one.
+    #[must_use]
+    pub fn texts(&self, name: &str) -> Vec<Cow<'_, str>> {
+        match self.claim(name) {
+            Some(Value::Array(values)) => values.iter().filter_map(text_of).collect(),
+            other => other.and_then(text_of).into_iter().collect(),
+        }
+    }
+
     /// Finds a claim by its name, or else by a path such as `realm_access.roles`.
     fn claim(&self, name: &str) -> Option<&Value> {
         self.claims.get(name).or_else(|| {
