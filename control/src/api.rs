@@ -40,6 +40,7 @@ use crate::health::alerts::AlertState;
 use crate::health::doctor::Sources;
 use crate::health::traffic::Traffic;
 use crate::metrics::ControlMetrics;
+use crate::people::People;
 use crate::state::attach::AttachedNodes;
 use crate::state::store::seal::Sealer;
 use crate::state::store::{Change, Store, StoreError};
@@ -108,14 +109,17 @@ pub(crate) struct Parts {
     pub metrics: ControlMetrics,
     /// Verifies the tokens of CI jobs.
     pub ci: Arc<Providers>,
+    /// Signs people in.
+    pub people: People,
     /// Takes pushes, if the operator wants that.
     pub git: Option<Repositories>,
 }
 
-/// Removes what has expired: kept answers, API tokens, and old entries of the audit log.
+/// Removes what has expired: kept answers, API tokens, sessions, and old entries of the audit log.
 pub(crate) fn sweep(change: &mut Change<'_>, now_ms: u64) -> Result<(), StoreError> {
     changes::sweep(change, now_ms);
     api_tokens::sweep(change, now_ms);
+    crate::people::sweep(change, now_ms);
     crate::state::audit::sweep(change, now_ms)
 }
 

@@ -1,6 +1,9 @@
 //! The configuration of a control node.
 
 pub(crate) mod alerts;
+mod people;
+
+pub use people::{OidcConfig, RoleMapping, SessionsConfig};
 
 use crate::health::alerts::AlertsConfig;
 use crate::state::store::EtcdConfig;
@@ -53,6 +56,12 @@ pub struct Config {
     /// CI providers whose jobs can get tokens, besides GitHub and gitlab.com.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ci_issuers: Vec<CiIssuer>,
+    /// The OpenID provider at which people sign in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub oidc: Option<OidcConfig>,
+    /// How long people stay signed in.
+    #[serde(skip_serializing_if = "SessionsConfig::is_default")]
+    pub sessions: SessionsConfig,
     /// Where volumes are backed up to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backups: Option<BackupsConfig>,
@@ -307,6 +316,8 @@ impl Default for Config {
             registry_ca: None,
             docker_hub_mirror: None,
             ci_issuers: Vec::new(),
+            oidc: None,
+            sessions: SessionsConfig::default(),
             backups: None,
             store: String::new(),
             etcd: EtcdConfig::default(),
@@ -320,6 +331,16 @@ impl Default for Config {
 }
 
 impl Config {
+    /// Checks what the types can't say.
+    ///
+    /// # Errors
+    /// The key that is wrong, and why.
+    pub fn check(&self) -> Result<(), String> {
+        self.alerts.check()?;
+        self.sessions.check()?;
+        self.oidc.as_ref().map_or(Ok(()), OidcConfig::check)
+    }
+
     /// The URL of a public domain.
     #[must_use]
     pub fn url(&self, domain: &str) -> String {

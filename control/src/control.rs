@@ -9,6 +9,7 @@ use crate::artifacts::bundles::Bundles;
 use crate::artifacts::git;
 use crate::config::Config;
 use crate::domains::certificates::Certificates;
+use crate::people::IdentityProvider;
 use crate::standby::{addresses, copy_bundles, follow_ca, pass_on};
 use crate::state::store::objects::{Node, PlatformDefaults, SealedCa};
 use crate::state::store::seal::Sealer;
@@ -162,6 +163,7 @@ impl Control {
             let checked = Repositories::check(backups, data_dir).map_err(io::Error::other);
             checked.map_err(prepare("the place for backups"))?;
         }
+        config.oidc.as_ref().map(IdentityProvider::open).transpose().map_err(prepare("`control.oidc`"))?;
         config.git.then(git::check_version).transpose().map_err(prepare("what `git push` needs"))?;
         Ok(())
     }
@@ -173,6 +175,8 @@ impl Control {
         let prepare = |what| move |source| BindError::Prepare { what, source };
         let dir = &handles.data_dir;
         atoll_process::files::private_dir(dir).map_err(prepare("its data folder"))?;
+        let provider = config.oidc.as_ref().map(IdentityProvider::open).transpose();
+        let provider = provider.map_err(prepare("`control.oidc`"))?;
         let here = config.store.is_empty().then(|| Store::open(dir, now_ms)).transpose()?;
         let api_listener = listen(&handles.sockets, "the API", config.api_listen)?;
         let node_plane_listener = listen(&handles.sockets, "the node plane", config.node_plane_listen)?;
@@ -239,7 +243,8 @@ impl Control {
             tls.as_ref().map(|_| atoll_identity::material::pem_certificates(&handles.mesh_ca.roots()));
         let git = config.git.then(|| git::Repositories::open(dir, api_addr, roots)).transpose();
         let git = git.map_err(prepare("what `git push` needs"))?;
-        let shared = Resources { config: Arc::new(config), store, bundles, sealer, certificates, git };
+        let shared =
+            Resources { config: Arc::new(config), store, bundles, sealer, certificates, git, provider };
         let parts =
             BoundParts { shared, handles, repositories, feed, keys, tls, dns_server, publications, replaced };
         Ok(BoundControl { api_addr, node_plane_addr, admin_token, api_listener, node_plane_listener, parts })

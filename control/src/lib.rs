@@ -16,6 +16,7 @@ mod health;
 mod local;
 mod metrics;
 mod node_plane;
+mod people;
 mod policy;
 mod standby;
 mod state;
@@ -26,6 +27,7 @@ pub use config::BundlesConfig;
 pub use config::{
     AcmeConfig, BackupsConfig, CiIssuer, CiKind, Config, DnsUpdateConfig, PublicCa, S3Config, Timing,
 };
+pub use config::{OidcConfig, RoleMapping, SessionsConfig};
 pub use control::{BindError, BoundControl, Control, Handles};
 pub use domains::certificates::PUBLIC_CA_FILE;
 pub use health::alerts::AlertsConfig;

@@ -5,4 +5,5 @@ pub(crate) mod audit;
 pub(crate) mod caller;
 pub(crate) mod observer;
 pub(crate) mod store;
+pub(crate) mod tokens;
 pub(crate) mod world;

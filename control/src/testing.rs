@@ -106,6 +106,7 @@ impl Platform {
             nudges: RetryTriggers::default(),
             images: Images::new(config.clone(), &Metrics::new()),
             alerting: crate::health::alerts::AlertState::new(&config.alerts, &Metrics::new()).into(),
+            people: crate::people::People::new(&config, store.clone(), sealer.clone(), None, &Metrics::new()),
             config,
             progresses: DeployStatuses::default(),
             sealer,

@@ -239,7 +239,7 @@ impl NodeConfig {
         }
         self.anycast.check(&self.edge.https.iter().map(SocketAddr::ip).collect::<Vec<_>>())?;
         self.edge.check_networks()?;
-        self.control.alerts.check()?;
+        self.control.check()?;
         self.check_advertised()?;
         if self.ca.node_certificate_s < 2 || self.ca.workload_certificate_s < 2 {
             return Err("certificates must live for at least 2 seconds".to_owned());

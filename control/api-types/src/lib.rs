@@ -19,6 +19,7 @@ pub mod health;
 pub mod jobs;
 pub mod nodes;
 pub mod orgs;
+pub mod people;
 pub mod policy;
 pub mod protection;
 pub mod secrets;

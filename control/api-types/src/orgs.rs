@@ -21,6 +21,8 @@ pub struct Whoami {
     pub expires_ms: Option<u64>,
     /// The only apps that it may touch; empty: all of the organization.
     pub apps: Vec<String>,
+    /// The id of the member who has signed in; null for other tokens.
+    pub member: Option<String>,
 }
 
 /// A request for a new organization.

@@ -23,6 +23,7 @@ pub(super) fn of_call(
     let entry = AuditEntry {
         at_ms: unix_ms(),
         by: caller.name.clone(),
+        member: caller.session.as_ref().map(|session| session.member.clone()),
         token: caller.token.clone(),
         by_org: caller.org.to_string(),
         role: caller.role.as_str().to_owned(),

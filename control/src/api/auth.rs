@@ -2,12 +2,13 @@
 
 mod scope;
 
+pub(super) use crate::state::tokens::{hash, new_token};
+
 use super::operation::Operation;
 use super::{Api, Problem};
 use crate::config::ADMIN_TOKEN_FILE;
 use crate::state::caller::{AuditedRequest, Caller};
 use crate::state::store::objects::ApiToken;
-use crate::state::store::seal::random;
 use crate::state::store::{Change, Store, StoreError};
 use atoll_api_types::tokens::TokenRole;
 use atoll_model::OrgName;
@@ -15,7 +16,7 @@ use atoll_process::clock::unix_ms;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use data_encoding::{BASE32_NOPAD, HEXLOWER};
+use data_encoding::HEXLOWER;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use std::io;
 use std::path::Path;
@@ -24,17 +25,11 @@ use std::time::Duration;
 
 /// Maximum time for a call, except for uploads.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
-const TOKEN_BYTES: usize = 32;
 const TOKEN_TEXT_MAX: usize = 256;
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const REQUEST_ID_BYTES_MAX: usize = 128;
 /// Maximum length of an object's name in logs.
 const OBJECT_BYTES_MAX: usize = 256;
-
-/// SHA-256 in hex.
-pub(super) fn hash(bytes: &[u8]) -> String {
-    HEXLOWER.encode(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, bytes).as_ref())
-}
 
 /// Runs before every handler: checks the token, its role and the query parameters, and passes the caller on to the
 /// handler.
@@ -220,6 +215,9 @@ fn has_ended(token: &ApiToken, now_ms: u64) -> bool {
 /// Whether a caller's token is still valid. Streams check this repeatedly: the token may be revoked while they run, and
 /// a new organization may have taken over the name.
 pub(super) fn is_good(store: &Store, caller: &Caller) -> bool {
+    if let Some(session) = &caller.session {
+        return crate::people::sessions::is_live(store, &caller.org, session, caller.role, unix_ms());
+    }
     let stored = store.get::<ApiToken>(&format!("{}/{}", caller.org, caller.hash));
     stored.is_some_and(|token| !has_ended(&token, unix_ms()))
 }
@@ -231,13 +229,6 @@ pub(super) fn still_valid(change: &Change<'_>, caller: &Caller) -> Result<(), Pr
         Some(_) => Ok(()),
         None => Err(Problem::unauthorized()),
     }
-}
-
-/// Creates a token's text. It contains the organization, under which the store looks up the hash.
-pub(super) fn new_token(org: &OrgName) -> io::Result<String> {
-    let mut bytes = [0; TOKEN_BYTES];
-    random(&mut bytes)?;
-    Ok(format!("atoll_{org}_{}", BASE32_NOPAD.encode(&bytes).to_lowercase()))
 }
 
 /// Ensures that the admin token exists, in the file and in the store.
@@ -264,6 +255,7 @@ pub(crate) async fn admin_token(store: &Store, data_dir: &Path, now_ms: u64) -> 
         used_ms: None,
         apps: Vec::new(),
         is_of_job: false,
+        session: None,
     };
     if store.get::<ApiToken>(&format!("{}/{}", stored.org, stored.hash)).is_none() {
         let kept = store.change(move |change| {

@@ -2,6 +2,7 @@
 
 use crate::apps::DeployRejection;
 use crate::apps::fault::Fault;
+use crate::people::Refusal;
 use crate::state::store::StoreError;
 use atoll_api_types::tokens::TokenRole;
 use atoll_model::AppName;
@@ -200,6 +201,29 @@ impl From<StoreError> for Problem {
             | StoreError::OtherPlatform(_)
             | StoreError::SeveralClusters(_)
             | StoreError::Led(_) => Self::internal(detail),
+        }
+    }
+}
+
+impl From<Refusal> for Problem {
+    fn from(refusal: Refusal) -> Self {
+        let text = refusal.to_string();
+        match refusal {
+            Refusal::NoProvider => Self::conflict("no-provider", "There is no OpenID provider", text),
+            Refusal::Denied(_) | Refusal::Pending { .. } => {
+                Self::new(StatusCode::FORBIDDEN, "sign-in-refused", "The sign-in is refused", text)
+            }
+            Refusal::Ended(_) => {
+                Self::new(StatusCode::FORBIDDEN, "session-ended", "The session has ended", text)
+            }
+            Refusal::Unavailable(_) => {
+                Self::new(StatusCode::SERVICE_UNAVAILABLE, "provider-unavailable", "The provider fails", text)
+            }
+            Refusal::Busy => {
+                Self::new(StatusCode::TOO_MANY_REQUESTS, "too-many-sign-ins", "Too many sign-ins", text)
+            }
+            Refusal::Full(_) => Self::conflict("limit-reached", "There is no room", text),
+            Refusal::Store(error) => error.into(),
         }
     }
 }

@@ -8,7 +8,7 @@
 mod generated;
 pub(super) mod openapi;
 
-use super::access::{api_tokens, audit, ci, orgs, quotas};
+use super::access::{api_tokens, audit, ci, members, orgs, quotas, sessions};
 use super::apps::{
     self, backups, builds, bundles, canaries, deploys, jobs, lists, redeploys, secrets, status, streams,
     volume_moves, volumes,
@@ -47,6 +47,8 @@ table! {
     Anyone {
         openapi::show,
         ci::exchange,
+        sessions::methods, sessions::authorize, sessions::authorize_device,
+        sessions::create, sessions::refresh, sessions::revoke,
     }
     Read {
         orgs::whoami, ca::roots,
@@ -85,6 +87,7 @@ table! {
         api_tokens::list, api_tokens::create, api_tokens::remove,
         audit::list,
         ci::list, ci::trust, ci::distrust,
+        members::list, members::invite, members::remove, members::unblock,
     }
     Operator {
         orgs::list, orgs::create, orgs::remove, quotas::set,

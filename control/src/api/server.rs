@@ -47,7 +47,9 @@ impl ServerTls {
     fn issue(&self, now_ms: u64) -> io::Result<Arc<CertifiedKey>> {
         let key = TlsKey::generate().map_err(io::Error::other)?;
         let csr = key.csr().map_err(io::Error::other)?;
-        let chain = self.ca.issue_server(&self.names, &csr, now_ms).map_err(io::Error::other)?;
+        let mut chain = self.ca.issue_server(&self.names, &csr, now_ms).map_err(io::Error::other)?;
+        // Somebody with an invitation knows only the root's fingerprint.
+        chain.push(self.ca.state().root().clone());
         let key = crypto_provider()
             .key_provider
             .load_private_key(key.to_pkcs8().into())

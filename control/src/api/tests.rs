@@ -4,6 +4,7 @@ mod bundles;
 mod deploys;
 mod hosts;
 mod pages;
+mod people;
 mod roles;
 mod rollbacks;
 mod settings;

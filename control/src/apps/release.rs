@@ -164,6 +164,7 @@ fn promote(
     let change_of = ServiceChange { from, to: Some(release.revision) };
     let work = DeployWork { services: [(name, change_of)].into(), ..DeployWork::default() };
     let itself = || Caller {
+        session: None,
         org: org.clone(),
         name: "release".to_owned(),
         token: String::new(),

@@ -14,6 +14,7 @@ use crate::health::alerts::{self, AlertState};
 use crate::health::traffic::{self, Traffic};
 use crate::metrics::{AcmeMetrics, BackupMetrics, CaMetrics, ControlMetrics, MoveMetrics, NodePlaneMetrics};
 use crate::node_plane::{self, NodePlaneService};
+use crate::people::{IdentityProvider, People};
 use crate::state::attach::AttachedNodes;
 use crate::state::observer;
 use crate::state::store::seal::Sealer;
@@ -46,6 +47,7 @@ pub(super) struct Resources {
     pub sealer: Sealer,
     pub certificates: Certificates,
     pub git: Option<git::Repositories>,
+    pub provider: Option<IdentityProvider>,
 }
 
 impl Resources {
@@ -56,7 +58,7 @@ impl Resources {
         keys: &CaKeys,
         world: watch::Receiver<Arc<World>>,
     ) -> Parts {
-        let Self { config, store, bundles, sealer, certificates, git } = self;
+        let Self { config, store, bundles, sealer, certificates, git, provider } = self;
         let (attached, clock) = (AttachedNodes::default(), handles.identity.clock().clone());
         let (zone, regions) = (config.zone.as_str().into(), config.regions.as_slice().into());
         Parts {
@@ -66,6 +68,7 @@ impl Resources {
             images: Images::new(Arc::clone(&config), &handles.metrics),
             alerting: AlertState::new(&config.alerts, &handles.metrics).into(),
             ci: Providers::new(&config, &handles.metrics),
+            people: People::new(&config, store.clone(), sealer.clone(), provider, &handles.metrics),
             dns: DomainDns::new(&config, world.clone()),
             ca: Arc::clone(&handles.mesh_ca),
             leading_ca: LeadingCa::new(

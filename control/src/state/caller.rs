@@ -1,6 +1,6 @@
 //! The caller of the API and its request: handlers take the organization from here, and the audit log the rest.
 
-use crate::state::store::objects::{ApiToken, TokenRole};
+use crate::state::store::objects::{ApiToken, SessionKey, TokenRole};
 use atoll_model::{AppName, OrgName};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -23,6 +23,8 @@ pub(crate) struct Caller {
     pub role: TokenRole,
     /// The only apps that the token may touch; empty: all of the organization.
     pub apps: Vec<AppName>,
+    /// The session, if the token is of a person who has signed in.
+    pub session: Option<SessionKey>,
     pub asked: Arc<AuditedRequest>,
 }
 
@@ -37,6 +39,7 @@ impl Caller {
             hash: token.hash.clone(),
             role: token.role,
             apps: token.apps.clone(),
+            session: token.session.clone(),
             asked,
         }
     }
@@ -46,7 +49,7 @@ impl Caller {
     pub(crate) fn platform(org: OrgName, name: &str) -> Self {
         let (token, hash) = (String::new(), String::new());
         let (role, apps, asked) = (TokenRole::Deploy, Vec::new(), Arc::default());
-        Self { org, name: name.to_owned(), token, hash, role, apps, asked }
+        Self { org, name: name.to_owned(), token, hash, role, apps, session: None, asked }
     }
 }
 

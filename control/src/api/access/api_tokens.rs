@@ -30,7 +30,7 @@ const ENDED_KEPT_MS: u64 = 7 * 24 * 3_600 * 1_000;
 /// Selects an organization.
 #[derive(Debug, Deserialize)]
 pub(in crate::api) struct OfOrg {
-    org: Option<OrgName>,
+    pub(super) org: Option<OrgName>,
 }
 
 /// The API tokens of the organization
@@ -79,13 +79,7 @@ pub(in crate::api) async fn create(
         return Err(Problem::invalid("apps", format!("at most {APPS_MAX}; a token without any is for all")));
     }
     let org = orgs::meant(&api.store, &caller, input.org.clone())?;
-    if input.role > caller.role {
-        return Err(Problem::role_needed(input.role, &caller.name, caller.role));
-    }
-    if input.role == TokenRole::Operator && org != OrgName::default_org() {
-        let detail = "operators are of the organization `default`: make it there, or give the role `admin`";
-        return Err(Problem::invalid("role", detail));
-    }
+    check_role(&caller, &org, input.role)?;
     let (asked, by) = (caller.asked.clone(), caller.name.clone());
     change(&api, request, move |change| {
         room_for(change, &org, &input.name)?;
@@ -101,6 +95,7 @@ pub(in crate::api) async fn create(
             used_ms: None,
             apps: input.apps,
             is_of_job: false,
+            session: None,
             org,
         };
         change.put(&token)?;
@@ -156,6 +151,18 @@ pub(in crate::api) async fn remove(
     .await
 }
 
+/// Whether the caller may give this role in the organization.
+pub(super) fn check_role(caller: &Caller, org: &OrgName, role: TokenRole) -> Result<(), Problem> {
+    if role > caller.role {
+        return Err(Problem::role_needed(role, &caller.name, caller.role));
+    }
+    if role == TokenRole::Operator && *org != OrgName::default_org() {
+        let detail = "operators are of the organization `default`: make it there, or give the role `admin`";
+        return Err(Problem::invalid("role", detail));
+    }
+    Ok(())
+}
+
 fn check_name(name: &str) -> Result<(), Problem> {
     let allowed = |b: u8| b.is_ascii_alphanumeric() || b"._@-".contains(&b);
     if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(allowed) {
@@ -170,7 +177,7 @@ fn room_for(change: &Change<'_>, org: &OrgName, name: &str) -> Result<(), Proble
         return Err(orgs::no_such(org));
     }
     let mut tokens = change.list::<ApiToken>(&format!("{org}/"));
-    tokens.retain(|token| !token.is_of_job);
+    tokens.retain(|token| !token.is_of_job && token.session.is_none());
     if tokens.iter().any(|token| token.name == name) {
         let detail =
             format!("there is a token `{name}` in this organization: revoke it, or choose another name");
@@ -186,7 +193,7 @@ fn room_for(change: &Change<'_>, org: &OrgName, name: &str) -> Result<(), Proble
 /// Removes tokens that expired long ago.
 pub(in crate::api) fn sweep(change: &mut Change<'_>, now_ms: u64) {
     let is_old = |token: &ApiToken| {
-        let kept_ms = if token.is_of_job { 0 } else { ENDED_KEPT_MS };
+        let kept_ms = if token.is_of_job || token.session.is_some() { 0 } else { ENDED_KEPT_MS };
         token.expires_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) > kept_ms)
     };
     for token in change.list::<ApiToken>("").into_iter().filter(is_old) {

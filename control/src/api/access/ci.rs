@@ -255,6 +255,7 @@ fn give(
         used_ms: None,
         apps,
         is_of_job: true,
+        session: None,
     };
     change.put(&token)?;
     log(change, &token)?;

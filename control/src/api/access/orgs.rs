@@ -39,6 +39,7 @@ pub(in crate::api) async fn whoami(
         role: stored.role.as_str().to_owned(),
         expires_ms: stored.expires_ms,
         apps: stored.apps.iter().map(ToString::to_string).collect(),
+        member: stored.session.map(|session| session.member),
     }))
 }
 
@@ -155,6 +156,7 @@ fn forget(change: &mut Change<'_>, org: &OrgName) -> usize {
     let prefix = format!("{org}/");
     // Builds of apps that were never deployed.
     crate::apps::jobs::forget(change, &prefix);
+    crate::people::members::forget_all(change, org);
     let tokens = change.list::<ApiToken>(&prefix);
     for token in &tokens {
         change.remove::<ApiToken>(&format!("{org}/{}", token.hash));
@@ -218,6 +220,7 @@ pub(in crate::api) fn meant(
     is_there.then_some(named.clone()).ok_or_else(|| no_such(&named))
 }
 
+/// The tokens of an organization, without those of people's sessions.
 pub(in crate::api) fn tokens_of(store: &Store, org: &OrgName) -> Vec<ApiToken> {
-    store.list::<ApiToken>(&format!("{org}/"))
+    store.list::<ApiToken>(&format!("{org}/")).into_iter().filter(|token| token.session.is_none()).collect()
 }

@@ -12,20 +12,26 @@ use serde_json::{Value, json};
 const ROLES: [TokenRole; 4] = [TokenRole::Read, TokenRole::Deploy, TokenRole::Admin, TokenRole::Operator];
 
 /// A new token of an organization.
-async fn token(platform: &Platform, org: &str, role: TokenRole) -> String {
+pub(super) async fn token(platform: &Platform, org: &str, role: TokenRole) -> String {
     let input = json!({ "name": format!("{}-test", role.as_str()), "role": role, "org": org });
     let (status, made) = platform.call(Method::POST, "/v1/tokens/api", None, input).await;
     assert_eq!(status, 201, "{made}");
     made["token"].as_str().unwrap().to_owned()
 }
 
-async fn org(platform: &Platform, name: &str) {
+pub(super) async fn org(platform: &Platform, name: &str) {
     let (status, made) = platform.call(Method::POST, "/v1/orgs", None, json!({ "name": name })).await;
     assert_eq!(status, 201, "{made}");
 }
 
 /// A request as somebody else.
-async fn ask(platform: &Platform, token: &str, method: Method, path: &str, body: Value) -> (u16, Value) {
+pub(super) async fn ask(
+    platform: &Platform,
+    token: &str,
+    method: Method,
+    path: &str,
+    body: Value,
+) -> (u16, Value) {
     let mut request = Request::builder().method(method).uri(path);
     if !token.is_empty() {
         request = request.header("authorization", format!("Bearer {token}"));
@@ -46,7 +52,7 @@ fn filled(template: &str) -> String {
         .join("/")
 }
 
-async fn audit(platform: &Platform, query: &str) -> Vec<AuditEntry> {
+pub(super) async fn audit(platform: &Platform, query: &str) -> Vec<AuditEntry> {
     let request = Request::get(format!("/v1/audit{query}"))
         .header("authorization", format!("Bearer {}", platform.token))
         .body(Full::default())

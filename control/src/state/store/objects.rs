@@ -8,6 +8,7 @@ mod defaults;
 mod deploy;
 mod job;
 mod kill;
+mod people;
 mod protection;
 mod purges;
 mod release;
@@ -29,6 +30,9 @@ pub(crate) use defaults::PlatformDefaults;
 pub(crate) use deploy::{Cause, Deploy, DeployState, KeptLine, ServiceChange};
 pub(crate) use job::{Job, JobBuild, JobEnd, JobOutput, JobPlace};
 pub(crate) use kill::Kill;
+pub(crate) use people::{
+    Invitation, InvitationUse, Member, MemberSource, RefreshRotation, Session, SessionKey,
+};
 pub(crate) use protection::{AddressList, ChunkFacts, OrgQuotas, Quotas};
 pub(crate) use purges::{AppPurges, Purged};
 pub(crate) use release::{EndedRelease, OpenPages, Release};
@@ -222,6 +226,9 @@ pub(crate) struct ApiToken {
     /// Whether a CI job has it. It is gone soon after its end.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_of_job: bool,
+    /// The session of the person who has it. It is gone soon after its end, too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<SessionKey>,
 }
 
 /// A branch of a repository whose CI jobs get tokens.
@@ -484,15 +491,18 @@ pub(crate) struct AuditEntry {
     pub at_ms: u64,
     /// The organization whose log this is.
     pub org: String,
-    /// The name of the token or node that made the change.
+    /// The name of the person, token or node that made the change.
     pub by: String,
+    /// The member's id, if a person who had signed in made it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub member: Option<String>,
     /// The token's id.
     pub token: String,
     /// The organization of the token or node.
     pub by_org: String,
     /// `read`, `deploy`, `admin` or `operator`; `node` for nodes.
     pub role: String,
-    /// The request's method; for nodes, the name of the call.
+    /// The request's method; for nodes, the name of the call; for people also `sign-in`, `sign-out` or `role`.
     pub method: String,
     /// The request's path, with parameters in braces.
     pub path: String,
@@ -580,6 +590,9 @@ stored!(Revision, "revision", RevisionKey<'a>, |o| format!("{}/{}", o.cluster, o
 stored!(Deploy, "deploy", DeployKey<'a>, |o| format!("{}/{}", o.org, o.id));
 stored!(Placement, "placement", |o| format!("{}/{}", o.cluster, o.instance));
 stored!(ApiToken, "api-token", |o| format!("{}/{}", o.org, o.hash));
+stored!(Member, "member", |o| o.tail());
+stored!(Invitation, "invitation", |o| o.tail());
+stored!(Session, "session", |o| o.tail());
 stored!(CiTrust, "ci-trust", |o| format!("{}/{}", o.org, o.id));
 stored!(JoinToken, "join-token", |o| format!("{}/{}", o.org, o.record.id));
 stored!(Node, "node", |o| format!("{}/{}", o.org, o.name));

@@ -13,8 +13,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Kinds that change by themselves, or say what was done: nobody decides by them.
-const SILENT: [&str; 13] = [
+const SILENT: [&str; 14] = [
     "alert",
+    "session",
     "desired",
     "idempotency",
     "audit",
