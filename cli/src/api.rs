@@ -1,12 +1,15 @@
-//! The client of the platform's API. Uses TLS with a pinned CA unless control is on loopback.
+//! The client of the platform's API. Uses TLS unless control is on loopback, with a pinned CA or else the machine's.
 
 pub(crate) mod doctor;
 mod endpoints;
 mod events;
+pub(crate) mod invitation;
 mod job;
 pub(crate) mod join_token;
+pub(crate) mod pin;
 mod problem;
 mod relay;
+mod session;
 mod stream;
 mod tls;
 mod upload;
@@ -61,6 +64,8 @@ pub(crate) struct Api {
     token: Option<String>,
     /// The token of this CI job, if there is no other.
     job: Option<Arc<JobToken>>,
+    /// The session of the person who has signed in, if there is no token.
+    session: Option<Arc<session::Session>>,
     endpoints: endpoints::Endpoints,
 }
 
@@ -78,9 +83,11 @@ impl Api {
             endpoints::Endpoints::new(&urls, chosen.context.ca.as_deref()).map_err(|error| wrong(&error))?;
         let base = urls.into_iter().next().unwrap_or_default();
         let token = chosen.context.token.clone();
-        let job = if token.is_none() { JobToken::of(|name| std::env::var(name).ok()) } else { None };
+        let session = if token.is_none() { session::Session::of(chosen)?.map(Arc::new) } else { None };
+        let job =
+            JobToken::of(|name| std::env::var(name).ok()).filter(|_| token.is_none() && session.is_none());
         let (name, job) = (chosen.name.clone(), job.map(Arc::new));
-        Ok(Self { patience: PATIENCE, name, base, token, job, endpoints })
+        Ok(Self { patience: PATIENCE, name, base, token, job, session, endpoints })
     }
 
     /// The API's address.
@@ -239,6 +246,9 @@ impl Api {
         match &error.kind {
             ErrorKind::Invalid(why) => Failure::usage(format!("cannot send the request: {why}")),
             ErrorKind::ConnectTimeout(_) => Failure { silent: true, ..self.unreachable(&error.cause()) },
+            ErrorKind::Tls(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => self
+                .unreachable(&error.cause())
+                .fix("name the CA of the API's certificate with ATOLL_CA=FILE, or with `--ca FILE` of `atoll login` or `atoll context add`"),
             _ => self.unreachable(&error.cause()),
         }
     }
@@ -275,6 +285,15 @@ impl Api {
 
     async fn send(&self, mut request: Request<Bytes>) -> Outcome<http::Response<Body>> {
         self.authorize(request.headers_mut()).await?;
+        let Some(session) = &self.session else { return self.transmit(request).await };
+        let response = self.transmit(request.clone()).await?;
+        if response.status() != StatusCode::UNAUTHORIZED {
+            return Ok(response);
+        }
+        // The token has ended early, as after a change of the person's role. Nothing was done with it.
+        let sent = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+        let token = self.token_of(session, sent.and_then(|value| value.strip_prefix("Bearer "))).await?;
+        request.headers_mut().insert(header::AUTHORIZATION, bearer(&token)?);
         self.transmit(request).await
     }
 
@@ -282,6 +301,14 @@ impl Api {
     async fn transmit(&self, request: Request<Bytes>) -> Outcome<http::Response<Body>> {
         self.endpoints.send(request, ANSWER_WAIT).await.map_err(|error| self.no_response(&error))
     }
+}
+
+/// The field `Authorization` for a token that the API has given.
+fn bearer(token: &str) -> Outcome<header::HeaderValue> {
+    let value = header::HeaderValue::from_str(&format!("Bearer {token}"));
+    let mut value = value.map_err(|_| Failure::failed("the token that the API has given is not valid"))?;
+    value.set_sensitive(true);
+    Ok(value)
 }
 
 /// Reads each item of a list as its type.
@@ -443,13 +470,7 @@ mod tests {
 
     #[test]
     fn the_token_never_travels_in_the_clear() {
-        for address in [
-            "http://example.com",
-            "http://10.0.0.1:80",
-            "ftp://127.0.0.1",
-            "127.0.0.1:80",
-            "https://example.com",
-        ] {
+        for address in ["http://example.com", "http://10.0.0.1:80", "ftp://127.0.0.1", "127.0.0.1:80"] {
             let context = Context { api: address.to_owned(), token: None, ca: None };
             let refused = Api::new(&SelectedContext { name: "x".to_owned(), context });
             assert_eq!(refused.unwrap_err().exit, Exit::Usage, "{address}");

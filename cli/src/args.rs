@@ -10,6 +10,7 @@ mod examples;
 mod instances;
 mod observe;
 mod operate;
+mod people;
 mod platform;
 mod protection;
 #[cfg(test)]
@@ -24,6 +25,7 @@ pub(crate) use doctor::*;
 pub(crate) use instances::*;
 pub(crate) use observe::*;
 pub(crate) use operate::*;
+pub(crate) use people::*;
 pub(crate) use platform::*;
 pub(crate) use protection::*;
 
@@ -246,6 +248,17 @@ pub(crate) enum Command {
     /// Manage the organizations that share the platform
     #[command(subcommand, after_help = examples::ORGS)]
     Orgs(OrgsCommand),
+    /// Sign in to a platform, at its OpenID provider or with an invitation
+    #[command(after_help = examples::LOGIN)]
+    Login(LoginArgs),
+    /// End your session in the current context
+    Logout,
+    /// Make a link with which one person signs in
+    #[command(after_help = examples::INVITE)]
+    Invite(InviteArgs),
+    /// List and remove the people of an organization
+    #[command(after_help = examples::MEMBERS)]
+    Members(MembersArgs),
     /// Show the owner, organization and role of your token
     Whoami,
     /// Show the audit log: who changed what, and when

@@ -37,8 +37,10 @@ mod init;
 mod jobs;
 mod launch;
 mod lists;
+mod login;
 mod logs;
 mod manual;
+mod members;
 mod moments;
 mod nodes;
 mod open;
@@ -176,7 +178,7 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Connect(args) => block_on(connect::run(args, global)),
         Command::Forward(args) => block_on(forward::run(args, global)).map(done),
         Command::Remote(args) => remote::run(args, global).map(done),
-        Command::Credential { operation } => remote::credential(&operation, global).map(done),
+        Command::Credential { operation } => block_on(remote::credential(&operation, global)).map(done),
         Command::Received => block_on(git_hook::run(global)).map(done),
         Command::Session { command } => session::run(&command),
         Command::Jobs(args) => block_on(jobs::jobs(args, global)).map(done),
@@ -185,6 +187,10 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Secrets(args) => block_on(secrets::run(args, global)).map(done),
         Command::Ci(command) => block_on(ci::run(command, global)).map(done),
         Command::Orgs(command) => block_on(access::orgs(command, global)).map(done),
+        Command::Login(args) => block_on(login::login(args, global)).map(done),
+        Command::Logout => block_on(login::logout(global)).map(done),
+        Command::Invite(args) => block_on(members::invite(args, global)).map(done),
+        Command::Members(args) => block_on(members::run(args, global)).map(done),
         Command::Whoami => block_on(access::whoami(global)).map(done),
         Command::Audit(args) => block_on(access::audit(args, global)).map(done),
     }
@@ -296,8 +302,9 @@ fn chosen(global: &Global) -> Outcome<SelectedContext> {
 /// Reads the file that ATOLL_CA names.
 fn pem_file(file: &Path) -> Outcome<String> {
     text::read_file(file, PEM_BYTES_MAX).map_err(|error| {
-        crate::failure::io(format!("cannot read the CA in {}", file.display()), &error)
-            .fix("set ATOLL_CA to the path of a PEM file with the CA that issued the API's certificate")
+        crate::failure::io(format!("cannot read the CA in {}", file.display()), &error).fix(
+            "set ATOLL_CA or --ca to the path of a PEM file with the CA that issued the API's certificate",
+        )
     })
 }
 

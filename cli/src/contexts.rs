@@ -2,6 +2,10 @@
 //! `$XDG_CONFIG_HOME/atoll/contexts.toml`, mode 0600, which is changed under a lock and replaced as
 //! a whole.
 
+mod session;
+
+pub(crate) use session::{SessionFile, StoredSession, is_same_platform};
+
 use crate::failure::{self, Exit, Failure, Outcome};
 use atoll_process::{files, text};
 use serde::{Deserialize, Serialize};
@@ -15,6 +19,9 @@ const LOCK_WAIT: Duration = Duration::from_secs(5);
 /// The failure of a user who has no platform yet.
 pub(crate) const NONE_SELECTED: &str = "no platform is selected";
 
+/// Maximum length of a context's name.
+pub(crate) const NAME_BYTES_MAX: usize = 40;
+
 /// Maximum size of the file.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
@@ -23,10 +30,10 @@ const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 pub(crate) struct Context {
     /// The API's address: `https://…`, or `http://…` on loopback. Those of several control nodes have commas between them.
     pub api: String,
-    /// Bearer token.
+    /// Bearer token. A context in which a person has signed in has a session instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
-    /// The only trusted CA for the API's certificate, in PEM.
+    /// The only trusted CA for the API's certificate, in PEM. Without it, the machine's CAs are trusted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
 }
@@ -153,7 +160,7 @@ impl ContextSelection {
         }
         let name = self.flag.as_ref().or(self.variable.as_ref()).or(contexts.current.as_ref()).ok_or_else(|| {
             Failure::new(Exit::Usage, NONE_SELECTED)
-                .fix("start one with `atoll dev`, select one with `atoll context use NAME`, or set ATOLL_API and ATOLL_TOKEN")
+                .fix("start one with `atoll dev`, sign in to one with `atoll login`, select one with `atoll context use NAME`, or set ATOLL_API and ATOLL_TOKEN")
         })?;
         let mut context = contexts.contexts.get(name).cloned().ok_or_else(|| unknown(name, contexts))?;
         if self.token.is_some() {
@@ -170,6 +177,17 @@ impl ContextSelection {
 fn pinned_for(api: &str, contexts: &Contexts) -> Option<String> {
     let same = |context: &&Context| context.api.trim_end_matches('/') == api.trim_end_matches('/');
     contexts.contexts.values().find(same).and_then(|context| context.ca.clone())
+}
+
+/// Checks the name of a new context.
+pub(crate) fn check_name(name: &str) -> Outcome {
+    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
+    match (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed) {
+        true => Ok(()),
+        false => {
+            Err(Failure::usage("a context's name must consist of 1 to 40 letters, digits, `-`, `_` and `.`"))
+        }
+    }
 }
 
 /// The failure for an unknown context.

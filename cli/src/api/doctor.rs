@@ -122,8 +122,8 @@ impl Api {
     fn examine_token(&self, who: &Whoami) -> Finding {
         let Whoami { name, role, org, .. } = who;
         let summary = format!("`{name}` has the role {role} in the organization {org}");
-        // A CI job gets a new token each time.
-        let Some(expires_ms) = who.expires_ms.filter(|_| self.job.is_none()) else {
+        // CI jobs and sessions get new tokens by themselves.
+        let Some(expires_ms) = who.expires_ms.filter(|_| self.job.is_none() && self.session.is_none()) else {
             return Check::Token.ok(&self.name, &summary);
         };
         let now_ms = unix_ms();

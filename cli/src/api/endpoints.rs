@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer than that, so that a probe can tell a missing connection from a slow response.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
 /// The head start of each address over the next: the Connection Attempt Delay of RFC 8305.
@@ -32,8 +32,7 @@ impl Endpoints {
         }
         urls.iter().try_for_each(check)?;
         let mut client = Client::builder().connect_timeout(CONNECT_TIMEOUT);
-        if urls.iter().any(|url| url.scheme_str() == Some("https")) {
-            let pem = ca.ok_or("the CA of the API's certificate is not known (set ATOLL_CA=FILE, or use `atoll context add --ca FILE`)")?;
+        if let Some(pem) = ca.filter(|_| urls.iter().any(|url| url.scheme_str() == Some("https"))) {
             client = client.tls(trusting(pem.as_bytes())?);
         }
         Ok(Self { client: client.build(), urls: urls.into(), current: Arc::default() })

@@ -1,7 +1,7 @@
 //! The token of a CI job. The job's provider signs who it is, and control gives a token for that, so that no token has to
 //! be stored at the provider.
 
-use super::{Api, read};
+use super::{Api, bearer, read};
 use crate::failure::{Exit, Failure, Outcome};
 use atoll_http_client::{Client, Plaintext};
 use atoll_process::clock::unix_ms;
@@ -63,9 +63,12 @@ impl JobToken {
 }
 
 impl Api {
-    /// Adds the token of this CI job to a request, if there is no other. Gets one first if there is none, or if it ends
-    /// soon.
+    /// Adds the token of the session or of this CI job to a request, if there is no other. Gets one first if there is
+    /// none, or if it ends soon.
     pub(super) async fn authorize(&self, headers: &mut HeaderMap) -> Outcome {
+        if let Some(token) = self.session_token().await? {
+            headers.insert(header::AUTHORIZATION, bearer(&token)?);
+        }
         let Some(job) = &self.job else { return Ok(()) };
         let mut given = job.given.lock().await;
         let value = match &*given {
@@ -88,10 +91,7 @@ impl Api {
             None => failure.fix(FIX),
             Some(_) => failure,
         })?;
-        let value = format!("Bearer {}", given["token"].as_str().unwrap_or_default());
-        let mut value = HeaderValue::from_str(&value)
-            .map_err(|_| Failure::failed("the API's token for this CI job is not valid"))?;
-        value.set_sensitive(true);
+        let value = bearer(given["token"].as_str().unwrap_or_default())?;
         Ok((value, given["expires_ms"].as_u64().unwrap_or_default()))
     }
 }

@@ -53,7 +53,7 @@ pub(super) fn failure(status: StatusCode, body: &[u8]) -> Failure {
     if failure.fix.is_none() {
         failure.fix = match (status, problem.code.as_str()) {
             (StatusCode::UNAUTHORIZED, _) => {
-                Some("check the platform with `atoll context show`; set its token with `atoll context add` or ATOLL_TOKEN".into())
+                Some("check the platform with `atoll context show`; run `atoll login`, or set its token with `atoll context add` or ATOLL_TOKEN".into())
             }
             (StatusCode::CONFLICT, "deploy-running") => {
                 failure.busy = true;

@@ -26,6 +26,6 @@ impl Api {
 
     /// The same client without credentials.
     pub(crate) fn anonymous(&self) -> Self {
-        Self { token: None, job: None, ..self.clone() }
+        Self { token: None, job: None, session: None, ..self.clone() }
     }
 }

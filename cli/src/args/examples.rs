@@ -418,6 +418,28 @@ Examples:
   atoll protection shop           counts by rule, and the latest requests that each objects to
   atoll protection shop -o json   the same for each edge, with the requests' ids";
 
+pub(super) const LOGIN: &str = "\
+Examples:
+  atoll login https://atoll.example.com            sign in with a browser
+  atoll login https://atoll.example.com --device   on a machine without one
+  atoll login https://192.0.2.1:7400 --ca roots.pem --org acme
+  atoll login LINK --context prod                  use an invitation, and name the context
+  atoll login                                      sign in again";
+
+pub(super) const INVITE: &str = "\
+Examples:
+  atoll invite ann@example.com --role deploy
+  atoll invite bob@example.com --role admin --org acme --ttl 1h
+
+The link works once. Invite a member again for another machine, or to give another role.";
+
+pub(super) const MEMBERS: &str = "\
+Examples:
+  atoll members
+  atoll members --org acme
+  atoll members remove ann@example.com
+  atoll members unblock ann@example.com";
+
 pub(super) const AUDIT: &str = "\
 Examples:
   atoll audit                   show the latest 50 changes

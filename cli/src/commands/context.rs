@@ -3,7 +3,7 @@
 use super::chosen;
 use crate::api::Api;
 use crate::args::{ContextCommand, Global};
-use crate::contexts::{Context, ContextsFile, SelectedContext, unknown};
+use crate::contexts::{Context, ContextsFile, SelectedContext, check_name, unknown};
 use crate::failure::{self, Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_process::text;
@@ -33,6 +33,7 @@ pub(super) fn run(command: ContextCommand, global: &Global) -> Outcome {
             if contexts.current.as_ref() == Some(&name) {
                 contexts.current = None;
             }
+            file.session(&name).remove()?;
             out::note(&format!("removed context {name}"));
             Ok(())
         }),
@@ -47,7 +48,8 @@ fn list(file: &ContextsFile, global: &Global) -> Outcome {
         .iter()
         .map(|(name, context)| {
             let current = contexts.current.as_ref() == Some(name);
-            json!({ "name": name, "api": context.api, "current": current, "token": context.token.is_some(), "ca": context.ca.is_some() })
+            let signed_in = file.session(name).read(&context.api).ok().flatten().map(|session| session.name);
+            json!({ "name": name, "api": context.api, "current": current, "token": context.token.is_some(), "ca": context.ca.is_some(), "signed_in": signed_in })
         })
         .collect();
     match global.output {
@@ -59,6 +61,7 @@ fn list(file: &ContextsFile, global: &Global) -> Outcome {
                 Column("CURRENT", "current"),
                 Column("TOKEN", "token"),
                 Column("CA", "ca"),
+                Column("SIGNED IN", "signed_in"),
             ],
             &rows,
             "no contexts; add one with `atoll context add`, or start a platform with `atoll dev`",
@@ -85,21 +88,14 @@ fn add(
     token_file: Option<PathBuf>,
     ca: Option<PathBuf>,
 ) -> Outcome {
-    let well_formed = !name.is_empty()
-        && name.len() <= 40
-        && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_' || b == b'.');
-    if !well_formed {
-        return Err(Failure::usage(
-            "a context's name must consist of 1 to 40 letters, digits, `-`, `_` and `.`",
-        ));
-    }
+    check_name(&name)?;
     let token = match token_file {
         Some(path) => Some(read(&path)?.trim().to_owned()),
         None => std::env::var("ATOLL_TOKEN").ok(),
     };
     let token = token.filter(|token| !token.is_empty());
     if token.is_none() {
-        out::note("note: the context has no token; set ATOLL_TOKEN when you use it");
+        out::note("note: the context has no token; set ATOLL_TOKEN when you use it, or run `atoll login`");
     }
     let ca = ca.map(|path| read(&path)).transpose()?;
     let context = Context { api, token, ca };

@@ -58,14 +58,18 @@ fn git(words: &[&str]) -> Outcome {
 }
 
 /// Answers git's question for a password (gitcredentials(7)). It has nothing to store or to erase.
-pub(super) fn credential(operation: &str, global: &Global) -> Outcome {
+pub(super) async fn credential(operation: &str, global: &Global) -> Outcome {
     let mut asked = String::new();
     std::io::stdin()
         .read_to_string(&mut asked)
         .map_err(|error| failure::io("cannot read the question", &error))?;
     if operation == "get" {
+        let token = match chosen(global)?.context.token {
+            None => api(global)?.new_session_token().await?,
+            token => token,
+        };
         let token =
-            chosen(global)?.context.token.ok_or_else(|| Failure::failed("the context has no token"))?;
+            token.ok_or_else(|| Failure::failed("the context has no token").fix("run `atoll login`"))?;
         out::data(&format!("username=atoll\npassword={token}"));
     }
     Ok(())
