@@ -5,4 +5,5 @@ pub(crate) mod bad_input;
 pub(crate) mod identity;
 pub(crate) mod protection;
 pub(crate) mod sandbox;
+pub(crate) mod sign_in;
 pub(crate) mod tenants;

@@ -16,8 +16,9 @@ const EXAMPLES: &str = "6";
 const DOCUMENT: &str = "GET /v1/openapi.json";
 /// What need not go well here: the nodes are needed, and a region that is drained in between is not ready.
 /// The stream needs a WebSocket, and a CI job's token one of its provider. Alerts have no receiver.
+/// People have no provider, by which alone somebody is blocked.
 /// Whether volumes can move depends on the drains in between.
-const NOT_WELL: [&str; 9] = [
+const NOT_WELL: [&str; 12] = [
     "POST /v1/volumes/{id}/move",
     "DELETE /v1/volumes/{id}/move",
     "POST /v1/drains/{name}/volume-moves",
@@ -27,6 +28,9 @@ const NOT_WELL: [&str; 9] = [
     "POST /v1/apps/{app}/cancel",
     "GET /v1/apps/{app}/services/{service}/stream",
     "POST /v1/ci/tokens",
+    "POST /v1/sign-in/browser",
+    "POST /v1/sign-in/device",
+    "POST /v1/members/{id}/unblock",
 ];
 
 #[test]
@@ -42,6 +46,7 @@ fn every_answer_is_described() {
     calls.as_object_mut().unwrap().extend(known_protection_calls(&platform).as_object().cloned().unwrap());
     calls.as_object_mut().unwrap().extend(known_request_calls(&platform).as_object().cloned().unwrap());
     calls.as_object_mut().unwrap().extend(known_build_calls(&platform).as_object().cloned().unwrap());
+    calls.as_object_mut().unwrap().extend(known_people_calls(&platform).as_object().cloned().unwrap());
     fs::write(&known, calls.to_string()).unwrap();
 
     let output = run(&schemathesis, &platform, &known, &seen);
@@ -137,6 +142,21 @@ fn known_build_calls(platform: &Platform) -> Value {
     json!({
         "GET /v1/bundles/{digest}": [{ "path": { "digest": bundle["digest"] } }],
         "POST /v1/apps/{app}/builds": [{ "path": { "app": "shop" }, "json": build }],
+    })
+}
+
+fn known_people_calls(platform: &Platform) -> Value {
+    let invite =
+        |name: &str| changed(platform, "POST", "/v1/invitations", &json!({ "name": name, "role": "read" }));
+    let proof =
+        |name: &str| json!({ "proof": { "invitation": { "code": invite(name)["code"], "attempt": "" } } });
+    let session = changed(platform, "POST", "/v1/sessions", &proof("ann"));
+    json!({
+        "POST /v1/invitations": [{ "json": { "name": "bob", "role": "read" } }],
+        "POST /v1/sessions": [{ "json": proof("eve") }],
+        "POST /v1/sessions/refresh": [{ "json": { "refresh_token": session["refresh_token"] } }],
+        "GET /v1/members": [{ "query": {} }],
+        "DELETE /v1/members/{id}": [{ "path": { "id": invite("victim")["id"] }, "query": {} }],
     })
 }
 

@@ -2,6 +2,7 @@
 //! files of all apps. Needs root and etcd; without them the test says so and does nothing.
 
 mod alerts;
+mod people;
 mod three;
 
 use atoll_testkit::{Machine, atoll_binary, require, wait_until};
