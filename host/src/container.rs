@@ -5,7 +5,7 @@
 
 mod carrier;
 mod diagnosis;
-mod disk;
+pub(crate) mod disk;
 mod engine;
 mod error;
 mod exec;

@@ -212,6 +212,7 @@ impl Host {
                     Scope::Region(handles.region),
                 ),
                 board: Arc::default(),
+                ended_programs: Default::default(),
                 telemetry: handles.telemetry,
                 janitor: Janitor::start(metrics.clone(), Some(handles.relay_program))
                     .map_err(BindError::Thread)?,
@@ -287,14 +288,19 @@ impl BoundHost {
         let denials = denials::follow(subscribe(&denials::KINDS), self.denied);
         let sweeping = sweep_bundles(Arc::clone(&self.context));
         let following = placements::follow(subscription, self.name, orders);
-        tokio::select! {
-            () = fleet.run(inbox, drain, leaving) => {}
-            () = sidecars => {}
-            () = following => {}
-            () = denials => {}
-            () = sweeping => {}
-            () = neighbourhood.keep(of_region) => {}
-        }
+        let (stop_counting, stopped) = atoll_process::drain::channel();
+        let serving = async {
+            tokio::select! {
+                () = fleet.run(inbox, drain, leaving) => {}
+                () = sidecars => {}
+                () = following => {}
+                () = denials => {}
+                () = sweeping => {}
+                () = neighbourhood.keep(of_region) => {}
+            }
+            stop_counting.force();
+        };
+        tokio::join!(serving, crate::accounting::run(Arc::clone(&self.context), stopped));
         Ok(())
     }
 }

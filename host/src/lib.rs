@@ -7,6 +7,7 @@
 //! Services with an image run in containers, each with a network of its own. Other programs get a [`sandbox`] where the host
 //! may make one.
 
+mod accounting;
 mod backups;
 mod builder;
 mod builds;

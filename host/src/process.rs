@@ -4,6 +4,8 @@ pub(crate) mod first;
 
 use crate::procfs;
 use atoll_process::stat::{Stat, pids};
+use atoll_process::usage::cpu_and_age_ms;
+use atoll_stats::usage::{ProgramId, ProgramSample};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use serde::{Deserialize, Serialize};
 use std::fs::{File, OpenOptions};
@@ -33,6 +35,8 @@ pub(crate) struct Process {
     /// `None` if an earlier run of the host started the process: its exit status is then unavailable.
     child: Option<Child>,
     relay: Option<Relay>,
+    /// Its CPU time and its age when it ended, in ms, if it was a child.
+    last_times: Option<(u64, u64)>,
 }
 
 /// The process that copies a program's output to its file. It ends by itself when nobody can write any more.
@@ -103,13 +107,19 @@ impl Process {
         let pid = child.id();
         // The process still has its pid, even if it has ended: nobody has collected its status.
         let start_time = Stat::of(pid).map_or(0, |stat| stat.start_time);
-        Self { pid, start_time, child: Some(child), relay: None }
+        Self { pid, start_time, child: Some(child), relay: None, last_times: None }
     }
 
     /// Adopts the process with this pid, if its start time matches.
     #[must_use]
     pub(crate) fn adopt(pid: u32, start_time: u64) -> Option<Self> {
-        procfs::is_alive(pid, start_time).then_some(Self { pid, start_time, child: None, relay: None })
+        procfs::is_alive(pid, start_time).then_some(Self {
+            pid,
+            start_time,
+            child: None,
+            relay: None,
+            last_times: None,
+        })
     }
 
     /// The pid, which is also that of its group.
@@ -122,6 +132,13 @@ impl Process {
     #[must_use]
     pub(crate) fn start_time(&self) -> u64 {
         self.start_time
+    }
+
+    /// What it has used until its end, if that is known.
+    pub(crate) fn last_sample(&self, owner: String) -> Option<ProgramSample> {
+        let (id, (cpu_ms, age_ms)) =
+            (ProgramId { pid: self.pid, start_time: self.start_time }, self.last_times?);
+        Some(ProgramSample { id, owner, age_ms, cpu_ms, memory_bytes: 0 })
     }
 
     /// Signals the whole group.
@@ -159,6 +176,7 @@ impl Process {
         }
         let unknown = ExitInfo { status: -1, signal: 0 };
         let Some(child) = &mut self.child else { return unknown };
+        self.last_times = self.last_times.or_else(|| cpu_and_age_ms(self.pid));
         match child.wait() {
             Ok(status) => {
                 ExitInfo { status: status.code().unwrap_or(-1), signal: status.signal().unwrap_or(0) }

@@ -46,7 +46,7 @@ impl Source {
 
     /// Takes what the sidecar has sent. The host names the caller, so a sidecar speaks only for its own instance.
     pub(crate) fn take(&self, sent: SidecarTelemetry) {
-        let Telemetry { exporter, stats } = &self.telemetry;
+        let Telemetry { exporter, stats, .. } = &self.telemetry;
         for link in sent
             .links
             .into_iter()

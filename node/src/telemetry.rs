@@ -3,9 +3,9 @@
 use crate::config::NodeConfig;
 use crate::context::NodeContext;
 use atoll_gossip::Scope;
-use atoll_model::Kind;
+use atoll_model::{Kind, Role};
 use atoll_routing::guard::SsrfGuard;
-use atoll_telemetry::{Exporter, NodeFacts, Stats, Telemetry, Upkeep};
+use atoll_telemetry::{Exporter, NodeFacts, Stats, Telemetry, Upkeep, UsageReporter, UsageSource};
 use atoll_wire::record::{Cluster, RegionCluster};
 use tonic::transport::Channel;
 
@@ -20,7 +20,16 @@ pub(crate) fn start(context: &NodeContext, node_plane: Channel) -> anyhow::Resul
     let exporter =
         Exporter::start(config.telemetry.clone(), node, guard(config), node_plane.clone(), metrics)
             .map_err(anyhow::Error::msg)?;
-    let telemetry = Telemetry { exporter, stats: Stats::register(metrics, config.telemetry.app_series_max) };
+    let stats = Stats::register(metrics, config.telemetry.app_series_max);
+    let usage = UsageReporter::new(&config.data_dir, node_plane.clone(), metrics);
+    if config.roles.has(Role::Edge) {
+        let stats = stats.clone();
+        let end = data_path.drain.clone();
+        let counting =
+            usage.clone().run(UsageSource::Edge, move |ledger, now_ms| stats.take_usage(ledger, now_ms), end);
+        data_path.tasks.spawn("usage", counting);
+    }
+    let telemetry = Telemetry { exporter, stats, usage: Some(usage) };
     let (gossip, region) = (context.gossip.clone(), Scope::Region(config.region.clone()));
     let spec_of = move |cluster: &str| {
         let record = match gossip.get(Kind::CLUSTER, &Scope::Global, cluster) {

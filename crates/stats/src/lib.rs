@@ -11,6 +11,7 @@ mod sampling;
 mod table;
 mod tally;
 pub mod unusual;
+pub mod usage;
 
 pub use latency::Latency;
 pub use sampling::Sampling;

@@ -17,12 +17,14 @@ mod resource;
 mod series;
 mod stats;
 mod upkeep;
+mod usage;
 
 pub use config::Config;
 pub use exporter::{Exporter, NodeFacts, Subject};
 pub use resource::Resource;
 pub use stats::{Recorder, Stats};
 pub use upkeep::Upkeep;
+pub use usage::{UsageReporter, UsageSource};
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -33,6 +35,8 @@ pub struct Telemetry {
     pub exporter: Exporter,
     /// Takes counts of requests.
     pub stats: Stats,
+    /// Accounts for what apps use.
+    pub usage: Option<UsageReporter>,
 }
 
 /// Telemetry is worth keeping also after a panic.

@@ -6,8 +6,9 @@ use crate::report::PendingReport;
 use crate::series::Series;
 use atoll_process::Metrics;
 use atoll_process::clock::unix_ms;
+use atoll_stats::usage::{self, Ledger, UsageTable, day_of};
 use atoll_stats::{CountedRequest, Table};
-use atoll_wire::stats::{ConnectionStats, LinkStats};
+use atoll_wire::stats::{ConnectionStats, LinkStats, UsageAmounts};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::counter::Counter;
@@ -23,6 +24,7 @@ pub struct Stats(Arc<Inner>);
 #[derive(Debug, Default)]
 struct Inner {
     tables: Mutex<Vec<Arc<Mutex<Table>>>>,
+    usage: Mutex<Vec<Arc<Mutex<UsageTable>>>>,
     series: Mutex<Series>,
     series_max: usize,
     pending: Mutex<PendingReport>,
@@ -35,10 +37,21 @@ struct Inner {
 #[derive(Debug)]
 pub struct Recorder {
     table: Arc<Mutex<Table>>,
+    usage: Arc<Mutex<UsageTable>>,
     dropped: Counter,
 }
 
 impl Recorder {
+    /// Counts what a request or a connection that has ended has used.
+    #[inline]
+    pub fn count_usage(&self, cluster: &str, amounts: &UsageAmounts) {
+        let mut table = lock(&self.usage);
+        match table.get_mut(cluster) {
+            Some(sum) => usage::add(sum, amounts),
+            None => drop(table.insert(cluster.into(), *amounts)),
+        }
+    }
+
     /// Counts a request in the table, or as dropped.
     #[inline]
     pub fn count(&self, request: &CountedRequest<'_>) {
@@ -71,7 +84,17 @@ impl Stats {
     pub fn recorder(&self) -> Recorder {
         let table = Arc::new(Mutex::new(Table::new(TABLE_SIZE_MAX)));
         lock(&self.0.tables).push(Arc::clone(&table));
-        Recorder { table, dropped: self.0.dropped.clone() }
+        let usage = Arc::default();
+        lock(&self.0.usage).push(Arc::clone(&usage));
+        Recorder { table, usage, dropped: self.0.dropped.clone() }
+    }
+
+    /// Moves the usage that the workers have counted into a ledger.
+    pub fn take_usage(&self, ledger: &mut Ledger, now_ms: u64) {
+        for table in lock(&self.0.usage).iter() {
+            let counted = std::mem::take(&mut *lock(table));
+            counted.iter().for_each(|(cluster, amounts)| ledger.add(day_of(now_ms), cluster, amounts));
+        }
     }
 
     /// Adds what another table has counted.

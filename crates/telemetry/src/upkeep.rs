@@ -77,7 +77,7 @@ impl<F: Fn(&str) -> Option<TelemetrySpec> + Send + Sync + 'static> Upkeep<F> {
 
     /// Returns the pause that control asks for. A report is not sent twice: control may have counted a part of it.
     async fn report(&self, interval: Duration, within: Duration) -> Duration {
-        let Telemetry { exporter, stats } = &self.telemetry;
+        let Telemetry { exporter, stats, .. } = &self.telemetry;
         stats.collect();
         let links: Vec<_> = stats.take_pending().into_links().collect();
         let requests = links.iter().map(requests_of).fold(0, u64::saturating_add);
@@ -103,7 +103,7 @@ impl<F: Fn(&str) -> Option<TelemetrySpec> + Send + Sync + 'static> Upkeep<F> {
     }
 
     fn export_metrics(&self, start_ms: u64) {
-        let Telemetry { exporter, stats } = &self.telemetry;
+        let Telemetry { exporter, stats, .. } = &self.telemetry;
         let period = Period {
             start_ns: start_ms.saturating_mul(1_000_000),
             now_ns: unix_ms().saturating_mul(1_000_000),

@@ -9,7 +9,8 @@ use atoll_model::route::RouteLimits;
 use atoll_model::{Hop, Reason};
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::headers::{self, set};
-use atoll_proxy::{AttemptCounter, Body, Downstream, UpstreamRequest};
+use atoll_proxy::{AttemptCounter, Body, ByteCount, Downstream, UpstreamRequest};
+use atoll_wire::stats::UsageAmounts;
 use http::{Method, Request, header};
 use std::any::Any;
 use std::net::IpAddr;
@@ -46,7 +47,8 @@ pub(crate) async fn open(
     idle_ms: u64,
 ) -> Result<Body, Reason> {
     let shared = &worker.shared;
-    let mut request = Request::new(until_denied(up, worker, cluster, client));
+    let up = metered(until_denied(up, worker, cluster, client), worker, cluster, Direction::Received);
+    let mut request = Request::new(up);
     *request.method_mut() = Method::POST;
     let fields = request.headers_mut();
     set(fields, header::HOST, &format!("{}:{}", rule.listener.name, rule.listener.port));
@@ -72,12 +74,45 @@ pub(crate) async fn open(
         () = shared.drain.forced() => return Err(Reason::Draining),
     };
     match answered {
-        Ok(answered) => Ok(until_denied(answered.response.into_body(), worker, cluster, client)),
+        Ok(answered) => {
+            let down = until_denied(answered.response.into_body(), worker, cluster, client);
+            Ok(metered(down, worker, cluster, Direction::Sent))
+        }
         Err(made) => {
             failed(worker, rule, &made);
             Err(made.reason)
         }
     }
+}
+
+enum Direction {
+    Received,
+    Sent,
+}
+
+/// Adds the bytes of a body to its app's usage when the body is dropped.
+struct UsageGuard {
+    worker: Rc<Worker>,
+    cluster: Arc<Cluster>,
+    direction: Direction,
+    count: ByteCount,
+}
+
+impl Drop for UsageGuard {
+    fn drop(&mut self) {
+        let amounts = match self.direction {
+            Direction::Received => {
+                UsageAmounts { received_bytes: self.count.bytes(), ..UsageAmounts::default() }
+            }
+            Direction::Sent => UsageAmounts { sent_bytes: self.count.bytes(), ..UsageAmounts::default() },
+        };
+        self.worker.recorder.count_usage(&self.cluster.to.text, &amounts);
+    }
+}
+
+fn metered(mut body: Body, worker: &Rc<Worker>, cluster: &Arc<Cluster>, direction: Direction) -> Body {
+    let count = body.counted();
+    body.holding(UsageGuard { worker: Rc::clone(worker), cluster: Arc::clone(cluster), direction, count })
 }
 
 fn failed(worker: &Worker, rule: &Rule, made: &LocalReply) {

@@ -109,6 +109,13 @@ impl NodePlane for Plane {
     ) -> Result<Response<Self::UseRepositoryStream>, Status> {
         no()
     }
+    async fn report_usage(
+        &self,
+        _: Request<atoll_wire::stats::UsageBatch>,
+    ) -> Result<Response<atoll_wire::stats::UsageReply>, Status> {
+        no()
+    }
+
     async fn report_stats(&self, _: Request<Streaming<Report>>) -> Result<Response<ReportReply>, Status> {
         Ok(Response::new(ReportReply::default()))
     }

@@ -54,13 +54,22 @@ async fn measure(folders: Vec<PathBuf>, limit: u64) -> Option<u64> {
     tokio::task::spawn_blocking(move || usage(folders, limit)).await.ok()?.ok()
 }
 
+/// The disk space below a folder, without the folders that can't be read: a tenant can make such ones.
+pub(crate) fn readable_usage(folder: PathBuf) -> u64 {
+    walk(vec![folder], u64::MAX, |_| true).unwrap_or(0)
+}
+
 /// The disk space below the folders, counted until it is more than `limit`.
-fn usage(mut folders: Vec<PathBuf>, limit: u64) -> io::Result<u64> {
+fn usage(folders: Vec<PathBuf>, limit: u64) -> io::Result<u64> {
+    // The program removes files meanwhile.
+    walk(folders, limit, |cause| cause.kind() == io::ErrorKind::NotFound)
+}
+
+fn walk(mut folders: Vec<PathBuf>, limit: u64, is_skipped: fn(&io::Error) -> bool) -> io::Result<u64> {
     let mut bytes = 0_u64;
     while let Some(folder) = folders.pop().filter(|_| bytes <= limit) {
         let entries = match std::fs::read_dir(&folder) {
-            // The program removes files meanwhile.
-            Err(cause) if cause.kind() == io::ErrorKind::NotFound && bytes > 0 => continue,
+            Err(cause) if is_skipped(&cause) && bytes > 0 => continue,
             entries => entries?,
         };
         for (entry, facts) in

@@ -16,11 +16,12 @@ use crate::volumes::Volumes;
 use crate::workload::Workloads;
 use atoll_bundle_replica::Bundles;
 use atoll_model::{InstanceId, RegionName, SiteName};
+use atoll_stats::usage::ProgramSample;
 use atoll_telemetry::Telemetry;
 use atoll_wire::sidecar::Denied;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 
 /// The host, as its instances use it.
@@ -99,4 +100,25 @@ pub(crate) struct Reporting {
     pub(crate) metrics: HostMetrics,
     pub(crate) telemetry: Telemetry,
     pub(crate) janitor: Janitor,
+    pub(crate) ended_programs: EndedPrograms,
+}
+
+/// The programs that have ended since usage was last sampled. A short job may be in no other sample.
+#[derive(Debug, Default)]
+pub(crate) struct EndedPrograms(Mutex<Vec<ProgramSample>>);
+
+impl EndedPrograms {
+    /// Far more than a host can start between two samples.
+    const MAX: usize = 10_000;
+
+    pub(crate) fn add(&self, sample: Option<ProgramSample>) {
+        let mut samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if samples.len() < Self::MAX {
+            samples.extend(sample);
+        }
+    }
+
+    pub(crate) fn take(&self) -> Vec<ProgramSample> {
+        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
 }

@@ -254,6 +254,9 @@ impl Instance {
 
     pub(super) async fn program_ended(&mut self, ended: ExitInfo) -> Event {
         let Some(process) = self.program.process.take() else { return Event::Tick };
+        if self.saved.spec.image.is_none() {
+            self.context.reporting.ended_programs.add(process.last_sample(self.saved.cluster.to_string()));
+        }
         let (log, mark, port, instance) =
             (Arc::clone(&self.output.log), self.output.mark, self.saved.port, self.saved.instance.clone());
         self.leave_network();

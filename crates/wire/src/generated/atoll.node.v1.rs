@@ -1711,6 +1711,31 @@ pub mod node_plane_client {
                 .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "ReportStats"));
             self.inner.client_streaming(req, path, codec).await
         }
+        /// Tells control what apps have used. It answers once that is in its store.
+        pub async fn report_usage(
+            &mut self,
+            request: impl tonic::IntoRequest<super::super::super::stats::v1::UsageBatch>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::super::stats::v1::UsageReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/atoll.node.v1.NodePlane/ReportUsage",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "ReportUsage"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1875,6 +1900,14 @@ pub mod node_plane_server {
             >,
         ) -> std::result::Result<
             tonic::Response<super::super::super::stats::v1::ReportReply>,
+            tonic::Status,
+        >;
+        /// Tells control what apps have used. It answers once that is in its store.
+        async fn report_usage(
+            &self,
+            request: tonic::Request<super::super::super::stats::v1::UsageBatch>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::super::stats::v1::UsageReply>,
             tonic::Status,
         >;
     }
@@ -2764,6 +2797,54 @@ pub mod node_plane_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/atoll.node.v1.NodePlane/ReportUsage" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportUsageSvc<T: NodePlane>(pub Arc<T>);
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::UnaryService<
+                        super::super::super::stats::v1::UsageBatch,
+                    > for ReportUsageSvc<T> {
+                        type Response = super::super::super::stats::v1::UsageReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::super::super::stats::v1::UsageBatch,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodePlane>::report_usage(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportUsageSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

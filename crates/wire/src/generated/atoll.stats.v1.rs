@@ -171,3 +171,87 @@ pub struct CohortStats {
     #[prost(uint64, repeated, tag = "3")]
     pub latency: ::prost::alloc::vec::Vec<u64>,
 }
+/// What apps have used since a ledger's previous batch. It is sent again, unchanged, until control has confirmed it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UsageBatch {
+    /// Which of the node's ledgers it is of: "host-0", or "edge-0" to "edge-7".
+    #[prost(string, tag = "1")]
+    pub ledger: ::prost::alloc::string::String,
+    /// Random. Control ignores a batch whose id it has seen.
+    #[prost(fixed64, tag = "2")]
+    pub id: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub rows: ::prost::alloc::vec::Vec<UsageRow>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UsageRow {
+    /// Days since 1970, in UTC.
+    #[prost(uint32, tag = "1")]
+    pub day: u32,
+    /// org/app
+    #[prost(string, tag = "2")]
+    pub app: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub amounts: ::core::option::Option<UsageAmounts>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UsageAmounts {
+    /// Of hosts.
+    #[prost(uint64, tag = "1")]
+    pub cpu_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub memory_byte_seconds: u64,
+    #[prost(uint64, tag = "3")]
+    pub storage_byte_seconds: u64,
+    /// Of edges.
+    #[prost(uint64, tag = "4")]
+    pub requests: u64,
+    #[prost(uint64, tag = "5")]
+    pub received_bytes: u64,
+    #[prost(uint64, tag = "6")]
+    pub sent_bytes: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UsageReply {
+    /// The time until the next batch.
+    #[prost(uint64, tag = "1")]
+    pub pause_ms: u64,
+}
+/// A ledger in a node's data folder.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UsageLedger {
+    /// Control may have it already.
+    #[prost(message, optional, tag = "1")]
+    pub unconfirmed: ::core::option::Option<UsageBatch>,
+    /// Control has none of it.
+    #[prost(message, repeated, tag = "2")]
+    pub open: ::prost::alloc::vec::Vec<UsageRow>,
+    #[prost(message, optional, tag = "3")]
+    pub meter: ::core::option::Option<HostMeter>,
+}
+/// How far a host has counted. All times are ms since 1970.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HostMeter {
+    /// When it began to count.
+    #[prost(uint64, tag = "1")]
+    pub begun_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub memory_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub storage_ms: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub programs: ::prost::alloc::vec::Vec<CountedProgram>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CountedProgram {
+    /// Its first process, and when that started, in clock ticks since boot.
+    #[prost(uint32, tag = "1")]
+    pub pid: u32,
+    #[prost(uint64, tag = "2")]
+    pub start_time: u64,
+    #[prost(uint64, tag = "3")]
+    pub cpu_ms: u64,
+    /// When it was last known to run.
+    #[prost(uint64, tag = "4")]
+    pub seen_ms: u64,
+}

@@ -13,6 +13,7 @@ use atoll_stats::diagnosis::{EdgeTimings, Outcome, Place};
 use atoll_stats::paths::known_method;
 use atoll_telemetry::Subject;
 use atoll_wire::otlp::KeyValue;
+use atoll_wire::stats::UsageAmounts;
 use std::time::Duration;
 
 impl RequestContext {
@@ -245,7 +246,14 @@ impl Drop for RequestContext {
         {
             self.write_entry(&record, &measured);
         }
-        self.worker.shared.observe.recent.push(self.worker.index, self.subject().cluster, record);
+        let cluster = self.subject().cluster;
+        if !cluster.is_empty() {
+            let [received_bytes, sent_bytes] = [&self.log.uploaded, &self.log.downloaded]
+                .map(|count| count.as_ref().map_or(0, ByteCount::bytes));
+            let amounts = UsageAmounts { requests: 1, received_bytes, sent_bytes, ..UsageAmounts::default() };
+            self.worker.recorder.count_usage(cluster, &amounts);
+        }
+        self.worker.shared.observe.recent.push(self.worker.index, cluster, record);
     }
 }
 

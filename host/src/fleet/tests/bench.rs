@@ -196,6 +196,7 @@ impl Bench {
             reporting: Reporting {
                 reporter: self.reporter(),
                 board: Arc::default(),
+                ended_programs: Default::default(),
                 telemetry: atoll_telemetry::Telemetry::default(),
                 janitor: Janitor::start(metrics.clone(), None).unwrap(),
                 metrics,

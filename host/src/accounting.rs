@@ -1,0 +1,85 @@
+//! Measures what apps use of this host, for `atoll usage`: the CPU time and memory of their programs, and their volumes.
+
+use crate::container::disk;
+use crate::instance::HostContext;
+use crate::volumes::Volumes;
+use atoll_process::Drain;
+use atoll_process::stat::Stat;
+use atoll_process::usage::ProcessTable;
+use atoll_stats::usage::{Ledger, ProgramId, ProgramSample};
+use atoll_telemetry::UsageSource;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The least time between two walks through all volumes, and how many times longer than a walk the pause is at least.
+const WALK_EVERY: Duration = Duration::from_secs(5);
+const PAUSE_FACTOR: u32 = 200;
+
+/// Bytes by service; `None` before the first walk has ended.
+type VolumeSizes = Option<Vec<(String, u64)>>;
+
+/// Counts until `end` is forced.
+pub(crate) async fn run(context: Arc<HostContext>, end: Drain) {
+    let Some(reporter) = context.reporting.telemetry.usage.clone() else { return };
+    let sizes = Arc::new(Mutex::new(None));
+    let walks = walk_volumes(Arc::clone(&context.storage.volumes), Arc::clone(&sizes));
+    let sample = move |ledger: &mut Ledger, now_ms| {
+        count_programs(&context, ledger, now_ms);
+        if let Some(sizes) = &*lock(&sizes) {
+            ledger.count_storage(sizes.iter().map(|(owner, bytes)| (owner.as_str(), *bytes)), now_ms);
+        }
+    };
+    tokio::select! {
+        () = reporter.run(UsageSource::Host, sample, end) => {}
+        () = walks => {}
+    }
+}
+
+fn count_programs(context: &HostContext, ledger: &mut Ledger, now_ms: u64) {
+    let mut samples = context.reporting.ended_programs.take();
+    let running: Vec<(String, Vec<u32>)> = {
+        let board = lock(&context.reporting.board);
+        let running = board.values().filter(|shown| shown.view.pid > 0).map(|shown| {
+            let first = shown.saved.container.as_ref().map(|process| process.pid);
+            // The process that stands for a container is not the app's.
+            let own = shown.saved.spec.image.is_none().then_some(shown.view.pid);
+            (shown.saved.cluster.to_string(), own.into_iter().chain(first).collect())
+        });
+        running.collect()
+    };
+    if !running.is_empty() {
+        let table = ProcessTable::read();
+        samples.extend(running.into_iter().filter_map(|(owner, roots)| {
+            let pid = *roots.first()?;
+            let (start_time, used) = (table.get(pid)?.start_time, table.usage_below(&roots));
+            let (id, age_ms) = (ProgramId { pid, start_time }, table.age_ms(start_time));
+            Some(ProgramSample { id, owner, age_ms, cpu_ms: used.cpu_ms, memory_bytes: used.memory_bytes })
+        }));
+    }
+    let runs = |id: ProgramId| Stat::of(id.pid).is_some_and(|stat| stat.start_time == id.start_time);
+    ledger.count_programs(&samples, runs, now_ms);
+}
+
+async fn walk_volumes(volumes: Arc<Volumes>, sizes: Arc<Mutex<VolumeSizes>>) {
+    loop {
+        let (began, volumes) = (Instant::now(), Arc::clone(&volumes));
+        match tokio::task::spawn_blocking(move || measure(&volumes)).await {
+            Ok(Ok(measured)) => *lock(&sizes) = Some(measured),
+            failed => tracing::debug!(?failed, "the volumes can't be measured"),
+        }
+        tokio::time::sleep(WALK_EVERY.max(began.elapsed() * PAUSE_FACTOR)).await;
+    }
+}
+
+fn measure(volumes: &Volumes) -> std::io::Result<Vec<(String, u64)>> {
+    let owned = volumes.list()?.into_iter().filter(|listed| !listed.cluster.is_empty());
+    let sizes = owned.filter_map(|listed| {
+        let folder = volumes.folder_of(&listed.set.parse().ok()?);
+        Some((listed.cluster, disk::readable_usage(folder)))
+    });
+    Ok(sizes.collect())
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
