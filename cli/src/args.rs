@@ -15,6 +15,7 @@ mod platform;
 mod protection;
 #[cfg(test)]
 mod reference;
+mod usage;
 
 pub(crate) use access::*;
 pub(crate) use apps::*;
@@ -28,6 +29,7 @@ pub(crate) use operate::*;
 pub(crate) use people::*;
 pub(crate) use platform::*;
 pub(crate) use protection::*;
+pub(crate) use usage::*;
 
 use crate::out::{Color, Format, OutputArgument};
 use clap::error::{ContextKind, ContextValue};
@@ -134,7 +136,7 @@ pub(crate) enum Command {
     #[command(after_help = examples::ROLLBACK)]
     Rollback(RollbackArgs),
     /// List apps
-    Apps(AllArgs),
+    Apps(AppsArgs),
     /// List services
     Services(ListedArgs),
     /// List instances
@@ -212,6 +214,9 @@ pub(crate) enum Command {
     /// Show live requests, errors, latency, CPU and memory
     #[command(after_help = examples::TOP)]
     Top(TopArgs),
+    /// Show the CPU time, memory, storage, requests and traffic that apps have used
+    #[command(after_help = examples::USAGE)]
+    Usage(UsageArgs),
     /// Back up and restore control, on its machine
     #[command(subcommand, after_help = examples::CONTROL)]
     Control(ControlCommand),

@@ -63,6 +63,7 @@ mod support;
 pub(crate) mod tokens;
 mod top;
 mod upload;
+mod usage;
 mod volumes;
 mod warnings;
 
@@ -134,7 +135,7 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Dashboard(args) => block_on(dashboard::run(args, global)).map(done),
         Command::Rollback(args) => block_on(rollback::run(args, global)).map(done),
         Command::Status(args) => block_on(status::run(args, global)).map(done),
-        Command::Apps(_) => block_on(lists::run(&lists::APPS, None, global)).map(done),
+        Command::Apps(args) => block_on(lists::run(lists::apps(args.all_orgs), None, global)).map(done),
         Command::Services(args) => block_on(lists::run(&lists::SERVICES, args.app(), global)).map(done),
         Command::Instances(args) => block_on(lists::run(&lists::INSTANCES, args.app(), global)).map(done),
         Command::Revisions(args) => block_on(lists::run(&lists::REVISIONS, args.app(), global)).map(done),
@@ -161,6 +162,7 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Held(args) => block_on(nodes::held(args, global)).map(done),
         Command::Logs(args) => block_on(logs::run(args, global)).map(done),
         Command::Top(args) => block_on(top::run(args, global)).map(done),
+        Command::Usage(args) => block_on(usage::run(args, global)).map(done),
         Command::Version => {
             version(global.output);
             Ok(ExitCode::SUCCESS)

@@ -2,6 +2,7 @@
 //! stops without an error.
 
 mod color;
+pub(crate) mod csv;
 mod table;
 mod terminal;
 

@@ -83,6 +83,8 @@ pub(crate) struct Parts {
     pub attached: AttachedNodes,
     /// What nodes report about requests.
     pub traffic: Traffic,
+    /// Adds up what apps use.
+    pub accounts: crate::usage::Accounts,
     /// What changes of apps need: zone, regions and certificates.
     pub context: Context,
     /// The zone and ports for URLs, and the regions.

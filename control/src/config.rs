@@ -2,8 +2,10 @@
 
 pub(crate) mod alerts;
 mod people;
+mod usage;
 
 pub use people::{OidcConfig, RoleMapping, SessionsConfig};
+pub use usage::UsageConfig;
 
 use crate::health::alerts::AlertsConfig;
 use crate::state::store::EtcdConfig;
@@ -62,6 +64,9 @@ pub struct Config {
     /// How long people stay signed in.
     #[serde(skip_serializing_if = "SessionsConfig::is_default")]
     pub sessions: SessionsConfig,
+    /// How the usage of apps is kept.
+    #[serde(skip_serializing_if = "UsageConfig::is_default")]
+    pub usage: UsageConfig,
     /// Where volumes are backed up to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backups: Option<BackupsConfig>,
@@ -318,6 +323,7 @@ impl Default for Config {
             ci_issuers: Vec::new(),
             oidc: None,
             sessions: SessionsConfig::default(),
+            usage: UsageConfig::default(),
             backups: None,
             store: String::new(),
             etcd: EtcdConfig::default(),
@@ -338,6 +344,7 @@ impl Config {
     pub fn check(&self) -> Result<(), String> {
         self.alerts.check()?;
         self.sessions.check()?;
+        self.usage.check()?;
         self.oidc.as_ref().map_or(Ok(()), OidcConfig::check)
     }
 

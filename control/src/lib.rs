@@ -21,13 +21,14 @@ mod policy;
 mod standby;
 mod state;
 mod tasks;
+mod usage;
 
 pub use config::ADMIN_TOKEN_FILE;
 pub use config::BundlesConfig;
 pub use config::{
     AcmeConfig, BackupsConfig, CiIssuer, CiKind, Config, DnsUpdateConfig, PublicCa, S3Config, Timing,
 };
-pub use config::{OidcConfig, RoleMapping, SessionsConfig};
+pub use config::{OidcConfig, RoleMapping, SessionsConfig, UsageConfig};
 pub use control::{BindError, BoundControl, Control, Handles};
 pub use domains::certificates::PUBLIC_CA_FILE;
 pub use health::alerts::AlertsConfig;

@@ -96,6 +96,7 @@ impl Platform {
         let keys = CaKeys::new(Arc::clone(&ca), sealer.clone(), folder.path());
         let (own, clock) = ("fra1-control".parse().unwrap(), atoll_identity::Clock::default());
         let parts = Api::new(Parts {
+            accounts: crate::usage::Accounts::default(),
             traffic: crate::health::traffic::Traffic::default(),
             store: store.clone(),
             world: world_out,

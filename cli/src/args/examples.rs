@@ -440,6 +440,12 @@ Examples:
   atoll members remove ann@example.com
   atoll members unblock ann@example.com";
 
+pub(super) const USAGE: &str = "\
+Examples:
+  atoll usage                                 each app, this month
+  atoll usage shop --by day --from 2026-01-15
+  atoll usage --all-orgs --by org --month 2026-01 --csv > january.csv";
+
 pub(super) const AUDIT: &str = "\
 Examples:
   atoll audit                   show the latest 50 changes

@@ -460,6 +460,9 @@ pub(crate) struct VolumesArgs {
     pub command: Option<VolumesCommand>,
     /// List only those of this app
     pub app: Option<String>,
+    /// List those of all organizations; only for operators
+    #[arg(long, conflicts_with = "app")]
+    pub all_orgs: bool,
 }
 
 #[derive(Debug, Clone, Subcommand)]

@@ -27,8 +27,8 @@ pub(super) struct List {
 #[derive(Debug, Clone, Copy)]
 enum Enrichment {
     Nothing,
-    /// Health and URLs of apps, from their services.
-    Services,
+    /// Health and URLs of apps, from the services at this path.
+    Services(&'static str),
     /// Revision numbers instead of ids.
     Revisions,
     /// The address at which a node serves.
@@ -37,7 +37,7 @@ enum Enrichment {
     Sites,
 }
 
-pub(super) const APPS: List = List {
+const APPS: List = List {
     path: "/v1/apps",
     columns: &[
         Column("APP", "app"),
@@ -47,8 +47,26 @@ pub(super) const APPS: List = List {
         Column("AGE", "created_ms"),
     ],
     empty: "no apps yet; run `atoll deploy` in a folder with an atoll.toml to deploy one",
-    enrich: Enrichment::Services,
+    enrich: Enrichment::Services("/v1/services"),
 };
+
+const APPS_OF_ALL_ORGS: List = List {
+    path: "/v1/apps?all_orgs=true",
+    columns: &[
+        Column("ORG", "org"),
+        Column("APP", "app"),
+        Column("SERVICES", "services"),
+        Column("HEALTHY/WANTED", "health"),
+        Column("URL", "urls"),
+        Column("AGE", "created_ms"),
+    ],
+    enrich: Enrichment::Services("/v1/services?all_orgs=true"),
+    ..APPS
+};
+
+pub(super) const fn apps(of_all_orgs: bool) -> &'static List {
+    if of_all_orgs { &APPS_OF_ALL_ORGS } else { &APPS }
+}
 
 pub(super) const SERVICES: List = List {
     path: "/v1/services",
@@ -176,8 +194,8 @@ pub(super) async fn run(list: &List, app: Option<String>, global: &Global) -> Ou
     }
     match list.enrich {
         Enrichment::Nothing => {}
-        Enrichment::Services if rows.is_empty() => {}
-        Enrichment::Services => add_services(&mut rows, &api.list_as("/v1/services").await?),
+        Enrichment::Services(_) if rows.is_empty() => {}
+        Enrichment::Services(path) => add_services(&mut rows, &api.list_as(path).await?),
         Enrichment::Revisions => number_revisions(&api, &mut rows).await?,
         Enrichment::NodeAddresses => rows.iter_mut().for_each(add_node_address),
         Enrichment::Sites => rows.iter_mut().for_each(shorten_site),

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 pub(super) async fn run(args: StatusArgs, global: &Global) -> Outcome {
     let Some(app) = args.app.or_else(app_of_this_folder) else {
-        return lists::run(&lists::APPS, None, global).await;
+        return lists::run(lists::apps(false), None, global).await;
     };
     let api = api(global)?;
     let mut status = api.get(&format!("/v1/status/{}", encode(&app))).await?;

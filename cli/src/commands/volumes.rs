@@ -6,7 +6,7 @@ use super::{api, api_to_change, ids, lists};
 use crate::api::decode_all;
 use crate::api::{Api, encode};
 use crate::args::{Global, VolumesArgs, VolumesCommand};
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_api_types::volumes::VolumesView;
 use atoll_process::clock::unix_ms;
@@ -26,7 +26,8 @@ const COLUMNS: [Column; 8] = [
 
 pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
     match args.command {
-        None => list(args.app, global).await,
+        None => list(args.app, args.all_orgs, global).await,
+        Some(_) if args.all_orgs => Err(Failure::usage("`--all-orgs` only lists volumes")),
         Some(VolumesCommand::Use { id }) => {
             let api = api_to_change(global)?;
             let path = format!("/v1/volumes/{}/use", encode(&whole_id(&api, &id).await?));
@@ -74,8 +75,8 @@ async fn whole_id(api: &Api, begins: &str) -> Outcome<String> {
     ids::object(api, "/v1/volumes", begins, "volume", "`atoll volumes` lists them").await
 }
 
-async fn list(app: Option<String>, global: &Global) -> Outcome {
-    let query = app.map(|app| format!("?app={}", encode(&app))).unwrap_or_default();
+async fn list(app: Option<String>, all_orgs: bool, global: &Global) -> Outcome {
+    let query = crate::api::query(&[("app", app), ("all_orgs", all_orgs.then(|| "true".to_owned()))]);
     let mut rows = api(global)?.list(&format!("/v1/volumes{query}")).await?;
     if global.output == Format::Json {
         out::json(&Value::Array(rows));
@@ -91,7 +92,8 @@ async fn list(app: Option<String>, global: &Global) -> Outcome {
         }
         .into();
     }
-    out::table(&COLUMNS, &rows, "no volumes; `[[service.NAME.volume]]` in atoll.toml makes one");
+    let columns: Vec<Column> = all_orgs.then_some(Column("ORG", "org")).into_iter().chain(COLUMNS).collect();
+    out::table(&columns, &rows, "no volumes; `[[service.NAME.volume]]` in atoll.toml makes one");
     for now in all.iter().filter_map(|row| row.latest_move.as_ref()).filter(|now| now.state != "done") {
         out::note(&format!("the move of {}: {}", out::cell(&now.volumes), moves::describe(now)));
     }

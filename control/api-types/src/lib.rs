@@ -25,6 +25,7 @@ pub mod protection;
 pub mod secrets;
 pub mod tokens;
 pub mod traffic;
+pub mod usage;
 pub mod volumes;
 
 mod decode;

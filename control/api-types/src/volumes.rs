@@ -7,6 +7,7 @@ use utoipa::ToSchema;
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct VolumesView {
     pub id: String,
+    pub org: String,
     pub app: String,
     pub service: String,
     pub region: String,

@@ -85,11 +85,12 @@ fn view(api: &Api, app: App) -> AppView {
 
 /// Lists the apps
 #[utoipa::path(get, path = "/v1/apps",
-    params(("limit" = Option<u64>, Query, description = "how many at most; 1000 by default, and at most"),
+    params(("all_orgs" = Option<bool>, Query, description = "those of all organizations; for operators"),
+        ("limit" = Option<u64>, Query, description = "how many at most; 1000 by default, and at most"),
         ("after" = Option<String>, Query, description = "only what comes after this; see the field `Link`")),
     responses((status = 200, body = Vec<AppView>, description =
         "where there is more, the field `Link` names the next page (`rel=\"next\"`)"),
-        (status = 422, body = Problem)))]
+        (status = 403, body = Problem), (status = 422, body = Problem)))]
 pub(super) async fn list(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,

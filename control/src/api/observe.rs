@@ -7,3 +7,4 @@ pub(super) mod logs;
 pub(super) mod requests;
 pub(super) mod top;
 pub(super) mod traffic;
+pub(super) mod usage;

@@ -14,7 +14,7 @@ use super::apps::{
     volume_moves, volumes,
 };
 use super::edge::{addresses, cache, dns, domains, explain, protection, purges};
-use super::observe::{alerts, doctor, endpoints, logs, requests, top, traffic};
+use super::observe::{alerts, doctor, endpoints, logs, requests, top, traffic, usage};
 use super::operation::{Operation, RequiredRole};
 use super::platform::{ca, drains, gossip, join_tokens, nodes, sites};
 use super::{Api, auth, policy};
@@ -62,6 +62,7 @@ table! {
         logs::read, top::read,
         traffic::show, endpoints::list, endpoints::openapi, requests::show, requests::diagnose,
         policy::suggest,
+        usage::list,
         purges::show,
         canaries::list, secrets::list, secrets::list_of_app,
         jobs::list, jobs::show, volumes::list, backups::list,

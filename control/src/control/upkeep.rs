@@ -10,6 +10,7 @@ use crate::state::store::objects::{App, Deploy, JoinToken};
 use crate::state::store::{Store, StoreError};
 use crate::tasks::certificates::{renew_due, warn_of_expiry};
 use crate::tasks::ticket_keys;
+use crate::usage::Accounts;
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
 use std::sync::Arc;
@@ -28,7 +29,13 @@ const WARN_EVERY: Duration = Duration::from_secs(24 * 3_600);
 const REMAINS_KEPT_MS: u64 = 24 * 3_600 * 1_000;
 
 /// Renews public certificates and removes expired objects.
-pub(super) async fn run(store: Store, certificates: Certificates, config: Arc<Config>, drain: Drain) {
+pub(super) async fn run(
+    store: Store,
+    certificates: Certificates,
+    accounts: Accounts,
+    config: Arc<Config>,
+    drain: Drain,
+) {
     let check = Duration::from_millis(config.timing.certificate_check_ms.max(100));
     let mut certificate_check = tokio::time::interval(check);
     let mut sweep_check = tokio::time::interval(SWEEP_EVERY);
@@ -49,7 +56,7 @@ pub(super) async fn run(store: Store, certificates: Certificates, config: Arc<Co
                 }
             }
             _ = sweep_check.tick() => {
-                if let Err(error) = sweep(&store, unix_ms()).await {
+                if let Err(error) = sweep(&store, unix_ms()).await.and(accounts.sweep(&store, unix_ms()).await) {
                     tracing::warn!(%error, "the store could not be swept");
                 }
             }

@@ -30,6 +30,7 @@ use crate::tasks::publisher::{HeldRemovals, Publisher};
 use crate::tasks::reconciler::Reconciler;
 use crate::tasks::reconciler::progress::DeployStatuses;
 use crate::tasks::volumes::{Removals, VolumeMoves};
+use crate::usage::Accounts;
 use atoll_dns::update::UpdateServer;
 use atoll_process::{Drain, Tasks};
 use std::net::SocketAddr;
@@ -68,6 +69,7 @@ impl Resources {
             images: Images::new(Arc::clone(&config), &handles.metrics),
             alerting: AlertState::new(&config.alerts, &handles.metrics).into(),
             ci: Providers::new(&config, &handles.metrics),
+            accounts: Accounts::new(config.usage, &handles.metrics),
             people: People::new(&config, store.clone(), sealer.clone(), provider, &handles.metrics),
             dns: DomainDns::new(&config, world.clone()),
             ca: Arc::clone(&handles.mesh_ca),
@@ -220,6 +222,7 @@ impl Wiring {
         let objects = upkeep::run(
             api.store.clone(),
             api.context.certificates.clone(),
+            api.accounts.clone(),
             api.config.clone(),
             drain.clone(),
         );
@@ -257,7 +260,7 @@ impl Wiring {
         )?
         .by_clock(handles.identity.clock().clone())
         .with_repositories(repositories)
-        .counting(api.traffic.clone())
+        .counting(api.traffic.clone(), api.accounts.clone())
         .handing_over((!api.config.store.is_empty()).then_some(keys));
         tasks.spawn_vital(
             "node plane",

@@ -25,6 +25,7 @@ use crate::state::store::{Store, StoreError};
 use crate::tasks::backups::Repositories;
 use crate::tasks::ca::CaKeys;
 use crate::tasks::ticket_keys;
+use crate::usage::{Accounts, BatchError};
 use atoll_identity::{Clock, PeerIdentity, SpiffeKind, TrustDomain};
 use atoll_mesh_ca::{CaError, MeshCa, TokenRefusal, token};
 use atoll_model::{ClusterName, NodeName, OrgName, RegionName, Role};
@@ -39,7 +40,7 @@ use atoll_wire::node::{
     JoinRequest, NodeMessage, OfferBuildReply, RecoverRequest, RenewRequest, RepositoryRequest, StreamPiece,
     UploadBuildReply, WatchBundlesRequest, stream_piece,
 };
-use atoll_wire::stats::{Report, ReportReply};
+use atoll_wire::stats::{Report, ReportReply, UsageBatch, UsageReply};
 use atoll_wire::{RSA_PREFIX, SITE_PREFIX};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
@@ -81,6 +82,7 @@ pub(crate) struct NodePlaneService {
     /// For control nodes that join, if there can be several.
     handover: Option<CaKeys>,
     traffic: Traffic,
+    accounts: Accounts,
     metrics: NodePlaneMetrics,
 }
 
@@ -109,6 +111,7 @@ impl NodePlaneService {
             repositories: None,
             handover: None,
             traffic: Traffic::default(),
+            accounts: Accounts::default(),
             metrics,
         })
     }
@@ -125,10 +128,10 @@ impl NodePlaneService {
         Self { repositories, ..self }
     }
 
-    /// Keeps the statistics that nodes report.
+    /// Keeps the statistics and the usage that nodes report.
     #[must_use]
-    pub(crate) fn counting(self, traffic: Traffic) -> Self {
-        Self { traffic, ..self }
+    pub(crate) fn counting(self, traffic: Traffic, accounts: Accounts) -> Self {
+        Self { traffic, accounts, ..self }
     }
 
     /// Lets control nodes join.
@@ -544,6 +547,15 @@ impl NodePlane for NodePlaneService {
     ) -> Result<Response<ReportReply>, Status> {
         let (_, node) = self.node(&request)?;
         stats::take(&self.store, &self.traffic, &node, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn report_usage(&self, request: Request<UsageBatch>) -> Result<Response<UsageReply>, Status> {
+        let (_, node) = self.node(&request)?;
+        match self.accounts.take(&self.store, &node, request.into_inner()).await {
+            Ok(()) => Ok(Response::new(UsageReply { pause_ms: self.accounts.pause_ms(self.attached.len()) })),
+            Err(error @ BatchError::Invalid) => Err(Status::invalid_argument(error.to_string())),
+            Err(error @ BatchError::Store(_)) => Err(Status::unavailable(error.to_string())),
+        }
     }
 
     type AttachStream = ReceiverStream<Result<ControlMessage, Status>>;

@@ -190,6 +190,7 @@ fn forget(change: &mut Change<'_>, org: &OrgName) -> usize {
         addresses::forget(change, &list);
     }
     quotas::forget(change, org);
+    crate::usage::forget(change, org);
     change.remove::<DomainKey>(org.as_str());
     change.remove::<AuditHead>(org.as_str());
     change.remove::<Org>(org.as_str());

@@ -152,11 +152,12 @@ fn instance_view(placement: Placement, seen: Option<&ObservedInstance>, state: &
 
 /// Lists the services
 #[utoipa::path(get, path = "/v1/services", params(("app" = Option<String>, Query,),
+        ("all_orgs" = Option<bool>, Query, description = "those of all organizations; for operators"),
         ("limit" = Option<u64>, Query, description = "how many at most; 1000 by default, and at most"),
         ("after" = Option<String>, Query, description = "only what comes after this; see the field `Link`")),
     responses((status = 200, body = Vec<ServiceView>, description =
         "where there is more, the field `Link` names the next page (`rel=\"next\"`)"),
-        (status = 422, body = Problem)))]
+        (status = 403, body = Problem), (status = 422, body = Problem)))]
 pub(in crate::api) async fn services(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,

@@ -1,6 +1,7 @@
 //! Volumes: folders of instances that stay on their hosts.
 
 use crate::api::changes::{ChangeRequest, change};
+use crate::api::pages::check_all_orgs;
 use crate::api::{Api, Problem};
 use crate::apps::fault::Fault;
 use crate::apps::volumes::{give_up, users, why_missing};
@@ -23,6 +24,9 @@ use serde::Deserialize;
 #[derive(Debug, Deserialize)]
 pub(in crate::api) struct OfApp {
     app: Option<String>,
+    /// Only the list of volumes takes it.
+    #[serde(default)]
+    all_orgs: bool,
 }
 
 impl OfApp {
@@ -47,6 +51,7 @@ pub(in crate::api) fn view(
     let restoring = set.restoring.as_ref().map(|restoring| restoring.failure.clone());
     VolumesView {
         id: set.id.to_string(),
+        org: set.cluster.org.to_string(),
         app: set.cluster.app.to_string(),
         service: set.cluster.service.to_string(),
         region: set.region.to_string(),
@@ -113,18 +118,21 @@ pub(super) fn check_hosts(world: &World, app: &CompiledApp) -> Result<(), Deploy
 }
 
 /// Lists the volumes
-#[utoipa::path(get, path = "/v1/volumes", params(("app" = Option<String>, Query,)),
-    responses((status = 200, body = Vec<VolumesView>)))]
+#[utoipa::path(get, path = "/v1/volumes",
+    params(("app" = Option<String>, Query,),
+        ("all_orgs" = Option<bool>, Query, description = "those of all organizations; for operators")),
+    responses((status = 200, body = Vec<VolumesView>), (status = 403, body = Problem), (status = 422, body = Problem)))]
 pub(in crate::api) async fn list(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
     Query(of): Query<OfApp>,
-) -> Json<Vec<VolumesView>> {
-    let prefix = format!("{}/", caller.org);
+) -> Result<Json<Vec<VolumesView>>, Problem> {
+    check_all_orgs(&caller, of.all_orgs, of.app.is_some())?;
+    let prefix = if of.all_orgs { String::new() } else { format!("{}/", caller.org) };
     let world = api.world();
     let all = api.store.list::<VolumeSet>(&prefix).into_iter();
     let wanted = all.filter(|set| of.is_of(&set.cluster));
-    Json(
+    Ok(Json(
         wanted
             .map(|set| {
                 let users = users(api.store.list(&format!("{}/", set.cluster)), &set.id);
@@ -134,7 +142,7 @@ pub(in crate::api) async fn list(
                 view(set, instance, backups, missing)
             })
             .collect(),
-    )
+    ))
 }
 
 /// Removes a set of volumes and their data

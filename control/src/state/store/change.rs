@@ -72,6 +72,13 @@ impl<'a> Change<'a> {
         self.keys(&start).iter().filter_map(|key| self.raw(key)).filter_map(|bytes| decode(&bytes)).collect()
     }
 
+    /// Lists the key tails of a kind's objects that start with `prefix`.
+    #[must_use]
+    pub(crate) fn tails<T: StoredObject>(&self, prefix: &str) -> Vec<String> {
+        let keys = self.keys(&format!("{}/{prefix}", T::KIND));
+        keys.into_iter().map(|mut key| key.split_off(T::KIND.len() + 1)).collect()
+    }
+
     /// Lists objects whose secondary key starts with `prefix`, see [`super::Store::filed`].
     #[must_use]
     pub(crate) fn filed<T: StoredObject>(&self, prefix: &str) -> Vec<T> {

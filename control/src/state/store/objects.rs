@@ -14,6 +14,7 @@ mod purges;
 mod release;
 mod secret;
 mod seeding;
+mod usage;
 mod volume;
 mod volume_move;
 
@@ -38,6 +39,7 @@ pub(crate) use purges::{AppPurges, Purged};
 pub(crate) use release::{EndedRelease, OpenPages, Release};
 pub(crate) use secret::Secret;
 pub(crate) use seeding::{PreviewData, Scrub, SeededVolumes, Seeding, SeedingPhase};
+pub(crate) use usage::{DailyUsage, UsageCursor};
 pub(crate) use volume::{RestoreInProgress, VolumeSet};
 pub(crate) use volume_move::{MovePhase, MovedInstance, StaleCopy, VolumeLocation, VolumeMove};
 
@@ -615,6 +617,8 @@ stored!(VolumeSet, "volume-set", |o| Self::tail(&o.cluster, &o.id));
 stored!(PlatformDefaults, "defaults", |_o| Self::TAIL);
 stored!(RestoreMarker, "restored", |_o| Self::TAIL);
 stored!(Secret, "secret", |o| Self::tail(&o.org, o.app.as_ref(), &o.name));
+stored!(DailyUsage, "usage", |o| o.tail());
+stored!(UsageCursor, "usage-cursor", |o| o.tail());
 stored!(Org, "org", |o| format!("{}", o.org));
 stored!(AuditEntry, "audit", |o| Self::tail(&o.org, o.seq));
 stored!(AuditHead, "audit-head", |o| o.org.to_string());

@@ -13,8 +13,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Kinds that change by themselves, or say what was done: nobody decides by them.
-const SILENT: [&str; 14] = [
+const SILENT: [&str; 16] = [
     "alert",
+    "usage",
+    "usage-cursor",
     "session",
     "desired",
     "idempotency",
@@ -29,8 +31,9 @@ const SILENT: [&str; 14] = [
     "mesh-ca",
     RestoreMarker::KIND,
 ];
-/// Kinds that describe machines and disks, which a backup does not turn back.
-const PHYSICAL: [&str; 4] = [Node::KIND, NodeKeys::KIND, VolumeSet::KIND, Backups::KIND];
+/// Kinds that describe machines and disks, and what was used of them, which a backup does not turn back.
+const PHYSICAL: [&str; 6] =
+    [Node::KIND, NodeKeys::KIND, VolumeSet::KIND, Backups::KIND, "usage", "usage-cursor"];
 
 /// All objects at one revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
