@@ -4,3 +4,4 @@ pub(crate) mod dashboard;
 pub(crate) mod doctor;
 pub(crate) mod service_graph;
 pub(crate) mod telemetry;
+pub(crate) mod usage;

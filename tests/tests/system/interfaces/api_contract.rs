@@ -156,6 +156,7 @@ fn known_people_calls(platform: &Platform) -> Value {
         "POST /v1/sessions": [{ "json": proof("eve") }],
         "POST /v1/sessions/refresh": [{ "json": { "refresh_token": session["refresh_token"] } }],
         "GET /v1/members": [{ "query": {} }],
+        "GET /v1/usage": [{ "query": {} }],
         "DELETE /v1/members/{id}": [{ "path": { "id": invite("victim")["id"] }, "query": {} }],
     })
 }
