@@ -12,6 +12,7 @@ mod app_filter;
 mod apps;
 mod audit_calls;
 mod auth;
+mod browser;
 mod changes;
 mod dashboard;
 mod edge;
@@ -21,12 +22,14 @@ mod pages;
 mod platform;
 mod policy;
 mod problem;
+mod public;
 mod router;
 mod server;
 mod token_usage;
 
 pub(crate) use auth::admin_token;
 pub(crate) use problem::Problem;
+pub(crate) use public::serve_public;
 pub(crate) use server::{ServerTls, serve};
 
 use crate::apps::Context;

@@ -24,6 +24,9 @@ pub struct Config {
     pub api_listen: SocketAddr,
     /// Names and addresses in the API's certificate, besides the listening address.
     pub api_names: Vec<String>,
+    /// A name under which edges pass connections on to the API and the dashboard, with a public certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub public_name: Option<String>,
     /// Where nodes reach control: gRPC over TLS.
     pub node_plane_listen: SocketAddr,
     /// Apps answer at `<app>.<zone>`.
@@ -307,6 +310,7 @@ impl Default for Config {
         Self {
             api_listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 7400)),
             api_names: Vec::new(),
+            public_name: None,
             node_plane_listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 7401)),
             zone: "localhost".to_owned(),
             public_https_port: 443,
@@ -345,6 +349,7 @@ impl Config {
         self.alerts.check()?;
         self.sessions.check()?;
         self.usage.check()?;
+        self.public_name.iter().try_for_each(|name| people::check_public_name(name, &self.zone))?;
         self.oidc.as_ref().map_or(Ok(()), OidcConfig::check)
     }
 

@@ -2,4 +2,5 @@
 
 pub(crate) mod certificates;
 pub(crate) mod domain_dns;
+pub(crate) mod public_name;
 pub(crate) mod zones;

@@ -6,6 +6,7 @@ mod challenge;
 mod join;
 mod news;
 mod placed;
+mod public_api;
 mod renewal;
 mod repository;
 mod secrets;

@@ -13,6 +13,7 @@ mod refusal;
 mod roles;
 pub(crate) mod sessions;
 
+pub(crate) use crate::state::store::objects::ClientKind;
 pub(crate) use provider::IdentityProvider;
 pub(crate) use refusal::Refusal;
 
@@ -85,6 +86,7 @@ impl People {
         code: String,
         attempt: String,
         org: Option<OrgName>,
+        client: ClientKind,
     ) -> Result<SessionTokens, Refusal> {
         let issuer = self.issuer.clone();
         let begun = self.change(move |change| {
@@ -96,7 +98,7 @@ impl People {
                     member.org
                 )));
             }
-            issuer.begin(change, member, None, now_ms)
+            issuer.begin(change, member, None, client, now_ms)
         });
         self.count_sign_in(begun.await)
     }
@@ -106,6 +108,7 @@ impl People {
         &self,
         answer: Result<(User, ProviderTokens), Refusal>,
         org: Option<OrgName>,
+        client: ClientKind,
     ) -> Result<SessionTokens, Refusal> {
         let begun = async {
             let (user, tokens) = answer?;
@@ -113,7 +116,7 @@ impl People {
             let begin = move |change: &mut Change<'_>| {
                 let now_ms = unix_ms();
                 let (member, other_orgs) = members::admit(change, &person, org, now_ms)?;
-                let tokens = issuer.begin(change, member, tokens.refresh_token.as_deref(), now_ms)?;
+                let tokens = issuer.begin(change, member, tokens.refresh_token.as_deref(), client, now_ms)?;
                 Ok(SessionTokens { other_orgs, ..tokens })
             };
             self.change(begin).await

@@ -4,6 +4,7 @@ use crate::config::Config;
 use crate::inspect::Inspector;
 use crate::state::cache::CacheState;
 use crate::state::capacity::Capacity;
+use crate::state::control_api::{ControlApi, NodePlaneDialer};
 use crate::state::listeners::ListenerState;
 use crate::state::observability::Observability;
 use crate::state::site::Site;
@@ -71,6 +72,8 @@ pub struct Handles {
     pub tasks: Tasks,
     /// The node plane over mutual TLS. It reconnects by itself.
     pub node_plane: Channel,
+    /// Further connections to it, for clients of the API's public name.
+    pub node_plane_dialer: NodePlaneDialer,
     /// Sockets that outlive a process of the node.
     pub sockets: Sockets,
     /// The first byte of the edge's QUIC connection ids, by which its site's other edges pass packets on.
@@ -205,6 +208,7 @@ fn bind(config: Config, handles: Handles) -> Result<BoundEdge, BindError> {
         capacity: Capacity::new(&config),
         observe: Observability::new(&config, count, access_log, handles.telemetry, &handles.metrics),
         cache: CacheState::new(&config, &handles.gossip, &handles.metrics),
+        control_api: ControlApi::new(handles.node_plane_dialer, &handles.metrics),
         gossip: handles.gossip,
         views: Views::default(),
         apply_errors: ArcSwap::default(),

@@ -18,4 +18,5 @@ pub use config::trusted::TrustedProxies;
 pub use edge::{BindError, BoundEdge, Edge, Handles};
 pub use inspect::Inspector;
 pub use observe::access_log::Field as AccessLogField;
+pub use state::control_api::NodePlaneDialer;
 pub use tls::certificates::SealedError;

@@ -1,5 +1,6 @@
 //! Accepts connections, and hands their requests or bytes on: one module for each protocol.
 
+mod control_api;
 mod https;
 pub(crate) mod ports;
 mod proxy_protocol;

@@ -3,6 +3,7 @@
 pub(crate) mod cache;
 pub(crate) mod capacity;
 pub(crate) mod clients;
+pub(crate) mod control_api;
 pub(crate) mod limit_usage;
 pub(crate) mod listeners;
 pub(crate) mod observability;
@@ -46,6 +47,7 @@ pub(crate) struct EdgeState {
     pub(crate) capacity: Capacity,
     pub(crate) protections: Arc<Protections>,
     pub(crate) cache: CacheState,
+    pub(crate) control_api: control_api::ControlApi,
     pub(crate) gossip: Gossip,
     pub(crate) views: Views,
     /// Records that could not be applied, and why.

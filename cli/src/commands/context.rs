@@ -4,7 +4,7 @@ use super::chosen;
 use crate::api::Api;
 use crate::args::{ContextCommand, Global};
 use crate::contexts::{Context, ContextsFile, SelectedContext, check_name, unknown};
-use crate::failure::{self, Failure, Outcome};
+use crate::failure::{self, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_process::text;
 use serde_json::{Value, json};

@@ -8,7 +8,7 @@ use super::operation::Operation;
 use super::{Api, Problem};
 use crate::config::ADMIN_TOKEN_FILE;
 use crate::state::caller::{AuditedRequest, Caller};
-use crate::state::store::objects::ApiToken;
+use crate::state::store::objects::{ApiToken, ClientKind};
 use crate::state::store::{Change, Store, StoreError};
 use atoll_api_types::tokens::TokenRole;
 use atoll_model::OrgName;
@@ -151,7 +151,8 @@ fn caller(api: &Api, operation: &Operation, request: &Request, id: &str) -> Opti
     if !scheme.eq_ignore_ascii_case("bearer") || text.len() > TOKEN_TEXT_MAX {
         return None;
     }
-    let stored = token_of(api, text)?;
+    let stored = token_of(api, text)
+        .filter(|token| token.client == ClientKind::Program || scope::is_of_dashboard(operation))?;
     let (object, app) = named(&operation.template, request.uri().path());
     let asked = AuditedRequest::new(
         id.to_owned(),
@@ -256,6 +257,7 @@ pub(crate) async fn admin_token(store: &Store, data_dir: &Path, now_ms: u64) -> 
         apps: Vec::new(),
         is_of_job: false,
         session: None,
+        client: ClientKind::Program,
     };
     if store.get::<ApiToken>(&format!("{}/{}", stored.org, stored.hash)).is_none() {
         let kept = store.change(move |change| {

@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
 const CONNECTIONS_MAX: usize = 1024;
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long open requests may continue after the drain has started. Streams end then.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -127,7 +127,7 @@ pub(crate) async fn serve(listener: TcpListener, tls: Option<Arc<ServerTls>>, ro
     let _timed_out = tokio::time::timeout(DRAIN_TIMEOUT, places.acquire_many(all)).await.is_err();
 }
 
-async fn connection(
+pub(super) async fn connection(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     router: Router,
     drain: Drain,

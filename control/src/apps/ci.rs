@@ -43,7 +43,7 @@ impl Providers {
         let issuers = built_in().into_iter().chain(config.ci_issuers.iter().cloned());
         Arc::new(Self {
             issuers: issuers.map(|issuer| (issuer.clone(), provider_of(issuer))).collect(),
-            audiences: config.api_names.iter().cloned().chain(own).collect(),
+            audiences: config.api_names.iter().chain(&config.public_name).cloned().chain(own).collect(),
             exchanged: metrics.counter("atoll_control_ci_tokens", "Tokens given to CI jobs"),
             refused: metrics.counter("atoll_control_ci_refused", "Tokens of CI providers refused"),
         })

@@ -7,7 +7,7 @@ use crate::domains::certificates::upload::UploadedCertificate;
 use crate::state::caller::Caller;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{
-    App, CertificateOrder, Domain, DomainClaim, RetainedCertificate, Revision, Service,
+    App, CertificateOrder, Domain, DomainClaim, PublicName, RetainedCertificate, Revision, Service,
 };
 use crate::state::store::{Change, Store, StoreError};
 use atoll_acme::ChallengeKind;
@@ -186,6 +186,9 @@ fn refuse_taken(
     right: DomainAuthorization,
 ) -> Result<(), DomainRefusal> {
     let taken = |text: String| Err(DomainRefusal::Taken(text));
+    if change.get::<PublicName>(PublicName::TAIL).is_some_and(|public| public.name == domain) {
+        return taken(format!("`{domain}` is the name of the platform's API"));
+    }
     if let Some(claim) = same {
         if claim.org != *org {
             return match right {

@@ -4,13 +4,15 @@ use super::rejection::DeployRejection;
 use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::DeployState;
-use crate::state::store::objects::{App, Deploy, Org};
+use crate::state::store::objects::{App, Deploy, Org, PublicName};
 use atoll_model::{AppName, ObjectId, OrgName};
 
-/// Rejects a new app's name if another organization uses it. The error does not reveal which one.
+/// Rejects a new app's name if another organization or the API uses it. The error does not reveal which one.
 pub(super) fn free(change: &Change<'_>, org: &OrgName, app: &AppName) -> Result<(), DeployRejection> {
     let has = |other: OrgName| other != *org && change.get::<App>(AppKey(&other, app)).is_some();
-    if Org::names(change.list("")).into_iter().any(has) {
+    let is_of_api =
+        change.get::<PublicName>(PublicName::TAIL).is_some_and(|public| public.app.as_ref() == Some(app));
+    if is_of_api || Org::names(change.list("")).into_iter().any(has) {
         Err(DeployRejection::NameTaken(app.clone()))
     } else {
         Ok(())

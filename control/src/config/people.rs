@@ -1,4 +1,4 @@
-//! How people sign in: `[control.oidc]` and `[control.sessions]`.
+//! How people sign in: `[control.oidc]`, `[control.sessions]` and `control.public_name`.
 
 use atoll_api_types::tokens::TokenRole;
 use atoll_model::OrgName;
@@ -128,10 +128,52 @@ impl SessionsConfig {
     }
 }
 
+/// Checks `control.public_name`.
+pub(super) fn check_public_name(name: &str, zone: &str) -> Result<(), String> {
+    let is_label = |label: &str| {
+        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+        (1..=63).contains(&label.len()) && label.bytes().all(is_allowed) && label.trim_matches('-') == label
+    };
+    let zone = zone.trim_end_matches('.');
+    let is_address = name.parse::<std::net::IpAddr>().is_ok();
+    if name.len() > 253 || !name.contains('.') || !name.split('.').all(is_label) || is_address {
+        return Err(format!(
+            "`control.public_name` must be a host name in lower case, such as `atoll.{zone}`"
+        ));
+    }
+    // Services have names with two dashes, and the platform's own records have several labels.
+    match name.strip_suffix(zone).map(|rest| rest.strip_suffix('.').unwrap_or(rest)) {
+        Some(label)
+            if name == zone
+                || name.ends_with(&format!(".{zone}")) && (label.contains('.') || label.contains("--")) =>
+        {
+            Err(format!("within the zone, `control.public_name` must be a name such as `atoll.{zone}`"))
+        }
+        _ => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::{Value, json};
+
+    #[test]
+    fn a_public_name_is_none_that_a_service_could_get() {
+        for name in ["atoll.apps.example", "a.b.example", "my--apps.example"] {
+            assert_eq!(check_public_name(name, "apps.example."), Ok(()), "{name}");
+        }
+        for name in [
+            "web--shop.apps.example",
+            "a.ns.apps.example",
+            "apps.example",
+            "https://a.example",
+            "A.example",
+            "192.0.2.1",
+        ] {
+            assert!(check_public_name(name, "apps.example").is_err(), "{name}");
+        }
+    }
 
     #[test]
     fn a_mapping_that_lets_strangers_in_is_refused() {

@@ -5,6 +5,7 @@ use crate::artifacts::bundles::Bundles;
 use crate::artifacts::git;
 use crate::config::Config;
 use crate::domains::certificates::Certificates;
+use crate::domains::public_name;
 use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::{App, Deploy, JoinToken};
 use crate::state::store::{Store, StoreError};
@@ -53,6 +54,9 @@ pub(super) async fn run(
             _ = certificate_check.tick() => {
                 if let Err(error) = renew_due(&store, &certificates).await {
                     tracing::error!(%error, "public certificates could not be renewed");
+                }
+                if let Err(error) = public_name::apply(&store, &config, &certificates).await {
+                    tracing::error!(%error, "`control.public_name` could not be applied");
                 }
             }
             _ = sweep_check.tick() => {

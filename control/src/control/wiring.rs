@@ -261,12 +261,28 @@ impl Wiring {
         .by_clock(handles.identity.clock().clone())
         .with_repositories(repositories)
         .counting(api.traffic.clone(), api.accounts.clone())
+        .forwarding(self.spawn_public_api())
         .handing_over((!api.config.store.is_empty()).then_some(keys));
         tasks.spawn_vital(
             "node plane",
             node_plane::serve(listener, handles.identity.clone(), service, drain.clone()),
         );
         Ok(())
+    }
+
+    /// Serves the API under its public name, if it has one. Returns where its connections go.
+    fn spawn_public_api(&self) -> Option<mpsc::Sender<tokio::io::DuplexStream>> {
+        let refused = self.handles.metrics.counter(
+            "atoll_control_public_connections_refused",
+            "Connections to the API's public name that were closed because too many were open",
+        );
+        self.api.config.public_name.as_ref()?;
+        let (sender, forwarded) = mpsc::channel(256);
+        self.tasks.spawn_vital(
+            "public API",
+            api::serve_public(self.api.clone(), forwarded, refused, self.drain.clone()),
+        );
+        Some(sender)
     }
 
     pub(super) fn spawn_api(&self, listener: TcpListener, tls: Option<Arc<ServerTls>>) {

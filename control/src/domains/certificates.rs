@@ -83,6 +83,11 @@ impl Certificates {
         domain: &str,
         now_ms: u64,
     ) -> Result<Domain, CertificateError> {
+        Ok(Domain::of_platform(cluster, domain, self.issue_for(domain, now_ms)?))
+    }
+
+    /// Issues a new certificate for any name.
+    pub(crate) fn issue_for(&self, domain: &str, now_ms: u64) -> Result<StoredCertificate, CertificateError> {
         let issued = self.ca.issue(domain, now_ms)?;
         let sealed_key = self
             .sealer
@@ -90,7 +95,7 @@ impl Certificates {
             .map_err(CertificateError::Seal)?;
         let chain: Vec<&[u8]> = issued.chain.iter().map(AsRef::as_ref).collect();
         tracing::info!(domain, not_after_ms = issued.not_after_ms, "public certificate issued");
-        let certificate = StoredCertificate {
+        Ok(StoredCertificate {
             chain: issued.chain.iter().map(|certificate| BASE64.encode(certificate)).collect(),
             sealed_key,
             fingerprint: fingerprint_hex(&chain.concat()),
@@ -98,8 +103,7 @@ impl Certificates {
             not_after_ms: issued.not_after_ms,
             issuer: None,
             renewal: None,
-        };
-        Ok(Domain::of_platform(cluster, domain, certificate))
+        })
     }
 
     /// The zone's certificate that a name can use now, if the ACME CA has issued one. `find` reads the store.
@@ -177,6 +181,14 @@ impl Certificates {
         let UnsealedCertificate { chain, key } = self.unseal(&of, &certificate)?;
         let domain = if kind == KeyKind::Rsa { format!("{RSA_PREFIX}{name}") } else { name };
         Some(DomainCertificate { domain, chain, key, fingerprint: certificate.fingerprint })
+    }
+
+    /// The certificate of the API's public name, for handshakes.
+    pub(crate) fn for_control(&self, stored: &ZoneCertificate) -> Option<rustls::sign::CertifiedKey> {
+        let UnsealedCertificate { chain, key } = self.unseal(&stored.domain, &stored.certificate)?;
+        let key = atoll_identity::PrivatePkcs8KeyDer::from(key).into();
+        let key = atoll_identity::crypto_provider().key_provider.load_private_key(key).ok()?;
+        Some(rustls::sign::CertifiedKey::new(chain.into_iter().map(CertificateDer::from).collect(), key))
     }
 
     /// The certificate of a domain that replaces the usual one at a site.

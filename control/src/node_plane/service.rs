@@ -6,6 +6,7 @@ use super::challenge::Challenges;
 use super::join::{JoinError, NodeClaim, RateLimit, join};
 use super::news;
 use super::placed::placed_on;
+use super::public_api;
 use super::renewal;
 use super::renewal::{NodeCertificates, der};
 use super::repository::{self, Replies};
@@ -31,6 +32,7 @@ use atoll_mesh_ca::{CaError, MeshCa, TokenRefusal, token};
 use atoll_model::{ClusterName, NodeName, OrgName, RegionName, Role};
 use atoll_process::clock::unix_ms;
 use atoll_process::text::chain;
+use atoll_wire::node::ApiBytes;
 use atoll_wire::node::node_plane_server::NodePlane;
 use atoll_wire::node::{
     BuildPiece, BundleNews, BundlePiece, ChallengeReply, ChallengeRequest, ControlMessage,
@@ -46,6 +48,7 @@ use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -83,6 +86,8 @@ pub(crate) struct NodePlaneService {
     handover: Option<CaKeys>,
     traffic: Traffic,
     accounts: Accounts,
+    /// Takes the connections to the API's public name.
+    public_api: Option<mpsc::Sender<DuplexStream>>,
     metrics: NodePlaneMetrics,
 }
 
@@ -112,6 +117,7 @@ impl NodePlaneService {
             handover: None,
             traffic: Traffic::default(),
             accounts: Accounts::default(),
+            public_api: None,
             metrics,
         })
     }
@@ -126,6 +132,12 @@ impl NodePlaneService {
     #[must_use]
     pub(crate) fn with_repositories(self, repositories: Option<Repositories>) -> Self {
         Self { repositories, ..self }
+    }
+
+    /// Passes on the connections to the API's public name.
+    #[must_use]
+    pub(crate) fn forwarding(self, public_api: Option<mpsc::Sender<DuplexStream>>) -> Self {
+        Self { public_api, ..self }
     }
 
     /// Keeps the statistics and the usage that nodes report.
@@ -556,6 +568,20 @@ impl NodePlane for NodePlaneService {
             Err(error @ BatchError::Invalid) => Err(Status::invalid_argument(error.to_string())),
             Err(error @ BatchError::Store(_)) => Err(Status::unavailable(error.to_string())),
         }
+    }
+
+    type ForwardApiStream = public_api::Outbound;
+
+    async fn forward_api(
+        &self,
+        request: Request<Streaming<ApiBytes>>,
+    ) -> Result<Response<public_api::Outbound>, Status> {
+        if !self.node(&request)?.1.roles.has(Role::Edge) {
+            return Err(Status::permission_denied("only edges pass connections on to the API"));
+        }
+        let api =
+            self.public_api.as_ref().ok_or_else(|| Status::unimplemented("the API has no public name"))?;
+        public_api::forward(api, request.into_inner()).map(Response::new)
     }
 
     type AttachStream = ReceiverStream<Result<ControlMessage, Status>>;

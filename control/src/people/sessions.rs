@@ -5,7 +5,7 @@ use super::refresh_token::RefreshToken;
 use super::refusal::Refusal;
 use crate::config::SessionsConfig;
 use crate::state::store::objects::{
-    ApiToken, Member, MemberSource, RefreshRotation, Session, SessionKey, TokenRole,
+    ApiToken, ClientKind, Member, MemberSource, RefreshRotation, Session, SessionKey, TokenRole,
 };
 use crate::state::store::seal::Sealer;
 use crate::state::store::{Change, Store, StoreError};
@@ -44,6 +44,7 @@ impl Issuer {
         change: &mut Change<'_>,
         member: Member,
         grant: Option<&str>,
+        client: ClientKind,
         now_ms: u64,
     ) -> Result<SessionTokens, Refusal> {
         let mut others = of_member(change, &member.tail());
@@ -60,6 +61,7 @@ impl Issuer {
             ends_ms: (member.is_of_provider() && grant.is_none()).then_some(now_ms + WITHOUT_GRANT_MS),
             org: member.org.clone(),
             key,
+            client,
             rotation: RefreshRotation { current: 0, previous: None, rotated_ms: now_ms },
             tokens: Vec::new(),
             token_expires_ms: 0,
@@ -91,6 +93,7 @@ impl Issuer {
             apps: Vec::new(),
             is_of_job: false,
             session: Some(session.key.clone()),
+            client: session.client,
         };
         change.put(&token)?;
         session.tokens.push(token.hash);

@@ -4,6 +4,7 @@
 //! order continues it after its restart. [`atoll_acme::OrderSchedule`] decides whose turn it is.
 
 mod order;
+mod public_name;
 mod renewal;
 mod usage;
 mod zone;
@@ -190,7 +191,10 @@ impl Orders {
             Some(keys) => {
                 for key in &keys {
                     match key.split_once('/') {
-                        Some(("zone-certificate", _)) => self.put_zone(agenda, zone.as_ref()),
+                        Some(("zone-certificate", _)) => {
+                            self.put_zone(agenda, zone.as_ref());
+                            self.put_public_name(agenda);
+                        }
                         Some(("domain" | "certificate-order", tail)) => self.put(agenda, tail, zone.as_ref()),
                         _ => {}
                     }
@@ -204,6 +208,7 @@ impl Orders {
 
     async fn put_all(&self, agenda: &mut OrderSchedule, zone: Option<&ZoneCertificate>) {
         agenda.clear();
+        self.put_public_name(agenda);
         self.put_zone(agenda, zone);
         let mut after = None;
         loop {
@@ -223,6 +228,7 @@ impl Orders {
     fn put(&self, agenda: &mut OrderSchedule, tail: &str, zone: Option<&ZoneCertificate>) {
         match tail == self.zone_tail() {
             true => self.put_zone(agenda, zone),
+            false if self.public_name_at(tail).is_some() => self.put_public_name(agenda),
             false => self.put_domain(agenda, tail, self.store.get(tail).as_ref(), zone),
         }
     }
@@ -325,10 +331,10 @@ impl Orders {
             self.forget_account().await;
         }
         let (directory, tail) = (self.directory().to_owned(), tail.to_owned());
-        let is_zone = tail == self.zone_tail();
+        let is_of_platform = tail == self.zone_tail() || self.public_name_at(&tail).is_some();
         let stored = self.store.change(move |change| {
             change.undesire(atoll_model::Kind::CHALLENGE, "", &tail);
-            if !is_zone && change.get::<Domain>(&tail).is_none() {
+            if !is_of_platform && change.get::<Domain>(&tail).is_none() {
                 return Ok(());
             }
             let known = change.get::<CertificateOrder>(&tail).filter(|order| order.directory == directory);

@@ -1,10 +1,10 @@
 //! Public TLS: chooses the certificate by server name, or refuses the handshake.
 
-use super::tcp;
+use super::{control_api, tcp};
 use crate::request::ClientRequests;
 use crate::state::Worker;
 use crate::tls::certificates::Certificate;
-use crate::tls::challenges::ACME_TLS;
+use crate::tls::challenges::{ACME_TLS, is_validation};
 use crate::tls::host_settings::{ClientAuth, VerifiedClient};
 use atoll_model::Listener;
 use atoll_proxy::http::exchange::{ConnectionInfo, TlsInfo};
@@ -49,6 +49,23 @@ enum HandshakeError {
 pub(crate) async fn serve(worker: Rc<Worker>, stream: TcpStream, peer: SocketAddr) {
     let shared = Arc::clone(&worker.shared);
     let Ok(local) = stream.local_addr() else { return };
+    let api_name = shared.views.load().api_name().cloned();
+    // Before the names of apps, among which there may be a wildcard.
+    if let Some(api_name) = api_name {
+        let Ok(_client) = shared.connect(peer.ip()) else { return };
+        let asks_for_api = tokio::select! {
+            asks_for_api = tcp::asks_for(&stream, &api_name) => asks_for_api,
+            () = shared.drain.forced() => None,
+        };
+        match asks_for_api {
+            Some(true) => return Box::pin(control_api::forward(&shared, stream, peer)).await,
+            Some(false) => {}
+            None => {
+                shared.metrics.handshake_errors.inc();
+                return;
+            }
+        }
+    }
     let by_name = shared.views.load().ports.tcp.get(&Listener::HTTPS).cloned();
     if let Some(by_name) = by_name
         && let Some(rule) = tcp::by_name(&by_name, &shared.site.labels, &stream, local.ip()).await
@@ -142,11 +159,6 @@ async fn handshake(stream: TcpStream, worker: &Worker) -> Result<Handshake, Hand
     let stream = start.into_stream(Arc::new(config)).await?;
     let client_auth = settings.and_then(|settings| settings.client.clone());
     Ok(Handshake { stream, certificate, server_name, client_auth })
-}
-
-/// Whether a CA asks for the certificate that proves a domain. It offers no other protocol.
-fn is_validation(hello: &ClientHello<'_>) -> bool {
-    hello.alpn().is_some_and(|mut offered| offered.next() == Some(ACME_TLS) && offered.next().is_none())
 }
 
 async fn refuse<T>(mut stream: ReadAhead<TcpStream>) -> Result<T, HandshakeError> {

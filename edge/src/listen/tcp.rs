@@ -7,6 +7,7 @@ use super::{proxy_protocol, udp};
 use crate::state::Worker;
 use crate::state::places::EdgeLabels;
 use crate::state::views::ports::{Port, Rule};
+use crate::tls::challenges::is_validation;
 use atoll_model::Listener;
 use atoll_proxy::Side;
 use atoll_proxy::http::bytes::{abort, from_socket, into_socket, reset};
@@ -102,16 +103,28 @@ pub(crate) async fn by_name(
     port.of_name(&name).filter(|rule| rule.is_for(places, local)).cloned()
 }
 
+/// Whether a client asks for this name, other than to validate it; `None` if it says nothing in time.
+pub(crate) async fn asks_for(stream: &TcpStream, name: &str) -> Option<bool> {
+    let hello = timeout(HELLO_TIMEOUT, peek_hello(stream)).await.ok()?;
+    Some(matches!(hello, Some(Hello::Name(asked)) if asked == name))
+}
+
 async fn asked_name(stream: &TcpStream) -> Option<String> {
+    match peek_hello(stream).await? {
+        Hello::Name(name) | Hello::Validation(name) => Some(name),
+        Hello::None | Hello::Unfinished => None,
+    }
+}
+
+async fn peek_hello(stream: &TcpStream) -> Option<Hello> {
     let (mut seen, mut before) = (vec![0; HELLO_ROOM], 0);
     let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
     loop {
         let count = stream.peek(&mut seen).await.ok().filter(|count| *count > 0)?;
         if count > before {
             match read_name(&seen[..count]) {
-                Hello::Name(name) => return Some(name),
-                Hello::None => return None,
                 Hello::Unfinished => {}
+                hello => return Some(hello),
             }
             before = count;
             backoff.reset();
@@ -132,6 +145,8 @@ async fn asked_name(stream: &TcpStream) -> Option<String> {
 #[derive(Debug, PartialEq, Eq)]
 enum Hello {
     Name(String),
+    /// A CA asks for the certificate that proves this name.
+    Validation(String),
     /// It asks for no name, or is no TLS.
     None,
     /// There is more to come.
@@ -148,7 +163,9 @@ fn read_name(mut bytes: &[u8]) -> Hello {
             Ok(None) => {}
             Ok(Some(accepted)) => {
                 let name = accepted.client_hello().server_name().map(str::to_ascii_lowercase);
-                return name.map_or(Hello::None, Hello::Name);
+                let named =
+                    if is_validation(&accepted.client_hello()) { Hello::Validation } else { Hello::Name };
+                return name.map_or(Hello::None, named);
             }
             Err(_malformed) => return Hello::None,
         }

@@ -16,7 +16,9 @@ impl ClientRequests {
         exchange: &Exchange,
     ) -> Result<HostMatch<'s>, LocalReply> {
         let name = normalize_host(exchange.authority()).ok_or(edge_reply(Reason::BadRequest))?;
-        if self.certificate.as_ref().is_some_and(|certificate| !certificate.covers(&name)) {
+        // A browser asks for the API on an app's connection if the zone's certificate covers both names.
+        let is_api = || snapshot.api_name().is_some_and(|api| **api == *name);
+        if self.certificate.as_ref().is_some_and(|certificate| !certificate.covers(&name) || is_api()) {
             return Err(edge_reply(Reason::Misdirected));
         }
         let host =

@@ -74,11 +74,18 @@ pub(crate) struct Snapshot {
     pub(crate) protection: Tables,
     /// Ports for services without HTTP.
     pub(crate) ports: Arc<Ports>,
+    /// The API's public name, with the id of its virtual host.
+    control_api: Option<(Arc<str>, Arc<str>)>,
     /// The newest desired state that was seen: the store's epoch and revision.
     pub(crate) desired: (u64, u64),
 }
 
 impl Snapshot {
+    /// The API's public name.
+    pub(crate) fn api_name(&self) -> Option<&Arc<str>> {
+        self.control_api.as_ref().map(|(name, _)| name)
+    }
+
     /// Whether a domain is known here, but only other edges serve it.
     pub(crate) fn is_elsewhere(&self, domain: &str) -> bool {
         self.elsewhere.values().any(|domains| domains.contains(domain))
@@ -256,6 +263,10 @@ impl ViewWriter {
             false => entry.decode::<record::VirtualHost>()?,
             true => record::VirtualHost::default(),
         };
+        self.working.control_api.take_if(|(_, id)| *id == entry.key);
+        if let Some(name) = body.domains.first().filter(|_| body.is_of_control) {
+            self.working.control_api = Some((name.as_str().into(), Arc::clone(&entry.key)));
+        }
         let elsewhere = self.served_elsewhere(&body);
         body.domains.retain(|domain| !elsewhere.contains(domain));
         if elsewhere.is_empty() && self.working.elsewhere.contains_key(&entry.key) {

@@ -75,6 +75,11 @@ fn self_signed(domain: &str, key_authorization: &str) -> Result<Arc<CertifiedKey
     Ok(Arc::new(CertifiedKey::new(vec![certificate.der().clone()], key)))
 }
 
+/// Whether a CA asks for the certificate that proves a domain. It offers no other protocol.
+pub(crate) fn is_validation(hello: &rustls::server::ClientHello<'_>) -> bool {
+    hello.alpn().is_some_and(|mut offered| offered.next() == Some(ACME_TLS) && offered.next().is_none())
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]

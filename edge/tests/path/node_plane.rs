@@ -116,6 +116,14 @@ impl NodePlane for Plane {
         no()
     }
 
+    type ForwardApiStream = tokio_stream::Empty<Result<atoll_wire::node::ApiBytes, Status>>;
+    async fn forward_api(
+        &self,
+        _: Request<Streaming<atoll_wire::node::ApiBytes>>,
+    ) -> Result<Response<Self::ForwardApiStream>, Status> {
+        no()
+    }
+
     async fn report_stats(&self, _: Request<Streaming<Report>>) -> Result<Response<ReportReply>, Status> {
         Ok(Response::new(ReportReply::default()))
     }

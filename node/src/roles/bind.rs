@@ -33,6 +33,7 @@ pub(super) struct Binder {
     pub ca: Option<Arc<MeshCa>>,
     pub telemetry: Telemetry,
     pub node_plane: Channel,
+    pub dialer: atoll_edge::NodePlaneDialer,
 }
 
 impl Binder {
@@ -54,9 +55,9 @@ impl Binder {
             Component::Role(Role::Host) => {
                 BoundComponent::Host(block_in_place(|| bind_host(&context, telemetry, node_plane))?.into())
             }
-            Component::Role(Role::Edge) => {
-                BoundComponent::Edge(block_in_place(|| bind_edge(&context, telemetry, node_plane))?.into())
-            }
+            Component::Role(Role::Edge) => BoundComponent::Edge(
+                block_in_place(|| bind_edge(&context, telemetry, node_plane, self.dialer.clone()))?.into(),
+            ),
             Component::Dns => BoundComponent::Dns(Dns::bind(&context, node_plane)?.into()),
         })
     }
@@ -144,6 +145,7 @@ fn bind_edge(
     context: &NodeContext,
     telemetry: &Telemetry,
     node_plane: Channel,
+    node_plane_dialer: atoll_edge::NodePlaneDialer,
 ) -> anyhow::Result<atoll_edge::BoundEdge> {
     let config = &context.config;
     let handles = atoll_edge::Handles {
@@ -161,6 +163,7 @@ fn bind_edge(
         tasks: context.data_path.tasks.clone(),
         sockets: context.sockets.clone(),
         node_plane,
+        node_plane_dialer,
     };
     Edge::bind(config.edge.clone(), handles).context(match config.anycast.addresses.as_slice() {
         [] => "the role edge cannot start",

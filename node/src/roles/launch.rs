@@ -53,8 +53,12 @@ pub(crate) async fn bind_all(
         attempts.push((component, bound.map(BoundComponent::Control)));
     }
     let node_plane = node_plane::channel(control_addresses.clone(), &context.identity);
+    let (addresses, identity) = (control_addresses.clone(), context.identity.clone());
+    let dialer =
+        atoll_edge::NodePlaneDialer(Arc::new(move || node_plane::channel(addresses.clone(), &identity)));
     let telemetry = telemetry::start(context, node_plane.clone())?;
-    let binder = Arc::new(Binder { context: context.clone(), ca, telemetry, node_plane: node_plane.clone() });
+    let binder =
+        Arc::new(Binder { dialer, context: context.clone(), ca, telemetry, node_plane: node_plane.clone() });
     for component in Component::all_of(config).filter(|one| *one != Component::Role(Role::Control)) {
         attempts.push((component, binder.bind(component).await));
     }

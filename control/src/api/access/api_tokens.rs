@@ -7,7 +7,7 @@ use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
-use crate::state::store::objects::ApiToken;
+use crate::state::store::objects::{ApiToken, ClientKind};
 use atoll_api_types::tokens::{ApiTokenRequest, ApiTokenRevoked, ApiTokenView, NewApiToken, TokenRole};
 use atoll_model::OrgName;
 use atoll_process::clock::unix_ms;
@@ -95,7 +95,7 @@ pub(in crate::api) async fn create(
             used_ms: None,
             apps: input.apps,
             is_of_job: false,
-            session: None,
+            session: None, client: ClientKind::Program,
             org,
         };
         change.put(&token)?;

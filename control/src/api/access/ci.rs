@@ -9,7 +9,7 @@ use crate::apps::ci::{Grant, Job, Refusal, grant};
 use crate::apps::object_id;
 use crate::state::caller::{AuditedRequest, Caller};
 use crate::state::store::Change;
-use crate::state::store::objects::{ApiToken, CiTrust};
+use crate::state::store::objects::{ApiToken, CiTrust, ClientKind};
 use atoll_api_types::tokens::{IdToken, JobToken, TokenRole, TrustRequest, TrustView};
 use atoll_model::{ObjectId, OrgName};
 use atoll_process::clock::unix_ms;
@@ -256,6 +256,7 @@ fn give(
         apps,
         is_of_job: true,
         session: None,
+        client: ClientKind::Program,
     };
     change.put(&token)?;
     log(change, &token)?;

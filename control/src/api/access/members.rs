@@ -110,6 +110,7 @@ pub(in crate::api) async fn invite(
     }
     let org = orgs::meant(&api.store, &caller, org)?;
     check_role(&caller, &org, role)?;
+    let public_url = crate::domains::public_name::current(&api.store).map(|name| api.config.url(&name));
     let (addresses, ca_fingerprint) = (addresses(&api), api.ca.fingerprint());
     change(&api, request, move |change| {
         check_name_is_free(change, &caller, &org, &name)?;
@@ -124,7 +125,7 @@ pub(in crate::api) async fn invite(
             role: role.as_str().to_owned(),
             code,
             expires_ms: made.expires_ms,
-            public_url: None,
+            public_url,
             addresses,
             ca_fingerprint,
         };

@@ -2,7 +2,7 @@
 
 use crate::api::changes::decode;
 use crate::api::{Api, Problem};
-use crate::people::Refusal;
+use crate::people::{ClientKind, Refusal};
 use atoll_api_types::people::{
     AuthorizationPage, AuthorizationRequest, DeviceCode, RefreshRequest, SessionRequest, SessionRevoked,
     SessionTokens, SignInMethods, SignInPending, SignInProof,
@@ -67,16 +67,18 @@ pub(in crate::api) async fn create(State(api): State<Api>, body: Bytes) -> Resul
     let SessionRequest { proof, org } = read(&body)?;
     let (people, now_ms) = (&api.people, unix_ms());
     let begun = match proof {
-        SignInProof::Invitation { code, attempt } => people.accept_invitation(code, attempt, org).await,
+        SignInProof::Invitation { code, attempt } => {
+            people.accept_invitation(code, attempt, org, ClientKind::Program).await
+        }
         SignInProof::AuthorizationCode { code, issuer, port, code_verifier } => {
             let (callback, back) = ((code.as_str(), issuer.as_deref()), redirect_uri(port));
             let answer =
                 people.provider()?.ask(|client| client.redeem_code(callback, &back, &code_verifier, now_ms));
-            people.accept_person(answer.await, org).await
+            people.accept_person(answer.await, org, ClientKind::Program).await
         }
         SignInProof::DeviceCode(code) => {
             let answer = people.provider()?.ask(|client| client.redeem_device(&code, now_ms));
-            people.accept_person(answer.await, org).await
+            people.accept_person(answer.await, org, ClientKind::Program).await
         }
     };
     match begun {

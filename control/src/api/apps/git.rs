@@ -4,6 +4,7 @@
 use crate::api::Api;
 use crate::api::auth::token_of;
 use crate::artifacts::git::Call;
+use crate::people::ClientKind;
 use atoll_api_types::tokens::TokenRole;
 use axum::body::{Body, Bytes};
 use axum::extract::{Path, Request, State};
@@ -68,7 +69,7 @@ async fn answer(api: &Api, app: &str, what: &str, request: Request) -> Result<Re
     let Some(text) = password(request.headers()) else {
         return refuse(StatusCode::UNAUTHORIZED, "sign in with an API token as the password");
     };
-    let Some(token) = token_of(api, &text) else {
+    let Some(token) = token_of(api, &text).filter(|token| token.client == ClientKind::Program) else {
         api.metrics.unauthorized.inc();
         return refuse(StatusCode::UNAUTHORIZED, "this token is not valid, or not any more");
     };

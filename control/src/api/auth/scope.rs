@@ -1,4 +1,5 @@
-//! Which operations a token may use that is limited to apps: those that concern nothing but these apps.
+//! Which operations a token may use that is limited to apps: those that concern nothing but these apps. And which
+//! ones a browser may use.
 
 use crate::api::operation::Operation;
 use crate::state::caller::Caller;
@@ -16,6 +17,22 @@ const NO_APP: [&str; 7] = [
     "/v1/blobs",
     "/v1/blobs/{sha256}",
 ];
+
+/// Whether a browser's token is valid for an operation: reads, and the changes that the page offers. A script that gets
+/// into the page must not be able to make a token that outlives the session, or to run commands.
+pub(in crate::api) fn is_of_dashboard(operation: &Operation) -> bool {
+    matches!(
+        (operation.method.as_str(), operation.template.as_str()),
+        (
+            "POST",
+            "/v1/apps/{app}/rollback"
+                | "/v1/apps/{app}/cancel"
+                | "/v1/apps/{app}/purges"
+                | "/v1/apps/{app}/services/{service}/release"
+        )
+    ) || operation.method == http::Method::GET
+        && operation.template != "/v1/apps/{app}/services/{service}/stream"
+}
 
 /// Whether the caller may use an operation with this query.
 pub(in crate::api) fn allows(store: &Store, caller: &Caller, operation: &Operation, query: &str) -> bool {

@@ -112,6 +112,7 @@ fn virtual_host(
         routes: is_default.then_some(all).into_iter().collect(),
         protection,
         restricted_routes: Vec::new(),
+        is_of_control: false,
     };
     if is_restricted {
         std::mem::swap(&mut body.routes, &mut body.restricted_routes);

@@ -23,8 +23,8 @@ pub(crate) use atoll_api_types::tokens::TokenRole;
 pub(crate) use backup::{Backup, Backups, RestoreMarker};
 pub(crate) use ca::{NodeKeys, Revocation, SealedCa, SigningMarker};
 pub(crate) use certificates::{
-    AcmeAccount, AcmeUsage, CertificateOrder, CertificateWish, DomainKey, KeyKind, RetainedCertificate,
-    StoredCertificate, ZoneCertificate,
+    AcmeAccount, AcmeUsage, CertificateOrder, CertificateWish, DomainKey, KeyKind, PublicName,
+    RetainedCertificate, StoredCertificate, ZoneCertificate,
 };
 pub(crate) use checkpoint::{Checkpoint, Rollback};
 pub(crate) use defaults::PlatformDefaults;
@@ -32,7 +32,7 @@ pub(crate) use deploy::{Cause, Deploy, DeployState, KeptLine, ServiceChange};
 pub(crate) use job::{Job, JobBuild, JobEnd, JobOutput, JobPlace};
 pub(crate) use kill::Kill;
 pub(crate) use people::{
-    Invitation, InvitationUse, Member, MemberSource, RefreshRotation, Session, SessionKey,
+    ClientKind, Invitation, InvitationUse, Member, MemberSource, RefreshRotation, Session, SessionKey,
 };
 pub(crate) use protection::{AddressList, ChunkFacts, OrgQuotas, Quotas};
 pub(crate) use purges::{AppPurges, Purged};
@@ -231,6 +231,8 @@ pub(crate) struct ApiToken {
     /// The session of the person who has it. It is gone soon after its end, too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<SessionKey>,
+    #[serde(default, skip_serializing_if = "ClientKind::is_program")]
+    pub client: ClientKind,
 }
 
 /// A branch of a repository whose CI jobs get tokens.
@@ -603,6 +605,7 @@ stored!(AcmeAccount, "acme-account", |o| o.directory);
 stored!(AcmeUsage, "acme-usage", |o| o.scope);
 stored!(RetainedCertificate, "retained-certificate", |o| format!("{}/{}", o.org, o.domain));
 stored!(ZoneCertificate, "zone-certificate", |o| o.domain);
+stored!(PublicName, "public-name", |_o| Self::TAIL);
 stored!(CertificateOrder, "certificate-order", |o| format!("{}/{}", o.org, o.domain));
 stored!(DomainKey, "domain-key", |o| o.org.to_string());
 stored!(DomainClaim, "domain-claim", |o| DomainClaim::tail(&o.domain));

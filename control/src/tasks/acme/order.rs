@@ -41,6 +41,9 @@ impl Orders {
         if tail == self.zone_tail() {
             return self.order_for_zone(tail).await;
         }
+        if let Some(name) = self.public_name_at(tail) {
+            return self.order_for_public_name(tail, name).await;
+        }
         let (zone, domain) = (self.zone_certificate(), self.store.get::<Domain>(tail));
         let needed = domain.and_then(|domain| Some((self.needed(&domain, zone.as_ref())?, domain)));
         let Some((kind, domain)) = needed else { return Ok(()) };

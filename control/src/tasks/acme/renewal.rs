@@ -12,6 +12,9 @@ use data_encoding::BASE64;
 impl Orders {
     /// A certificate that our CA has issued for this name.
     fn certificate_at(&self, tail: &str) -> Option<StoredCertificate> {
+        if let Some(name) = self.public_name_at(tail) {
+            return self.public_certificate(&name);
+        }
         let certificate = match tail == self.zone_tail() {
             true => self.zone_certificate()?.certificate,
             false => self.store.get::<Domain>(tail).filter(|domain| !domain.shared)?.certificate,
@@ -55,8 +58,9 @@ impl Orders {
         let Some(advice) = advice else { return };
         let known = certificate.renewal;
         let Some(renewal) = agenda.advised(&tail, advice, known, unix_ms(), rand::random()) else { return };
-        let (is_zone, fingerprint) = (tail == self.zone_tail(), certificate.fingerprint);
-        let stored = self.store.change(move |change| match is_zone {
+        let is_of_platform = tail == self.zone_tail() || self.public_name_at(&tail).is_some();
+        let fingerprint = certificate.fingerprint;
+        let stored = self.store.change(move |change| match is_of_platform {
             true => note_for_zone(change, &tail, &fingerprint, renewal),
             false => note(change, &tail, &fingerprint, renewal),
         });

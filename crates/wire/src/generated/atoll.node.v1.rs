@@ -205,6 +205,11 @@ pub struct AllOrgs {
     #[prost(string, repeated, tag = "1")]
     pub orgs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ApiBytes {
+    #[prost(bytes = "vec", tag = "1")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchEdgeKeyRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1736,6 +1741,31 @@ pub mod node_plane_client {
                 .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "ReportUsage"));
             self.inner.unary(req, path, codec).await
         }
+        /// Carries one connection that a client has opened to the API's public name at an edge. Its TLS ends at control.
+        pub async fn forward_api(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::ApiBytes>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ApiBytes>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/atoll.node.v1.NodePlane/ForwardApi",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "ForwardApi"));
+            self.inner.streaming(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1910,6 +1940,17 @@ pub mod node_plane_server {
             tonic::Response<super::super::super::stats::v1::UsageReply>,
             tonic::Status,
         >;
+        /// Server streaming response type for the ForwardApi method.
+        type ForwardApiStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ApiBytes, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Carries one connection that a client has opened to the API's public name at an edge. Its TLS ends at control.
+        async fn forward_api(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::ApiBytes>>,
+        ) -> std::result::Result<tonic::Response<Self::ForwardApiStream>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct NodePlaneServer<T> {
@@ -2845,6 +2886,50 @@ pub mod node_plane_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/atoll.node.v1.NodePlane/ForwardApi" => {
+                    #[allow(non_camel_case_types)]
+                    struct ForwardApiSvc<T: NodePlane>(pub Arc<T>);
+                    impl<T: NodePlane> tonic::server::StreamingService<super::ApiBytes>
+                    for ForwardApiSvc<T> {
+                        type Response = super::ApiBytes;
+                        type ResponseStream = T::ForwardApiStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::ApiBytes>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodePlane>::forward_api(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ForwardApiSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -327,6 +327,9 @@ pub struct VirtualHost {
     /// Settings that have no field above. No domain is in two of them.
     #[prost(message, repeated, tag = "15")]
     pub extensions: ::prost::alloc::vec::Vec<HostExtensions>,
+    /// Whether its domain is the API's public name. Edges pass TLS connections for that on to control.
+    #[prost(bool, tag = "70")]
+    pub is_of_control: bool,
 }
 /// Settings of some domains that have no field of their own.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

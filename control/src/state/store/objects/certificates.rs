@@ -150,3 +150,16 @@ pub(crate) struct DomainKey {
     pub org: OrgName,
     pub key: String,
 }
+
+/// The name under which edges pass connections on to the API. Its certificate is stored as a [`ZoneCertificate`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PublicName {
+    pub name: String,
+    /// The app that would get this name in the zone.
+    pub app: Option<atoll_model::AppName>,
+}
+
+impl PublicName {
+    /// The tail of its key. There is at most one.
+    pub(crate) const TAIL: &'static str = "current";
+}

@@ -102,11 +102,30 @@ impl SessionKey {
     }
 }
 
+/// What holds a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum ClientKind {
+    /// The CLI, or any other program.
+    #[default]
+    Program,
+    /// The dashboard. Its tokens may only do what the page offers.
+    Browser,
+}
+
+impl ClientKind {
+    pub(super) fn is_program(&self) -> bool {
+        *self == Self::Program
+    }
+}
+
 /// A person's sign-in on one machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Session {
     pub org: OrgName,
     pub key: SessionKey,
+    #[serde(default)]
+    pub client: ClientKind,
     pub rotation: RefreshRotation,
     /// The hashes of its API tokens, oldest first.
     pub tokens: Vec<String>,
