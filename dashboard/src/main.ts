@@ -1,5 +1,7 @@
 import { mount } from "svelte";
+import { isDirect } from "./api/session";
+import PublicRoot from "./shell/PublicRoot.svelte";
 import Root from "./shell/Root.svelte";
 import "./style.css";
 
-mount(Root, { target: document.body });
+mount(isDirect ? PublicRoot : Root, { target: document.body });

@@ -1,29 +1,13 @@
-// Requests to the API, through the proxy of `atoll dashboard`.
+// Requests to the API, under its public name or through the proxy of `atoll dashboard`.
 
-import { printable } from "../text/printable";
+import { ApiError, failureOf, parse } from "./error";
+import { isDirect, token } from "./session";
+
+export { ApiError, parse };
 
 /** Unlike a cookie, local storage belongs to one port. */
 export const SESSION_KEY = "atoll.session";
 const TIMEOUT_MS = 35_000;
-
-export class ApiError extends Error {
-  constructor(
-    message: string,
-    readonly status = 0,
-    readonly code = "",
-  ) {
-    super(message);
-  }
-
-  static from(error: unknown): ApiError {
-    return error instanceof ApiError ? error : new ApiError("The connection was lost.");
-  }
-
-  /** Whether the CLI or control is away, which concerns the whole page. */
-  get isOutage(): boolean {
-    return this.code === "cli-unreachable" || this.code === "control-unreachable";
-  }
-}
 
 export type Query = Record<string, string | number | boolean | string[] | null | undefined>;
 
@@ -38,29 +22,24 @@ export function withQuery(path: string, query: Query): string {
   return pairs.length ? `${path}?${new URLSearchParams(pairs)}` : path;
 }
 
-/** Every string from the API passes here, so no view has to think of control characters. */
-export function parse<T>(json: string): T {
-  return JSON.parse(json, (_key, value) => (typeof value === "string" ? printable(value) : value));
-}
-
 /** Rejects with an `ApiError` unless the response is a success. */
 export async function send(path: string, init: RequestInit = {}): Promise<Response> {
-  const headers = { authorization: `Bearer ${localStorage.getItem(SESSION_KEY)}`, ...init.headers };
+  const bearer = isDirect ? await token() : localStorage.getItem(SESSION_KEY);
+  let response = await sendWith(bearer, path, init);
+  // The token has ended early, as after a change of the person's role.
+  if (isDirect && bearer && response.status === 401) response = await sendWith(await token(bearer), path, init);
+  if (response.ok) return response;
+  throw await failureOf(response);
+}
+
+function sendWith(bearer: string | null, path: string, init: RequestInit): Promise<Response> {
+  const headers = { authorization: `Bearer ${bearer}`, ...init.headers };
   const signal = init.signal ?? AbortSignal.timeout(TIMEOUT_MS);
   // Without `no-store`, Chromium makes tabs that ask for the same URL wait for each other.
-  const response = await fetch(path, { ...init, headers, signal, credentials: "omit", cache: "no-store" }).catch(() => {
+  return fetch(path, { ...init, headers, signal, credentials: "omit", cache: "no-store" }).catch(() => {
+    if (isDirect) throw ApiError.unreachable();
     throw new ApiError("`atoll dashboard` does not respond. If it has ended, run it again.", 0, "cli-unreachable");
   });
-  if (response.ok) return response;
-  const problem = await response
-    .text()
-    .then(parse<{ detail: string; code: string }>)
-    .catch(() => undefined);
-  throw new ApiError(
-    problem?.detail ?? `The API responded with status ${response.status}.`,
-    response.status,
-    problem?.code,
-  );
 }
 
 /** Reads an object, or all pages of a list. */

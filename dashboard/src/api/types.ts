@@ -259,13 +259,15 @@ export type AuditEntry = {
   app?: string | null;
   /** When the change was made, ms since 1970. */
   at_ms?: number;
-  /** The name of the token or node that made the change. */
+  /** The name of the person, token or node that made the change. */
   by?: string;
   /** The organization of the token or node. */
   by_org?: string;
   /** What changed, if that was easy to determine. */
   detail?: string;
-  /** The request's method; for nodes, the name of the call. */
+  /** The member's id, if a person who had signed in made it. */
+  member?: string | null;
+  /** The request's method; for nodes, the name of the call; for people also `sign-in`, `sign-out` or `role`. */
   method?: string;
   /** The values of the path's parameters, or the name of the created object. */
   object?: string;
@@ -303,6 +305,21 @@ export type AuthRule = {
   oidc?: OidcAuth | null;
   /** Lets everybody in: an exception from the rules after it. */
   open?: boolean;
+};
+
+/** Where a browser signs in. */
+export type AuthorizationPage = {
+  url: string;
+};
+
+/** The start of a sign-in with a browser on the CLI's machine. */
+export type AuthorizationRequest = {
+  /** The PKCE challenge, by the method `S256`. */
+  code_challenge: string;
+  /** The browser comes back to `http://127.0.0.1:PORT/callback`. */
+  port: number;
+  /** The browser brings it back. */
+  state: string;
 };
 
 /** Volumes that are being backed up. */
@@ -805,6 +822,18 @@ export type DeployStatus = {
   urls: string[];
   /** The version of the desired state that edges must have before the deploy is done. */
   version: number;
+};
+
+/** The start of a sign-in with a browser on another machine (RFC 8628). */
+export type DeviceCode = {
+  /** The proof, once the person has confirmed. */
+  device_code: string;
+  expires_in_s: number;
+  /** The pause between two attempts to begin the session. */
+  interval_s: number;
+  url: string;
+  /** What the person enters or confirms at the page. */
+  user_code: string;
 };
 
 /** Where the problem is, by the latest requests of the last five minutes. */
@@ -1428,6 +1457,18 @@ export type InstanceView = {
   warnings: string[];
 };
 
+/** A request for an invitation. */
+export type InvitationRequest = {
+  /** The person's name in the audit log, such as an email address. */
+  name: string;
+  /** The organization, if not the caller's own; only an operator can name another. */
+  org?: string | null;
+  /** At most the caller's role; `operator` only in the organization `default`. */
+  role: TokenRole;
+  /** How long it can be used, ms; three days by default, and 30 at most. */
+  ttl_ms?: number | null;
+};
+
 /** A line that a job wrote. */
 export type JobLine = {
   /** When it was written, ms since 1970. */
@@ -1593,6 +1634,38 @@ export type MapSite = {
   site: string;
 };
 
+/** A person who has lost access. */
+export type MemberRemoved = {
+  /** Whether the person stays listed as `blocked`, so that the provider does not let them in again. */
+  blocked: boolean;
+  id: string;
+  name: string;
+  /** The number of sessions that have ended. */
+  sessions: number;
+  /** The names of the API tokens that the person has created. They stay valid. */
+  tokens: string[];
+};
+
+/** A person in an organization. */
+export type MemberView = {
+  /** Who has invited the person. */
+  by?: string | null;
+  created_ms: number;
+  /** When the person's unused invitation expires. */
+  expires_ms?: number | null;
+  id: string;
+  name: string;
+  org: string;
+  role: TokenRole;
+  /** When the person last got a token. */
+  seen_ms?: number | null;
+  sessions: number;
+  /** `invitation` or `provider`. */
+  source: string;
+  /** `invited`, `active` or `blocked`. */
+  state: string;
+};
+
 /** Where copies of requests go. */
 export type Mirror = {
   /** The revisions, by their labels. */
@@ -1628,6 +1701,23 @@ export type NewApiToken = {
   org: string;
   role: TokenRole;
   token: string;
+};
+
+/** A new invitation. Its code is shown only this once. */
+export type NewInvitation = {
+  /** The URLs of the control nodes; none if the API only listens on loopback. */
+  addresses: string[];
+  /** SHA-256 of the root that has issued the certificate at those addresses, in hex. */
+  ca_fingerprint: string;
+  code: string;
+  expires_ms: number;
+  /** The id that the member has. */
+  id: string;
+  name: string;
+  org: string;
+  /** The API's public URL, if it has one. */
+  public_url?: string | null;
+  role: TokenRole;
 };
 
 /** What to run. */
@@ -2022,6 +2112,11 @@ export type Redirect = {
   code?: number;
   /** The URL, or a path on the same host. The request's query is kept, unless this has one. */
   to: Template;
+};
+
+/** Names a session. */
+export type RefreshRequest = {
+  refresh_token: string;
 };
 
 /** An external service, as the gateways of one region see it. */
@@ -2553,10 +2648,76 @@ export type ServiceView = {
   url?: string | null;
 };
 
+/** A request for a session. */
+export type SessionRequest = {
+  /** The organization; by default, the one in which the person has the highest role. */
+  org?: string | null;
+  proof: SignInProof;
+};
+
+/** The result of signing out. */
+export type SessionRevoked = {
+  /** False if there was no such session any more. */
+  revoked: boolean;
+};
+
+/** The tokens of a session. */
+export type SessionTokens = {
+  /** The bearer token for the API. */
+  access_token: string;
+  /** When the session ends even if it is used, ms since 1970: the provider has given no refresh token. */
+  ends_ms?: number | null;
+  /** How long that is valid. */
+  expires_in_ms: number;
+  name: string;
+  org: string;
+  /** The other organizations in which the provider gives the person a role. */
+  other_orgs: string[];
+  /** Gets the next tokens, once. */
+  refresh_token: string;
+  role: TokenRole;
+};
+
 /** `warning`: something will break, or works less well. `error`: something is broken, or about to be. */
 export type Severity = "ok" | "warning" | "error";
 
 export type Share = string;
+
+/** How people sign in to this platform. */
+export type SignInMethods = {
+  /** The issuer of the OpenID provider; null if people only sign in by invitation. */
+  provider?: string | null;
+  /** The port on the CLI's machine to which the provider sends browsers back; 0: any. */
+  redirect_port: number;
+};
+
+/** The person has not confirmed the device's code yet. */
+export type SignInPending = {
+  /** Whether pauses must be five seconds longer from now on. */
+  slow_down: boolean;
+};
+
+/** What shows who somebody is. */
+export type SignInProof = {
+  /** The code of an invitation. */
+  invitation: {
+    /** A random text. With the same one, the request can be repeated for a minute. */
+    attempt: string;
+    code: string;
+  };
+} | {
+  /** What the provider has sent the browser back with. */
+  authorization_code: {
+    code: string;
+    code_verifier: string;
+    /** The parameter `iss`, if there was one. */
+    issuer?: string | null;
+    port: number;
+  };
+} | {
+  /** The `device_code` of a sign-in on another machine. */
+  device_code: string;
+};
 
 /** A kind of telemetry. */
 export type Signal = "traces" | "metrics" | "access_logs" | "logs";
@@ -2866,6 +3027,26 @@ export type Unusual = {
 /** How an hour differs. */
 export type UnusualKind = "more_requests" | "fewer_requests" | "failures" | "latency";
 
+/** What one app has used on one day. */
+export type UsageView = {
+  app: string;
+  /** CPU time of its instances, jobs and builds. */
+  cpu_ms: number;
+  /** `YYYY-MM-DD`, in UTC. */
+  day: string;
+  /** Their resident memory, times how long they had it. */
+  memory_byte_seconds: number;
+  org: string;
+  /** Bytes that edges have received from its clients: bodies, TCP and UDP. */
+  received_bytes: number;
+  /** HTTP requests at edges. */
+  requests: number;
+  /** Bytes that edges have sent to them. */
+  sent_bytes: number;
+  /** The disk space of its volumes, times how long they had it. */
+  storage_byte_seconds: number;
+};
+
 /** What the value of a field must be. */
 export type ValueMatch = boolean | string;
 
@@ -2937,6 +3118,7 @@ export type VolumesView = {
   instance?: string | null;
   /** `null` if they were never moved. */
   latest_move?: VolumeMoveView | null;
+  org: string;
   region: string;
   service: string;
   /** `used`, `free`, `missing` if their host does not have the data or was removed, `removing`, `moving`, `restoring` while a backup is written into them, or `replaced` by restored ones. */
@@ -2962,6 +3144,8 @@ export type Whoami = {
   apps: string[];
   /** When the token expires, ms since 1970; null if it does not. */
   expires_ms?: number | null;
+  /** The id of the member who has signed in; null for other tokens. */
+  member?: string | null;
   /** The token's name. */
   name: string;
   /** The organization. */

@@ -35,8 +35,9 @@
 <svelte:window onstorage={() => (key = localStorage.getItem(SESSION_KEY))} />
 
 {#if identity.data && identity.error?.status !== 401}
-  <!-- Another run of the CLI on this port may have another token. -->
-  {#key JSON.stringify(identity.data)}<Shell identity={identity.data} outage={identity.error} />{/key}
+  <!-- Another run of the CLI on this port may have another token. A person's own changes all the time. -->
+  {#key JSON.stringify(identity.data.member ? { ...identity.data, token: "", expires_ms: 0 } : identity.data)}
+    <Shell identity={identity.data} outage={identity.error} />{/key}
 {:else}
   <SignedOut {reason} busy={signIn.busy || (!!key && !identity.error)} />
 {/if}

@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { untrack } from "svelte";
+  import { untrack, type Snippet } from "svelte";
   import type { ApiError } from "../api/client";
   import type { Whoami } from "../api/types";
   import AppPage from "../apps/AppPage.svelte";
@@ -16,7 +16,7 @@
   import { route } from "./route.svelte";
   import Theme from "./Theme.svelte";
 
-  let { identity, outage }: { identity: Whoami; outage?: ApiError } = $props();
+  let { identity, outage, account }: { identity: Whoami; outage?: ApiError; account?: Snippet } = $props();
 
   const rights = provideRights(untrack(() => rightsOf(identity)));
   const pages = [
@@ -46,6 +46,7 @@
   <a class="brand row" href="#/"><img src={icon} alt="" width="24" height="24" />Atoll</a>
   <div class="tabs"><Tabs label="Platform" tabs={pages} current={app ? "#/apps" : page?.href} /></div>
   <small>{identity.name} · {identity.role} · {identity.org}</small>
+  {@render account?.()}
   <Theme />
 </header>
 

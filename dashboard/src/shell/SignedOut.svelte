@@ -1,14 +1,17 @@
 <script lang="ts">
+  import type { Snippet } from "svelte";
   import icon from "../icon.svg";
   import Notice from "../ui/Notice.svelte";
 
-  let { reason, busy }: { reason?: string; busy: boolean } = $props();
+  let { reason, busy, children }: { reason?: string; busy: boolean; children?: Snippet } = $props();
 </script>
 
 <main class="panel stack">
   <img src={icon} alt="Atoll" width="40" height="40" />
   {#if busy}
     <p role="status">Signing in…</p>
+  {:else if children}
+    {@render children()}
   {:else}
     <h1>Sign in from your terminal</h1>
     {#if reason}<Notice tone="warn" text={reason} />{/if}
