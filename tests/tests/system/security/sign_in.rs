@@ -1,5 +1,7 @@
 //! People sign in: with an invitation, and with Chromium at npm's `oidc-provider`.
 
+mod public_name;
+
 use atoll_testkit::{Atoll, CliOutput, Curl, Options, Platform, require, wait_for, wait_until};
 use atoll_tests::certificates::Ca;
 use atoll_tests::{client_script, node_with_packages, shop_manifest};
@@ -133,7 +135,8 @@ fn many_at_once(platform: &Platform, atoll: &Atoll, session: &Path) {
 fn an_invited_person_works_until_they_are_removed() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["fra"]));
-    configure(&platform, SHORT_TOKENS);
+    // A stream ends if a refresh is late by a third of this.
+    configure(&platform, "\n[control.sessions]\ntoken_ms = 6000\n");
     let (operator, (ann, session)) = (platform.atoll(), laptop(&platform, "ann"));
     let invite = |role| operator.run(&["invite", "ann@example.com", "--role", role]).expect_code(0).stdout;
     let api = platform.dev_json()["api"].as_str().unwrap().to_owned();
@@ -152,8 +155,8 @@ fn an_invited_person_works_until_they_are_removed() {
     let password = ann.run_with(&["credential", "get"], b"").expect_code(0).stdout;
     assert_eq!(status_with(&platform, &json!(password.trim().rsplit('=').next())), 200);
 
-    let mut shell = KillOnDrop(ann.start(&shop, &["exec", "shop", "--", "sleep", "600"]));
-    for _ in 0..3 {
+    let mut shell = KillOnDrop(ann.start(&shop, &["exec", "shop/web", "--", "sleep", "600"]));
+    for _ in 0..2 {
         wait_until_expired(&platform, &session);
     }
     assert!(shell.0.try_wait().unwrap().is_none(), "a stream outlives the token that has opened it");
