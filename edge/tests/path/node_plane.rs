@@ -116,10 +116,10 @@ impl NodePlane for Plane {
         no()
     }
 
-    type ForwardApiStream = tokio_stream::Empty<Result<atoll_wire::node::ApiBytes, Status>>;
+    type ForwardApiStream = tokio_stream::Empty<Result<ApiBytes, Status>>;
     async fn forward_api(
         &self,
-        _: Request<Streaming<atoll_wire::node::ApiBytes>>,
+        _: Request<Streaming<ApiBytes>>,
     ) -> Result<Response<Self::ForwardApiStream>, Status> {
         no()
     }

@@ -367,7 +367,7 @@ pub(crate) fn start_edge(
         drain: node.trigger.subscribe(),
         tasks: Tasks::new(Handle::current()),
         node_plane: channel(node_plane),
-        node_plane_dialer: atoll_edge::NodePlaneDialer(std::sync::Arc::new(move || channel(node_plane))),
+        node_plane_dialer: atoll_edge::NodePlaneDialer(Arc::new(move || channel(node_plane))),
         released: node.trigger.subscribe(),
         sockets: Sockets::default(),
         site_number: None,

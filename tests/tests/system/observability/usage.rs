@@ -53,7 +53,7 @@ fn request(platform: &Platform, count: usize) -> u64 {
         let answer = platform.curl(&platform.edges()[0], "meter", "/").arguments(["-d", "0123456789"]).run();
         answer.text().trim().parse().unwrap_or_else(|_| panic!("{answer:?}"))
     };
-    (0..count).map(send).last().unwrap()
+    (0..count).map(send).max().unwrap()
 }
 
 #[test]

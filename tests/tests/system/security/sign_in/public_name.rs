@@ -16,7 +16,10 @@ fn proxy_to(edge: SocketAddr) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let copy = |mut from: TcpStream, mut to: TcpStream| {
-        thread::spawn(move || std::io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Write)));
+        thread::spawn(move || {
+            let _has_ended = std::io::copy(&mut from, &mut to);
+            to.shutdown(Shutdown::Write)
+        });
     };
     thread::spawn(move || {
         for mut client in listener.incoming().flatten() {
