@@ -1,5 +1,6 @@
 //! The client of the platform's API. Uses TLS unless control is on loopback, with a pinned CA or else the machine's.
 
+mod discovery;
 pub(crate) mod doctor;
 mod endpoints;
 mod events;
@@ -299,7 +300,10 @@ impl Api {
 
     /// Sends a request as it is.
     async fn transmit(&self, request: Request<Bytes>) -> Outcome<http::Response<Body>> {
-        self.endpoints.send(request, ANSWER_WAIT).await.map_err(|error| self.no_response(&error))
+        let response =
+            self.endpoints.send(request, ANSWER_WAIT).await.map_err(|error| self.no_response(&error))?;
+        discovery::learn(&self.name, response.headers());
+        Ok(response)
     }
 }
 

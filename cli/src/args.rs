@@ -15,6 +15,7 @@ mod platform;
 mod protection;
 #[cfg(test)]
 mod reference;
+mod servers;
 mod usage;
 
 pub(crate) use access::*;
@@ -29,6 +30,7 @@ pub(crate) use operate::*;
 pub(crate) use people::*;
 pub(crate) use platform::*;
 pub(crate) use protection::*;
+pub(crate) use servers::*;
 pub(crate) use usage::*;
 
 use crate::out::{Color, Format, OutputArgument};
@@ -93,6 +95,21 @@ pub(crate) enum Command {
     /// Run the whole platform on this machine
     #[command(after_help = examples::DEV)]
     Dev(DevArgs),
+    /// Turn a server into a platform
+    #[command(after_help = examples::SETUP)]
+    Setup(SetupArgs),
+    /// Make this server a node of a platform
+    #[command(after_help = examples::JOIN)]
+    Join(JoinArgs),
+    /// Upgrade all nodes, one by one
+    #[command(after_help = examples::UPGRADE)]
+    Upgrade(UpgradeArgs),
+    /// Stop this server's node and its apps, and remove everything but their data
+    #[command(after_help = examples::UNINSTALL)]
+    Uninstall(UninstallArgs),
+    /// Replace the installed unit with this version's; `atoll upgrade` runs it
+    #[command(hide = true)]
+    RefreshUnit,
     /// Run one node from a configuration file
     #[command(after_help = examples::NODE)]
     Node(NodeArgs),
@@ -184,7 +201,7 @@ pub(crate) enum Command {
     /// List the certificates of domains and of the mesh, and when they expire
     #[command(after_help = examples::CERTS)]
     Certs(ListedArgs),
-    /// List or remove nodes
+    /// List, add or remove nodes
     #[command(after_help = examples::NODES)]
     Nodes(NodesArgs),
     /// List sites with their region, health, nodes and location

@@ -57,6 +57,7 @@ mod routes;
 mod scaffold;
 mod scale;
 mod secrets;
+mod servers;
 mod session;
 mod status;
 mod support;
@@ -106,6 +107,11 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
     let done = |()| ExitCode::SUCCESS;
     match cli.command {
         Command::Node(args) => node(args),
+        Command::Setup(args) => block_on(servers::setup(args, global)).map(done),
+        Command::Join(args) => block_on(servers::join(args, global)).map(done),
+        Command::Upgrade(args) => block_on(servers::upgrade(args, global)).map(done),
+        Command::Uninstall(args) => servers::uninstall(&args, global).map(done),
+        Command::RefreshUnit => servers::refresh_unit().map(done),
         Command::Control(command) => control::run(command, global).map(done),
         Command::Anycast(args) => {
             atoll_node::anycast::announce(&args.config).map(done).map_err(Failure::failed)

@@ -15,6 +15,7 @@ mod auth;
 mod browser;
 mod changes;
 mod dashboard;
+mod discovery;
 mod edge;
 mod observe;
 mod operation;
@@ -118,6 +119,8 @@ pub(crate) struct Parts {
     pub people: People,
     /// Takes pushes, if the operator wants that.
     pub git: Option<Repositories>,
+    /// The state of the control nodes' own etcd.
+    pub cluster: crate::state::cluster_status::ClusterStatus,
 }
 
 /// Removes what has expired: kept answers, API tokens, sessions, and old entries of the audit log.
@@ -162,6 +165,7 @@ impl Api {
             ca: Arc::clone(&self.ca),
             leading_ca: self.leading_ca.clone(),
             held: self.held.clone(),
+            cluster: self.cluster.clone(),
         }
     }
 
@@ -172,6 +176,7 @@ impl Api {
     /// Builds the router, with JSON problems for unknown paths and methods.
     pub(crate) fn router(&self) -> Router {
         router::router(self)
+            .layer(axum::middleware::map_response_with_state(self.clone(), discovery::name_control_nodes))
             .merge(dashboard::router())
             .fallback(|| async { Problem::not_found("there is nothing at this path; see /v1/openapi.json") })
             .method_not_allowed_fallback(|| async { Problem::method_not_allowed() })

@@ -14,6 +14,7 @@ pub(crate) mod drains;
 pub(crate) mod edge_secrets;
 pub(crate) mod effect;
 pub(crate) mod fault;
+pub(crate) mod gateway_selection;
 mod generated_secrets;
 mod history;
 pub(crate) mod jobs;
@@ -25,6 +26,7 @@ pub(crate) mod quotas;
 mod record_size;
 pub(crate) mod records;
 pub(crate) mod redeploy;
+pub(crate) mod regions;
 pub(crate) mod rejection;
 pub(crate) mod release;
 pub(crate) mod removal_guard;
@@ -66,7 +68,7 @@ pub(crate) struct Context {
     /// Apps answer at `<app>.<zone>`.
     pub zone: Arc<str>,
     /// Regions that an app may name.
-    pub regions: Arc<[atoll_model::RegionName]>,
+    pub regions: regions::Regions,
     /// Issues and seals certificates.
     pub certificates: Certificates,
     /// Current time, ms since 1970.

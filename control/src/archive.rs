@@ -2,9 +2,10 @@
 //! by zstd; whoever writes the file seals it.
 
 use crate::config::Config;
-use crate::state::store::EtcdPlace;
+use crate::etcd::{self, EtcdCopy};
 use crate::state::store::objects::SealedCa;
 use crate::state::store::snapshot::{Difference, Snapshot};
+use crate::state::store::{EtcdConfig, EtcdPlace};
 use crate::state::store::{Store, StoreError};
 use crate::tasks::ca::{CA_FOLDER, SEAL_KEY_FILE, STATE_FILE};
 use atoll_identity::fingerprint_hex;
@@ -135,11 +136,39 @@ pub async fn write(
 
 /// Reads the store that control would use. `keys` is the folder with the mesh CA.
 async fn present(config: &Config, data_dir: &Path, keys: &Path) -> Result<Option<Snapshot>, ArchiveError> {
-    if config.store.is_empty() {
+    if config.store.is_empty() && !etcd::has_store(data_dir) {
         return Ok(Snapshot::of_folder(data_dir)?);
     }
     let platform = platform_of(keys)?;
-    Ok(Snapshot::of_etcd(&place(config, &platform)).await?)
+    if !config.store.is_empty() {
+        return Ok(Snapshot::of_etcd(&place(config, &platform)).await?);
+    }
+    let failed = |error| file("cannot read this node's copy of etcd")(error);
+    let Some(copy) = EtcdCopy::start(data_dir).await.map_err(failed)? else { return Ok(None) };
+    let read = read_own_etcd(&copy.store_url(), &platform).await;
+    copy.discard().await.map_err(failed)?;
+    Ok(read?)
+}
+
+async fn read_own_etcd(store: &str, platform: &str) -> Result<Option<Snapshot>, StoreError> {
+    Snapshot::beside_leader(&EtcdPlace { store, config: &EtcdConfig::default(), platform }).await
+}
+
+/// Returns the store as text at a running control node that does not lead. `None`: it is not in etcd, or empty.
+///
+/// # Errors
+/// etcd can't be read.
+pub async fn text_at_follower(config: &Config, data_dir: &Path) -> Result<Option<Vec<u8>>, ArchiveError> {
+    let platform = platform_of(data_dir)?;
+    let snapshot = match config.store.is_empty() {
+        true if !etcd::has_store(data_dir) => None,
+        true => read_own_etcd(&etcd::store_url(data_dir), &platform).await?,
+        false => Snapshot::beside_leader(&place(config, &platform)).await?,
+    };
+    let Some(snapshot) = snapshot else { return Ok(None) };
+    let mut text = Vec::new();
+    snapshot.write(&mut text).map_err(file("cannot write the store as text"))?;
+    Ok(Some(text))
 }
 
 const fn place<'a>(config: &'a Config, platform: &'a str) -> EtcdPlace<'a> {
@@ -297,6 +326,11 @@ impl Restoration {
                 std::fs::rename(&to, old.join(name)).map_err(failed(&to))?;
             }
             std::fs::rename(&from, &to).map_err(failed(&to))?;
+        }
+        // The store is a file again. It moves to a new etcd, which the other control nodes join.
+        let own_etcd = self.data_dir.join(etcd::FOLDER);
+        if self.snapshot.is_some() && self.config.store.is_empty() && own_etcd.exists() {
+            std::fs::rename(&own_etcd, old.join(etcd::FOLDER)).map_err(failed(&own_etcd))?;
         }
         std::fs::remove_dir_all(&new).map_err(failed(&new))?;
         Ok(old)

@@ -2,6 +2,7 @@
 
 pub(crate) mod alerts;
 mod people;
+pub(crate) mod shared;
 mod usage;
 
 pub use people::{OidcConfig, RoleMapping, SessionsConfig};

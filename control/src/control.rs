@@ -1,5 +1,6 @@
 //! Assembles and runs the control role.
 
+mod election;
 mod upkeep;
 mod wiring;
 
@@ -8,12 +9,13 @@ use crate::apps::{Context, records};
 use crate::artifacts::bundles::Bundles;
 use crate::artifacts::git;
 use crate::config::Config;
+use crate::direct;
 use crate::domains::certificates::Certificates;
+use crate::etcd::{self, EtcdNode};
 use crate::people::IdentityProvider;
-use crate::standby::{addresses, copy_bundles, follow_ca, pass_on};
 use crate::state::store::objects::{Node, PlatformDefaults, SealedCa};
 use crate::state::store::seal::Sealer;
-use crate::state::store::{CaReader, DesiredFeed, Leader, Store, StoreError};
+use crate::state::store::{CaReader, DesiredFeed, Store, StoreError};
 use crate::state::world::World;
 use crate::tasks::backups::Repositories;
 use crate::tasks::ca::{CaKeys, SEAL_KEY_FILE};
@@ -27,8 +29,8 @@ use atoll_mesh_ca::MeshCa;
 use atoll_model::{NodeName, OrgName, RegionName, SiteName};
 use atoll_process::clock::unix_ms;
 use atoll_process::{Drain, ListenError, Metrics, Sockets, Tasks};
+use election::Listeners;
 use rustls::pki_types::ServerName;
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -37,6 +39,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::Channel;
 use wiring::{Resources, Wiring};
 
@@ -120,9 +123,9 @@ pub struct BoundControl {
     pub node_plane_addr: SocketAddr,
     /// The admin token; the file `admin-token` holds it too.
     pub admin_token: String,
-    api_listener: TcpListener,
-    node_plane_listener: TcpListener,
+    listeners: Listeners,
     parts: BoundParts,
+    _regions: AbortOnDropHandle<()>,
 }
 
 #[derive(Debug)]
@@ -138,6 +141,17 @@ struct BoundParts {
     publications: Vec<Publication>,
     /// Whether another control node has the store by now.
     replaced: Option<watch::Receiver<bool>>,
+    /// `None` with an etcd that the operator runs.
+    etcd: Option<EtcdNode>,
+}
+
+/// Why the role has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ending {
+    /// The node drains, or a part of control has failed.
+    Stopped,
+    /// Another control node leads. This one can follow it after a restart.
+    Replaced,
 }
 
 impl Control {
@@ -148,9 +162,11 @@ impl Control {
     /// Why the role could not start, or could not write backups.
     pub fn check(config: &Config, data_dir: &Path, node_ip: IpAddr) -> Result<(), BindError> {
         let prepare = |what| move |source| BindError::Prepare { what, source };
-        if !config.store.is_empty() {
+        if !config.store.is_empty() || etcd::has_store(data_dir) {
             reachable("control.api_listen", config.api_listen, node_ip)?;
             reachable("control.node_plane_listen", config.node_plane_listen, node_ip)?;
+        }
+        if !config.store.is_empty() {
             CaReader::new(&config.store, &config.etcd)?;
         }
         if let Some(update) = &config.dns_update {
@@ -177,40 +193,34 @@ impl Control {
         atoll_process::files::private_dir(dir).map_err(prepare("its data folder"))?;
         let provider = config.oidc.as_ref().map(IdentityProvider::open).transpose();
         let provider = provider.map_err(prepare("`control.oidc`"))?;
-        let here = config.store.is_empty().then(|| Store::open(dir, now_ms)).transpose()?;
-        let api_listener = listen(&handles.sockets, "the API", config.api_listen)?;
-        let node_plane_listener = listen(&handles.sockets, "the node plane", config.node_plane_listen)?;
-        let api_addr = local_addr("the API", &api_listener, config.api_listen)?;
-        let node_plane_addr = local_addr("the node plane", &node_plane_listener, config.node_plane_listen)?;
+        let is_in_file = config.store.is_empty() && !etcd::has_store(dir);
+        let here = is_in_file.then(|| Store::open(dir, now_ms)).transpose()?;
+        let api_socket = listen(&handles.sockets, "the API", config.api_listen)?;
+        let node_plane_socket = listen(&handles.sockets, "the node plane", config.node_plane_listen)?;
+        let api_addr = local_addr("the API", &api_socket, config.api_listen)?;
+        let node_plane_addr = local_addr("the node plane", &node_plane_socket, config.node_plane_listen)?;
         let bundles = Bundles::new(dir, config.bundles, &handles.metrics);
         let sealer = Sealer::open_or_create(&dir.join(SEAL_KEY_FILE)).map_err(prepare("its sealing key"))?;
         let keys = CaKeys::new(Arc::clone(&handles.mesh_ca), sealer.clone(), dir);
-        let (store, feed, replaced) = if let Some((store, feed)) = here {
-            (store, feed, None)
-        } else {
-            let ip = handles.gossip.advertised_addr().ip();
-            let own = Leader {
-                name: handles.name.to_string(),
-                api: reachable("control.api_listen", api_addr, ip)?,
-                node_plane: reachable("control.node_plane_listen", node_plane_addr, ip)?,
-                advertised_ip: Some(ip),
-            };
-            let platform = handles.mesh_ca.state().platform();
-            let reader = CaReader::new(&config.store, &config.etcd)?;
-            let leader = watch::Sender::new(None);
-            let opened = Store::open_in_etcd(&config.store, &config.etcd, &own, &platform, now_ms, &leader);
-            let reach = |leader: &Leader| {
-                (handles.reach)(addresses(leader, leader.node_plane, node_plane_addr), &handles.identity)
-            };
-            tokio::select! {
-                opened = opened => opened.map(|(store, feed, replaced)| (store, feed, Some(replaced)))?,
-                never = pass_on(&api_listener, leader.subscribe(), |leader| leader.api) => match never {},
-                never = pass_on(&node_plane_listener, leader.subscribe(), |leader| leader.node_plane) => match never {},
-                never = copy_bundles(&bundles, leader.subscribe(), reach) => match never {},
-                never = follow_ca(reader, &keys, leader.subscribe()) => match never {},
-                never = tell_standby(leader.subscribe(), &handles.standby, node_plane_addr) => match never {},
-            }
+        let (node_plane, calls) =
+            direct::split(node_plane_socket, handles.identity.clone(), handles.drain.clone());
+        let mut listeners = Listeners { api: api_socket, node_plane, api_addr, node_plane_addr };
+        let regions = AbortOnDropHandle::new(tokio::spawn(upkeep::join_regions(handles.gossip.clone())));
+        let etcd = config.store.is_empty().then(|| {
+            EtcdNode::start(
+                dir,
+                handles.name.clone(),
+                handles.identity.clone(),
+                handles.gossip.clone(),
+                calls,
+            )
+        });
+        let etcd = etcd.transpose().map_err(prepare("its member of etcd"))?;
+        let (store, feed, replaced) = match here {
+            Some((store, feed)) => (store, feed, None),
+            None => election::wait_to_lead(&config, &handles, &mut listeners, &bundles, &keys).await?,
         };
+        let now_ms = unix_ms();
         if let Some(stored) = store.get(SealedCa::TAIL) {
             keys.follow(stored).await;
         }
@@ -245,9 +255,19 @@ impl Control {
         let git = git.map_err(prepare("what `git push` needs"))?;
         let shared =
             Resources { config: Arc::new(config), store, bundles, sealer, certificates, git, provider };
-        let parts =
-            BoundParts { shared, handles, repositories, feed, keys, tls, dns_server, publications, replaced };
-        Ok(BoundControl { api_addr, node_plane_addr, admin_token, api_listener, node_plane_listener, parts })
+        let parts = BoundParts {
+            shared,
+            handles,
+            repositories,
+            feed,
+            keys,
+            tls,
+            dns_server,
+            publications,
+            replaced,
+            etcd,
+        };
+        Ok(BoundControl { api_addr, node_plane_addr, admin_token, listeners, parts, _regions: regions })
     }
 }
 
@@ -259,48 +279,70 @@ impl BoundControl {
     }
 
     /// Serves until `drain` starts, then ends open connections.
-    pub async fn run(self, drain: Drain) {
-        let Self { api_addr, api_listener, node_plane_listener, parts, .. } = self;
-        let BoundParts { handles, repositories, feed, keys, tls, dns_server, publications, replaced, shared } =
-            parts;
+    pub async fn run(self, drain: Drain) -> Ending {
+        let Self { api_addr, listeners, parts, _regions, .. } = self;
+        let BoundParts {
+            handles,
+            repositories,
+            feed,
+            keys,
+            tls,
+            dns_server,
+            publications,
+            replaced,
+            shared,
+            etcd,
+        } = parts;
         let (store, gossip) = (shared.store.clone(), handles.gossip.clone());
         let (world_in, world) = watch::channel(Arc::new(World::default()));
         let api = Api::new(shared.into_parts(&handles, &keys, world));
+        api.context.regions.all().iter().for_each(|region| gossip.join_region(region.clone()));
         tokio::select! {
             () = restore::reconcile(&store, &gossip, &api.context) => {}
-            () = drain.draining() => return store.close().await,
+            () = drain.draining() => {
+                store.close().await;
+                return Ending::Stopped;
+            }
         }
         bring_up_to_date(&store, &api.context).await;
+        let own = listeners.advertised(&handles);
         let role = Wiring { api, handles, tasks: Tasks::new(Handle::current()), drain };
         role.spawn_gossip(world_in, feed, tls.as_ref().map(|_| api_addr));
         role.spawn_workloads(repositories.clone());
         role.spawn_names(dns_server, publications);
         role.spawn_upkeep();
         role.spawn_health();
-        if let Err(error) = role.spawn_node_plane(node_plane_listener, repositories, keys) {
-            return tracing::error!(%error, "the node plane could not be started");
+        let (moved_on, replaced_after_move) = watch::channel(false);
+        if let Some(etcd) = etcd {
+            role.spawn_etcd(etcd, own, moved_on);
         }
-        role.spawn_api(api_listener, tls);
+        if let Err(error) = role.spawn_node_plane(listeners.node_plane, repositories, keys) {
+            tracing::error!(%error, "the node plane could not be started");
+            return Ending::Stopped;
+        }
+        role.spawn_api(listeners.api, tls);
         tokio::select! {
             biased;
             () = role.drain.draining() => {}
             // A failed part ends the whole role: a restart is safer than running without it, and nodes keep working
             // meanwhile.
             part = role.tasks.vital_end() => tracing::error!(part, "a part of control ended; the role control ends"),
-            () = has_been_replaced(replaced) => {
+            () = has_been_replaced(replaced.unwrap_or(replaced_after_move)) => {
                 tracing::error!("another control node has taken over the store; the role control ends");
+                store.close().await;
+                return Ending::Replaced;
             }
         }
         if !role.tasks.finished(END_TIMEOUT).await {
             tracing::warn!("some of control had not ended in time");
         }
         store.close().await;
+        Ending::Stopped
     }
 }
 
 /// Resolves once another control node has the store.
-async fn has_been_replaced(replaced: Option<watch::Receiver<bool>>) {
-    let Some(mut replaced) = replaced else { return std::future::pending().await };
+async fn has_been_replaced(mut replaced: watch::Receiver<bool>) {
     // The sender ends with the store.
     if replaced.wait_for(|replaced| *replaced).await.is_err() {
         std::future::pending().await
@@ -355,18 +397,6 @@ fn local_addr(
     address: SocketAddr,
 ) -> Result<SocketAddr, BindError> {
     Ok(listener.local_addr().map_err(|cause| ListenError::new(what, address, cause))?)
-}
-
-/// Tells the node once another control node leads.
-async fn tell_standby(
-    mut leader: watch::Receiver<Option<Leader>>,
-    standby: &watch::Sender<Option<SocketAddr>>,
-    node_plane: SocketAddr,
-) -> Infallible {
-    if leader.wait_for(Option::is_some).await.is_ok() {
-        standby.send_replace(Some(node_plane));
-    }
-    std::future::pending().await
 }
 
 /// Where other control nodes reach a listener. They reach the node itself at `node`.

@@ -11,7 +11,9 @@ pub mod archive;
 mod artifacts;
 mod config;
 mod control;
+mod direct;
 mod domains;
+mod etcd;
 mod health;
 mod local;
 mod metrics;
@@ -25,12 +27,15 @@ mod usage;
 
 pub use config::ADMIN_TOKEN_FILE;
 pub use config::BundlesConfig;
+pub use config::shared::{SETTINGS_FILE, SharedSettings};
 pub use config::{
     AcmeConfig, BackupsConfig, CiIssuer, CiKind, Config, DnsUpdateConfig, PublicCa, S3Config, Timing,
 };
 pub use config::{OidcConfig, RoleMapping, SessionsConfig, UsageConfig};
-pub use control::{BindError, BoundControl, Control, Handles};
+pub use control::{BindError, BoundControl, Control, Ending, Handles};
+pub use direct::{Reflection, closed_ports, reflect};
 pub use domains::certificates::PUBLIC_CA_FILE;
+pub use etcd::{ProgramError as EtcdProgramError, check_program as check_etcd, has_store as has_own_etcd};
 pub use health::alerts::AlertsConfig;
 pub use local::{LocalError, issue_record_locally, renew_locally};
 pub use state::store::EtcdConfig;

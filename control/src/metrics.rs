@@ -187,3 +187,22 @@ impl ControlMetrics {
         }
     }
 }
+
+/// Metrics of the etcd that control nodes run.
+#[derive(Debug, Clone)]
+pub(crate) struct EtcdMetrics {
+    pub voters: Gauge,
+    pub failing: Gauge,
+}
+
+impl EtcdMetrics {
+    #[must_use]
+    pub(crate) fn new(metrics: &Metrics) -> Self {
+        Self {
+            voters: metrics
+                .gauge("atoll_control_etcd_voters", "Voting members of the control nodes' own etcd"),
+            failing: metrics
+                .gauge("atoll_control_etcd_failing", "Control nodes whose member of that etcd does not work"),
+        }
+    }
+}

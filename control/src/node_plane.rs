@@ -1,5 +1,6 @@
 //! Serves nodes: joining, identities, certificates, and the connection over which control asks them.
 
+mod admission;
 mod build;
 mod bundle;
 mod challenge;
@@ -17,13 +18,13 @@ mod tls;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use admission::Admission;
 pub(crate) use service::NodePlaneService;
 
 use atoll_identity::{ClientAuth, Identity, PeerPolicy};
 use atoll_process::Drain;
 use atoll_wire::node::node_plane_server::NodePlaneServer;
 use std::time::Duration;
-use tokio::net::TcpListener;
 use tokio_stream::wrappers::ReceiverStream;
 
 /// Maximum size of a received message.
@@ -33,7 +34,7 @@ const ACCEPTED_MAX: usize = 16;
 
 /// Serves until the drain starts, then closes the open connections.
 pub(crate) async fn serve(
-    listener: TcpListener,
+    listener: impl crate::direct::Accept,
     identity: Identity,
     service: NodePlaneService,
     drain: Drain,

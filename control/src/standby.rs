@@ -5,6 +5,7 @@ mod copies;
 
 pub(crate) use copies::copy_bundles;
 
+use crate::direct::Accept;
 use crate::state::store::{CaReader, Leader};
 use crate::tasks::ca::CaKeys;
 use std::convert::Infallible;
@@ -12,7 +13,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -77,7 +78,7 @@ async fn connect_first(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
 
 /// Passes connections on until it is dropped, and then ends them: their callers connect again.
 pub(crate) async fn pass_on(
-    listener: &TcpListener,
+    listener: &mut impl Accept,
     mut leader: watch::Receiver<Option<Leader>>,
     place: fn(&Leader) -> SocketAddr,
 ) -> Infallible {

@@ -3,6 +3,7 @@
 pub(crate) mod attach;
 pub(crate) mod audit;
 pub(crate) mod caller;
+pub(crate) mod cluster_status;
 pub(crate) mod observer;
 pub(crate) mod store;
 pub(crate) mod tokens;

@@ -10,6 +10,7 @@ use crate::domains::certificates::Certificates;
 use crate::domains::domain_dns::DomainDns;
 use crate::metrics::ControlMetrics;
 use crate::state::attach::AttachedNodes;
+use crate::state::cluster_status::ClusterStatus;
 use crate::state::store::Store;
 use crate::state::store::objects::{Placement, PlacementState};
 use crate::state::store::seal::Sealer;
@@ -85,7 +86,7 @@ impl Platform {
         let token = admin_token(&store, folder.path(), unix_ms()).await.unwrap();
         let context = Context {
             zone: config.zone.as_str().into(),
-            regions: config.regions.as_slice().into(),
+            regions: crate::apps::regions::Regions::new(&config.regions, &store),
             certificates,
             now_ms: 0,
         };
@@ -121,6 +122,7 @@ impl Platform {
             metrics: ControlMetrics::new(&Metrics::new()),
             ci: crate::apps::ci::Providers::new(&Config::default(), &Metrics::new()),
             git: None,
+            cluster: ClusterStatus::default(),
         });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

@@ -28,7 +28,10 @@ impl Inspector {
         if self.shared.drain.is_draining() {
             return Err("the gateway is draining".to_owned());
         }
-        if !self.shared.views.load().heard {
+        // A node with the role control is where state comes from, and may be the only one.
+        if !self.shared.views.load().heard
+            && !self.shared.identity.own_roles().has(atoll_model::Role::Control)
+        {
             return Err("nothing is known yet: no record on disk, none from another node".to_owned());
         }
         Ok(())

@@ -69,6 +69,9 @@ pub struct Config {
     pub peer_listen: Option<SocketAddr>,
     /// The address that other edges use to reach this one, if it is not `peer_listen`.
     pub peer_advertise: Option<SocketAddr>,
+    /// The node's `labels`.
+    #[serde(skip)]
+    pub labels: BTreeMap<String, String>,
     /// Files in MaxMind's format with the countries and autonomous systems of addresses.
     pub geoip: Vec<PathBuf>,
     /// A file or folder with the firewall's rules; without it, those of Debian's `modsecurity-crs`.
@@ -109,6 +112,7 @@ impl Default for Config {
             cache_status_key: false,
             peer_listen: None,
             peer_advertise: None,
+            labels: BTreeMap::new(),
             geoip: Vec::new(),
             firewall_rules: None,
             outside_networks: Vec::new(),

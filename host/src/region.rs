@@ -123,12 +123,21 @@ impl Region {
     }
 }
 
+/// Sidecars are processes of their own, which don't know the machine's public address.
+fn for_sidecars(address: String) -> String {
+    address.parse().map_or(address, |parsed| atoll_process::address::without_hairpin(parsed).to_string())
+}
+
 impl RegionState {
     fn instance(&mut self, entry: &Entry, touched: &mut BTreeSet<String>) -> Result<(), String> {
         let Owner::Node(host) = &entry.owner else { return Ok(()) };
         let fact = match entry.deleted {
             true => None,
-            false => Some(decode::<record::Instance>(entry)?.reported_by(host).map_err(|e| e.to_string())?),
+            false => {
+                let mut instance = decode::<record::Instance>(entry)?;
+                instance.sidecar_address = for_sidecars(instance.sidecar_address);
+                Some(instance.reported_by(host).map_err(|e| e.to_string())?)
+            }
         };
         self.placed.instance(&entry.key, fact, touched);
         Ok(())
@@ -168,7 +177,7 @@ impl RegionState {
         };
         let new = facts.filter(is_gateway).map(|facts| Gateway {
             name: entry.key.to_string(),
-            address: facts.gateway_address,
+            address: for_sidecars(facts.gateway_address),
             draining: facts.draining,
         });
         let old = match new.clone() {

@@ -9,6 +9,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::net::SocketAddr;
 use std::str::FromStr;
 
 const VERSION: &str = "atl1";
@@ -66,6 +67,36 @@ impl FromStr for JoinToken {
             }
             _ => Err(TokenFormatError),
         }
+    }
+}
+
+/// A token with the addresses of control's node plane, which is all that `atoll join` needs:
+/// `<token>.<addresses, base64url>`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AddressedToken {
+    pub token: JoinToken,
+    /// At least one.
+    pub control: Vec<SocketAddr>,
+}
+
+impl fmt::Display for AddressedToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let addresses: Vec<String> = self.control.iter().map(ToString::to_string).collect();
+        // Ends with a comma, so that a token that was cut short is not taken for one with another port.
+        write!(f, "{}.{}", self.token, BASE64URL_NOPAD.encode((addresses.join(",") + ",").as_bytes()))
+    }
+}
+
+impl FromStr for AddressedToken {
+    type Err = TokenFormatError;
+
+    fn from_str(text: &str) -> Result<Self, TokenFormatError> {
+        let (token, addresses) = text.trim().rsplit_once('.').ok_or(TokenFormatError)?;
+        let addresses = BASE64URL_NOPAD.decode(addresses.as_bytes()).map_err(|_| TokenFormatError)?;
+        let addresses = String::from_utf8(addresses).map_err(|_| TokenFormatError)?;
+        let addresses = addresses.strip_suffix(',').ok_or(TokenFormatError)?;
+        let control = addresses.split(',').map(str::parse).collect::<Result<_, _>>();
+        Ok(Self { token: token.parse()?, control: control.map_err(|_| TokenFormatError)? })
     }
 }
 
@@ -249,6 +280,17 @@ mod tests {
             &text.to_uppercase(),
         ] {
             assert!(bad.parse::<JoinToken>().is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn an_addressed_token_is_whole_or_refused() {
+        let control = vec!["[2001:db8::1]:7401".parse().unwrap()];
+        let token = AddressedToken { token: made(None).0, control };
+        let text = token.to_string();
+        assert_eq!(text.parse::<AddressedToken>().unwrap(), token);
+        for length in 0..text.len() {
+            assert!(text[..length].parse::<AddressedToken>().is_err(), "{length}");
         }
     }
 

@@ -186,6 +186,9 @@ impl Question {
                 let Some(health) = &answers.health else { return };
                 tell(&send, id, Answer::Health(health.read().await), true).await;
             }
+            (Ask::ProbePaths(question), ..) => {
+                tell(&send, id, Answer::Paths(crate::probe::paths(question).await), true).await;
+            }
             (Ask::ReadLogs(question), Some(read_log), _, _) => {
                 let mut lines = read_log(question);
                 while let Some(answer) = lines.next().await {

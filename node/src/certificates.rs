@@ -7,7 +7,6 @@ use atoll_identity::{PeerPolicy, trial};
 use atoll_model::{Role, Roles};
 use atoll_process::Drain;
 use atoll_wire::node::{CertificatesAnswer, CheckCertificates};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -23,7 +22,7 @@ const CATCH_UP_EVERY: Duration = Duration::from_secs(5);
 pub(crate) struct Certificates {
     pub renewal: Arc<Renewal>,
     /// The addresses of the node plane.
-    pub control: Vec<SocketAddr>,
+    pub control: crate::node_plane::ControlAddresses,
     pub roles: super::roles::Roles,
 }
 
@@ -47,7 +46,7 @@ impl Certificates {
         self.renewal.follow(wanted).await.map_err(|why| format!("{why:#}"))?;
         let mut failure = String::new();
         // One is enough: the other control nodes may be down.
-        for address in &self.control {
+        for address in self.control.candidates() {
             let control = PeerPolicy::NodeWithAny(Roles::NONE.with(Role::Control));
             match trial::run(&self.renewal.own, control, TcpStream::connect(address)).await {
                 Ok(_) => return Ok(()),

@@ -13,6 +13,11 @@ use atoll_model::Role;
 use atoll_process::files;
 use atoll_telemetry::Exporter;
 
+/// Returns the listeners that can't be opened, each with its remedy.
+pub fn listener_problems(config: &NodeConfig) -> Vec<String> {
+    listeners::check(config).iter().map(|error| atoll_process::text::chain(error)).collect()
+}
+
 /// Returns every problem, each with its remedy. Needs a Tokio runtime.
 pub fn problems(config: &NodeConfig) -> Vec<String> {
     let data_dir = &config.data_dir;

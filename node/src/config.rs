@@ -3,6 +3,9 @@
 //! Every section has defaults. An unknown key is an error that names its line.
 
 pub(crate) mod dns;
+mod public_address;
+
+pub use public_address::{GATEWAY_PORT, GOSSIP_PORT, NODE_PLANE_PORT, PublicAddress};
 
 use atoll_host::SandboxMode;
 use atoll_model::spelling::nearest;
@@ -10,7 +13,7 @@ use atoll_model::{NodeName, RegionName, Role, Roles, SiteName};
 use atoll_process::text;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
@@ -33,6 +36,8 @@ pub use atoll_telemetry::Config as TelemetryConfig;
 const REQUIRE_SANDBOX: &str = "ATOLL_REQUIRE_SANDBOX";
 /// Maximum size of the file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
+/// They travel in the node's record.
+const LABELS_MAX: usize = 32;
 /// Keys that a running node applies when it reloads its configuration.
 const LIVE_KEYS: [&str; 4] = ["drain_ms", "restart_drain_ms", "latitude", "longitude"];
 
@@ -49,6 +54,16 @@ pub struct NodeConfig {
     /// The site's availability zone within the region, such as a building. Requests prefer instances in their own.
     #[serde(default)]
     pub availability_zone: String,
+    /// What `advertise` can select the node by, besides its site and region.
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+    /// The address at which clients and other nodes reach this machine. It stands for every `advertise` key that is not
+    /// set.
+    #[serde(default)]
+    pub public_address: Option<PublicAddress>,
+    /// What `public_address` was found to be.
+    #[serde(skip)]
+    pub public_ip: Option<IpAddr>,
     /// The node's roles.
     pub roles: Roles,
     /// Folder for keys, certificates, known records and the roles' data. Created with mode 0700.
@@ -206,11 +221,18 @@ impl NodeConfig {
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let text = text::read_file(path, FILE_BYTES_MAX)
             .map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-        let mut config: Self = toml::from_str(&text).map_err(|cause| ConfigError::Parse {
+        Self::parse(&text, path)
+    }
+
+    /// Reads the text of the file at `path`.
+    pub fn parse(text: &str, path: &Path) -> Result<Self, ConfigError> {
+        let mut config: Self = toml::from_str(text).map_err(|cause| ConfigError::Parse {
             path: path.to_owned(),
             message: with_nearest_key(&cause.to_string()),
         })?;
-        config.check().map_err(|message| ConfigError::Rule { path: path.to_owned(), message })?;
+        let checked = public_address::apply(&mut config).and_then(|()| config.check());
+        checked.map_err(|message| ConfigError::Rule { path: path.to_owned(), message })?;
+        config.edge.labels = config.labels.clone();
         // The units run hosts as root for the sake of sandboxes. Without one, a program would be root too.
         if config.host.sandbox == SandboxMode::Auto
             && std::env::var_os(REQUIRE_SANDBOX).is_some_and(|value| value == "1")
@@ -241,6 +263,7 @@ impl NodeConfig {
         self.edge.check_networks()?;
         self.control.check()?;
         self.check_advertised()?;
+        self.check_labels()?;
         if self.ca.node_certificate_s < 2 || self.ca.workload_certificate_s < 2 {
             return Err("certificates must live for at least 2 seconds".to_owned());
         }
@@ -250,6 +273,29 @@ impl NodeConfig {
                 .map_err(|why| format!("`ca.trust_domain` = {name:?}: {why}"))?;
         }
         dns::check(self)
+    }
+
+    fn check_labels(&self) -> Result<(), String> {
+        if self.labels.len() > LABELS_MAX {
+            return Err(format!("a node has at most {LABELS_MAX} `labels`"));
+        }
+        for (label, value) in &self.labels {
+            if ["region", "site", "network"].contains(&label.as_str()) {
+                return Err(format!(
+                    "`labels.{label}`: every node has this label already; choose another name"
+                ));
+            }
+            let is_word = |text: &String| {
+                (1..=63).contains(&text.len())
+                    && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c))
+            };
+            if !is_word(label) || !is_word(value) {
+                return Err(format!(
+                    "the label {label:?} = {value:?}: write 1 to 63 letters, digits, `-`, `_`, `.` and `/`"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that other nodes can connect to the addresses that they are told.
@@ -281,7 +327,7 @@ impl NodeConfig {
                 None if listen.is_unspecified() => {
                     return Err(format!(
                         "`{listen_key}` is {listen}, which means every address of this machine: \
-                         set `{advertise_key}` to the one at which other nodes reach it"
+                         set `{advertise_key}` or `public_address` to the one at which other nodes reach it"
                     ));
                 }
                 Some((address, port)) if address.is_unspecified() || port == Some(0) => {
@@ -412,6 +458,16 @@ mod tests {
             told(&format!("{advertise} = \"{address}\"")).unwrap();
             let nowhere = listen.split('"').nth(1).unwrap();
             assert!(told(&format!("{advertise} = \"{nowhere}\"")).is_err());
+        }
+    }
+
+    #[test]
+    fn labels_can_be_selected() {
+        let parse =
+            |labels: &str| NodeConfig::parse(&format!("labels = {labels}\n{LEAST}"), Path::new("node.toml"));
+        assert_eq!(parse(r#"{ tier = "gold" }"#).unwrap().edge.labels["tier"], "gold");
+        for wrong in [r#"{ region = "was" }"#, r#"{ tier = "a, b" }"#, r#"{ tier = "" }"#] {
+            assert!(parse(wrong).is_err(), "{wrong}");
         }
     }
 

@@ -1,10 +1,10 @@
 //! The role control. With the store in etcd, one control node leads. The others wait for that, and serve in their other
 //! roles meanwhile.
 
-use crate::context::NodeContext;
-use crate::node_plane;
+use crate::context::{NodeContext, RestartRequests};
+use crate::node_plane::{self, ControlAddresses};
 use anyhow::Context;
-use atoll_control::{BoundControl, Control, Handles};
+use atoll_control::{BoundControl, Control, Ending, Handles};
 use atoll_mesh_ca::MeshCa;
 use atoll_model::Role;
 use atoll_process::Drain;
@@ -28,6 +28,7 @@ pub(crate) struct ControlRole {
     bound: BoxFuture<'static, anyhow::Result<BoundControl>>,
     /// Set while this node leads.
     text: Arc<OnceLock<StoreText>>,
+    restart: RestartRequests,
 }
 
 impl ControlRole {
@@ -47,27 +48,32 @@ impl ControlRole {
             trust_domain: ca.trust_domain().clone(),
             mesh_ca: ca,
             sockets: context.sockets.clone(),
-            reach: node_plane::channel,
+            reach: |addresses, identity| node_plane::channel(ControlAddresses::fixed(addresses), identity),
             standby,
         };
         let binding = Control::bind(config.control.clone(), handles);
         let mut binding = async { binding.await.context("the role control cannot start") }.boxed();
-        let text = Arc::default();
+        let (text, restart) = (Arc::default(), context.restart.clone());
         let has_other_roles = config.roles.iter().any(|role| role != Role::Control);
         let may_go_on = has_other_roles
             && !config.control.store.is_empty()
             && config.control.node_plane_listen.port() != 0;
+        // That etcd finds its peers by gossip, which starts after this.
+        let has_own_etcd = config.control.store.is_empty() && atoll_control::has_own_etcd(&config.data_dir);
         tokio::select! {
             biased;
             bound = &mut binding => {
                 let bound = bound?;
                 let node_plane = bound.node_plane_addr;
-                Ok(Self { node_plane, bound: std::future::ready(Ok(bound)).boxed(), text })
+                Ok(Self { node_plane, bound: std::future::ready(Ok(bound)).boxed(), text, restart })
             }
-            node_plane = another_leads(&mut stands_by) => Ok(Self { node_plane, bound: binding, text }),
+            () = std::future::ready(()), if has_own_etcd => {
+                Ok(Self { node_plane: config.control.node_plane_listen, bound: binding, text, restart })
+            }
+            node_plane = another_leads(&mut stands_by) => Ok(Self { node_plane, bound: binding, text, restart }),
             () = tokio::time::sleep(ETCD_WAIT), if may_go_on => {
                 warn!("the role control still waits for etcd; the node's other roles start meanwhile");
-                Ok(Self { node_plane: config.control.node_plane_listen, bound: binding, text })
+                Ok(Self { node_plane: config.control.node_plane_listen, bound: binding, text, restart })
             }
         }
     }
@@ -87,7 +93,10 @@ impl ControlRole {
         match bound {
             Ok(bound) => {
                 let _set_once = self.text.set(Box::new(bound.store_text()));
-                bound.run(drain).await;
+                if bound.run(drain.clone()).await == Ending::Replaced {
+                    self.restart.request("another control node has taken over the store");
+                    drain.draining().await;
+                }
                 "the role control ended".to_owned()
             }
             Err(error) => format!("the role control failed: {error:#}"),

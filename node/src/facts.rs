@@ -13,7 +13,8 @@ use atoll_process::clock::unix_ms;
 use atoll_wire::node::HostNetwork;
 use atoll_wire::node::host_network::Mode;
 use atoll_wire::record::{
-    AnycastAddress, ApplyError, Dispute, EdgeNetwork, HostEgress, HostFeatures, NodeFacts, anycast_address,
+    AnycastAddress, ApplyError, ControlFacts, Dispute, EdgeNetwork, HostEgress, HostFeatures, NodeFacts,
+    anycast_address,
 };
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -197,7 +198,17 @@ fn describe_roles(facts: &mut NodeFacts, config: &NodeConfig, Status { addresses
 }
 
 fn facts(config: &NodeConfig, admin: SocketAddr, gossip: &Gossip) -> NodeFacts {
+    let advertised = |listen: SocketAddr| match listen.port() {
+        0 => String::new(),
+        _ => config.advertised(listen, gossip.advertised_addr().ip()).to_string(),
+    };
     NodeFacts {
+        labels: config.labels.clone(),
+        control: config.roles.has(Role::Control).then(|| ControlFacts {
+            api_address: advertised(config.control.api_listen),
+            node_plane_address: advertised(config.control.node_plane_listen),
+            settings_digest: config.control.shared_digest(),
+        }),
         name: config.name.to_string(),
         site: config.site.to_string(),
         region: config.region.to_string(),

@@ -125,7 +125,7 @@ pub(crate) async fn from_control(config: &NodeConfig) -> anyhow::Result<Membersh
             }
             Ok(Membership { identity: Identity::new(material)?, record })
         }
-        _ => join(config).await,
+        _ => join(config, false).await,
     }
 }
 
@@ -163,7 +163,8 @@ pub(crate) fn check(config: &NodeConfig) -> anyhow::Result<()> {
 
 /// Whether a control node must get the platform's CA from another one.
 pub(crate) fn joins_as_control(config: &NodeConfig) -> anyhow::Result<bool> {
-    let may_join = !config.control.store.is_empty() && config.join.token_file.is_some();
+    let has_others = !config.control.store.is_empty() || !config.join.control.is_empty();
+    let may_join = has_others && config.join.token_file.is_some();
     let joins = may_join && !atoll_control::has_ca(&config.data_dir);
     anyhow::ensure!(
         !joins || !config.join.control.is_empty(),
@@ -190,8 +191,8 @@ fn read_token(config: &NodeConfig) -> anyhow::Result<(String, JoinToken)> {
     Ok((text, token))
 }
 
-/// Joins with a token. A control node also gets the platform's keys.
-pub(crate) async fn join(config: &NodeConfig) -> anyhow::Result<Membership> {
+/// Joins with a token. A control node also gets the platform's keys, and the leader's settings if it wants them.
+pub(crate) async fn join(config: &NodeConfig, wants_settings: bool) -> anyhow::Result<Membership> {
     let dir = &config.data_dir.join("identity");
     let (text, token) = read_token(config)?;
     let channel =
@@ -205,6 +206,8 @@ pub(crate) async fn join(config: &NodeConfig) -> anyhow::Result<Membership> {
         site: config.site.to_string(),
         region: config.region.to_string(),
         roles: config.roles.iter().map(|role| role.to_string()).collect(),
+        runs_etcd: config.control.store.is_empty(),
+        wants_settings,
     };
     let mut reply = until_reached("join", || {
         let (channel, request) = (channel.clone(), request.clone());
@@ -214,8 +217,8 @@ pub(crate) async fn join(config: &NodeConfig) -> anyhow::Result<Membership> {
     let files = std::mem::take(&mut reply.control_files);
     if config.roles.has(Role::Control) && files.is_empty() {
         bail!(
-            "control has not handed over its keys: its store is not in etcd, or its version is too old. Change that, \
-             and join with a new token that names this node"
+            "control has not handed over its keys: its version is too old. Upgrade it, and join with a new token that \
+             names this node"
         );
     }
     let record_chain = reply.record_chain.iter().cloned().map(CertificateDer::from).collect();

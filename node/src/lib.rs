@@ -1,6 +1,7 @@
 //! The daemon behind `atoll node`: reads a node's configuration, joins the mesh, starts its roles, and keeps its
 //! identity and its link to control.
 
+mod address_change;
 pub mod admin;
 mod answers;
 pub mod anycast;
@@ -13,6 +14,7 @@ mod control;
 mod denials;
 mod dns;
 mod drains;
+pub mod enroll;
 mod facts;
 mod health;
 mod identity;
@@ -20,6 +22,7 @@ pub mod machine;
 pub mod main_process;
 mod node_plane;
 mod ports;
+mod probe;
 mod reload;
 mod renewal;
 mod roles;

@@ -30,14 +30,20 @@ async fn supervise(config: &Path) -> anyhow::Result<()> {
             let _gone = kill_process(pid, signal);
         }
     };
+    let mut was_asked = false;
     loop {
         tokio::select! {
             outcome = node.outcome() => return match outcome {
-                Outcome::HandsOver => Ok(()),
+                Outcome::HandsOver if was_asked => Ok(()),
+                // A failure, since not every service manager starts a program again that has succeeded.
+                Outcome::HandsOver => bail!("the node asks to be started again, and serves until then"),
                 Outcome::Ended(status) if status.success() => Ok(()),
                 Outcome::Ended(status) => bail!("the node's process has failed: {status}"),
             },
-            _signal = terminations.next() => tell(Signal::TERM),
+            _signal = terminations.next() => {
+                was_asked = true;
+                tell(Signal::TERM);
+            }
             () = hangups.next() => tell(Signal::HUP),
         }
     }

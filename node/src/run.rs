@@ -70,7 +70,7 @@ async fn node(args: NodeArgs, config: NodeConfig) -> anyhow::Result<()> {
     }
     started.alone.store(true, Ordering::Release);
     service::ready();
-    let failed = serve(&mut started, &mut terminations).await;
+    let failed = serve(&mut started, &mut terminations, supervisor.is_some()).await;
     let is_replaced = if let Some(supervisor) = supervisor.filter(|_| failed.is_none())
         && let Some(next) = successor::next(&data_dir, &supervisor, &mut terminations).await
     {
@@ -100,13 +100,24 @@ async fn node(args: NodeArgs, config: NodeConfig) -> anyhow::Result<()> {
     }
 }
 
-/// Serves until a signal, or until a part fails; returns which one.
-async fn serve(node: &mut StartedNode, terminations: &mut Terminations) -> Option<String> {
+/// Serves until a signal, a restart, or until a part fails; returns which one.
+async fn serve(
+    node: &mut StartedNode,
+    terminations: &mut Terminations,
+    is_supervised: bool,
+) -> Option<String> {
     let half_alive = |part: &str| format!("{part} ended; stopping the node so that it restarts as a whole");
     let failed = tokio::select! {
         signal = terminations.next() => {
             info!(signal, "asked to stop");
             return None;
+        }
+        why = node.restart.next() => {
+            if is_supervised {
+                warn!(why, "restarting");
+                return None;
+            }
+            format!("{why}; stopping the node so that it restarts")
         }
         failed = node.running.first_end() => failed,
         part = node.tasks.vital_end() => half_alive(part),

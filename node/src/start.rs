@@ -1,12 +1,13 @@
 //! Starts a node from its configuration: identity, gossip, roles, admin interface.
 
 use crate::NodeArgs;
+use crate::address_change;
 use crate::admin::admin;
 use crate::anycast;
 use crate::attach;
 use crate::certificates::{self, Certificates};
-use crate::config::NodeConfig;
-use crate::context::{DataPath, NodeContext};
+use crate::config::{NodeConfig, PublicAddress};
+use crate::context::{DataPath, NodeContext, RestartRequests};
 use crate::denials;
 use crate::drains;
 use crate::facts;
@@ -24,7 +25,7 @@ use atoll_model::Role;
 use atoll_process::clock::unix_ms;
 use atoll_process::drain::{self, Drain, DrainTrigger};
 use atoll_process::signals::Hangups;
-use atoll_process::{ListenError, Metrics, Sockets, Tasks};
+use atoll_process::{ListenError, Metrics, Sockets, Tasks, address};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -46,6 +47,7 @@ pub(crate) struct StartedNode {
     pub tasks: Tasks,
     pub data_path_tasks: Tasks,
     pub gossip: Gossip,
+    pub restart: RestartRequests,
     /// How the edge announces the addresses that it shares with others.
     pub anycast: watch::Receiver<Vec<atoll_anycast::State>>,
     /// Whether no earlier process of the node accepts connections. Until then the node is not ready.
@@ -66,6 +68,11 @@ pub(crate) async fn start(
     let (data_path_trigger, data_path_drain) = drain::channel();
     let data_path_trigger = Arc::new(data_path_trigger);
     let (leaving_trigger, leaving) = drain::channel();
+    if let Some((public, local)) =
+        config.public_ip.filter(|ip| !address::is_local(*ip)).zip(config.local_ip())
+    {
+        address::set_translation(public, local);
+    }
     let mut ports = Ports::load(&config.data_dir, sockets.clone());
     let ca = if config.roles.has(Role::Control) { Some(open_ca(&config).await?) } else { None };
     let data_path = DataPath { drain: data_path_drain, tasks: Tasks::new(Handle::current()) };
@@ -109,6 +116,12 @@ pub(crate) async fn start(
     let facts = facts::run(live.clone(), admin_address, known, identity, roles.clone(), phases);
     tasks.spawn_vital("facts", facts);
     spawn_attach(&context, renewal, &launch);
+    if config.public_address == Some(PublicAddress::Auto) {
+        tasks.spawn_vital(
+            "address",
+            address_change::follow(context.clone(), launch.control_addresses.clone()),
+        );
+    }
     let started = context.metrics.gauge("atoll_node_started_ms", "When this process started, ms since 1970");
     started.set(i64::try_from(unix_ms()).unwrap_or(i64::MAX));
     let alone = Arc::new(AtomicBool::new(false));
@@ -133,7 +146,7 @@ pub(crate) async fn start(
     // What is left belongs to addresses that are no longer configured.
     sockets.close_unused();
     info!(node = %config.name, "running");
-    let NodeContext { gossip, tasks, data_path, .. } = context;
+    let NodeContext { gossip, tasks, data_path, restart, .. } = context;
     Ok(StartedNode {
         live,
         leaving: leaving_trigger,
@@ -143,6 +156,7 @@ pub(crate) async fn start(
         tasks,
         data_path_tasks: data_path.tasks,
         gossip,
+        restart,
         anycast,
         alone,
         is_ready,
@@ -165,7 +179,8 @@ async fn join(
     };
     let gossip = start_gossip(&config, ports, record.clone(), &identity, &metrics, &drain).await?;
     let tasks = Tasks::new(Handle::current());
-    Ok((NodeContext { config, identity, gossip, metrics, drain, tasks, data_path, sockets }, record))
+    let restart = RestartRequests::default();
+    Ok((NodeContext { config, identity, gossip, metrics, drain, tasks, data_path, sockets, restart }, record))
 }
 
 fn listen_admin(config: &NodeConfig, ports: &Ports, sockets: &Sockets) -> anyhow::Result<TcpListener> {
@@ -228,7 +243,7 @@ fn spawn_attach(context: &NodeContext, renewal: Arc<Renewal>, launch: &Launch) {
 /// Opens a control node's CA. A new node gets that of the platform if it has a join token, and else makes one.
 async fn open_ca(config: &NodeConfig) -> anyhow::Result<Arc<MeshCa>> {
     if identity::joins_as_control(config)? {
-        identity::join(config).await?;
+        identity::join(config, false).await?;
     }
     let trust_domain = TrustDomain::new(&config.ca.trust_domain)
         .with_context(|| format!("`ca.trust_domain` = {:?}", config.ca.trust_domain))?;

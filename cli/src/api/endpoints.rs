@@ -15,7 +15,7 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
 /// The head start of each address over the next: the Connection Attempt Delay of RFC 8305.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-const ENDPOINTS_MAX: usize = 9;
+pub(super) const ENDPOINTS_MAX: usize = 9;
 
 /// Clones share their connections, and which endpoint has worked last.
 #[derive(Debug, Clone)]

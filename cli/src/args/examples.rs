@@ -3,6 +3,7 @@
 pub(super) const ALL: &str = "\
 Get started:
   atoll dev --demo       run the platform on this machine, with an example app
+  atoll setup            turn a server into a platform
   atoll launch           detect the app in this folder, and deploy it
   atoll init             only write its atoll.toml
   atoll import           write one from a fly.toml, koyeb.yaml, compose.yaml or Procfile
@@ -24,6 +25,36 @@ Examples:
 
 When the platform works, `atoll dev` prints `ready` on stdout and writes addresses, pids and the API
 token to DIR/dev.json.";
+
+pub(super) const SETUP: &str = "\
+Examples:
+  atoll setup --zone apps.example.com                    on the server, as root
+  atoll setup root@192.0.2.1 --zone apps.example.com     from your machine, over ssh
+  atoll setup --zone apps.example.com --region fra --dry-run
+
+The server needs systemd. Running the command again continues where it stopped, and changes nothing else.";
+
+pub(super) const JOIN: &str = "\
+Examples:
+  atoll join atl1.…                                      on the server, as root
+  atoll join atl1.… --label tier=gold --dry-run
+
+`atoll nodes add` prints the token, which decides the roles and the region.";
+
+pub(super) const UPGRADE: &str = "\
+Examples:
+  atoll upgrade target/package/atoll_0.3.0_amd64.deb
+  atoll upgrade ./atoll --sha256 9f86d081… --user admin
+  atoll upgrade atoll.deb --ssh sin1-a=admin@sin.example.com --dry-run
+
+Servers are reached by ssh. A node that does not become healthy gets its earlier version back, and the upgrade stops.";
+
+pub(super) const UNINSTALL: &str = "\
+Examples:
+  atoll uninstall --dry-run
+  atoll uninstall
+
+On a platform with several servers, run `atoll drain NODE` and `atoll nodes remove NODE` first.";
 
 pub(super) const CACHE: &str = "\
 Examples:
@@ -185,6 +216,8 @@ Examples:
 pub(super) const NODES: &str = "\
 Examples:
   atoll nodes
+  atoll nodes add root@203.0.113.7 --region was --control
+  atoll nodes add --region was          print the command to run on the server
   atoll nodes remove ber1-host          ask for confirmation; drain a working node first
   atoll nodes remove ber1-host --yes    don't ask for confirmation, for scripts
 

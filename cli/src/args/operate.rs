@@ -180,6 +180,8 @@ pub(crate) struct NodesArgs {
 pub(crate) enum NodesCommand {
     /// List nodes
     List,
+    /// Add a server over ssh, or print the command that adds it
+    Add(Box<super::AddNodeArgs>),
     /// Remove a node for good: every other node refuses it, and it must join again to come back
     Remove {
         /// The node's name

@@ -52,7 +52,10 @@ async fn backup(args: ControlBackupArgs) -> Outcome {
         None => Lock::Passphrase(passphrase(args.passphrase_file.as_deref(), true)?),
     };
     let socket = config.data_dir.join("admin.sock");
-    let store = running_store(&socket).await?;
+    let store = match running_store(&socket).await? {
+        Some(text) if text.is_empty() => Some(store_of_leader(&config).await?),
+        store => store,
+    };
     // Without a running control, nobody may start one meanwhile.
     let _stopped = if store.is_none() { Some(stopped(&config)?) } else { None };
     let about = if args.file == Path::new("-") {
@@ -87,7 +90,7 @@ async fn seal(
     Ok(about)
 }
 
-/// Asks the running control for its store. `None`: none runs.
+/// Asks the running control for its store. `None`: none runs. Empty: it does not lead.
 async fn running_store(socket: &Path) -> Outcome<Option<Vec<u8>>> {
     let failed = |error: &dyn std::error::Error| {
         Failure::failed(format!("the running control does not give its store: {}", chain(error)))
@@ -108,12 +111,15 @@ async fn running_store(socket: &Path) -> Outcome<Option<Vec<u8>>> {
     if !answer.status().is_success() {
         return Err(Failure::failed("the running control is of an earlier version: upgrade it first"));
     }
-    let body = answer.into_body();
-    if body.is_empty() {
-        return Err(Failure::failed("this control node does not lead, or has just started")
-            .fix("back up at the one that leads; its log says so"));
-    }
-    Ok(Some(body.to_vec()))
+    Ok(Some(answer.into_body().to_vec()))
+}
+
+async fn store_of_leader(config: &NodeConfig) -> Outcome<Vec<u8>> {
+    let text = archive::text_at_follower(&config.control, &config.data_dir).await.map_err(|error| {
+        Failure::failed(chain(&error))
+            .fix("if etcd has lost its quorum, stop this node: the backup is then made from its own copy")
+    })?;
+    text.ok_or_else(|| Failure::failed("control has just started").fix("try again in a moment"))
 }
 
 /// Makes sure that the node does not run, and can't start meanwhile.

@@ -12,6 +12,7 @@ use atoll_api_types::nodes::{AnycastView, NodeView, SiteNode, SiteView};
 use atoll_process::clock::unix_ms;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 /// A list of one kind of object.
 #[derive(Debug)]
@@ -142,7 +143,7 @@ pub(super) const NODES: List = List {
         Column("CERT EXPIRES IN", "certificate_not_after_ms"),
         Column("VERSION", "software_version"),
     ],
-    empty: "no nodes yet; to add one, create a join token with `atoll tokens create`",
+    empty: "no nodes yet; `atoll nodes add` adds one",
     enrich: Enrichment::NodeAddresses,
 };
 
@@ -249,8 +250,20 @@ fn add_services(apps: &mut [Value], services: &[ServiceView]) {
 /// Adds a node's serving address and its clock error.
 fn add_node_address(row: &mut Value) {
     let node: NodeView = decode(row);
-    row["address"] =
-        [node.edge_https_address, node.gateway_address].into_iter().find(|text| !text.is_empty()).into();
+    // A wildcard says nothing, and behind NAT gossip has the public address.
+    let public = node.gossip_address.parse().ok().map(|address: SocketAddr| address.ip());
+    let edge =
+        node.edge_https_address.parse().ok().map(|address: SocketAddr| match address.ip().is_unspecified() {
+            true => SocketAddr::new(public.unwrap_or_else(|| address.ip()), address.port()).to_string(),
+            false => address.to_string(),
+        });
+    row["address"] = edge.into_iter().chain([node.gateway_address]).find(|text| !text.is_empty()).into();
+    if let Some(control) = node.control.filter(|control| control.etcd.is_some()) {
+        let role = if control.leads { "leader".to_owned() } else { control.etcd.unwrap_or_default() };
+        let named =
+            |name: &String| if name == "control" { format!("control ({role})") } else { name.clone() };
+        row["roles"] = node.roles.iter().map(named).collect();
+    }
     let off = |ms: i64| out::age(ms.unsigned_abs(), 0);
     row["clock"] = match node.clock_correction_ms {
         0 => Value::Null,

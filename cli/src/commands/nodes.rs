@@ -13,6 +13,7 @@ use std::io::{BufRead, IsTerminal};
 pub(super) async fn run(args: NodesArgs, global: &Global) -> Outcome {
     match args.command {
         None | Some(NodesCommand::List) => lists::run(&lists::NODES, None, global).await,
+        Some(NodesCommand::Add(args)) => super::servers::add(*args, global).await,
         Some(NodesCommand::Remove { name, yes }) => remove(&name, yes, global).await,
     }
 }
@@ -29,6 +30,11 @@ async fn remove(name: &str, yes: bool, global: &Global) -> Outcome {
     }
     let answer = api.change(Method::DELETE, &format!("/v1/nodes/{}", encode(name)), None).await?;
     out::note(&format!("removed {shown}; every other node refuses it, and it gets no new certificates"));
+    if node.control.is_some() {
+        out::note(&format!(
+            "warning: the disk of {shown} has the platform's keys; erase it, or replace them: `atoll help ca`"
+        ));
+    }
     note_volumes(&shown, answer["volumes"].as_array().map_or(&[], Vec::as_slice));
     if global.output == Format::Json {
         out::json(&answer);
@@ -134,6 +140,7 @@ fn row(name: &str) -> Value {
         (atoll_model::Kind::JOB, "job"),
         (atoll_model::Kind::PURGES, "purges"),
         (atoll_model::Kind::DNS_ZONE, "delegated domain"),
+        (atoll_model::Kind::REGION, "region"),
     ];
     let named = names.iter().find(|(known, _)| known.0 == kind).map(|(_, name)| (*name).to_owned());
     json!({

@@ -261,6 +261,9 @@ impl Builder<'_> {
             config_path: data.join("nodes").join(format!("{name}.toml")),
             log_path: data.join("logs").join(format!("{name}.log")),
             config: NodeConfig {
+                labels: Default::default(),
+                public_address: None,
+                public_ip: None,
                 site,
                 region: region.clone(),
                 availability_zone: String::new(),

@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
 
+/// The response field with the URLs of all live control nodes, if there are several.
+pub const CONTROL_NODES_HEADER: &str = "atoll-control-nodes";
+
 /// A node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct NodeView {
@@ -55,6 +58,23 @@ pub struct NodeView {
     pub longitude: Option<f64>,
     /// The addresses that an edge shares with others; empty if there are none.
     pub anycast: Vec<AnycastView>,
+    /// What `advertise` can select the node by, besides its site and region.
+    pub labels: BTreeMap<String, String>,
+    /// Null unless it has the role control.
+    pub control: Option<ControlView>,
+}
+
+/// A node's role control.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct ControlView {
+    /// Whether it is the leader, to which the others pass requests.
+    pub leads: bool,
+    /// Where it serves this API; empty if it has not said.
+    pub api_address: String,
+    /// Its part in the etcd that control nodes run: `voter`, `learner` or `waiting`; null if they run none.
+    pub etcd: Option<String>,
+    /// Why its member of that etcd does not work; null if it does.
+    pub etcd_problem: Option<String>,
 }
 
 /// An anycast address, as an edge announces it.
@@ -184,6 +204,8 @@ pub struct JoinTokenRequest {
 pub struct NewToken {
     pub id: String,
     pub token: String,
+    /// The token with control's addresses, for `atoll join`; null until control has announced them.
+    pub addressed: Option<String>,
     pub expires_ms: u64,
 }
 

@@ -174,6 +174,7 @@ pub(super) async fn deploy(
     }
     let (is_preview, from_backup) = (options.preview_ttl_ms.is_some(), options.from_backup.as_ref());
     let data = DataOptions { is_preview, from_backup, allow_egress: options.allow_egress };
+    crate::apps::gateway_selection::resolve(&api.world(), &mut compiled)?;
     preview_data::guard(&api, &caller, data, &mut compiled)?;
     let compiled = pinned(&api, &caller.org, options.service.as_ref(), compiled).await?;
     let (context, world) = (api.context(), api.world());

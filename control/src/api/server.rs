@@ -10,7 +10,9 @@ use hyper_util::service::TowerToHyperService;
 use rustls::pki_types::ServerName;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use std::collections::BTreeSet;
 use std::io;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -29,6 +31,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct ServerTls {
     ca: Arc<MeshCa>,
     names: Vec<ServerName<'static>>,
+    /// The addresses of other control nodes.
+    others: Mutex<BTreeSet<IpAddr>>,
     current: Mutex<Option<(Arc<CertifiedKey>, u64)>>,
 }
 
@@ -39,15 +43,30 @@ impl ServerTls {
         names: Vec<ServerName<'static>>,
         now_ms: u64,
     ) -> io::Result<Arc<Self>> {
-        let tls = Self { ca, names, current: Mutex::new(None) };
+        let tls = Self { ca, names, others: Mutex::default(), current: Mutex::new(None) };
         tls.issue(now_ms)?;
         Ok(Arc::new(tls))
+    }
+
+    /// Has the next handshake get a certificate that names these addresses too.
+    pub(crate) fn set_other_addresses(&self, addresses: BTreeSet<IpAddr>) {
+        let mut others = self.others.lock().unwrap_or_else(PoisonError::into_inner);
+        if *others != addresses {
+            *others = addresses;
+            if let Some((_, renew_ms)) = &mut *self.current.lock().unwrap_or_else(PoisonError::into_inner) {
+                *renew_ms = 0;
+            }
+        }
     }
 
     fn issue(&self, now_ms: u64) -> io::Result<Arc<CertifiedKey>> {
         let key = TlsKey::generate().map_err(io::Error::other)?;
         let csr = key.csr().map_err(io::Error::other)?;
-        let mut chain = self.ca.issue_server(&self.names, &csr, now_ms).map_err(io::Error::other)?;
+        // Held until the certificate is in place, so that a change meanwhile is not lost.
+        let others = self.others.lock().unwrap_or_else(PoisonError::into_inner);
+        let more = others.iter().map(|ip| ServerName::from(*ip)).filter(|name| !self.names.contains(name));
+        let names: Vec<_> = self.names.iter().cloned().chain(more).collect();
+        let mut chain = self.ca.issue_server(&names, &csr, now_ms).map_err(io::Error::other)?;
         // Somebody with an invitation knows only the root's fingerprint.
         chain.push(self.ca.state().root().clone());
         let key = crypto_provider()

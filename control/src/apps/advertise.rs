@@ -17,7 +17,7 @@ fn selects(selector: &Selector, edge: &NodeSeen) -> bool {
     networks.chain([None]).any(|network| {
         let labels =
             own.into_iter().chain(network).map(|(label, value)| (label.to_owned(), value.to_owned()));
-        selector.selects(&labels.collect::<BTreeMap<_, _>>())
+        selector.selects(&edge.facts.labels.clone().into_iter().chain(labels).collect::<BTreeMap<_, _>>())
     })
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn check(
         if selected.is_empty() && !edges.is_empty() {
             let message = format!(
                 "`{selector}` selects no edge, so nothing would serve it. Edges have the labels `site`, `region` and \
-                 `network`; there are {}",
+                 `network`, and their `labels`; there are {}",
                 places(&edges)
             );
             faults.push(Fault { field, message });
@@ -72,7 +72,8 @@ pub(crate) fn check(
 fn places(edges: &[&NodeSeen]) -> String {
     let place = |edge: &&NodeSeen| {
         let networks = edge.facts.edge_networks.iter().map(|network| format!(" (network {})", network.name));
-        format!("{} in {}{}", edge.facts.site, edge.region, networks.collect::<String>())
+        let labels = edge.facts.labels.iter().map(|(label, value)| format!(" ({label} = {value})"));
+        format!("{} in {}{}", edge.facts.site, edge.region, networks.chain(labels).collect::<String>())
     };
     let all: BTreeSet<String> = edges.iter().map(place).collect();
     let more = (all.len() > SITES_SHOWN).then(|| "more: `atoll nodes`".to_owned());
@@ -118,6 +119,8 @@ mod tests {
         for wrong in ["site = fra9", "tier = gold", "network = office", "site = fra1, region = was"] {
             assert!(checked(wrong, |_| {}).unwrap_err().contains("fra1 in fra, was1 in was"), "{wrong}");
         }
+        let gold = |edge: &mut NodeSeen| drop(edge.facts.labels.insert("tier".to_owned(), "gold".to_owned()));
+        assert_eq!(checked("tier = gold", gold), Ok(Vec::new()));
         let office = EdgeNetwork { name: "office".to_owned(), addresses: Vec::new() };
         assert_eq!(
             checked("network = office", |edge| edge.facts.edge_networks = vec![office.clone()]),

@@ -160,8 +160,9 @@ fn service(name: &ServiceName, spec: &ServiceSpec, context: &Context, faults: &m
     }
     for (region, scale) in &spec.regions {
         let at = at(&format!("regions.{region}"));
-        if !context.regions.contains(region) {
-            let known: Vec<&str> = context.regions.iter().map(RegionName::as_str).collect();
+        let regions = context.regions.all();
+        if !regions.contains(region) {
+            let known: Vec<&str> = regions.iter().map(RegionName::as_str).collect();
             faults
                 .add(at.clone(), format!("unknown region `{region}`; the regions are {}", known.join(", ")));
         }

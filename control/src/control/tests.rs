@@ -18,7 +18,7 @@ struct Running {
     token: String,
     gossip: Gossip,
     trigger: DrainTrigger,
-    task: tokio::task::JoinHandle<()>,
+    task: tokio::task::JoinHandle<Ending>,
 }
 
 /// Control with real gossip on `folder`, alone in its mesh.

@@ -118,3 +118,29 @@ async fn sweep(store: &Store, now_ms: u64) -> Result<(), StoreError> {
     });
     swept.await.map(|_| ())
 }
+
+/// Keeps the addresses of all control nodes in the API's certificate: followers pass TLS through to this node.
+pub(super) async fn name_control_nodes(
+    tls: Arc<api::ServerTls>,
+    mut world: tokio::sync::watch::Receiver<Arc<crate::state::world::World>>,
+    drain: Drain,
+) {
+    loop {
+        let addresses = world.borrow_and_update().control_nodes().map(|(_, found)| found.api.ip()).collect();
+        tls.set_other_addresses(addresses);
+        tokio::select! {
+            () = drain.draining() => return,
+            Ok(()) = world.changed() => {}
+        }
+    }
+}
+
+/// Takes part in the gossip of each region that is added. Followers do too, so that they know what runs when they lead.
+pub(super) async fn join_regions(gossip: atoll_gossip::Gossip) {
+    let mut records = gossip.subscribe(&[atoll_model::Kind::REGION]);
+    while let Some(entries) = records.next().await {
+        let regions =
+            entries.iter().filter(|entry| !entry.deleted).filter_map(|entry| entry.key.parse().ok());
+        regions.for_each(|region| gossip.join_region(region));
+    }
+}

@@ -4,21 +4,27 @@ use super::{Handles, upkeep};
 use crate::api::{self, Api, Parts, ServerTls};
 use crate::apps::Context;
 use crate::apps::ci::Providers;
+use crate::apps::regions::Regions;
 use crate::artifacts::bundles::Bundles;
 use crate::artifacts::git;
 use crate::artifacts::images::Images;
 use crate::config::Config;
+use crate::direct::Listener;
 use crate::domains::certificates::Certificates;
 use crate::domains::domain_dns::DomainDns;
+use crate::etcd::{EtcdNode, EtcdUpkeep};
 use crate::health::alerts::{self, AlertState};
 use crate::health::traffic::{self, Traffic};
-use crate::metrics::{AcmeMetrics, BackupMetrics, CaMetrics, ControlMetrics, MoveMetrics, NodePlaneMetrics};
-use crate::node_plane::{self, NodePlaneService};
+use crate::metrics::{
+    AcmeMetrics, BackupMetrics, CaMetrics, ControlMetrics, EtcdMetrics, MoveMetrics, NodePlaneMetrics,
+};
+use crate::node_plane::{self, Admission, NodePlaneService};
 use crate::people::{IdentityProvider, People};
 use crate::state::attach::AttachedNodes;
+use crate::state::cluster_status::ClusterStatus;
 use crate::state::observer;
 use crate::state::store::seal::Sealer;
-use crate::state::store::{DesiredFeed, Store};
+use crate::state::store::{DesiredFeed, Leader, Store};
 use crate::state::world::World;
 use crate::tasks::acme::{Orders, RetryTriggers};
 use crate::tasks::backups::{BackupLoop, Repositories};
@@ -61,7 +67,7 @@ impl Resources {
     ) -> Parts {
         let Self { config, store, bundles, sealer, certificates, git, provider } = self;
         let (attached, clock) = (AttachedNodes::default(), handles.identity.clock().clone());
-        let (zone, regions) = (config.zone.as_str().into(), config.regions.as_slice().into());
+        let (zone, regions) = (config.zone.as_str().into(), Regions::new(&config.regions, &store));
         Parts {
             context: Context { zone, regions, certificates, now_ms: 0 },
             metrics: ControlMetrics::new(&handles.metrics),
@@ -83,6 +89,7 @@ impl Resources {
             nudges: RetryTriggers::default(),
             progresses: DeployStatuses::default(),
             held: HeldRemovals::default(),
+            cluster: ClusterStatus::default(),
             store,
             world,
             attached,
@@ -244,7 +251,7 @@ impl Wiring {
 
     pub(super) fn spawn_node_plane(
         &self,
-        listener: TcpListener,
+        listener: Listener,
         repositories: Option<Repositories>,
         keys: CaKeys,
     ) -> std::io::Result<()> {
@@ -254,7 +261,7 @@ impl Wiring {
             handles.mesh_ca.clone(),
             api.context.certificates.clone(),
             api.attached.clone(),
-            api.config.regions.as_slice().into(),
+            api.context.regions.clone(),
             api.bundles.clone(),
             NodePlaneMetrics::new(&handles.metrics),
         )?
@@ -262,7 +269,7 @@ impl Wiring {
         .with_repositories(repositories)
         .counting(api.traffic.clone(), api.accounts.clone())
         .forwarding(self.spawn_public_api())
-        .handing_over((!api.config.store.is_empty()).then_some(keys));
+        .admitting(Admission { keys, config: Arc::clone(&api.config), world: api.world.clone() });
         tasks.spawn_vital(
             "node plane",
             node_plane::serve(listener, handles.identity.clone(), service, drain.clone()),
@@ -285,7 +292,27 @@ impl Wiring {
         Some(sender)
     }
 
+    /// Keeps the members of the control nodes' own etcd in step with those nodes. `replaced` is told if another one
+    /// takes the store after it has moved there.
+    pub(super) fn spawn_etcd(&self, node: EtcdNode, own: Leader, replaced: watch::Sender<bool>) {
+        let Self { api, handles, tasks, drain } = self;
+        let upkeep = EtcdUpkeep {
+            node,
+            own,
+            platform: api.ca.state().platform(),
+            store: api.store.clone(),
+            status: api.cluster.clone(),
+            replaced,
+            metrics: EtcdMetrics::new(&handles.metrics),
+        };
+        tasks.spawn_vital("etcd members", upkeep.run(drain.clone()));
+    }
+
     pub(super) fn spawn_api(&self, listener: TcpListener, tls: Option<Arc<ServerTls>>) {
+        if let Some(tls) = tls.clone() {
+            let names = upkeep::name_control_nodes(tls, self.api.world.clone(), self.drain.clone());
+            self.tasks.spawn_vital("API names", names);
+        }
         self.tasks.spawn_vital("API", api::serve(listener, tls, self.api.router(), self.drain.clone()));
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod apps;
 pub(crate) mod dns;
+pub(crate) mod paths;
 
 use super::traffic::Traffic;
 use crate::apps::drains::drained_nodes;
@@ -41,6 +42,7 @@ pub(crate) struct Sources {
     pub ca: Arc<MeshCa>,
     pub leading_ca: LeadingCa,
     pub held: HeldRemovals,
+    pub cluster: crate::state::cluster_status::ClusterStatus,
 }
 
 /// Examines all nodes and all apps. Also returns the domains whose DNS is worth a look.
@@ -72,6 +74,12 @@ pub(crate) async fn examine(sources: &Sources) -> (Report, Vec<dns::Name>) {
         node_certificate_ms: sources.ca.lifetimes().node.as_secs().saturating_mul(1_000),
         root_not_after_ms: sources.ca.status().root_not_after_ms,
         held_removals: sources.held.count(),
+        etcd: sources.cluster.seats(),
+        is_public: sources
+            .config
+            .acme
+            .as_ref()
+            .is_some_and(|acme| acme.directory == atoll_acme::Directory::default()),
         isolates_by_default: sources
             .store
             .get::<PlatformDefaults>(PlatformDefaults::TAIL)

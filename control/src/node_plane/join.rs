@@ -3,6 +3,7 @@
 use super::renewal::note_keys;
 use super::renewal::{NodeCertificates, der, subject_of};
 use crate::apps::records;
+use crate::apps::regions::Regions;
 use crate::state::audit::{NodeAuditEvent, record_node_event};
 use crate::state::store::objects::{JoinToken, Node, NodeKeys};
 use crate::state::store::{Change, StoreError};
@@ -34,6 +35,10 @@ pub(super) enum JoinError {
     Store(#[from] StoreError),
     #[error("{0}")]
     Handover(#[from] crate::tasks::ca::KeysError),
+    #[error("{0}")]
+    OtherStore(&'static str),
+    #[error("{0}")]
+    Settings(std::io::Error),
 }
 
 /// The identity that a joining node claims.
@@ -68,6 +73,11 @@ impl JoinError {
                 "this node's key was certified before, and joins only once: delete the folder `identity` of its data \
                  folder, so that it makes a new one"
             }
+            Self::OtherStore(why) => why,
+            Self::NameTaken => {
+                "a node of this name has joined already: choose another name, or remove that node"
+            }
+            Self::Settings(_) => "control can't read a file that its settings name; its log says which",
             _ => TokenRefusal::PUBLIC,
         }
     }
@@ -82,7 +92,7 @@ pub(super) fn join(
     wish: &NodeClaim,
     csr: &[u8],
     record_csr: &[u8],
-    regions: &[RegionName],
+    regions: &Regions,
     now_ms: u64,
 ) -> Result<NodeCertificates, JoinError> {
     let org = OrgName::default_org();
@@ -151,10 +161,13 @@ pub(super) fn join(
         let why = "it has joined again since".to_owned();
         records::deny(
             change,
-            regions,
+            &regions.all(),
             node,
             &Denial { spiffe_id, why, before_epoch: epoch, ..Denial::default() },
         );
+    }
+    if Role::ALL.into_iter().any(|role| role != Role::Control && roles.has(role)) {
+        regions.add(change, region, now_ms);
     }
     Ok(issued)
 }

@@ -1,5 +1,6 @@
 //! Implements the calls of the node plane.
 
+use super::Admission;
 use super::build::BuildCall;
 use super::bundle::BundleSender;
 use super::challenge::Challenges;
@@ -14,6 +15,7 @@ use super::secrets;
 use super::stats;
 use super::tls::Peer;
 use crate::apps::domain_ownership::is_claimed;
+use crate::apps::regions::Regions;
 use crate::artifacts::bundles::Bundles;
 use crate::domains::certificates::Certificates;
 use crate::domains::zones;
@@ -24,12 +26,11 @@ use crate::state::audit::{NodeAuditEvent, record_node_event};
 use crate::state::store::objects::{Domain, KeyKind, Node, NodeKeys, Org};
 use crate::state::store::{Store, StoreError};
 use crate::tasks::backups::Repositories;
-use crate::tasks::ca::CaKeys;
 use crate::tasks::ticket_keys;
 use crate::usage::{Accounts, BatchError};
 use atoll_identity::{Clock, PeerIdentity, SpiffeKind, TrustDomain};
 use atoll_mesh_ca::{CaError, MeshCa, TokenRefusal, token};
-use atoll_model::{ClusterName, NodeName, OrgName, RegionName, Role};
+use atoll_model::{ClusterName, NodeName, OrgName, Role};
 use atoll_process::clock::unix_ms;
 use atoll_process::text::chain;
 use atoll_wire::node::ApiBytes;
@@ -42,6 +43,7 @@ use atoll_wire::node::{
     JoinRequest, NodeMessage, OfferBuildReply, RecoverRequest, RenewRequest, RepositoryRequest, StreamPiece,
     UploadBuildReply, WatchBundlesRequest, stream_piece,
 };
+use atoll_wire::node::{InspectTokenReply, InspectTokenRequest};
 use atoll_wire::stats::{Report, ReportReply, UsageBatch, UsageReply};
 use atoll_wire::{RSA_PREFIX, SITE_PREFIX};
 use futures_util::StreamExt;
@@ -75,15 +77,14 @@ pub(crate) struct NodePlaneService {
     trust_domain: TrustDomain,
     certificates: Certificates,
     attached: AttachedNodes,
-    regions: Arc<[RegionName]>,
+    regions: Regions,
     challenges: Challenges,
     rate: RateLimit,
     bundles: Bundles,
     sending: BundleSender,
     /// Where backups are, if the platform keeps any.
     repositories: Option<Repositories>,
-    /// For control nodes that join, if there can be several.
-    handover: Option<CaKeys>,
+    admission: Option<Admission>,
     traffic: Traffic,
     accounts: Accounts,
     /// Takes the connections to the API's public name.
@@ -97,7 +98,7 @@ impl NodePlaneService {
         ca: Arc<MeshCa>,
         certificates: Certificates,
         attached: AttachedNodes,
-        regions: Arc<[RegionName]>,
+        regions: Regions,
         bundles: Bundles,
         metrics: NodePlaneMetrics,
     ) -> std::io::Result<Self> {
@@ -114,7 +115,7 @@ impl NodePlaneService {
             sending: BundleSender::new(bundles.clone()),
             bundles,
             repositories: None,
-            handover: None,
+            admission: None,
             traffic: Traffic::default(),
             accounts: Accounts::default(),
             public_api: None,
@@ -146,10 +147,10 @@ impl NodePlaneService {
         Self { traffic, accounts, ..self }
     }
 
-    /// Lets control nodes join.
+    /// Lets control nodes join, and tokens be inspected.
     #[must_use]
-    pub(crate) fn handing_over(self, handover: Option<CaKeys>) -> Self {
-        Self { handover, ..self }
+    pub(crate) fn admitting(self, admission: Admission) -> Self {
+        Self { admission: Some(admission), ..self }
     }
 
     /// Stores a node's new keys. It gets its certificates anyway: renewals must not depend on the store.
@@ -292,12 +293,12 @@ impl NodePlane for NodePlaneService {
         };
         let (ca, name, id) = (self.ca.clone(), wish.node.clone(), presented.id.clone());
         let regions = self.regions.clone();
-        let handover = self.handover.clone().filter(|_| wish.roles.has(Role::Control));
+        let admission = self.admission.clone().filter(|_| wish.roles.has(Role::Control));
         let joined = self.store.change(move |change| {
             let (csr, record_csr) = (&request.csr, &request.record_csr);
             let issued = join(change, &ca, &presented, &wish, csr, record_csr, &regions, unix_ms())?;
             // Within the change, so that the token stays valid if the files can't be read.
-            Ok((issued, handover.map(|keys| keys.hand_over()).transpose()?))
+            Ok((issued, admission.map(|admission| admission.control_files(&request)).transpose()?))
         });
         match joined.await {
             Ok(((issued, files), _)) => {
@@ -314,6 +315,27 @@ impl NodePlane for NodePlaneService {
                 Err(Status::permission_denied(error.public()))
             }
         }
+    }
+
+    async fn inspect_token(
+        &self,
+        request: Request<InspectTokenRequest>,
+    ) -> Result<Response<InspectTokenReply>, Status> {
+        self.limit()?;
+        let admission =
+            self.admission.as_ref().ok_or_else(|| Status::unimplemented("no tokens are described"))?;
+        let inspected = admission.inspect(&self.store, request.get_ref(), unix_ms());
+        inspected.map(Response::new).map_err(|refusal| {
+            self.metrics.refused.inc();
+            tracing::warn!(peer = address(&request), %refusal, "a join token was refused");
+            // Whoever has the secret may know why.
+            Status::permission_denied(match refusal {
+                TokenRefusal::Unknown | TokenRefusal::Secret => {
+                    "the token is unknown: it was mistyped or revoked".to_owned()
+                }
+                refusal => refusal.to_string(),
+            })
+        })
     }
 
     async fn challenge(

@@ -73,7 +73,7 @@ impl Plane {
             ca.clone(),
             certificates.clone(),
             attached.clone(),
-            ["fra".parse().unwrap()].into(),
+            crate::apps::regions::Regions::new(&["fra".parse().unwrap()], &store),
             bundles.clone(),
             metrics,
         )
@@ -170,6 +170,8 @@ async fn join_with(
     keys: &JoinKeys,
 ) -> Result<IdentityReply, tonic::Status> {
     let request = JoinRequest {
+        runs_etcd: false,
+        wants_settings: false,
         token: token.to_owned(),
         node: name.to_owned(),
         csr: keys.tls.csr().unwrap(),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -45,7 +45,7 @@ impl std::fmt::Debug for MeshStream {
 
 /// Accepts connections until the drain starts.
 pub(super) async fn accept(
-    listener: TcpListener,
+    mut listener: impl crate::direct::Accept,
     config: Arc<rustls::ServerConfig>,
     identity: Identity,
     accepted: mpsc::Sender<io::Result<MeshStream>>,

@@ -21,6 +21,7 @@ mod writer;
 pub(crate) use change::{Change, DesiredRecord};
 pub(crate) use disk::{Backing, FileBacking};
 pub use etcd::EtcdConfig;
+pub(crate) use etcd::members::{Member as EtcdMember, Members as EtcdMembers};
 pub(crate) use etcd::offline::EtcdPlace;
 pub(crate) use etcd::{CaReader, Leader};
 
@@ -144,6 +145,7 @@ struct Shared {
     gap: AtomicBool,
     /// Set when the writer must end although others still hold the store.
     closing: AtomicBool,
+    migration: Mutex<Option<writer::Migration>>,
 }
 
 impl Shared {
@@ -216,7 +218,7 @@ impl Store {
     }
 
     fn start(
-        mut engine: impl Engine + 'static,
+        engine: impl Engine + 'static,
         image: Image,
         counters: Counters,
     ) -> Result<(Self, DesiredFeed), StoreError> {
@@ -228,12 +230,13 @@ impl Store {
             revision: watch::Sender::new(counters.revision),
             gap: AtomicBool::new(false),
             closing: AtomicBool::new(false),
+            migration: Mutex::default(),
         });
         let (sender, receiver) = mpsc::channel(QUEUE_MAX);
         let for_thread = shared.clone();
         let thread = std::thread::Builder::new()
             .name("control-store".into())
-            .spawn(move || writer::run(&mut engine, &for_thread, receiver, published))
+            .spawn(move || writer::run(Box::new(engine), &for_thread, receiver, published))
             .map_err(|error| StoreError::Broken(error.to_string()))?;
         let jobs = JobQueue { sender: Some(sender), thread: Mutex::new(Some(thread)) };
         Ok((Self { shared: shared.clone(), jobs: Arc::new(jobs) }, DesiredFeed { batches, shared }))

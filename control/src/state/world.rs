@@ -60,7 +60,6 @@ impl Instances {
     }
 
     /// All instances with their ids, in arbitrary order.
-    #[cfg(test)]
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &ObservedInstance)> {
         self.0.iter().map(|(id, seen)| (id, &**seen))
     }
@@ -201,8 +200,31 @@ impl World {
         self.nodes.get(node).is_some_and(|seen| seen.alive)
     }
 
+    /// The control nodes that say where they listen, whether or not they are alive.
+    pub(crate) fn control_nodes(&self) -> impl Iterator<Item = (&NodeName, ControlAddresses)> {
+        let controls = self.nodes.iter().filter(|(_, seen)| seen.roles.has(Role::Control));
+        controls.filter_map(|(name, seen)| Some((name, ControlAddresses::of(&seen.facts)?)))
+    }
+
     /// The nodes that serve in a role.
     pub(crate) fn alive_with(&self, role: Role) -> impl Iterator<Item = (&NodeName, &NodeSeen)> {
         self.nodes.iter().filter(move |(_, seen)| seen.serves(role))
+    }
+}
+
+/// Where others reach a control node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ControlAddresses {
+    pub api: std::net::SocketAddr,
+    pub node_plane: std::net::SocketAddr,
+}
+
+impl ControlAddresses {
+    pub(crate) fn of(facts: &NodeFacts) -> Option<Self> {
+        let control = facts.control.as_ref()?;
+        Some(Self {
+            api: control.api_address.parse().ok()?,
+            node_plane: control.node_plane_address.parse().ok()?,
+        })
     }
 }

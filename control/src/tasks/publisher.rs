@@ -165,7 +165,8 @@ impl Publisher {
     /// Skips revisions that gossip has seen already. A store that was restored from a backup must not reuse them.
     async fn catch_up(&self) {
         let epoch = self.store.epoch();
-        let seen = self.gossip.scopes().iter().map(|scope| self.gossip.desired_version(scope));
+        let scopes = self.gossip.scopes();
+        let seen = scopes.iter().map(|scope| self.gossip.desired_version(scope));
         let newest = seen.filter(|(of, _)| *of == epoch).map(|(_, revision)| revision).max().unwrap_or(0);
         if seen_later(self.gossip.scopes().iter().map(|scope| self.gossip.desired_version(scope).0), epoch) {
             tracing::error!(

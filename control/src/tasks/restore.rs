@@ -38,11 +38,28 @@ pub(crate) async fn reconcile(store: &Store, gossip: &Gossip, context: &Context)
     if store.get::<RestoreMarker>(RestoreMarker::TAIL).is_none() {
         return;
     }
+    keep_regions(store, gossip, context).await;
     wait_for_records(store, gossip).await;
     let context = Context { now_ms: unix_ms(), ..context.clone() };
     let remains = ObservedState::of(gossip, context.now_ms);
     if let Err(error) = store.change(move |change| adopt(change, &context, remains)).await {
         tracing::error!(%error, "the restored store could not adopt what runs; those instances stop at once");
+    }
+}
+
+/// Regions that came after the backup stay, as their nodes do.
+async fn keep_regions(store: &Store, gossip: &Gossip, context: &Context) {
+    let published = gossip.published(Kind::REGION).into_iter().filter_map(|entry| entry.key.parse().ok());
+    let nodes = store.list::<Node>("").into_iter().filter(|node| !node.removed && node.roles.has(Role::Host));
+    let found: Vec<RegionName> = published.chain(nodes.map(|node| node.region)).collect();
+    found.iter().for_each(|region| gossip.join_region(region.clone()));
+    let regions = context.regions.clone();
+    let kept = store.change(move |change| {
+        found.iter().for_each(|region| regions.add(change, region, unix_ms()));
+        Ok::<_, StoreError>(())
+    });
+    if let Err(error) = kept.await {
+        tracing::error!(%error, "the restored store could not keep the regions that came after the backup");
     }
 }
 
@@ -72,7 +89,8 @@ impl ObservedState {
             Scope::Region(region) => Some(region.clone()),
             Scope::Global => None,
         };
-        let known = gossip.scopes().iter().filter(|scope| gossip.desired_version(scope).1 > 0);
+        let scopes = gossip.scopes();
+        let known = scopes.iter().filter(|scope| gossip.desired_version(scope).1 > 0);
         let node = |entry: &Arc<Entry>| Node {
             org: OrgName::default_org(),
             name: entry.signer.node.clone(),
@@ -136,7 +154,7 @@ fn adopt_nodes(
     }
     for (name, denial) in denials {
         let Some(node) = change.get::<Node>(&tail(&name)) else { continue };
-        records::deny(change, &context.regions, &name, &denial);
+        records::deny(change, &context.regions.all(), &name, &denial);
         // With an epoch, it is about an earlier machine of that name.
         if denial.before_epoch == 0 {
             change.put(&Node { removed: true, ..node })?;

@@ -21,6 +21,7 @@ struct Node {
     public: Vec<IpAddr>,
     /// Addresses in networks that have a name.
     networks: Vec<(String, Vec<IpAddr>)>,
+    labels: BTreeMap<String, String>,
     dns: Vec<IpAddr>,
     site: String,
     region: String,
@@ -202,6 +203,7 @@ impl ZoneInputs {
             epoch,
             public,
             networks: if edge { facts.networks() } else { Vec::new() },
+            labels: facts.labels.clone(),
             dns: facts.dns_ips(),
             site: facts.site.clone(),
             region: facts.region.clone(),
@@ -304,9 +306,9 @@ impl ZoneInputs {
         let some = |selection: &Vec<String>| {
             let selectors: Vec<Selector> = selection.iter().filter_map(|text| text.parse().ok()).collect();
             let selected = |edge: &Edge| {
-                let labels = [("region", &edge.region), ("site", &edge.site)];
-                let mut labels: BTreeMap<String, String> =
-                    labels.map(|(label, value)| (label.to_owned(), value.clone())).into();
+                let mut labels = self.nodes.get(&edge.name)?.labels.clone();
+                let place = [("region", &edge.region), ("site", &edge.site)];
+                labels.extend(place.map(|(label, value)| (label.to_owned(), value.clone())));
                 let selects = |labels: &BTreeMap<String, String>| {
                     selectors.iter().any(|selector| selector.selects(labels))
                 };

@@ -2,9 +2,14 @@
 //!
 //! A cause is reported without its echoes: a gateway that is gone is not also one that no tunnel reaches.
 
+mod control;
 mod isolation;
+mod network;
 mod node;
 mod room;
+
+pub use control::{EtcdRole, EtcdSeat};
+pub use network::{Probe, ProbedPort, examine_paths};
 
 use crate::finding::grade;
 use crate::words::{counted, expiry, listed};
@@ -32,6 +37,10 @@ pub struct Platform {
     pub held_removals: usize,
     /// Whether hosts with `network = "auto"` isolate instances.
     pub isolates_by_default: bool,
+    /// One for each control node, if there are several and they run etcd themselves.
+    pub etcd: Vec<EtcdSeat>,
+    /// Whether a public CA issues the apps' certificates, so that the platform is meant for the internet.
+    pub is_public: bool,
 }
 
 /// What control knows of a node, and what the node has answered.
@@ -87,6 +96,8 @@ impl Platform {
         findings.extend(self.tunnels().chain(self.identities()).chain(self.disputes()));
         findings.extend(room::examine(&self.nodes));
         findings.extend(self.regions_without_gateway());
+        findings.extend(self.etcd_members().chain(self.quorum()).chain(self.control_settings()));
+        findings.extend(self.public_addresses());
         findings.extend([self.root(), self.held()]);
         let unknown = self.nodes.iter().filter(|node| match node.contact {
             NodeQueryResult::Gone => !node.is_drained,

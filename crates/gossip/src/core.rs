@@ -109,7 +109,8 @@ struct UnpushedLog {
 /// The state that all parts of a node's gossip share.
 pub(crate) struct Core {
     pub(crate) name: NodeName,
-    pub(crate) scopes: Vec<Scope>,
+    /// They only ever grow.
+    scopes: Mutex<Arc<[Scope]>>,
     /// This node, as its record certificate at the start describes it.
     signer: Arc<RecordSigner>,
     own: Mutex<Arc<LocalSigner>>,
@@ -135,7 +136,10 @@ pub(crate) struct Core {
 
 impl std::fmt::Debug for Core {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Core").field("name", &self.name).field("scopes", &self.scopes).finish_non_exhaustive()
+        f.debug_struct("Core")
+            .field("name", &self.name)
+            .field("scopes", &self.scopes())
+            .finish_non_exhaustive()
     }
 }
 
@@ -168,7 +172,7 @@ impl Core {
         };
         Ok(Self {
             name,
-            scopes,
+            scopes: Mutex::new(scopes.into()),
             signer: Arc::clone(&own.signer),
             own: Mutex::new(Arc::new(LocalSigner { key: signer, known: own })),
             review: Arc::clone(&state.hub.done),
@@ -319,6 +323,25 @@ impl Core {
                 reason = refusal.label(),
                 "refused a record: {refusal} (further ones are only counted for a while)"
             );
+        }
+    }
+
+    pub(crate) fn scopes(&self) -> Arc<[Scope]> {
+        Arc::clone(&self.scopes.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The simulator runs one scope at a time.
+    #[cfg(test)]
+    pub(crate) fn keep_only(&mut self, scope: Scope) {
+        self.scopes = Mutex::new([scope].into());
+    }
+
+    /// Adds a scope, in which the protocol takes part from its next turn.
+    pub(crate) fn join(&self, scope: Scope) {
+        let mut scopes = self.scopes.lock().unwrap_or_else(PoisonError::into_inner);
+        if !scopes.contains(&scope) {
+            *scopes = scopes.iter().cloned().chain([scope]).collect();
+            self.spread.notify_one();
         }
     }
 

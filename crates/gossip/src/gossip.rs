@@ -436,8 +436,14 @@ impl Gossip {
 
     /// The scopes in which this node takes part.
     #[must_use]
-    pub fn scopes(&self) -> &[Scope] {
-        &self.0.core.scopes
+    pub fn scopes(&self) -> Arc<[Scope]> {
+        self.0.core.scopes()
+    }
+
+    /// Takes part in the scope of one more region, until the process ends. Only control nodes are admitted to those of
+    /// other regions.
+    pub fn join_region(&self, region: atoll_model::RegionName) {
+        self.0.core.join(Scope::Region(region));
     }
 
     /// Waits until a part of gossip ends, and returns its name. Before [`Self::close`] and outside of a drain, this

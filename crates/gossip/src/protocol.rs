@@ -28,6 +28,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use version_1::Version1;
 
+/// How many known nodes are asked about a scope that was just joined.
+const NEW_SCOPE_CONTACTS: usize = 3;
+
 /// A version of the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Version {
@@ -135,7 +138,7 @@ impl Protocol {
             ScopeState { scope: scope.clone(), membership, version_1: Version1::default() }
         };
         let mut protocol = Self {
-            parts: core.scopes.iter().map(part).collect(),
+            parts: core.scopes().iter().map(part).collect(),
             core,
             plan,
             records,
@@ -147,6 +150,27 @@ impl Protocol {
         };
         facts.iter().for_each(|entry| protocol.handle_record(Duration::ZERO, entry));
         protocol
+    }
+
+    /// Takes part in the scopes that were joined since the last turn.
+    fn add_new_scopes(&mut self, now: Duration) {
+        for scope in self.core.scopes().iter().skip(self.parts.len()) {
+            let mut kept = self.core.subscribe(&[presence_kind(scope), Kind::REGION_NODE]).take();
+            kept.retain(|entry| entry.scope == *scope);
+            let (presences, facts): (Vec<_>, Vec<_>) =
+                kept.into_iter().partition(|entry| entry.kind == presence_kind(scope));
+            let membership = Membership::new(self.plan.own.clone(), &self.plan.pace, presences.iter());
+            self.parts.push(ScopeState { scope: scope.clone(), membership, version_1: Version1::default() });
+            facts.iter().for_each(|entry| self.handle_record(now, entry));
+            self.actions.push(Action::Note(scope.clone(), Change::Contact));
+            // Nothing else would tell members that this node knows from other scopes.
+            let is_admitted = |member: &&Member| scope.admits(member.roles, Some(&member.region));
+            let known = self.parts.iter().flat_map(ScopeState::alive).filter(is_admitted);
+            let targets: BTreeSet<Target> = known.map(|member| Target::of(member, scope)).collect();
+            for target in targets.into_iter().take(NEW_SCOPE_CONTACTS) {
+                self.actions.extend(self.schedule.exchange(target, ExchangeStart::Watermarks(Vec::new())));
+            }
+        }
     }
 
     pub(crate) fn handle_event(&mut self, now: Duration, peer: &Peer, event: Event) {
@@ -283,6 +307,7 @@ impl Protocol {
         for entry in self.records.take() {
             self.handle_record(now, &entry);
         }
+        self.add_new_scopes(now);
         for ScopeState { scope, membership, version_1 } in &mut self.parts {
             let send = |name, address, version, bytes| {
                 Action::Send(name, address, Datagram { scope: scope.clone(), version, bytes })

@@ -101,7 +101,7 @@ async fn start_at(
         gossip_address: gossip.local_addr().to_string(),
         ..NodeFacts::default()
     };
-    for scope in gossip.scopes() {
+    for scope in gossip.scopes().iter() {
         match scope {
             Scope::Global => gossip.publish(Kind::NODE, scope, name, &facts),
             Scope::Region(_) => gossip.publish(Kind::REGION_NODE, scope, name, &facts),

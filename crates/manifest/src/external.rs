@@ -73,6 +73,8 @@ pub(super) struct ExternalService {
     pub(super) endpoints: Vec<ExternalEndpointUrl>,
     pub(super) catalogs: Vec<Catalog>,
     pub(super) tls: Option<EndpointTls>,
+    /// A `where` about labels that only control knows.
+    pub(super) gateway_selector: Option<Selector>,
 }
 
 /// Whether the service only names endpoints.
@@ -119,8 +121,10 @@ pub(super) fn read(
             "there is none: name at least one, such as \"10.1.0.5:5432\"",
         );
     }
+    let mut gateway_selector = None;
     if let Some((text, at)) = table.string("where", problems) {
         match text.parse::<Selector>() {
+            Ok(selector) if !selector.is_only_about("region") => gateway_selector = Some(selector),
             Ok(selector) => {
                 regions.retain(|region, _| {
                     selector.selects(&[("region".to_owned(), region.to_string())].into())
@@ -138,5 +142,5 @@ pub(super) fn read(
     }
     regions.values_mut().for_each(|scale| *scale = Scale { min: 0, max: 0 });
     let endpoints = listed.into_iter().map(|(endpoint, _)| endpoint).collect();
-    ExternalService { endpoints, catalogs, tls: catalog::read_tls(table, problems) }
+    ExternalService { endpoints, catalogs, tls: catalog::read_tls(table, problems), gateway_selector }
 }

@@ -164,7 +164,7 @@ pub(super) fn read(
         // Nothing runs between its jobs.
         regions.values_mut().for_each(|scale| *scale = Scale { min: 0, max: 0 });
     }
-    let external::ExternalService { endpoints, catalogs, tls } =
+    let external::ExternalService { endpoints, catalogs, tls, gateway_selector } =
         external::read(table, &mut regions, problems);
     let public = match table.get("public") {
         Some(_) => table.boolean("public", problems),
@@ -232,6 +232,7 @@ pub(super) fn read(
         balance: balance::read(table, problems),
         endpoints,
         catalogs,
+        gateway_selector,
         endpoint_tls: tls,
         listeners: Vec::new(),
         egress: egress.rules,

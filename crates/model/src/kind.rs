@@ -97,9 +97,14 @@ impl Kind {
     /// What an edge has lately admitted under shared rate limits. Key: `node/slot`. Body: `LimitUsage`.
     pub const LIMIT_USAGE: Self = Self(GLOBAL | 1 << 8 | 1);
 
+    /// A region that a node has brought with it when it joined. Key: its name. Body: `Region`.
+    pub const REGION: Self = Self(GLOBAL | 4 << 8 | 13);
+    /// The members of the etcd that control nodes run. Key: `members`. Body: `EtcdCluster`.
+    pub const ETCD_CLUSTER: Self = Self(GLOBAL | 4 << 8 | 14);
+
     /// Every kind that this version knows. Gossip has only a small quota for all others, so a kind that is missing here
     /// loses records when there are many.
-    pub const KNOWN: [Self; 28] = [
+    pub const KNOWN: [Self; 30] = [
         Self::NODE,
         Self::REGION_NODE,
         Self::SUMMARY,
@@ -128,6 +133,8 @@ impl Kind {
         Self::EDGE_SECRET,
         Self::REQUEST_QUOTA,
         Self::LIMIT_USAGE,
+        Self::REGION,
+        Self::ETCD_CLUSTER,
     ];
 
     /// The name in the output and errors that operators see.
@@ -162,6 +169,8 @@ impl Kind {
             Self::EDGE_SECRET => "edge_secret",
             Self::REQUEST_QUOTA => "request_quota",
             Self::LIMIT_USAGE => "limit_usage",
+            Self::REGION => "region",
+            Self::ETCD_CLUSTER => "etcd_cluster",
             _ => "unknown",
         }
     }

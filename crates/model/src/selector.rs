@@ -42,6 +42,12 @@ impl Selector {
         &self.text
     }
 
+    /// Whether it asks about no other label than this one.
+    #[must_use]
+    pub fn is_only_about(&self, label: &str) -> bool {
+        self.terms.iter().all(|term| term.label == label)
+    }
+
     /// Whether the labels are selected. An absent label differs from every value.
     #[must_use]
     pub fn selects(&self, labels: &BTreeMap<String, String>) -> bool {

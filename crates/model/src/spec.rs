@@ -275,6 +275,9 @@ pub struct ServiceSpec {
     /// Catalogs that list further endpoints.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub catalogs: Vec<Catalog>,
+    /// The gateways that reach its endpoints, by `site` and their labels. A deploy narrows `regions` to theirs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway_selector: Option<crate::Selector>,
     /// How all of its endpoints are reached over TLS. Default: those with `https://` are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint_tls: Option<EndpointTls>,
@@ -392,6 +395,7 @@ impl ServiceSpec {
             telemetry: _,
             endpoints: _,
             catalogs: _,
+            gateway_selector: _,
             endpoint_tls: _,
             listeners: _,
             egress,

@@ -3,6 +3,7 @@
 //!
 //! Nothing here knows about requests, records or certificates.
 
+pub mod address;
 pub mod admin;
 pub mod clock;
 pub mod deferred_env;

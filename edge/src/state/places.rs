@@ -18,12 +18,14 @@ impl EdgeLabels {
     pub(crate) fn new(
         region: &RegionName,
         site: &SiteName,
+        of_site: &Labels,
         networks: &BTreeMap<String, Vec<IpAddr>>,
     ) -> Self {
         let labels = |more: Option<&String>| {
             let own = [("region", region.as_str()), ("site", site.as_str())];
             let all = own.into_iter().chain(more.map(|network| ("network", network.as_str())));
-            all.map(|(label, value)| (label.to_owned(), value.to_owned())).collect()
+            let all = all.map(|(label, value)| (label.to_owned(), value.to_owned()));
+            of_site.clone().into_iter().chain(all).collect()
         };
         let networks = networks.iter().map(|(name, addresses)| (addresses.clone(), labels(Some(name))));
         Self { base: labels(None), networks: networks.collect() }
@@ -58,12 +60,15 @@ mod tests {
     #[test]
     fn networks_are_selected_by_name() {
         let networks = [("office".to_owned(), vec!["10.0.0.5".parse().unwrap()])].into();
-        let places = EdgeLabels::new(&"fra".parse().unwrap(), &"fra1".parse().unwrap(), &networks);
+        let labels = [("tier".to_owned(), "gold".to_owned())].into();
+        let places = EdgeLabels::new(&"fra".parse().unwrap(), &"fra1".parse().unwrap(), &labels, &networks);
         let [office, public, any] = ["10.0.0.5", "192.0.2.1", "::"].map(|ip| ip.parse().unwrap());
         for (selector, expected) in [
             ("region = fra", [true, true, true]),
             ("network = office", [true, false, true]),
             ("network = office, region = was", [false, false, false]),
+            ("tier = gold, network", [true, false, true]),
+            ("tier != gold", [false, false, false]),
             ("!network", [false, true, true]),
         ] {
             let selector = selector.parse().unwrap();

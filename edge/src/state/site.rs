@@ -19,7 +19,7 @@ impl Site {
     pub(crate) fn new(config: &Config, region: &RegionName, name: SiteName) -> Self {
         Self {
             header_value: HeaderValue::try_from(name.as_str()).unwrap_or(HeaderValue::from_static("-")),
-            labels: Arc::new(EdgeLabels::new(region, &name, &config.networks)),
+            labels: Arc::new(EdgeLabels::new(region, &name, &config.labels, &config.networks)),
             name,
         }
     }

@@ -42,6 +42,12 @@ impl NodePlane for Plane {
     async fn join(&self, _: Request<JoinRequest>) -> Result<Response<IdentityReply>, Status> {
         no()
     }
+    async fn inspect_token(
+        &self,
+        _: Request<InspectTokenRequest>,
+    ) -> Result<Response<InspectTokenReply>, Status> {
+        no()
+    }
     async fn challenge(&self, _: Request<ChallengeRequest>) -> Result<Response<ChallengeReply>, Status> {
         no()
     }

@@ -4,6 +4,7 @@ use super::bind::{Binder, BoundComponent, attempt};
 use super::{Component, Roles};
 use crate::context::NodeContext;
 use crate::control::ControlRole;
+use crate::node_plane::ControlAddresses;
 use crate::{dns, node_plane, telemetry};
 use atoll_gossip::Scope;
 use atoll_mesh_ca::MeshCa;
@@ -29,7 +30,7 @@ pub(crate) struct Launch {
     /// The channel to control's node plane.
     pub node_plane: Channel,
     /// Where that channel leads.
-    pub control_addresses: Vec<SocketAddr>,
+    pub control_addresses: ControlAddresses,
     binder: Arc<Binder>,
     attempts: Vec<(Component, anyhow::Result<BoundComponent>)>,
 }
@@ -43,13 +44,13 @@ pub(crate) async fn bind_all(
 ) -> anyhow::Result<Launch> {
     let config = &context.config;
     let mut attempts = Vec::new();
-    let mut control_addresses = config.join.control.clone();
+    let mut control_addresses = ControlAddresses::following(config.join.control.clone(), &context.gossip);
     // Control comes first, because the other roles connect to it.
     if let Some(ca) = ca.clone() {
         let component = Component::Role(Role::Control);
         let bound = attempt(context, component, |context| ControlRole::bind(context, ca)).await;
         let own = bound.as_ref().map_or(config.control.node_plane_listen, |role| role.node_plane);
-        control_addresses = vec![own];
+        control_addresses = ControlAddresses::fixed(vec![own]);
         attempts.push((component, bound.map(BoundComponent::Control)));
     }
     let node_plane = node_plane::channel(control_addresses.clone(), &context.identity);

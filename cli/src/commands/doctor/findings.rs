@@ -5,6 +5,15 @@ use serde_json::Value;
 
 /// Prints a finding, and below it what to do and a remark.
 pub(in crate::commands) fn print(finding: &Value, remark: Option<&str>) {
+    write(finding, remark, out::data, out::for_stdout);
+}
+
+/// Prints it to stderr, beside the progress of another command.
+pub(in crate::commands) fn note(finding: &Value) {
+    write(finding, None, out::note, out::for_stderr);
+}
+
+fn write(finding: &Value, remark: Option<&str>, print: fn(&str), painted: fn(Paint, &str) -> String) {
     let [severity, check, subject, summary] =
         ["severity", "check", "subject", "summary"].map(|key| out::cell(&finding[key]));
     let paint = match severity.as_str() {
@@ -12,12 +21,9 @@ pub(in crate::commands) fn print(finding: &Value, remark: Option<&str>) {
         "error" => Paint::Error,
         _ => Paint::Warning,
     };
-    out::data(&format!(
-        "{} {check:<17} {subject}: {summary}",
-        out::for_stdout(paint, &format!("{severity:<8}"))
-    ));
+    print(&format!("{} {check:<17} {subject}: {summary}", painted(paint, &format!("{severity:<8}"))));
     let fix = finding["advice"].as_str().map(|advice| format!("fix: {}", out::harmless(advice)));
-    for line in fix.into_iter().chain(remark.map(|remark| out::for_stdout(Paint::Dim, remark))) {
-        out::data(&format!("{:9}{line}", ""));
+    for line in fix.into_iter().chain(remark.map(|remark| painted(Paint::Dim, remark))) {
+        print(&format!("{:9}{line}", ""));
     }
 }

@@ -65,7 +65,7 @@ pub(in crate::api) async fn create(
 }
 
 fn regions(api: &Api, asked: &[RegionName]) -> Result<Vec<RegionName>, Problem> {
-    let known = &api.config.regions;
+    let known = api.context.regions.all();
     if let Some(unknown) = asked.iter().find(|region| !known.contains(region)) {
         let known: Vec<&str> = known.iter().map(RegionName::as_str).collect();
         return Err(Problem::invalid(

@@ -63,7 +63,7 @@ pub(in crate::api) async fn app(
 pub(in crate::api) async fn ready(State(api): State<Api>) -> Response {
     let world = api.world();
     let mut regions: BTreeMap<String, RegionReady> =
-        api.config.regions.iter().map(|region| (region.to_string(), RegionReady::default())).collect();
+        api.context.regions.all().iter().map(|region| (region.to_string(), RegionReady::default())).collect();
     let defaults: PlatformDefaults = api.store.get(PlatformDefaults::TAIL).unwrap_or_default();
     for (name, seen) in world.nodes.iter().filter(|(_, seen)| seen.alive && !seen.facts.draining) {
         let Some(region) = regions.get_mut(seen.region.as_str()) else { continue };

@@ -25,7 +25,9 @@ pub(in crate::api) async fn platform(
 ) -> Result<Json<DoctorReport>, Problem> {
     let _place = place(&api, FanOutPermit::Platform, &caller)?;
     let (mut report, names) = doctor::examine(&api.sources()).await;
-    report.findings.extend(dns::examine(&api.sources(), names).await);
+    let sources = api.sources();
+    let (of_names, of_paths) = tokio::join!(dns::examine(&sources, names), doctor::paths::examine(&sources));
+    report.findings.extend(of_names.into_iter().chain(of_paths));
     report.findings.extend(api.alerting.examine(&api.config.zone));
     Ok(Json(DoctorReport { version: VERSION.to_owned(), findings: report.summary("platform") }))
 }

@@ -185,8 +185,12 @@ fn asked(api: &Api, caller: &Caller, options: Options) -> Result<LogQuery, Probl
     }
     let name = options.region.as_deref();
     let region = name.map(|region| {
-        let mut regions = api.config.regions.iter();
-        regions.find(|known| known.as_str() == region).cloned().ok_or_else(|| unknown("region", region))
+        let regions = api.context.regions.all();
+        regions
+            .iter()
+            .find(|known| known.as_str() == region)
+            .cloned()
+            .ok_or_else(|| unknown("region", region))
     });
     let name = options.instance.as_deref();
     let instance: Option<InstanceId> =

@@ -64,7 +64,8 @@ pub(in crate::api) async fn diagnose(
     Extension(caller): Extension<Caller>,
     Query(options): Query<Options>,
 ) -> Result<Json<Diagnosis>, Problem> {
-    let known: Vec<&str> = api.config.regions.iter().map(|region| region.as_str()).collect();
+    let regions = api.context.regions.all();
+    let known: Vec<&str> = regions.iter().map(|region| region.as_str()).collect();
     if let Some(region) = options.region.as_deref().filter(|region| !known.contains(region)) {
         return Err(Problem::not_found(format!(
             "there is no region `{}`; there are {}",

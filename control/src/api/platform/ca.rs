@@ -163,13 +163,14 @@ pub(in crate::api) async fn revoke(
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     let RevokeRequest { node, service } = decode(&request.body)?;
-    let (ca, regions) = (api.leading_ca.clone(), api.config.regions.clone());
+    node.iter().try_for_each(|name| nodes::check_control_stays(&api, name))?;
+    let (ca, regions) = (api.leading_ca.clone(), api.context.regions.all());
     let (removed, by, asked) = (node.clone(), request.caller.name.clone(), request.caller.asked.clone());
     let (_, standings) = ca.standings(unix_ms());
     let response = change(&api, request, move |change| {
         let clusters = match (&node, service) {
             (Some(name), None) => {
-                let node = revocable(change, name, &ca.own)?;
+                let node = revocable(change, name)?;
                 nodes::expel(change, node, ca.keys.ca.trust_domain(), &regions, &by)?;
                 asked.note(&format!("node {name}"));
                 services_on(change, name)
@@ -217,11 +218,7 @@ fn check_hosts_renew(
     Err(Problem::conflict("nodes-behind", "A host is too old", detail))
 }
 
-fn revocable(change: &Change<'_>, name: &NodeName, leader: &NodeName) -> Result<Node, Problem> {
-    if name == leader {
-        let detail = "this control node leads: stop it, and revoke it at the one that leads next";
-        return Err(Problem::conflict("control-node", "Not revocable", detail));
-    }
+fn revocable(change: &Change<'_>, name: &NodeName) -> Result<Node, Problem> {
     let stored = change.get_raw(&format!("{}/{name}", OrgName::default_org()));
     stored.ok_or_else(|| Problem::not_found(format!("no node `{name}` has joined")))
 }

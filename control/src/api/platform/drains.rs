@@ -184,7 +184,7 @@ fn parse<T: std::str::FromStr<Err = NameError>>(place: &str, text: &str) -> Resu
 
 async fn set(api: &Api, what: DrainMarker, request: ChangeRequest) -> Result<Response, Problem> {
     let on = request.method == Method::PUT;
-    let regions = api.config.regions.clone();
+    let regions = api.context.regions.all();
     let now_ms = unix_ms();
     let by = request.caller.name.clone();
     change(api, request, move |change| {

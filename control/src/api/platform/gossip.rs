@@ -83,10 +83,10 @@ pub(in crate::api) async fn confirm(
     State(api): State<Api>,
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
-    let (regions, confirmed_ms) = (api.config.regions.clone(), unix_ms());
+    let (regions, confirmed_ms) = (api.context.regions.all(), unix_ms());
     change(&api, request, move |change| {
         let scopes =
-            regions.into_iter().map(atoll_gossip::Scope::Region).chain([atoll_gossip::Scope::Global]);
+            regions.iter().cloned().map(atoll_gossip::Scope::Region).chain([atoll_gossip::Scope::Global]);
         rollout::confirm(change, scopes, confirmed_ms);
         Ok((StatusCode::OK, Confirmation { confirmed_ms }))
     })

@@ -3,10 +3,11 @@
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
 use crate::apps::Caller;
+use crate::apps::regions::REGIONS_MAX;
 use crate::state::store::objects::{JoinToken, Node};
 use atoll_api_types::nodes::{JoinTokenRequest, NewToken, TokenRemoved, TokenView};
-use atoll_mesh_ca::token::{self, TokenGrant};
-use atoll_model::RegionName;
+use atoll_mesh_ca::token::{self, AddressedToken, TokenGrant};
+use atoll_model::{RegionName, Role};
 use atoll_process::clock::unix_ms;
 use axum::extract::{Path, State};
 use axum::response::Response;
@@ -60,6 +61,12 @@ pub(in crate::api) async fn create(
         return Err(Problem::invalid("ttl_ms", "a token lives between a second and 30 days"));
     }
     let region = region(&api, &input)?;
+    if input.roles.has(Role::Control) && api.config.store.is_empty() {
+        check_store_can_move(&api).await?;
+    }
+    let world = api.world();
+    let alive = world.control_nodes().filter(|(name, _)| world.is_member(name));
+    let control: Vec<_> = alive.map(|(_, addresses)| addresses.node_plane).collect();
     let now_ms = unix_ms();
     let grant = TokenGrant {
         roles: input.roles,
@@ -79,9 +86,26 @@ pub(in crate::api) async fn create(
         asked.note(&format!("roles {}, site {}, region {}", record.roles, record.site, record.region));
         tracing::info!(token = id, roles = %record.roles, site = %record.site, node = ?record.node, by, "join token made");
         change.put(&JoinToken { org, record })?;
-        Ok((StatusCode::CREATED, NewToken { id, token: token.to_string(), expires_ms }))
+        let addressed = (!control.is_empty()).then(|| AddressedToken { token: token.clone(), control }.to_string());
+        Ok((StatusCode::CREATED, NewToken { id, token: token.to_string(), addressed, expires_ms }))
     })
     .await
+}
+
+/// A second control node makes the store move to etcd. This one must be able to run that, and to be a follower later.
+async fn check_store_can_move(api: &Api) -> Result<(), Problem> {
+    let world = api.world();
+    let own = world.control_nodes().find(|(name, _)| **name == api.leading_ca.own).map(|(_, found)| found);
+    let why = match crate::etcd::check_program().await {
+        Err(error) => error.to_string(),
+        Ok(()) if own.is_some_and(|own| own.api.ip().is_loopback() && !own.node_plane.ip().is_loopback()) => {
+            "others can't reach its `control.api_listen`: let it listen on another address than loopback"
+                .to_owned()
+        }
+        Ok(()) => return Ok(()),
+    };
+    let detail = format!("the leader can't share its store with another control node: {why}");
+    Err(Problem::conflict("control-node", "No further control node", detail))
 }
 
 /// The requested region, or the known region of the site. Fails if the two differ.
@@ -103,9 +127,9 @@ fn region(api: &Api, input: &JoinTokenRequest) -> Result<RegionName, Problem> {
             return Err(Problem::invalid("region", detail));
         }
     };
-    let is_control = input.roles.has(atoll_model::Role::Control);
-    if !is_control && !api.config.regions.contains(&region) {
-        return Err(Problem::invalid("region", format!("unknown region `{region}`")));
+    let regions = api.context.regions.all();
+    if !regions.contains(&region) && regions.len() >= REGIONS_MAX {
+        return Err(Problem::invalid("region", format!("a platform has at most {REGIONS_MAX} regions")));
     }
     Ok(region)
 }

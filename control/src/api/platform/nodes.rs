@@ -5,7 +5,7 @@ use crate::api::{Api, Problem};
 use crate::apps::{Caller, drains, records};
 use crate::state::store::objects::{DrainMarker, Node, VolumeSet};
 use crate::state::store::{Change, StoreError};
-use atoll_api_types::nodes::{AnycastView, DrainedBy, NodeView};
+use atoll_api_types::nodes::{AnycastView, ControlView, DrainedBy, NodeView};
 use atoll_identity::{SpiffeId, TrustDomain};
 use atoll_model::{NodeName, RegionName, Role, Roles};
 use atoll_wire::record::anycast_address::Announcement;
@@ -50,6 +50,7 @@ pub(in crate::api) fn views(api: &Api) -> Vec<NodeView> {
     let drained = drains::drained_nodes(&api.store);
     let conflicts = conflicts(world.nodes.values().filter(|seen| seen.alive).map(|seen| &seen.facts));
     let names: BTreeSet<&NodeName> = stored.iter().map(|node| &node.name).chain(world.nodes.keys()).collect();
+    let seats = api.cluster.seats();
     let view = |name: &NodeName| {
         let joined = stored.iter().find(|node| node.name == *name);
         let seen = world.nodes.get(name);
@@ -74,7 +75,15 @@ pub(in crate::api) fn views(api: &Api) -> Vec<NodeView> {
             stale,
         };
         let told = facts.latitude != 0.0 || facts.longitude != 0.0;
+        let seat = seats.iter().find(|seat| seat.node == name.as_str());
         NodeView {
+            control: (roles.has(Role::Control) && !removed).then(|| ControlView {
+                leads: *name == api.leading_ca.own,
+                api_address: facts.control.clone().unwrap_or_default().api_address,
+                etcd: seat.map(|seat| seat.role.as_str().to_owned()),
+                etcd_problem: seat.and_then(|seat| seat.problem.clone()),
+            }),
+            labels: facts.labels.clone(),
             state: is.in_one_word(attached, roles).to_owned(),
             drained: drained.get(name).map(|input| DrainedBy {
                 by: input.by.clone(),
@@ -164,16 +173,13 @@ pub(in crate::api) async fn remove(
     let caller = request.caller.clone();
     let name: NodeName =
         name.parse().map_err(|error: atoll_model::NameError| Problem::invalid("name", error.to_string()))?;
-    let regions = api.config.regions.clone();
+    check_control_stays(&api, &name)?;
+    let regions = api.context.regions.all();
     let (trust_domain, org, by) = (api.ca.trust_domain().clone(), caller.org.clone(), caller.name.clone());
     let removed = name.clone();
     let response = change(&api, request, move |change| {
         let stored = change.get::<Node>(&format!("{org}/{name}"));
         let node = stored.ok_or_else(|| Problem::not_found(format!("no node `{name}` has joined")))?;
-        if node.roles.has(Role::Control) {
-            let detail = "this is a control node: `atoll ca revoke --node` removes one that does not lead";
-            return Err(Problem::new(StatusCode::CONFLICT, "control-node", "Not removable", detail));
-        }
         expel(change, node, &trust_domain, &regions, &by)?;
         let sets = change.list::<VolumeSet>("");
         let volumes: Vec<serde_json::Value> = sets
@@ -186,6 +192,20 @@ pub(in crate::api) async fn remove(
     .await?;
     api.attached.detach(&removed);
     Ok(response)
+}
+
+/// Refuses to remove a control node without which no change could be made any more.
+pub(in crate::api) fn check_control_stays(api: &Api, name: &NodeName) -> Result<(), Problem> {
+    let detail = match () {
+        () if *name == api.leading_ca.own => {
+            "this control node leads: stop it, and remove it once another one leads"
+        }
+        () if !api.cluster.can_spare(name) => {
+            "etcd would lose its quorum without this control node: remove those that are gone first, and join others"
+        }
+        () => return Ok(()),
+    };
+    Err(Problem::conflict("control-node", "Not removable", detail))
 }
 
 /// Removes a node, and has all others refuse it.

@@ -44,6 +44,8 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
         balance,
         endpoints,
         catalogs,
+        // It has become `regions` by now.
+        gateway_selector: _,
         endpoint_tls,
         listeners,
         egress,

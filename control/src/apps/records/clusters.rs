@@ -77,7 +77,7 @@ pub(super) fn region_cluster(
 ) -> Vec<(RegionName, u64)> {
     let name = service.cluster.to_string();
     let regions = revision.map(|(revision, _)| regions_of(change, service, revision)).unwrap_or_default();
-    for region in context.regions.iter().filter(|region| !regions.contains(*region)) {
+    for region in context.regions.all().iter().filter(|region| !regions.contains(*region)) {
         change.undesire(Kind::REGION_CLUSTER, region.as_str(), &name);
     }
     let Some((revision, is_public)) = revision else { return Vec::new() };

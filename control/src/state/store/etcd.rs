@@ -11,7 +11,10 @@
 mod ca;
 mod client;
 mod engine;
+pub(crate) mod members;
+mod migration;
 pub(crate) mod offline;
+mod reader;
 mod server;
 #[cfg(test)]
 mod tests;

@@ -62,13 +62,28 @@ where
 }
 
 /// Runs until every handle to the store is dropped.
-pub(super) fn run(disk: &mut dyn Engine, shared: &Shared, mut jobs: mpsc::Receiver<Job>, feed: Feeder) {
+pub(super) fn run(mut disk: Box<dyn Engine>, shared: &Shared, mut jobs: mpsc::Receiver<Job>, feed: Feeder) {
     let mut waiting = Vec::with_capacity(GROUP_MAX);
     while jobs.blocking_recv_many(&mut waiting, GROUP_MAX) > 0 {
-        group(disk, shared, &feed, std::mem::take(&mut waiting));
+        group(&mut *disk, shared, &feed, std::mem::take(&mut waiting));
         if shared.closing.load(Ordering::Acquire) {
-            return;
+            return disk.close();
         }
+        let migration = shared.migration.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(Migration(migrate)) = migration {
+            migrate(&mut disk, shared);
+        }
+    }
+}
+
+/// Moves the store to another engine. It runs between two commits, so no change can be lost.
+pub(super) struct Migration(pub(super) Box<MigrationStep>);
+
+type MigrationStep = dyn FnOnce(&mut Box<dyn Engine>, &Shared) + Send;
+
+impl std::fmt::Debug for Migration {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Migration")
     }
 }
 

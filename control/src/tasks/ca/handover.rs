@@ -1,6 +1,8 @@
 //! Hands the platform's keys to a control node that joins.
 
 use super::keys::{CaKeys, KeysError, SEAL_KEY_FILE, STATE_FILE, file};
+use crate::config::shared::SETTINGS_FILE;
+use crate::etcd::ROSTER_FILE;
 use crate::{ADMIN_TOKEN_FILE, PUBLIC_CA_FILE};
 use atoll_process::files::{private_dir, write_atomic};
 use std::collections::BTreeMap;
@@ -33,7 +35,7 @@ impl CaKeys {
 /// A file can't be written.
 pub fn take_over_keys(data_dir: &Path, files: &BTreeMap<String, Vec<u8>>) -> Result<(), KeysError> {
     // The CA comes last: a folder that has it counts as complete.
-    for name in SHARED.into_iter().chain([STATE_FILE]) {
+    for name in SHARED.into_iter().chain([ROSTER_FILE, SETTINGS_FILE, STATE_FILE]) {
         let Some(bytes) = files.get(name) else { continue };
         let (path, mode) = (data_dir.join(name), if name == PUBLIC_CA_FILE { 0o644 } else { 0o600 });
         private_dir(path.parent().unwrap_or(data_dir))

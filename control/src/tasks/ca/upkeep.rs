@@ -13,7 +13,7 @@ use atoll_identity::crypto_provider;
 use atoll_identity::fingerprint_hex;
 use atoll_identity::material::pem_certificates;
 use atoll_mesh_ca::Step;
-use atoll_model::{NodeName, RegionName};
+use atoll_model::NodeName;
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
 use atoll_process::text::chain;
@@ -44,7 +44,7 @@ const FAILURES_LOGGED: u32 = 6;
 pub(crate) struct CaUpkeep {
     pub ca: LeadingCa,
     pub gossip: Gossip,
-    pub regions: Arc<[RegionName]>,
+    pub regions: crate::apps::regions::Regions,
     pub sign_again: mpsc::Sender<SignAgain>,
     /// Where the API listens, if it has a certificate.
     pub api_tls: Option<SocketAddr>,
@@ -187,10 +187,10 @@ impl CaUpkeep {
         for revoked in self.ca.store.list::<Revocation>("") {
             let hosts_renewed = !revoked.denied && self.have_hosts_renewed(&revoked);
             let Some(next) = revocation::next(&revoked, hosts_renewed, lifetime, unix_ms()) else { continue };
-            let (ca, regions) = (Arc::clone(&self.ca.keys.ca), Arc::clone(&self.regions));
+            let (ca, regions) = (Arc::clone(&self.ca.keys.ca), self.regions.clone());
             self.ca
                 .store
-                .change(move |change| revocation::apply(change, &ca, &regions, revoked, next))
+                .change(move |change| revocation::apply(change, &ca, &regions.all(), revoked, next))
                 .await?;
         }
         Ok(())

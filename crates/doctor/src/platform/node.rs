@@ -64,10 +64,9 @@ impl Node {
         let roles: Vec<_> = self.roles.iter().map(|role| role.to_string()).collect();
         let summary =
             format!("the node ({} in {region}) is gone: other nodes don't reach it", roles.join(", "));
-        let remove = if self.roles.has(Role::Control) { "ca revoke --node" } else { "nodes remove" };
         let advice = format!(
             "check its machine, its log and its gossip port (UDP); `atoll drain {name}` marks maintenance, \
-             `atoll {remove} {name}` removes it for good"
+             `atoll nodes remove {name}` removes it for good"
         );
         Check::Node.error(name, &summary, &advice)
     }

@@ -47,6 +47,66 @@ fn after(change: impl FnOnce(&mut Platform)) -> String {
 }
 
 #[test]
+fn control_nodes_are_judged_together() {
+    let seats = |seats: &[(EtcdRole, bool)]| {
+        let seat = |(name, (role, works)): (&str, &(EtcdRole, bool))| EtcdSeat {
+            node: name.to_owned(),
+            role: *role,
+            problem: (!works).then(|| "etcd has ended".to_owned()),
+        };
+        after(|platform| {
+            platform.etcd = ["control", "edge", "gateway"].into_iter().zip(seats).map(seat).collect()
+        })
+    };
+    let (voter, learner) = (EtcdRole::Voter, EtcdRole::Learner);
+    assert_eq!(seats(&[(voter, true); 3]), "");
+    assert_eq!(seats(&[(voter, true), (learner, true)]), "warning etcd quorum");
+    assert_eq!(
+        seats(&[(voter, true), (voter, false), (voter, true)]),
+        "error etcd edge, warning etcd quorum"
+    );
+    let differing = after(|platform| {
+        for (node, digest) in platform.nodes.iter_mut().zip(["a", "b"]) {
+            node.facts.control.get_or_insert_default().settings_digest = digest.to_owned();
+        }
+    });
+    assert_eq!(differing, "warning control-settings control");
+}
+
+#[test]
+fn a_private_address_is_wrong_only_on_a_public_platform() {
+    let with = |gossip: &str| {
+        after(|platform| {
+            platform.nodes[EDGE].facts.public_addresses = vec!["10.0.0.10".to_owned()];
+            platform.nodes[CONTROL].facts.gossip_address = gossip.to_owned();
+        })
+    };
+    assert_eq!([with("10.0.0.2:7402"), with("198.51.100.2:7402")], ["", "warning public-address edge"]);
+}
+
+#[test]
+fn a_port_that_some_node_cannot_use_is_named() {
+    use atoll_wire::node::path_results::Outcome;
+    let found = |purpose, outcome| {
+        let port =
+            ProbedPort { node: "was1-a".to_owned(), purpose, address: "192.0.2.1:7403".parse().unwrap() };
+        let probes = [("fra1-a", Outcome::Open), ("sin1-a", outcome)];
+        let probes =
+            probes.map(|(from, outcome)| Probe { from: from.to_owned(), port: port.clone(), outcome });
+        let problem = examine_paths(&probes).into_iter().find(|found| found.severity != Severity::Ok)?;
+        assert!(problem.summary.contains("sin1-a") && !problem.summary.contains("fra1-a"));
+        Some(problem.check.code())
+    };
+    assert_eq!(found("the gateway", Outcome::Open), None);
+    assert_eq!(found("the gateway", Outcome::Refused), Some("firewall"));
+    assert_eq!(found("the gateway", Outcome::BlackHole), Some("path-mtu"));
+    assert_eq!(
+        [Outcome::Refused, Outcome::TimedOut].map(|outcome| found(ProbedPort::SIDECAR, outcome)),
+        [None, Some("firewall")]
+    );
+}
+
+#[test]
 fn each_fault_has_its_finding() {
     assert_eq!(after(|_| {}), "");
     assert_eq!(after(|p| p.nodes[EDGE].contact = NodeQueryResult::Outdated), "warning version edge");

@@ -233,8 +233,8 @@ impl Core {
 
     /// Whether a node was removed and has not joined again with at least this epoch.
     fn is_denied(&self, owner: &Owner, epoch: u64) -> bool {
-        let state = self.state();
-        let denials = self.scopes.iter().flat_map(|scope| DENIALS.map(|kind| (kind, scope)));
+        let (scopes, state) = (self.scopes(), self.state());
+        let denials = scopes.iter().flat_map(|scope| DENIALS.map(|kind| (kind, scope)));
         denials
             .filter_map(|(kind, scope)| state.store.find(kind, scope, owner.as_str()))
             .any(|denial| epoch < denied_before(&denial.entry()))

@@ -71,7 +71,7 @@ fn with<'a>(peer: &'a Core, scopes: &'a [Scope], now_ms: u64) -> ExchangePeer<'a
 
 /// One exchange as the transport makes it; each of its messages may be lost.
 pub(crate) fn exchange(a: &Core, b: &Core, now: u64, mut lost: impl FnMut() -> bool) {
-    let common: Vec<Scope> = a.scopes.iter().filter(|scope| b.scopes.contains(scope)).cloned().collect();
+    let common: Vec<Scope> = a.scopes().iter().filter(|scope| b.scopes().contains(scope)).cloned().collect();
     let (with_a, with_b) = (with(a, &common, now), with(b, &common, now));
     let request = a.request(with_b, &ExchangeStart::Watermarks(Vec::new()));
     if lost() {
@@ -135,13 +135,13 @@ fn a_replayed_message_brings_nothing_back() {
     let control = core_for(&TestNode::new("ctl", "fra", &[Role::Control]), Limits::default(), 1);
     let edge = core_for(&TestNode::new("fra1-edge", "fra", &[Role::Edge]), Limits::default(), 1);
     control.publish_desired(1, vec![desired("a", 1, Some(b"old"))], 0).unwrap();
-    let old = control.lacking(with(&edge, &edge.scopes, 0), &gossip::Exchange::default());
-    edge.take(with(&control, &edge.scopes, 0), old.clone());
+    let old = control.lacking(with(&edge, &edge.scopes(), 0), &gossip::Exchange::default());
+    edge.take(with(&control, &edge.scopes(), 0), old.clone());
     assert!(edge.find(Kind::CLUSTER, &Scope::Global, "a").is_some());
     control.publish_desired(1, vec![desired("a", 2, None)], 0).unwrap();
     exchange(&edge, &control, 0, || false);
     assert!(edge.find(Kind::CLUSTER, &Scope::Global, "a").is_none());
-    edge.take(with(&control, &edge.scopes, 0), old);
+    edge.take(with(&control, &edge.scopes(), 0), old);
     assert!(edge.find(Kind::CLUSTER, &Scope::Global, "a").is_none());
     assert_eq!(edge.desired_version(&Scope::Global), (1, 2));
 }
@@ -208,9 +208,9 @@ fn sixty_nodes_agree_despite_loss_and_a_partition() {
                 .unwrap();
         }
         for a in 0..60 {
-            for scope in &cores[a].scopes {
+            for scope in cores[a].scopes().iter() {
                 let peers: Vec<usize> =
-                    (0..60).filter(|b| *b != a && cores[*b].scopes.contains(scope)).collect();
+                    (0..60).filter(|b| *b != a && cores[*b].scopes().contains(scope)).collect();
                 let b = peers[rng.random_range(0..peers.len())];
                 let parted = (nodes[a].region == "sin") != (nodes[b].region == "sin");
                 if !(cut_off && parted) {
@@ -220,8 +220,11 @@ fn sixty_nodes_agree_despite_loss_and_a_partition() {
         }
     }
     for scope in ["", "fra", "was", "sin"].map(|name| Scope::parse(name).unwrap()) {
-        let views: Vec<_> =
-            cores.iter().filter(|core| core.scopes.contains(&scope)).map(|core| view(core, &scope)).collect();
+        let views: Vec<_> = cores
+            .iter()
+            .filter(|core| core.scopes().contains(&scope))
+            .map(|core| view(core, &scope))
+            .collect();
         assert!(!views[0].is_empty());
         assert!(views.iter().all(|other| *other == views[0]), "{scope} differs");
     }
@@ -229,7 +232,7 @@ fn sixty_nodes_agree_despite_loss_and_a_partition() {
 }
 
 fn write_something(node: &TestNode, core: &Core, round: u64) {
-    let scope = core.scopes[0].clone();
+    let scope = core.scopes()[0].clone();
     let kind = match scope {
         Scope::Global => Kind::NODE,
         Scope::Region(_) => Kind::REGION_NODE,
@@ -269,7 +272,7 @@ fn a_long_log_arrives_in_one_step_and_signed_again_is_no_news() {
         });
         assert_eq!((told, edge.desired_version(&Scope::Global)), ([0, news], (epoch, 3000)));
         let [own, theirs] =
-            [&edge, &control].map(|core| core.request(with(core, &edge.scopes, 0), &ExchangeStart::Sum));
+            [&edge, &control].map(|core| core.request(with(core, &edge.scopes(), 0), &ExchangeStart::Sum));
         assert_eq!((own, edge.state().store.len()), (theirs, 3000));
     }
 }

@@ -171,7 +171,7 @@ impl Protocol {
             let mut addresses = Vec::from_iter(addresses);
             addresses.shuffle(&mut self.rng);
             for address in addresses.into_iter().take(most) {
-                let target = Target { address, name: None, scopes: self.core.scopes.clone() };
+                let target = Target { address, name: None, scopes: self.core.scopes().to_vec() };
                 self.actions.extend(self.schedule.exchange(target, ExchangeStart::Watermarks(Vec::new())));
             }
         }

@@ -84,7 +84,7 @@ fn of_a_node_among_five_thousand() {
             );
         }
         other.flush(now_ms);
-        let with = ExchangePeer { peer: &other.name, scopes: &other.scopes, now_ms };
+        let with = ExchangePeer { peer: &other.name, scopes: &other.scopes(), now_ms };
         let message = other.lacking(with, &Exchange::default());
         bytes += message.encoded_len();
         let began = Instant::now();

@@ -171,7 +171,8 @@ impl Node {
         let limits = Limits { tombstone_ms: 5000, ..Limits::default() };
         let mut core =
             core_for(&platform.keys[index], limits, disk.map_or(1, |disk| disk.version + LOST_SKIP));
-        (core.scopes, core.verifier) = (vec![platform.scope.clone()], Arc::clone(&platform.verifier));
+        core.verifier = Arc::clone(&platform.verifier);
+        core.keep_only(platform.scope.clone());
         if let Some(Disk { store, signers, .. }) = disk {
             let mut kept = PersistedState::default();
             kept.logs.extend(store.logs().map(|(id, log)| (id.clone(), log.watermark())));
@@ -265,7 +266,7 @@ impl Node {
     fn with(&self, peer: usize, now: Duration) -> ExchangePeer<'_> {
         ExchangePeer {
             peer: &self.platform.peers[peer].name,
-            scopes: &self.core.scopes,
+            scopes: std::slice::from_ref(&self.platform.scope),
             now_ms: self.now_ms(now),
         }
     }

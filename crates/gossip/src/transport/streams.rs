@@ -130,7 +130,7 @@ impl Transport {
         let request = frames::read(&mut receive).await?;
         self.introduced(link, &request);
         let theirs = crate::exchange::read_scopes(&request.scopes);
-        let mut scopes = link.permitted(&self.core.scopes);
+        let mut scopes = link.permitted(&self.core.scopes());
         scopes.retain(|scope| theirs.contains(scope));
         let mut answer = self.core.answer(with(link, &scopes), &request);
         (answer.sender, answer.known) = (Some(self.introduction()), self.known(link, &scopes));
@@ -159,7 +159,7 @@ impl Transport {
         let mut stream = link.connection.accept_uni().await?;
         loop {
             let news = frames::read(&mut stream).await?;
-            self.take_unasked(link, news, link.permitted(&self.core.scopes)).await?;
+            self.take_unasked(link, news, link.permitted(&self.core.scopes())).await?;
         }
     }
 

@@ -19,6 +19,56 @@ pub struct JoinRequest {
     pub region: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "7")]
     pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether a control node has no `control.store`, and can run a member of etcd.
+    #[prost(bool, tag = "8")]
+    pub runs_etcd: bool,
+    /// Whether a control node takes the leader's settings for its own.
+    #[prost(bool, tag = "9")]
+    pub wants_settings: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InspectTokenRequest {
+    #[prost(string, tag = "1")]
+    pub token: ::prost::alloc::string::String,
+    /// The identity that the machine has already, if any.
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub epoch: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InspectTokenReply {
+    #[prost(string, repeated, tag = "1")]
+    pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "2")]
+    pub site: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub region: ::prost::alloc::string::String,
+    /// The only name that may join; empty: any that is free.
+    #[prost(string, tag = "4")]
+    pub node: ::prost::alloc::string::String,
+    /// A name that no node has.
+    #[prost(string, tag = "5")]
+    pub free_name: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub zone: ::prost::alloc::string::String,
+    /// Whether the platform has name servers.
+    #[prost(bool, tag = "7")]
+    pub serves_dns: bool,
+    #[prost(string, tag = "8")]
+    pub trust_domain: ::prost::alloc::string::String,
+    /// The gossip addresses of the live control nodes.
+    #[prost(string, repeated, tag = "9")]
+    pub seeds: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether control's store is in an etcd that the operator runs.
+    #[prost(bool, tag = "10")]
+    pub external_etcd: bool,
+    /// The region's gateways and hosts, by their addresses; at most 64.
+    #[prost(string, repeated, tag = "11")]
+    pub neighbors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the identity in the request counts.
+    #[prost(bool, tag = "12")]
+    pub is_member: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct IdentityReply {
@@ -244,7 +294,7 @@ pub struct ControlMessage {
     pub id: u64,
     #[prost(
         oneof = "control_message::Ask",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 30"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 30, 31"
     )]
     pub ask: ::core::option::Option<control_message::Ask>,
 }
@@ -280,6 +330,8 @@ pub mod control_message {
         ListVolumes(super::ListVolumes),
         #[prost(message, tag = "30")]
         ReadHealth(super::ReadHealth),
+        #[prost(message, tag = "31")]
+        ProbePaths(super::ProbePaths),
     }
 }
 /// Tells the node to renew those of its certificates that are not as described, and to try each by a new handshake. The
@@ -330,6 +382,72 @@ pub struct Health {
     /// Absent without the role host.
     #[prost(message, optional, tag = "5")]
     pub host_network: ::core::option::Option<HostNetwork>,
+}
+/// Asks the node to connect to TCP ports of other nodes. The answer is a PathResults.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ProbePaths {
+    #[prost(message, repeated, tag = "1")]
+    pub targets: ::prost::alloc::vec::Vec<PathTarget>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PathTarget {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// Whether to send full-sized packets too. The port must speak TLS.
+    #[prost(bool, tag = "2")]
+    pub large: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PathResults {
+    /// One for each target.
+    #[prost(enumeration = "path_results::Outcome", repeated, tag = "1")]
+    pub outcomes: ::prost::alloc::vec::Vec<i32>,
+}
+/// Nested message and enum types in `PathResults`.
+pub mod path_results {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Outcome {
+        Open = 0,
+        Refused = 1,
+        TimedOut = 2,
+        /// Small packets arrive, and large ones don't.
+        BlackHole = 3,
+    }
+    impl Outcome {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Open => "OPEN",
+                Self::Refused => "REFUSED",
+                Self::TimedOut => "TIMED_OUT",
+                Self::BlackHole => "BLACK_HOLE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "OPEN" => Some(Self::Open),
+                "REFUSED" => Some(Self::Refused),
+                "TIMED_OUT" => Some(Self::TimedOut),
+                "BLACK_HOLE" => Some(Self::BlackHole),
+                _ => None,
+            }
+        }
+    }
 }
 /// Whether a host gives instances networks of their own.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1012,7 +1130,7 @@ pub struct NodeMessage {
     /// This is the last answer to the ask.
     #[prost(bool, tag = "5")]
     pub last: bool,
-    #[prost(oneof = "node_message::Answer", tags = "3, 4, 6, 7, 8, 9, 10, 11, 30")]
+    #[prost(oneof = "node_message::Answer", tags = "3, 4, 6, 7, 8, 9, 10, 11, 30, 31")]
     pub answer: ::core::option::Option<node_message::Answer>,
 }
 /// Nested message and enum types in `NodeMessage`.
@@ -1037,6 +1155,8 @@ pub mod node_message {
         Volumes(super::VolumesAnswer),
         #[prost(message, tag = "30")]
         Health(super::Health),
+        #[prost(message, tag = "31")]
+        Paths(super::PathResults),
     }
 }
 /// The backups of an instance's volumes that are kept, oldest first.
@@ -1299,6 +1419,31 @@ pub mod node_plane_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "Join"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Says what a join token permits, without using it up.
+        pub async fn inspect_token(
+            &mut self,
+            request: impl tonic::IntoRequest<super::InspectTokenRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::InspectTokenReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/atoll.node.v1.NodePlane/InspectToken",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "InspectToken"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn challenge(
@@ -1785,6 +1930,14 @@ pub mod node_plane_server {
             &self,
             request: tonic::Request<super::JoinRequest>,
         ) -> std::result::Result<tonic::Response<super::IdentityReply>, tonic::Status>;
+        /// Says what a join token permits, without using it up.
+        async fn inspect_token(
+            &self,
+            request: tonic::Request<super::InspectTokenRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::InspectTokenReply>,
+            tonic::Status,
+        >;
         async fn challenge(
             &self,
             request: tonic::Request<super::ChallengeRequest>,
@@ -2056,6 +2209,51 @@ pub mod node_plane_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = JoinSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/atoll.node.v1.NodePlane/InspectToken" => {
+                    #[allow(non_camel_case_types)]
+                    struct InspectTokenSvc<T: NodePlane>(pub Arc<T>);
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::UnaryService<super::InspectTokenRequest>
+                    for InspectTokenSvc<T> {
+                        type Response = super::InspectTokenReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::InspectTokenRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodePlane>::inspect_token(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = InspectTokenSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

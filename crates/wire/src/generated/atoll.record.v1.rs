@@ -163,6 +163,52 @@ pub struct NodeFacts {
     /// Absent unless the node is a host that applies `BackUpVolumes.exclude`.
     #[prost(message, optional, tag = "90")]
     pub host_features: ::core::option::Option<HostFeatures>,
+    /// What the operator says about the node's site, for selectors.
+    #[prost(btree_map = "string, string", tag = "54")]
+    pub labels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Absent unless the node has the role control.
+    #[prost(message, optional, tag = "55")]
+    pub control: ::core::option::Option<ControlFacts>,
+}
+/// Where others reach a control node, whether or not it leads.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ControlFacts {
+    #[prost(string, tag = "1")]
+    pub api_address: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub node_plane_address: ::prost::alloc::string::String,
+    /// A hash of the settings that all control nodes must share.
+    #[prost(string, tag = "3")]
+    pub settings_digest: ::prost::alloc::string::String,
+}
+/// A region that `control.regions` does not name.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Region {
+    /// ms since 1970.
+    #[prost(uint64, tag = "1")]
+    pub added_ms: u64,
+}
+/// The etcd that control nodes run.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EtcdCluster {
+    /// Greater for a cluster that replaces an earlier one, as after a restore.
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub members: ::prost::alloc::vec::Vec<EtcdMember>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EtcdMember {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// The node's epoch: a machine that joins under the name of a lost one is another member.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    #[prost(bool, tag = "3")]
+    pub learner: bool,
 }
 /// What a host can run.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -2,6 +2,7 @@
 //! files of all apps. Needs root and etcd; without them the test says so and does nothing.
 
 mod alerts;
+mod own_etcd;
 mod people;
 mod three;
 
@@ -215,8 +216,8 @@ fn another_control_node_goes_on() {
     platform.atoll(two, &["scale", "first/web", "fra=2"]);
     let instances = platform.atoll(two, &["instances", "first"]);
     assert!(instances.contains("two") && instances.contains("worker"), "{instances}");
-    let (done, said) = platform.control(&["backup", "none.age", "--config", "two.toml"]);
-    assert!(!done && said.contains("does not lead"), "{said}");
+    let (done, said) = platform.control(&["backup", "follower.age", "--config", "two.toml"]);
+    assert!(done, "{said}");
 
     atoll_testkit::processes::kill(first);
     let took = platform.next_change(two, "acme");

@@ -109,7 +109,10 @@ fn prepare(what: impl std::fmt::Display, error: &dyn std::fmt::Display) -> Store
 impl Etcd {
     /// Prepares connections to all servers. `store` has a host and a port for each.
     pub(super) fn new(store: &str, config: &EtcdConfig) -> Result<Self, StoreError> {
-        let servers: Vec<&str> = store.trim_start_matches("etcd://").split(',').map(str::trim).collect();
+        let servers: Vec<&str> = match store.starts_with("unix:") {
+            true => vec![store],
+            false => store.trim_start_matches("etcd://").split(',').map(str::trim).collect(),
+        };
         let read = |path: &PathBuf| -> Result<String, StoreError> {
             text::read_file(path, SECRET_BYTES_MAX)
                 .map_err(|error: io::Error| prepare(format!("cannot read {}", path.display()), &error))
@@ -128,7 +131,12 @@ impl Etcd {
             let scheme = if tls.is_some() { "https" } else { "http" };
             let wrong =
                 |error: tonic::transport::Error| prepare(format!("`{server}` in `control.store`"), &error);
-            let endpoint = Endpoint::from_shared(format!("{scheme}://{server}")).map_err(wrong)?;
+            let url = if server.starts_with("unix:") {
+                (*server).to_owned()
+            } else {
+                format!("{scheme}://{server}")
+            };
+            let endpoint = Endpoint::from_shared(url).map_err(wrong)?;
             let endpoint = endpoint.connect_timeout(CALL_WITHIN).timeout(CALL_WITHIN);
             match &tls {
                 Some(tls) => endpoint.tls_config(tls.clone()).map_err(wrong),
@@ -193,7 +201,7 @@ impl Etcd {
     }
 
     /// Asks until there is an answer, or for ten seconds. Every request here can be repeated.
-    async fn ask<T: Message + Default + 'static>(
+    pub(super) async fn ask<T: Message + Default + 'static>(
         &mut self,
         what: &str,
         method: &'static str,

@@ -3,18 +3,18 @@
 use super::ca::CA_COPY;
 use super::client::get;
 use super::client::{Etcd, EtcdConfig};
+use super::reader::{self, Head, damaged};
 use crate::state::store::engine::{Counters, Engine};
 use crate::state::store::image::Image;
 use crate::state::store::image::Writes;
 use crate::state::store::objects::SealedCa;
-use crate::state::store::snapshot::{Snapshot, read_writes, write_lines};
+use crate::state::store::snapshot::{Snapshot, write_lines};
 use crate::state::store::{SCHEMA_VERSION, StoreError, Value};
 use atoll_wire::etcd::{
     Compare, DeleteRangeRequest, KeyValue, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
     compare, request_op, response_op,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -25,23 +25,22 @@ use tokio_util::task::AbortOnDropHandle;
 /// etcd gives the leader's place to another node when it has not heard of it for this long.
 const LEASE_S: i64 = 3;
 const KEEP_EVERY: Duration = Duration::from_millis(750);
+const REVOKE_WITHIN: Duration = Duration::from_secs(1);
 /// How often a node that waits looks for the leader.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Time until a node that waits asks again, after an error.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 /// Most bytes of a value. etcd takes requests of 1.5 MiB.
 const PART_BYTES: usize = 1024 * 1024;
-/// Values that are read at a time.
-const PAGE: i64 = 8;
 /// A log of this many commits, or one that is longer than the whole store, is replaced by a snapshot.
 const LOG_MAX: u64 = 1_000;
 const LOG_BYTES_MIN: usize = 4 * 1024 * 1024;
 
 /// Says which platform has the store. Written once.
 #[derive(Debug, Serialize, Deserialize)]
-struct StoreMetadata {
+pub(super) struct StoreMetadata {
     schema: u64,
-    epoch: u64,
+    pub(super) epoch: u64,
     /// Of the mesh CA's first root.
     platform: String,
 }
@@ -55,17 +54,6 @@ pub(crate) struct Leader {
     /// The address that it advertises in gossip. Behind 1:1 NAT, its ports are reached only there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) advertised_ip: Option<std::net::IpAddr>,
-}
-
-/// Says what counts.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Head {
-    revision: u64,
-    /// The snapshot from which to begin; 0: an empty store.
-    snapshot: u64,
-    /// Random: tells two commits apart that were to have the same revision.
-    #[serde(default)]
-    mark: u64,
 }
 
 /// The leader's place, as this node has it.
@@ -95,7 +83,7 @@ pub(in crate::state::store) struct EtcdEngine {
     log_bytes: usize,
     snapshot_bytes: usize,
     is_broken: bool,
-    _keeper: AbortOnDropHandle<()>,
+    keeper: AbortOnDropHandle<()>,
 }
 
 /// Opened: the engine, what it has, and whether another node leads by now.
@@ -133,7 +121,7 @@ impl EtcdEngine {
             log_bytes: 0,
             snapshot_bytes: 0,
             is_broken: false,
-            _keeper: keeper,
+            keeper,
         };
         let image = engine.load().await?;
         let about = engine.about(platform, now_ms).await?;
@@ -166,32 +154,11 @@ impl EtcdEngine {
         Ok(about)
     }
 
-    async fn load(&mut self) -> Result<Image, StoreError> {
-        let key = self.key("head");
-        let head = get(&mut self.etcd, key).await?;
-        self.head_written = head.as_ref().map_or(0, |head| head.mod_revision);
-        self.head = match head {
-            Some(head) => serde_json::from_slice(&head.value).map_err(damaged)?,
-            None => Head::default(),
-        };
-        let Head { revision, snapshot, .. } = self.head;
-        let mut objects = BTreeMap::new();
-        let all =
-            self.parts(&format!("snapshot/{snapshot:016x}/"), &format!("snapshot/{snapshot:016x}0")).await?;
-        self.snapshot_bytes = all.values().map(Vec::len).sum();
-        let log =
-            self.parts(&format!("log/{:016x}/", snapshot + 1), &format!("log/{revision:016x}0")).await?;
-        self.log_bytes = log.values().map(Vec::len).sum();
-        for bytes in all.into_values().chain(log.into_values()) {
-            let text = zstd::decode_all(&bytes[..]).map_err(damaged)?;
-            for (key, value) in read_writes(&text[..])? {
-                match value {
-                    Some(value) => drop(objects.insert(key, value)),
-                    None => drop(objects.remove(&key)),
-                }
-            }
-        }
-        Ok(Image::new(objects.into_iter(), revision))
+    pub(super) async fn load(&mut self) -> Result<Image, StoreError> {
+        let contents = reader::read(&mut self.etcd, &self.prefix).await?;
+        (self.head, self.head_written) = (contents.head, contents.head_written);
+        (self.snapshot_bytes, self.log_bytes) = (contents.snapshot_bytes, contents.log_bytes);
+        Ok(Image::new(contents.objects.into_iter(), self.head.revision))
     }
 
     /// Removes what a commit has left that did not come to its end: the next one may have fewer parts.
@@ -210,26 +177,6 @@ impl EtcdEngine {
             RequestOp { request: Some(request_op::Request::RequestDeleteRange(range)) }
         };
         self.write(ranges.iter().map(remove).collect()).await
-    }
-
-    /// Reads the entries between two keys, each put together from its parts.
-    async fn parts(&mut self, from: &str, to: &str) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, StoreError> {
-        let (mut key, range_end) = (self.key(from), self.key(to));
-        let mut entries = BTreeMap::<Vec<u8>, Vec<u8>>::new();
-        loop {
-            let request = RangeRequest { key, range_end: range_end.clone(), limit: PAGE };
-            let page = self.etcd.range(request).await?;
-            let Some(last) = page.kvs.last().map(|part| part.key.clone()) else { return Ok(entries) };
-            for part in page.kvs {
-                // Before the number of the part.
-                let entry = part.key[..part.key.len() - 5].to_vec();
-                entries.entry(entry).or_default().extend(part.value);
-            }
-            if !page.more {
-                return Ok(entries);
-            }
-            key = [&last[..], &[0]].concat();
-        }
     }
 
     /// Writes an entry, aside if it needs more than one transaction, and then what makes it count. `ca` is the CA's
@@ -260,11 +207,22 @@ impl EtcdEngine {
         now_ms: u64,
     ) -> Result<(), StoreError> {
         let epoch = (now_ms / 1_000).max(snapshot.epoch + 1);
+        // Nothing that counts has this number.
+        let revision = self.head.revision.max(snapshot.revision) + 1;
+        self.fill(snapshot, Counters { epoch, revision }, platform).await
+    }
+
+    /// Makes a snapshot's objects the whole store.
+    pub(super) async fn fill(
+        &mut self,
+        snapshot: &Snapshot,
+        counters: Counters,
+        platform: &str,
+    ) -> Result<(), StoreError> {
+        let Counters { epoch, revision } = counters;
         let about = StoreMetadata { schema: SCHEMA_VERSION, epoch, platform: platform.to_owned() };
         let about = put(self.key("about"), serde_json::to_vec(&about).map_err(damaged)?);
         self.write(vec![about]).await?;
-        // Nothing that counts has this number.
-        let revision = self.head.revision.max(snapshot.revision) + 1;
         let ca = snapshot.objects().find(|(key, _)| *key == SealedCa::KEY).map(|(_, value)| value);
         self.replace_log(revision, &encode(snapshot.objects().map(|(key, value)| (key, Some(value))))?, ca)
             .await
@@ -389,6 +347,13 @@ impl Engine for EtcdEngine {
         }
         Ok(())
     }
+
+    fn close(&mut self) {
+        let lease = self.place().lease;
+        self.keeper.abort();
+        let revoking = async { tokio::time::timeout(REVOKE_WITHIN, self.etcd.revoke(lease)).await };
+        let _expires_otherwise = self.runtime.block_on(revoking);
+    }
 }
 
 impl Drop for EtcdEngine {
@@ -407,16 +372,12 @@ fn encode<'a>(writes: impl Iterator<Item = (&'a String, Option<&'a Value>)>) -> 
     text.finish().map_err(damaged)
 }
 
-fn damaged(error: impl std::fmt::Display) -> StoreError {
-    StoreError::Damaged(error.to_string())
-}
-
 fn put(key: Vec<u8>, value: Vec<u8>) -> RequestOp {
     RequestOp { request: Some(request_op::Request::RequestPut(PutRequest { key, value, lease: 0 })) }
 }
 
 /// Reads whose store it is, and refuses one that this node can't use.
-async fn read_about(
+pub(super) async fn read_about(
     etcd: &mut Etcd,
     prefix: &str,
     platform: &str,

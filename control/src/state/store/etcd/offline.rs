@@ -1,6 +1,8 @@
-//! Reads or replaces the store in etcd while no control node runs, for backups.
+//! Reads or replaces the store in etcd from outside of the control node that leads, for backups.
 
-use super::{EtcdEngine, Leader};
+use super::client::Etcd;
+use super::engine::read_about;
+use super::{EtcdEngine, Leader, reader};
 use crate::state::store::engine::Counters;
 use crate::state::store::image::Image;
 use crate::state::store::snapshot::Snapshot;
@@ -14,6 +16,8 @@ use tokio::time::timeout;
 
 /// How long the lease of a control node that was stopped may last, and an answer of etcd take.
 const STOPPED_WITHIN: Duration = Duration::from_secs(15);
+
+const READS_MAX: usize = 3;
 
 /// A store in etcd, for a command that runs beside stopped control nodes.
 pub(crate) struct EtcdPlace<'a> {
@@ -56,6 +60,22 @@ impl Snapshot {
             revision: counters.revision,
             objects,
         }))
+    }
+
+    /// Reads the store in etcd beside the control node that leads. `None`: it is empty.
+    pub(crate) async fn beside_leader(place: &EtcdPlace<'_>) -> Result<Option<Self>, StoreError> {
+        let (mut etcd, prefix) = (Etcd::new(place.store, place.config)?, place.config.key_prefix());
+        for _ in 0..READS_MAX {
+            let Some(about) = read_about(&mut etcd, prefix, place.platform).await? else { return Ok(None) };
+            let (before, _) = reader::read_head(&mut etcd, prefix).await?;
+            let contents = reader::read(&mut etcd, prefix).await;
+            // A new snapshot removes what was being read.
+            if reader::read_head(&mut etcd, prefix).await?.0.snapshot == before.snapshot {
+                let reader::Contents { head, objects, .. } = contents?;
+                return Ok(Some(Self { epoch: about.epoch, revision: head.revision, objects }));
+            }
+        }
+        Err(StoreError::Busy)
     }
 
     /// Replaces the store in etcd.

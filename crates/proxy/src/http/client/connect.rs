@@ -125,7 +125,8 @@ impl MeshConnector {
         address: SocketAddr,
         is_long: bool,
     ) -> Result<ConnectedStream, ConnectError> {
-        let tcp = TcpStream::connect(address).await.map_err(|cause| ConnectError::Tcp { address, cause })?;
+        let tcp = TcpStream::connect(atoll_process::address::without_hairpin(address)).await;
+        let tcp = tcp.map_err(|cause| ConnectError::Tcp { address, cause })?;
         tcp.set_nodelay(true).map_err(|cause| ConnectError::Tcp { address, cause })?;
         if is_long {
             tune_for_wan(&tcp);

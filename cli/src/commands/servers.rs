@@ -1,0 +1,21 @@
+//! `atoll setup`, `join`, `nodes add`, `upgrade` and `uninstall`: Atoll on servers with systemd.
+
+mod add;
+mod advice;
+mod context;
+mod install;
+mod join;
+mod node_file;
+mod setup;
+mod shell;
+mod step;
+mod uninstall;
+mod upgrade;
+mod verify;
+
+pub(super) use add::run as add;
+pub(super) use install::refresh_unit;
+pub(super) use join::run as join;
+pub(super) use setup::run as setup;
+pub(super) use uninstall::run as uninstall;
+pub(super) use upgrade::run as upgrade;

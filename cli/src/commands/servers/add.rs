@@ -1,0 +1,91 @@
+//! `atoll nodes add`
+
+use super::advice::Summary;
+use super::shell::{Input, Shell};
+use super::verify;
+use crate::api::{Api, encode};
+use crate::args::{AddNodeArgs, Global};
+use crate::commands::api_to_change;
+use crate::failure::{Failure, Outcome};
+use crate::out::{self, Format};
+use atoll_api_types::decode;
+use atoll_api_types::nodes::{NewToken, NodeView};
+use atoll_model::{RegionName, Role, SiteName};
+use http::Method;
+use serde_json::json;
+use std::collections::BTreeSet;
+
+pub(in crate::commands) async fn run(mut args: AddNodeArgs, global: &Global) -> Outcome {
+    let api = api_to_change(global)?;
+    let mut nodes = api.list_as::<NodeView>("/v1/nodes").await?;
+    nodes.retain(|node| !node.removed);
+    let (site, region) = place(&args, &nodes)?;
+    args.roles.extend(args.control.then_some(Role::Control));
+    if args.server.is_none() && args.machine.dry_run {
+        return Err(Failure::usage("--dry-run needs a server")
+            .fix("or give it to the `atoll join` that this command prints"));
+    }
+    let shell = args.server.as_deref().map(|server| Shell::open(Some(server))).transpose()?;
+    if nodes.iter().all(|node| node.region != region.as_str()) {
+        out::note(&format!("{region} is a new region"));
+    }
+    let (id, token) = create_token(&api, &args.roles, &site, &region).await?;
+    let Some(shell) = shell else {
+        let options: String =
+            args.machine.words().iter().map(|word| format!(" {}", super::shell::quoted(word))).collect();
+        let command = format!("atoll join {token}{options}");
+        match global.output {
+            Format::Json => out::json(&json!({ "id": id, "token": token, "join_command": command })),
+            Format::Table => out::data(&command),
+        }
+        out::note("run this on the server, as root, within an hour");
+        return Ok(());
+    };
+    // On stdin, where other users of the server can't see it.
+    let words = Vec::from_iter(["join", "-"].map(str::to_owned).into_iter().chain(args.machine.words()));
+    let joined = shell.run_atoll(args.program.as_deref(), &words, &[], Input::Text(&token));
+    // A dry run, a failure, or a server that had joined before leaves it valid.
+    let _expires_anyway = api.change(Method::DELETE, &format!("/v1/tokens/join/{}", encode(&id)), None).await;
+    let summary = Summary::read(&joined?)?;
+    let verified = match summary.dry_run {
+        true => Ok(()),
+        false => verify::platform(&api, &summary.node, summary.runs_etcd).await,
+    };
+    summary.print(global.output);
+    verified
+}
+
+fn place(args: &AddNodeArgs, nodes: &[NodeView]) -> Outcome<(SiteName, RegionName)> {
+    let at_site = |node: &&NodeView| args.site.as_ref().is_none_or(|site| node.site == site.as_str());
+    let regions: BTreeSet<&str> = nodes.iter().filter(at_site).map(|node| node.region.as_str()).collect();
+    let only = regions.first().filter(|_| regions.len() == 1).and_then(|region| region.parse().ok());
+    let region: RegionName = args
+        .region
+        .clone()
+        .or(only)
+        .ok_or_else(|| Failure::usage("which region is the server in?").fix("name it with --region"))?;
+    let site = args.site.clone().map_or_else(|| format!("{region}1").parse(), Ok);
+    Ok((
+        site.map_err(|error: atoll_model::NameError| {
+            Failure::usage(error.to_string()).fix("name the site with --site")
+        })?,
+        region,
+    ))
+}
+
+/// Returns the token's id, and the token as `atoll join` takes it.
+pub(super) async fn create_token(
+    api: &Api,
+    roles: &[Role],
+    site: &SiteName,
+    region: &RegionName,
+) -> Outcome<(String, String)> {
+    let body = json!({ "roles": roles, "site": site, "region": region });
+    let NewToken { id, addressed, .. } =
+        decode(&api.change(Method::POST, "/v1/tokens/join", Some(&body)).await?);
+    let token = addressed.ok_or_else(|| {
+        Failure::failed("control does not say where nodes reach it")
+            .fix("upgrade it, and give `control.api_listen` and `control.node_plane_listen` fixed ports")
+    })?;
+    Ok((id, token))
+}

@@ -1,0 +1,149 @@
+//! What the operator has to do outside of the server: DNS records and firewall rules.
+
+use crate::failure::{Failure, Outcome};
+use crate::out::{self, Paint};
+use atoll_model::Role;
+use atoll_node::config::NodeConfig;
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+use std::time::Duration;
+
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What `setup` and `join` have done. With `-o json`, also what they tell the machine that runs them over ssh.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Summary {
+    pub node: String,
+    pub public_address: Option<IpAddr>,
+    pub dry_run: bool,
+    pub steps: Vec<String>,
+    /// As in a zone file.
+    pub dns_records: Vec<String>,
+    pub firewall: Vec<FirewallRule>,
+    pub warnings: Vec<String>,
+    /// The command for the next server.
+    pub join_command: Option<String>,
+    /// The API's URL, after `setup`.
+    pub api: Option<String>,
+    pub data_dir: Option<String>,
+    /// Whether it is a control node that takes part in the control nodes' own etcd, after `join`.
+    pub runs_etcd: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FirewallRule {
+    pub from: String,
+    pub ports: Vec<String>,
+}
+
+impl Summary {
+    /// `neighbors` are the addresses of the region's other gateways and hosts.
+    pub(super) fn of(config: &NodeConfig, public: IpAddr, zone: &str, neighbors: &[String]) -> Self {
+        let (name, kind) = (&config.name, if public.is_ipv4() { "A" } else { "AAAA" });
+        let dns_records = match () {
+            () if config.dns.is_on() => {
+                vec![format!("{zone}. NS {name}.ns.{zone}."), format!("{name}.ns.{zone}. {kind} {public}")]
+            }
+            () if config.roles.has(Role::Edge) => vec![format!("*.{zone}. {kind} {public}")],
+            () => Vec::new(),
+        };
+        let firewall = firewall(config, public, neighbors);
+        Self {
+            node: name.to_string(),
+            public_address: Some(public),
+            dns_records,
+            firewall,
+            ..Self::default()
+        }
+    }
+
+    /// Reads what the command on a server has printed. Its login script may have written something first.
+    pub(super) fn read(text: &str) -> Outcome<Self> {
+        let json = text.find("{\n").map_or(text, |start| &text[start..]);
+        serde_json::from_str(json)
+            .map_err(|error| Failure::failed(format!("the server's answer can't be read: {error}")))
+    }
+
+    /// Warns if the zone's wildcard does not lead to this edge yet.
+    pub(super) async fn check_dns(&mut self, config: &NodeConfig, zone: &str) {
+        let Some(public) =
+            self.public_address.filter(|_| config.roles.has(Role::Edge) && !config.dns.is_on())
+        else {
+            return;
+        };
+        // A name of its own, so that no resolver remembers that an app's name does not exist.
+        let name = format!("check-{:08x}.{zone}.", rand::random::<u32>());
+        let found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((name, 443))).await;
+        if !found.is_ok_and(|found| found.is_ok_and(|mut found| found.any(|address| address.ip() == public)))
+        {
+            let warning = format!(
+                "*.{zone} does not lead to {public} yet: until you add the record, no client comes to this server"
+            );
+            self.warnings.push(warning);
+        }
+    }
+
+    pub(super) fn print(&self, format: out::Format) {
+        if format == out::Format::Json {
+            return out::json(&serde_json::json!(self));
+        }
+        self.write(out::data);
+    }
+
+    /// Beside a failure, whose cause may be among the rules.
+    pub(super) fn print_to_stderr(&self) {
+        self.write(out::note);
+    }
+
+    fn write(&self, print: fn(&str)) {
+        let section = |heading: &str, lines: Vec<String>| {
+            if !lines.is_empty() {
+                print(&format!("\n{heading}"));
+                lines.iter().for_each(|line| print(&format!("  {}", out::harmless(line))));
+            }
+        };
+        section("DNS records:", self.dns_records.clone());
+        let rule = |rule: &FirewallRule| format!("{} from {}", rule.ports.join(", "), rule.from);
+        section("Firewall rules:", self.firewall.iter().map(rule).collect());
+        section(
+            "To add a server, run this on it within an hour (`atoll nodes add` has more options):",
+            Vec::from_iter(self.join_command.clone()),
+        );
+        for warning in &self.warnings {
+            out::note(&format!("{} {}", out::for_stderr(Paint::Warning, "warning:"), out::harmless(warning)));
+        }
+    }
+}
+
+fn firewall(config: &NodeConfig, public: IpAddr, neighbors: &[String]) -> Vec<FirewallRule> {
+    let (tcp, udp) = (|port: u16| format!("{port}/tcp"), |port: u16| format!("{port}/udp"));
+    let (mut clients, mut nodes) = (Vec::new(), vec![udp(config.gossip.listen.port())]);
+    if config.roles.has(Role::Edge) {
+        clients.extend(config.edge.http.iter().map(|address| tcp(address.port())));
+        clients
+            .extend(config.edge.https.iter().flat_map(|address| [tcp(address.port()), udp(address.port())]));
+    }
+    clients.extend(config.dns.listen.iter().flat_map(|address| [tcp(address.port()), udp(address.port())]));
+    let mut users = Vec::new();
+    if config.roles.has(Role::Control) {
+        users.push(tcp(config.control.api_listen.port()));
+        nodes.push(tcp(config.control.node_plane_listen.port()));
+    }
+    nodes.extend(config.roles.has(Role::Gateway).then(|| tcp(config.gateway.listen.port())));
+    nodes.sort();
+    let others: Vec<&str> =
+        neighbors.iter().map(String::as_str).filter(|ip| *ip != public.to_string()).collect();
+    let sidecars = Vec::from_iter((!others.is_empty()).then(|| "all TCP ports".to_owned()));
+    let rules = [
+        ("anywhere".to_owned(), clients),
+        ("users of the CLI, and other control nodes".to_owned(), users),
+        ("the other nodes".to_owned(), nodes),
+        (format!("the region's other servers ({}), and on those from {public}", others.join(", ")), sidecars),
+    ];
+    rules
+        .into_iter()
+        .filter(|(_, ports)| !ports.is_empty())
+        .map(|(from, ports)| FirewallRule { from, ports })
+        .collect()
+}

@@ -1,0 +1,232 @@
+//! `atoll join`
+
+use super::advice::Summary;
+use super::install::{self, CONFIG_FOLDER, UNIT};
+use super::node_file::{NodeFile, NodeIdentity};
+use super::step::{Journal, Step};
+use super::verify;
+use crate::args::{Global, JoinArgs, MachineArgs};
+use crate::failure::{self, Failure, Outcome};
+use crate::out;
+use atoll_control::{Reflection, SETTINGS_FILE, SharedSettings};
+use atoll_model::{NameError, Role};
+use atoll_node::config::{NodeConfig, PublicAddress};
+use atoll_node::enroll::{self, AddressedToken, EnrollError, Grant, JoinToken, Standing};
+use atoll_process::address::{is_private, of_default_route};
+use atoll_process::clock::unix_ms;
+use atoll_process::text;
+use std::net::IpAddr;
+use std::path::Path;
+use toml_edit::Value;
+
+const TOKEN_FILE: &str = "/etc/atoll/token";
+const TOKEN_BYTES_MAX: u64 = 64 * 1024;
+/// Certificates begin a minute before they are issued.
+const CLOCK_ERROR_MAX_MS: u64 = 30_000;
+/// What belongs to an identity, in the data folder. Volumes are not among it.
+const OF_IDENTITY: [&str; 5] = ["identity", "gossip", "etcd", "mesh-ca", "control.redb"];
+const SET_CLOCK: &str =
+    "set this server's clock, as with `timedatectl set-ntp true`, and run this command again";
+
+pub(in crate::commands) async fn run(args: JoinArgs, global: &Global) -> Outcome {
+    let token = token(&args.token)?;
+    install::check_machine("join", args.machine.dry_run)?;
+    let mut journal = Journal::new(args.machine.dry_run);
+    let mut file = NodeFile::open(&mut journal)?;
+    let existing = file.existing()?;
+    let reflection = enroll::reflect(&token).await.map_err(refused)?;
+    check_clock(&reflection)?;
+    let standing = match &existing {
+        Some(config) => enroll::standing(config, &token).await.map_err(refused)?,
+        None => Standing::New,
+    };
+    let grant = enroll::inspect(&token, existing.as_ref().filter(|_| standing == Standing::Member))
+        .await
+        .map_err(refused)?;
+    let node = identity(&grant, &args.machine, existing.as_ref(), standing)?;
+    let public = args.machine.public_address.unwrap_or_else(|| public_address(&reflection));
+    file.set_node(&node, &args.machine, public);
+    if standing != Standing::Member {
+        set_platform(&mut file, &token, &grant, &node, public);
+    }
+    let mut config = file.config()?;
+    file.confirm(&args.machine)?;
+    install::check_ports(&config)?;
+
+    out::note(&format!("joining as {node} at {public}"));
+    install::install(&config, existing.is_some(), &mut journal)?;
+    let runs_etcd = node.roles.has(Role::Control) && !grant.external_etcd;
+    if runs_etcd && let Some(why) = install::install_etcd(&mut journal).await? {
+        return Err(Failure::failed(format!("this server can't be a control node yet: {why}"))
+            .fix("then run this command again"));
+    }
+    journal.take([Step::write(PublicAddress::file(&config.data_dir), format!("{public}\n"), 0o600)])?;
+    let mut has_changed = file.save(&mut journal)?;
+    if standing != Standing::Member {
+        get_identity(&config, &token, standing, &mut journal).await?;
+    }
+    has_changed |= take_settings(&mut file, &config, &mut journal)?;
+    config = file.config()?;
+    journal.take([Step::Remove(TOKEN_FILE.into())])?;
+    install::start(has_changed, &mut journal)?;
+
+    let mut summary = Summary::of(&config, public, &grant.zone, &grant.neighbors);
+    summary.check_dns(&config, &grant.zone).await;
+    (summary.dry_run, summary.steps, summary.runs_etcd) = (journal.is_dry_run, journal.steps, runs_etcd);
+    if !summary.dry_run {
+        check(&config, &token).await.inspect_err(|_| summary.print_to_stderr())?;
+        out::note(&format!("{} has joined", node.name));
+    }
+    summary.print(global.output);
+    Ok(())
+}
+
+fn token(argument: &str) -> Outcome<AddressedToken> {
+    let text = match argument {
+        "-" => text::read(std::io::stdin(), TOKEN_BYTES_MAX)
+            .map_err(|error| failure::io("cannot read the token", &error))?,
+        text => text.to_owned(),
+    };
+    // A terminal or a mail may have wrapped it.
+    let text: String = text.split_whitespace().collect();
+    text.parse().map_err(|_| {
+        let what = match text.parse::<JoinToken>() {
+            Ok(_) => "this token lacks control's addresses",
+            Err(_) => "this is not a join token, or only a part of one",
+        };
+        Failure::usage(what).fix("`atoll nodes add` prints the whole command")
+    })
+}
+
+fn refused(error: EnrollError) -> Failure {
+    let fix = match &error {
+        EnrollError::Unreachable(..) => {
+            "allow that TCP port for this server, in control's firewall and the provider's".to_owned()
+        }
+        EnrollError::Certificate(_) => {
+            format!(
+                "this server's clock says {} UTC. If that is wrong, {SET_CLOCK}; otherwise get a new token",
+                out::date(unix_ms())
+            )
+        }
+        EnrollError::Refused(_) => "`atoll nodes add` prints a new token".to_owned(),
+        EnrollError::NoLeader(_) => {
+            "check the platform with `atoll doctor`, and run this command again".to_owned()
+        }
+        EnrollError::OtherPlatform => {
+            "`atoll uninstall` and removing /var/lib/atoll, with all its data, make it a fresh server"
+                .to_owned()
+        }
+    };
+    Failure::failed(out::harmless(&error.to_string())).fix(fix)
+}
+
+fn check_clock(reflection: &Reflection) -> Outcome {
+    let now_ms = unix_ms();
+    let (error_ms, way) =
+        (now_ms.abs_diff(reflection.now_ms), if now_ms > reflection.now_ms { "ahead of" } else { "behind" });
+    match error_ms > CLOCK_ERROR_MAX_MS {
+        true => Err(Failure::failed(format!(
+            "this server's clock is {} {way} control's",
+            out::span(error_ms / 1000)
+        ))
+        .fix(SET_CLOCK)),
+        false => Ok(()),
+    }
+}
+
+/// Behind NAT, the address that control sees.
+fn public_address(reflection: &Reflection) -> IpAddr {
+    let routed = of_default_route().filter(|ip| !is_private(*ip) || is_private(reflection.address));
+    routed.unwrap_or(reflection.address)
+}
+
+fn identity(
+    grant: &Grant,
+    args: &MachineArgs,
+    existing: Option<&NodeConfig>,
+    standing: Standing,
+) -> Outcome<NodeIdentity> {
+    let invalid = |error: NameError| Failure::failed(format!("control's answer can't be read: {error}"));
+    let bound = grant.node.parse().ok();
+    // A server that comes back keeps its name, by which its volumes are known.
+    let name = args.name.clone().or(bound).or_else(|| existing.map(|config| config.name.clone()));
+    let granted = NodeIdentity {
+        name: name.map_or_else(|| grant.free_name.parse(), Ok).map_err(invalid)?,
+        site: grant.site.parse().map_err(invalid)?,
+        region: grant.region.parse().map_err(invalid)?,
+        roles: grant.roles.iter().filter_map(|role| role.parse::<Role>().ok()).collect(),
+    };
+    match existing.map(NodeIdentity::of).filter(|known| standing == Standing::Member && *known != granted) {
+        Some(known) => Err(Failure::usage(format!("this server has joined as {known}, and the token is for {granted}"))
+            .fix(format!("to change that, run `atoll drain {0}` and `atoll nodes remove {0}`, and join again with --overwrite", known.name))),
+        None => Ok(granted),
+    }
+}
+
+fn set_platform(
+    file: &mut NodeFile,
+    token: &AddressedToken,
+    grant: &Grant,
+    node: &NodeIdentity,
+    public: IpAddr,
+) {
+    file.update("join.control", Value::from_iter(token.control.iter().map(ToString::to_string)));
+    file.update("join.token_file", TOKEN_FILE);
+    file.update("gossip.seeds", Value::from_iter(&grant.seeds));
+    if grant.serves_dns && node.roles.has(Role::Edge) {
+        file.set_dns(&grant.zone, public);
+    }
+    if node.roles.has(Role::Control) {
+        file.set("control.zone", grant.zone.as_str());
+        file.set("ca.trust_domain", grant.trust_domain.as_str());
+    }
+}
+
+async fn get_identity(
+    config: &NodeConfig,
+    token: &AddressedToken,
+    standing: Standing,
+    journal: &mut Journal,
+) -> Outcome {
+    if standing == Standing::Removed {
+        let aside = config.data_dir.join(format!("before-join-{}", unix_ms()));
+        journal.take([Step::run(&format!("systemctl stop {UNIT}"))])?;
+        if !journal.is_dry_run {
+            install::wait_until_stopped(&config.data_dir)?;
+        }
+        journal.take(
+            OF_IDENTITY.map(|name| Step::Move { from: config.data_dir.join(name), to: aside.join(name) }),
+        )?;
+    }
+    journal.take([Step::write(TOKEN_FILE, token.token.to_string(), 0o600)])?;
+    if journal.is_dry_run { Ok(()) } else { enroll::join(config).await.map_err(refused) }
+}
+
+/// Gives a control node the leader's settings, which came with its identity.
+fn take_settings(file: &mut NodeFile, config: &NodeConfig, journal: &mut Journal) -> Outcome<bool> {
+    let path = config.data_dir.join(SETTINGS_FILE);
+    let Ok(json) = std::fs::read(&path) else { return Ok(false) };
+    let settings: SharedSettings = serde_json::from_slice(&json)
+        .map_err(|error| Failure::failed(format!("{} is damaged: {error}", path.display())))?;
+    let folder = Path::new(CONFIG_FOLDER).join("control");
+    let (keys, files) = settings.placed_in(&folder);
+    file.set_all("control", &keys);
+    file.config().map_err(|failure| failure.fix("join with the version of Atoll that the leader runs"))?;
+    journal.take(files.into_iter().map(|(name, text)| Step::write(folder.join(name), text, 0o600)))?;
+    let has_changed = file.save(journal)?;
+    journal.take([Step::Remove(path)])?;
+    Ok(has_changed)
+}
+
+async fn check(config: &NodeConfig, token: &AddressedToken) -> Outcome {
+    verify::gossip(config).await?;
+    verify::ready(config).await?;
+    let closed = enroll::closed_ports(config, token).await.map_err(refused)?;
+    if closed.is_empty() {
+        return Ok(());
+    }
+    let ports = Vec::from_iter(closed.iter().map(|port| format!("{port}/tcp"))).join(", ");
+    Err(Failure::failed(format!("the node has joined, but control can't connect to its port {ports}"))
+        .fix("allow that in this server's firewall and the provider's, and run this command again"))
+}

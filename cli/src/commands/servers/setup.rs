@@ -1,0 +1,274 @@
+//! `atoll setup`
+
+use super::advice::Summary;
+use super::install::{self, BACKUP_FOLDER, CONFIG_FOLDER};
+use super::node_file::{NodeFile, NodeIdentity};
+use super::shell::{Input, Shell};
+use super::step::{Journal, Step};
+use super::{add, context, verify};
+use crate::args::{Global, SetupArgs};
+use crate::commands::support::agreed;
+use crate::failure::{self, Failure, Outcome};
+use crate::out;
+use atoll_model::{Role, Roles};
+use atoll_node::config::{NodeConfig, PublicAddress};
+use atoll_process::address::{is_private, of_default_route};
+use atoll_process::text;
+use std::io::IsTerminal;
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use toml_edit::Value;
+
+const REGION: &str = "main";
+const ACME: &str = "letsencrypt";
+const FILE_BYTES_MAX: u64 = 256 * 1024;
+
+pub(in crate::commands) async fn run(mut args: SetupArgs, global: &Global) -> Outcome {
+    args.zone = zone(&args.zone)?;
+    let summary = match &args.server {
+        Some(server) => over_ssh(server, &args).await?,
+        None => here(&args).await?,
+    };
+    summary.print(global.output);
+    Ok(())
+}
+
+/// Takes it as people paste it: `*.Apps.Example.com.`
+fn zone(text: &str) -> Outcome<String> {
+    let name = idna::domain_to_ascii_strict(text.trim().trim_start_matches("*.").trim_end_matches('.'));
+    name.ok().filter(|name| !name.is_empty() && name.parse::<IpAddr>().is_err()).ok_or_else(|| {
+        Failure::usage(format!("`{}` is not a domain", out::harmless(text)))
+            .place("--zone")
+            .fix("name one such as apps.example.com")
+    })
+}
+
+async fn over_ssh(server: &str, args: &SetupArgs) -> Outcome<Summary> {
+    let shell = Shell::open(Some(server))?;
+    let is_new = shell
+        .run(&format!("test -e {} || echo new", super::node_file::PATH), Input::Nothing)?
+        .contains("new");
+    let mut words = vec!["setup".to_owned(), format!("--zone={}", args.zone)];
+    if is_new || args.acme.is_some() {
+        agree_to_terms(args)?;
+        words.push("--yes".to_owned());
+    }
+    let options = [
+        ("region", args.region.as_ref().map(ToString::to_string)),
+        ("site", args.site.as_ref().map(ToString::to_string)),
+        ("acme", args.acme.clone()),
+        ("email", args.email.clone()),
+        ("reached-at", shell.address().map(|ip| ip.to_string())),
+    ];
+    words.extend(options.into_iter().filter_map(|(option, value)| Some(format!("--{option}={}", value?))));
+    words.extend(args.delegate.then(|| "--delegate".to_owned()).into_iter().chain(args.machine.words()));
+    let files = Vec::from_iter(args.acme_root.as_deref().map(|file| ("--acme-root", file)));
+    let summary =
+        Summary::read(&shell.run_atoll(args.program.as_deref(), &words, &files, Input::Nothing)?)?;
+    if let (false, Some(api), Some(data_dir)) = (summary.dry_run, summary.api.clone(), &summary.data_dir) {
+        let read = |file: &str| {
+            shell.run(&format!("cat {}", super::shell::quoted(&format!("{data_dir}/{file}"))), Input::Nothing)
+        };
+        let client = context::add(
+            &args.zone,
+            api.clone(),
+            &read(atoll_control::ADMIN_TOKEN_FILE)?,
+            read("identity/roots.pem")?,
+        )?;
+        if let Err(failure) = client.get("/v1/whoami").await {
+            summary.print_to_stderr();
+            return Err(failure.fix(format!(
+                "the platform runs; open the API's port ({api}) for this machine in the provider's firewall"
+            )));
+        }
+    }
+    Ok(summary)
+}
+
+async fn here(args: &SetupArgs) -> Outcome<Summary> {
+    install::check_machine("setup", args.machine.dry_run)?;
+    let mut journal = Journal::new(args.machine.dry_run);
+    let mut file = NodeFile::open(&mut journal)?;
+    let existing = file.existing()?;
+    let (node, public) = (identity(args, existing.as_ref())?, public_address(args, existing.as_ref())?);
+    file.set_node(&node, &args.machine, public);
+    let files = set_control(&mut file, args, &node, existing.as_ref())?;
+    if args.delegate {
+        file.set_dns(&args.zone, public);
+    }
+    let config = file.config()?;
+    file.confirm(&args.machine)?;
+    install::check_ports(&config)?;
+
+    out::note(&format!("setting up {node} at {public}"));
+    install::install(&config, existing.is_some(), &mut journal)?;
+    let no_etcd = install::install_etcd(&mut journal).await?;
+    journal.take(files.into_iter().chain([Step::write(
+        PublicAddress::file(&config.data_dir),
+        format!("{public}\n"),
+        0o600,
+    )]))?;
+    let has_changed = file.save(&mut journal)?;
+    install::start(has_changed, &mut journal)?;
+
+    let mut summary = Summary::of(&config, public, &args.zone, &[]);
+    summary.warnings.extend(no_etcd.map(|why| format!("a second control node can't join yet: {why}")));
+    summary.check_dns(&config, &args.zone).await;
+    (summary.dry_run, summary.steps) = (journal.is_dry_run, journal.steps);
+    if !summary.dry_run {
+        summary.join_command = Some(finish(&config, &args.zone).await?);
+        out::note(&format!(
+            "the platform runs; `atoll launch` in an app's folder serves it at https://APP.{}",
+            args.zone
+        ));
+    }
+    summary.api = Some(format!("https://{}", SocketAddr::new(public, config.control.api_listen.port())));
+    summary.data_dir = Some(config.data_dir.display().to_string());
+    Ok(summary)
+}
+
+/// Checks the running platform, and returns the command for the next server.
+async fn finish(config: &NodeConfig, zone: &str) -> Outcome<String> {
+    verify::ready(config).await?;
+    let [token, ca] =
+        [atoll_control::ADMIN_TOKEN_FILE, "identity/roots.pem"].map(|file| read(&config.data_dir.join(file)));
+    let listen = config.control.api_listen;
+    let address = match listen.ip() {
+        // Whatever address the machine gets later.
+        ip if ip.is_unspecified() => format!("https://localhost:{}", listen.port()),
+        ip => format!("{}://{listen}", if ip.is_loopback() { "http" } else { "https" }),
+    };
+    let api = context::add(zone, address, &token?, ca?)?;
+    verify::platform(&api, config.name.as_str(), false).await?;
+    let roles = [Role::Edge, Role::Gateway, Role::Host];
+    Ok(format!("atoll join {}", add::create_token(&api, &roles, &config.site, &config.region).await?.1))
+}
+
+fn read(path: &Path) -> Outcome<String> {
+    text::read_file(path, FILE_BYTES_MAX)
+        .map_err(|error| failure::io(format!("cannot read {}", path.display()), &error))
+}
+
+fn identity(args: &SetupArgs, existing: Option<&NodeConfig>) -> Outcome<NodeIdentity> {
+    let known = existing.map(NodeIdentity::of);
+    let invalid = |error: atoll_model::NameError| Failure::usage(error.to_string());
+    let region = args
+        .region
+        .clone()
+        .or_else(|| Some(known.clone()?.region))
+        .map_or_else(|| REGION.parse(), Ok)
+        .map_err(invalid)?;
+    let site = args
+        .site
+        .clone()
+        .or_else(|| Some(known.clone()?.site))
+        .map_or_else(|| format!("{region}1").parse(), Ok)
+        .map_err(invalid)?;
+    let name = args.machine.name.clone().or_else(|| Some(known.clone()?.name));
+    let name = name.map_or_else(|| format!("{site}-a").parse(), Ok).map_err(invalid)?;
+    let roles = known.as_ref().map_or_else(|| Roles::from_iter(Role::ALL), |known| known.roles);
+    let wanted = NodeIdentity { name, site, region, roles };
+    let has_run = existing.is_some_and(|config| config.data_dir.join("identity").exists());
+    match known {
+        Some(known) if !known.roles.has(Role::Control) => Err(Failure::usage(format!(
+            "this server is {known} of a platform already"
+        ))
+        .fix("`atoll nodes remove`, `atoll uninstall`, and removing /var/lib/atoll make it a fresh one")),
+        Some(known) if known != wanted && has_run => {
+            Err(Failure::usage(format!("this server is {known}, which can't be renamed or moved"))
+                .fix("leave --name, --site and --region out"))
+        }
+        _ => Ok(wanted),
+    }
+}
+
+fn public_address(args: &SetupArgs, existing: Option<&NodeConfig>) -> Outcome<IpAddr> {
+    let routed = of_default_route();
+    let of_existing = existing.map(|config| config.gossip.advertise.unwrap_or(config.gossip.listen).ip());
+    let found = [routed, args.reached_at].into_iter().flatten().find(|ip| !is_private(*ip));
+    args.machine.public_address.or(of_existing).or(found).ok_or_else(|| {
+        let (own, example) = match routed {
+            Some(ip) => (
+                format!("only the private address {ip}"),
+                format!("; for a platform in this network only, that is {ip}"),
+            ),
+            None => ("no default route".to_owned(), String::new()),
+        };
+        Failure::usage(format!("this server has {own}, so its public address is not known"))
+            .fix(format!("name the one at which clients reach it with --public-address{example}"))
+    })
+}
+
+/// Returns the files that the keys name.
+fn set_control(
+    file: &mut NodeFile,
+    args: &SetupArgs,
+    node: &NodeIdentity,
+    existing: Option<&NodeConfig>,
+) -> Outcome<Vec<Step>> {
+    file.set("control.zone", args.zone.as_str());
+    file.suggest("control.regions", Value::from_iter([node.region.as_str()]));
+    file.suggest("control.backups.folder", BACKUP_FOLDER);
+    let has_acme = existing.is_some_and(|config| config.control.acme.is_some());
+    let directory = args.acme.as_deref().or_else(|| existing.is_none().then_some(ACME));
+    if directory == Some("off") && has_acme {
+        return Err(Failure::usage("this platform gets its certificates by ACME")
+            .fix(format!("to turn that off, remove `[control.acme]` from {}", super::node_file::PATH)));
+    }
+    let directory = directory.filter(|directory| *directory != "off");
+    if let Some(directory) = directory {
+        if !has_acme {
+            agree_to_terms(args)?;
+        }
+        file.set("control.acme.directory", directory);
+        file.set("control.acme.terms_agreed", true);
+    }
+    match &args.email {
+        Some(_) if directory.is_none() && !has_acme => {
+            return Err(Failure::usage("--email is for the CA, and ACME is off"));
+        }
+        Some(email) => file.set(
+            "control.acme.contact",
+            Value::from_iter([format!("mailto:{}", email.trim_start_matches("mailto:"))]),
+        ),
+        None => {}
+    }
+    let Some(root) = args.acme_root.as_ref().filter(|_| directory.is_some()) else { return Ok(Vec::new()) };
+    let (pem, path) = (read(root)?, format!("{CONFIG_FOLDER}/acme-root.pem"));
+    crate::api::trusting(pem.as_bytes())
+        .map_err(|error| Failure::usage(error.to_string()).place("--acme-root"))?;
+    file.set("control.acme.root", path.as_str());
+    Ok(vec![Step::write(path, pem, 0o644)])
+}
+
+fn agree_to_terms(args: &SetupArgs) -> Outcome {
+    let terms = match args.acme.as_deref().unwrap_or(ACME) {
+        _ if args.yes || args.machine.dry_run => return Ok(()),
+        "off" => return Ok(()),
+        "letsencrypt" | "letsencrypt-staging" => {
+            "the terms of Let's Encrypt (https://letsencrypt.org/repository/)".to_owned()
+        }
+        url => format!("the terms of the CA at {}", out::harmless(url)),
+    };
+    if std::io::stdin().is_terminal()
+        && agreed(&format!("certificates need your agreement to {terms}; do you agree?"))?
+    {
+        return Ok(());
+    }
+    Err(Failure::usage(format!("certificates need your agreement to {terms}"))
+        .fix("add --yes to agree, or --acme off to use a test CA"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_zone_is_taken_as_people_paste_it() {
+        assert_eq!(zone(" *.Apps.Example.com. ").unwrap(), "apps.example.com");
+        assert_eq!(zone("bücher.example").unwrap(), "xn--bcher-kva.example");
+        for wrong in ["", "https://apps.example.com", "192.0.2.1", "a b.example", "apps..example"] {
+            assert!(zone(wrong).is_err(), "{wrong}");
+        }
+    }
+}

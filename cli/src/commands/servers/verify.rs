@@ -1,0 +1,171 @@
+//! Checks that a node that was just started works.
+
+use super::install::not_running;
+use crate::api::Api;
+use crate::commands::doctor::findings;
+use crate::failure::{Failure, Outcome};
+use crate::out;
+use atoll_api_types::nodes::NodeView;
+use atoll_http_client::{Client, Limits};
+use atoll_node::config::NodeConfig;
+use bytes::Bytes;
+use serde_json::Value;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const READY_WITHIN: Duration = Duration::from_secs(60);
+const GOSSIP_WITHIN: Duration = Duration::from_secs(20);
+/// etcd takes one change of its members in about five seconds.
+const MEMBER_WITHIN: Duration = Duration::from_secs(90);
+/// Tunnels to a new node take a moment.
+const DOCTOR_WITHIN: Duration = Duration::from_secs(15);
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+const PAGE_LIMITS: Limits = Limits { timeout: Duration::from_secs(5), body_bytes_max: 4 * 1024 * 1024 };
+
+/// Repeats a check until it passes. Returns its last reason if it never does.
+pub(super) async fn until<T, E>(
+    within: Duration,
+    mut check: impl AsyncFnMut() -> Result<T, E>,
+) -> Result<T, E> {
+    let deadline = Instant::now() + within;
+    loop {
+        match check().await {
+            Err(_) if Instant::now() < deadline => sleep(LOOK_EVERY).await,
+            result => return result,
+        }
+    }
+}
+
+async fn admin_page(config: &NodeConfig, path: &str) -> Result<String, String> {
+    let request = http::Request::get(format!("http://node{path}"))
+        .body(Bytes::new())
+        .map_err(|error| error.to_string())?;
+    let client = Client::builder().unix_socket(config.data_dir.join("admin.sock")).build();
+    let response = client.fetch(request, PAGE_LIMITS).await.map_err(|error| error.to_string())?;
+    let text = String::from_utf8_lossy(response.body()).into_owned();
+    if response.status().is_success() { Ok(text) } else { Err(text) }
+}
+
+/// Waits until all roles of this machine's node serve.
+pub(super) async fn ready(config: &NodeConfig) -> Outcome {
+    let check = async || {
+        let failures = super::step::output(&[
+            "systemctl",
+            "show",
+            "--value",
+            "--property=StatusText",
+            super::install::UNIT,
+        ]);
+        match (admin_page(config, "/readyz").await, failures.unwrap_or_default().trim()) {
+            (page, "") => page,
+            (_, failures) => Err(failures.to_owned()),
+        }
+    };
+    let ready = until(READY_WITHIN, check).await;
+    ready
+        .map(drop)
+        .map_err(|why| not_running(&format!("the node is not ready: {}", out::harmless(why.trim()))))
+}
+
+/// Waits until this machine's node has met another one.
+pub(super) async fn gossip(config: &NodeConfig) -> Outcome {
+    let check = async || {
+        let page: Value = serde_json::from_str(&admin_page(config, "/state").await?).unwrap_or_default();
+        let mut scopes = page["gossip"]["scopes"].as_object().into_iter().flat_map(|scopes| scopes.values());
+        if scopes.any(|scope| scope["alive"].as_array().is_some_and(|alive| !alive.is_empty())) {
+            Ok(())
+        } else {
+            Err(String::new())
+        }
+    };
+    until(GOSSIP_WITHIN, check).await.map_err(|_| {
+        let seeds = Vec::from_iter(config.gossip.seeds.iter().map(ToString::to_string)).join(", ");
+        Failure::failed(format!("the node has joined, but gets no answer to gossip from {seeds}"))
+            .fix(format!("allow UDP port {} between all nodes, in their firewalls and the providers'; then run this command again", config.gossip.listen.port()))
+    })
+}
+
+/// Why a node does not count as healthy.
+pub(super) fn node_problem(nodes: &[NodeView], name: &str) -> Option<String> {
+    let Some(node) = nodes.iter().find(|node| node.name == name) else {
+        return Some(format!("control does not list {name}"));
+    };
+    if !["alive", "drained"].contains(&node.state.as_str()) {
+        let errors: String = node.apply_errors.iter().map(|error| format!("; {error}")).collect();
+        return Some(format!("{name} is {}{errors}", node.state));
+    }
+    node.control.as_ref()?.etcd_problem.as_ref().map(|problem| format!("etcd on {name}: {problem}"))
+}
+
+/// Why the control nodes' etcd has not taken in all of them yet.
+fn etcd_problem(nodes: &[NodeView]) -> Option<String> {
+    let control: Vec<_> = nodes.iter().filter_map(|node| node.control.as_ref()).collect();
+    let count = |role: &str| control.iter().filter(|control| control.etcd.as_deref() == Some(role)).count();
+    let all_work = control.iter().all(|control| control.etcd_problem.is_none());
+    let (voters, wanted) = (count("voter"), (control.len().saturating_sub(1) | 1).min(5));
+    let members = (voters + count("learner") >= control.len().min(6), voters >= wanted);
+    (all_work && members != (true, true)).then(|| format!("etcd has {voters} of {wanted} voters"))
+}
+
+/// Waits until control sees the node healthy, and prints what doctor finds. `joins_etcd`: it is a further control node.
+pub(super) async fn platform(api: &Api, name: &str, joins_etcd: bool) -> Outcome {
+    out::note("checking the platform…");
+    let healthy = async || {
+        let nodes = api.list_as::<NodeView>("/v1/nodes").await?;
+        let problem = node_problem(&nodes, name).or_else(|| etcd_problem(&nodes).filter(|_| joins_etcd));
+        problem.map_or(Ok(()), |problem| Err(Failure::failed(out::harmless(&problem))))
+    };
+    let healthy = until(if joins_etcd { MEMBER_WITHIN } else { READY_WITHIN }, healthy).await;
+    let mut problems = Vec::new();
+    let examine = async || {
+        problems = doctor(api).await?;
+        let is_its = |finding: &Value| {
+            finding["subject"] == name || finding["summary"].as_str().is_some_and(|text| text.contains(name))
+        };
+        match problems.iter().any(|finding| finding["severity"] == "error" && is_its(finding)) {
+            true => Err(Failure::failed(format!("{name} runs, but does not work yet"))),
+            false => Ok(()),
+        }
+    };
+    let examined = until(DOCTOR_WITHIN, examine).await;
+    problems.iter().for_each(findings::note);
+    healthy.and(examined).map_err(|failure| match failure.fix {
+        None => failure.fix("remove the cause, and run this command again"),
+        Some(_) => failure,
+    })
+}
+
+/// Doctor's warnings and errors.
+pub(super) async fn doctor(api: &Api) -> Outcome<Vec<Value>> {
+    let report = api.get_if_known("/v1/doctor").await?.unwrap_or_default();
+    Ok(report["findings"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter(|finding| finding["severity"] != "ok")
+        .cloned()
+        .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use atoll_api_types::nodes::ControlView;
+
+    #[test]
+    fn etcd_is_complete_with_an_odd_number_of_voters() {
+        let is_complete = |roles: &[&str]| {
+            let node = |role: &&str| NodeView {
+                control: Some(ControlView { etcd: Some((*role).to_owned()), ..ControlView::default() }),
+                ..NodeView::default()
+            };
+            etcd_problem(&Vec::from_iter(roles.iter().map(node))).is_none()
+        };
+        assert!(
+            is_complete(&["voter", "learner"])
+                && is_complete(&["voter"; 3])
+                && is_complete(&["voter", "voter", "voter", "learner"])
+        );
+        assert!(!is_complete(&["voter", "waiting"]) && !is_complete(&["voter", "voter", "learner"]));
+    }
+}

@@ -1,0 +1,96 @@
+//! Has nodes try each other's TCP ports. Only on request: alerts open no connections.
+
+use super::Sources;
+use crate::state::world::{ControlAddresses, NodeSeen, World};
+use atoll_doctor::Finding;
+use atoll_doctor::platform::{Probe, ProbedPort, examine_paths};
+use atoll_model::{NodeName, Role};
+use atoll_wire::node::PathTarget;
+use futures_util::future::join_all;
+use rand::seq::SliceRandom;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+/// For each node. Of more ports, each examination takes another sample.
+const TARGETS_MAX: usize = 32;
+/// Longer than a node's probes take.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
+const GATEWAY: &str = "the gateway";
+
+pub(crate) async fn examine(sources: &Sources) -> Vec<Finding> {
+    let world = sources.world.borrow().clone();
+    let mut sidecars = BTreeMap::new();
+    for (_, instance) in world.instances.iter() {
+        sidecars.extend(
+            instance.facts.sidecar_address.parse().ok().map(|address| (instance.host.clone(), address)),
+        );
+    }
+    let alive = world.nodes.iter().filter(|(_, seen)| seen.alive);
+    let asked = alive.map(|(name, seen)| ask(sources, name, targets(&world, &sidecars, name, seen)));
+    examine_paths(&join_all(asked).await.concat())
+}
+
+async fn ask(sources: &Sources, node: &NodeName, ports: Vec<ProbedPort>) -> Vec<Probe> {
+    if ports.is_empty() {
+        return Vec::new();
+    }
+    let target =
+        |port: &ProbedPort| PathTarget { address: port.address.to_string(), large: port.purpose == GATEWAY };
+    // A node that does not answer has a finding of its own.
+    let results =
+        sources.attached.probe_paths(node, ports.iter().map(target).collect(), ANSWER_TIMEOUT).await;
+    let results = results.unwrap_or_default();
+    ports
+        .into_iter()
+        .zip(results.outcomes())
+        .map(|(port, outcome)| Probe { from: node.to_string(), port, outcome })
+        .collect()
+}
+
+/// The ports on other machines that a node uses, and public ones, for which it stands in for a client.
+fn targets(
+    world: &World,
+    sidecars: &BTreeMap<NodeName, SocketAddr>,
+    own: &NodeName,
+    from: &NodeSeen,
+) -> Vec<ProbedPort> {
+    let ip_of =
+        |seen: &NodeSeen| seen.facts.gossip_address.parse().ok().map(|address: SocketAddr| address.ip());
+    let mut ports = Vec::new();
+    for (name, to) in
+        world.nodes.iter().filter(|(name, to)| *name != own && to.alive && ip_of(to) != ip_of(from))
+    {
+        let mut add = |purpose, address: Option<SocketAddr>| {
+            let reachable =
+                address.filter(|address| !address.ip().is_loopback() && !address.ip().is_unspecified());
+            ports.extend(reachable.map(|address| ProbedPort { node: name.to_string(), purpose, address }));
+        };
+        let is_neighbor =
+            to.region == from.region && (from.roles.has(Role::Gateway) || from.roles.has(Role::Host));
+        if is_neighbor || from.roles.has(Role::Edge) || from.roles.has(Role::Gateway) {
+            add(GATEWAY, to.facts.gateway_address.parse().ok());
+        }
+        add(ProbedPort::SIDECAR, sidecars.get(name).copied().filter(|_| is_neighbor));
+        let control = ControlAddresses::of(&to.facts);
+        add("the node plane", control.map(|control| control.node_plane));
+        add("the API", control.map(|control| control.api).filter(|_| from.roles.has(Role::Control)));
+        // An anycast address would lead to any edge.
+        let public = to
+            .facts
+            .public_addresses
+            .iter()
+            .filter(|_| to.facts.anycast.is_empty() && from.roles.has(Role::Edge));
+        let public: Option<IpAddr> =
+            public.filter_map(|ip| ip.parse().ok()).find(|ip| Some(*ip) == ip_of(to));
+        for (purpose, listener) in
+            [("HTTP", &to.facts.edge_http_address), ("HTTPS", &to.facts.edge_https_address)]
+        {
+            let port = listener.parse().ok().map(|address: SocketAddr| address.port());
+            add(purpose, public.zip(port).map(SocketAddr::from));
+        }
+    }
+    ports.shuffle(&mut rand::rng());
+    ports.truncate(TARGETS_MAX);
+    ports
+}

@@ -1,0 +1,141 @@
+//! Control nodes without `control.store` run etcd themselves. The store moves there while changes are made.
+
+use super::{Platform, SOON, control_config};
+use atoll_testkit::{Turn, processes, require, wait_for, wait_until};
+use serde_json::Value;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+const NODES: [(&str, u16); 3] = [("one", 7400), ("two", 7410), ("three", 7440)];
+
+impl Platform {
+    /// Writes the configuration of a control node, with a token from `api` unless it is the first.
+    fn configure_control(&self, (name, port): (&str, u16), api: Option<u16>) {
+        let config = control_config(name, "\"control\"", self.folder.path(), port);
+        let mut config = config.replace("store = \"etcd://127.0.0.1:2379\"", "");
+        if let Some(api) = api {
+            let file = self.path(&format!("{name}.token"));
+            std::fs::write(
+                &file,
+                self.atoll(api, &["tokens", "create", "--role", "control", "--site", "fra1"]),
+            )
+            .unwrap();
+            config += &format!("[join]\ncontrol = [\"127.0.0.1:{}\"]\ntoken_file = {file:?}\n", api + 1);
+        }
+        std::fs::write(self.path(&format!("{name}.toml")), config).unwrap();
+    }
+
+    /// The control nodes whose member works, each with its part in etcd, and the one that leads.
+    fn members(&self, api: u16) -> Option<(Vec<String>, String)> {
+        let nodes: Vec<Value> =
+            serde_json::from_slice(&self.try_atoll(api, &["nodes", "-o", "json"]).stdout).ok()?;
+        let working = nodes.iter().filter(|node| node["control"]["etcd_problem"].is_null());
+        let roles = working.filter_map(|node| Some(node["control"]["etcd"].as_str()?.to_owned()));
+        let leader = nodes.iter().find(|node| node["control"]["leads"] == true)?["name"].as_str()?;
+        Some((roles.collect(), leader.to_owned()))
+    }
+
+    fn wait_for_members(&self, api: u16, roles: &[&str]) -> String {
+        wait_for(&format!("etcd has {roles:?}"), SOON * 2, || {
+            self.members(api).filter(|(found, _)| found == roles).map(|(_, leader)| leader)
+        })
+    }
+
+    fn has_orgs(&self, api: u16, names: &[String]) {
+        let listed = wait_for("a leader", SOON, || {
+            Some(self.try_atoll(api, &["orgs", "list", "-o", "json"])).filter(|done| done.status.success())
+        });
+        let listed = String::from_utf8(listed.stdout).unwrap();
+        let lost: Vec<_> = names.iter().filter(|name| !listed.contains(&format!("\"{name}\""))).collect();
+        assert!(lost.is_empty(), "lost: {lost:?}");
+    }
+}
+
+#[test]
+fn the_store_moves_to_etcd_and_outlives_its_first_node() {
+    require!("basics", "namespaces", "ip", "etcd");
+    let _turn = Turn::wait();
+    let mut platform = Platform::new("own-etcd");
+    let [one, two, three] = NODES.map(|(_, port)| port);
+    platform.configure_control(NODES[0], None);
+    let first = platform.start_node("one");
+    wait_until("control", SOON, || platform.try_atoll(one, &["nodes"]).status.success());
+
+    platform.configure_control(NODES[1], Some(one));
+    let second = platform.start_node("two");
+    let has_moved = AtomicBool::new(false);
+    let mut orgs: Vec<String> = std::thread::scope(|scope| {
+        let changes = scope.spawn(|| {
+            let names =
+                (0..900).map(|n| format!("org-{n}")).take_while(|_| !has_moved.load(Ordering::Relaxed));
+            names.inspect(|name| drop(platform.atoll(one, &["orgs", "create", name]))).collect()
+        });
+        platform.wait_for_members(one, &["voter", "learner"]);
+        has_moved.store(true, Ordering::Relaxed);
+        changes.join().unwrap()
+    });
+    assert!(!orgs.is_empty() && !platform.path("one/control.redb").exists());
+
+    platform.configure_control(NODES[2], Some(one));
+    let third = platform.start_node("three");
+    assert_eq!(platform.wait_for_members(one, &["voter"; 3]), "one");
+
+    // A region that no configuration names is known to whoever leads next.
+    let token = platform.atoll(one, &["tokens", "create", "--role", "host", "--site", "ams1"]);
+    std::fs::write(platform.path("spare.token"), token).unwrap();
+    let (folder, seeds) = (platform.folder.path().display(), "'127.0.0.1:7402', '127.0.0.1:7412'");
+    let config = format!(
+        "name = 'spare'\nsite = 'ams1'\nregion = 'ams'\nroles = ['host']\ndata_dir = '{folder}/spare'\ngossip.seeds = [{seeds}]\n\
+         [join]\ncontrol = ['127.0.0.1:7401', '127.0.0.1:7411']\ntoken_file = '{folder}/spare.token'\n"
+    );
+    std::fs::write(platform.path("spare.toml"), config).unwrap();
+    platform.start_node("spare");
+    let sees_spare = |platform: &Platform, api| {
+        let nodes = String::from_utf8(platform.try_atoll(api, &["nodes"]).stdout).unwrap();
+        nodes.lines().any(|line| line.starts_with("spare") && line.contains("alive"))
+    };
+    wait_until("the host of a new region", SOON, || sees_spare(&platform, one));
+
+    processes::kill(first);
+    platform.next_change(two, "after-loss");
+    orgs.push("after-loss".to_owned());
+    platform.has_orgs(three, &orgs);
+    wait_until("the new leader knows the region", SOON, || sees_spare(&platform, two));
+    let leader = platform.wait_for_members(two, &["voter"; 2]);
+    let refused =
+        platform.try_atoll(two, &["nodes", "remove", if leader == "two" { "three" } else { "two" }, "--yes"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("quorum"), "{refused:?}");
+
+    // Another machine takes the lost one's name.
+    platform.atoll(two, &["nodes", "remove", "one", "--yes"]);
+    platform.configure_control(NODES[0], Some(two));
+    std::fs::rename(platform.path("one"), platform.path("lost")).unwrap();
+    let replacement = platform.start_node("one");
+    platform.wait_for_members(two, &["voter"; 3]);
+
+    // Without a quorum, one member's own data is enough, and the others join it again.
+    platform.next_change(two, "last");
+    orgs.push("last".to_owned());
+    let leader = platform.wait_for_members(two, &["voter"; 3]);
+    for pid in [replacement, second, third] {
+        processes::kill(pid);
+        wait_until("the node ends", SOON, || !processes::is_alive(pid));
+    }
+    std::fs::write(platform.path("passphrase"), "correct horse").unwrap();
+    let config = format!("{leader}.toml");
+    for words in [
+        &["backup", "all.age", "--config", &config][..],
+        &["restore", "all.age", "--config", &config, "--yes"],
+    ] {
+        let (done, said) = platform.control(words);
+        assert!(done, "{said}");
+    }
+    platform.start_node(&leader);
+    let api = NODES.iter().find(|(name, _)| *name == leader).unwrap().1;
+    platform.next_change(api, "restored");
+    orgs.push("restored".to_owned());
+    for (name, _) in NODES.iter().filter(|(name, _)| *name != leader) {
+        platform.start_node(name);
+    }
+    platform.wait_for_members(api, &["voter"; 3]);
+    NODES.iter().for_each(|(_, api)| platform.has_orgs(*api, &orgs));
+}
