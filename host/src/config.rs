@@ -18,6 +18,9 @@ pub struct Config {
     /// The address that is announced to gateways and other sidecars, if it differs from `sidecar_listen`. Ports stay
     /// the same.
     pub sidecar_advertise: Option<IpAddr>,
+    /// One TCP port by which other machines reach all sidecars, instead of the port of each. 0: none. Default: none, or
+    /// with `public_address` the number of gossip's port.
+    pub shared_port: Option<u16>,
     /// Whether instances end together with the host (for `atoll dev`) instead of continuing without it. Default false.
     pub stop_instances_on_exit: bool,
     /// Time between SIGTERM and SIGKILL for a program, ms. Default 5000.
@@ -194,6 +197,7 @@ impl Default for Config {
         Self {
             sidecar_listen: Ipv4Addr::LOCALHOST.into(),
             sidecar_advertise: None,
+            shared_port: None,
             stop_instances_on_exit: false,
             stop_grace_ms: 5_000,
             exit_grace_ms: 2_000,
@@ -244,6 +248,12 @@ impl Config {
     pub fn has_engine(&self) -> bool {
         let sockets = self.engine_sockets(std::env::var_os("XDG_RUNTIME_DIR").map(Into::into));
         sockets.iter().any(|socket| socket.exists())
+    }
+
+    /// Where [`Self::shared_port`] is opened.
+    #[must_use]
+    pub fn shared_listen(&self) -> Option<SocketAddr> {
+        self.shared_port.filter(|port| *port != 0).map(|port| SocketAddr::new(self.sidecar_listen, port))
     }
 
     /// The address where others reach a sidecar that listens at `bound`.

@@ -34,10 +34,11 @@ use atoll_gossip::{Gossip, Scope};
 use atoll_identity::Identity;
 use atoll_model::{InstanceId, Kind, NodeName, RegionName, SiteName};
 use atoll_process::files::private_dir;
-use atoll_process::{Drain, Metrics};
+use atoll_process::{Drain, ListenError, Metrics, Sockets};
 use atoll_telemetry::Telemetry;
 use atoll_wire::node::{LogLines, ReadLogs};
 use atoll_wire::sidecar::Denied;
+use futures_util::future::OptionFuture;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
@@ -45,7 +46,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::net::UnixListener;
+use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::Stream;
@@ -77,6 +78,8 @@ pub struct Handles {
     pub gossip: Gossip,
     /// The registry for the host's metrics.
     pub metrics: Metrics,
+    /// Keeps the shared port open during a hot restart.
+    pub sockets: Sockets,
     /// Takes the sidecars' spans and counts, and the instances' output.
     pub telemetry: Telemetry,
     /// The connection to control's node plane, for workload certificates and bundles.
@@ -111,6 +114,9 @@ pub enum BindError {
         #[source]
         source: io::Error,
     },
+    /// The shared port could not be opened.
+    #[error(transparent)]
+    Listen(#[from] ListenError),
     /// Programs can't be separated as the configuration demands.
     #[error("the host cannot prepare sandboxes")]
     Sandbox(#[source] io::Error),
@@ -153,6 +159,11 @@ impl Host {
         let denied = watch::Sender::new(Vec::new());
         let (sidecars, listener) = Sidecars::bind(&handles.data_dir, metrics.clone())
             .map_err(|source| BindError::Socket { data_dir: handles.data_dir.clone(), source })?;
+        let listen = |address| {
+            let listener = handles.sockets.listen(address).and_then(TcpListener::from_std);
+            listener.map_err(|cause| ListenError::new("`host.shared_port`", address, cause))
+        };
+        let shared_listener = config.shared_listen().map(listen).transpose()?;
         let fetch = atoll_bundle_replica::fetch_from(handles.node_plane.clone());
         let bundles =
             Bundles::open(&handles.data_dir, "host", config.bundles_keep_free_bytes, fetch, &handles.metrics)
@@ -238,6 +249,7 @@ impl Host {
             name: handles.name,
             gossip: handles.gossip,
             listener,
+            shared_listener,
             view,
             denied,
         })
@@ -250,6 +262,7 @@ pub struct BoundHost {
     name: NodeName,
     gossip: Gossip,
     listener: UnixListener,
+    shared_listener: Option<TcpListener>,
     view: HostView,
     denied: watch::Sender<Vec<Denied>>,
 }
@@ -285,6 +298,10 @@ impl BoundHost {
         placements::withdraw_stale(&self.gossip, &self.name, &self.view);
         let (orders, inbox) = mpsc::channel(ORDERS);
         let sidecars = Arc::clone(&self.context.mesh.sidecars).serve(self.listener);
+        let (routes, metrics) =
+            (self.context.mesh.sidecars.routes.clone(), self.context.reporting.metrics.clone());
+        let shared_port =
+            OptionFuture::from(self.shared_listener.map(|listener| routes.serve(listener, metrics)));
         let denials = denials::follow(subscribe(&denials::KINDS), self.denied);
         let sweeping = sweep_bundles(Arc::clone(&self.context));
         let following = placements::follow(subscription, self.name, orders);
@@ -293,6 +310,7 @@ impl BoundHost {
             tokio::select! {
                 () = fleet.run(inbox, drain, leaving) => {}
                 () = sidecars => {}
+                Some(()) = shared_port => {}
                 () = following => {}
                 () = denials => {}
                 () = sweeping => {}

@@ -27,6 +27,8 @@ pub(crate) struct HostMetrics {
     pub sidecar_exits: Counter,
     /// Rejected connections to the sidecars' socket.
     pub sidecar_refusals: Counter,
+    pub shared_port_connections: Counter,
+    pub shared_port_refusals: Counter,
     /// Removals of old output.
     pub log_trims: Counter,
     /// Failures to limit or index an output file.
@@ -84,6 +86,8 @@ impl HostMetrics {
                 "atoll_host_sidecar_refusals",
                 "Connections to the sidecars' socket refused",
             ),
+            shared_port_connections: counter("atoll_host_shared_port_connections", "Connections to the shared port that were passed to a sidecar"),
+            shared_port_refusals: counter("atoll_host_shared_port_refusals", "Connections to the shared port that named no sidecar in time, or were too many"),
             log_trims: counter(
                 "atoll_host_log_trims",
                 "Times that the oldest part of an output file was let go",

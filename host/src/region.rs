@@ -289,6 +289,7 @@ fn endpoint_of(endpoint: placed::Endpoint) -> Option<Endpoint> {
     let mut told = Endpoint {
         key: endpoint.key.to_string(),
         address: endpoint.address.to_string(),
+        shared_port: endpoint.shared_port.map_or(0, |port| port.get().into()),
         revision: endpoint.revision.to_string(),
         hostname: endpoint.hostname.to_string(),
         asleep: endpoint.asleep,
@@ -323,6 +324,7 @@ mod tests {
             host,
             state: said,
             address,
+            shared_port: None,
             asleep: false,
             zone: String::new(),
         };

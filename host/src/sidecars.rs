@@ -3,16 +3,22 @@
 //! The kernel identifies the peer (SO_PEERCRED): a connection belongs to the instance whose sidecar's process group
 //! contains the peer. So no process can request the key of another instance.
 
+pub(crate) mod shared_port;
+
+use self::shared_port::{Route, Routes};
 use crate::metrics::HostMetrics;
 use crate::telemetry::Source;
 use atoll_model::InstanceId;
 use atoll_process::Stat;
 use atoll_process::clock::unix_ms;
 use atoll_process::files::private_dir;
+use atoll_process::shared_port::send_socket;
 use atoll_wire::Message;
 use atoll_wire::sidecar::{SidecarState, SidecarStatus};
 use std::collections::HashMap;
 use std::io;
+use std::net::{SocketAddr, TcpStream};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,7 +26,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tracing::{debug, warn};
 
 /// Maximum length of a unix socket's path that every system accepts, in bytes.
@@ -31,6 +37,8 @@ const STATUS_BYTES_MAX: u32 = 4 << 20;
 const UNKNOWN_PATIENCE: Duration = Duration::from_secs(2);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 const CONNECTIONS_MAX: usize = 4_096;
+/// Connections from the shared port that wait for one sidecar.
+const PASSING_MAX: usize = 256;
 
 /// The channels of one sidecar.
 #[derive(Debug, Clone)]
@@ -50,6 +58,7 @@ pub(crate) struct Slot {
 pub(crate) struct Sidecars {
     path: PathBuf,
     slots: Mutex<HashMap<u32, Slot>>,
+    pub routes: Routes,
     metrics: HostMetrics,
 }
 
@@ -64,7 +73,7 @@ impl Sidecars {
         }
         let listener = UnixListener::bind(&path)?;
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))?;
-        Ok((Arc::new(Self { path, slots: Mutex::default(), metrics }), listener))
+        Ok((Arc::new(Self { path, slots: Mutex::default(), routes: Routes::default(), metrics }), listener))
     }
 
     /// The socket's path.
@@ -112,9 +121,18 @@ impl Sidecars {
             warn!(%cause, "a connection to the sidecars' socket was refused");
         })?;
         let (reader, writer) = stream.into_split();
+        let (pass, passed) = mpsc::channel(PASSING_MAX);
+        let mut routed = None;
+        let on_status = |status: &SidecarStatus| {
+            if let (None, Ok(address)) = (&routed, status.address.parse::<SocketAddr>()) {
+                let route =
+                    if status.takes_connections { Route::Pass(pass.clone()) } else { Route::Relay(address) };
+                routed = Some(self.routes.add(address.port(), route));
+            }
+        };
         tokio::select! {
-            ended = tell(writer, slot.state.clone()) => ended,
-            ended = listen(reader, &slot, &self.metrics) => ended,
+            ended = tell(writer, slot.state.clone(), passed) => ended,
+            ended = listen(reader, &slot, &self.metrics, on_status) => ended,
         }
     }
 
@@ -144,8 +162,12 @@ impl Sidecars {
     }
 }
 
-/// Sends the state now and after each change.
-async fn tell(mut writer: OwnedWriteHalf, mut state: watch::Receiver<SidecarState>) -> io::Result<()> {
+/// Sends the state now and after each change, and the connections from the shared port.
+async fn tell(
+    mut writer: OwnedWriteHalf,
+    mut state: watch::Receiver<SidecarState>,
+    mut passed: mpsc::Receiver<TcpStream>,
+) -> io::Result<()> {
     loop {
         let bytes = {
             let state = state.borrow_and_update();
@@ -159,8 +181,14 @@ async fn tell(mut writer: OwnedWriteHalf, mut state: watch::Receiver<SidecarStat
             let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
             writer.write_all(&[&length.to_be_bytes()[..], &bytes].concat()).await?;
         }
-        if state.changed().await.is_err() {
-            return Ok(());
+        loop {
+            tokio::select! {
+                changed = state.changed() => match changed {
+                    Ok(()) => break,
+                    Err(_) => return Ok(()),
+                },
+                Some(connection) = passed.recv() => send_socket(writer.as_ref(), connection.as_fd()).await?,
+            }
         }
     }
 }
@@ -170,6 +198,7 @@ async fn listen(
     mut reader: OwnedReadHalf,
     Slot { instance, state, said, telemetry }: &Slot,
     metrics: &HostMetrics,
+    mut on_status: impl FnMut(&SidecarStatus),
 ) -> io::Result<()> {
     let mut counted: Option<SidecarStatus> = None;
     let mut limit = None;
@@ -185,6 +214,7 @@ async fn listen(
             let why = format!("it is the sidecar of {instance}, and speaks of {:?}", status.instance);
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
+        on_status(&status);
         if let Some(sent) = status.telemetry.take() {
             telemetry.take(sent);
         }

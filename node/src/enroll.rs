@@ -82,7 +82,7 @@ pub async fn closed_ports(config: &NodeConfig, token: &AddressedToken) -> Result
         Role::Control => vec![config.control.api_listen, config.control.node_plane_listen],
         Role::Edge => [&config.edge.http[..], &config.edge.https].concat(),
         Role::Gateway => vec![config.gateway.listen],
-        Role::Host => Vec::new(),
+        Role::Host => Vec::from_iter(config.host.shared_listen()),
     });
     let ports: Vec<u16> =
         listeners.filter(|address| !address.ip().is_loopback()).map(|address| address.port()).collect();

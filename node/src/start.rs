@@ -69,7 +69,7 @@ pub(crate) async fn start(
     let data_path_trigger = Arc::new(data_path_trigger);
     let (leaving_trigger, leaving) = drain::channel();
     if let Some((public, local)) =
-        config.public_ip.filter(|ip| !address::is_local(*ip)).zip(config.local_ip())
+        config.public_ip.filter(|ip| !atoll_process::network::is_local(*ip)).zip(config.local_ip())
     {
         address::set_translation(public, local);
     }

@@ -3,16 +3,18 @@
 use crate::telemetry::Telemetry;
 use atoll_model::InstanceId;
 use atoll_process::clock::unix_ms;
+use atoll_process::shared_port::receive_length;
 use atoll_routing::Backoff;
 use atoll_wire::Message as _;
 use atoll_wire::sidecar::{SidecarState, SidecarStatus};
 use std::io;
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 use tracing::{debug, info, warn};
 
@@ -30,6 +32,7 @@ pub(crate) async fn keep_linked(
     socket: &Path,
     instance: &InstanceId,
     states: watch::Sender<Option<SidecarState>>,
+    connections: mpsc::Sender<OwnedFd>,
     mut statuses: watch::Receiver<SidecarStatus>,
     telemetry: &Telemetry,
 ) {
@@ -42,7 +45,7 @@ pub(crate) async fn keep_linked(
                 told = false;
                 let (reader, writer) = stream.into_split();
                 let ended = tokio::select! {
-                    ended = read_states(reader, instance, &states, &mut backoff, telemetry) => ended,
+                    ended = read_states(reader, instance, &states, &connections, &mut backoff, telemetry) => ended,
                     ended = write_statuses(writer, &mut statuses, telemetry) => ended,
                 };
                 telemetry.host_left();
@@ -65,11 +68,20 @@ async fn read_states(
     mut reader: OwnedReadHalf,
     instance: &InstanceId,
     states: &watch::Sender<Option<SidecarState>>,
+    connections: &mpsc::Sender<OwnedFd>,
     backoff: &mut Backoff,
     telemetry: &Telemetry,
 ) -> io::Result<()> {
     loop {
-        let length = reader.read_u32().await? as usize;
+        let (length, connection) = receive_length(reader.as_ref()).await?;
+        if length == 0 {
+            if let Some(connection) = connection {
+                // Nobody receives only if the sidecar ends.
+                let _ending = connections.send(connection).await;
+            }
+            continue;
+        }
+        let length = length as usize;
         if length > STATE_BYTES_MAX {
             return Err(invalid(format!("a state of {length} bytes")));
         }

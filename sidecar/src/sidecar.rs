@@ -21,10 +21,11 @@ use atoll_wire::sidecar::{SidecarState, SidecarStatus};
 use std::cell::RefCell;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
+use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::time::Instant;
 use tokio::net::TcpStream;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tracing::{debug, error, info, warn};
 
@@ -81,6 +82,8 @@ pub struct BoundSidecar {
     pub address: SocketAddr,
     config: Config,
     listener: TcpListener,
+    /// Connections from the host's shared port, until the sidecar runs.
+    passed: Option<mpsc::Receiver<OwnedFd>>,
     identity: Identity,
     metrics: ProxyMetrics,
     states: watch::Receiver<Option<SidecarState>>,
@@ -104,13 +107,15 @@ impl Sidecar {
         let (statuses, status_receiver) = watch::channel(SidecarStatus {
             instance: config.instance.to_string(),
             pid: std::process::id(),
+            takes_connections: true,
             ..SidecarStatus::default()
         });
         let (socket, instance) = (config.socket.clone(), config.instance.clone());
         let telemetry = Telemetry::new();
+        let (pass, passed) = mpsc::channel(1);
         let unsent = Rc::clone(&telemetry);
         let link = spawn_task("host link", &metrics, async move {
-            keep_linked(&socket, &instance, state_sender, status_receiver, &unsent).await;
+            keep_linked(&socket, &instance, state_sender, pass, status_receiver, &unsent).await;
         })
         .abort_handle();
         let known = tokio::select! {
@@ -136,6 +141,7 @@ impl Sidecar {
             address,
             config,
             listener,
+            passed: Some(passed),
             identity,
             metrics,
             states,
@@ -166,6 +172,27 @@ async fn first_state(
             }
             Ok((None, _)) => {}
             Err(error) => error!(%error, "the host's state can't be used; waiting for another"),
+        }
+    }
+}
+
+/// Treats the connections that the host passes on like those of the own listener.
+async fn take_passed(
+    mut passed: mpsc::Receiver<OwnedFd>,
+    cap: ConnectionCap,
+    metrics: ProxyMetrics,
+    on_connection: impl Fn(TcpStream, SocketAddr, ConnectionPermit),
+) {
+    let adopt = |socket: OwnedFd| {
+        let stream = TcpStream::from_std(socket.into())?;
+        stream.set_nodelay(true)?;
+        io::Result::Ok((stream.peer_addr()?, stream))
+    };
+    while let Some(socket) = passed.recv().await {
+        match (adopt(socket), cap.admit(&metrics)) {
+            (Ok((peer, stream)), Some(permit)) => on_connection(stream, peer, permit),
+            (Err(error), _) => debug!(%error, "a connection from the shared port is gone already"),
+            (_, None) => {}
         }
     }
 }
@@ -232,7 +259,7 @@ impl BoundSidecar {
         self.link.abort();
     }
 
-    fn accept(&self, connections: Rc<RefCell<Epoch>>) {
+    fn accept(&mut self, connections: Rc<RefCell<Epoch>>) {
         let Ok(listener) = self.listener.try_clone() else {
             error!("can't take connections: no file descriptor is left");
             return;
@@ -264,6 +291,10 @@ impl BoundSidecar {
             });
         };
         let cap = ConnectionCap::new(self.config.connections_max);
+        if let Some(passed) = self.passed.take() {
+            let taking = take_passed(passed, cap.clone(), self.metrics.clone(), on_connection.clone());
+            spawn_task("shared port", &self.metrics, taking);
+        }
         let metrics = self.metrics.clone();
         // This drain never starts: while the sidecar drains, gateways can still connect, and get told so in HTTP.
         let (trigger, always) = channel();

@@ -12,11 +12,8 @@ use atoll_mesh_ca::token::{self, JoinWish};
 use atoll_model::{NodeName, OrgName, Role};
 use atoll_wire::node::{InspectTokenReply, InspectTokenRequest, JoinRequest};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::watch;
-
-const NEIGHBORS_MAX: usize = 64;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Admission {
@@ -82,10 +79,6 @@ impl Admission {
             checked => checked?,
         }
         let world = Arc::clone(&self.world.borrow());
-        let in_region = world.nodes.values().filter(|seen| seen.alive && seen.region == record.region);
-        let neighbors = in_region
-            .filter(|seen| seen.roles.has(Role::Host) || seen.roles.has(Role::Gateway))
-            .filter_map(|seen| Some(seen.facts.gossip_address.parse::<SocketAddr>().ok()?.ip().to_string()));
         Ok(InspectTokenReply {
             is_member,
             roles: record.roles.iter().map(|role| role.to_string()).collect(),
@@ -101,7 +94,6 @@ impl Admission {
                 .map(|(_, seen)| seen.facts.gossip_address.clone())
                 .collect(),
             external_etcd: !self.config.store.is_empty(),
-            neighbors: neighbors.take(NEIGHBORS_MAX).collect(),
         })
     }
 }

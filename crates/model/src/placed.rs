@@ -5,6 +5,7 @@ use crate::telemetry::TelemetrySpec;
 use crate::traffic::TrafficSpec;
 use crate::{ClusterName, RegionName, RequestLimits, Share};
 use std::net::SocketAddr;
+use std::num::NonZeroU16;
 
 /// The state of an instance, as its host reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +33,8 @@ pub struct ReportedInstance {
     pub state: ReportedState,
     /// The address of its sidecar; `None` before it listens.
     pub address: Option<SocketAddr>,
+    /// The port by which other machines reach all sidecars of its host.
+    pub shared_port: Option<NonZeroU16>,
     /// Whether its program has to start first.
     pub asleep: bool,
     /// Its availability zone; empty: unknown.

@@ -27,12 +27,6 @@ pub const fn unspecified_like(ip: IpAddr) -> IpAddr {
     }
 }
 
-/// Whether one of the machine's interfaces has this address.
-#[must_use]
-pub fn is_local(ip: IpAddr) -> bool {
-    UdpSocket::bind((ip, 0)).is_ok()
-}
-
 /// Whether the internet does not route it: RFC 1918, RFC 6598, RFC 4193, link-local and loopback.
 #[must_use]
 pub const fn is_private(ip: IpAddr) -> bool {

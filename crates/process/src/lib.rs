@@ -17,6 +17,7 @@ pub mod metrics;
 pub mod network;
 pub mod relay;
 pub mod service;
+pub mod shared_port;
 pub mod signals;
 pub mod sockets;
 pub mod stat;

@@ -7,6 +7,7 @@ use crate::endpoint::EndpointState;
 use atoll_model::placed::{InstancePlacement, ReportedInstance, ReportedState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::num::NonZeroU16;
 use std::sync::Arc;
 
 /// An instance that is placed in this region and has a sidecar.
@@ -20,6 +21,8 @@ pub struct Endpoint {
     pub hostname: Arc<str>,
     /// Address of its sidecar.
     pub address: SocketAddr,
+    /// The port by which other machines reach all sidecars of its host.
+    pub shared_port: Option<NonZeroU16>,
     /// State that its host reports, or draining if control wants that.
     pub state: EndpointState,
     /// Whether its program has to start first. Others are preferred.
@@ -100,6 +103,7 @@ impl RegionEndpoints {
                     revision,
                     hostname: placement.hostname.as_str().into(),
                     address,
+                    shared_port: instance.shared_port,
                     state,
                     asleep: instance.asleep,
                     zone: instance.zone.as_str().into(),
@@ -165,7 +169,7 @@ mod tests {
                 if kind == 0 {
                     let said = |n| [ReportedState::Starting, ReportedState::Healthy, ReportedState::Unhealthy, ReportedState::Draining, ReportedState::Ended][usize::from(n)];
                     let address = Some("127.0.0.1:9".parse().unwrap());
-                    let fact = names.map(|(cluster, host, n)| ReportedInstance { cluster, host, state: said(n), address, asleep: false, zone: String::new() });
+                    let fact = names.map(|(cluster, host, n)| ReportedInstance { cluster, host, state: said(n), address, shared_port: None, asleep: false, zone: String::new() });
                     instances.insert(Arc::clone(&key), fact.clone());
                     placed.instance(&key, fact, &mut touched);
                 } else {

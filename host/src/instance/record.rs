@@ -18,6 +18,7 @@ impl Instance {
             revision: saved.revision.clone(),
             state: wire_state(view.state).into(),
             sidecar_address: view.sidecar_address.clone(),
+            shared_port: self.context.config.shared_port.map_or(0, u32::from),
             pid: view.pid,
             port: u32::from(view.port),
             restarts: view.restarts,

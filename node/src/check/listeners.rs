@@ -55,7 +55,10 @@ fn listeners(config: &NodeConfig) -> Vec<Listener> {
                 add("`edge.peer_listen`", config.edge.peer_listen.as_slice());
             }
             Role::Gateway => add("`gateway.listen`", &[config.gateway.listen]),
-            Role::Host => add("`host.sidecar_listen`", &[SocketAddr::new(config.host.sidecar_listen, 0)]),
+            Role::Host => {
+                add("`host.sidecar_listen`", &[SocketAddr::new(config.host.sidecar_listen, 0)]);
+                add("`host.shared_port`", config.host.shared_listen().as_slice());
+            }
         }
     }
     let dns = config.dns.listen.iter().map(|address| ("`dns.listen` (UDP)", *address));

@@ -103,6 +103,8 @@ pub(super) fn apply(config: &mut NodeConfig) -> Result<(), String> {
         host.sidecar_listen = any;
     }
     host.sidecar_advertise.get_or_insert(public);
+    // Gossip uses only UDP.
+    host.shared_port.get_or_insert_with(|| gossip.listen.port());
     if control.node_plane_listen == super::ControlConfig::default().node_plane_listen {
         control.node_plane_listen = SocketAddr::new(any, NODE_PLANE_PORT);
     }
@@ -156,6 +158,7 @@ mod tests {
             ["203.0.113.7:7402", "203.0.113.7:7403"]
         );
         assert_eq!(config.host.sidecar_advertise, config.public_ip);
+        assert_eq!(text(config.host.shared_listen()), "0.0.0.0:7402");
         assert_eq!(config.dns.advertise, [config.public_ip.unwrap()]);
         let node_plane = config.advertised(config.control.node_plane_listen, config.public_ip.unwrap());
         assert_eq!(node_plane.to_string(), "203.0.113.7:7401");

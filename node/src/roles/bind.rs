@@ -125,6 +125,7 @@ fn bind_host(
         identity: context.identity.clone(),
         gossip: context.gossip.clone(),
         metrics: context.metrics.clone(),
+        sockets: context.sockets.clone(),
         node_plane,
         launcher: executable,
         sidecar_command: vec![

@@ -265,6 +265,7 @@ fn endpoint(told: &sidecar::Endpoint) -> Option<Endpoint> {
         revision: revision.into(),
         hostname: told.hostname.as_str().into(),
         address: told.address.parse().ok()?,
+        shared_port: u16::try_from(told.shared_port).ok().and_then(std::num::NonZero::new),
         state,
         asleep: told.asleep,
         zone: zone.into(),

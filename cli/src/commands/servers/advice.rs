@@ -38,8 +38,7 @@ pub(super) struct FirewallRule {
 }
 
 impl Summary {
-    /// `neighbors` are the addresses of the region's other gateways and hosts.
-    pub(super) fn of(config: &NodeConfig, public: IpAddr, zone: &str, neighbors: &[String]) -> Self {
+    pub(super) fn of(config: &NodeConfig, public: IpAddr, zone: &str) -> Self {
         let (name, kind) = (&config.name, if public.is_ipv4() { "A" } else { "AAAA" });
         let dns_records = match () {
             () if config.dns.is_on() => {
@@ -48,7 +47,7 @@ impl Summary {
             () if config.roles.has(Role::Edge) => vec![format!("*.{zone}. {kind} {public}")],
             () => Vec::new(),
         };
-        let firewall = firewall(config, public, neighbors);
+        let firewall = firewall(config);
         Self {
             node: name.to_string(),
             public_address: Some(public),
@@ -116,7 +115,7 @@ impl Summary {
     }
 }
 
-fn firewall(config: &NodeConfig, public: IpAddr, neighbors: &[String]) -> Vec<FirewallRule> {
+fn firewall(config: &NodeConfig) -> Vec<FirewallRule> {
     let (tcp, udp) = (|port: u16| format!("{port}/tcp"), |port: u16| format!("{port}/udp"));
     let (mut clients, mut nodes) = (Vec::new(), vec![udp(config.gossip.listen.port())]);
     if config.roles.has(Role::Edge) {
@@ -131,15 +130,18 @@ fn firewall(config: &NodeConfig, public: IpAddr, neighbors: &[String]) -> Vec<Fi
         nodes.push(tcp(config.control.node_plane_listen.port()));
     }
     nodes.extend(config.roles.has(Role::Gateway).then(|| tcp(config.gateway.listen.port())));
+    nodes.extend(
+        config
+            .host
+            .shared_listen()
+            .filter(|_| config.roles.has(Role::Host))
+            .map(|address| tcp(address.port())),
+    );
     nodes.sort();
-    let others: Vec<&str> =
-        neighbors.iter().map(String::as_str).filter(|ip| *ip != public.to_string()).collect();
-    let sidecars = Vec::from_iter((!others.is_empty()).then(|| "all TCP ports".to_owned()));
     let rules = [
         ("anywhere".to_owned(), clients),
         ("users of the CLI, and other control nodes".to_owned(), users),
         ("the other nodes".to_owned(), nodes),
-        (format!("the region's other servers ({}), and on those from {public}", others.join(", ")), sidecars),
     ];
     rules
         .into_iter()

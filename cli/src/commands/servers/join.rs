@@ -70,7 +70,7 @@ pub(in crate::commands) async fn run(args: JoinArgs, global: &Global) -> Outcome
     journal.take([Step::Remove(TOKEN_FILE.into())])?;
     install::start(has_changed, &mut journal)?;
 
-    let mut summary = Summary::of(&config, public, &grant.zone, &grant.neighbors);
+    let mut summary = Summary::of(&config, public, &grant.zone);
     summary.check_dns(&config, &grant.zone).await;
     (summary.dry_run, summary.steps, summary.runs_etcd) = (journal.is_dry_run, journal.steps, runs_etcd);
     if !summary.dry_run {

@@ -111,7 +111,7 @@ async fn here(args: &SetupArgs) -> Outcome<Summary> {
     let has_changed = file.save(&mut journal)?;
     install::start(has_changed, &mut journal)?;
 
-    let mut summary = Summary::of(&config, public, &args.zone, &[]);
+    let mut summary = Summary::of(&config, public, &args.zone);
     summary.warnings.extend(no_etcd.map(|why| format!("a second control node can't join yet: {why}")));
     summary.check_dns(&config, &args.zone).await;
     (summary.dry_run, summary.steps) = (journal.is_dry_run, journal.steps);

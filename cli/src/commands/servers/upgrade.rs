@@ -11,7 +11,7 @@ use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Format};
 use atoll_api_types::nodes::NodeView;
 use atoll_model::duration::parse_duration_ms;
-use atoll_process::address::is_local;
+use atoll_process::network::is_local;
 use package::Package;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

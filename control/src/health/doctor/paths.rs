@@ -22,9 +22,12 @@ pub(crate) async fn examine(sources: &Sources) -> Vec<Finding> {
     let world = sources.world.borrow().clone();
     let mut sidecars = BTreeMap::new();
     for (_, instance) in world.instances.iter() {
-        sidecars.extend(
-            instance.facts.sidecar_address.parse().ok().map(|address| (instance.host.clone(), address)),
-        );
+        let Ok(own) = instance.facts.sidecar_address.parse::<SocketAddr>() else { continue };
+        let port = match u16::try_from(instance.facts.shared_port) {
+            Ok(0) | Err(_) => (ProbedPort::SIDECAR, own),
+            Ok(shared) => ("the sidecars' shared port", SocketAddr::new(own.ip(), shared)),
+        };
+        sidecars.insert(instance.host.clone(), port);
     }
     let alive = world.nodes.iter().filter(|(_, seen)| seen.alive);
     let asked = alive.map(|(name, seen)| ask(sources, name, targets(&world, &sidecars, name, seen)));
@@ -51,7 +54,7 @@ async fn ask(sources: &Sources, node: &NodeName, ports: Vec<ProbedPort>) -> Vec<
 /// The ports on other machines that a node uses, and public ones, for which it stands in for a client.
 fn targets(
     world: &World,
-    sidecars: &BTreeMap<NodeName, SocketAddr>,
+    sidecars: &BTreeMap<NodeName, (&'static str, SocketAddr)>,
     own: &NodeName,
     from: &NodeSeen,
 ) -> Vec<ProbedPort> {
@@ -71,7 +74,9 @@ fn targets(
         if is_neighbor || from.roles.has(Role::Edge) || from.roles.has(Role::Gateway) {
             add(GATEWAY, to.facts.gateway_address.parse().ok());
         }
-        add(ProbedPort::SIDECAR, sidecars.get(name).copied().filter(|_| is_neighbor));
+        if let Some(&(purpose, address)) = sidecars.get(name).filter(|_| is_neighbor) {
+            add(purpose, Some(address));
+        }
         let control = ControlAddresses::of(&to.facts);
         add("the node plane", control.map(|control| control.node_plane));
         add("the API", control.map(|control| control.api).filter(|_| from.roles.has(Role::Control)));

@@ -40,7 +40,9 @@ pub fn examine_paths(probes: &[Probe]) -> Vec<Finding> {
                 let summary = format!("connections from {nodes} to {purpose} at {address} time out");
                 let advice = match *purpose {
                     SIDECARS => {
-                        format!("allow all TCP ports of {node} for the gateways and hosts of its region")
+                        format!(
+                            "set `host.shared_port` on {node}, or allow all its TCP ports for its region's nodes"
+                        )
                     }
                     _ => format!(
                         "allow TCP port {} of {node} in its firewall and the provider's",

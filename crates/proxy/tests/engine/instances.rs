@@ -47,6 +47,7 @@ impl Region {
                 key: key.into(),
                 revision: key[..1].into(),
                 address: served.address,
+                shared_port: None,
                 asleep: false,
                 state: EndpointState::Healthy,
                 zone: "".into(),

@@ -41,8 +41,9 @@ impl record::Instance {
             text => Some(text.parse().map_err(|_| RecordError::Address(clipped(text)))?),
         };
         cluster_name(&self.cluster)?;
+        let shared_port = u16::try_from(self.shared_port).ok().and_then(std::num::NonZero::new);
         let (cluster, host, asleep, zone) = (self.cluster, host.to_string(), self.asleep, self.zone);
-        Ok(ReportedInstance { cluster, host, state, address, asleep, zone })
+        Ok(ReportedInstance { cluster, host, state, address, shared_port, asleep, zone })
     }
 }
 

@@ -63,11 +63,8 @@ pub struct InspectTokenReply {
     /// Whether control's store is in an etcd that the operator runs.
     #[prost(bool, tag = "10")]
     pub external_etcd: bool,
-    /// The region's gateways and hosts, by their addresses; at most 64.
-    #[prost(string, repeated, tag = "11")]
-    pub neighbors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Whether the identity in the request counts.
-    #[prost(bool, tag = "12")]
+    #[prost(bool, tag = "11")]
     pub is_member: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

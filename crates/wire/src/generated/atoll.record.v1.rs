@@ -1547,6 +1547,9 @@ pub struct Instance {
     /// Whether it has a network whose only way in and out is its sidecar.
     #[prost(bool, tag = "21")]
     pub isolated: bool,
+    /// A port at the IP address of `sidecar_address` that leads to all sidecars of the host; 0: none.
+    #[prost(uint32, tag = "22")]
+    pub shared_port: u32,
 }
 /// Nested message and enum types in `Instance`.
 pub mod instance {

@@ -235,6 +235,9 @@ pub struct Endpoint {
     /// The first label of the instance's own name: the id of its volumes, or else its own id.
     #[prost(string, tag = "7")]
     pub hostname: ::prost::alloc::string::String,
+    /// As in `Instance`.
+    #[prost(uint32, tag = "8")]
+    pub shared_port: u32,
 }
 /// Nested message and enum types in `Endpoint`.
 pub mod endpoint {
@@ -382,6 +385,9 @@ pub struct SidecarStatus {
     /// Certificates that the sidecar has issued for TLS inspection.
     #[prost(uint64, tag = "50")]
     pub egress_certificates: u64,
+    /// The sidecar takes connections from the host. Older ones do not.
+    #[prost(bool, tag = "27")]
+    pub takes_connections: bool,
 }
 /// What has come together since the previous status.
 #[derive(Clone, PartialEq, ::prost::Message)]

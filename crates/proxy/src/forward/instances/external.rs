@@ -89,6 +89,7 @@ impl ExternalService {
                 revision: "".into(),
                 hostname: "".into(),
                 address,
+                shared_port: None,
                 state,
                 asleep: false,
                 zone: "".into(),

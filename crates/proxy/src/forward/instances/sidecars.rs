@@ -120,15 +120,21 @@ impl Sidecars {
 
     fn sidecar(&self, cluster: &ClusterName, endpoint: &Endpoint) -> Rc<Sidecar> {
         let mut open = self.open.borrow_mut();
-        let is_it =
-            |known: &&Rc<Sidecar>| known.peer.address() == endpoint.address && known.cluster == *cluster;
+        let is_it = |known: &&Rc<Sidecar>| {
+            (known.peer.address(), known.peer.shared_port()) == (endpoint.address, endpoint.shared_port)
+                && known.cluster == *cluster
+        };
         if let Some(known) = open.get(&endpoint.key).filter(is_it) {
             return Rc::clone(known);
         }
         // The peer must prove that it is an instance of this very service.
         let connector = MeshConnector::new(&self.identity, PeerPolicy::Workload(cluster.clone()));
         let passes_fields = self.hop == Hop::Gateway;
-        let config = MeshPeerConfig { passes_fields, ..MeshPeerConfig::near(endpoint.address) };
+        let config = MeshPeerConfig {
+            passes_fields,
+            shared_port: endpoint.shared_port,
+            ..MeshPeerConfig::near(endpoint.address)
+        };
         let peer = MeshPeer::open(config, connector, self.detector.metrics.clone());
         let sidecar = Rc::new(Sidecar::new(&endpoint.key, cluster, peer, self.detector.now()));
         open.insert(Arc::clone(&endpoint.key), Rc::clone(&sidecar));

@@ -9,6 +9,7 @@ use atoll_identity::identity::mesh_server_name;
 use atoll_identity::{AdmissionError, ConnectionGuard, Identity, PeerIdentity, PeerPolicy};
 use std::io;
 use std::net::SocketAddr;
+use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -123,9 +124,14 @@ impl MeshConnector {
     pub(crate) async fn connect(
         &self,
         address: SocketAddr,
+        shared_port: Option<NonZeroU16>,
         is_long: bool,
     ) -> Result<ConnectedStream, ConnectError> {
-        let tcp = TcpStream::connect(atoll_process::address::without_hairpin(address)).await;
+        let direct = atoll_process::address::without_hairpin(address);
+        let tcp = match shared_port.filter(|_| !atoll_process::network::is_local(direct.ip())) {
+            Some(port) => atoll_process::shared_port::connect(direct, port).await,
+            None => TcpStream::connect(direct).await,
+        };
         let tcp = tcp.map_err(|cause| ConnectError::Tcp { address, cause })?;
         tcp.set_nodelay(true).map_err(|cause| ConnectError::Tcp { address, cause })?;
         if is_long {

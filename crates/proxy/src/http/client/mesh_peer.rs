@@ -19,6 +19,7 @@ use std::cell::Cell;
 use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;
+use std::num::NonZeroU16;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -35,6 +36,8 @@ pub(crate) const CONNECTION_WINDOW_MAX: u32 = (1 << 31) - 1;
 pub struct MeshPeerConfig {
     /// Address of the peer.
     pub address: SocketAddr,
+    /// Used instead of the port of `address` if that is on another machine. See [`atoll_process::shared_port`].
+    pub shared_port: Option<NonZeroU16>,
     /// Number of connections from this worker.
     pub connections: usize,
     /// Time limit until a connection takes requests: for TCP, TLS and the peer's settings together.
@@ -71,6 +74,7 @@ impl MeshPeerConfig {
     pub fn near(address: SocketAddr) -> Self {
         Self {
             address,
+            shared_port: None,
             connections: 1,
             connect_timeout: Duration::from_secs(1),
             backoff_min: Duration::from_millis(50),
@@ -228,6 +232,12 @@ impl MeshPeer {
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.0.inner.config.address
+    }
+
+    /// See [`MeshPeerConfig::shared_port`].
+    #[must_use]
+    pub fn shared_port(&self) -> Option<NonZeroU16> {
+        self.0.inner.config.shared_port
     }
 
     /// Number of connections that take requests.

@@ -136,7 +136,7 @@ async fn open(inner: &Rc<Inner>, index: usize) -> Result<Connection, ConnectErro
     let connecting = async {
         let began = Instant::now();
         let ConnectedStream { stream, handle, guard, peer, speaks_mux } =
-            inner.connector.connect(address, inner.config.spare_window > 0).await?;
+            inner.connector.connect(address, inner.config.shared_port, inner.config.spare_window > 0).await?;
         let config = ConnectionConfig {
             stream_window: inner.config.stream_window,
             spare_window: spare_for_line(inner.config.spare_window, began.elapsed()),
