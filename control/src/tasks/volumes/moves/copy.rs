@@ -17,6 +17,8 @@ use tokio::time::{Instant, sleep};
 const SHORT_PASS: Duration = Duration::from_secs(1);
 /// Maximum passes before the switch, for a service that writes nearly as fast as it is copied.
 const PASSES_MAX: u32 = 8;
+/// The writes of this long can be left to the last pass.
+const BACKLOG_MAX: Duration = Duration::from_secs(10);
 /// How long the switch waits: for a deploy that replaces the instance, and for the successor's files and image.
 const PREPARE_WITHIN: Duration = Duration::from_secs(600);
 /// The longest that the service may be stopped for the last pass, with the time that it takes to stop.
@@ -74,8 +76,12 @@ impl MoveTask {
             target.ask(VolumeCommand { identity_json, ..command(Kind::Prepare) }).await?.keeps_owners;
         let mut transfer = Transfer { source, target, keeps_owners, progress, task: self };
         transfer.catch_up().await?;
+        let caught_up = Instant::now();
         transfer.watching(self.prepare_successor(now)).await?;
-        transfer.catch_up().await?;
+        // Edges that are nearer to the successor's region already let their requests wait there.
+        if now.from.region == now.to.region || caught_up.elapsed() > BACKLOG_MAX {
+            transfer.catch_up().await?;
+        }
         if self.note(MoveEvent::SuccessorPrepared).await? != MovePhase::Switching {
             return Err(MoveError::Switch("it was cancelled".to_owned()));
         }
