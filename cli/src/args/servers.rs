@@ -47,6 +47,9 @@ pub(crate) struct SetupArgs {
     /// Run name servers for the zone, which you delegate to them, instead of setting a wildcard record
     #[arg(long)]
     pub delegate: bool,
+    /// Serve the API and the dashboard under this name, such as atoll.example.com
+    #[arg(long, value_name = "NAME")]
+    pub public_name: Option<String>,
     /// Where certificates come from: `letsencrypt`, `letsencrypt-staging`, the URL of an ACME directory, or `off` for a
     /// test CA [default: letsencrypt]
     #[arg(long, value_name = "CA")]

@@ -40,13 +40,17 @@ pub(super) struct FirewallRule {
 impl Summary {
     pub(super) fn of(config: &NodeConfig, public: IpAddr, zone: &str) -> Self {
         let (name, kind) = (&config.name, if public.is_ipv4() { "A" } else { "AAAA" });
-        let dns_records = match () {
+        let mut dns_records = match () {
             () if config.dns.is_on() => {
                 vec![format!("{zone}. NS {name}.ns.{zone}."), format!("{name}.ns.{zone}. {kind} {public}")]
             }
             () if config.roles.has(Role::Edge) => vec![format!("*.{zone}. {kind} {public}")],
             () => Vec::new(),
         };
+        let has_edge = config.roles.has(Role::Edge);
+        let public_name =
+            config.control.public_name.iter().filter(|name| has_edge && !name.ends_with(&format!(".{zone}")));
+        dns_records.extend(public_name.map(|name| format!("{name}. {kind} {public}")));
         let firewall = firewall(config);
         Self {
             node: name.to_string(),

@@ -57,6 +57,7 @@ async fn over_ssh(server: &str, args: &SetupArgs) -> Outcome<Summary> {
         ("region", args.region.as_ref().map(ToString::to_string)),
         ("site", args.site.as_ref().map(ToString::to_string)),
         ("acme", args.acme.clone()),
+        ("public-name", args.public_name.clone()),
         ("email", args.email.clone()),
         ("reached-at", shell.address().map(|ip| ip.to_string())),
     ];
@@ -207,6 +208,9 @@ fn set_control(
     existing: Option<&NodeConfig>,
 ) -> Outcome<Vec<Step>> {
     file.set("control.zone", args.zone.as_str());
+    if let Some(name) = &args.public_name {
+        file.set("control.public_name", name.as_str());
+    }
     file.suggest("control.regions", Value::from_iter([node.region.as_str()]));
     file.suggest("control.backups.folder", BACKUP_FOLDER);
     let has_acme = existing.is_some_and(|config| config.control.acme.is_some());
