@@ -317,7 +317,7 @@ async fn outside_loopback_the_api_speaks_tls_under_the_mesh_root() {
 }
 
 #[tokio::test]
-async fn a_removed_node_is_denied_and_a_control_node_stays() {
+async fn a_removed_node_is_denied_and_the_leader_stays() {
     let platform = Platform::start().await;
     let node = |name: &str, role| crate::state::store::objects::Node {
         org: atoll_model::OrgName::default_org(),
@@ -330,14 +330,14 @@ async fn a_removed_node_is_denied_and_a_control_node_stays() {
         removed: false,
     };
     let (edge, control) =
-        (node("fra1-edge", atoll_model::Role::Edge), node("ctl", atoll_model::Role::Control));
+        (node("fra1-edge", atoll_model::Role::Edge), node("fra1-control", atoll_model::Role::Control));
     let stored = platform.store.change(move |change| {
         change.put(&edge)?;
         change.put(&control)
     });
     stored.await.unwrap();
     assert_eq!(platform.call(Method::DELETE, "/v1/nodes/fra1-edge", None, Value::Null).await.0, 200);
-    assert_eq!(platform.call(Method::DELETE, "/v1/nodes/ctl", None, Value::Null).await.0, 409);
+    assert_eq!(platform.call(Method::DELETE, "/v1/nodes/fra1-control", None, Value::Null).await.0, 409);
     assert_eq!(platform.call(Method::DELETE, "/v1/nodes/nobody", None, Value::Null).await.0, 404);
     let desired = platform.store.desired();
     let denials: Vec<_> = desired.iter().map(|d| (d.kind, d.scope.as_str(), d.key.as_str())).collect();
@@ -347,6 +347,6 @@ async fn a_removed_node_is_denied_and_a_control_node_stays() {
     let (_, nodes) = platform.get("/v1/nodes").await;
     let seen: Vec<_> =
         nodes.as_array().unwrap().iter().map(|n| (n["name"].clone(), n["removed"].clone())).collect();
-    assert_eq!(seen, [(json!("ctl"), json!(false)), (json!("fra1-edge"), json!(true))]);
+    assert_eq!(seen, [(json!("fra1-control"), json!(false)), (json!("fra1-edge"), json!(true))]);
     assert_eq!(platform.get("/v1/ready").await.0, 503);
 }

@@ -74,9 +74,6 @@ impl JoinError {
                  folder, so that it makes a new one"
             }
             Self::OtherStore(why) => why,
-            Self::NameTaken => {
-                "a node of this name has joined already: choose another name, or remove that node"
-            }
             Self::Settings(_) => "control can't read a file that its settings name; its log says which",
             _ => TokenRefusal::PUBLIC,
         }
