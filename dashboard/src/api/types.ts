@@ -752,6 +752,18 @@ export type ContentView = {
   size: number;
 };
 
+/** A node's role control. */
+export type ControlView = {
+  /** Where it serves this API; empty if it has not said. */
+  api_address: string;
+  /** Its part in the etcd that control nodes run: `voter`, `learner` or `waiting`; null if they run none. */
+  etcd?: string | null;
+  /** Why its member of that etcd does not work; null if it does. */
+  etcd_problem?: string | null;
+  /** Whether it is the leader, to which the others pass requests. */
+  leads: boolean;
+};
+
 /** Which pages of other origins may use the responses (CORS). */
 export type Cors = {
   /** Whether the browser may send cookies. */
@@ -1746,6 +1758,8 @@ export type NewSecrets = {
 
 /** A new token. It is shown only this once. */
 export type NewToken = {
+  /** The token with control's addresses, for `atoll join`; null until control has announced them. */
+  addressed?: string | null;
   expires_ms: number;
   id: string;
   token: string;
@@ -1788,6 +1802,8 @@ export type NodeView = {
   certificate_not_after_ms: number;
   /** How far the clocks of most nodes are ahead of its own, ms; negative: behind; 0: close enough. */
   clock_correction_ms: number;
+  /** Null unless it has the role control. */
+  control?: ControlView | null;
   /** The newest version of the desired state that it should apply. */
   desired_version: number;
   /** Who drained it or its region; null if nobody did. */
@@ -1800,6 +1816,8 @@ export type NodeView = {
   gossip_address: string;
   /** The gossip addresses of machines that share its identity; empty if there is no conflict. */
   identity_conflict: string[];
+  /** What `advertise` can select the node by, besides its site and region. */
+  labels: Record<string, string>;
   /** In degrees; null if the node has no coordinates. */
   latitude?: number | null;
   longitude?: number | null;
@@ -2544,6 +2562,8 @@ export type ServiceSpec = {
   endpoints?: ExternalEndpointUrl[];
   /** Environment variables, added to those that the host sets. */
   env: Record<string, string>;
+  /** The gateways that reach its endpoints, by `site` and their labels. A deploy narrows `regions` to theirs. */
+  gateway_selector?: Selector | null;
   /** The container image in which it runs. `run` then takes the place of the image's own command, if there is one. */
   image?: Image | null;
   /** The revision's labels. */
