@@ -1,5 +1,6 @@
-//! Tries the TCP ports of other nodes, for doctor.
+//! Tries the ports of other nodes, for doctor.
 
+use atoll_process::address::unspecified_like;
 use atoll_wire::node::path_results::Outcome;
 use atoll_wire::node::{PathResults, PathTarget, ProbePaths};
 use futures_util::future::join_all;
@@ -7,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 const TARGETS_MAX: usize = 64;
@@ -16,6 +17,7 @@ const STEP_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// More than a jumbo frame.
 const LARGE_BYTES: u16 = 10_000;
 const SMALL_BYTES: u16 = 64;
+const DATAGRAMS: u32 = 5;
 
 pub(crate) async fn paths(ProbePaths { targets }: ProbePaths) -> PathResults {
     let outcomes = join_all(targets.iter().take(TARGETS_MAX).map(probe)).await;
@@ -24,6 +26,9 @@ pub(crate) async fn paths(ProbePaths { targets }: ProbePaths) -> PathResults {
 
 async fn probe(target: &PathTarget) -> Outcome {
     let Ok(address) = target.address.parse() else { return Outcome::Refused };
+    if target.quic {
+        return probe_quic(address).await.unwrap_or(Outcome::Refused);
+    }
     match timeout(STEP_TIMEOUT, TcpStream::connect(address)).await {
         Err(_elapsed) => Outcome::TimedOut,
         Ok(Err(error)) if error.kind() == ErrorKind::TimedOut => Outcome::TimedOut,
@@ -39,6 +44,22 @@ async fn probe(target: &PathTarget) -> Outcome {
             }
         }
     }
+}
+
+/// A QUIC server answers a packet of a reserved version with Version Negotiation (RFC 9000, 6 and 15).
+async fn probe_quic(address: SocketAddr) -> io::Result<Outcome> {
+    let socket = UdpSocket::bind((unspecified_like(address.ip()), 0)).await?;
+    socket.connect(address).await?;
+    // The long header, the version, and a connection ID of 8 bytes. Servers ignore a smaller datagram.
+    let mut packet = vec![0xc0, 0x1a, 0x2a, 0x3a, 0x4a, 8];
+    packet.resize(1200, 0);
+    for _ in 0..DATAGRAMS {
+        socket.send(&packet).await?;
+        if let Ok(received) = timeout(2 * STEP_TIMEOUT / DATAGRAMS, socket.recv(&mut [0; 64])).await {
+            return received.map(|_| Outcome::Open);
+        }
+    }
+    Ok(Outcome::TimedOut)
 }
 
 /// Sends an invalid ClientHello. A TLS server refuses it only once all of it has arrived.

@@ -59,7 +59,7 @@ checks! {
     Port "port" true "edges have opened their ports",
     Tunnel "tunnel" true "tunnels to gateways are open",
     Gossip "gossip" true "nodes reach each other",
-    Firewall "firewall" false "nodes reach each other's TCP ports",
+    Firewall "firewall" false "nodes reach each other's ports",
     PathMtu "path-mtu" false "full-sized packets pass between nodes",
     PublicAddress "public-address" false "edges have public addresses",
     Etcd "etcd" true "the control nodes' members of etcd work",

@@ -1,4 +1,4 @@
-//! Has nodes try each other's TCP ports. Only on request: alerts open no connections.
+//! Has nodes try each other's ports. Only on request: alerts open no connections.
 
 use super::Sources;
 use crate::state::world::{ControlAddresses, NodeSeen, World};
@@ -38,8 +38,11 @@ async fn ask(sources: &Sources, node: &NodeName, ports: Vec<ProbedPort>) -> Vec<
     if ports.is_empty() {
         return Vec::new();
     }
-    let target =
-        |port: &ProbedPort| PathTarget { address: port.address.to_string(), large: port.purpose == GATEWAY };
+    let target = |port: &ProbedPort| PathTarget {
+        address: port.address.to_string(),
+        large: port.purpose == GATEWAY,
+        quic: port.purpose == ProbedPort::GOSSIP,
+    };
     // A node that does not answer has a finding of its own.
     let results =
         sources.attached.probe_paths(node, ports.iter().map(target).collect(), ANSWER_TIMEOUT).await;
@@ -49,6 +52,16 @@ async fn ask(sources: &Sources, node: &NodeName, ports: Vec<ProbedPort>) -> Vec<
         .zip(results.outcomes())
         .map(|(port, outcome)| Probe { from: node.to_string(), port, outcome })
         .collect()
+}
+
+/// Whether they gossip with each other. A blocked path between two nodes shows nowhere else, while a third relays.
+fn share_a_scope(one: &NodeSeen, other: &NodeSeen) -> bool {
+    let both =
+        |roles: &[Role]| [one, other].iter().all(|node| roles.iter().any(|role| node.roles.has(*role)));
+    one.roles.has(Role::Control)
+        || other.roles.has(Role::Control)
+        || both(&[Role::Edge, Role::Gateway])
+        || one.region == other.region && both(&[Role::Gateway, Role::Host])
 }
 
 /// The ports on other machines that a node uses, and public ones, for which it stands in for a client.
@@ -76,6 +89,9 @@ fn targets(
         }
         if let Some(&(purpose, address)) = sidecars.get(name).filter(|_| is_neighbor) {
             add(purpose, Some(address));
+        }
+        if share_a_scope(from, to) {
+            add(ProbedPort::GOSSIP, to.facts.gossip_address.parse().ok());
         }
         let control = ControlAddresses::of(&to.facts);
         add("the node plane", control.map(|control| control.node_plane));

@@ -7,7 +7,7 @@ use atoll_process::address::is_private;
 use atoll_wire::node::path_results::Outcome;
 use std::net::{IpAddr, SocketAddr};
 
-/// A TCP port of a node.
+/// A port of a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProbedPort {
     pub node: String,
@@ -45,7 +45,8 @@ pub fn examine_paths(probes: &[Probe]) -> Vec<Finding> {
                         )
                     }
                     _ => format!(
-                        "allow TCP port {} of {node} in its firewall and the provider's",
+                        "allow {} port {} of {node} in its firewall and the provider's",
+                        if *purpose == ProbedPort::GOSSIP { "UDP" } else { "TCP" },
                         address.port()
                     ),
                 };
@@ -82,6 +83,8 @@ const SIDECARS: &str = ProbedPort::SIDECAR;
 impl ProbedPort {
     /// The purpose of an instance's port.
     pub const SIDECAR: &'static str = "a sidecar";
+    /// The purpose of the only UDP port.
+    pub const GOSSIP: &'static str = "gossip";
 }
 
 impl Platform {

@@ -380,7 +380,7 @@ pub struct Health {
     #[prost(message, optional, tag = "5")]
     pub host_network: ::core::option::Option<HostNetwork>,
 }
-/// Asks the node to connect to TCP ports of other nodes. The answer is a PathResults.
+/// Asks the node to try ports of other nodes. The answer is a PathResults.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProbePaths {
     #[prost(message, repeated, tag = "1")]
@@ -393,6 +393,9 @@ pub struct PathTarget {
     /// Whether to send full-sized packets too. The port must speak TLS.
     #[prost(bool, tag = "2")]
     pub large: bool,
+    /// The port is UDP, and speaks QUIC.
+    #[prost(bool, tag = "3")]
+    pub quic: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PathResults {
