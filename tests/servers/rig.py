@@ -278,7 +278,7 @@ def off(name):
 def lose(name):
     """The server and its disk are gone."""
     off(name)
-    sh(f"umount -q {root(name)}/var/lib/atoll {root(name)}/usr", check=False)
+    sh(f"umount -q {root(name)}/var/lib/atoll {root(name)}/usr 2>/dev/null", check=False)
     if not (root(name) / "usr").is_mount():
         shutil.rmtree(WORK / name)
     sh(f"exec 2>/dev/null; set +e; ip -n {ns('router')} link del to-{name}; ip netns del {ns(name)}; ip netns del {ns(name)}-nat", check=False)
