@@ -1,15 +1,13 @@
 #!/usr/bin/env python3
-"""Compares HTTP/3 with HTTP/2 at an edge, and measures idle connections: http3.py [REQUESTS] [CONNECTIONS]. See README.md.
+"""Measures the memory of idle HTTP/3 connections at an edge: http3.py [CONNECTIONS]. See README.md.
 
-Needs h2load, and the Python packages of tests/clients (run it with their interpreter).
+Needs the Python packages of tests/clients (run it with their interpreter).
 """
 import asyncio
 import json
-import os
 import pathlib
 import re
 import ssl
-import subprocess
 import sys
 
 from aioquic.asyncio.client import connect
@@ -21,8 +19,8 @@ from aioquic.quic.configuration import QuicConfiguration
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "suites"))
 from platform_for_suites import platform  # noqa: E402
 
-REQUESTS, IDLE = (int(given) for given in (sys.argv[1:] + ["20000", "500"][len(sys.argv) - 1:]))
-HOST, AT_ONCE, OPEN = "suite.localhost", 10, 10
+IDLE = int(sys.argv[1]) if len(sys.argv) > 1 else 500
+HOST = "suite.localhost"
 APP = """import http.server, os
 class Handler(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
@@ -69,17 +67,6 @@ def opened(address, port):
     return connect(address, port, configuration=configuration, create_protocol=Client)
 
 
-async def load(address, port, requests):
-    async def some(client):
-        for _ in range(requests // OPEN // AT_ONCE):
-            await client.get(f"{HOST}:{port}")
-
-    async def one():
-        async with opened(address, port) as client:
-            await asyncio.gather(*(some(client) for _ in range(AT_ONCE)))
-    await asyncio.gather(*(one() for _ in range(OPEN)))
-
-
 async def idle(address, port, pid):
     async with opened(address, port) as first:
         await first.get(f"{HOST}:{port}")
@@ -96,18 +83,6 @@ def memory(pid):
     return int(re.search(r"VmRSS:\s+(\d+)", pathlib.Path(f"/proc/{pid}/status").read_text())[1])
 
 
-def cpu(pid):
-    fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(") ", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
 with platform(lambda _folder: MANIFEST % APP) as (folder, address, port):
     pid = json.loads((folder / "data/dev.json").read_text())["edges"][0]["pid"]
-    h2load = ["h2load", "-n", str(REQUESTS), "-c", str(OPEN), "-m", str(AT_ONCE), "--connect-to", f"{address}:{port}",
-              f"https://{HOST}:{port}/"]
-    for name, run in {"HTTP/2": lambda: subprocess.run(h2load, check=True, capture_output=True),
-                      "HTTP/3": lambda: asyncio.run(load(address, int(port), REQUESTS))}.items():
-        before = cpu(pid)
-        run()
-        print(f"{name}: {(cpu(pid) - before) * 1000 / REQUESTS * 1000:.1f} ms of CPU at the edge for 1,000 hits of 1 KiB")
     asyncio.run(idle(address, int(port), pid))

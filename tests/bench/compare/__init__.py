@@ -1,0 +1,1 @@
+"""Compares Atoll with other proxies: see tests/bench/README.md."""
