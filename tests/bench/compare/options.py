@@ -33,7 +33,7 @@ def build_parser() -> argparse.ArgumentParser:
     add("--rounds", type=int, default=3, help="(%(default)s)")
     add("--duration", type=float, default=1, help="seconds of each load (%(default)s)")
     add("--threads", type=int, default=1, help="worker threads of each hop (%(default)s)")
-    add("--downloads", type=int, default=2, help="bodies in each download scenario (%(default)s)")
+    add("--downloads", type=int, default=1, help="bodies in each download scenario (%(default)s)")
     add("--slow-seconds", type=float, default=1.5, help="how long the slow reader reads (%(default)s)")
     add("--idle", type=int, default=1000, help="idle connections and WebSockets (%(default)s)")
     add("--rate", type=int, help="requests a second of the open loop (half of the slowest target's capacity)")
