@@ -10,10 +10,8 @@ mod out;
 mod program;
 pub(crate) mod watch;
 
+use atoll_allocator as _;
 use std::process::ExitCode;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     if let Some(ended) =

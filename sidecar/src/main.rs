@@ -1,6 +1,7 @@
 //! The sidecar as a program of its own. There is one beside each instance, and most wait: it takes less memory than
 //! `atoll sidecar`, which does the same.
 
+use atoll_allocator as _;
 use atoll_model::InstanceId;
 use atoll_process::logging::{self, Format};
 use atoll_process::text::chain;
@@ -9,9 +10,6 @@ use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::net::IpAddr;
 use std::process::ExitCode;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str = "usage: atoll-sidecar sidecar --socket PATH --instance ID [--listen ADDRESS]\n\
                      A host starts this program for each of its instances.";
