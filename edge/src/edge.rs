@@ -33,7 +33,6 @@ use atoll_proxy::net::listen::{bind_udp, bind_workers};
 use atoll_proxy::net::tcp_options::TcpOptions;
 use atoll_proxy::net::workers::{self, until_forced};
 use atoll_telemetry::Telemetry;
-use futures_util::future::{join, join_all};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -366,17 +365,16 @@ impl ServingEdge {
         let (overload, shown) = (shared.capacity.overload.clone(), shared.metrics.overload.clone());
         let follow = async move { overload.follow(cache_memory.limit, shown).await };
         tasks.spawn("overload", until_forced(drain.clone(), follow));
-        let mut over_quic = Vec::new();
-        for (address, socket) in udp {
-            let (senders, inboxes) = quic::inboxes(sockets.len());
-            sockets.iter_mut().zip(inboxes).for_each(|(worker, inbox)| worker.quic.push((address, inbox)));
-            over_quic.push(quic::run(Arc::clone(&shared), socket, open.clone(), senders));
+        for (index, (address, socket)) in udp.into_iter().enumerate() {
+            let mut listeners = quic::listeners(address, socket, open.clone(), sockets.len());
+            // Different workers read the sockets of IPv4 and IPv6.
+            listeners.rotate_right(index % sockets.len());
+            sockets.iter_mut().zip(listeners).for_each(|(worker, listener)| worker.quic.push(listener));
         }
         let run =
             move |worker: workers::Worker, sockets| worker::run(Arc::clone(&shared), worker.index, sockets);
         let workers = workers::spawn_each(sockets, "edge", run).map_err(BindError::Workers)?;
-        let (_, well) = join(join_all(over_quic), workers.drained(&drain)).await;
-        if !well {
+        if !workers.drained(&drain).await {
             warn!("the edge's workers did not all end well");
         }
         Ok(())

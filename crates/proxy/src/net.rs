@@ -2,11 +2,12 @@
 
 pub mod activity;
 pub mod admission;
+pub(crate) mod chunk_reader;
 pub(crate) mod coalesce;
 pub(crate) mod counted;
 pub mod delay;
 pub(crate) mod framed_io;
-pub(crate) mod handshake_throttle;
+pub mod handshake_throttle;
 pub(crate) mod keep_alive;
 pub mod listen;
 pub mod overload;

@@ -54,7 +54,7 @@ pub(crate) async fn serve(worker: Rc<Worker>, stream: TcpStream, peer: SocketAdd
     if let Some(api_name) = api_name {
         let Ok(_client) = shared.connect(peer.ip()) else { return };
         let asks_for_api = tokio::select! {
-            asks_for_api = tcp::asks_for(&stream, &api_name) => asks_for_api,
+            asks_for_api = Box::pin(tcp::asks_for(&stream, &api_name)) => asks_for_api,
             () = shared.drain.forced() => None,
         };
         match asks_for_api {
@@ -68,10 +68,10 @@ pub(crate) async fn serve(worker: Rc<Worker>, stream: TcpStream, peer: SocketAdd
     }
     let by_name = shared.views.load().ports.tcp.get(&Listener::HTTPS).cloned();
     if let Some(by_name) = by_name
-        && let Some(rule) = tcp::by_name(&by_name, &shared.site.labels, &stream, local.ip()).await
+        && let Some(rule) = Box::pin(tcp::by_name(&by_name, &shared.site.labels, &stream, local.ip())).await
     {
         // The service has the certificate for this name.
-        return tcp::forward(&worker, &rule, stream, peer).await;
+        return Box::pin(tcp::forward(&worker, &rule, stream, peer)).await;
     }
     let Ok(client) = shared.connect(peer.ip()) else { return };
     // Boxed: its memory is free again once the connection is established.
@@ -119,7 +119,8 @@ pub(crate) async fn serve(worker: Rc<Worker>, stream: TcpStream, peer: SocketAdd
 
 /// The result of a handshake.
 struct Handshake {
-    stream: TlsStream<ReadAhead<TcpStream>>,
+    /// Boxed: it has more than a KiB, and each future that it is passed to would have room for it.
+    stream: Box<TlsStream<ReadAhead<TcpStream>>>,
     certificate: Arc<Certificate>,
     server_name: String,
     /// How the client was verified, if the domain asks for that.
@@ -156,7 +157,7 @@ async fn handshake(stream: TcpStream, worker: &Worker) -> Result<Handshake, Hand
             config
         }
     };
-    let stream = start.into_stream(Arc::new(config)).await?;
+    let stream = Box::new(start.into_stream(Arc::new(config)).await?);
     let client_auth = settings.and_then(|settings| settings.client.clone());
     Ok(Handshake { stream, certificate, server_name, client_auth })
 }

@@ -1,7 +1,8 @@
 //! Accepts HTTP/3 connections, and hands each one to a worker.
 //!
 //! One endpoint reads each UDP socket, because a client keeps its connection when its address changes: the kernel would
-//! then choose another worker's socket.
+//! then choose another worker's socket. The endpoint runs on one of the workers and only dispatches packets. A connection's
+//! handshake, encryption and timers run on the worker that has its requests.
 
 mod socket;
 
@@ -14,7 +15,9 @@ use atoll_identity::crypto_provider;
 use atoll_process::{Drain, Sockets};
 use atoll_proxy::http::exchange::{ConnectionInfo, TlsInfo};
 use atoll_proxy::http::server::{ServerLimits, serve_http3, transport_config};
+use atoll_proxy::net::handshake_throttle::HandshakeThrottle;
 use atoll_proxy::net::listen::ConnectionPermit;
+use atoll_proxy::net::workers::spawn_task;
 use aws_lc_rs::hmac;
 use quinn::crypto::rustls::{HandshakeData, QuicServerConfig};
 use quinn::{Connection, Endpoint, EndpointConfig, Incoming, ServerConfig, TokioRuntime, VarInt};
@@ -26,8 +29,8 @@ use std::net::{SocketAddr, UdpSocket};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
-use tokio::task::JoinSet;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
 const ALPN: &[u8] = b"h3";
@@ -36,26 +39,45 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const HANDSHAKES_MAX: usize = 1_000;
 /// Above this number, a client must first prove that it can receive at its address.
 const UNPROVEN_MAX: usize = 100;
-/// Connections that wait for their worker.
-const WAITING_MAX: usize = 256;
 /// At most one stateless reset is sent in this time.
 const RESET_EVERY: Duration = Duration::from_millis(1);
 /// How long the last packets may take to leave when the edge ends.
 const LAST_PACKETS: Duration = Duration::from_millis(500);
 
-/// A connection whose handshake is complete.
+/// An admitted connection whose handshake has not begun.
 #[derive(Debug)]
-pub(crate) struct AcceptedConnection {
-    connection: Connection,
+struct NewConnection {
+    incoming: Box<Incoming>,
     permit: ConnectionPermit,
+    handshake: OwnedSemaphorePermit,
 }
 
-/// Where a worker gets its connections.
-pub(crate) type Inbox = mpsc::Receiver<AcceptedConnection>;
+/// A worker's part in serving one UDP socket.
+#[derive(Debug)]
+pub(crate) struct QuicListener {
+    local: SocketAddr,
+    inbox: mpsc::Receiver<NewConnection>,
+    /// Set for the worker that reads the socket.
+    dispatcher: Option<Dispatcher>,
+}
 
-/// Creates an inbox for each of `count` workers.
-pub(crate) fn inboxes(count: usize) -> (Vec<mpsc::Sender<AcceptedConnection>>, Vec<Inbox>) {
-    (0..count).map(|_| mpsc::channel(WAITING_MAX)).unzip()
+#[derive(Debug)]
+struct Dispatcher {
+    socket: UdpSocket,
+    sockets: Sockets,
+    workers: Vec<mpsc::Sender<NewConnection>>,
+}
+
+/// Creates a listener for each of `count` workers. The first one reads the socket.
+pub(crate) fn listeners(
+    local: SocketAddr,
+    socket: UdpSocket,
+    sockets: Sockets,
+    count: usize,
+) -> Vec<QuicListener> {
+    let (workers, inboxes): (_, Vec<_>) = (0..count).map(|_| mpsc::channel(HANDSHAKES_MAX)).unzip();
+    let mut dispatcher = Some(Dispatcher { socket, sockets, workers });
+    inboxes.into_iter().map(|inbox| QuicListener { local, inbox, dispatcher: dispatcher.take() }).collect()
 }
 
 /// Why HTTP/3 can't be served.
@@ -70,17 +92,13 @@ enum EndpointError {
 }
 
 /// Accepts connections on `socket` until the drain starts. Then waits until all have ended, or the drain is forced.
-pub(crate) async fn run(
-    shared: Arc<EdgeState>,
-    socket: UdpSocket,
-    sockets: Sockets,
-    workers: Vec<mpsc::Sender<AcceptedConnection>>,
-) {
+/// The inboxes stay open until then, so that no worker ends before its connections have sent their last packets.
+async fn dispatch(shared: Arc<EdgeState>, Dispatcher { socket, sockets, workers }: Dispatcher) {
     let endpoint = match endpoint(&shared, socket, &sockets) {
         Ok(endpoint) => endpoint,
         Err(error) => return warn!(%error, "HTTP/3 is not served"),
     };
-    accept(&shared, &endpoint, workers).await;
+    accept(&shared, &endpoint, &workers).await;
     tokio::select! {
         () = endpoint.wait_idle() => {}
         () = shared.drain.forced() => {
@@ -118,82 +136,71 @@ fn open(
     Endpoint::new_with_abstract_socket(endpoint, Some(config), socket, Arc::new(TokioRuntime))
 }
 
-async fn accept(
-    shared: &Arc<EdgeState>,
-    endpoint: &Endpoint,
-    workers: Vec<mpsc::Sender<AcceptedConnection>>,
-) {
+async fn accept(shared: &EdgeState, endpoint: &Endpoint, workers: &[mpsc::Sender<NewConnection>]) {
     let listening = shared.drain.listener();
-    let mut handshakes = JoinSet::new();
+    let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     let mut turns = workers.iter().cycle();
     loop {
-        tokio::select! {
-            incoming = endpoint.accept() => {
-                let Some(incoming) = incoming else { return };
-                let is_unproven = incoming.may_retry() && !incoming.remote_address_validated();
-                if is_unproven && handshakes.len() >= UNPROVEN_MAX {
-                    // Fails only for a client that has proven its address.
-                    let _proven = incoming.retry();
-                    continue;
-                }
-                let permit = shared.capacity.connections.admit(&shared.metrics);
-                let Some((permit, worker)) = permit.filter(|_| handshakes.len() < HANDSHAKES_MAX).zip(turns.next())
-                else {
-                    incoming.refuse();
-                    continue;
-                };
-                handshakes.spawn(shake_hands(Arc::clone(shared), incoming, permit, worker.clone()));
-            }
-            Some(_ended) = handshakes.join_next() => {}
+        let incoming = tokio::select! {
+            incoming = endpoint.accept() => incoming,
             () = shared.drain.draining() => break,
+        };
+        let Some(incoming) = incoming else { return };
+        let is_unproven = incoming.may_retry() && !incoming.remote_address_validated();
+        if is_unproven && HANDSHAKES_MAX - handshakes.available_permits() >= UNPROVEN_MAX {
+            // Fails only for a client that has proven its address.
+            let _proven = incoming.retry();
+            continue;
+        }
+        let permit = shared.capacity.connections.admit(&shared.metrics);
+        match (permit, Arc::clone(&handshakes).try_acquire_owned(), turns.next()) {
+            // Fails when the worker has ended: dropping the connection refuses it.
+            (Some(permit), Ok(handshake), Some(worker)) => {
+                drop(worker.try_send(NewConnection { incoming: Box::new(incoming), permit, handshake }));
+            }
+            _ => incoming.refuse(),
         }
     }
     drop(listening);
     // Clients that came before the drain get their first response.
     tokio::select! {
-        () = async { while handshakes.join_next().await.is_some() {} } => {}
+        _all = handshakes.acquire_many(HANDSHAKES_MAX as u32) => {}
         () = shared.drain.forced() => {}
     }
 }
 
-async fn shake_hands(
-    shared: Arc<EdgeState>,
-    incoming: Incoming,
-    permit: ConnectionPermit,
-    worker: mpsc::Sender<AcceptedConnection>,
-) {
-    let peer = incoming.remote_address();
-    let handshake = async { incoming.accept()?.await };
-    match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
-        // Fails when the worker has ended: dropping the connection closes it.
-        Ok(Ok(connection)) => drop(worker.send(AcceptedConnection { connection, permit }).await),
-        failed => {
-            shared.metrics.handshake_errors.inc();
-            let error = failed.err().map_or_else(|| "refused".to_owned(), |elapsed| elapsed.to_string());
-            debug!(%peer, error, "no QUIC connection");
-        }
+/// Serves a worker's connections until the endpoint has ended.
+pub(crate) async fn serve_all(worker: &Rc<Worker>, listener: QuicListener, connections: &TaskTracker) {
+    let (QuicListener { local, mut inbox, dispatcher }, shared) = (listener, &worker.shared);
+    if let Some(dispatcher) = dispatcher {
+        spawn_task("QUIC endpoint", &shared.metrics, dispatch(Arc::clone(shared), dispatcher));
+    }
+    let throttle = HandshakeThrottle::default();
+    while let Some(NewConnection { incoming, permit, handshake }) = inbox.recv().await {
+        let (worker, throttle, token) = (Rc::clone(worker), throttle.clone(), connections.token());
+        spawn_task("HTTP/3 connection", &shared.metrics, async move {
+            let connection = throttle.serve(Box::pin(shake_hands(&worker.shared, *incoming)).as_mut()).await;
+            drop(handshake);
+            if let Some(connection) = connection {
+                serve(&worker, connection, local, worker.shared.drain.of_connection()).await;
+            }
+            drop((permit, token));
+        });
     }
 }
 
-/// Serves a worker's connections until no more come.
-pub(crate) async fn serve_all(
-    worker: &Rc<Worker>,
-    mut inbox: Inbox,
-    local: SocketAddr,
-    connections: &tokio_util::task::TaskTracker,
-) {
-    let drain = worker.shared.drain.clone();
-    while let Some(AcceptedConnection { connection, permit }) = inbox.recv().await {
-        let (worker, drain, token) = (Rc::clone(worker), drain.of_connection(), connections.token());
-        atoll_proxy::net::workers::spawn_task(
-            "HTTP/3 connection",
-            &Rc::clone(&worker).shared.metrics,
-            async move {
-                serve(&worker, connection, local, drain).await;
-                drop((permit, token));
-            },
-        );
-    }
+/// quinn starts the connection's driver on the runtime that calls this.
+async fn shake_hands(shared: &EdgeState, incoming: Incoming) -> Option<Connection> {
+    let peer = incoming.remote_address();
+    let handshake = async { incoming.accept()?.await };
+    let error = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
+        Ok(Ok(connection)) => return Some(connection),
+        Ok(Err(error)) => error.to_string(),
+        Err(elapsed) => elapsed.to_string(),
+    };
+    shared.metrics.handshake_errors.inc();
+    debug!(%peer, error, "no QUIC connection");
+    None
 }
 
 async fn serve(worker: &Rc<Worker>, connection: Connection, local: SocketAddr, drain: Drain) {

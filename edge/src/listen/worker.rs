@@ -34,7 +34,7 @@ pub(crate) struct Listeners {
     /// Listeners for other edges.
     pub(crate) edges: Vec<TcpListener>,
     /// Connections over QUIC, for each address that they come in on.
-    pub(crate) quic: Vec<(SocketAddr, quic::Inbox)>,
+    pub(crate) quic: Vec<quic::QuicListener>,
     /// Ports for services without HTTP, as they are opened.
     pub(crate) ports: Option<UnboundedReceiver<WorkerSocket>>,
 }
@@ -66,8 +66,7 @@ pub(crate) async fn run(shared: Arc<EdgeState>, index: usize, sockets: Listeners
     let loops: Vec<_> =
         https.chain(http).map(|(socket, secure)| accept(&worker, socket, secure, &connections)).collect();
     let of_edges = sockets.edges.into_iter().map(|socket| accept_edges(&worker, socket, &connections));
-    let over_quic =
-        sockets.quic.into_iter().map(|(local, inbox)| quic::serve_all(&worker, inbox, local, &connections));
+    let over_quic = sockets.quic.into_iter().map(|listener| quic::serve_all(&worker, listener, &connections));
     let ports = sockets.ports.map(|ports| tcp::serve_ports(&worker, ports, &connections));
     futures_util::future::join4(
         futures_util::future::join_all(loops),

@@ -4,6 +4,7 @@ mod count;
 mod frame_queue;
 mod framed;
 mod limited;
+pub(crate) mod pipe;
 mod received;
 pub mod replay;
 mod stream;
@@ -26,7 +27,7 @@ use received::{Source, TimedBody};
 use std::any::Any;
 use std::fmt;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 pub(crate) use stream::{Stream, UnreadStreams};
 use tokio::time::Instant;
 
@@ -152,6 +153,17 @@ impl Body {
                 Inner::TimeLimited(limited) => body = &mut limited.inner,
                 Inner::Empty | Inner::Full(_) | Inner::Replay(_) | Inner::Boxed(_) => return,
             }
+        }
+    }
+
+    /// Takes the content if it is in memory, in one piece of at most `bytes_max`.
+    pub(crate) fn take_whole(&mut self, bytes_max: usize) -> Option<Bytes> {
+        if !matches!(&self.inner, Inner::Full(Some(content)) if content.len() <= bytes_max) {
+            return None;
+        }
+        match Pin::new(self).poll_frame(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(Some(Ok(frame))) => frame.into_data().ok(),
+            _ => None,
         }
     }
 

@@ -5,6 +5,8 @@
 use crate::http::body::Body;
 use crate::http::body_error::{BodyError, Side};
 use crate::net::activity::Activity;
+use crate::net::chunk_reader::poll_chunk;
+use crate::net::poll_if_woken::seldom;
 use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame};
 use http_body_util::BodyExt as _;
@@ -13,13 +15,10 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWriteExt as _, ReadBuf, ReadHalf, WriteHalf};
+use tokio::io::{AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_rustls::client::TlsStream;
-
-/// Bytes read at a time. A silent connection holds no buffer.
-const PIECE: usize = 16 * 1024;
 
 /// What can be read from a connection.
 #[derive(Debug)]
@@ -52,20 +51,10 @@ impl From<OwnedWriteHalf> for WriteEnd {
 }
 
 impl ReadEnd {
-    fn poll_read(&mut self, context: &mut Context<'_>, piece: &mut [u8]) -> Poll<io::Result<usize>> {
+    fn poll_chunk(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
         match self {
-            Self::Plain(read) => loop {
-                ready!(read.as_ref().poll_read_ready(context))?;
-                match read.try_read(piece) {
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                    read => return Poll::Ready(read),
-                }
-            },
-            Self::Tls(read) => {
-                let mut piece = ReadBuf::new(piece);
-                ready!(Pin::new(read).poll_read(context, &mut piece))?;
-                Poll::Ready(Ok(piece.filled().len()))
-            }
+            Self::Plain(read) => poll_chunk(read, context),
+            Self::Tls(read) => poll_chunk(read, context),
         }
     }
 }
@@ -97,7 +86,7 @@ pub fn from_socket(
     idle_timeout: Duration,
 ) -> Body {
     let watched = activity.clone();
-    let silent = Box::pin(async move { watched.silent(idle_timeout).await });
+    let silent = Box::pin(seldom(async move { watched.silent(idle_timeout).await }));
     Body::boxed(FromSocket { read: read.into(), side, activity: activity.clone(), silent, ended: false })
 }
 
@@ -128,19 +117,18 @@ impl HttpBody for FromSocket {
         if this.ended {
             return Poll::Ready(None);
         }
-        let mut piece = [0; PIECE];
-        match this.read.poll_read(context, &mut piece) {
+        match this.read.poll_chunk(context) {
             Poll::Pending => {
                 ready!(this.silent.as_mut().poll(context));
                 this.fails("nothing passed for too long")
             }
-            Poll::Ready(Ok(0)) => {
+            Poll::Ready(Ok(chunk)) if chunk.is_empty() => {
                 this.ended = true;
                 Poll::Ready(None)
             }
-            Poll::Ready(Ok(count)) => {
+            Poll::Ready(Ok(chunk)) => {
                 this.activity.note();
-                Poll::Ready(Some(Ok(Frame::data(Bytes::copy_from_slice(&piece[..count])))))
+                Poll::Ready(Some(Ok(Frame::data(chunk))))
             }
             Poll::Ready(Err(_reset)) => this.fails("the connection was reset"),
         }

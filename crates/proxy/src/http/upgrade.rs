@@ -5,30 +5,29 @@
 //! switched to the protocol; its body carries the instance's bytes.
 
 use crate::http::body::Body;
+use crate::http::body::pipe::{PipeWriter, pipe};
 use crate::http::body_error::{BodyError, Side};
 use crate::http::headers;
 use crate::http::limits::{STREAM_SILENCE_MAX, SendTimeoutOverride};
 use crate::net::activity::Activity;
-use bytes::{Bytes, BytesMut};
+use crate::net::chunk_reader::poll_chunk;
+use crate::net::poll_if_woken::seldom;
+use bytes::Bytes;
 use futures_util::future::{Either, select};
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, Response, StatusCode, Version, request};
-use http_body::{Body as HttpBody, Frame};
 use http_body_util::BodyExt as _;
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::sync::mpsc;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tracing::debug;
 
 /// Key of the opening handshake. HTTP/2 clients send none.
 pub(crate) const WEBSOCKET_KEY: HeaderName = HeaderName::from_static("sec-websocket-key");
 /// The server's proof that it has read the key.
 pub(crate) const WEBSOCKET_ACCEPT: HeaderName = HeaderName::from_static("sec-websocket-accept");
-/// Read buffer of a silent connection. It doubles while reads fill it.
-const READ_MIN: usize = 1024;
-const READ_MAX: usize = 32 * 1024;
 /// Longest protocol name that is passed on.
 const NAME_BYTES_MAX: usize = 64;
 
@@ -88,25 +87,9 @@ pub(crate) fn from_extended_connect(head: &mut request::Parts) -> Option<Upgrade
 }
 
 /// Creates the body for the bytes that follow a switch, and the end that they are written to.
-pub(crate) fn channel() -> (mpsc::Sender<Piece>, Body) {
-    let (sender, receiver) = mpsc::channel(1);
-    (sender, Body::boxed(Pieces(receiver)))
-}
-
-pub(crate) type Piece = Result<Bytes, BodyError>;
-
-struct Pieces(mpsc::Receiver<Piece>);
-
-impl HttpBody for Pieces {
-    type Data = Bytes;
-    type Error = BodyError;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        self.0.poll_recv(context).map(|piece| piece.map(|piece| piece.map(Frame::data)))
-    }
+pub(crate) fn channel() -> (PipeWriter, Body) {
+    let (writer, reader) = pipe();
+    (writer, Body::boxed(reader))
 }
 
 /// When a relay ends although a direction is still open.
@@ -124,14 +107,13 @@ pub(crate) async fn relay<I: AsyncRead + AsyncWrite>(
     io: I,
     side: Side,
     read: Bytes,
-    outgoing: mpsc::Sender<Piece>,
+    outgoing: PipeWriter,
     incoming: Body,
     ends: RelayEnds,
 ) {
     let activity = Activity::begin();
-    let reader_of_io = outgoing.downgrade();
     let (reader, writer) = tokio::io::split(io);
-    let reading = pin!(read_all(reader, side, read, outgoing, &activity));
+    let reading = pin!(read_all(reader, side, read, &outgoing, &activity));
     let writing = pin!(write_all(incoming, writer, &activity));
     let both = async {
         match select(reading, writing).await {
@@ -146,14 +128,11 @@ pub(crate) async fn relay<I: AsyncRead + AsyncWrite>(
         }
     };
     tokio::select! {
+        biased;
         () = both => {}
-        () = activity.silent(ends.idle_timeout) => {
+        () = seldom(activity.silent(ends.idle_timeout)) => {
             debug!("an upgraded connection was silent for too long");
-            if let Some(reader) = reader_of_io.upgrade() {
-                let idle = BodyError::new(side, "neither side sent anything", BodyError::IDLE);
-                // Full when the reader has stalled, which then is the reason.
-                let _full = reader.try_send(Err(idle));
-            }
+            outgoing.close(Some(BodyError::new(side, "neither side sent anything", BodyError::IDLE)));
         }
     }
 }
@@ -162,33 +141,25 @@ async fn read_all<R: AsyncRead + Unpin>(
     mut reader: R,
     side: Side,
     read: Bytes,
-    outgoing: mpsc::Sender<Piece>,
+    outgoing: &PipeWriter,
     activity: &Activity,
 ) {
-    if !read.is_empty() && outgoing.send(Ok(read)).await.is_err() {
-        return;
-    }
-    let mut size = READ_MIN;
-    loop {
-        let mut buffer = BytesMut::with_capacity(size);
-        let count = tokio::select! {
-            count = reader.read_buf(&mut buffer) => count,
-            () = outgoing.closed() => return,
-        };
-        let piece = match count {
-            Ok(0) => return,
-            Ok(count) => {
-                // The read that ends a burst is a short one, so that a silent connection holds little memory.
-                size = if count == size { (size * 2).min(READ_MAX) } else { READ_MIN };
-                Ok(buffer.freeze())
+    // Even an empty one keeps the buffer of the request's head alive.
+    let mut chunk = Bytes::copy_from_slice(&read);
+    drop(read);
+    while chunk.is_empty() || outgoing.send(chunk).await {
+        let next = poll_fn(|context| match outgoing.poll_closed(context) {
+            Poll::Ready(()) => Poll::Ready(Ok(Bytes::new())),
+            Poll::Pending => poll_chunk(&mut reader, context),
+        });
+        chunk = match next.await {
+            Ok(chunk) if !chunk.is_empty() => chunk,
+            ended => {
+                let reset = |_| BodyError::new(side, "the connection was reset", BodyError::CANCEL);
+                return outgoing.close(ended.err().map(reset));
             }
-            Err(_reset) => Err(BodyError::new(side, "the connection was reset", BodyError::CANCEL)),
         };
         activity.note();
-        let failed = piece.is_err();
-        if outgoing.send(piece).await.is_err() || failed {
-            return;
-        }
     }
 }
 
@@ -212,6 +183,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use http::Request;
+    use tokio::io::AsyncReadExt as _;
 
     fn asks(version: Version, method: &str, fields: &[(&str, &str)]) -> Option<String> {
         let mut request = Request::builder().version(version).method(method).uri("/");
@@ -250,7 +222,7 @@ mod tests {
         let talk = async {
             peer.write_all(&[7; 5000]).await.unwrap();
             peer.shutdown().await.unwrap();
-            to_peer.send(Ok(Bytes::from_static(b"late"))).await.unwrap();
+            assert!(to_peer.send(Bytes::from_static(b"late")).await);
             let mut heard = [0; 4];
             peer.read_exact(&mut heard).await.unwrap();
             drop(to_peer);

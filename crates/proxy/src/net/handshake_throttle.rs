@@ -21,7 +21,7 @@ const STEPS_PER_ROUND_MAX: u32 = 256;
 /// Makes the new connections of a worker take turns: some of their steps, then whatever else is ready. Clones share the
 /// turns.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct HandshakeThrottle(Rc<RefCell<Queue>>);
+pub struct HandshakeThrottle(Rc<RefCell<Queue>>);
 
 #[derive(Debug, Default)]
 struct Queue {
@@ -62,7 +62,7 @@ impl StepBudget {
 
 impl HandshakeThrottle {
     /// Serves a connection from its start to its end.
-    pub(crate) async fn serve<F: Future>(&self, mut connection: Pin<&mut F>) -> F::Output {
+    pub async fn serve<F: Future>(&self, mut connection: Pin<&mut F>) -> F::Output {
         for number in 0..STEPS {
             let _stopping = self.turn(number > 0).await;
             let began = Instant::now();

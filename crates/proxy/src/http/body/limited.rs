@@ -103,7 +103,7 @@ mod tests {
         let error = Body::full("123456").limited(5).collect().await.unwrap_err();
         assert_eq!((error.side, error.fault), (Side::Client, BodyFault::TooLarge));
         let (sender, endless) = crate::http::upgrade::channel();
-        sender.send(Ok(Bytes::from_static(b"x"))).await.unwrap();
+        assert!(sender.send(Bytes::from_static(b"x")).await);
         let mut body = endless.until(Instant::now() + Duration::from_millis(20));
         assert!(body.frame().await.unwrap().is_ok());
         assert_eq!(body.frame().await.unwrap().unwrap_err().reset_code(), BodyError::DEADLINE);

@@ -7,6 +7,7 @@ mod response;
 use super::driver::ConnectionEnd;
 use super::service::{ConnectionService, InFlight};
 use super::write_timeout::WriteTimeout;
+use crate::http::body::pipe::PipeWriter;
 use crate::http::body::{Body, OppositeBody};
 use crate::http::body_error::Side;
 use crate::http::downstream::Downstream;
@@ -14,7 +15,7 @@ use crate::http::exchange::Handler;
 use crate::http::http1::input::Input;
 use crate::http::http1::{Encoder, SectionEnd};
 use crate::http::limits::STREAM_SILENCE_MAX;
-use crate::http::upgrade::{self, Piece, RelayEnds, Upgrade, requested};
+use crate::http::upgrade::{self, RelayEnds, Upgrade, requested};
 use crate::in_place::boxed;
 use crate::net::poll_if_woken::seldom;
 use crate::net::read_ahead::ReadAhead;
@@ -34,7 +35,6 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::sync::mpsc;
 use tracing::debug;
 
 /// Limits for reading on after the last response: how long the client may be silent, and how long it may go on sending.
@@ -120,8 +120,15 @@ struct PendingResponse {
     /// Whether the body has failed. What it gave before is still sent.
     has_failed: bool,
     /// Where the client's bytes go if the connection switches to another protocol.
-    switch: Option<mpsc::Sender<Piece>>,
+    switch: Option<PipeWriter>,
     keeps_alive: bool,
+}
+
+/// The two directions of a connection whose `101` was sent.
+struct ProtocolSwitch {
+    outgoing: PipeWriter,
+    incoming: Body,
+    in_flight: Option<InFlight>,
 }
 
 impl<I: AsyncRead + AsyncWrite + Unpin, H: Handler> Connection<'_, I, H> {
@@ -132,8 +139,11 @@ impl<I: AsyncRead + AsyncWrite + Unpin, H: Handler> Connection<'_, I, H> {
                 return ConnectionEnd::Closed;
             };
             drop(timer);
-            if let Err(end) = self.exchange(head).await {
-                return end;
+            // Boxed, so that an idle or upgraded connection has no room for a request.
+            match boxed(|| self.exchange(head)).await {
+                Ok(None) => {}
+                Ok(Some(switched)) => return boxed(|| self.relay(switched)).await,
+                Err(end) => return end,
             }
         }
     }
@@ -171,7 +181,10 @@ impl<I: AsyncRead + AsyncWrite + Unpin, H: Handler> Connection<'_, I, H> {
     }
 
     /// Answers one request. `Err` ends the connection.
-    async fn exchange(&mut self, head: Result<Bytes, Reason>) -> Result<(), ConnectionEnd> {
+    async fn exchange(
+        &mut self,
+        head: Result<Bytes, Reason>,
+    ) -> Result<Option<ProtocolSwitch>, ConnectionEnd> {
         let answering = self.answering;
         let in_flight = InFlight::new(answering);
         let (mut response_way, mut switch) = (OppositeBody::default(), None);
@@ -208,18 +221,27 @@ impl<I: AsyncRead + AsyncWrite + Unpin, H: Handler> Connection<'_, I, H> {
             return Err(end);
         }
         if let Some(outgoing) = sending.switch {
-            self.last = LastInput::Switched;
-            let (read, io) = (self.input.take(usize::MAX), &mut self.io);
-            let ends = RelayEnds { linger: Some(LINGER.0), idle_timeout: STREAM_SILENCE_MAX };
-            boxed(|| upgrade::relay(io, Side::Client, read, outgoing, sending.body, ends)).await;
-            return Err(ConnectionEnd::Closed);
+            return Ok(Some(ProtocolSwitch { outgoing, incoming: sending.body, in_flight }));
         }
         drop((sending.body, in_flight));
         if sending.has_failed {
             return Err(ConnectionEnd::Failed);
         }
         let goes_on = poll_fn(|context| self.poll_rest_of_request(context)).await;
-        if goes_on && sending.keeps_alive { Ok(()) } else { Err(ConnectionEnd::Closed) }
+        if goes_on && sending.keeps_alive { Ok(None) } else { Err(ConnectionEnd::Closed) }
+    }
+
+    /// Relays the bytes of another protocol, until the connection ends.
+    async fn relay(
+        &mut self,
+        ProtocolSwitch { outgoing, incoming, in_flight }: ProtocolSwitch,
+    ) -> ConnectionEnd {
+        self.last = LastInput::Switched;
+        let ends = RelayEnds { linger: Some(LINGER.0), idle_timeout: STREAM_SILENCE_MAX };
+        upgrade::relay(&mut self.io, Side::Client, self.input.take(usize::MAX), outgoing, incoming, ends)
+            .await;
+        drop(in_flight);
+        ConnectionEnd::Closed
     }
 
     /// Reads a head. Of one that is refused, returns what the answer and the log need, and the reason.
@@ -259,7 +281,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin, H: Handler> Connection<'_, I, H> {
         &mut self,
         mut response: Response<Body>,
         mut wants: ResponseOptions,
-        switch: Option<mpsc::Sender<Piece>>,
+        switch: Option<PipeWriter>,
         context: &mut Context<'_>,
     ) -> PendingResponse {
         self.io.get_mut().set_patience(self.answering.limits.patience(&response));

@@ -17,7 +17,9 @@ use super::limits::ServerLimits;
 use super::service::ConnectionService;
 use crate::http::exchange::{ConnectionInfo, Handler};
 use crate::http::heads;
+use crate::in_place::boxed;
 use crate::metrics::ProxyMetrics;
+use crate::net::poll_if_woken::seldom;
 use crate::net::workers::spawn_task;
 use atoll_model::Reason;
 use atoll_mux::WindowBudget;
@@ -103,7 +105,7 @@ pub async fn serve_http3<H: Handler>(
     let end = tokio::select! {
         biased;
         end = server.accept() => end,
-        () = server.answering.activity.or_drain(&drain, &server.answering.limits.shedding) => ConnectionEnd::Drained,
+        () = seldom(server.answering.activity.or_drain(&drain, &server.answering.limits.shedding)) => ConnectionEnd::Drained,
     };
     if end == ConnectionEnd::Failed {
         return end;
@@ -138,7 +140,7 @@ struct Server<H> {
     section_bytes: Cell<usize>,
     /// Number of requests in progress.
     live: Cell<usize>,
-    /// When the last request began or ended.
+    /// When the last request ended.
     used: Cell<Instant>,
     /// Number of the stream after the last request's.
     next_request: Cell<u64>,
@@ -153,7 +155,6 @@ struct InFlightRequest<H>(Rc<Server<H>>);
 impl<H> InFlightRequest<H> {
     fn new(server: &Rc<Server<H>>) -> Self {
         server.live.set(server.live.get() + 1);
-        server.used.set(Instant::now());
         Self(Rc::clone(server))
     }
 }
@@ -161,8 +162,10 @@ impl<H> InFlightRequest<H> {
 impl<H> Drop for InFlightRequest<H> {
     fn drop(&mut self) {
         self.0.live.set(self.0.live.get() - 1);
-        self.0.used.set(Instant::now());
-        self.0.changed.notify_waiters();
+        if self.0.live.get() == 0 {
+            self.0.used.set(Instant::now());
+            self.0.changed.notify_waiters();
+        }
     }
 }
 
@@ -187,23 +190,27 @@ impl<H: Handler> Server<H> {
     /// Accepts streams until the connection ends, or was idle for too long.
     async fn accept(self: &Rc<Self>) -> ConnectionEnd {
         let metrics = &self.answering.metrics;
-        loop {
-            tokio::select! {
-                opened = self.connection.accept_bi() => {
-                    let Ok((response, request)) = opened else { return self.closed() };
-                    self.next_request.set(VarInt::from(response.id()).into_inner() + 4);
-                    let live = InFlightRequest::new(self);
-                    spawn_task("HTTP/3 request", metrics, async move {
-                        Rc::clone(&live.0).serve(response, request).await;
-                        drop(live);
-                    });
-                }
-                opened = self.connection.accept_uni() => {
-                    let Ok(stream) = opened else { return self.closed() };
-                    spawn_task("HTTP/3 control", metrics, Rc::clone(self).read_control(stream));
-                }
-                () = self.idle() => return ConnectionEnd::Closed,
+        let requests = async {
+            while let Ok((response, request)) = self.connection.accept_bi().await {
+                self.next_request.set(VarInt::from(response.id()).into_inner() + 4);
+                let live = InFlightRequest::new(self);
+                let serve = || async move {
+                    Rc::clone(&live.0).serve(response, request).await;
+                    drop(live);
+                };
+                spawn_task("HTTP/3 request", metrics, boxed(serve));
             }
+        };
+        let control_streams = async {
+            while let Ok(stream) = self.connection.accept_uni().await {
+                spawn_task("HTTP/3 control", metrics, Rc::clone(self).read_control(stream));
+            }
+        };
+        tokio::select! {
+            biased;
+            () = seldom(control_streams) => self.closed(),
+            () = requests => self.closed(),
+            () = seldom(self.idle()) => ConnectionEnd::Closed,
         }
     }
 
@@ -233,12 +240,8 @@ impl<H: Handler> Server<H> {
             return std::future::pending().await;
         };
         loop {
-            let changed = self.changed.notified();
-            if self.live.get() > 0 {
-                changed.await;
-                continue;
-            }
-            let left = longest.saturating_sub(self.used.get().elapsed());
+            let idle = if self.live.get() > 0 { Duration::ZERO } else { self.used.get().elapsed() };
+            let left = longest.saturating_sub(idle);
             if left.is_zero() {
                 return;
             }
