@@ -230,6 +230,11 @@ impl NodeConfig {
             path: path.to_owned(),
             message: with_nearest_key(&cause.to_string()),
         })?;
+        // Launchers and container engines get paths below it, and have other working directories.
+        config.data_dir = std::path::absolute(&config.data_dir).map_err(|cause| ConfigError::Rule {
+            path: path.to_owned(),
+            message: format!("`data_dir` can't be used ({cause}): give an absolute path"),
+        })?;
         let checked = public_address::apply(&mut config).and_then(|()| config.check());
         checked.map_err(|message| ConfigError::Rule { path: path.to_owned(), message })?;
         config.edge.labels = config.labels.clone();
@@ -403,6 +408,13 @@ mod tests {
         let config: NodeConfig = toml::from_str(LEAST).unwrap();
         config.check().unwrap();
         assert_eq!(config.gossip.interval_ms, 200);
+    }
+
+    #[test]
+    fn a_relative_data_folder_is_below_the_working_directory() {
+        let config =
+            NodeConfig::parse(&LEAST.replace("/tmp/x", "data"), Path::new("/etc/node.toml")).unwrap();
+        assert_eq!(config.data_dir, std::env::current_dir().unwrap().join("data"));
     }
 
     #[test]
