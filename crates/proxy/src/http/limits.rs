@@ -17,6 +17,7 @@ pub(crate) const WAN_WINDOW_BYTES: u32 = 16 << 20;
 #[derive(Debug, Clone, Copy)]
 pub struct SendTimeoutOverride(pub Duration);
 
-/// Most streams on a connection between nodes. Each WebSocket has one for hours. With more, the windows of all streams
-/// would not fit into the largest one of a connection (2 GiB).
-pub(crate) const MESH_STREAMS_MAX: u32 = 4_000;
+/// Most streams on a connection between nodes. Each WebSocket has one for hours, and an instance's 10,000 may all come from
+/// one worker of a gateway. The windows of as many requests still fit into that of an HTTP/2 connection (2 GiB); nodes that
+/// serve only HTTP/2 announce a lower limit.
+pub(crate) const MESH_STREAMS_MAX: u32 = 12_000;

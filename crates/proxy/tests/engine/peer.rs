@@ -533,3 +533,20 @@ fn an_instance_whose_certificate_has_expired_is_given_nothing_new_on_an_old_conn
         assert_eq!(read_all(answer.into_body()).await.unwrap(), "done", "what was under way is finished");
     });
 }
+
+#[test]
+fn one_connection_takes_all_streams_that_an_instance_may_have() {
+    run_within(Duration::from_secs(120), async {
+        let ca = Ca::new();
+        let endless = handler(|_| async {
+            Response::new(Body::boxed(http_body_util::StreamBody::new(futures_util::stream::pending())))
+        });
+        let server =
+            mesh_server(&ca.node("fra1-gateway", Role::Gateway), ServerLimits::sidecar(), endless).await;
+        let (peer, mut open) = (edge_peer(&ca, server.address), Vec::new());
+        for _ in 0..10_000 {
+            open.push(peer.send(get("/"), SendTimeouts::default(), &Downstream::default()).await.unwrap());
+        }
+        assert_eq!((peer.connected(), peer.in_flight()), (1, open.len()));
+    });
+}
