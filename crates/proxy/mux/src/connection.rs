@@ -183,6 +183,12 @@ impl Connection {
         self
     }
 
+    /// How much the windows of streams may still grow.
+    #[must_use]
+    pub fn spare_window(&self) -> u32 {
+        self.0.spare_window.left()
+    }
+
     /// Takes what has arrived.
     ///
     /// # Errors
