@@ -28,7 +28,7 @@ use atoll_cache::Cache;
 use atoll_cache::answer::RequestView;
 use atoll_cache::encoding::accepted::AcceptedCodings;
 use atoll_cache::key::Key;
-use atoll_cache::serve::quick;
+use atoll_cache::serve::quick_for_client;
 use atoll_model::{CacheRule, Hop, Reason};
 use atoll_process::clock::unix_ms;
 use atoll_proxy::http::answer::LocalReply;
@@ -297,7 +297,7 @@ impl ClientRequests {
             is_edge: false,
             now_ms: unix_ms(),
         };
-        let served = quick(cache, &lookup.key, view)?;
+        let served = quick_for_client(cache, &lookup.key, view, |_| {})?;
         context.note_cache(served.status);
         Some(served.response)
     }

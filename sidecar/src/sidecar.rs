@@ -265,7 +265,7 @@ impl BoundSidecar {
             return;
         };
         let acceptor = MeshAcceptor::new(&self.identity, self.peers.clone());
-        let limits = Rc::new(ServerLimits::sidecar());
+        let limits = Rc::new(ServerLimits { passes_fields: true, ..ServerLimits::sidecar() });
         let (inbound, metrics) = (Rc::clone(&self.inbound), self.metrics.clone());
         let own_id = self.identity.own_id();
         let strangers = Rc::new(LogSampler::default());

@@ -72,7 +72,9 @@ impl Telemetry {
         kind: SpanKind,
         exchange: &mut Exchange,
     ) -> Option<Box<HopSpan<impl Fn(Bytes) + use<>>>> {
-        let (sampling, fields) = (self.sampling.get()?, exchange.request.headers());
+        let sampling = self.sampling.get()?;
+        headers::read_all_fields(&mut exchange.request);
+        let fields = exchange.request.headers();
         if fields.contains_key(headers::PROTOCOL) {
             return None;
         }

@@ -78,9 +78,15 @@ impl Site {
         Ok(Self { files, redirects, headers: HeaderRules::parse(&text(headers::FILE)?)?, is_spa })
     }
 
+    /// Whether `_headers` has any rule.
+    #[must_use]
+    pub fn has_header_rules(&self) -> bool {
+        !self.headers.is_empty()
+    }
+
     /// Applies `_headers` to the response for a request's path.
     pub fn apply_headers(&self, path: &str, fields: &mut HeaderMap) {
-        if !self.headers.is_empty()
+        if self.has_header_rules()
             && let Some(path) = pattern::decode(path)
         {
             self.headers.apply(&path, fields);

@@ -3,13 +3,13 @@
 use super::encoding::accepted::AcceptedCodings;
 use super::encoding::{self, Coding};
 use super::in_flight::{Piece, Reader};
-use super::object::{self, Head, Object};
+use super::object::{self, Head, HitHead, Object};
 use super::rfc9111::app_rules;
 use super::rfc9111::conditional::{self, Precondition};
 use super::rfc9111::range::{self, Selection};
 use super::tags;
 use atoll_model::CacheRule;
-use atoll_proxy::http::headers::{CDN_CACHE_CONTROL, PURGED, REVISION, number, set};
+use atoll_proxy::http::headers::{CDN_CACHE_CONTROL, CheckedFields, PURGED, REVISION, number, set};
 use atoll_proxy::{Body, BodyError, Side};
 use bytes::Bytes;
 use http::header::{
@@ -85,6 +85,45 @@ pub fn from_object(object: &Arc<Object>, request: RequestView<'_>) -> Option<Res
         Selection::Unsatisfiable => unsatisfiable(response, length),
         Selection::Parts(parts) => in_parts(response, &object.body, &parts),
     })
+}
+
+/// Responds as [`from_object`] and then `edit` would, but without a copy of the stored fields. Returns `None` unless the
+/// request is a plain GET. An object must always get the same `edit`.
+pub(crate) fn plain_hit(
+    object: &Arc<Object>,
+    request: RequestView<'_>,
+    edit: fn(&mut HeaderMap),
+) -> Option<Response<Body>> {
+    let head = &object.head;
+    let is_plain = head.status == StatusCode::OK
+        && object.body.length > 0
+        && *request.method == Method::GET
+        && !request.is_edge
+        && request.rule.is_none_or(|rule| rule.browser_ttl_s.is_none() && !rule.show_tags)
+        && !request.headers.contains_key(RANGE)
+        && conditional::evaluate(request.headers, &head.headers, head.freshness.response_ms)
+            == Precondition::Send;
+    if !is_plain {
+        return None;
+    }
+    let (index, body) = object
+        .encoded_for(request.accepted)
+        .map_or((0, &object.body), |(coding, body)| (1 + coding.index(), body));
+    let shared = object.hit_heads[index].get_or_init(|| {
+        let mut fields = from_object(object, request)?.into_parts().0.headers;
+        edit(&mut fields);
+        // Servers state the length of the body.
+        fields.remove(CONTENT_LENGTH);
+        let has_age = fields.remove(AGE).is_some();
+        Some(HitHead { fields: CheckedFields::of_response(&fields)?, has_age })
+    });
+    let HitHead { fields, has_age } = shared.as_ref()?;
+    let mut response = Response::new(body_of(body));
+    response.extensions_mut().insert(fields.clone());
+    if *has_age {
+        response.headers_mut().insert(AGE, number(head.freshness.age_s(request.now_ms)));
+    }
+    Some(response)
 }
 
 /// Adapts the stored fields to the request. `varies` is set if other clients may get the response compressed.

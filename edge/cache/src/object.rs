@@ -5,18 +5,17 @@ use super::encoding::accepted::AcceptedCodings;
 use super::encoding::worth::worth;
 use super::purge;
 use super::rfc9111::freshness::Freshness;
+use atoll_proxy::http::headers::CheckedFields;
 use bytes::{Bytes, BytesMut};
 use http::StatusCode;
 use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// Size of a stored body's pieces, in bytes. The last one may be shorter.
 const PIECE_BYTES: usize = 64 * 1024;
 /// Memory of an entry besides its bytes: index, allocations and counters. Measured generously.
 const OVERHEAD_BYTES: usize = 768;
-/// Room for the fields that each response adds to the stored ones.
-const ADDED_FIELDS: usize = 8;
 /// Memory of a header field besides its name and value.
 const FIELD_BYTES: usize = 64;
 
@@ -109,7 +108,7 @@ impl StoredBody {
     }
 }
 
-/// A complete stored response. Only `tried` and `outlived` change; adding a compressed body creates a new object.
+/// A complete stored response. Its head and bodies never change; adding a compressed body creates a new object.
 #[derive(Debug)]
 pub struct Object {
     /// The head, including the body's length.
@@ -123,6 +122,15 @@ pub struct Object {
     tried: AtomicU8,
     /// The generation of the purges that the response is known to have outlived.
     outlived: AtomicU64,
+    /// The heads of plain hits, made at the first one: uncompressed, and then by [`Coding::index`].
+    pub(crate) hit_heads: [OnceLock<Option<HitHead>>; 1 + Coding::ALL.len()],
+}
+
+/// The fields that all plain hits of one representation share.
+#[derive(Debug)]
+pub(crate) struct HitHead {
+    pub(crate) fields: CheckedFields,
+    pub(crate) has_age: bool,
 }
 
 impl Object {
@@ -134,8 +142,8 @@ impl Object {
         if head.status == StatusCode::OK && !head.headers.contains_key(ACCEPT_RANGES) {
             head.headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
         }
-        // Makes room for what each response adds to its copy of the fields.
-        head.headers.reserve(ADDED_FIELDS);
+        // A clone has no spare capacity.
+        head.headers = head.headers.clone();
         let tried = if head.is_worth_compressing(body.length) { 0 } else { u8::MAX };
         Self {
             head,
@@ -143,6 +151,7 @@ impl Object {
             encoded: Default::default(),
             tried: AtomicU8::new(tried),
             outlived: AtomicU64::new(0),
+            hit_heads: Default::default(),
         }
     }
 
@@ -218,7 +227,9 @@ impl Object {
     #[must_use]
     pub fn weight(&self, key_bytes: usize) -> u64 {
         let bodies = std::iter::once(&self.body).chain(self.encoded.iter().flatten());
-        let bodies: u64 = bodies.map(|body| body.length + body.bytes.len() as u64 * 32).sum();
+        let hit_head: usize =
+            self.head.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+        let bodies: u64 = bodies.map(|body| body.length + (body.bytes.len() * 32 + hit_head) as u64).sum();
         bodies + (self.head.bytes() + key_bytes + OVERHEAD_BYTES) as u64
     }
 }

@@ -1,7 +1,7 @@
 //! A request's path through the cache: look up, use the stored response, or join or start a fetch.
 
 use super::Cache;
-use super::answer::{RequestView, from_in_flight, from_object};
+use super::answer::{RequestView, from_in_flight, from_object, plain_hit};
 use super::compressing::compress_in_background;
 use super::fetch::{
     CacheRequest, FETCH_FAILED, LeaderResult, Origin, OriginResponse, PriorState, PrivateFields, fetch,
@@ -102,6 +102,32 @@ pub fn why_validate(cache: &Cache, object: &Object, now_ms: u64) -> ForwardReaso
 
 /// Fast path for a fresh response without variants. If it returns `None`, [`respond`] does the full lookup.
 pub fn quick(cache: &Arc<Cache>, key: &Key, request: RequestView<'_>) -> Option<CacheResponse> {
+    fresh_hit(cache, key, request, |object| from_object(object, request))
+}
+
+/// Like [`quick`] followed by `edit`, for a client. The response's fields may be in wire form, as `CheckedFields`. A key
+/// must always come with the same `edit`.
+pub fn quick_for_client(
+    cache: &Arc<Cache>,
+    key: &Key,
+    request: RequestView<'_>,
+    edit: fn(&mut HeaderMap),
+) -> Option<CacheResponse> {
+    fresh_hit(cache, key, request, |object| {
+        plain_hit(object, request, edit).or_else(|| {
+            let mut response = from_object(object, request)?;
+            edit(response.headers_mut());
+            Some(response)
+        })
+    })
+}
+
+fn fresh_hit(
+    cache: &Arc<Cache>,
+    key: &Key,
+    request: RequestView<'_>,
+    respond: impl FnOnce(&Arc<Object>) -> Option<Response<Body>>,
+) -> Option<CacheResponse> {
     let object = cache.index.find_plain(key)?;
     if cache.fate(&object) != PurgeEffect::Kept {
         return None;
@@ -110,7 +136,7 @@ pub fn quick(cache: &Arc<Cache>, key: &Key, request: RequestView<'_>) -> Option<
     if usable != Usability::Fresh {
         return None;
     }
-    let response = from_object(&object, request)?;
+    let response = respond(&object)?;
     compress_in_background(cache, key, &object, request);
     let status = CacheStatus::hit(object.head.freshness.ttl_s(request.now_ms));
     Some(CacheResponse { response, hop_fields: HeaderMap::new(), status })

@@ -15,7 +15,7 @@ use atoll_cache::status::{CacheStatus, ForwardReason, local_reply};
 use atoll_model::{Hop, Reason, RegionName};
 use atoll_proxy::http::answer;
 use atoll_proxy::http::answer::LocalReply;
-use atoll_proxy::http::headers::{self, REQUEST_ID};
+use atoll_proxy::http::headers::{self, CheckedFields, REQUEST_ID};
 use atoll_proxy::http::trace::{Span, TraceContext, clipped};
 use atoll_proxy::net::admission::Admission;
 use atoll_proxy::{AttemptCounter, Body, ByteCount, Exchange};
@@ -328,6 +328,10 @@ impl RequestContext {
         self.log.head = Some(self.note_head(response.status().as_u16()));
         if self.request.head_only {
             response = without_content(response);
+        }
+        let ResponseAdditions { edits, debug, page, .. } = &self.additions;
+        if edits.is_some() || debug.is_some() || page.is_some() {
+            CheckedFields::expand(&mut response);
         }
         let fields = response.headers_mut();
         if let Some(edits) = &self.additions.edits {

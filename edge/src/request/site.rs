@@ -13,11 +13,11 @@ use atoll_cache::fetch::{CacheRequest, Origin};
 use atoll_cache::key::Key;
 use atoll_cache::object::Resource;
 use atoll_cache::rfc9111::app_rules;
-use atoll_cache::serve::{quick, respond};
+use atoll_cache::serve::{quick_for_client, respond};
 use atoll_model::Reason;
 use atoll_process::clock::unix_ms;
 use atoll_proxy::http::answer::LocalReply;
-use atoll_proxy::http::headers::CDN_CACHE_CONTROL;
+use atoll_proxy::http::headers::{CDN_CACHE_CONTROL, CheckedFields};
 use atoll_proxy::{Body, Exchange};
 use atoll_site::{Resolution, SiteFile, SiteRequest};
 use disk::DiskOrigin;
@@ -58,8 +58,12 @@ impl ClientRequests {
                     is_edge: false,
                     now_ms,
                 };
-                let hit = quick(self.worker.shared.cache.store.as_ref()?, &key(routed, file), view)?;
+                let cache = self.worker.shared.cache.store.as_ref()?;
+                let hit = quick_for_client(cache, &key(routed, file), view, set_common_fields)?;
                 context.note_cache(hit.status);
+                if status == StatusCode::OK && routed.rule.is_none() && !served.site.has_header_rules() {
+                    return Some(hit.response);
+                }
                 (status, hit.response)
             }
         };
@@ -168,17 +172,14 @@ fn finish(
     path: &str,
     routed: &RouteTarget,
 ) -> Response<Body> {
+    CheckedFields::expand(&mut response);
     if status != StatusCode::OK {
         *response.status_mut() = status;
         response.headers_mut().remove(header::ETAG);
     }
     let is_error = response.status().is_client_error();
     let fields = response.headers_mut();
-    // The file is as fresh as the revision, however long the cache has had it.
-    fields.remove(header::AGE);
-    fields.remove(header::DATE);
-    fields.insert(header::CACHE_CONTROL, REVALIDATE);
-    fields.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    set_common_fields(fields);
     served.site.apply_headers(path, fields);
     app_rules::set_browser_ttl(fields, routed.rule.as_deref());
     if is_error {
@@ -186,4 +187,12 @@ fn finish(
         fields.insert(header::CACHE_CONTROL, REVALIDATE);
     }
     response
+}
+
+fn set_common_fields(fields: &mut HeaderMap) {
+    // The file is as fresh as the revision, however long the cache has had it.
+    fields.remove(header::AGE);
+    fields.remove(header::DATE);
+    fields.insert(header::CACHE_CONTROL, REVALIDATE);
+    fields.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
 }

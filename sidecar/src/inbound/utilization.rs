@@ -5,7 +5,7 @@ use atoll_wire::Message as _;
 use atoll_wire::sidecar::LoadReport;
 use bytes::Bytes;
 use data_encoding::{BASE64, BASE64_NOPAD};
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use std::cell::Cell;
 use std::pin::Pin;
@@ -13,9 +13,9 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-const REPORT: &str = "endpoint-load-metrics";
+const REPORT: HeaderName = HeaderName::from_static("endpoint-load-metrics");
 /// The same in Protobuf alone, as gRPC writes it.
-const REPORT_BIN: &str = "endpoint-load-metrics-bin";
+const REPORT_BIN: HeaderName = HeaderName::from_static("endpoint-load-metrics-bin");
 
 /// How long a report counts.
 const COUNTS_FOR: Duration = Duration::from_secs(60);

@@ -1,6 +1,6 @@
 //! The heads of messages. What hops decide by stands in front; a hop can pass the rest on without reading it.
 
-use crate::names::{is_for_hops, name_of, number_of};
+use crate::names::{is_for_hops, name_of, number_of, text_of};
 use atoll_head::{ReasonPhrase, WrittenTarget};
 use bytes::{Bytes, BytesMut};
 use http::header::{HOST, HeaderMap, HeaderName, HeaderValue};
@@ -30,7 +30,83 @@ pub struct MalformedHead;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PassedFields(Bytes);
 
+/// One of [`PassedFields`]. Nothing about it is checked but its length.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WireField<'f> {
+    /// The name, in lower case unless the sender is broken.
+    pub name: &'f [u8],
+    /// The value.
+    pub value: &'f [u8],
+    /// Whether no table may keep it.
+    pub is_sensitive: bool,
+    /// Whether the name was sent as a number, and so is a valid one.
+    pub is_known: bool,
+}
+
+/// Iterates over [`PassedFields`]. Ends before a field that is malformed, or for hops.
+#[derive(Debug, Clone, Default)]
+pub struct WireFields<'f>(&'f [u8]);
+
+impl WireFields<'_> {
+    /// Whether all fields were read.
+    #[must_use]
+    pub const fn is_exhausted(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl<'f> Iterator for WireFields<'f> {
+    type Item = WireField<'f>;
+
+    #[inline]
+    fn next(&mut self) -> Option<WireField<'f>> {
+        let (first, rest) = self.0.split_first()?;
+        let number = first & !SENSITIVE;
+        let (name, rest) = if number == 0 { split_text(rest)? } else { (text_of(number)?.as_bytes(), rest) };
+        let (value, rest) = split_text(rest).filter(|_| !is_for_hops(number, name))?;
+        self.0 = rest;
+        Some(WireField { name, value, is_sensitive: first & SENSITIVE != 0, is_known: number != 0 })
+    }
+}
+
+#[inline]
+fn split_text(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    match *bytes {
+        [length, ref rest @ ..] if usize::from(length) < SHORT => rest.split_at_checked(length.into()),
+        [high, middle, low, ref rest @ ..] => {
+            rest.split_at_checked(u32::from_be_bytes([0, high & 0x7f, middle, low]) as usize)
+        }
+        _ => None,
+    }
+}
+
 impl PassedFields {
+    /// Puts fields into wire form. `None` if one of them is for hops.
+    pub fn encode<'f>(fields: impl IntoIterator<Item = (&'f HeaderName, &'f HeaderValue)>) -> Option<Self> {
+        let mut out = BytesMut::new();
+        for (name, value) in fields {
+            let number = number_of(name.as_str());
+            if is_for_hops(number, name.as_ref()) || *name == HOST {
+                return None;
+            }
+            write_field(&mut out, number, name, value);
+        }
+        Some(Self(Bytes::copy_from_slice(&out)))
+    }
+
+    /// The fields, without a copy.
+    #[must_use]
+    #[inline]
+    pub fn fields(&self) -> WireFields<'_> {
+        WireFields(&self.0)
+    }
+
+    /// Their length in wire form.
+    #[must_use]
+    pub const fn bytes(&self) -> usize {
+        self.0.len()
+    }
+
     /// Adds the fields to others.
     ///
     /// # Errors
@@ -111,7 +187,7 @@ impl Writer {
         self.rest.clear();
         for (name, value) in fields {
             let number = number_of(name.as_str());
-            if is_for_hops(number, name.as_str()) {
+            if is_for_hops(number, name.as_ref()) {
                 write_field(out, number, name, value);
             } else if *name != HOST {
                 write_field(&mut self.rest, number, name, value);
@@ -276,7 +352,7 @@ impl HeadCursor {
             }
             number => name_of(number).cloned().ok_or(MalformedHead)?,
         };
-        if is_for_hops(number, name.as_str()) != for_hops || name == HOST {
+        if is_for_hops(number, name.as_ref()) != for_hops || name == HOST {
             return Err(MalformedHead);
         }
         let value = self.text()?;

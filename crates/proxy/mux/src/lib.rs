@@ -21,7 +21,7 @@ mod window;
 pub use connection::stream::{Fault, Stream};
 pub use connection::{Connection, IncomingRequest, OpenError, ProtocolViolation, Role};
 pub use frame::DATA_BYTES_MAX;
-pub use head::{AddedFields, MalformedHead, PassedFields, ResponseHead};
+pub use head::{AddedFields, MalformedHead, PassedFields, ResponseHead, WireField, WireFields};
 pub use outbox::Outbox;
 pub use pieces::ChunkQueue;
 pub use send_queue::{SendQueue, StarvationGuard};

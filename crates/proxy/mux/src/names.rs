@@ -7,10 +7,11 @@ use std::sync::LazyLock;
 /// How many of the first names are for the hops.
 const FOR_HOPS: u8 = 28;
 /// Prefix of the platform's own fields.
-const OWN: &str = "atoll-";
+const OWN: &[u8] = b"atoll-";
 
 macro_rules! names {
     ($($name:literal),* $(,)?) => {
+        static TEXTS: [&str; [$($name),*].len()] = [$($name),*];
         static NAMES: [HeaderName; [$($name),*].len()] = [$(HeaderName::from_static($name)),*];
     };
 }
@@ -143,7 +144,7 @@ pub(crate) fn number_of(name: &str) -> u8 {
     let mut slot = slot_of(name);
     loop {
         let number = SLOTS[slot];
-        if number == 0 || name_of(number).is_some_and(|known| known.as_str() == name) {
+        if number == 0 || text_of(number) == Some(name) {
             return number;
         }
         slot = (slot + 1) % SLOTS_COUNT;
@@ -155,8 +156,15 @@ pub(crate) fn name_of(number: u8) -> Option<&'static HeaderName> {
     NAMES.get(usize::from(number).wrapping_sub(1))
 }
 
+/// The same as text.
+#[inline]
+pub(crate) fn text_of(number: u8) -> Option<&'static str> {
+    TEXTS.get(usize::from(number).wrapping_sub(1)).copied()
+}
+
 /// Whether a hop may decide by the field. `number` is that of [`number_of`].
-pub(crate) fn is_for_hops(number: u8, name: &str) -> bool {
+#[inline]
+pub(crate) fn is_for_hops(number: u8, name: &[u8]) -> bool {
     if number == 0 { name.starts_with(OWN) } else { number <= FOR_HOPS }
 }
 
@@ -205,10 +213,10 @@ mod tests {
     #[test]
     fn the_platforms_own_fields_are_for_hops() {
         for (number, name) in (1..).zip(&NAMES) {
-            let is_own = name.as_str().starts_with(OWN);
-            assert!(!is_own || is_for_hops(number, name.as_str()), "{name}");
+            let is_own = name.as_str().as_bytes().starts_with(OWN);
+            assert!(!is_own || is_for_hops(number, name.as_ref()), "{name}");
         }
-        assert!(is_for_hops(0, "atoll-later") && !is_for_hops(0, "x-later"));
+        assert!(is_for_hops(0, b"atoll-later") && !is_for_hops(0, b"x-later"));
         assert_eq!(name_of(FOR_HOPS).map(HeaderName::as_str), Some("x-request-id"));
     }
 }

@@ -12,6 +12,7 @@ use crate::http::upgrade::Upgrade;
 use crate::in_place::boxed;
 use crate::metrics::ProxyMetrics;
 use crate::net::activity::Activity;
+use crate::net::poll_if_woken::seldom;
 use crate::net::workers::spawn_task;
 use atoll_model::{Protocol, Reason, RequestLimits};
 use atoll_process::NetworkNamespace;
@@ -117,6 +118,9 @@ impl Backend {
         async move {
             let timeouts = SendTimeouts { head: limits.headers(), body_idle: Some(limits.idle()) };
             let is_head = request.method() == Method::HEAD;
+            if upgrade.is_some() || self.is_http2() {
+                headers::read_all_fields(&mut request);
+            }
             let answered = match &self.speaks {
                 BackendClient::Bytes(address, network) => {
                     let source = request.extensions().get::<SourceAddress>().copied();
@@ -201,7 +205,7 @@ impl Backend {
                     debug!(whole, "a stream of bytes to a backend ended");
                 }
                 // A backend that reads nothing is given up after the same time as a silent one.
-                () = activity.silent(idle) => debug!("a stream of bytes was silent for too long"),
+                () = seldom(activity.silent(idle)) => debug!("a stream of bytes was silent for too long"),
             }
             drop(lasting);
         });

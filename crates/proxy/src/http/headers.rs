@@ -6,6 +6,7 @@ mod retry;
 mod status;
 pub(crate) mod trace_context;
 mod value;
+mod wire_form;
 
 pub use forwarded::{
     ClientFacts, LOOPS_MAX, LoopDetected, add_cdn_loop, add_via, keep_request_id, keep_trace_context,
@@ -15,6 +16,8 @@ pub use limits::{limits_of, set_limits};
 pub use retry::{retry_of, set_retry};
 pub use status::{HopTimings, proxy_status};
 pub use value::{ShortValue, number};
+pub use wire_form::CheckedFields;
+pub(crate) use wire_form::check_passed;
 
 use atoll_mux::PassedFields;
 
@@ -266,6 +269,9 @@ pub fn egress_protocol(headers: &HeaderMap) -> atoll_model::Protocol {
 /// Makes all fields of a request visible, also those that a hop would pass on unread.
 pub fn read_all_fields<B>(request: &mut http::Request<B>) {
     read_passed(request.extensions_mut().remove::<PassedFields>(), request.headers_mut());
+    if let Some(checked) = request.extensions_mut().remove::<CheckedFields>() {
+        checked.read_into(request.headers_mut());
+    }
 }
 
 /// Adds the fields that a hop has passed on unread: the next one speaks HTTP/2.

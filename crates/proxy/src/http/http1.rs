@@ -10,8 +10,10 @@ pub(crate) use atoll_head::field::content_length;
 pub(crate) use decoder::{DecodedPart, Decoder};
 pub(crate) use encoder::{Encoder, WrongLength};
 
+use crate::http::headers::CheckedFields;
 use atoll_mux::Outbox;
 use bytes::Bytes;
+use http::Extensions;
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 use httparse::Header;
 
@@ -36,7 +38,17 @@ pub(crate) trait Sink {
 
     #[inline]
     fn push_field(&mut self, name: &HeaderName, value: &[u8]) {
-        self.push(name.as_str().as_bytes());
+        self.push_line(name.as_ref(), value);
+    }
+
+    /// Adds the fields of a message that are not in its map.
+    fn push_checked(&mut self, extensions: &Extensions) {
+        CheckedFields::of(extensions).for_each(|field| self.push_line(field.name, field.value));
+    }
+
+    #[inline]
+    fn push_line(&mut self, name: &[u8], value: &[u8]) {
+        self.push(name);
         self.push(b": ");
         self.push(value);
         self.push(b"\r\n");

@@ -6,6 +6,7 @@
 use super::static_table::{self, STATIC_TABLE, index_of};
 use super::{FIELD_BYTES, TABLE_BYTES, huffman};
 use atoll_head::field::is_of_connection;
+use atoll_mux::{WireField, WireFields};
 use http::{HeaderMap, StatusCode};
 use std::collections::VecDeque;
 
@@ -13,8 +14,10 @@ use std::collections::VecDeque;
 const HUFFMAN_BYTES_MIN: usize = 96;
 
 /// Values for fields that a response does not have itself.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Defaults<'d> {
+    /// Valid fields that are in wire form. They are sent first.
+    pub fields: WireFields<'d>,
     /// The time now as an HTTP date, which RFC 9110 asks a proxy to add.
     pub date: Option<&'d [u8]>,
     /// Length of the content, where it is known before the head is sent.
@@ -101,12 +104,19 @@ impl Encoder {
         if let Some(status) = status {
             put_status(out, status);
         }
+        for WireField { name, value, is_sensitive, .. } in defaults.fields {
+            match is_sensitive {
+                true => put_literal(out, 0x10, 4, index_of(name), name, value),
+                false => self.field(index_of(name), name, value, out),
+            }
+        }
         for (name, value) in fields {
-            let (name, index) = (name.as_str(), index_of(name.as_str()));
+            let name: &[u8] = name.as_ref();
+            let index = index_of(name);
             match index {
                 static_table::DATE => defaults.date = None,
                 static_table::CONTENT_LENGTH => defaults.content_length = None,
-                0 if is_of_connection(name.as_bytes()) || name == "te" => continue,
+                0 if is_of_connection(name) || name == b"te" => continue,
                 _ => {}
             }
             if value.is_sensitive() {
@@ -116,7 +126,7 @@ impl Encoder {
             }
         }
         if let Some(date) = defaults.date {
-            self.field(static_table::DATE, "date", date, out);
+            self.field(static_table::DATE, b"date", date, out);
         }
         if let Some(length) = defaults.content_length {
             put_literal(
@@ -124,19 +134,19 @@ impl Encoder {
                 0,
                 4,
                 static_table::CONTENT_LENGTH,
-                "",
+                b"",
                 itoa::Buffer::new().format(length).as_bytes(),
             );
         }
     }
 
     #[inline]
-    fn field(&mut self, index: u8, name: &str, value: &[u8], out: &mut Vec<u8>) {
+    fn field(&mut self, index: u8, name: &[u8], value: &[u8], out: &mut Vec<u8>) {
         let bytes = name.len() + value.len() + FIELD_BYTES;
         if !repeats(index, name) || bytes > self.bytes_max / 4 * 3 {
             return put_literal(out, 0, 4, index, name, value);
         }
-        let spelled = if index == 0 { name.as_bytes() } else { &[] };
+        let spelled = if index == 0 { name } else { &[] };
         let first = usize::from(fingerprint(index, spelled, value));
         let slots = [first, first ^ 1];
         let positions = slots.map(|slot| usize::from(self.newest.wrapping_sub(self.hints[slot])));
@@ -169,10 +179,13 @@ impl Encoder {
 /// Whether a field is worth a place in the table. Values that seldom come twice would push out those that do, and
 /// secrets could be guessed from the lengths of blocks (RFC 7541, section 7.1).
 #[inline]
-fn repeats(index: u8, name: &str) -> bool {
+fn repeats(index: u8, name: &[u8]) -> bool {
     use static_table::{AGE, AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, ETAG, LOCATION, SET_COOKIE};
     match index {
-        0 => !matches!(name, "x-request-id" | "cache-status" | "traceparent" | "atoll-trace" | "atoll-hops"),
+        0 => !matches!(
+            name,
+            b"x-request-id" | b"cache-status" | b"traceparent" | b"atoll-trace" | b"atoll-hops"
+        ),
         _ => !matches!(
             index,
             AGE | AUTHORIZATION | CONTENT_LENGTH | CONTENT_RANGE | ETAG | LOCATION | SET_COOKIE
@@ -196,16 +209,16 @@ fn fingerprint(index: u8, name: &[u8], value: &[u8]) -> u8 {
 fn put_status(out: &mut Vec<u8>, status: StatusCode) {
     match [200, 204, 206, 304, 400, 404, 500].iter().position(|known| status == *known) {
         Some(position) => out.push(0x80 | (static_table::STATUS + position as u8)),
-        None => put_literal(out, 0, 4, static_table::STATUS, "", status.as_str().as_bytes()),
+        None => put_literal(out, 0, 4, static_table::STATUS, b"", status.as_str().as_bytes()),
     }
 }
 
 /// Writes a field with a literal value. The name is literal, too, if `index` is 0.
 #[inline]
-fn put_literal(out: &mut Vec<u8>, flags: u8, bits: u8, index: u8, name: &str, value: &[u8]) {
+fn put_literal(out: &mut Vec<u8>, flags: u8, bits: u8, index: u8, name: &[u8], value: &[u8]) {
     put_integer(out, flags, bits, index.into());
     if index == 0 {
-        put_string(out, name.as_bytes());
+        put_string(out, name);
     }
     put_string(out, value);
 }
@@ -290,11 +303,12 @@ mod tests {
 
     #[test]
     fn defaults_fill_in_and_forbidden_fields_are_left_out() {
-        let defaults = Defaults { date: Some(b"today"), content_length: Some(u64::MAX) };
+        let defaults =
+            Defaults { date: Some(b"today"), content_length: Some(u64::MAX), ..Defaults::default() };
         let (mut encoder, mut decoder) = Default::default();
         let fields = map(&[("connection", "close"), ("te", "gzip"), ("transfer-encoding", "chunked")]);
         let filled = map(&[("date", "today"), ("content-length", "18446744073709551615")]);
-        assert_eq!(round_trip(&mut encoder, &mut decoder, &fields, defaults).1, filled);
+        assert_eq!(round_trip(&mut encoder, &mut decoder, &fields, defaults.clone()).1, filled);
         let own = map(&[("date", "yesterday"), ("content-length", "0")]);
         assert_eq!(round_trip(&mut encoder, &mut decoder, &own, defaults).1, own);
     }

@@ -67,36 +67,36 @@ pub(super) const STATIC_TABLE: [(&str, &str); 61] = [
 
 /// Returns the index of a name that responses have; 0 if it has none.
 #[inline]
-pub(super) fn index_of(name: &str) -> u8 {
+pub(super) fn index_of(name: &[u8]) -> u8 {
     match name {
-        "accept-ranges" => 18,
-        "access-control-allow-origin" => 20,
-        "age" => AGE,
-        "allow" => 22,
-        "authorization" => AUTHORIZATION,
-        "cache-control" => 24,
-        "content-disposition" => 25,
-        "content-encoding" => 26,
-        "content-language" => 27,
-        "content-length" => CONTENT_LENGTH,
-        "content-location" => 29,
-        "content-range" => CONTENT_RANGE,
-        "content-type" => 31,
-        "date" => DATE,
-        "etag" => ETAG,
-        "expires" => 36,
-        "last-modified" => 44,
-        "link" => 45,
-        "location" => LOCATION,
-        "proxy-authenticate" => 48,
-        "refresh" => 52,
-        "retry-after" => 53,
-        "server" => 54,
-        "set-cookie" => SET_COOKIE,
-        "strict-transport-security" => 56,
-        "vary" => 59,
-        "via" => 60,
-        "www-authenticate" => 61,
+        b"accept-ranges" => 18,
+        b"access-control-allow-origin" => 20,
+        b"age" => AGE,
+        b"allow" => 22,
+        b"authorization" => AUTHORIZATION,
+        b"cache-control" => 24,
+        b"content-disposition" => 25,
+        b"content-encoding" => 26,
+        b"content-language" => 27,
+        b"content-length" => CONTENT_LENGTH,
+        b"content-location" => 29,
+        b"content-range" => CONTENT_RANGE,
+        b"content-type" => 31,
+        b"date" => DATE,
+        b"etag" => ETAG,
+        b"expires" => 36,
+        b"last-modified" => 44,
+        b"link" => 45,
+        b"location" => LOCATION,
+        b"proxy-authenticate" => 48,
+        b"refresh" => 52,
+        b"retry-after" => 53,
+        b"server" => 54,
+        b"set-cookie" => SET_COOKIE,
+        b"strict-transport-security" => 56,
+        b"vary" => 59,
+        b"via" => 60,
+        b"www-authenticate" => 61,
         _ => 0,
     }
 }
@@ -118,7 +118,7 @@ mod tests {
     #[test]
     fn names_have_their_indexes() {
         for (index, (name, _)) in (1..).zip(STATIC_TABLE) {
-            assert!([0, index].contains(&index_of(name)), "{name}");
+            assert!([0, index].contains(&index_of(name.as_bytes())), "{name}");
         }
     }
 }

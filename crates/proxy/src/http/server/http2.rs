@@ -10,7 +10,7 @@ use crate::http::body::{Body, OppositeBody};
 use crate::http::body_error::{BodyError, Side};
 use crate::http::downstream::Downstream;
 use crate::http::exchange::Handler;
-use crate::http::headers::read_passed;
+use crate::http::headers::{CheckedFields, read_passed};
 use crate::http::heads;
 use crate::http::send_body::{BodyEnd, SendTimeout, send_body};
 use crate::http::upgrade::{WEBSOCKET_ACCEPT, from_extended_connect};
@@ -260,10 +260,15 @@ fn begin(stream: &Stream, response: Response<Body>) -> Body {
     let ends = body.is_end_stream();
     let content_length = body.size_hint().exact().filter(|_| !ends);
     let send = |date: Option<&[u8]>| {
-        stream.send_response(head.status, &head.headers, Defaults { date, content_length }, ends)
+        stream.send_response(
+            head.status,
+            &head.headers,
+            Defaults { fields: CheckedFields::of(&head.extensions), date, content_length },
+            ends,
+        )
     };
     // Most responses have a date, and need no look at the clock.
-    let _is_open =
-        if head.headers.contains_key(DATE) { send(None) } else { today(|date| send(Some(date.as_bytes()))) };
+    let has_date = CheckedFields::have_date(&head.extensions) || head.headers.contains_key(DATE);
+    let _is_open = if has_date { send(None) } else { today(|date| send(Some(date.as_bytes()))) };
     body
 }

@@ -7,17 +7,18 @@ use crate::http::body::{Body, OppositeBody};
 use crate::http::body_error::{BodyError, Side};
 use crate::http::downstream::Downstream;
 use crate::http::exchange::Handler;
+use crate::http::headers::check_passed;
 use crate::http::send_body::{BodyEnd, SendTimeout, send_body};
 use crate::in_place::boxed;
 use crate::net::framed_io::{FramedIo, mux_settings};
 use crate::net::keep_alive::{KeepAlive, PeerKind};
+use atoll_model::Hop;
 use atoll_mux::{Connection, IncomingRequest, Role, code};
 use atoll_process::Drain;
 use http::header::{CONTENT_LENGTH, HeaderValue};
 use http_body::Body as _;
 use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Instant;
@@ -84,11 +85,14 @@ where
 #[expect(clippy::manual_async_fn, reason = "see `in_place`")]
 fn answer<H: Handler>(
     answering: Rc<ConnectionService<H>>,
-    incoming: IncomingRequest,
+    mut incoming: IncomingRequest,
     asked: Instant,
 ) -> impl Future<Output = ()> {
     async move {
         let (limits, mut stream) = (&answering.limits, incoming.stream);
+        if limits.hop == Hop::Sidecar && check_passed(&mut incoming.head).is_err() {
+            return stream.reset(code::PROTOCOL_ERROR);
+        }
         let _in_flight = InFlight::new(&answering);
         let mut response_way = OppositeBody::default();
         let body = Body::of_framed(stream.clone().into(), &incoming.head.headers, Side::Client, || {
@@ -97,7 +101,8 @@ fn answer<H: Handler>(
         });
         let response = {
             let interim = Downstream::by_stream(stream.clone().into());
-            let mut answer = pin!(answering.answer(incoming.head, body, interim, asked, None));
+            // Boxed, so that a long stream does not keep the room that finding its response took.
+            let mut answer = boxed(|| answering.answer(incoming.head, body, interim, asked, None));
             let response = poll_fn(|context| match answer.as_mut().poll(context) {
                 Poll::Ready(response) => Poll::Ready(Some(response)),
                 Poll::Pending => stream.poll_reset(context).map(|_fault| None),

@@ -1,6 +1,30 @@
 //! Responses with compressed bodies and with ranges.
 
 use super::*;
+use atoll_proxy::http::headers::CheckedFields;
+
+/// Checks that a client's hit has the fields of any other. Returns whether they were in wire form.
+fn compare_forms_of_hit(cache: &Arc<Cache>, request: &CacheRequest) -> bool {
+    let CacheRequest { head, key, accepted, .. } = request;
+    let view = RequestView {
+        method: &head.method,
+        headers: &head.headers,
+        accepted: *accepted,
+        rule: None,
+        is_edge: false,
+        now_ms: unix_ms() + 7_000,
+    };
+    let expected = quick(cache, key, view).unwrap().response;
+    let mut response = quick_for_client(cache, key, view, |_| {}).unwrap().response;
+    let is_plain = response.extensions().get::<CheckedFields>().is_some();
+    if is_plain {
+        let length = response.body().size_hint().exact().unwrap();
+        response.headers_mut().insert("content-length", length.into());
+    }
+    CheckedFields::expand(&mut response);
+    assert_eq!((response.status(), response.headers()), (expected.status(), expected.headers()));
+    is_plain
+}
 
 #[tokio::test]
 async fn bodies_are_compressed_behind_the_first_hit_that_would_like_it() {
@@ -38,6 +62,15 @@ async fn bodies_are_compressed_behind_the_first_hit_that_would_like_it() {
         assert_eq!((digests(&plain), digests(&coded)), ([true; 4], [false; 4]));
         assert_eq!((part.status().as_u16(), digests(&part)), (206, [false, false, true, true]));
         assert_eq!((parts.status().as_u16(), digests(&parts)), (206, [false, false, true, true]));
+        for (fields, is_plain) in [
+            (&[][..], true),
+            (&[("accept-encoding", "gzip")], true),
+            (&[("if-none-match", "\"b\"")], true),
+            (&[("if-none-match", "\"a\"")], false),
+            (&[("range", "bytes=0-9")], false),
+        ] {
+            assert_eq!(compare_forms_of_hit(&cache, &get(fields)), is_plain, "{fields:?}");
+        }
         assert!(cache.index.bytes() > body.len() as u64);
         assert_eq!(stand.asked(), 1);
     })

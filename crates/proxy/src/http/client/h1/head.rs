@@ -13,6 +13,8 @@ use httparse::{EMPTY_HEADER, Header, ParserConfig, Status};
 
 /// Most responses have fewer fields. Room for them costs nothing.
 const FIELDS_USUAL: usize = 64;
+/// Room for the fields that a sidecar adds.
+const FIELDS_ADDED: usize = 4;
 
 /// Writes a request's head. `exact` is the length of its body, if that is known; `None` without a body, too.
 pub(super) fn write_request(
@@ -39,6 +41,7 @@ pub(super) fn write_request(
             out.push_field(name, value.as_bytes());
         }
     }
+    out.push_checked(&head.extensions);
     let length = match stated.or(exact) {
         _ if !has_body => Length::Known(stated.unwrap_or(0)),
         Some(length) => Length::Known(length),
@@ -107,7 +110,7 @@ fn parse<'r>(
     if let Some(phrase) = ReasonPhrase::new(head.status(), parsed.reason.unwrap_or_default().as_bytes()) {
         head.extensions_mut().insert(phrase);
     }
-    head.headers_mut().reserve(parsed.headers.len());
+    head.headers_mut().reserve(parsed.headers.len() + FIELDS_ADDED);
     read_fields(read, parsed.headers, head.headers_mut());
     Ok(Some((bytes, parsed.version == Some(0), head)))
 }

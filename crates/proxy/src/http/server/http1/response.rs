@@ -1,6 +1,7 @@
 //! Writes the head of a response, and decides how its content ends (RFC 9112, sections 6 and 9.3).
 
 use super::request::ResponseOptions;
+use crate::http::headers::CheckedFields;
 use crate::http::http1::{Encoder, Length, Sink, content_length, has_token};
 use crate::http::server::date::today;
 use atoll_head::ReasonPhrase;
@@ -22,6 +23,7 @@ pub(super) fn write_head<B>(
     let has_content = may_have_length && !wants.is_head;
     let may_chunk = has_content && wants.version == Version::HTTP_11;
     let (mut stated, mut has_date, mut says_close, mut has_trailers) = (None, false, false, false);
+    out.push_checked(response.extensions());
     for (name, value) in fields {
         match *name {
             CONTENT_LENGTH => {
@@ -39,7 +41,7 @@ pub(super) fn write_head<B>(
         }
         out.push_field(name, value.as_bytes());
     }
-    if !has_date {
+    if !has_date && !CheckedFields::have_date(response.extensions()) {
         today(|date| out.push_field(&DATE, date.as_bytes()));
     }
     let told = match exact {

@@ -1,8 +1,8 @@
 //! Turns the fields of an HTTP/3 request into its head, and completes that of its response (RFC 9114, section 4.3).
 
-use super::qpack::Field;
+use super::qpack::{FIELDS_EXPECTED, Field};
 use crate::http::body::Body;
-use crate::http::headers::{read_passed, ready_for_http2};
+use crate::http::headers::{CheckedFields, read_passed, ready_for_http2};
 use crate::http::server::date::today;
 use crate::http::upgrade;
 use atoll_head::{Target, field};
@@ -92,7 +92,7 @@ pub(super) fn request_head(fields: &[Field]) -> Result<request::Parts, Malformed
 
 /// Checks the fields of a request, or its trailers.
 pub(super) fn headers(fields: &[Field]) -> Result<HeaderMap, MalformedRequest> {
-    let mut headers = HeaderMap::with_capacity(fields.len());
+    let mut headers = HeaderMap::with_capacity(fields.len().max(FIELDS_EXPECTED));
     for Field { name, value } in fields {
         // Also refuses pseudo-fields that come late.
         let name = field::lowercase_name(name).ok_or(MalformedRequest)?;
@@ -119,10 +119,13 @@ pub(super) fn content_length(headers: &HeaderMap) -> Result<Option<u64>, Malform
 /// Adds the date and the length that a response should state, and removes the fields that HTTP/3 forbids.
 pub(super) fn complete(head: &mut Response<()>, body: &Body) {
     let passed = head.extensions_mut().remove();
+    let has_date = CheckedFields::have_date(head.extensions());
     let fields = head.headers_mut();
     read_passed(passed, fields);
     ready_for_http2(fields);
-    fields.entry(DATE).or_insert_with(|| today(HeaderValue::clone));
+    if !has_date {
+        fields.entry(DATE).or_insert_with(|| today(HeaderValue::clone));
+    }
     if let Some(length) = body.size_hint().exact().filter(|_| !body.is_end_stream()) {
         fields.entry(CONTENT_LENGTH).or_insert_with(|| HeaderValue::from(length));
     }

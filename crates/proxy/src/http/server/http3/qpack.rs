@@ -3,10 +3,14 @@
 
 use super::static_table::STATIC_TABLE;
 use atoll_http2::huffman;
-use bytes::{BufMut as _, Bytes, BytesMut};
-use http::header::{HeaderMap, HeaderName};
-use std::collections::HashMap;
+use atoll_mux::WireFields;
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use foldhash::HashMap;
+use http::HeaderMap;
 use std::sync::LazyLock;
+
+/// Most requests have room in this, with the fields that the edge adds.
+pub(super) const FIELDS_EXPECTED: usize = 24;
 
 /// A field, as it was sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,7 +36,7 @@ pub(super) fn decode(mut section: Bytes, bytes_max: usize) -> Result<Vec<Field>,
     if required_inserts != 0 {
         return Err(QpackError::Malformed);
     }
-    let (mut fields, mut size) = (Vec::new(), 0);
+    let (mut fields, mut size) = (Vec::with_capacity(FIELDS_EXPECTED), 0);
     while !input.is_empty() {
         let field = field(input)?;
         size += field.name.len() + field.value.len() + 32;
@@ -72,11 +76,7 @@ fn entry(is_static: bool, index: u64) -> Result<(Bytes, &'static str), QpackErro
 
 /// Reads an integer with a prefix of `bits`. Also returns the bits before the prefix.
 fn integer(input: &mut Bytes, bits: u8) -> Result<(u8, u64), QpackError> {
-    let mut next = || {
-        let byte = input.first().copied().ok_or(QpackError::Malformed)?;
-        let _first = input.split_to(1);
-        Ok(byte)
-    };
+    let mut next = || input.try_get_u8().map_err(|_| QpackError::Malformed);
     let mask = u8::MAX >> (8 - bits);
     let first = next()?;
     let flags = first.checked_shr(bits.into()).unwrap_or(0);
@@ -106,39 +106,46 @@ fn string(input: &mut Bytes, bits: u8) -> Result<Bytes, QpackError> {
 }
 
 /// Positions of names in the static table.
-static NAMES: LazyLock<HashMap<&'static str, u8>> = LazyLock::new(|| {
-    let mut names = HashMap::new();
+static NAMES: LazyLock<HashMap<&'static [u8], u8>> = LazyLock::new(|| {
+    let mut names = HashMap::default();
     for (index, (name, _)) in (0..).zip(STATIC_TABLE) {
-        names.entry(name).or_insert(index);
+        names.entry(name.as_bytes()).or_insert(index);
     }
     names
 });
 
 /// Encodes the fields of a response, or its trailers without a `status`.
 pub(super) fn encode(status: Option<u16>, fields: &HeaderMap) -> Bytes {
-    let mut section = BytesMut::with_capacity(64 + fields.len() * 48);
+    encode_with(status, WireFields::default(), fields)
+}
+
+/// The same, with valid fields in wire form before the others.
+pub(super) fn encode_with(status: Option<u16>, checked: WireFields<'_>, fields: &HeaderMap) -> Bytes {
+    let mut section = BytesMut::with_capacity(256 + fields.len() * 48);
     // No dynamic table: no required inserts, no base.
     section.put_slice(&[0, 0]);
     if let Some(status) = status {
-        let text = status.to_string();
-        let known = STATIC_TABLE.iter().position(|entry| *entry == (":status", text.as_str()));
+        let mut digits = itoa::Buffer::new();
+        let text = digits.format(status);
+        let known = STATIC_TABLE.iter().position(|entry| *entry == (":status", text));
         match known {
             Some(index) => put_integer(&mut section, 0xc0, 6, index as u64),
-            None => put_field(&mut section, ":status", text.as_bytes()),
+            None => put_field(&mut section, b":status", text.as_bytes()),
         }
     }
+    checked.for_each(|field| put_field(&mut section, field.name, field.value));
     for (name, value) in fields {
-        put_field(&mut section, HeaderName::as_str(name), value.as_bytes());
+        put_field(&mut section, name.as_ref(), value.as_bytes());
     }
     section.freeze()
 }
 
-fn put_field(section: &mut BytesMut, name: &str, value: &[u8]) {
+fn put_field(section: &mut BytesMut, name: &[u8], value: &[u8]) {
     match NAMES.get(name) {
         Some(index) => put_integer(section, 0x50, 4, u64::from(*index)),
         None => {
             put_integer(section, 0x20, 3, name.len() as u64);
-            section.put_slice(name.as_bytes());
+            section.put_slice(name);
         }
     }
     put_integer(section, 0, 7, value.len() as u64);

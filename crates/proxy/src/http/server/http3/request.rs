@@ -1,7 +1,7 @@
 //! Serves one request on its stream.
 
 use super::Server;
-use super::frames::{DATA, HEADERS, Part, ReadError, Reader, code, frame_head};
+use super::frames::{DATA, HEADERS, Part, ReadError, Reader, code, frame_head, put_integer};
 use super::message::complete;
 use super::message::{MalformedRequest, content_length, headers, request_head};
 use super::qpack::{self, QpackError};
@@ -10,15 +10,17 @@ use crate::http::body::{Body, BodyFrame, FrameQueue, OppositeBody};
 use crate::http::body_error::{BodyError, Side};
 use crate::http::downstream::{Downstream, InterimSink};
 use crate::http::exchange::Handler;
+use crate::http::headers::CheckedFields;
 use crate::http::heads;
 use crate::http::server::service::InFlight;
 use crate::http::upgrade::{Upgrade, WEBSOCKET_ACCEPT};
+use crate::in_place::boxed;
 use crate::net::stall_timer::StallTimer;
 use crate::net::workers::spawn_task;
 use atoll_http2::Priority;
 use atoll_model::Reason;
 use atoll_mux::WindowBudget;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use http::header::EXPECT;
 use http::{Request, Response, StatusCode, Version, request};
 use http_body::{Body as _, Frame};
@@ -155,7 +157,7 @@ impl<H: Handler> Server<H> {
         let response_way = received.response_way.clone();
         let response = tokio::select! {
             biased;
-            response = self.answer(received, &stream) => response,
+            response = boxed(|| self.answer(received, &stream)) => response,
             _stopped = &mut gone => None,
         };
         let Some(response) = response else { return stream.reset(code::REQUEST_CANCELLED) };
@@ -333,6 +335,17 @@ async fn write_fields(
     stream.write([frame_head(HEADERS, section.len()), section], patience).await
 }
 
+/// The HEADERS frame, and the header of the DATA frame with `content`. Each write locks the connection.
+fn heads_before(section: &[u8], content: &[u8]) -> Bytes {
+    let mut heads = BytesMut::with_capacity(section.len() + 16);
+    put_integer(&mut heads, HEADERS);
+    put_integer(&mut heads, section.len() as u64);
+    heads.extend_from_slice(section);
+    put_integer(&mut heads, DATA);
+    put_integer(&mut heads, content.len() as u64);
+    heads.freeze()
+}
+
 /// Sends a response. The error is the code to reset the stream with.
 async fn respond(
     stream: &Rc<ResponseStream>,
@@ -347,9 +360,16 @@ async fn respond(
         head.headers_mut().remove(WEBSOCKET_ACCEPT);
     }
     complete(&mut head, &body);
-    let section = qpack::encode(Some(head.status().as_u16()), head.headers());
+    let section = qpack::encode_with(
+        Some(head.status().as_u16()),
+        CheckedFields::of(head.extensions()),
+        head.headers(),
+    );
+    let mut sent = match body.take_whole(PIECE_BYTES_MAX) {
+        Some(content) => stream.write([heads_before(&section, &content), content], patience).await,
+        None => write_fields(stream, section, patience).await,
+    };
     let mut ended = body.is_end_stream();
-    let mut sent = write_fields(stream, section, patience).await;
     while !ended && sent.is_ok() {
         let next = poll_fn(|context| {
             body.set_demand(|| stream.demand());
