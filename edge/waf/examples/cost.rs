@@ -29,6 +29,7 @@ fn main() -> Result<()> {
         anyhow::Ok(())
     };
     report("plain GET", get("/items/7"))?;
+    report("browser's GET", navigation())?;
     report("form, 1 KiB", post(FORM, fields.join("&")))?;
     for kib in [64, 1024] {
         let bytes = kib << 10;
@@ -48,6 +49,30 @@ fn main() -> Result<()> {
         report(&format!("punctuation, {kib} KiB"), post(FORM, hostile.collect::<Vec<_>>()))?;
     }
     Ok(())
+}
+
+/// With 16 header fields, and 1 KiB of cookies.
+fn navigation() -> Sample {
+    let token = |bytes| data_encoding::BASE64URL_NOPAD.encode(&noise(bytes));
+    let cookies = format!(
+        "_ga=GA1.1.1873456123.1735689600; _gid=GA1.2.918273645.1735689600; theme=dark; locale=en-US; \
+         cart=3f2b8c1e-7a4d-4e9b-b6f0-5c8d2a1e9f37; consent=necessary%2Cstatistics; csrftoken={}; session={}",
+        token(48),
+        token(580)
+    );
+    get("/items/7?color=blue&page=2")
+        .with("cookie", &cookies)
+        .with("referer", "https://shop.example/search?q=running+shoes")
+        .with("sec-ch-ua", r#""Chromium";v="140", "Not=A?Brand";v="24", "Google Chrome";v="140""#)
+        .with("sec-ch-ua-mobile", "?0")
+        .with("sec-ch-ua-platform", r#""Linux""#)
+        .with("sec-fetch-dest", "document")
+        .with("sec-fetch-mode", "navigate")
+        .with("sec-fetch-site", "same-origin")
+        .with("sec-fetch-user", "?1")
+        .with("upgrade-insecure-requests", "1")
+        .with("cache-control", "max-age=0")
+        .with("priority", "u=0, i")
 }
 
 fn measure(rules: &RuleSet, sample: &Sample, paranoia: u8) -> (Duration, Option<u32>) {

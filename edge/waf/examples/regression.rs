@@ -2,6 +2,8 @@
 //!
 //! A case says which rules must match a request, and which must not. Left out are cases about responses, cases that
 //! only expect a status of the web server, and requests that the `http` crate can't represent.
+//!
+//! `--verdicts` also prints each verdict at each paranoia level, to compare two versions of the engine.
 
 #![expect(clippy::print_stdout, reason = "it is a report")]
 
@@ -88,7 +90,12 @@ fn run(rules: &RuleSet, stage: &Value) -> Option<bool> {
         body,
         is_body_whole: true,
     };
-    let verdict = rules.inspect_with(&request, &Tuning { paranoia: 4, ..Tuning::default() }, usize::MAX);
+    let inspect =
+        |paranoia| rules.inspect_with(&request, &Tuning { paranoia, ..Tuning::default() }, usize::MAX);
+    if std::env::args().any(|argument| argument == "--verdicts") {
+        (1..=4).for_each(|paranoia| println!("{target:?} at level {paranoia}: {:?}", inspect(paranoia)));
+    }
+    let verdict = inspect(4);
     let matched = |id: &u32| verdict.findings.iter().any(|finding| finding.rule == *id);
     Some(wanted.iter().all(matched) && !unwanted.iter().any(matched))
 }
