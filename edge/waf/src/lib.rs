@@ -3,6 +3,7 @@
 //! It doesn't see responses, remembers nothing of a request, and does no I/O once the rules are loaded. Every
 //! inspection is bounded in time and memory; a request that is past a [`Limit`] is blocked.
 
+mod alphabet;
 mod body;
 mod decode;
 mod finding;
@@ -10,9 +11,13 @@ mod limit;
 mod load;
 mod pattern;
 mod platform;
+mod prefilter;
 mod rule;
+mod slots;
+mod text;
 mod transaction;
 mod transform;
+mod value;
 mod variables;
 
 use std::fmt;
@@ -20,18 +25,26 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
+use std::time::Duration;
 
 pub use crate::finding::Finding;
+use crate::limit::Budget;
 pub use crate::limit::Limit;
 pub use crate::load::LoadError;
+use crate::prefilter::LiteralIndex;
 use crate::rule::Step;
+use crate::slots::SlotTable;
 
 const FINDINGS_MAX: usize = 8;
+const SMALL_HEAD_BYTES_MAX: usize = 4096;
+const SMALL_BODY_BYTES_MAX: usize = 1024;
 
 /// Compiled rules, which all hosts and threads share.
 pub struct RuleSet {
     /// For the head of a request, and for all of it.
     phases: [Vec<Step>; 2],
+    slots: SlotTable,
+    literals: LiteralIndex,
     /// Whether one of the rules compares the score with the threshold.
     judges_score: bool,
     skipped: Vec<String>,
@@ -102,7 +115,32 @@ impl RuleSet {
 
     /// Like [`Self::inspect`], with another bound on the findings.
     pub fn inspect_with(&self, request: &Request<'_>, tuning: &Tuning<'_>, findings_max: usize) -> Verdict {
-        let inspect = AssertUnwindSafe(|| transaction::inspect(self, request, tuning, findings_max));
+        self.run(request, tuning, &Budget::new(request.body.len()), findings_max)
+    }
+
+    /// Returns the verdict of [`Self::inspect`], or `None` if that takes longer than about `time_max`.
+    pub fn try_inspect(
+        &self,
+        request: &Request<'_>,
+        tuning: &Tuning<'_>,
+        time_max: Duration,
+    ) -> Option<Verdict> {
+        if !request.is_small() {
+            return None;
+        }
+        let budget = Budget::brief(time_max);
+        let verdict = self.run(request, tuning, &budget, FINDINGS_MAX);
+        (!budget.is_spent()).then_some(verdict)
+    }
+
+    fn run(
+        &self,
+        request: &Request<'_>,
+        tuning: &Tuning<'_>,
+        budget: &Budget,
+        findings_max: usize,
+    ) -> Verdict {
+        let inspect = AssertUnwindSafe(|| transaction::inspect(self, request, tuning, budget, findings_max));
         catch_unwind(inspect).unwrap_or_else(|_| {
             let blocks = !tuning.excepts(Limit::Fault.rule());
             Verdict { blocks, score: 0, findings: Vec::from_iter(blocks.then(|| Limit::Fault.finding())) }
@@ -113,6 +151,16 @@ impl RuleSet {
 impl fmt::Debug for RuleSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RuleSet").field("rules", &self.len()).field("skipped", &self.skipped.len()).finish()
+    }
+}
+
+impl Request<'_> {
+    /// Whether [`RuleSet::try_inspect`] begins with it at all: taking a request apart can't be interrupted.
+    pub fn is_small(&self) -> bool {
+        let field_bytes: usize =
+            self.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+        let line_bytes = self.method.as_str().len() + self.authority.len() + self.target.len();
+        line_bytes + field_bytes <= SMALL_HEAD_BYTES_MAX && self.body.len() <= SMALL_BODY_BYTES_MAX
     }
 }
 

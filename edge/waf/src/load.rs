@@ -3,6 +3,7 @@
 mod actions;
 mod files;
 mod operators;
+mod prepare;
 mod syntax;
 
 use std::collections::HashMap;
@@ -194,7 +195,7 @@ impl Loader {
         assignments.any(|it| matches!(&it.name.0[..], [Piece::Text(name)] if name == b"crs_setup_version"))
     }
 
-    fn finish(self, path: &Path) -> Result<RuleSet, LoadError> {
+    fn finish(mut self, path: &Path) -> Result<RuleSet, LoadError> {
         if self.rules().next().is_none() {
             let why = self.skipped.first().map_or("put them into files named *.conf", String::as_str);
             return Err(LoadError::new(
@@ -216,7 +217,8 @@ impl Loader {
             }
         }
         let judges_score = self.places.contains_key(platform::JUDGING_RULES.start());
-        Ok(RuleSet { phases: self.phases, judges_score, skipped: self.skipped })
+        let (slots, literals) = prepare::prepare(&mut self.phases);
+        Ok(RuleSet { phases: self.phases, slots, literals, judges_score, skipped: self.skipped })
     }
 }
 

@@ -14,19 +14,27 @@ use regex_automata::nfa::thompson::pikevm::PikeVM;
 use regex_automata::nfa::thompson::{self, WhichCaptures};
 use regex_automata::util::pool::{Pool, PoolGuard};
 use regex_automata::{Anchored, Input};
+use regex_syntax::hir::Hir;
 
+use crate::alphabet::Alphabet;
 use crate::limit::{Budget, Limit};
+use crate::prefilter::Requirement;
 
 const NFA_BYTES_MAX: usize = 2 << 20;
 /// For each pattern, direction and thread; and a little more for each state of the pattern.
 const CACHE_BYTES_MAX: usize = 128 << 10;
 /// States times bytes of a search for groups, which can't be stopped.
 const GROUPS_WORK_MAX: usize = 32 << 20;
+/// Compiling a pattern can take milliseconds.
+pub(crate) const COMPILATION_WORK: usize = NFA_BYTES_MAX;
 
 type NewCache = Box<dyn Fn() -> Cache + Send + Sync>;
 
 pub(crate) struct Pattern {
     source: String,
+    /// Every match has one of these.
+    pub(crate) required_bytes: Option<Alphabet>,
+    pub(crate) requirement: Option<Requirement>,
     forward: Automaton,
     /// Finds where a match starts. Most patterns never match.
     reverse: OnceLock<Option<Automaton>>,
@@ -46,11 +54,24 @@ struct Automaton {
 impl Pattern {
     pub(crate) fn new(pcre: &[u8]) -> Result<Self, String> {
         let source = pcre::translate(pcre);
-        Ok(Self { forward: Automaton::new(&source, false)?, source, reverse: OnceLock::new() })
+        let tree = parse(&source)?;
+        Ok(Self {
+            forward: Automaton::new(&tree, false)?,
+            required_bytes: Requirement::bytes_of_pattern(&tree),
+            requirement: Requirement::of_pattern(&tree),
+            source,
+            reverse: OnceLock::new(),
+        })
     }
 
     pub(crate) fn searcher(&self) -> Searcher<'_> {
         Searcher { pattern: self, cache: self.forward.caches.get() }
+    }
+
+    pub(crate) fn is_match(&self, text: &[u8], budget: &Budget) -> Result<bool, Limit> {
+        budget.spend(text.len())?;
+        Ok(self.required_bytes.is_none_or(|bytes| bytes.intersects(Alphabet::of(text)))
+            && self.searcher().find(text, budget)?.is_some())
     }
 
     /// The first nine groups of a match.
@@ -68,6 +89,7 @@ impl Pattern {
         if work > GROUPS_WORK_MAX {
             return Err(Limit::Time);
         }
+        budget.allow_step(work)?;
         budget.spend(work)?;
         let machine = PikeVM::new_from_nfa(nfa.clone()).map_err(|_| Limit::Fault)?;
         let input = Input::new(text).range(found).anchored(Anchored::Yes);
@@ -81,7 +103,10 @@ impl Pattern {
         if self.forward.dfa.get_nfa().is_always_start_anchored() {
             return Ok(0);
         }
-        let reverse = self.reverse.get_or_init(|| Automaton::new(&self.source, true).ok());
+        if self.reverse.get().is_none() {
+            budget.allow_step(COMPILATION_WORK)?;
+        }
+        let reverse = self.reverse.get_or_init(|| Automaton::new(&parse(&self.source).ok()?, true).ok());
         let Automaton { dfa, caches } = reverse.as_ref().ok_or(Limit::Fault)?;
         let mut cache = caches.get();
         let input = Input::new(text).range(..end).anchored(Anchored::Yes);
@@ -99,15 +124,18 @@ impl Searcher<'_> {
     }
 }
 
+fn parse(source: &str) -> Result<Hir, String> {
+    let mut parser =
+        regex_syntax::ParserBuilder::new().unicode(false).utf8(false).dot_matches_new_line(true).build();
+    parser.parse(source).map_err(|error| match error {
+        regex_syntax::Error::Parse(error) => format!("in its regular expression: {}", error.kind()),
+        regex_syntax::Error::Translate(error) => format!("in its regular expression: {}", error.kind()),
+        _ => "its regular expression can't be read".into(),
+    })
+}
+
 impl Automaton {
-    fn new(source: &str, is_reverse: bool) -> Result<Self, String> {
-        let mut parser =
-            regex_syntax::ParserBuilder::new().unicode(false).utf8(false).dot_matches_new_line(true).build();
-        let tree = parser.parse(source).map_err(|error| match error {
-            regex_syntax::Error::Parse(error) => format!("in its regular expression: {}", error.kind()),
-            regex_syntax::Error::Translate(error) => format!("in its regular expression: {}", error.kind()),
-            _ => "its regular expression can't be read".into(),
-        })?;
+    fn new(tree: &Hir, is_reverse: bool) -> Result<Self, String> {
         let (captures, kind) = match is_reverse {
             true => (WhichCaptures::None, regex_automata::MatchKind::All),
             false => (WhichCaptures::All, regex_automata::MatchKind::LeftmostFirst),
@@ -115,7 +143,7 @@ impl Automaton {
         let config = thompson::Config::new().utf8(false).reverse(is_reverse).which_captures(captures);
         let nfa = thompson::Compiler::new()
             .configure(config.nfa_size_limit(Some(NFA_BYTES_MAX)))
-            .build_from_hir(&tree)
+            .build_from_hir(tree)
             .map_err(|_| "its regular expression is too large; repeat less")?;
         let config =
             DFA::config().match_kind(kind).cache_capacity(CACHE_BYTES_MAX + 128 * nfa.states().len());

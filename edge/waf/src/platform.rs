@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use crate::Tuning;
 use crate::rule::operator::Operator;
 use crate::rule::{Link, Rule, Selector, Target};
+use crate::text::Text;
 use crate::variables::Collection;
 
 pub(crate) const CORE_RULES: RangeInclusive<u32> = 900_000..=999_999;
@@ -24,15 +25,14 @@ const PARANOIA: [&str; 4] =
     ["paranoia_level", "executing_paranoia_level", "blocking_paranoia_level", "detection_paranoia_level"];
 
 /// Variables that are set before the first rule. The Core Rule Set leaves them alone; `crs-setup.conf` may not.
-pub(crate) fn presets(tuning: &Tuning<'_>, media_type: &str) -> Vec<(&'static str, String)> {
-    let mut presets = vec![
-        (THRESHOLD, tuning.threshold.max(1).to_string()),
-        ("allowed_methods", "GET HEAD POST OPTIONS PUT PATCH DELETE QUERY CONNECT".into()),
-        ("allowed_http_versions", "HTTP/1.0 HTTP/1.1 HTTP/2.0 HTTP/3.0".into()),
-        ("allowed_request_content_type", format!("|{media_type}|")),
+pub(crate) fn presets(tuning: &Tuning<'_>, media_type: &str) -> impl Iterator<Item = (&'static str, Text)> {
+    let presets = [
+        (THRESHOLD, Text::decimal(tuning.threshold.max(1).into())),
+        ("allowed_methods", Text::new(b"GET HEAD POST OPTIONS PUT PATCH DELETE QUERY CONNECT")),
+        ("allowed_http_versions", Text::new(b"HTTP/1.0 HTTP/1.1 HTTP/2.0 HTTP/3.0")),
+        ("allowed_request_content_type", Text::new(["|", media_type, "|"].concat().as_bytes())),
     ];
-    presets.extend(PARANOIA.map(|name| (name, tuning.paranoia.clamp(1, 4).to_string())));
-    presets
+    presets.into_iter().chain(PARANOIA.map(|name| (name, Text::decimal(tuning.paranoia.clamp(1, 4).into()))))
 }
 
 /// Whether a variable belongs to the tuning, so that no rule may set it.
@@ -67,7 +67,12 @@ pub(crate) fn spare_harmless(rule: &mut Rule) {
     if let [only] = &mut rule.links[..] {
         let assignments = std::mem::take(&mut only.assignments);
         rule.links.push(Link {
-            targets: vec![Target { collection: Collection::Matches, selector: Selector::All, counts: false }],
+            targets: vec![Target {
+                collection: Collection::Matches,
+                selector: Selector::All,
+                counts: false,
+                slots: Vec::new(),
+            }],
             operator: Operator::Check(is_suspect),
             assignments,
             ..Link::default()

@@ -2,12 +2,15 @@
 
 pub(crate) mod operator;
 
+use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use crate::alphabet::Alphabet;
 use crate::body::Processor;
 use crate::limit::{Budget, Limit};
 use crate::pattern::Pattern;
+use crate::prefilter::Prefilter;
 use crate::rule::operator::Operator;
 use crate::transform::Transform;
 use crate::variables::Collection;
@@ -26,8 +29,23 @@ pub(crate) struct Rule {
     pub(crate) disruption: Disruption,
     pub(crate) skip: usize,
     pub(crate) skip_after: Option<String>,
+    /// The step to which `skip` and `skip_after` lead.
+    pub(crate) next_after_match: usize,
+    /// Whether it can become a finding.
+    pub(crate) is_reported: bool,
+    /// Whether any rule can see what it has matched.
+    pub(crate) records_matches: bool,
+    pub(crate) guard: Option<Guard>,
     /// The rule matches if each of them does.
     pub(crate) links: Vec<Link>,
+}
+
+/// A cheap test in place of a rule's first link. Most rules fail it.
+pub(crate) enum Guard {
+    /// The link can match only if one of these collections has a field.
+    Collections(u64),
+    /// The link matches exactly if a `TX` variable, or its count, compares so with a number.
+    Comparison { slot: usize, counts: bool, test: fn(Ordering) -> bool, number: i64 },
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -52,6 +70,9 @@ pub(crate) struct Link {
     /// Happen for each value that matches, whatever becomes of later links.
     pub(crate) assignments: Vec<Assignment>,
     pub(crate) controls: Vec<Control>,
+    pub(crate) prefilter: Prefilter,
+    /// The prefilter can judge a value without any of these before it is transformed.
+    pub(crate) triggers: Option<Alphabet>,
 }
 
 #[derive(Clone)]
@@ -59,6 +80,8 @@ pub(crate) struct Target {
     pub(crate) collection: Collection,
     pub(crate) selector: Selector,
     pub(crate) counts: bool,
+    /// The slots of `TX` that the selector may take.
+    pub(crate) slots: Vec<usize>,
 }
 
 #[derive(Clone)]
@@ -72,6 +95,8 @@ pub(crate) enum Selector {
 /// `setvar`.
 pub(crate) struct Assignment {
     pub(crate) name: Template,
+    /// `None` if the name has macros.
+    pub(crate) slot: Option<usize>,
     pub(crate) change: Change,
     /// The paranoia level whose anomaly score this changes.
     pub(crate) score_level: Option<u8>,
@@ -129,19 +154,14 @@ impl Selector {
         Ok(match self {
             Self::All => true,
             Self::Name(wanted) => wanted.eq_ignore_ascii_case(name),
-            Self::Pattern(pattern) => {
-                budget.spend(name.len())?;
-                pattern.searcher().find(name, budget)?.is_some()
-            }
+            Self::Pattern(pattern) => pattern.is_match(name, budget)?,
         })
     }
 }
 
 impl Selection {
     pub(crate) fn takes(&self, rule: &Rule, budget: &Budget) -> bool {
-        let is_in = |pattern: &Pattern, text: &str| {
-            matches!(pattern.searcher().find(text.as_bytes(), budget), Ok(Some(_)))
-        };
+        let is_in = |pattern: &Pattern, text: &str| pattern.is_match(text.as_bytes(), budget) == Ok(true);
         match self {
             Self::Ids(ranges) => ranges.iter().any(|range| range.contains(&rule.id)),
             Self::Tag(pattern) => rule.tags.iter().any(|tag| is_in(pattern, tag)),

@@ -8,16 +8,19 @@ use std::cmp::Reverse;
 use self::link::{Evaluation, Match};
 use self::store::Store;
 use crate::body::{self, Processor};
+use crate::decode::integer;
 use crate::limit::{Budget, Limit};
-use crate::rule::{Control, Disruption, Engine, Rule, Selection, Step, Target};
+use crate::prefilter::LiteralIndex;
+use crate::rule::{Control, Disruption, Engine, Guard, Rule, Selection, Step, Target};
 use crate::variables::{Collection, Variables};
 use crate::{Finding, Request, RuleSet, Tuning, Verdict, platform};
 
 struct Transaction<'a> {
     tuning: &'a Tuning<'a>,
-    budget: Budget,
+    literals: &'a LiteralIndex,
+    budget: &'a Budget,
     variables: Variables,
-    store: Store,
+    store: Store<'a>,
     engine: Engine,
     processor: Option<Processor>,
     reads_body: bool,
@@ -29,21 +32,23 @@ struct Transaction<'a> {
 struct Hit<'a> {
     rule: &'a Rule,
     points: i64,
-    found: Match,
+    found: Box<Match>,
 }
 
 pub(crate) fn inspect(
     rules: &RuleSet,
     request: &Request<'_>,
     tuning: &Tuning<'_>,
+    budget: &Budget,
     findings_max: usize,
 ) -> Verdict {
     let media_type = body::media_type(request);
     let mut transaction = Transaction {
         tuning,
-        budget: Budget::new(request.body.len()),
+        literals: &rules.literals,
+        budget,
         variables: Variables::of_head(request),
-        store: Store::new(tuning, &media_type),
+        store: Store::new(&rules.slots, tuning, &media_type),
         engine: Engine::On,
         processor: None,
         reads_body: true,
@@ -73,8 +78,9 @@ impl<'a> Transaction<'a> {
     }
 
     fn run_phase(&mut self, steps: &'a [Step]) -> Result<Disruption, Limit> {
-        let mut steps = steps.iter();
-        while let Some(step) = steps.next() {
+        let mut next = 0;
+        while let Some(step) = steps.get(next) {
+            next += 1;
             let Step::Rule(rule) = step else { continue };
             if self.is_removed(rule) || !self.run_rule(rule)? {
                 continue;
@@ -85,20 +91,48 @@ impl<'a> Transaction<'a> {
                 (_, Disruption::AllowPhase) => break,
                 (_, disruption) => return Ok(disruption),
             }
-            if let Some(wanted) = &rule.skip_after {
-                steps.find(|step| matches!(step, Step::Marker(marker) if marker == wanted));
-            }
-            steps.by_ref().filter(|step| matches!(step, Step::Rule(_))).take(rule.skip).for_each(drop);
+            next = rule.next_after_match;
         }
         Ok(Disruption::Pass)
     }
 
     fn is_removed(&self, rule: &Rule) -> bool {
         (self.tuning.excepts(rule.id) && rule.detects())
-            || self.removed.iter().any(|selection| selection.takes(rule, &self.budget))
+            || self.removed.iter().any(|selection| selection.takes(rule, self.budget))
     }
 
     fn run_rule(&mut self, rule: &'a Rule) -> Result<bool, Limit> {
+        match (self.check_guard(rule), &rule.links[..]) {
+            (Some(false), _) => {
+                self.store.matches.clear();
+                Ok(false)
+            }
+            // Such rules set defaults and skip paranoia levels.
+            (Some(true), [link]) if !(rule.is_reported || rule.records_matches) => {
+                for assignment in &link.assignments {
+                    self.store.assign(assignment, &self.variables, self.budget)?;
+                }
+                link.controls.iter().for_each(|control| self.obey(control));
+                Ok(true)
+            }
+            _ => self.evaluate(rule),
+        }
+    }
+
+    /// Whether the first link matches, if the guard can tell.
+    fn check_guard(&self, rule: &Rule) -> Option<bool> {
+        match *rule.guard.as_ref()? {
+            Guard::Collections(wanted) => (!self.variables.has_any(wanted)).then_some(false),
+            Guard::Comparison { .. } if !self.excluded.is_empty() => None,
+            Guard::Comparison { slot, counts, test, number } => {
+                let value = self.store.slot(slot);
+                let value = if counts { Some(value.is_some().into()) } else { value.map(integer) };
+                Some(value.is_some_and(|value| test(value.cmp(&number))))
+            }
+        }
+    }
+
+    fn evaluate(&mut self, rule: &'a Rule) -> Result<bool, Limit> {
         let score_before = self.store.score;
         let mut first = None;
         let outcome = self.run_links(rule, &mut first);
@@ -111,12 +145,18 @@ impl<'a> Transaction<'a> {
         outcome
     }
 
-    fn run_links(&mut self, rule: &'a Rule, first: &mut Option<Match>) -> Result<bool, Limit> {
-        let excluded = self.excluded.iter().filter(|(selection, _)| selection.takes(rule, &self.budget));
+    fn run_links(&mut self, rule: &'a Rule, first: &mut Option<Box<Match>>) -> Result<bool, Limit> {
+        let excluded = self.excluded.iter().filter(|(selection, _)| selection.takes(rule, self.budget));
         let excluded: Vec<_> = excluded.map(|&(_, target)| target).collect();
         for link in &rule.links {
-            let evaluation =
-                Evaluation { link, excluded: &excluded, variables: &self.variables, budget: &self.budget };
+            let evaluation = Evaluation {
+                link,
+                excluded: &excluded,
+                variables: &self.variables,
+                literals: self.literals,
+                budget: self.budget,
+                rule,
+            };
             if !evaluation.run(&mut self.store, first)? {
                 return Ok(false);
             }

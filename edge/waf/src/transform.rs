@@ -3,6 +3,7 @@
 use data_encoding::{BASE64, HEXLOWER};
 use memchr::memmem;
 
+use crate::alphabet::Alphabet;
 use crate::decode::{self, rewrite};
 
 const SPACES: &[u8] = b" \t\n\x0b\x0c\r\xa0";
@@ -11,63 +12,61 @@ type Function = fn(&[u8]) -> Vec<u8>;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Transform {
+    pub(crate) id: u8,
     /// A value without any of these stays as it is, as most do. `None` if every value changes.
     triggers: Option<Alphabet>,
     pub(crate) apply: Function,
 }
 
-/// The bytes that a value has, with one bit for all beyond ASCII.
-#[derive(Clone, Copy)]
-pub(crate) struct Alphabet(u128);
-
-impl Alphabet {
-    pub(crate) fn of(text: &[u8]) -> Self {
-        Self(text.iter().fold(0, |bits, &byte| bits | 1 << byte.min(127)))
-    }
-}
+/// Names, triggers and functions. Where letters are triggers, they must change in nothing but their case.
+const TRANSFORMS: &[(&str, &[u8], Function)] = &[
+    ("base64decode", b"", decode::base64),
+    ("base64decodeext", b"", |text| {
+        decode::base64(&without(text, |byte| decode::base64_digit(byte).is_none()))
+    }),
+    ("base64encode", b"", |text| BASE64.encode(text).into()),
+    ("cmdline", b"\\\"'^,; \t\r\nABCDEFGHIJKLMNOPQRSTUVWXYZ", command_line),
+    ("compresswhitespace", SPACES, compress_whitespace),
+    ("cssdecode", b"\\", decode::css),
+    ("escapeseqdecode", b"\\", decode::c),
+    ("hexdecode", b"", |text| rewrite(text, |rest| Some((Some(decode::hex(rest, 2)? as u8), 2)))),
+    ("hexencode", b"", |text| HEXLOWER.encode(text).into()),
+    ("htmlentitydecode", b"&", decode::html),
+    ("jsdecode", b"\\", decode::javascript),
+    ("length", b"", |text| text.len().to_string().into()),
+    ("lowercase", b"ABCDEFGHIJKLMNOPQRSTUVWXYZ", <[u8]>::to_ascii_lowercase),
+    ("normalizepath", b"/", normalize_path),
+    ("normalizepathwin", b"/\\", |text| normalize_path(&replace(text, b'\\', b'/'))),
+    ("removecommentschar", b"/-#", remove_comment_marks),
+    ("removenulls", b"\0", |text| without(text, |byte| byte == 0)),
+    ("removewhitespace", SPACES, |text| without(text, is_space)),
+    ("replacecomments", b"*", replace_comments),
+    ("replacenulls", b"\0", |text| replace(text, 0, b' ')),
+    ("sha1", b"", |text| sha1_smol::Sha1::from(text).digest().bytes().into()),
+    ("trim", SPACES, |text| text.trim_ascii().into()),
+    ("trimleft", SPACES, |text| text.trim_ascii_start().into()),
+    ("trimright", SPACES, |text| text.trim_ascii_end().into()),
+    ("uppercase", b"", <[u8]>::to_ascii_uppercase),
+    ("urldecode", b"%+", decode::url),
+    ("urldecodeuni", b"%+", decode::url_unicode),
+    ("utf8tounicode", b"\x80", utf8_to_unicode),
+];
 
 impl Transform {
     pub(crate) fn named(name: &str) -> Option<Self> {
-        let (triggers, apply): (&[u8], Function) = match name.to_ascii_lowercase().as_str() {
-            "base64decode" => (b"", decode::base64),
-            "base64decodeext" => {
-                (b"", |text| decode::base64(&without(text, |byte| decode::base64_digit(byte).is_none())))
-            }
-            "base64encode" => (b"", |text| BASE64.encode(text).into()),
-            "cmdline" => (b"\\\"'^,; \t\r\nABCDEFGHIJKLMNOPQRSTUVWXYZ", command_line),
-            "compresswhitespace" => (SPACES, compress_whitespace),
-            "cssdecode" => (b"\\", decode::css),
-            "escapeseqdecode" => (b"\\", decode::c),
-            "hexdecode" => (b"", |text| rewrite(text, |rest| Some((Some(decode::hex(rest, 2)? as u8), 2)))),
-            "hexencode" => (b"", |text| HEXLOWER.encode(text).into()),
-            "htmlentitydecode" => (b"&", decode::html),
-            "jsdecode" => (b"\\", decode::javascript),
-            "length" => (b"", |text| text.len().to_string().into()),
-            "lowercase" => (b"ABCDEFGHIJKLMNOPQRSTUVWXYZ", <[u8]>::to_ascii_lowercase),
-            "normalizepath" | "normalisepath" => (b"/", normalize_path),
-            "normalizepathwin" | "normalisepathwin" => {
-                (b"/\\", |text| normalize_path(&replace(text, b'\\', b'/')))
-            }
-            "removecommentschar" => (b"/-#", remove_comment_marks),
-            "removenulls" => (b"\0", |text| without(text, |byte| byte == 0)),
-            "removewhitespace" => (SPACES, |text| without(text, is_space)),
-            "replacecomments" => (b"*", replace_comments),
-            "replacenulls" => (b"\0", |text| replace(text, 0, b' ')),
-            "sha1" => (b"", |text| sha1_smol::Sha1::from(text).digest().bytes().into()),
-            "trim" => (SPACES, |text| text.trim_ascii().into()),
-            "trimleft" => (SPACES, |text| text.trim_ascii_start().into()),
-            "trimright" => (SPACES, |text| text.trim_ascii_end().into()),
-            "uppercase" => (b"", <[u8]>::to_ascii_uppercase),
-            "urldecode" => (b"%+", decode::url),
-            "urldecodeuni" => (b"%+", decode::url_unicode),
-            "utf8tounicode" => (b"\x80", utf8_to_unicode),
-            _ => return None,
-        };
-        Some(Self { triggers: (!triggers.is_empty()).then(|| Alphabet::of(triggers)), apply })
+        let name = name.to_ascii_lowercase().replace("normalise", "normalize");
+        let (&(_, triggers, apply), id) =
+            TRANSFORMS.iter().zip(0..).find(|((known, ..), _)| *known == name)?;
+        Some(Self { id, triggers: (!triggers.is_empty()).then(|| Alphabet::of(triggers)), apply })
     }
 
     pub(crate) fn may_change(&self, value: Alphabet) -> bool {
-        self.triggers.is_none_or(|triggers| triggers.0 & value.0 != 0)
+        self.triggers.is_none_or(|triggers| triggers.intersects(value))
+    }
+
+    /// A value without any of these changes at most in its case, which is nothing to a prefilter.
+    pub(crate) fn triggers_beyond_case(&self) -> Option<Alphabet> {
+        Some(Alphabet::ignoring_case(self.triggers?.bytes().filter(|byte| !byte.is_ascii_alphabetic())))
     }
 }
 
@@ -152,6 +151,17 @@ fn utf8_to_unicode(text: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn letters_trigger_only_changes_of_case() {
+        for (name, ..) in TRANSFORMS {
+            let transform = Transform::named(name).unwrap();
+            let Some(triggers) = transform.triggers_beyond_case() else { continue };
+            let text: Vec<u8> =
+                (0..=255).filter(|&byte| !triggers.intersects(Alphabet::of(&[byte]))).collect();
+            assert!((transform.apply)(&text).eq_ignore_ascii_case(&text), "{name}");
+        }
+    }
 
     #[test]
     fn transformations() {

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
-use std::rc::Rc;
 
 use http::{Method, Version, header};
 
 use crate::Request;
 use crate::decode::{self, cut};
 use crate::limit::{ARGUMENTS_MAX, FIELDS_MAX, HEAD_BYTES_MAX, Limit, STORED_BYTES_MAX, VALUES_MAX};
-use crate::transform::Alphabet;
+use crate::text::Text;
+use crate::value::Value;
 
 macro_rules! collections {
     ($($variant:ident $name:literal,)*) => {
@@ -70,6 +70,11 @@ impl Collection {
         if member.is_empty() { name.into() } else { [name, b":", member].concat() }
     }
 
+    /// Its place in a set of collections.
+    pub(crate) fn bit(self) -> u64 {
+        1 << self as u8
+    }
+
     pub(crate) fn is_set_by_rules(self) -> bool {
         matches!(
             self,
@@ -80,19 +85,20 @@ impl Collection {
 
 #[derive(Clone)]
 pub(crate) struct Field {
-    pub(crate) name: Rc<[u8]>,
-    pub(crate) value: Rc<[u8]>,
-    pub(crate) alphabet: Alphabet,
+    pub(crate) name: Text,
+    pub(crate) value: Value,
 }
 
 impl Field {
     pub(crate) fn new(name: &[u8], value: &[u8]) -> Self {
-        Self { name: name.into(), value: value.into(), alphabet: Alphabet::of(value) }
+        Self { name: Text::new(name), value: Value::new(Text::new(value)) }
     }
 }
 
 pub(crate) struct Variables {
     collections: [Vec<Field>; COLLECTIONS.len()],
+    /// The collections that have a field.
+    filled: u64,
     values: usize,
     stored_bytes: usize,
     pub(crate) exceeded: BTreeSet<Limit>,
@@ -101,7 +107,8 @@ pub(crate) struct Variables {
 impl Variables {
     pub(crate) fn of_head(request: &Request<'_>) -> Self {
         let collections = std::array::from_fn(|_| Vec::new());
-        let mut variables = Self { collections, values: 0, stored_bytes: 0, exceeded: BTreeSet::new() };
+        let mut variables =
+            Self { collections, filled: 0, values: 0, stored_bytes: 0, exceeded: BTreeSet::new() };
         let results = [variables.add_line(request), variables.add_headers(request), variables.add_cookies()];
         variables.exceeded.extend(results.into_iter().filter_map(Result::err));
         let host = request.authority.rsplit_once(':').filter(|(_, port)| !port.ends_with(']'));
@@ -116,8 +123,13 @@ impl Variables {
         &self.collections[collection as usize]
     }
 
+    pub(crate) fn has_any(&self, collections: u64) -> bool {
+        self.filled & collections != 0
+    }
+
     pub(crate) fn set(&mut self, collection: Collection, value: impl AsRef<[u8]>) {
         self.collections[collection as usize] = vec![Field::new(b"", value.as_ref())];
+        self.filled |= collection.bit();
     }
 
     pub(crate) fn add(&mut self, collection: Collection, name: &[u8], value: &[u8]) -> Result<(), Limit> {
@@ -137,8 +149,10 @@ impl Variables {
         };
         if let Some(union) = union {
             self.collections[union as usize].push(field.clone());
+            self.filled |= union.bit();
         }
         self.collections[collection as usize].push(field);
+        self.filled |= collection.bit();
         Ok(())
     }
 
@@ -212,7 +226,7 @@ impl Variables {
 
     fn add_cookies(&mut self) -> Result<(), Limit> {
         let lines = self.fields(Collection::Headers).iter().filter(|field| *field.name == *b"cookie");
-        let lines: Vec<_> = lines.map(|field| field.value.clone()).collect();
+        let lines: Vec<_> = lines.map(|field| field.value.text.clone()).collect();
         let cookies = lines.iter().flat_map(|line| line.split(|&byte| byte == b';'));
         let mut cookies = cookies.map(<[u8]>::trim_ascii).filter(|cookie| !cookie.is_empty());
         for cookie in cookies.by_ref().take(FIELDS_MAX) {

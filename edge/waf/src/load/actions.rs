@@ -136,7 +136,12 @@ fn assignment(rule: &Rule, text: &str) -> Result<Option<Assignment>, Problem> {
         Some(("-", amount)) => Change::Add { sign: -1, amount: template(amount)? },
         _ => Change::Set(template(&platform::amend(rule.id, value))?),
     };
-    Ok(Some(Assignment { name: template(name)?, change, score_level: platform::score_level(name) }))
+    Ok(Some(Assignment {
+        name: template(name)?,
+        slot: None,
+        change,
+        score_level: platform::score_level(name),
+    }))
 }
 
 fn control(text: &str) -> Result<Option<Control>, Problem> {

@@ -6,15 +6,14 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use aho_corasick::AhoCorasick;
 use ipnet::IpNet;
 
 use super::syntax::{self, template};
 use super::{Problem, files};
-use crate::rule::operator::{self, Operator};
+use crate::rule::operator::{self, Operator, Phrases};
 
 /// Several rules use the same long lists.
-pub(super) type PhraseFiles = HashMap<PathBuf, Arc<AhoCorasick>>;
+pub(super) type PhraseFiles = HashMap<PathBuf, Arc<Phrases>>;
 
 /// Whether the operator is negated, and the operator.
 pub(super) fn parse(text: &str, folder: &Path, known: &mut PhraseFiles) -> Result<(bool, Operator), Problem> {
@@ -46,7 +45,7 @@ pub(super) fn parse(text: &str, folder: &Path, known: &mut PhraseFiles) -> Resul
         "le" => Operator::Number(template(argument)?, Ordering::is_le),
         "lt" => Operator::Number(template(argument)?, Ordering::is_lt),
         "detectsqli" => Operator::SqlInjection,
-        "detectxss" => Operator::Check(operator::is_script_injection),
+        "detectxss" => Operator::ScriptInjection,
         "validateurlencoding" => Operator::Check(operator::has_bad_url_escape),
         "validateutf8encoding" => Operator::Check(|value| str::from_utf8(value).is_err()),
         "validatebyterange" => {
@@ -76,11 +75,7 @@ fn entries(data: &str) -> impl Iterator<Item = &str> {
     data.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
-fn phrases_of_files(
-    folder: &Path,
-    names: &str,
-    known: &mut PhraseFiles,
-) -> Result<Arc<AhoCorasick>, Problem> {
+fn phrases_of_files(folder: &Path, names: &str, known: &mut PhraseFiles) -> Result<Arc<Phrases>, Problem> {
     let key = folder.join(names);
     if !known.contains_key(&key) {
         known.insert(key.clone(), phrases(entries(&data(folder, names)?))?);
@@ -88,8 +83,8 @@ fn phrases_of_files(
     Ok(known[&key].clone())
 }
 
-fn phrases<'a>(phrases: impl Iterator<Item = &'a str>) -> Result<Arc<AhoCorasick>, Problem> {
-    let built = AhoCorasick::builder().ascii_case_insensitive(true).build(phrases);
+fn phrases<'a>(phrases: impl Iterator<Item = &'a str>) -> Result<Arc<Phrases>, Problem> {
+    let built = Phrases::new(&phrases.collect::<Vec<_>>());
     built.map(Arc::new).map_err(|error| Problem::Unsupported(error.to_string()))
 }
 

@@ -53,7 +53,7 @@ pub(super) fn target(text: &str) -> Result<Target, Problem> {
                 }
             }
         };
-    Ok(Target { collection, selector, counts: name.starts_with('&') })
+    Ok(Target { collection, selector, counts: name.starts_with('&'), slots: Vec::new() })
 }
 
 pub(super) fn collection(name: &str) -> Result<Collection, Problem> {

@@ -9,6 +9,7 @@ mod loading;
 mod ordinary;
 mod probes;
 mod sample;
+mod shortcuts;
 mod verdicts;
 
 use std::path::PathBuf;

@@ -44,7 +44,11 @@ impl Sample {
     }
 
     pub(crate) fn tuned(&self, rules: &RuleSet, tuning: Tuning<'_>) -> Verdict {
-        let request = Request {
+        rules.inspect(&self.request(), &tuning)
+    }
+
+    pub(crate) fn request(&self) -> Request<'_> {
+        Request {
             method: &self.method,
             version: self.version,
             authority: "shop.example",
@@ -53,8 +57,7 @@ impl Sample {
             client: [203, 0, 113, 7].into(),
             body: &self.body,
             is_body_whole: self.is_whole,
-        };
-        rules.inspect(&request, &tuning)
+        }
     }
 }
 
