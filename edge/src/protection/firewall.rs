@@ -2,10 +2,11 @@
 
 use atoll_model::protection::{FirewallMode, FirewallRule};
 use atoll_process::text::chain;
-use atoll_waf::{Request, RuleSet, Tuning};
+use atoll_waf::{Request, RuleSet, Tuning, Verdict};
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::{Arc, Once, OnceLock};
+use std::time::Duration;
 use tracing::{info, warn};
 
 /// The rule set. An operator's own is loaded at the start, so that a mistake in it shows then. Debian's is loaded once an
@@ -74,12 +75,34 @@ impl Firewall {
 
     /// Says why a request is an attack: which rules have matched what, scrubbed.
     pub(crate) fn objection(&self, rules: &RuleSet, request: &Request<'_>) -> Option<String> {
-        let (FirewallRule { paranoia, threshold, whole_body, .. }, except) = &*self.0;
-        if *whole_body && !request.is_body_whole {
-            return Some("the body is a stream, or longer than `body`".to_owned());
-        }
-        let verdict = rules.inspect(request, &Tuning { paranoia: *paranoia, threshold: *threshold, except });
-        let findings = || verdict.findings.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
-        verdict.blocks.then(|| format!("score {}: {}", verdict.score, findings()))
+        self.body_objection(request).or_else(|| objection_in(&rules.inspect(request, &self.tuning())))
     }
+
+    /// Returns what [`Self::objection`] does, or `None` if that takes longer than about `time_max`.
+    pub(crate) fn try_objection(
+        &self,
+        rules: &RuleSet,
+        request: &Request<'_>,
+        time_max: Duration,
+    ) -> Option<Option<String>> {
+        match self.body_objection(request) {
+            None => rules.try_inspect(request, &self.tuning(), time_max).as_ref().map(objection_in),
+            objection => Some(objection),
+        }
+    }
+
+    fn body_objection(&self, request: &Request<'_>) -> Option<String> {
+        (self.0.0.whole_body && !request.is_body_whole)
+            .then(|| "the body is a stream, or longer than `body`".to_owned())
+    }
+
+    fn tuning(&self) -> Tuning<'_> {
+        let (FirewallRule { paranoia, threshold, .. }, except) = &*self.0;
+        Tuning { paranoia: *paranoia, threshold: *threshold, except }
+    }
+}
+
+fn objection_in(verdict: &Verdict) -> Option<String> {
+    let findings = || verdict.findings.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+    verdict.blocks.then(|| format!("score {}: {}", verdict.score, findings()))
 }

@@ -3,26 +3,57 @@
 use atoll_model::Reason;
 use atoll_routing::limit::counter_of;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// How long a request waits for its turn. It holds a place at the edge meanwhile, which bounds the queue.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 const LANES: usize = 256;
+/// How long work may hold up a worker, to save the hand-off to a thread: about as long as a TLS handshake does.
+const INLINE_TIME_MAX: Duration = Duration::from_micros(300);
+/// After work that took longer, this many jobs of its lane go straight to a thread. So a flood of slow jobs costs the
+/// workers about 10 µs each.
+const INLINE_BACKOFF_JOBS: u32 = 32;
 
 /// Organizations queue in lanes of their own before they queue for a thread. So a flood at one delays the others by a
 /// few jobs, and not by its whole queue.
 #[derive(Debug)]
 pub(crate) struct Offload {
     threads: Arc<Semaphore>,
-    lanes: Vec<Arc<Semaphore>>,
+    lanes: Vec<Lane>,
+}
+
+#[derive(Debug)]
+struct Lane {
+    places: Arc<Semaphore>,
+    /// Jobs until the next one is tried on a worker.
+    backoff: AtomicU32,
 }
 
 impl Offload {
     /// One organization can keep all threads busy but one.
     pub(crate) fn new(workers: usize) -> Self {
         let places = |count| Arc::new(Semaphore::new(count));
-        Self { threads: places(workers + 1), lanes: (0..LANES).map(|_| places(workers)).collect() }
+        let lane = |_| Lane { places: places(workers), backoff: AtomicU32::new(0) };
+        Self { threads: places(workers + 1), lanes: (0..LANES).map(lane).collect() }
+    }
+
+    fn lane(&self, org: &str) -> &Lane {
+        &self.lanes[counter_of(0, org.as_bytes()) as usize % LANES]
+    }
+
+    /// Tries work on this thread. It gets a time, after which it must give up. `None` means that it is for [`Self::run`].
+    pub(crate) fn try_inline<T>(&self, org: &str, work: impl FnOnce(Duration) -> Option<T>) -> Option<T> {
+        let backoff = &self.lane(org).backoff;
+        if backoff.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |jobs| jobs.checked_sub(1)).is_ok() {
+            return None;
+        }
+        let output = work(INLINE_TIME_MAX);
+        if output.is_none() {
+            backoff.store(INLINE_BACKOFF_JOBS, Ordering::Relaxed);
+        }
+        output
     }
 
     pub(crate) async fn run<T: Send + 'static>(
@@ -30,7 +61,7 @@ impl Offload {
         org: &str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Reason> {
-        let lane = Arc::clone(&self.lanes[counter_of(0, org.as_bytes()) as usize % LANES]);
+        let lane = Arc::clone(&self.lane(org).places);
         let turn = async { (lane.acquire_owned().await, Arc::clone(&self.threads).acquire_owned().await) };
         let turn = tokio::time::timeout(WAIT_MAX, turn).await.map_err(|_| Reason::EdgeFull)?;
         // The work keeps its turn when the client leaves.
@@ -44,3 +75,18 @@ impl Offload {
 
 /// What is logged if [`Offload::run`] fails.
 pub(crate) const NO_TURN: &str = "the edge has no CPU time for the check";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_work_keeps_only_its_organization_off_the_workers_for_a_while() {
+        let offload = Offload::new(1);
+        let is_inline = |org| offload.try_inline(org, |_| Some(())).is_some();
+        assert!(is_inline("slow"));
+        assert_eq!(offload.try_inline("slow", |_| None::<()>), None);
+        assert!((0..INLINE_BACKOFF_JOBS).all(|_| !is_inline("slow") && is_inline("other")));
+        assert!(is_inline("slow"));
+    }
+}

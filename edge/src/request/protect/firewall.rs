@@ -11,6 +11,7 @@ use crate::request::route::target_of;
 use atoll_model::Reason;
 use atoll_proxy::Exchange;
 use atoll_waf::Request;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 pub(crate) async fn inspect(
@@ -45,24 +46,31 @@ async fn judge(
         .ok_or_else(|| Refusal::new(Reason::EdgeFull, &rule.name, "the edge has no memory for the body"))?;
     let (request, client) = (&exchange.request, check.worker.shared.client_of(exchange));
     let (method, version, mut headers) =
-        (request.method().clone(), request.version(), request.headers().clone());
+        (request.method(), request.version(), Cow::Borrowed(request.headers()));
     if let Some(known) = request.extensions().get::<AuthenticatedUser>() {
-        known.hide_credentials(&mut headers);
+        known.hide_credentials(headers.to_mut());
     }
-    let (authority, target) = (exchange.authority().to_owned(), target_of(exchange).to_owned());
+    let (authority, target, is_body_whole) = (exchange.authority(), target_of(exchange), body.is_whole);
+    let request = Request {
+        method,
+        version,
+        authority,
+        target,
+        headers: &headers,
+        client,
+        body: &body.bytes,
+        is_body_whole,
+    };
+    if let Some(result) = judge_inline(check, rule, &request) {
+        return result;
+    }
+    let (method, headers) = (method.clone(), headers.into_owned());
+    let (authority, target) = (authority.to_owned(), target.to_owned());
     let (engine, firewall) = (Arc::clone(&check.own.firewall), rule.does.clone());
     let work = move || {
         let (method, authority, target, headers) = (&method, authority.as_str(), target.as_str(), &headers);
-        let request = Request {
-            method,
-            version,
-            authority,
-            target,
-            headers,
-            client,
-            body: &body.bytes,
-            is_body_whole: body.is_whole,
-        };
+        let request =
+            Request { method, version, authority, target, headers, client, body: &body.bytes, is_body_whole };
         engine.rules().map(|rules| firewall.objection(rules, &request))
     };
     match check.own.inspecting.run(check.org, work).await {
@@ -71,4 +79,16 @@ async fn judge(
         Ok(Err(why)) => Err(Refusal::new(Reason::CheckUnavailable, &rule.name, why)),
         Err(reason) => Err(Refusal::new(reason, &rule.name, NO_TURN)),
     }
+}
+
+/// Most requests take less time to inspect than to hand to another thread. Returns `None` for the others.
+fn judge_inline(
+    check: &CheckContext<'_>,
+    rule: &Rule<Firewall>,
+    request: &Request<'_>,
+) -> Option<CheckResult> {
+    let rules = check.own.firewall.loaded().ok().filter(|_| request.is_small())?;
+    let work = |time_max| rule.does.try_objection(rules, request, time_max);
+    let objection = check.own.inspecting.try_inline(check.org, work)?;
+    Some(objection.map_or(Ok(()), |why| Err(Refusal::new(Reason::FirewallBlocked, &rule.name, why))))
 }
