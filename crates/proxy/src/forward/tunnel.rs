@@ -1,11 +1,13 @@
 //! Tunnels from an edge, or from another region's gateway, to a gateway: HTTP/2 connections with a control stream beside
 //! the requests. That stream measures the round trip, detects a dead peer, and carries headroom and drain.
 
+mod activity;
 mod client;
 mod frames;
 mod rtt;
 mod server;
 
+pub use activity::TunnelActivity;
 pub use client::{Tunnel, TunnelConfig, TunnelState};
 pub use server::{ControlStream, is_control_stream, serve_control_stream};
 

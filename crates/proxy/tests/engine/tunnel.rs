@@ -4,7 +4,7 @@ use super::support::*;
 use atoll_identity::Identity;
 use atoll_model::Role;
 use atoll_proxy::forward::tunnel::{
-    ControlStream, Tunnel, TunnelConfig, is_control_stream, serve_control_stream,
+    ControlStream, Tunnel, TunnelActivity, TunnelConfig, is_control_stream, serve_control_stream,
 };
 use atoll_proxy::http::client::{MeshConnector, MeshPeerConfig, SendFault, SendTimeouts};
 use atoll_proxy::http::server::ServerLimits;
@@ -12,23 +12,32 @@ use atoll_proxy::{Body, Downstream, ProxyMetrics};
 use atoll_wire::tunnel::ClusterHeadroom;
 use http::Response;
 use http_body_util::BodyExt as _;
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::Instant;
 
 /// Takes three seconds on the slow link.
 const LARGE_BYTES: usize = 480 * 1024;
 
 async fn gateway(identity: &Identity, drain: atoll_process::Drain) -> Served {
+    let used = ClusterHeadroom { cluster: "default/shop/web".to_owned(), healthy: 3, in_flight: 1 };
+    gateway_with(identity, drain, vec![used]).await
+}
+
+async fn gateway_with(
+    identity: &Identity,
+    drain: atoll_process::Drain,
+    headroom: Vec<ClusterHeadroom>,
+) -> Served {
     let control = ControlStream {
         node: "fra1-gateway".to_owned(),
         region: "fra".to_owned(),
-        headroom: Rc::new(|| {
-            vec![ClusterHeadroom { cluster: "default/shop/web".to_owned(), healthy: 3, in_flight: 1 }]
-        }),
+        headroom: Rc::new(move || headroom.clone()),
         drain,
         metrics: ProxyMetrics::unregistered(),
     };
@@ -55,12 +64,17 @@ async fn gateway(identity: &Identity, drain: atoll_process::Drain) -> Served {
 }
 
 fn tunnel(ca: &Ca, address: SocketAddr, delay: Duration) -> Tunnel {
+    tunnel_with(ca, address, delay, TunnelActivity::default())
+}
+
+fn tunnel_with(ca: &Ca, address: SocketAddr, delay: Duration, activity: TunnelActivity) -> Tunnel {
     let connector =
         MeshConnector::new(&ca.node("fra1-edge", Role::Edge), policy(Role::Gateway)).with_read_delay(delay);
     let config = TunnelConfig {
         peer: MeshPeerConfig { connections: 2, ..MeshPeerConfig::far(address) },
         node: "fra1-edge".to_owned(),
         region: "fra".to_owned(),
+        activity,
     };
     Tunnel::open(config, connector, ProxyMetrics::unregistered())
 }
@@ -118,7 +132,7 @@ fn a_gateway_that_falls_silent_is_dead_within_seconds_and_its_streams_fail() {
         });
         until("it is under way", || tunnel.peer().in_flight() == 1).await;
         silence.send_replace(true);
-        let started = tokio::time::Instant::now();
+        let started = Instant::now();
         let error = slow.await.unwrap().unwrap_err();
         assert_eq!((error.fault, error.sent), (SendFault::Reset, true));
         assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
@@ -162,5 +176,76 @@ fn pings_that_wait_behind_data_on_a_slow_link_do_not_end_the_tunnel() {
         let mut upload = get("/upload").map(|_| Body::full(vec![0; LARGE_BYTES]));
         *upload.method_mut() = http::Method::POST;
         assert_eq!(exchange(upload).await, LARGE_BYTES.to_string());
+    });
+}
+
+/// One direction of a link that notes when it last carried something.
+async fn watched_link(
+    mut from: OwnedReadHalf,
+    mut to: OwnedWriteHalf,
+    last: Rc<Cell<Instant>>,
+) -> std::io::Result<()> {
+    let mut packet = [0; 8192];
+    while let length @ 1.. = from.read(&mut packet).await? {
+        last.set(Instant::now());
+        to.write_all(&packet[..length]).await?;
+    }
+    Ok(())
+}
+
+/// Opens a tunnel, and waits until both ends have been silent for longer than those of an active one ever are.
+async fn paused_tunnel(ca: &Ca, gateway: SocketAddr) -> (Tunnel, TunnelActivity) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    // By then the gateway has sent its first headroom.
+    let activity = TunnelActivity::new(Duration::from_secs(2));
+    let tunnel = tunnel_with(ca, listener.local_addr().unwrap(), Duration::ZERO, activity.clone());
+    let last = Rc::new(Cell::new(Instant::now()));
+    let noted = Rc::clone(&last);
+    tokio::task::spawn_local(async move {
+        while let Ok((near, _)) = listener.accept().await {
+            let (near, far) = (near.into_split(), TcpStream::connect(gateway).await.unwrap().into_split());
+            tokio::task::spawn_local(watched_link(near.0, far.1, Rc::clone(&noted)));
+            tokio::task::spawn_local(watched_link(far.0, near.1, Rc::clone(&noted)));
+        }
+    });
+    until("it pauses", || tunnel.state().connected && last.get().elapsed() > Duration::from_secs(1)).await;
+    (tunnel, activity)
+}
+
+/// How long a paused tunnel takes to notice that its gateway has fallen silent.
+async fn detection_time(is_worker_used: bool) -> Duration {
+    let ca = Ca::new();
+    let (_trigger, drain) = atoll_process::drain::channel();
+    let server = gateway_with(&ca.node("fra1-gateway", Role::Gateway), drain, Vec::new()).await;
+    let (relay, silence) = relay_to(server.address).await;
+    let (tunnel, activity) = paused_tunnel(&ca, relay).await;
+    silence.send_replace(true);
+    let started = Instant::now();
+    if is_worker_used {
+        activity.note_use();
+    }
+    until("it is known to be dead", || !tunnel.state().connected).await;
+    started.elapsed()
+}
+
+#[test]
+fn an_idle_tunnel_pauses_until_its_worker_uses_any_tunnel() {
+    run_over_both(|| async {
+        let (used, idle) = tokio::join!(detection_time(true), detection_time(false));
+        assert!(used < Duration::from_secs(3) && idle < Duration::from_secs(7), "{used:?} {idle:?}");
+    });
+}
+
+#[test]
+fn a_paused_tunnel_hears_of_a_drain_at_once() {
+    run(async {
+        let ca = Ca::new();
+        let (trigger, drain) = atoll_process::drain::channel();
+        let server = gateway_with(&ca.node("fra1-gateway", Role::Gateway), drain, Vec::new()).await;
+        let (tunnel, _activity) = paused_tunnel(&ca, server.address).await;
+        trigger.start();
+        let started = Instant::now();
+        until("the drain is heard", || !tunnel.state().connected).await;
+        assert!(started.elapsed() < Duration::from_secs(2), "{:?}", started.elapsed());
     });
 }

@@ -35,6 +35,9 @@ pub struct Hello {
 pub struct Ping {
     #[prost(uint64, tag = "1")]
     pub nonce: u64,
+    /// Set by an idle edge: its next ping may come this much later than usual.
+    #[prost(uint32, tag = "2")]
+    pub pause_ms: u32,
 }
 /// Sent by the gateway, for the clusters that this edge has used lately.
 #[derive(Clone, PartialEq, ::prost::Message)]

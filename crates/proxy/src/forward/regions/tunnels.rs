@@ -5,7 +5,7 @@ use super::known::{Gateway, Gateways, RegionHealth};
 use super::tunnel_states::{TunnelEntry, TunnelStates};
 use super::view::{RegionView, region_views};
 use crate::forward::request::Destination;
-use crate::forward::tunnel::{Tunnel, TunnelConfig, TunnelState};
+use crate::forward::tunnel::{Tunnel, TunnelActivity, TunnelConfig, TunnelState};
 use crate::http::client::{MeshConnector, MeshPeerConfig};
 use crate::metrics::ProxyMetrics;
 use atoll_identity::{Identity, PeerPolicy};
@@ -50,11 +50,12 @@ struct OpenTunnel {
 pub(super) struct Tunnels {
     facts: TunnelFacts,
     open: RefCell<BTreeMap<NodeName, OpenTunnel>>,
+    activity: TunnelActivity,
 }
 
 impl Tunnels {
     pub(super) fn new(facts: TunnelFacts) -> Self {
-        Self { facts, open: RefCell::default() }
+        Self { facts, open: RefCell::default(), activity: TunnelActivity::default() }
     }
 
     pub(super) fn facts(&self) -> &TunnelFacts {
@@ -103,6 +104,7 @@ impl Tunnels {
             },
             node: facts.node.to_string(),
             region: facts.region.to_string(),
+            activity: self.activity.clone(),
         };
         Tunnel::open(config, connector, facts.metrics.clone())
     }
@@ -159,6 +161,7 @@ impl Tunnels {
         tried: &[NodeName],
         random: u64,
     ) -> Option<(NodeName, Tunnel, endpoint::EndpointState)> {
+        self.activity.note_use();
         let open = self.open.borrow();
         let of_region = || open.values().filter(|open| open.gateway.region == *region);
         let candidate = |open: &OpenTunnel| {

@@ -1,5 +1,6 @@
 //! The end of a tunnel that sends requests.
 
+use super::activity::TunnelActivity;
 use super::frames::{FrameReader, FrameWriter, frame_body};
 use super::rtt::Rtt;
 use super::{CONTROL_AUTHORITY, CONTROL_PATH, WIRE_VERSION};
@@ -21,9 +22,11 @@ use tracing::{debug, info, warn};
 
 /// Interval of the checks on a connection.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Pings at every second check. Each edge has connections to each gateway, so the cost of an idle one counts many
-/// times.
+/// Pings at every second check.
 const PING_AFTER: u32 = 2;
+/// The pause after a pong while the worker is idle. Each edge has connections to each gateway, so the cost of an idle
+/// one counts many times. After five seconds, the keep-alives of both ends would ping instead.
+const IDLE_PAUSE_MS: u32 = 4000;
 /// A gateway that has sent nothing for this long counts as dead.
 const DEAD_AFTER: Duration = Duration::from_millis(1500);
 const PINGS_OUT_MAX: usize = 16;
@@ -39,6 +42,8 @@ pub struct TunnelConfig {
     pub node: String,
     /// Region of this node, for the gateway's log.
     pub region: String,
+    /// Shared by the tunnels of a worker. Whoever picks one for a request notes that here.
+    pub activity: TunnelActivity,
 }
 
 /// State of a tunnel at one moment.
@@ -77,6 +82,7 @@ impl Tunnel {
         let shared = Rc::new(Shared {
             node: config.node,
             region: config.region,
+            activity: config.activity,
             live: std::cell::RefCell::default(),
             rtt: std::cell::RefCell::default(),
             state: Arc::clone(&state),
@@ -124,6 +130,7 @@ impl Tunnel {
 struct Shared {
     node: String,
     region: String,
+    activity: TunnelActivity,
     /// Connections whose control stream answers: random id → whether the connection drains.
     live: std::cell::RefCell<HashMap<u64, bool>>,
     /// Belongs to the path, so all connections share it: a new one on a busy path would start without a good sample.
@@ -204,6 +211,7 @@ async fn control(shared: Rc<Shared>, connection: PeerConnection) {
         silence: IdleTimeout::new(Instant::now()),
         received: 0,
         draining: false,
+        may_pause: false,
     };
     let why = session.run(FrameReader::new(response.into_body())).await;
     info!(gateway, why, "a tunnel connection ended");
@@ -221,6 +229,8 @@ struct Session {
     /// The connection's count of bytes at the last sign of life.
     received: u64,
     draining: bool,
+    /// Whether the last ping has announced a pause.
+    may_pause: bool,
 }
 
 /// Measures how long the gateway has been silent while this thread was listening. When the thread itself was held up,
@@ -253,7 +263,15 @@ impl Session {
         let mut ticks = tokio::time::interval(LOOK_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut looks = 0_u32;
+        let mut is_paused = false;
+        let activity = self.shared.activity.clone();
         loop {
+            if self.draining && is_paused {
+                ticks.reset_immediately();
+            } else if self.may_pause && self.out.is_empty() && !self.draining {
+                (self.may_pause, is_paused) = (false, true);
+                ticks.reset_after(Duration::from_millis(IDLE_PAUSE_MS.into()));
+            }
             tokio::select! {
                 // Frames first: after a pause of this thread, the pongs have already arrived.
                 biased;
@@ -265,16 +283,19 @@ impl Session {
                         return "the control stream broke";
                     }
                 },
+                () = activity.resumed(), if is_paused => {
+                    ticks.reset();
+                    (is_paused, looks) = (false, 1);
+                    self.end_pause();
+                }
                 _ = ticks.tick() => {
-                    // On a congested link, the pong waits behind the data that arrives.
-                    if self.connection.received() != self.received {
-                        self.note_sign_of_life(Instant::now());
+                    if is_paused {
+                        (is_paused, looks) = (false, 1);
+                        self.end_pause();
+                        continue;
                     }
-                    if self.silence.at_tick(Instant::now()) > DEAD_AFTER {
-                        return "the gateway does not answer pings";
-                    }
-                    if self.draining && self.connection.in_flight() == 0 {
-                        return "the gateway drains and nothing is in flight";
+                    if let Some(why) = self.check() {
+                        return why;
                     }
                     looks = looks.wrapping_add(1);
                     if looks % PING_AFTER == 1 {
@@ -283,6 +304,28 @@ impl Session {
                 }
             }
         }
+    }
+
+    /// Returns why the connection is of no more use, if it is not.
+    fn check(&mut self) -> Option<&'static str> {
+        // On a congested link, the pong waits behind the data that arrives.
+        if self.connection.received() != self.received {
+            self.note_sign_of_life(Instant::now());
+        }
+        if self.silence.at_tick(Instant::now()) > DEAD_AFTER {
+            return Some("the gateway does not answer pings");
+        }
+        if self.connection.in_flight() > 0 {
+            self.shared.activity.note_use();
+            return None;
+        }
+        self.draining.then_some("the gateway drains and nothing is in flight")
+    }
+
+    fn end_pause(&mut self) {
+        // The gateway was asked nothing, so its silence counts from now.
+        self.note_sign_of_life(Instant::now());
+        self.ping();
     }
 
     fn note_sign_of_life(&mut self, now: Instant) {
@@ -295,14 +338,17 @@ impl Session {
         if self.out.len() == PINGS_OUT_MAX {
             self.out.pop_front();
         }
-        if self.writer.write(Frame::Ping(Ping { nonce: self.nonce })) {
+        let is_idle = self.shared.activity.is_idle(Instant::now());
+        let pause_ms = if is_idle { IDLE_PAUSE_MS } else { 0 };
+        if self.writer.write(Frame::Ping(Ping { nonce: self.nonce, pause_ms })) {
+            self.may_pause = is_idle;
             self.out.push_back((self.nonce, Instant::now()));
         }
     }
 
     fn take(&mut self, frame: Frame) {
         match frame {
-            Frame::Pong(Ping { nonce }) => {
+            Frame::Pong(Ping { nonce, .. }) => {
                 let Some(at) = self.out.iter().position(|(sent, _)| *sent == nonce) else {
                     return;
                 };

@@ -155,7 +155,7 @@ mod tests {
     proptest! {
         #[test]
         fn frames_survive_any_splitting(nonces in proptest::collection::vec(any::<u64>(), 0..20), piece in 1_usize..40) {
-            let sent: Vec<_> = nonces.iter().map(|nonce| frame::Frame::Ping(Ping { nonce: *nonce })).collect();
+            let sent: Vec<_> = nonces.iter().map(|nonce| frame::Frame::Ping(Ping { nonce: *nonce, pause_ms: 0 })).collect();
             let bytes: Vec<u8> = sent.iter().cloned().flat_map(encode).collect();
             let pieces = bytes.chunks(piece).map(Bytes::copy_from_slice).collect();
             prop_assert_eq!(read_all(pieces).unwrap(), sent);

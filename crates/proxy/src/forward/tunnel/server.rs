@@ -11,8 +11,9 @@ use atoll_process::Drain;
 use atoll_wire::tunnel::{self, ClusterHeadroom, Headroom, Hello, frame::Frame};
 use http::{Method, Response};
 use std::rc::Rc;
+use std::sync::LazyLock;
 use std::time::Duration;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 use tracing::debug;
 
 const HEADROOM_EVERY: Duration = Duration::from_millis(100);
@@ -80,15 +81,17 @@ async fn run(mut frames: FrameReader, writer: FrameWriter, control: ControlStrea
     let mut draining = false;
     // While the edge uses no cluster here, only its pings trigger a check whether that has changed.
     let mut is_used = true;
-    let mut heartbeat =
-        tokio::time::interval_at(tokio::time::Instant::now() + HEARTBEAT_AFTER, HEARTBEAT_AFTER);
+    let mut heartbeat = tokio::time::interval_at(Instant::now() + HEARTBEAT_AFTER, HEARTBEAT_AFTER);
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ping_due = Instant::now();
     loop {
         tokio::select! {
             frame = frames.next() => match frame {
                 Ok(Some(Frame::Ping(ping))) => {
                     writer.write(Frame::Pong(ping));
-                    heartbeat.reset();
+                    let now = Instant::now();
+                    ping_due = now + HEARTBEAT_AFTER + Duration::from_millis(ping.pause_ms.into());
+                    heartbeat.reset_at(if ping.pause_ms == 0 { ping_due } else { shared_tick(now) });
                     if !is_used && !(control.headroom)().is_empty() {
                         is_used = true;
                         ticks.reset_immediately();
@@ -101,8 +104,15 @@ async fn run(mut frames: FrameReader, writer: FrameWriter, control: ControlStrea
                     return;
                 }
             },
-            // Nonces of pings begin at 1.
-            _ = heartbeat.tick() => drop(writer.write(Frame::Pong(tunnel::Ping { nonce: 0 }))),
+            due = heartbeat.tick() => {
+                // A request ends the pause: the ping that says so may wait behind its body.
+                if due < ping_due && (control.headroom)().is_empty() {
+                    heartbeat.reset_at(shared_tick(Instant::now()));
+                } else {
+                    // Nonces of pings begin at 1.
+                    writer.write(Frame::Pong(tunnel::Ping::default()));
+                }
+            }
             _ = ticks.tick(), if is_used => {
                 let mut now = (control.headroom)();
                 now.truncate(CLUSTERS_MAX);
@@ -125,4 +135,11 @@ async fn run(mut frames: FrameReader, writer: FrameWriter, control: ControlStrea
             () = writer.closed() => return,
         }
     }
+}
+
+/// The next of the moments at which all paused streams are checked, so that their worker wakes once for all of them.
+fn shared_tick(now: Instant) -> Instant {
+    static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let past_ns = now.saturating_duration_since(*EPOCH).as_nanos() % HEARTBEAT_AFTER.as_nanos();
+    now + (HEARTBEAT_AFTER - Duration::from_nanos(past_ns as u64))
 }
