@@ -4,6 +4,7 @@ use atoll_identity::PeerPolicy;
 use atoll_model::{NodeName, RegionName, Role, SiteName};
 use atoll_proxy::forward::regions::TunnelFacts;
 use atoll_proxy::http::client::{MeshConnector, MeshPeer, MeshPeerConfig, SendError, SendTimeouts};
+use atoll_proxy::net::workers::spawn_task;
 use atoll_proxy::{Body, Downstream};
 use atoll_routing::tier::EdgeAt;
 use atoll_wire::record::NodeFacts;
@@ -11,12 +12,18 @@ use http::{Request, Response};
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long an edge may leave pings unanswered. After that it is given up, and requests that wait for it go to the
 /// region.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// A connection that no request has used for a whole such interval is closed. Otherwise an idle edge would go on pinging
+/// every edge that it has ever asked.
+const SWEEP_EVERY: Duration = Duration::from_secs(60);
+
+type OpenPeers = RefCell<HashMap<NodeName, OpenPeer>>;
 
 /// Another edge that can be asked.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,18 +63,23 @@ impl PeerEdge {
 pub(crate) struct EdgeConnections {
     site: SiteName,
     facts: TunnelFacts,
-    open: RefCell<HashMap<NodeName, OpenPeer>>,
+    open: Rc<OpenPeers>,
 }
 
 #[derive(Debug)]
 struct OpenPeer {
     edge: PeerEdge,
     peer: MeshPeer,
+    /// Whether a request has begun since the last sweep.
+    was_used: bool,
 }
 
 impl EdgeConnections {
+    /// Must be called on a worker.
     pub(crate) fn new(site: SiteName, facts: TunnelFacts) -> Self {
-        Self { site, facts, open: RefCell::default() }
+        let open = Rc::default();
+        spawn_task("unused edge connections", &facts.metrics, sweep(Rc::downgrade(&open)));
+        Self { site, facts, open }
     }
 
     /// This edge's own name and place.
@@ -97,13 +109,14 @@ impl EdgeConnections {
 
     fn connection_to(&self, edges: &[PeerEdge], edge: &PeerEdge) -> MeshPeer {
         let mut open = self.open.borrow_mut();
-        if let Some(known) = open.get(&edge.name).filter(|known| known.edge.address == edge.address) {
+        if let Some(known) = open.get_mut(&edge.name).filter(|known| known.edge.address == edge.address) {
+            known.was_used = true;
             return known.peer.clone();
         }
         // Also close the connections to edges that no longer exist.
         open.retain(|name, _| edges.iter().any(|edge| edge.name == *name));
         let peer = self.open_to(edge);
-        open.insert(edge.name.clone(), OpenPeer { edge: edge.clone(), peer: peer.clone() });
+        open.insert(edge.name.clone(), OpenPeer { edge: edge.clone(), peer: peer.clone(), was_used: true });
         peer
     }
 
@@ -118,6 +131,15 @@ impl EdgeConnections {
         };
         let config = MeshPeerConfig { keep_alive: KEEP_ALIVE, ..config };
         MeshPeer::open(config, connector.with_read_delay(delay), facts.metrics.clone())
+    }
+}
+
+async fn sweep(open: Weak<OpenPeers>) {
+    loop {
+        tokio::time::sleep(SWEEP_EVERY).await;
+        let Some(open) = open.upgrade() else { return };
+        // This also forgets a failure to connect, so that the edge is tried again.
+        open.borrow_mut().retain(|_, open| std::mem::take(&mut open.was_used) || open.peer.in_flight() > 0);
     }
 }
 
