@@ -57,6 +57,7 @@ fn write_lines(lines: &Receiver<Entry>, fields: &[Field], to: impl Write) {
         let next = match lines.try_recv() {
             Ok(line) => Ok(line),
             Err(TryRecvError::Disconnected) => Err(RecvTimeoutError::Disconnected),
+            Err(TryRecvError::Empty) if !unflushed => lines.recv().map_err(RecvTimeoutError::from),
             Err(TryRecvError::Empty) => {
                 std::thread::sleep(REST);
                 lines.recv_timeout(Duration::from_millis(200))
@@ -67,11 +68,10 @@ fn write_lines(lines: &Receiver<Entry>, fields: &[Field], to: impl Write) {
                 unflushed = true;
                 line.write_line(fields, &mut to)
             }
-            Err(RecvTimeoutError::Timeout) if unflushed => {
+            Err(RecvTimeoutError::Timeout) => {
                 unflushed = false;
                 to.flush()
             }
-            Err(RecvTimeoutError::Timeout) => Ok(()),
             Err(RecvTimeoutError::Disconnected) => {
                 // Nobody is left to tell of an error at the very end.
                 let _unheard = to.flush();
