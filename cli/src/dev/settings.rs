@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 /// Each region needs its own loopback address and three processes.
-const REGIONS_MAX: usize = 16;
+const REGIONS_MAX: usize = 20;
 /// Maximum length of the data folder's path for admin sockets: a unix socket's path has at most 107
 /// bytes, and up to 45 are appended to the folder. Nodes work without admin sockets, so a longer
 /// path gives a note, not an error.
