@@ -415,7 +415,7 @@ mod tests {
                 let mut out = BytesMut::new();
                 writer.request(&mut out, &sent, &[]);
                 sent = read_request(out.freeze(), passes).unwrap();
-                let is_read = sent.headers.keys().any(|name| !is_for_hops(number_of(name.as_str()), name.as_str()) && name != HOST);
+                let is_read = sent.headers.keys().any(|name| !is_for_hops(number_of(name.as_str()), name.as_ref()) && name != HOST);
                 prop_assert!(!passes || !is_read);
             }
             prop_assert_eq!(&sent.headers, &expected.headers);
