@@ -47,7 +47,7 @@ impl Engine {
     #[must_use]
     pub fn with_stock_images() -> Option<Self> {
         let engine = crate::require::all(&["debootstrap"]).then(|| Self::start_with(true)).flatten()?;
-        stock::provide(&engine);
+        watchdog::without_limit(|| stock::provide(&engine));
         Some(engine)
     }
 

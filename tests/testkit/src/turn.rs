@@ -68,7 +68,7 @@ impl Turn {
             () if is_in("quiet") => QUIET,
             () => ORDINARY,
         };
-        Self::take(me.id(), kind)
+        crate::watchdog::without_limit(|| Self::take(me.id(), kind))
     }
 
     fn take(test: ThreadId, kind: Kind) -> Self {
