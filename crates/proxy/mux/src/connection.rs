@@ -183,12 +183,6 @@ impl Connection {
         self
     }
 
-    /// How much the windows of streams may still grow.
-    #[must_use]
-    pub fn spare_window(&self) -> u32 {
-        self.0.spare_window.left()
-    }
-
     /// Takes what has arrived.
     ///
     /// # Errors

@@ -12,9 +12,6 @@ const SHARED_BYTES_MIN: u32 = 8 * 1024;
 const FIRST_SHARE_BYTES: u32 = 256 * 1024;
 /// A reader that has taken less may only have filled the buffers of its socket.
 const PROVEN_BYTES: u32 = 256 * 1024;
-/// Credit is due at half a window, or at this much. A sender that waits for half of a wide window looks
-/// application-limited to BBR, which then stays in startup and keeps the link's queue full.
-const OWED_BYTES_MAX: u32 = 512 * 1024;
 
 /// Bytes by which several windows may grow, all in all. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -218,7 +215,7 @@ impl ReceiveWindow {
     pub fn resume(&mut self) -> u32 {
         self.owed += std::mem::take(&mut self.held);
         let wanted = self.wanted();
-        if self.size - self.owed > (wanted / 2).max(wanted.saturating_sub(OWED_BYTES_MAX)) {
+        if self.size - self.owed > wanted / 2 {
             return 0;
         }
         let less = if std::mem::take(&mut self.has_waited) { 0 } else { self.narrow() };
@@ -312,17 +309,6 @@ mod tests {
         window.note_wait();
         window.widen(spare);
         window.open
-    }
-
-    #[test]
-    fn a_wide_window_is_refilled_long_before_half_of_it_is_used() {
-        let mut window = window(WindowPolicy::Own(8 << 20));
-        let credits = [(); 4].map(|()| {
-            assert!(window.receive(256 << 10));
-            window.take(256 << 10);
-            window.resume()
-        });
-        assert_eq!(credits, [0, 512 << 10, 0, 512 << 10]);
     }
 
     #[test]

@@ -73,11 +73,6 @@ impl Connection {
         }
     }
 
-    /// Whether a response on it has outgrown its window.
-    pub(crate) fn has_bulk_transfer(&self) -> bool {
-        matches!(self, Self::Mux(connection) if connection.has_bulk_transfer())
-    }
-
     /// Sends a request that belongs to no client. It occupies a stream for as long as its response lasts.
     pub(crate) async fn send_own(&self, request: Request<Body>) -> Result<Response<Body>, SendError> {
         let (head, body) = request.into_parts();

@@ -322,19 +322,15 @@ impl MeshPeer {
         ))
     }
 
-    /// Picks the open connection with the fewest streams, and if possible one without a bulk transfer, whose content a
-    /// response would wait behind. Waits for one that is being opened.
+    /// Picks the open connection with the fewest streams. Waits for one that is being opened.
     async fn pick(&self) -> Result<Connection, (SendFault, String)> {
         let inner = &self.0.inner;
         let mut deadline = None;
         loop {
             let open = inner.slots.iter().filter_map(Slot::candidate);
-            let is_full = |one: &Connection| {
-                one.occupancy().streams() >= one.occupancy().streams_max().min(inner.config.streams_max)
-            };
-            let rank = |one: &Connection| (is_full(one), one.has_bulk_transfer(), one.occupancy().streams());
-            if let Some(found) = open.min_by_key(rank) {
-                if !is_full(&found) {
+            if let Some(found) = open.min_by_key(|connection| connection.occupancy().streams()) {
+                if found.occupancy().streams() < found.occupancy().streams_max().min(inner.config.streams_max)
+                {
                     return Ok(found);
                 }
                 return Err((SendFault::Full, "every connection has its most streams".to_owned()));

@@ -32,8 +32,8 @@ pub(crate) struct MuxConnection {
     pub(in crate::http::client) occupancy: Occupancy,
     /// The window of a response whose client takes any amount.
     stream_window: u32,
-    /// How much windows may grow. 0 if the peer is so near that content can be asked for when it is needed.
-    spare_window: u32,
+    /// Whether the peer is so near that content can be asked for when it is needed.
+    is_near: bool,
 }
 
 impl Drop for MuxConnection {
@@ -68,7 +68,7 @@ impl MuxConnection {
             mux: mux.clone(),
             occupancy: Occupancy::new(mux.streams_max()),
             stream_window: config.stream_window,
-            spare_window: config.spare_window,
+            is_near: config.spare_window == 0,
         });
         let keep_alive = config
             .keep_alive
@@ -115,17 +115,11 @@ impl MuxConnection {
         Ok(Response::from_parts(head, body))
     }
 
-    pub(super) fn has_bulk_transfer(&self) -> bool {
-        self.mux.spare_window() < self.spare_window
-    }
-
     fn window_policy<'a>(&self, allowance: &'a ResponseWindow) -> WindowPolicy<'a> {
         let most = self.stream_window;
         match *allowance {
             ResponseWindow::Budget(ref budget) => WindowPolicy::Shared(budget),
-            ResponseWindow::Credit(demand) if self.spare_window == 0 => {
-                WindowPolicy::Following { demand, most }
-            }
+            ResponseWindow::Credit(demand) if self.is_near => WindowPolicy::Following { demand, most },
             // The previous hop may be near, with a window that is too small for a high-latency link.
             ResponseWindow::Credit(bytes) => WindowPolicy::Own(most.min(bytes.saturating_mul(4))),
             ResponseWindow::Usual => WindowPolicy::Own(most),
