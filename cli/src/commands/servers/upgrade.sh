@@ -60,6 +60,8 @@ replace() {
         sync "$work/previous.part"
         mv "$work/previous.part" "$work/previous.tar"
     fi
+    trap 'each_installed drop_link' EXIT
+    each_installed keep_link
     if [ "$1" = deb ]; then
         dpkg --install "$work/new/package" >&2
     else
@@ -70,8 +72,26 @@ replace() {
         # Versions before this command have no unit in them.
         if [ "$1" = program ] && /usr/bin/atoll refresh-unit --help >/dev/null 2>&1; then /usr/bin/atoll refresh-unit; fi
     fi
-    restart
+    if ! restart; then
+        # The running process waits 3 s for a successor, and then stops serving. That is too short for `revert`, which
+        # takes a round trip and copies the programs.
+        each_installed restore_link
+        restart 2>/dev/null || true
+        return 1
+    fi
 }
+
+# FUNCTION: calls it with each program and unit, and the name of a hidden hard link beside it.
+each_installed() {
+    for installed in /usr/bin/atoll* /usr/lib/systemd/system/atoll*; do
+        [ ! -f "$installed" ] || "$1" "$installed" "${installed%/*}/.${installed##*/}.previous"
+    done
+}
+
+keep_link() { ln -f "$1" "$2"; }
+drop_link() { rm -f "$2"; }
+# mv refuses a file that the upgrade has not replaced.
+restore_link() { mv -f "$2" "$1" 2>/dev/null || true; }
 
 # FROM TO: at no moment is the file missing or partly written.
 place() {
@@ -85,7 +105,8 @@ revert() {
     mkdir "$work/old"
     tar --extract --directory "$work/old" --file "$work/previous.tar"
     (cd "$work/old" && find . -type f) | while read -r file; do place "$work/old/$file" "/$file"; done
-    restart
+    # A process that has given up on its successor holds the node's lock while it drains.
+    restart || { sleep 5 && restart; } || { sleep 60 && restart; }
     rm -rf "$work/previous.tar" "$work/old" "$work/new"
 }
 
