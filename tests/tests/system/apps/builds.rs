@@ -269,6 +269,7 @@ RUN echo out of cheese; exit 7
 "#;
 
 #[test]
+#[ignore = "needs the stock images: tests/images/run"]
 fn a_dockerfile_is_built_on_a_host() {
     require!("basics", "namespaces");
     let Some(engine) = Engine::with_stock_images() else { return };

@@ -56,6 +56,7 @@ const PROGRAMS: [(&str, &str); 6] = [
 ];
 
 #[test]
+#[ignore = "needs the stock images: tests/images/run"]
 fn a_compose_file_is_deployed_as_it_is() {
     require!("basics");
     // This engine has the driver `overlay`. With `vfs`, containers of two services can't be created at the same time.
@@ -129,6 +130,7 @@ services:
 "#;
 
 #[test]
+#[ignore = "needs the stock images: tests/images/run"]
 fn databases_get_their_passwords_and_their_migration() {
     require!("basics");
     let Some(engine) = Engine::with_stock_images() else { return };

@@ -10,6 +10,7 @@ const PAGE: &str = include_str!("../../../../docs/tutorial/app-with-databases.md
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples");
 
 #[test]
+#[ignore = "needs the stock images: tests/images/run"]
 fn an_app_with_databases_survives_a_redeploy_a_rollback_and_a_restore() {
     require!("basics");
     let Some(engine) = Engine::with_stock_images() else { return };

@@ -103,6 +103,7 @@ fn a_preview_is_served_only_with_scrubbed_data() {
 }
 
 #[test]
+#[ignore = "needs the stock images: tests/images/run"]
 fn a_preview_s_containers_get_the_data_of_other_users() {
     require!("basics", "postgresql", "redis", "namespaces");
     let Some(engine) = Engine::with_stock_images() else { return };

@@ -51,6 +51,7 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
 "#;
 
 #[test]
+#[ignore = "needs the stock images: tests/images/run"]
 fn stock_images_run_as_under_docker_run() {
     require!("basics");
     let Some(engine) = Engine::with_stock_images() else { return };

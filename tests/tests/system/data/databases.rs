@@ -150,6 +150,7 @@ fn sandboxed_databases_are_restored_with_every_committed_row() {
 }
 
 #[test]
+#[ignore = "needs the stock images: tests/images/run"]
 fn databases_in_containers_are_restored_with_every_committed_row() {
     require!("basics", "postgresql", "redis", "namespaces");
     let Some(engine) = containers::Engine::with_stock_images() else { return };
