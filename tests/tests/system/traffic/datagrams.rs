@@ -127,8 +127,8 @@ fn datagrams_reach_services_and_their_flows_stay_together() {
     let long = "y".repeat(60_000);
     assert!(ask(&client(at(0, syslog)), &long).is_some_and(|said| said.ends_with(&long)));
 
-    // Clients that come once don't keep others out.
-    for _ in 0..60 {
+    // Clients that come once don't keep others out. Ports repeat, so these 15,000 make about 11,600 flows.
+    for _ in 0..75 {
         // No more at a time than the smallest buffer of a kernel holds.
         for _ in 0..200 {
             client(at(0, syslog)).send(b"x").unwrap();
