@@ -35,7 +35,7 @@ pub struct PassedFields(Bytes);
 pub struct WireField<'f> {
     /// The name, in lower case unless the sender is broken.
     pub name: &'f [u8],
-    /// The value.
+    /// May have any bytes, also line breaks.
     pub value: &'f [u8],
     /// Whether no table may keep it.
     pub is_sensitive: bool,
