@@ -148,7 +148,7 @@ async fn import(api: &Api, domain: &str, file: &Path) -> Outcome<Value> {
         ..failure::io(format!("cannot read {}", file.display()), &error)
     })?;
     let name = domain.trim_end_matches('.').to_ascii_lowercase();
-    let found = atoll_dns::zone_file::read(&name, &text).map_err(|why| {
+    let found = atoll_dns_records::zone_file::read(&name, &text).map_err(|why| {
         Failure::usage(format!("{} is no zone file: {}", file.display(), out::harmless(&why)))
     })?;
     let mut zone = api.get(&path(domain)).await?;

@@ -8,25 +8,36 @@
 //! into. [`unpack`] relies only on what it opens itself. Links that others create in that folder meanwhile can't make
 //! it write elsewhere.
 //!
-//! No network and no runtime: everything blocks.
+//! No network and no runtime: everything blocks. Packing works on every system; only nodes store and unpack, on Linux.
 
+mod batch_head;
 mod digest;
 mod list;
 mod pack;
 mod path;
+#[cfg(target_os = "linux")]
 mod relocation;
+#[cfg(target_os = "linux")]
 mod remove;
 mod source;
+#[cfg(target_os = "linux")]
 mod store;
+#[cfg(target_os = "linux")]
 mod unpack;
 
+pub use batch_head::{batch_head, read_batch_head};
 pub use digest::{Digest, DigestError, Hasher};
 pub use list::{BYTES_MAX, ENTRIES_MAX, Entry, LIST_BYTES_MAX, List, ListError};
 pub use pack::{ContentSource, PackError, PackedBundle, pack, pack_filtered};
 pub use path::{PATH_BYTES_MAX, PathFault};
+#[cfg(target_os = "linux")]
 pub use relocation::{RelocationError, pack_relocatable, relocate};
+#[cfg(target_os = "linux")]
 pub use remove::remove_tree;
 pub use source::{SourceRules, pack_source};
-pub use store::batch::{Batch, batch_head, read_batch_head};
+#[cfg(target_os = "linux")]
+pub use store::batch::Batch;
+#[cfg(target_os = "linux")]
 pub use store::{PendingContent, Store, StoreError, SweepResult, is_full};
+#[cfg(target_os = "linux")]
 pub use unpack::{UnpackError, open_below, unpack};

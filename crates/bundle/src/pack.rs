@@ -1,17 +1,19 @@
 //! Packs a folder: finds the files that patterns name, and makes a list of them and of where each content is.
 
 pub(crate) mod left_out;
+#[cfg_attr(unix, path = "pack/unix.rs")]
+#[cfg_attr(windows, path = "pack/windows.rs")]
+pub(crate) mod system;
 
 use crate::digest::{Digest, Hasher};
 use crate::list::{BYTES_MAX, ENTRIES_MAX, Entry, List, ListError};
 use crate::pack::left_out::LeftOut;
 use atoll_model::files::{FilePattern, Files};
-use rustix::fs::OFlags;
 use std::collections::{BTreeMap, HashMap};
-use std::fs::{self, File, Metadata, OpenOptions};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
-use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use system::{FileStamp, is_unshareable, open, with_slashes};
 
 const PIECE: usize = 128 * 1024;
 /// How often a file is read, at most, when it changes meanwhile.
@@ -85,26 +87,6 @@ pub struct ContentSource {
     pub size: u64,
     file: PathBuf,
     stamp: FileStamp,
-}
-
-/// Metadata that changes whenever the file does.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct FileStamp {
-    inode: u64,
-    size: u64,
-    modified: (i64, i64),
-    changed: (i64, i64),
-}
-
-impl FileStamp {
-    fn of(facts: &Metadata) -> Self {
-        Self {
-            inode: facts.ino(),
-            size: facts.size(),
-            modified: (facts.mtime(), facts.mtime_nsec()),
-            changed: (facts.ctime(), facts.ctime_nsec()),
-        }
-    }
 }
 
 impl ContentSource {
@@ -313,16 +295,14 @@ impl<'a> FolderWalk<'a> {
     fn take(&mut self, path: &str, facts: &Metadata) -> Result<bool, PackError> {
         let found = if facts.is_symlink() {
             let target = fs::read_link(self.folder.join(path)).map_err(|source| at(path, source))?;
-            EntryKind::Link(
-                target.into_os_string().into_string().map_err(|_| PackError::Name(path.to_owned()))?,
-            )
+            EntryKind::Link(with_slashes(&target).ok_or_else(|| PackError::Name(path.to_owned()))?)
         } else if facts.is_file() {
             self.bytes += facts.len();
             if self.bytes > BYTES_MAX && !self.found.contains_key(path) {
                 // Refused now, before an hour is spent on reading it.
                 return Err(ListError::TooLarge.into());
             }
-            EntryKind::File { executable: facts.permissions().mode() & 0o111 != 0 }
+            EntryKind::File { executable: atoll_os::files::is_executable(&self.folder.join(path), facts) }
         } else if is_unshareable(facts) {
             self.passed.push(path.to_owned());
             return Ok(false);
@@ -371,11 +351,6 @@ impl<'a> FolderWalk<'a> {
     }
 }
 
-/// Whether a path is a socket or a pipe, which is left out.
-fn is_unshareable(facts: &Metadata) -> bool {
-    facts.file_type().is_socket() || facts.file_type().is_fifo()
-}
-
 fn is_left_out(path: &str) -> bool {
     path.rsplit('/').next() == Some(LEFT_OUT)
 }
@@ -387,12 +362,6 @@ fn join(folder: &str, name: &str) -> String {
 pub(crate) fn at(path: &str, source: io::Error) -> PackError {
     let path = if path.is_empty() { "." } else { path };
     PackError::Io { path: path.to_owned(), source }
-}
-
-fn open(file: &Path) -> io::Result<File> {
-    // A pipe that has replaced the file must not make us wait for its writer.
-    let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
-    OpenOptions::new().read(true).custom_flags(flags.bits().cast_signed()).open(file)
 }
 
 /// Hashes a file. Reads it again if it was written meanwhile.
@@ -430,7 +399,7 @@ fn read(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::symlink;
+    use std::os::unix::fs::{PermissionsExt, symlink};
 
     fn ground() -> tempfile::TempDir {
         let top = tempfile::tempdir().unwrap();

@@ -1,9 +1,10 @@
 //! Packs the source of a build, without what `.gitignore`, `.dockerignore` and `.atollignore` leave out.
 
 use crate::list::Entry;
+use crate::pack::system::with_slashes;
 use crate::pack::{PackError, PackedBundle, VENV_MARK, at, find, left_out};
 use atoll_model::build::{DOCKERFILE, SOURCE_FOLDER};
-use atoll_process::text;
+use atoll_os::text;
 use ignore::Match;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use std::collections::{HashMap, HashSet};
@@ -40,7 +41,8 @@ pub fn pack_source(context: &Path, rules: &SourceRules) -> Result<PackedBundle, 
     let leads_inside = |entry: &Entry| {
         let Entry::Link { path, target } = entry else { return true };
         let is_packed = |end: PathBuf| {
-            end.strip_prefix(context).is_ok_and(|end| end.to_str().is_some_and(|end| packed.contains(end)))
+            end.strip_prefix(context)
+                .is_ok_and(|end| with_slashes(end).is_some_and(|end| packed.contains(&end)))
         };
         !target.starts_with('/') && context.join(path).canonicalize().is_ok_and(is_packed)
     };

@@ -3,7 +3,6 @@
 //!
 //! * `names`, `edges`, `near`, `delegated`, `zone`: an immutable snapshot of what is served. [`answer`]: answers a question
 //!   from it. `sign`: signs answers. `respond`: the same for encoded messages. None of them does I/O.
-//! * `entry`, `zone_file`, `words`: read the records that users write.
 //! * `book`: what the node knows, from which zones are built; `follow` updates it from gossip.
 //! * `server`: the sockets, with their limits.
 //!
@@ -18,7 +17,6 @@ mod book;
 mod config;
 mod delegated;
 mod edges;
-pub mod entry;
 mod follow;
 mod limit;
 mod lookup;
@@ -31,11 +29,10 @@ mod sign;
 #[cfg(test)]
 mod testing;
 pub mod update;
-mod words;
 mod zone;
-pub mod zone_file;
 
 pub use answer::{Question, answer};
+pub use atoll_dns_records::entry;
 pub use config::Config;
 pub use delegated::{DelegatedZone, Delegations, challenge_label};
 pub use follow::Handles;

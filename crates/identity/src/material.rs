@@ -4,7 +4,7 @@ use crate::certificate::{CertificateFault, Leaf, PeerIdentity};
 use crate::keys::{KeyError, RecordKey};
 use crate::spiffe::{SpiffeId, TrustDomain};
 use crate::trust::{TrustError, anchors, fingerprint, verify_links};
-use atoll_process::files::{private_dir, write_atomic};
+use atoll_os::files::{private_dir, write_atomic};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use std::fmt;

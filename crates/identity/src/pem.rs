@@ -3,7 +3,7 @@
 //! Such files are joined, indented and pasted. White space and line ends don't matter here, and a damaged section is an
 //! error: leaving it out would serve half a chain.
 
-use atoll_process::text::{self, NotText};
+use atoll_os::text::{self, NotText};
 use data_encoding::BASE64;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 

@@ -3,9 +3,7 @@
 //!
 //! Nothing here knows about requests, records or certificates.
 
-pub mod address;
 pub mod admin;
-pub mod clock;
 pub mod deferred_env;
 pub mod drain;
 pub mod files;
@@ -22,10 +20,10 @@ pub mod signals;
 pub mod sockets;
 pub mod stat;
 pub mod tasks;
-pub mod text;
 pub mod usage;
 
 pub use admin::Admin;
+pub use atoll_os::{address, clock, text};
 pub use drain::{Drain, DrainTrigger};
 pub use listen::ListenError;
 pub use metrics::Metrics;

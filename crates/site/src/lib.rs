@@ -65,7 +65,7 @@ impl Site {
                 }
                 Some(Entry::File { sha256, .. }) => {
                     let bytes = read(sha256).map_err(|cause| unreadable(cause.to_string()))?;
-                    atoll_process::text::decode(bytes).map_err(|cause| unreadable(cause.to_string()))
+                    atoll_os::text::decode(bytes).map_err(|cause| unreadable(cause.to_string()))
                 }
                 _ => Ok(String::new()),
             }
@@ -96,7 +96,7 @@ impl Site {
 
 /// The lines of a rule file that are neither empty nor comments, with their numbers.
 fn rule_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let lines = (1..).zip(atoll_process::text::lines(text).map(str::trim));
+    let lines = (1..).zip(atoll_os::text::lines(text).map(str::trim));
     lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
 

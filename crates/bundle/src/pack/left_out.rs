@@ -2,7 +2,7 @@
 //! the format of a `.gitignore`, and then by the entries of `files` that begin with `!`.
 
 use crate::pack::PackError;
-use atoll_process::text;
+use atoll_os::text;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use std::io;
 use std::path::Path;

@@ -11,26 +11,8 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-const HEAD_BYTES_MAX: u64 = 96;
 /// Up to this many files are synced one by one. Syncing the file system also waits for what others have written.
 const SYNCED_SINGLY_MAX: usize = 32;
-
-/// The line before a content.
-#[must_use]
-pub fn batch_head(digest: &Digest, size: u64) -> String {
-    format!("{digest} {size}\n")
-}
-
-/// Reads the line before a content; `None` at the end of the batch.
-pub fn read_batch_head(stream: &mut impl BufRead) -> io::Result<Option<(Digest, u64)>> {
-    let mut line = String::new();
-    if stream.take(HEAD_BYTES_MAX).read_line(&mut line)? == 0 {
-        return Ok(None);
-    }
-    let head = line.strip_suffix('\n').and_then(|line| line.split_once(' '));
-    let head = head.and_then(|(digest, size)| Some((digest.parse().ok()?, size.parse().ok()?)));
-    head.map(Some).ok_or_else(|| io::ErrorKind::InvalidData.into())
-}
 
 /// Verified contents that are not in the store yet. If it is dropped, they are removed.
 #[derive(Debug)]
@@ -125,6 +107,7 @@ fn copy(mut content: impl BufRead, mut file: File) -> io::Result<(Digest, u64)> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{batch_head, read_batch_head};
 
     #[test]
     fn contents_appear_only_with_the_commit_and_only_if_they_are_whole() {

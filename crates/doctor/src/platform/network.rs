@@ -3,7 +3,7 @@
 use super::{Node, Platform, grouped};
 use crate::words::listed;
 use crate::{Check, Finding};
-use atoll_process::address::is_private;
+use atoll_os::address::is_private;
 use atoll_wire::node::path_results::Outcome;
 use std::net::{IpAddr, SocketAddr};
 

@@ -16,7 +16,7 @@ pub(crate) struct Entry {
 /// Splits a text into its entries. The error has the line.
 pub(crate) fn entries(text: &str) -> Result<Vec<Entry>, (usize, &'static str)> {
     let (mut all, mut entry, mut depth) = (Vec::new(), Entry::default(), 0);
-    for (text, line) in atoll_process::text::lines(text).zip(1..) {
+    for (text, line) in atoll_os::text::lines(text).zip(1..) {
         if depth == 0 {
             entry = Entry { line, is_indented: text.starts_with(char::is_whitespace), words: Vec::new() };
         }

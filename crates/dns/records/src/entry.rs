@@ -78,7 +78,7 @@ fn why_not(kind: &str) -> String {
 ///
 /// # Errors
 /// It is no domain.
-pub(crate) fn origin(domain: &str) -> Result<Name, EntryError> {
+pub fn origin(domain: &str) -> Result<Name, EntryError> {
     let wrong = |_| EntryError::Domain(domain.to_owned());
     Name::from_ascii(format!("{}.", domain.trim_end_matches('.'))).map_err(wrong)
 }
