@@ -133,7 +133,11 @@ pub fn parse(text: &str, file_name: &str, base_dir: &Path) -> Result<Manifest, V
     let root_section = Section::root(root.get_ref());
     let manifest = read_root(&root_section, base_dir, &mut problems);
     match manifest {
-        Some(manifest) if problems.is_empty() => Ok(manifest),
+        Some(manifest) if problems.is_empty() => {
+            #[cfg(test)]
+            reference::schema_tests::assert_accepted(text);
+            Ok(manifest)
+        }
         _ => Err(problems.into_errors()),
     }
 }

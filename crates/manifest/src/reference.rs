@@ -1,15 +1,19 @@
 //! `docs/reference/manifest.md` and the parser know the same keys, and the page's examples and defaults are true.
 
+mod forms;
+mod page;
+mod schema;
+pub(crate) mod schema_tests;
+
 use super::{
     CompiledApp, ROOT_KEYS, SCALE_KEYS, balance, cache, check, host, image, limits, listener, mesh, parse,
     protection, release, route, scaling, service, telemetry, traffic,
 };
 use crate::protection::auth;
 use crate::service::backup;
+use page::{rows, section};
 use std::collections::BTreeSet;
 use std::path::Path;
-
-const PAGE: &str = include_str!("../../../docs/reference/manifest.md");
 
 /// A table of the page: its heading, the parser's keys, and the least manifest with a place for a line `@` of it. Lines
 /// of the same key as the one that is put there give way to it.
@@ -111,33 +115,6 @@ const TABLES: &[(&str, &[&str], &str)] = &[
     ("`[[host.cache]]`", cache::KEYS, "[[host]]\n[[host.cache]]\n@\nmatch = { path = \"/a/**\" }\n"),
 ];
 
-/// What a row of a table shows: an example, and what holds without it.
-struct Row {
-    key: String,
-    example: String,
-    default: String,
-}
-
-fn section(heading: &str) -> &'static str {
-    let begins = format!("\n## {heading}\n");
-    let (_, rest) = PAGE.split_once(begins.as_str()).unwrap_or_else(|| panic!("no section {heading}"));
-    rest.split("\n## ").next().unwrap()
-}
-
-fn rows(heading: &str) -> Vec<Row> {
-    let lines = section(heading).lines().filter(|line| line.starts_with("| `"));
-    let row = |line: &str| {
-        let cells: Vec<&str> = line.trim_matches('|').split(" | ").map(str::trim).collect();
-        assert_eq!(cells.len(), 3, "{line}");
-        let example = cells[0].trim_matches('`');
-        let name = example.split(" = ").next().unwrap().trim_matches(['[', ']']);
-        // `[[service.NAME.check]]` is the key `check` of its service.
-        let key = if heading == "The app" { name.split('.').next() } else { name.rsplit('.').next() };
-        Row { key: key.unwrap().to_owned(), example: example.to_owned(), default: cells[1].to_owned() }
-    };
-    lines.map(row).collect()
-}
-
 /// The whole manifest around one line of a table.
 fn compiled(place: &str, key: &str, line: &str) -> Result<CompiledApp, String> {
     let is_of = |text: &&str| text.split(" = ").next() != Some(key);
@@ -155,6 +132,7 @@ fn compiled(place: &str, key: &str, line: &str) -> Result<CompiledApp, String> {
         .filter(|(begins, _)| !(place.starts_with(begins) || at_top == place && *begins == "manifest = 1"));
     let text: String = others.map(|(_, text)| *text).collect();
     let text = if at_top.is_empty() { format!("{text}{place}") } else { format!("{place}{text}") };
+    schema_tests::try_other_values(&text, line);
     parse(&text, "atoll.toml", Path::new("/app"))
         .map(|manifest| manifest.compile())
         .map_err(|why| format!("{why:?}\n{text}"))
