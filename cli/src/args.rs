@@ -8,13 +8,12 @@ mod databases;
 mod doctor;
 mod examples;
 mod instances;
+mod node;
 mod observe;
 mod operate;
 mod people;
 mod platform;
 mod protection;
-#[cfg(test)]
-mod reference;
 mod servers;
 mod usage;
 
@@ -25,6 +24,7 @@ pub(crate) use dashboard::*;
 pub(crate) use databases::*;
 pub(crate) use doctor::*;
 pub(crate) use instances::*;
+pub(crate) use node::*;
 pub(crate) use observe::*;
 pub(crate) use operate::*;
 pub(crate) use people::*;
@@ -34,11 +34,10 @@ pub(crate) use servers::*;
 pub(crate) use usage::*;
 
 use crate::out::{Color, Format, OutputArgument};
-use clap::error::{ContextKind, ContextValue};
-use clap::{Args, CommandFactory, Parser, Subcommand};
-use std::ffi::OsString;
-use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use clap::{Args, Parser, Subcommand};
+
+/// The id of `--app`. A command that describes it in its own words uses this id too, and so replaces the global one.
+pub(crate) const APP_OPTION: &str = "app_option";
 
 /// Atoll: a multi-region edge and service mesh in one binary.
 #[derive(Debug, Parser)]
@@ -59,6 +58,15 @@ pub(crate) struct Cli {
 /// Options that every command takes.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Global {
+    /// The app [default, for most commands: the one in ./atoll.toml]
+    #[arg(id = APP_OPTION, short = 'a', long = "app", global = true, value_name = "APP", help_heading = "Global options")]
+    pub app: Option<String>,
+    /// Show all apps, also in an app's folder
+    #[arg(short = 'A', long, global = true, help_heading = "Global options")]
+    pub all_apps: bool,
+    /// Print JSON; short for `-o json`
+    #[arg(long, global = true, help_heading = "Global options")]
+    pub json: bool,
     /// Context to use [default: ATOLL_API, ATOLL_CONTEXT, or the current context]
     #[arg(long, global = true, value_name = "NAME", help_heading = "Global options")]
     pub context: Option<String>,
@@ -92,30 +100,8 @@ pub(crate) struct Global {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run the whole platform on this machine
-    #[command(after_help = examples::DEV)]
-    Dev(DevArgs),
-    /// Turn a server into a platform
-    #[command(after_help = examples::SETUP)]
-    Setup(SetupArgs),
-    /// Make this server a node of a platform
-    #[command(after_help = examples::JOIN)]
-    Join(JoinArgs),
-    /// Upgrade all nodes, one by one
-    #[command(after_help = examples::UPGRADE)]
-    Upgrade(UpgradeArgs),
-    /// Stop this server's node and its apps, and remove everything but their data
-    #[command(after_help = examples::UNINSTALL)]
-    Uninstall(UninstallArgs),
-    /// Replace the installed unit with this version's; `atoll upgrade` runs it
-    #[command(hide = true)]
-    RefreshUnit,
-    /// Run one node from a configuration file
-    #[command(after_help = examples::NODE)]
-    Node(NodeArgs),
-    /// Announce an edge's anycast addresses to routers, for as long as it serves
-    #[command(after_help = examples::ANYCAST)]
-    Anycast(AnycastArgs),
+    #[command(flatten)]
+    OnNode(NodeCommand),
     /// Detect the app in this folder, write its atoll.toml, and deploy it
     #[command(after_help = examples::LAUNCH)]
     Launch(LaunchArgs),
@@ -234,9 +220,6 @@ pub(crate) enum Command {
     /// Show the CPU time, memory, storage, requests and traffic that apps have used
     #[command(after_help = examples::USAGE)]
     Usage(UsageArgs),
-    /// Back up and restore control, on its machine
-    #[command(subcommand, after_help = examples::CONTROL)]
-    Control(ControlCommand),
     /// Inspect the mesh's certificate authority for mTLS, rotate its keys, and revoke certificates
     #[command(subcommand, after_help = examples::CA)]
     Ca(CaCommand),
@@ -296,39 +279,27 @@ pub(crate) enum Command {
         #[arg(value_enum)]
         shell: clap_complete::Shell,
     },
+    /// Print the JSON Schema of atoll.toml, for completion in editors
+    #[command(after_help = examples::SCHEMA)]
+    Schema,
+    /// Serve tools to an AI agent, by the Model Context Protocol on stdin and stdout
+    #[command(after_help = examples::MCP)]
+    Mcp {
+        /// Also offer the tools that deploy, roll back, restart and scale
+        #[arg(long)]
+        allow_write: bool,
+    },
     /// Print the version
     Version,
     /// Explain a command or a reason code
     #[command(after_help = examples::HELP)]
     Help {
-        /// A command, a reason code such as `no-instance`, or `codes` to list all codes
+        /// A command, a reason code such as `no-instance`, or `commands` or `codes` to list them all
         #[arg(value_name = "TOPIC")]
         topic: Option<String>,
         /// A subcommand, such as `create` of `tokens`
         #[arg(hide = true)]
         below: Option<String>,
-    },
-    /// Write a manual page for each command into a folder, for packages
-    #[command(hide = true)]
-    ManualPages {
-        /// The folder
-        folder: PathBuf,
-    },
-    /// Run the proxy beside an instance; hosts start it
-    #[command(hide = true)]
-    Sidecar(SidecarArgs),
-    /// Start a container and stand for it; hosts start it
-    #[command(hide = true)]
-    Container(ContainerArgs),
-    /// Run the steps of a build; hosts start it
-    #[command(hide = true)]
-    Builder,
-    /// Run a command that the terminal on standard input controls; hosts start it
-    #[command(hide = true)]
-    Session {
-        /// The program and its arguments.
-        #[arg(last = true, required = true)]
-        command: Vec<OsString>,
     },
     /// Let `git push` deploy, from the repository here
     #[command(after_help = examples::REMOTE)]
@@ -339,98 +310,4 @@ pub(crate) enum Command {
         /// `get`, `store` or `erase`.
         operation: String,
     },
-    /// Deploy what was pushed; control's git runs it
-    #[command(hide = true)]
-    Received,
-    /// Enter a sandbox and become a program; hosts start it
-    #[command(hide = true)]
-    Sandbox {
-        /// The sandbox, as JSON.
-        described: String,
-        /// The program and its arguments.
-        #[arg(last = true, required = true)]
-        command: Vec<OsString>,
-    },
-    /// Run the example app's server; hosts start it under `atoll dev --demo`
-    #[command(hide = true, disable_help_flag = true)]
-    DemoShop {
-        /// Arguments of the example.
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        args: Vec<String>,
-    },
-    /// Run the server that `atoll dev` requests through every hop before it prints `ready`
-    #[command(hide = true)]
-    ProbeInstance {
-        /// Address to listen on.
-        #[arg(long)]
-        listen: SocketAddr,
-    },
-}
-
-impl Cli {
-    /// Parses the command line. Prints the error and exits if it is invalid.
-    pub(crate) fn read() -> Self {
-        Self::try_parse().unwrap_or_else(|error| without_hidden(error).exit())
-    }
-}
-
-/// Removes hidden commands from the suggestions for an unknown command.
-fn without_hidden(mut error: clap::Error) -> clap::Error {
-    let Some(ContextValue::Strings(like)) = error.get(ContextKind::SuggestedSubcommand) else { return error };
-    let all = Cli::command();
-    let hidden = |name: &String| all.find_subcommand(name).is_some_and(clap::Command::is_hide_set);
-    let shown: Vec<String> = like.iter().filter(|name| !hidden(name)).cloned().collect();
-    if shown.is_empty() {
-        error.remove(ContextKind::SuggestedSubcommand);
-    } else {
-        error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(shown));
-    }
-    error
-}
-
-/// The loopback address of edge `n`, counted from 0.
-pub(crate) fn edge_ip(n: usize) -> IpAddr {
-    IpAddr::from([127, 0, 0, u8::try_from(n + 1).unwrap_or(u8::MAX)])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn app_of(arguments: &[&str]) -> Option<String> {
-        let all = ["atoll"].iter().chain(arguments);
-        match Cli::parse_from(all).command {
-            Command::Services(args) | Command::Instances(args) | Command::Certs(args) => args.app(),
-            Command::Domains(args) => args.app,
-            other => panic!("{other:?}"),
-        }
-    }
-
-    #[test]
-    fn lists_are_asked_for_in_one_way() {
-        for kind in ["services", "instances", "certs"] {
-            assert_eq!(app_of(&[kind]), None);
-            assert_eq!(app_of(&[kind, "list"]), None);
-            assert_eq!(app_of(&[kind, "shop"]).as_deref(), Some("shop"));
-            assert_eq!(app_of(&[kind, "list", "shop"]).as_deref(), Some("shop"));
-        }
-        assert_eq!(app_of(&["domains", "shop"]).as_deref(), Some("shop"));
-        for kind in ["apps", "sites", "nodes", "held"] {
-            assert!(Cli::try_parse_from(["atoll", kind]).is_ok(), "{kind}");
-            assert!(Cli::try_parse_from(["atoll", kind, "list"]).is_ok(), "{kind}");
-        }
-    }
-
-    #[test]
-    fn a_hidden_command_is_not_suggested() {
-        let refused =
-            |word: &str| without_hidden(Cli::try_parse_from(["atoll", word]).unwrap_err()).to_string();
-        assert!(!refused("demo").contains("demo-shop") && !refused("side").contains("sidecar"));
-        assert!(refused("deplyo").contains("'deploy'"));
-    }
-
-    #[test]
-    fn the_command_line_is_consistent() {
-        Cli::command().debug_assert();
-    }
 }

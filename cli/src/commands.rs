@@ -4,6 +4,7 @@ mod access;
 mod add;
 mod addresses;
 mod alerts;
+mod app_selection;
 mod backups;
 mod build;
 mod bundles;
@@ -13,7 +14,6 @@ mod ci;
 mod completions;
 mod connect;
 mod context;
-mod control;
 mod dashboard;
 mod delete;
 mod deploy;
@@ -26,7 +26,6 @@ mod exec;
 mod explain;
 mod external;
 mod forward;
-mod git_hook;
 mod gossip;
 mod graph;
 mod help;
@@ -35,13 +34,16 @@ mod ids;
 mod import;
 mod init;
 mod jobs;
+mod json_output;
 mod launch;
 mod lists;
 mod login;
 mod logs;
-mod manual;
+mod mcp;
 mod members;
 mod moments;
+#[cfg_attr(not(feature = "node"), path = "commands/client_only.rs")]
+mod node;
 mod nodes;
 mod open;
 mod plan;
@@ -57,8 +59,7 @@ mod routes;
 mod scaffold;
 mod scale;
 mod secrets;
-mod servers;
-mod session;
+mod service_selection;
 mod status;
 mod support;
 pub(crate) mod tokens;
@@ -74,8 +75,8 @@ use crate::api::Api;
 use crate::args::{Cli, Command, Global};
 use crate::contexts::{ContextSelection, Contexts, ContextsFile, SelectedContext};
 use crate::failure::{Exit, Failure, Outcome};
-use crate::{dev, out};
-use atoll_process::text::{self, chain};
+use crate::out;
+use atoll_os::text;
 use std::future::Future;
 use std::path::Path;
 use std::process::ExitCode;
@@ -84,8 +85,8 @@ use std::process::ExitCode;
 const PEM_BYTES_MAX: u64 = 256 * 1024;
 
 /// Runs the command, prints its failure, and returns the exit code.
-pub(crate) fn run(cli: Cli) -> ExitCode {
-    let done = dispatch(cli).and_then(|code| match out::stdout_failure() {
+pub(crate) fn run(cli: Outcome<Cli>) -> ExitCode {
+    let done = cli.and_then(execute).and_then(|code| match out::stdout_failure() {
         // A script must not mistake incomplete output for the whole.
         Some(error) => Err(Failure::failed(format!("cannot write to stdout: {error}"))),
         None => Ok(code),
@@ -99,34 +100,25 @@ pub(crate) fn run(cli: Cli) -> ExitCode {
     }
 }
 
-fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
-    cli.global.output = out::choose_format(cli.global.shown);
-    let global = &cli.global;
+/// Applies the global options around the command.
+fn execute(Cli { mut global, mut command }: Cli) -> Outcome<ExitCode> {
     out::choose_color(global.color);
+    global.output = out::choose_format(json_output::format(&command, &global)?);
+    let is_json = global.output == out::Format::Json;
+    app_selection::apply(&mut command, &global, out::is_terminal() && !is_json, support::app_of_this_folder)?;
     install_crypto();
+    let needs_document = is_json && json_output::may_be_silent(&command);
+    let code = dispatch(command, &global)?;
+    if needs_document && !out::has_printed() {
+        out::data("{}");
+    }
+    Ok(code)
+}
+
+fn dispatch(command: Command, global: &Global) -> Outcome<ExitCode> {
     let done = |()| ExitCode::SUCCESS;
-    match cli.command {
-        Command::Node(args) => node(args),
-        Command::Setup(args) => block_on(servers::setup(args, global)).map(done),
-        Command::Join(args) => block_on(servers::join(args, global)).map(done),
-        Command::Upgrade(args) => block_on(servers::upgrade(args, global)).map(done),
-        Command::Uninstall(args) => servers::uninstall(&args, global).map(done),
-        Command::RefreshUnit => servers::refresh_unit().map(done),
-        Command::Control(command) => control::run(command, global).map(done),
-        Command::Anycast(args) => {
-            atoll_node::anycast::announce(&args.config).map(done).map_err(Failure::failed)
-        }
-        Command::Sidecar(args) => sidecar(args),
-        Command::Container(args) => container(args),
-        Command::Builder => atoll_host::run_builder()
-            .map(|has_result| if has_result { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-            .map_err(|error| Failure::failed(format!("cannot build: {error}"))),
-        Command::Sandbox { described, command } => {
-            atoll_host::enter_sandbox(&described, &command).map(ExitCode::from).map_err(Failure::failed)
-        }
-        Command::DemoShop { args } => dev::demo::serve(args).map(done),
-        Command::ProbeInstance { listen } => block_on(dev::probe::serve(listen)).map(done),
-        Command::Dev(args) => block_on(dev::run(args)).map(done),
+    match command {
+        Command::OnNode(command) => node::run(command, global),
         Command::Help { topic, below } => {
             help::run(topic.as_deref(), below.as_deref(), global.output).map(done)
         }
@@ -142,9 +134,9 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Rollback(args) => block_on(rollback::run(args, global)).map(done),
         Command::Status(args) => block_on(status::run(args, global)).map(done),
         Command::Apps(args) => block_on(lists::run(lists::apps(args.all_orgs), None, global)).map(done),
-        Command::Services(args) => block_on(lists::run(&lists::SERVICES, args.app(), global)).map(done),
-        Command::Instances(args) => block_on(lists::run(&lists::INSTANCES, args.app(), global)).map(done),
-        Command::Revisions(args) => block_on(lists::run(&lists::REVISIONS, args.app(), global)).map(done),
+        Command::Services(args) => block_on(lists::run(&lists::SERVICES, args.app, global)).map(done),
+        Command::Instances(args) => block_on(lists::run(&lists::INSTANCES, args.app, global)).map(done),
+        Command::Revisions(args) => block_on(lists::run(&lists::REVISIONS, args.app, global)).map(done),
         Command::Release(command) => block_on(release::run(command, global)).map(done),
         Command::Restart(args) => block_on(restart::run(args, global)).map(done),
         Command::Scale(args) => block_on(scale::run(args, global)).map(done),
@@ -155,7 +147,7 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Policy(command) => block_on(policy::run(command, global)).map(done),
         Command::Endpoints(args) => block_on(endpoints::run(args, global)).map(done),
         Command::Explain(args) => block_on(explain::run(args, global)).map(done),
-        Command::Certs(args) => block_on(domains::certificates(args.app(), global)).map(done),
+        Command::Certs(args) => block_on(domains::certificates(args.app, global)).map(done),
         Command::Nodes(args) => block_on(nodes::run(args, global)).map(done),
         Command::Sites(_) => block_on(lists::run(&lists::SITES, None, global)).map(done),
         Command::Drain(args) => block_on(drain::run(args, global)).map(done),
@@ -169,6 +161,11 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Logs(args) => block_on(logs::run(args, global)).map(done),
         Command::Top(args) => block_on(top::run(args, global)).map(done),
         Command::Usage(args) => block_on(usage::run(args, global)).map(done),
+        Command::Mcp { allow_write } => block_on(mcp::serve(allow_write, global)).map(done),
+        Command::Schema => {
+            out::raw(include_str!("../../docs/reference/atoll.schema.json"));
+            Ok(ExitCode::SUCCESS)
+        }
         Command::Version => {
             version(global.output);
             Ok(ExitCode::SUCCESS)
@@ -177,7 +174,6 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
             completions::run(shell);
             Ok(ExitCode::SUCCESS)
         }
-        Command::ManualPages { folder } => manual::write(&folder).map(done),
         Command::Ca(command) => block_on(ca::run(command, global)).map(done),
         Command::Tokens(command) => block_on(tokens::tokens(command, global)).map(done),
         Command::Run(args) => block_on(jobs::run(args, global)),
@@ -187,8 +183,6 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Forward(args) => block_on(forward::run(args, global)).map(done),
         Command::Remote(args) => remote::run(args, global).map(done),
         Command::Credential { operation } => block_on(remote::credential(&operation, global)).map(done),
-        Command::Received => block_on(git_hook::run(global)).map(done),
-        Command::Session { command } => session::run(&command),
         Command::Jobs(args) => block_on(jobs::jobs(args, global)).map(done),
         Command::Backups(args) => block_on(backups::run(args, global)).map(done),
         Command::Volumes(args) => block_on(volumes::run(args, global)).map(done),
@@ -202,60 +196,6 @@ fn dispatch(mut cli: Cli) -> Outcome<ExitCode> {
         Command::Whoami => block_on(access::whoami(global)).map(done),
         Command::Audit(args) => block_on(access::audit(args, global)).map(done),
     }
-}
-
-fn check_node(args: &crate::args::NodeArgs) -> Outcome {
-    let config =
-        atoll_node::config::NodeConfig::load(&args.config).map_err(|error| Failure::usage(chain(&error)))?;
-    let path = args.config.display();
-    let problems = if args.file_only { Vec::new() } else { atoll_node::check::problems(&config) };
-    if !problems.is_empty() {
-        return Err(Failure::usage(format!("the node of {path} would not start completely"))
-            .details(problems)
-            .fix("correct that; for a file of another machine, add --file-only"));
-    }
-    out::note(&format!("{path} is valid"));
-    Ok(())
-}
-
-fn node(args: crate::args::NodeArgs) -> Outcome<ExitCode> {
-    if args.check {
-        return block_on(async { check_node(&args) }).map(|()| ExitCode::SUCCESS);
-    }
-    let run = match args.hot_restart {
-        true => atoll_node::main_process::run(&args.config),
-        false => atoll_node::run(atoll_node::NodeArgs {
-            config: args.config,
-            supervised: args.supervised,
-            ends_with_parent: args.ends_with_parent,
-        }),
-    };
-    match run {
-        Ok(()) => Ok(ExitCode::SUCCESS),
-        Err(error) => Err(Failure::failed(format!("{error:#}"))),
-    }
-}
-
-fn sidecar(args: crate::args::SidecarArgs) -> Outcome<ExitCode> {
-    atoll_process::logging::init(atoll_process::logging::Format::Auto);
-    let instance = args.instance.parse().map_err(|_| Failure::usage("`--instance` is not an instance id"))?;
-    let config =
-        atoll_sidecar::Config { listen: args.listen, ..atoll_sidecar::Config::new(args.socket, instance) };
-    atoll_sidecar::run_process(config)
-        .map(|()| ExitCode::SUCCESS)
-        .map_err(|error| Failure::failed(chain(&error)))
-}
-
-fn container(args: crate::args::ContainerArgs) -> Outcome<ExitCode> {
-    let config = atoll_host::CarrierConfig {
-        engine: args.engine,
-        container: args.name,
-        memory_bytes: args.memory_bytes,
-        disk_bytes: args.disk_bytes,
-        stop_signal: args.stop_signal,
-    };
-    let ended = atoll_host::carry_container(&config);
-    ended.map(ExitCode::from).map_err(|error| crate::failure::io("cannot stand for a container", &error))
 }
 
 /// Installs the process's crypto provider. Must run before anything uses TLS.
@@ -275,15 +215,19 @@ fn version(format: out::Format) {
     let version = env!("CARGO_PKG_VERSION");
     match format {
         out::Format::Json => out::json(&serde_json::json!({ "version": version })),
-        out::Format::Table => out::data(&format!("atoll {version}")),
+        out::Format::Table => out::data(&format!(
+            "atoll {version}{}",
+            if cfg!(feature = "node") { "" } else { " (client only)" }
+        )),
     }
 }
 
 /// Returns the given app, or the app in `./atoll.toml`.
 fn app_or_here(app: Option<String>) -> Outcome<String> {
     app.or_else(support::app_of_this_folder).ok_or_else(|| {
-        Failure::usage("which app?")
-            .fix("name the app, or run this in the folder of its atoll.toml; `atoll apps` lists apps")
+        Failure::usage("which app?").fix(
+            "name the app with -a APP, or run this in the folder of its atoll.toml; `atoll apps` lists apps",
+        )
     })
 }
 

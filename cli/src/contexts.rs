@@ -7,7 +7,7 @@ mod session;
 pub(crate) use session::{SessionFile, StoredSession, is_same_platform};
 
 use crate::failure::{self, Exit, Failure, Outcome};
-use atoll_process::{files, text};
+use atoll_os::{files, text};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -57,7 +57,10 @@ pub(crate) struct ContextsFile {
 impl ContextsFile {
     /// Returns the user's contexts file.
     pub(crate) fn of_user() -> Outcome<Self> {
-        let home = || std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".config"));
+        let home = || match cfg!(windows) {
+            true => std::env::var_os("APPDATA").map(PathBuf::from),
+            false => std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".config")),
+        };
         let base =
             std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|p| p.is_absolute()).or_else(home);
         let base = base.ok_or_else(|| {

@@ -4,6 +4,7 @@
 //! node's work itself: what it knows of the platform comes from the API and the public listeners.
 
 mod acme;
+mod apps;
 pub(crate) mod demo;
 pub(crate) mod doctor;
 mod https;

@@ -135,6 +135,13 @@ pub(crate) fn io(doing: impl fmt::Display, error: &std::io::Error) -> Failure {
     Failure::failed(format!("{doing}: {error}"))
 }
 
+/// A client-only build was asked to run or install a node.
+pub(crate) fn client_only() -> Failure {
+    Failure::usage("this is a client-only build, which can't run or install nodes").fix(
+        "run this command with the full `atoll` on Linux; `atoll login URL` connects this one to a platform",
+    )
+}
+
 /// What commands return.
 pub(crate) type Outcome<T = ()> = Result<T, Failure>;
 

@@ -2,18 +2,20 @@
 
 mod api;
 mod args;
+mod command_line;
 mod commands;
 mod contexts;
+#[cfg(feature = "node")]
 mod dev;
 mod failure;
 mod out;
 mod program;
 pub(crate) mod watch;
 
-use atoll_allocator as _;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    #[cfg(feature = "node")]
     if let Some(ended) =
         atoll_process::relay::run_if_asked().or_else(atoll_process::network::launcher::run_if_asked)
     {
@@ -21,5 +23,5 @@ fn main() -> ExitCode {
     }
     // Answers a shell that asks for completions, and exits.
     commands::complete();
-    commands::run(args::Cli::read())
+    commands::run(command_line::read())
 }

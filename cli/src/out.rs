@@ -4,7 +4,7 @@
 mod color;
 pub(crate) mod csv;
 mod table;
-mod terminal;
+pub(crate) mod terminal;
 
 pub(crate) use color::{Color, Paint, choose as choose_color, for_stderr, for_stdout};
 pub(crate) use table::Column;
@@ -16,6 +16,7 @@ use std::io::{ErrorKind, IsTerminal, Write};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+static STDOUT_USED: AtomicBool = AtomicBool::new(false);
 static STDOUT_GONE: AtomicBool = AtomicBool::new(false);
 /// Why writing to stdout failed, unless the reader closed the pipe. For example, the disk is full.
 static STDOUT_FAILED: OnceLock<String> = OnceLock::new();
@@ -53,6 +54,7 @@ pub(crate) fn data(line: &str) {
 
 /// Prints text unchanged to stdout.
 pub(crate) fn raw(text: &str) {
+    STDOUT_USED.store(true, Ordering::Relaxed);
     let mut stdout = std::io::stdout().lock();
     let written = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
     if let Err(error) = written {
@@ -62,6 +64,11 @@ pub(crate) fn raw(text: &str) {
             let _told_already = STDOUT_FAILED.set(error.to_string());
         }
     }
+}
+
+/// Whether anything was printed to stdout.
+pub(crate) fn has_printed() -> bool {
+    STDOUT_USED.load(Ordering::Relaxed)
 }
 
 /// Returns why writing to stdout failed, if it did.
@@ -119,7 +126,7 @@ pub(crate) fn written(text: &str) -> String {
     if is_terminal() { harmless(text) } else { text.to_owned() }
 }
 
-fn is_terminal() -> bool {
+pub(crate) fn is_terminal() -> bool {
     std::io::stdout().is_terminal()
 }
 

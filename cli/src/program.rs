@@ -6,7 +6,6 @@ pub(crate) use digest::program_digest;
 
 use atoll_manifest::variables_of;
 use atoll_model::ServiceSpec;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 /// Bytes at a file's start that show its type.
@@ -16,6 +15,12 @@ const HEAD_BYTES: u64 = 512;
 /// variables or is in an image, because it can't be known here.
 pub(crate) fn program_fault(spec: &ServiceSpec) -> Option<String> {
     let program = spec.run.first().filter(|_| spec.image.is_none())?;
+    if !cfg!(target_os = "linux") {
+        // The programs of this machine say nothing about those of a host.
+        let needs_folder = cfg!(windows) && !matches!(&*spec.working_dir, "" | "/");
+        return needs_folder
+            .then(|| "hosts don't have this folder; upload it with `files = [\"./\"]`".to_owned());
+    }
     if variables_of(program).is_ok_and(|names| !names.is_empty()) {
         return None;
     }
@@ -70,7 +75,7 @@ pub(crate) fn start_fault(file: impl std::io::Read, shown: &str) -> Option<Strin
 }
 
 fn is_executable(file: &Path) -> bool {
-    std::fs::metadata(file).is_ok_and(|facts| facts.is_file() && facts.permissions().mode() & 0o111 != 0)
+    std::fs::metadata(file).is_ok_and(|facts| facts.is_file() && atoll_os::files::is_executable(file, &facts))
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Follows a deploy to its end, across restarts of control.
 
+mod advice;
 pub(crate) mod progress;
 
 use crate::api::{Api, encode};
@@ -9,7 +10,6 @@ use crate::watch::progress::{Progress, SlowService};
 use atoll_api_types::apps::{AppStatus, InstanceView};
 use atoll_api_types::decode;
 use atoll_api_types::deploys::DeployStatus;
-use atoll_model::AppName;
 use atoll_model::app::CompiledApp;
 use http::Method;
 use serde_json::Value;
@@ -146,27 +146,6 @@ pub(crate) fn deploy_id(answer: &Value) -> Outcome<String> {
     id.as_str().map(str::to_owned).ok_or_else(|| Failure::failed("the API's response does not name a deploy"))
 }
 
-/// Deploys without output. First waits for a running deploy of the same app.
-pub(crate) async fn deploy_quietly(api: &Api, app: &CompiledApp) -> Outcome {
-    let answer = match send(api, app, "").await {
-        Err(failure) if failure.busy => {
-            let status = api.get(&format!("/v1/status/{}", app.app)).await?;
-            follow(api, &deploy_id(&status)?, None).await?;
-            send(api, app, "").await?
-        }
-        answer => answer?,
-    };
-    let last = follow(api, &deploy_id(&answer)?, None).await?;
-    outcome(&decode(&last), app.app.as_str())
-}
-
-/// Deletes an app without output.
-pub(crate) async fn delete_quietly(api: &Api, app: &AppName) -> Outcome {
-    let answer = api.change(Method::DELETE, &format!("/v1/apps/{app}"), None).await?;
-    let last = follow(api, &deploy_id(&answer)?, None).await?;
-    outcome(&decode(&last), app.as_str())
-}
-
 /// Like [`outcome`]. If the deploy had stopped instances to make room, waits until they run again: the exit status says
 /// whether they do.
 pub(crate) async fn conclude(api: &Api, deploy: &DeployStatus, app: &str) -> Outcome {
@@ -188,12 +167,13 @@ pub(crate) async fn conclude(api: &Api, deploy: &DeployStatus, app: &str) -> Out
     };
     let names = stopped.iter().map(out::cell).collect::<Vec<_>>().join(", ");
     out::note(&format!("the deploy had stopped {names} to make room; starting the previous revision again"));
+    let advice = advice::for_cause(&deploy.cause.clone().unwrap_or_default(), app);
     let deadline = Instant::now() + RESTART_WAIT;
     while Instant::now() < deadline {
         if api.get_as(&path).await.is_ok_and(|status| stopped.iter().all(|service| is_back(&status, service)))
         {
             return Err(failure.fix(format!(
-                "correct the cause and deploy again; {names} was stopped meanwhile, and its previous revision runs again"
+                "{advice}; {names} was stopped meanwhile, and its previous revision runs again"
             )));
         }
         tokio::time::sleep(PAUSE).await;
@@ -231,6 +211,7 @@ pub(crate) fn outcome(deploy: &DeployStatus, app: &str) -> Outcome {
         None => Exit::TimedOut,
     };
     let cause = deploy.cause.clone().unwrap_or_default();
+    let advice = advice::for_cause(&cause, app);
     let message = if cause.message.is_empty() { "the cause is unknown" } else { &cause.message };
     let mut what = format!("the deploy of {app} failed: {}", out::harmless(message));
     let ended = match (cause.exit_status, cause.signal) {
@@ -255,10 +236,8 @@ pub(crate) fn outcome(deploy: &DeployStatus, app: &str) -> Outcome {
         failure = failure.details(std::iter::once("its last output:".to_owned()).chain(cause.output));
     }
     Err(match exit {
-        Exit::RolledBack => {
-            failure.fix("correct the cause and deploy again; what ran before, if anything, still runs")
-        }
-        _ => failure.fix(format!("`atoll status {app}` shows what runs now")),
+        Exit::RolledBack => failure.fix(format!("{advice}; what ran before, if anything, still runs")),
+        _ => failure.fix(format!("{advice}; `atoll status {app}` shows what runs now")),
     })
 }
 

@@ -7,7 +7,7 @@ use atoll_api_types::orgs::Whoami;
 use atoll_doctor::words::{expiry, listed};
 use atoll_doctor::{Check, Finding, Severity, machine};
 use atoll_http_client::{self as client, host};
-use atoll_process::clock::unix_ms;
+use atoll_os::clock::unix_ms;
 use futures_util::future::select_ok;
 use http::{HeaderMap, Method, StatusCode, header};
 use rustls::CertificateError;

@@ -3,7 +3,7 @@
 use super::Api;
 use crate::failure::{Exit, Failure, Outcome};
 use atoll_http_client::Body;
-use atoll_process::text::chain;
+use atoll_os::text::chain;
 use http_body_util::BodyExt;
 
 /// Maximum size of an event.

@@ -4,7 +4,7 @@
 use super::{Api, bearer, read};
 use crate::failure::{Exit, Failure, Outcome};
 use atoll_http_client::{Client, Plaintext};
-use atoll_process::clock::unix_ms;
+use atoll_os::clock::unix_ms;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Uri, header};
 use serde_json::json;

@@ -4,7 +4,7 @@ use super::Api;
 use crate::contexts::{ContextsFile, SelectedContext, SessionFile, StoredSession};
 use crate::failure::{Exit, Failure, Outcome};
 use atoll_api_types::decode;
-use atoll_process::clock::unix_ms;
+use atoll_os::clock::unix_ms;
 use http::Method;
 use serde_json::json;
 use std::sync::Once;

@@ -52,7 +52,7 @@ pub(crate) struct ApiTokenArgs {
     #[arg(long, value_name = "DURATION")]
     pub ttl: Option<String>,
     /// An app that the token may touch; can be repeated [default: all of the organization]
-    #[arg(long = "app", value_name = "APP")]
+    #[arg(id = super::APP_OPTION, short = 'a', long = "app", value_name = "APP")]
     pub apps: Vec<String>,
     /// Another organization; only for operators
     #[arg(long)]
@@ -85,7 +85,7 @@ pub(crate) struct CiTrustArgs {
     #[arg(long, value_name = "NAME")]
     pub branch: String,
     /// The only app that the jobs may touch [default: all of the organization]
-    #[arg(long, value_name = "APP")]
+    #[arg(id = super::APP_OPTION, short = 'a', long = "app", value_name = "APP")]
     pub app: Option<String>,
     /// Also let in jobs whose event a stranger can cause, such as GitHub's `workflow_run` and `issue_comment`
     #[arg(long)]

@@ -57,6 +57,9 @@ pub(crate) struct DeployArgs {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct PlanArgs {
+    /// Fail where the platform can't build, instead of building on this machine; `atoll mcp` uses it
+    #[arg(long, hide = true)]
+    pub no_local_build: bool,
     /// Path of the manifest, or of a Compose file
     #[arg(short, long, default_value = "atoll.toml", value_name = "FILE")]
     pub file: PathBuf,
@@ -118,7 +121,7 @@ pub(crate) struct ImportArgs {
     #[arg(value_name = "SOURCE")]
     pub source: Option<PathBuf>,
     /// The app's name [default: as in the source, or the folder's name]
-    #[arg(long, value_name = "NAME")]
+    #[arg(id = super::APP_OPTION, short = 'a', long = "app", value_name = "APP")]
     pub app: Option<String>,
     /// What the source is, if its name doesn't say it
     #[arg(long, value_enum, value_name = "FORMAT")]

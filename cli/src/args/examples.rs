@@ -1,14 +1,8 @@
 //! What `--help` shows at its end: examples that work as they stand.
 
 pub(super) const ALL: &str = "\
-Get started:
-  atoll dev --demo       run the platform on this machine, with an example app
-  atoll setup            turn a server into a platform
-  atoll launch           detect the app in this folder, and deploy it
-  atoll init             only write its atoll.toml
-  atoll import           write one from a fly.toml, koyeb.yaml, compose.yaml or Procfile
-  atoll deploy           deploy the app in ./atoll.toml
-  atoll doctor           find out why something does not work
+Learn more:
+  atoll help commands    describe all commands
   atoll help COMMAND     show a command's options and examples
   atoll help CODE        explain a reason code, such as no-instance
 
@@ -655,3 +649,17 @@ Examples:
   atoll ca revoke --node fra1-b                a stolen machine, and the services on it
 
 Connections that were opened with a revoked certificate are cut, with the requests on them.";
+
+pub(super) const SCHEMA: &str = "\
+Examples:
+  atoll schema > atoll.schema.json
+
+Then make `#:schema ./atoll.schema.json` the first line of atoll.toml.";
+
+pub(super) const MCP: &str = "\
+Examples:
+  atoll mcp                            read-only tools: status, logs, explain, plan, doctor and others
+  atoll mcp --context prod -a shop     for this platform, with this app as the default
+  atoll mcp --allow-write
+
+An agent's program starts it. The tools act with the context's token.";

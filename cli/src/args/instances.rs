@@ -4,9 +4,9 @@ use clap::Args;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ExecArgs {
-    /// The service beside whose instance the command runs
-    #[arg(value_name = "APP/SERVICE")]
-    pub of: String,
+    /// The service beside whose instance the command runs [default: the only one, or `web`]
+    #[arg(value_name = "[APP/]SERVICE")]
+    pub of: Option<String>,
     /// The instance; the beginning of its id is enough [default: a healthy one]
     #[arg(long, value_name = "ID")]
     pub instance: Option<String>,
@@ -18,7 +18,7 @@ pub(crate) struct ExecArgs {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ForwardArgs {
     /// The service to connect to
-    #[arg(value_name = "APP/SERVICE")]
+    #[arg(value_name = "[APP/]SERVICE")]
     pub of: String,
     /// Port to listen on, on 127.0.0.1; 0 picks a free one. Connections always lead to the instance's own port, so
     /// LOCAL:PORT is the same as LOCAL

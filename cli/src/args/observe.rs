@@ -36,7 +36,7 @@ pub(crate) struct LogsArgs {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct TopArgs {
-    /// Show only this app
+    /// Show only this app [default: on a terminal, the app in ./atoll.toml; otherwise all]
     pub app: Option<String>,
     /// Measure once and exit
     #[arg(long)]
@@ -69,7 +69,7 @@ pub(crate) struct EndpointsArgs {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct GraphArgs {
-    /// Show only the calls from and to this app [default: all apps]
+    /// Show only the calls from and to this app [default: on a terminal, the app in ./atoll.toml; otherwise all]
     pub app: Option<String>,
     /// Print the graph in the DOT language of Graphviz
     #[arg(long)]
@@ -107,9 +107,9 @@ pub(crate) enum CacheCommand {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct PurgeArgs {
-    /// The app whose responses to purge
-    #[arg(long)]
-    pub app: String,
+    /// The app whose responses to purge [default: the app in ./atoll.toml]
+    #[arg(id = super::APP_OPTION, short = 'a', long = "app", value_name = "APP")]
+    pub app: Option<String>,
     /// Purge responses with this tag (`Cache-Tag`, `Surrogate-Key`); can be repeated
     #[arg(long = "tag", value_name = "TAG")]
     pub tags: Vec<String>,
@@ -129,8 +129,8 @@ pub(crate) struct PurgeArgs {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct CacheStatsArgs {
-    /// Show only this app
-    #[arg(long)]
+    /// Show only this app [default: on a terminal, the app in ./atoll.toml; otherwise all]
+    #[arg(id = super::APP_OPTION, short = 'a', long = "app", value_name = "APP")]
     pub app: Option<String>,
 }
 
@@ -147,7 +147,7 @@ pub(crate) struct CacheExplainArgs {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct AuditArgs {
     /// Show only changes to this app
-    #[arg(long)]
+    #[arg(id = super::APP_OPTION, short = 'a', long = "app", value_name = "APP")]
     pub app: Option<String>,
     /// Show only changes since this time: 2h (ago), or 2026-05-01T10:00:00Z
     #[arg(long, value_name = "WHEN")]

@@ -39,9 +39,8 @@ pub(crate) struct DrainArgs {
 }
 
 #[derive(Debug, Clone, Args)]
-#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct DomainsArgs {
-    /// Show only this app
+    /// Show only this app [default: on a terminal, the app in ./atoll.toml; otherwise all]
     pub app: Option<String>,
     #[command(subcommand)]
     pub command: Option<DomainsCommand>,
@@ -51,7 +50,7 @@ pub(crate) struct DomainsArgs {
 pub(crate) enum DomainsCommand {
     /// List domains and the state of their certificates
     List {
-        /// Show only this app
+        /// Show only this app [default: on a terminal, the app in ./atoll.toml; otherwise all]
         app: Option<String>,
     },
     /// Add a domain of your own, or replace its certificate
@@ -75,9 +74,9 @@ pub(crate) enum DomainsCommand {
 pub(crate) struct DomainArgs {
     /// The domain, such as www.example.com; `*.example.com` matches one label before it
     pub domain: String,
-    /// App that the domain leads to
-    #[arg(long)]
-    pub app: String,
+    /// App that the domain leads to [default: the app in ./atoll.toml]
+    #[arg(id = super::APP_OPTION, short = 'a', long = "app", value_name = "APP")]
+    pub app: Option<String>,
     /// Public service that the domain leads to [default: `web`, or the only public one]
     #[arg(long)]
     pub service: Option<String>,
@@ -140,6 +139,8 @@ pub(crate) struct RecordsArgs {
 
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum RecordsCommand {
+    /// List the records
+    List,
     /// Set the records of a name and type, in place of those that were there
     Set {
         /// The name below the domain, such as www; `@` for the domain itself
@@ -170,7 +171,6 @@ pub(crate) enum RecordsCommand {
 }
 
 #[derive(Debug, Clone, Args)]
-#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct NodesArgs {
     #[command(subcommand)]
     pub command: Option<NodesCommand>,
@@ -193,7 +193,6 @@ pub(crate) enum NodesCommand {
 }
 
 #[derive(Debug, Clone, Args)]
-#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct HeldArgs {
     #[command(subcommand)]
     pub command: Option<HeldCommand>,
@@ -239,9 +238,8 @@ pub(crate) enum GossipCommand {
 
 /// Lists that can be narrowed to an app: `atoll services`, `atoll services shop`, `atoll services list shop`.
 #[derive(Debug, Clone, Args)]
-#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct ListedArgs {
-    /// Show only this app
+    /// Show only this app [default: on a terminal, the app in ./atoll.toml; otherwise all]
     pub app: Option<String>,
     #[command(subcommand)]
     pub command: Option<ListedCommand>,
@@ -251,16 +249,9 @@ pub(crate) struct ListedArgs {
 pub(crate) enum ListedCommand {
     /// List them, for one app or for all
     List {
-        /// Show only this app
+        /// Show only this app [default: on a terminal, the app in ./atoll.toml; otherwise all]
         app: Option<String>,
     },
-}
-
-impl ListedArgs {
-    /// The app whose objects are listed; all if there is none.
-    pub(crate) fn app(self) -> Option<String> {
-        self.app.or_else(|| self.command.and_then(|ListedCommand::List { app }| app))
-    }
 }
 
 /// Lists that can't be narrowed: `atoll apps`, `atoll apps list`.
@@ -277,9 +268,8 @@ pub(crate) enum AllCommand {
 }
 
 #[derive(Debug, Clone, Args)]
-#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct RoutesArgs {
-    /// Show only this app
+    /// Show only this app [default: on a terminal, the app in ./atoll.toml; otherwise all]
     pub app: Option<String>,
     #[command(subcommand)]
     pub command: Option<RoutesCommand>,
@@ -289,7 +279,7 @@ pub(crate) struct RoutesArgs {
 pub(crate) enum RoutesCommand {
     /// List domains and where their requests go
     List {
-        /// Show only this app
+        /// Show only this app [default: on a terminal, the app in ./atoll.toml; otherwise all]
         app: Option<String>,
     },
     /// Check where the requests in a file go, by the manifest
@@ -315,7 +305,7 @@ pub(crate) struct ExplainArgs {
     #[arg(value_name = "URL|ID")]
     pub subject: Option<String>,
     /// Look at this app's latest requests [default: the app in ./atoll.toml, or all]
-    #[arg(long)]
+    #[arg(id = super::APP_OPTION, short = 'a', long = "app", value_name = "APP")]
     pub app: Option<String>,
     /// Look at the latest requests to this region
     #[arg(long, conflicts_with = "subject")]
@@ -337,6 +327,7 @@ pub(crate) struct ExplainArgs {
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum ReleaseCommand {
     /// Show the share, the step and what a release waits for
+    #[command(visible_alias = "list")]
     Status {
         /// The app [default: the app in ./atoll.toml, or all]
         app: Option<String>,
@@ -363,7 +354,7 @@ pub(crate) struct SecretsArgs {
     #[command(subcommand)]
     pub command: Option<SecretsCommand>,
     /// Work on this app's own secrets, which override the organization's
-    #[arg(long, global = true)]
+    #[arg(id = super::APP_OPTION, short = 'a', long = "app", value_name = "APP", global = true)]
     pub app: Option<String>,
 }
 
@@ -416,9 +407,9 @@ pub(crate) struct SecretChangeArgs {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RunArgs {
-    /// The service whose files and environment the command gets
-    #[arg(value_name = "APP/SERVICE")]
-    pub of: String,
+    /// The service whose files and environment the command gets [default: the only one, or `web`]
+    #[arg(value_name = "[APP/]SERVICE", required_unless_present = "command")]
+    pub of: Option<String>,
     /// Region [default: the first of the service's in which a host is free]
     #[arg(long)]
     pub region: Option<String>,
@@ -432,6 +423,8 @@ pub(crate) struct RunArgs {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct JobsArgs {
+    /// The app [default: the app in ./atoll.toml, or all]
+    pub app: Option<String>,
     #[command(subcommand)]
     pub command: Option<JobsCommand>,
 }
@@ -456,19 +449,23 @@ pub(crate) enum JobsCommand {
 }
 
 #[derive(Debug, Clone, Args)]
-#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct VolumesArgs {
     #[command(subcommand)]
     pub command: Option<VolumesCommand>,
-    /// List only those of this app
+    /// Show only this app [default: on a terminal, the app in ./atoll.toml; otherwise all]
     pub app: Option<String>,
     /// List those of all organizations; only for operators
-    #[arg(long, conflicts_with = "app")]
+    #[arg(long, global = true)]
     pub all_orgs: bool,
 }
 
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum VolumesCommand {
+    /// List volumes
+    List {
+        /// Show only this app [default: on a terminal, the app in ./atoll.toml; otherwise all]
+        app: Option<String>,
+    },
     /// Give an instance its earlier volumes back, which restored ones have replaced
     Use {
         /// Their id, as `atoll volumes` shows it
@@ -505,20 +502,24 @@ pub(crate) struct VolumeMoveArgs {
 }
 
 #[derive(Debug, Clone, Args)]
-#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct BackupsArgs {
     #[command(subcommand)]
     pub command: Option<BackupsCommand>,
-    /// List only those of this app
+    /// Show only this app [default: on a terminal, the app in ./atoll.toml; otherwise all]
     pub app: Option<String>,
 }
 
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum BackupsCommand {
+    /// List backups
+    List {
+        /// Show only this app [default: on a terminal, the app in ./atoll.toml; otherwise all]
+        app: Option<String>,
+    },
     /// Back up the volumes of a service now
     Create {
         /// The service, such as shop/db
-        #[arg(value_name = "APP/SERVICE")]
+        #[arg(value_name = "[APP/]SERVICE")]
         of: String,
     },
     /// Write a backup into new volumes, and give them to the service

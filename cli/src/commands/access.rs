@@ -10,7 +10,7 @@ use atoll_api_types::decode;
 use atoll_api_types::orgs::Whoami;
 use atoll_api_types::tokens::NewApiToken;
 use atoll_model::duration::parse_duration_ms;
-use atoll_process::clock::unix_ms;
+use atoll_os::clock::unix_ms;
 use http::Method;
 use serde_json::{Value, json};
 

@@ -10,11 +10,10 @@ use crate::out::{self, Format};
 use atoll_api_types::nodes::{Ready, RegionReady};
 use atoll_manifest::{MANIFEST_BYTES_MAX, Manifest};
 use atoll_model::{RegionName, ServiceName, ServiceSpec};
-use atoll_process::files::write_atomic;
-use atoll_process::text;
+use atoll_os::files::write_atomic;
+use atoll_os::text;
 use edit::ManifestText;
 use serde_json::{Value, json};
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 use template::DatabaseService;
@@ -140,7 +139,7 @@ fn check_names(
 /// Replaces the file's content as a whole. Keeps its mode, and a link to it.
 fn replace(file: &Path, text: &str) -> std::io::Result<()> {
     let file = file.canonicalize()?;
-    write_atomic(&file, text.as_bytes(), file.metadata()?.permissions().mode() & 0o777)
+    write_atomic(&file, text.as_bytes(), atoll_os::files::mode(&file.metadata()?) & 0o777)
 }
 
 fn report(manifest: &Manifest, service: &DatabaseService, variable: &str, clients: &[ServiceName]) {

@@ -120,13 +120,13 @@ fn read_file(path: &Path) -> std::io::Result<String> {
     if bytes.len() > 1 << 20 {
         out::note(&format!("reading {}", path.display()));
     }
-    atoll_process::text::decode_lossy(bytes).map_err(std::io::Error::other)
+    atoll_os::text::decode_lossy(bytes).map_err(std::io::Error::other)
 }
 
 /// Reads the first word of each line, as published lists and spreadsheets have them. The error has the line's number.
 fn of_file(text: &str) -> Result<Vec<Entry>, (usize, String)> {
     let mut entries = Vec::new();
-    for (line, number) in atoll_process::text::lines(text).zip(1..) {
+    for (line, number) in atoll_os::text::lines(text).zip(1..) {
         let words = line
             .split(['#', ';'])
             .next()

@@ -19,8 +19,10 @@ pub(super) async fn run(args: AlertsArgs, global: &Global) -> Outcome {
 }
 
 async fn read(api: &Api) -> Outcome<Value> {
-    let too_old =
-        || Failure::failed("control runs an earlier version, which has no alerts").fix("upgrade control");
+    let too_old = || {
+        Failure::failed("control runs an earlier version, which has no alerts")
+            .fix("have an operator upgrade control with `atoll upgrade FILE`")
+    };
     api.get_if_known("/v1/alerts").await?.ok_or_else(too_old)
 }
 

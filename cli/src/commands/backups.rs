@@ -31,8 +31,10 @@ const SAY_EVERY: Duration = Duration::from_secs(15);
 
 pub(super) async fn run(args: BackupsArgs, global: &Global) -> Outcome {
     match args.command {
-        None => list(args.app, global).await,
-        Some(BackupsCommand::Create { of }) => create(&of, global).await,
+        None | Some(BackupsCommand::List { .. }) => list(args.app, global).await,
+        Some(BackupsCommand::Create { of }) => {
+            create(&super::service_selection::resolve(Some(&of), global).await?, global).await
+        }
         Some(BackupsCommand::Restore { id }) => restore(&id, global).await,
         Some(BackupsCommand::Remove { volumes }) => {
             let api = api_to_change(global)?;

@@ -35,7 +35,7 @@ pub(super) struct ScratchFolder(PathBuf);
 impl ScratchFolder {
     fn create() -> Outcome<Self> {
         let folder = std::env::temp_dir().join(format!("atoll-build-{:016x}", rand::random::<u64>()));
-        atoll_process::files::private_dir(&folder)
+        atoll_os::files::private_dir(&folder)
             .map_err(|error| failure::io(format!("cannot create {}", folder.display()), &error))?;
         Ok(Self(folder))
     }

@@ -80,7 +80,8 @@ pub(super) async fn upload(api: &Api, packed: &PackedBundle) -> Outcome<String> 
         done.bytes += total;
         send_all(api, batches(missing, answer["takes_batches"] == true), total).await?;
     }
-    Err(Failure::failed("control still misses files after they were uploaded").fix("deploy again"))
+    Err(Failure::failed("control still misses files after they were uploaded")
+        .fix("run `atoll deploy` again; if it recurs, check control's disk with `atoll doctor`"))
 }
 
 /// Returns the files that control asks for.

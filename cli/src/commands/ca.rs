@@ -155,9 +155,8 @@ async fn revoke(args: CaRevokeArgs, global: &Global) -> Outcome {
     let are_denied = |state: &CaView| state.revoked.iter().all(|one| one.denied);
     let state: CaView = decode(&wait_for(&api, PATIENCE, are_denied).await?);
     if !are_denied(&state) {
-        return Err(
-            Failure::new(Exit::TimedOut, "control has not told the nodes yet").fix("its log says why")
-        );
+        return Err(Failure::new(Exit::TimedOut, "control has not told the nodes yet")
+            .fix("`atoll ca status` shows when it has; `atoll doctor` checks control"));
     }
     let CertificatesRevoked { node, services } = decode(&revoked);
     for name in services.iter().chain(&node) {

@@ -33,6 +33,7 @@ pub(super) fn note_unanswered<'a>(edges: impl Iterator<Item = (&'a String, &'a O
 /// Purges, and waits for every live edge.
 async fn purge(args: PurgeArgs, global: &Global) -> Outcome {
     let PurgeArgs { app, tags, urls, prefixes, all, soft } = args;
+    let app = super::app_or_here(app)?;
     let api = api_to_change(global)?;
     let body = json!({ "all": all, "tags": tags, "urls": urls, "prefixes": prefixes, "soft": soft });
     let path = format!("/v1/apps/{}/purges", encode(&app));

@@ -1,10 +1,10 @@
 //! `atoll completions`: the shell script, and the answers to its questions.
 
-use crate::args::{Cli, Global};
+use crate::args::{APP_OPTION, Global};
 use crate::out;
 use atoll_api_types::decode;
 use atoll_api_types::nodes::SiteView;
-use clap::{Command, CommandFactory};
+use clap::Command;
 use clap_complete::Shell;
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate};
 use clap_complete::env::{CompleteEnv, Shells};
@@ -42,7 +42,7 @@ fn script(shell: Shell) -> String {
 
 /// The command line without hidden commands, for completions and manual pages.
 pub(super) fn shown_commands() -> Command {
-    let all = Cli::command();
+    let all = crate::command_line::definition();
     let shown = all.get_subcommands().filter(|command| !command.is_hide_set()).cloned();
     Command::new("atoll").disable_help_subcommand(true).args(all.get_arguments().cloned()).subcommands(shown)
 }
@@ -50,7 +50,7 @@ pub(super) fn shown_commands() -> Command {
 /// Completes arguments with names of apps, services and regions from the platform.
 fn with_names(command: Command) -> Command {
     let named = command.mut_args(|argument| match argument.get_id().as_str() {
-        "app" => argument.add(ArgValueCandidates::new(|| candidates(&ask("/v1/apps"), apps))),
+        "app" | APP_OPTION => argument.add(ArgValueCandidates::new(|| candidates(&ask("/v1/apps"), apps))),
         "of" => argument.add(ArgValueCandidates::new(|| candidates(&ask("/v1/services"), apps_and_services))),
         "service" => argument.add(ArgValueCandidates::new(|| candidates(&ask("/v1/services"), services))),
         "region" => argument.add(ArgValueCandidates::new(|| candidates(&ask("/v1/sites"), regions))),

@@ -23,13 +23,7 @@ exec "$(command -v mariadb || echo mysql)" -h 127.0.0.1 -P "$PORT" -u "${user:-r
 
 /// Runs a database's client beside its instance, and exits with the client's status.
 pub(super) async fn run(args: ConnectArgs, global: &Global) -> Outcome<ExitCode> {
-    let of = match args.of.contains('/') {
-        true => args.of,
-        false => {
-            let unknown = || Failure::usage("which app?").fix(support::FIX);
-            format!("{}/{}", support::app_of_this_folder().ok_or_else(unknown)?, args.of)
-        }
-    };
+    let of = super::service_selection::resolve(Some(&args.of), global).await?;
     let (app, service) = support::app_and_service(&of)?;
     let shown = out::harmless(&of);
     let detail = api(global)?.get(&format!("/v1/apps/{}", encode(app))).await?;
@@ -49,7 +43,7 @@ pub(super) async fn run(args: ConnectArgs, global: &Global) -> Outcome<ExitCode>
     };
     let command =
         ["sh", "-c", script, "connect"].map(str::to_owned).into_iter().chain(args.arguments).collect();
-    exec::run(ExecArgs { of, instance: None, command }, global).await
+    exec::run(ExecArgs { of: Some(of), instance: None, command }, global).await
 }
 
 /// Reads a specification as JSON, which may be of a newer version. Goes by the service's label, or else by the name of its image or program.

@@ -6,7 +6,7 @@ use crate::args::{ContextCommand, Global};
 use crate::contexts::{Context, ContextsFile, SelectedContext, check_name, unknown};
 use crate::failure::{self, Outcome};
 use crate::out::{self, Column, Format};
-use atoll_process::text;
+use atoll_os::text;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 

@@ -85,8 +85,7 @@ impl Links {
     fn print_on_enter(&self) {
         let mut stdin = std::io::stdin().lock();
         // A background job that reads from its terminal is stopped.
-        if rustix::termios::tcgetpgrp(&stdin).is_ok_and(|foreground| foreground != rustix::process::getpgrp())
-        {
+        if out::terminal::is_background_job() {
             return;
         }
         while stdin.skip_until(b'\n').is_ok_and(|bytes| bytes > 0) {

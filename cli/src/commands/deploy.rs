@@ -20,7 +20,7 @@ use atoll_api_types::deploys::{AcceptedDeploy, Plan, PlannedChange};
 use atoll_manifest::{Manifest, ManifestError};
 use atoll_model::app::CompiledApp;
 use atoll_model::{RegionName, ServiceName};
-use atoll_process::text;
+use atoll_os::text;
 use http::Method;
 use serde_json::json;
 use std::io::Read;
@@ -47,7 +47,7 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
         return Err(Failure::usage(what).fix("add `image` to its `build`, or deploy without --local-build"));
     }
     let DeployArgs { local_build: is_local, rebuild, is_pushed, dry_run, .. } = args;
-    let options = BuildOptions { is_local, rebuild, is_pushed, dry_run };
+    let options = BuildOptions { is_local, rebuild, is_pushed, dry_run, no_local_build: false };
     let preview = preview::parameters(&mut manifest, &args)?;
     preparation.narrow(&manifest, service.as_ref(), args.preview.is_some());
     if args.dry_run {
@@ -129,10 +129,11 @@ fn plan_query(service: Option<&ServiceName>) -> String {
 
 pub(super) async fn plan(args: PlanArgs, global: &Global) -> Outcome {
     let (mut manifest, mut preparation) = compose::read(&args.file, global).await?;
-    let service = one_service(&manifest, None, args.service.as_deref())?;
+    let service = one_service(&manifest, global.app.as_deref(), args.service.as_deref())?;
     narrow(&mut manifest, service.as_ref());
     preparation.narrow(&manifest, service.as_ref(), false);
-    let options = BuildOptions { dry_run: true, ..BuildOptions::default() };
+    let options =
+        BuildOptions { dry_run: true, no_local_build: args.no_local_build, ..BuildOptions::default() };
     show_plan(&manifest, &preparation, service.as_ref(), global, (options, args.exit_code)).await
 }
 

@@ -7,7 +7,7 @@ use crate::failure::{self, Exit, Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_api_types::decode;
 use atoll_api_types::domains::{ZoneCheck, ZoneView};
-use atoll_process::text;
+use atoll_os::text;
 use http::Method;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -75,7 +75,7 @@ async fn check(domain: &str, global: &Global) -> Outcome {
         return problem.map_or(Ok(()), |_| Err(Failure::silent(Exit::Failed)));
     }
     if let Some(problem) = problem {
-        return Err(Failure::failed(problem).fix("once it is changed, check again"));
+        return Err(Failure::failed(problem).fix("change that at the domain's DNS provider or registrar, and check again when the old records have expired"));
     }
     let name = out::cell(&found.domain);
     let signed = if found.signed { "resolvers check its signatures" } else { "it has no DS record yet" };
@@ -106,7 +106,7 @@ async fn records(args: RecordsArgs, global: &Global) -> Outcome {
     let set_path =
         |name: &str, kind: &str| format!("{}/records/{}/{}", path(&domain), encode(name), encode(kind));
     let zone = match command {
-        None => api(global)?.get(&path(&domain)).await?,
+        None | Some(RecordsCommand::List) => api(global)?.get(&path(&domain)).await?,
         Some(RecordsCommand::Set { name, kind, values, ttl }) => {
             let body = json!({ "values": values, "ttl_s": ttl });
             api_to_change(global)?.change(Method::PUT, &set_path(&name, &kind), Some(&body)).await?

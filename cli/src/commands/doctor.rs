@@ -8,7 +8,8 @@ use crate::api::doctor::HERE;
 use crate::api::{Api, encode};
 use crate::args::{DoctorArgs, Global};
 use crate::contexts::NONE_SELECTED;
-use crate::dev;
+#[cfg(feature = "node")]
+use crate::dev::doctor::examine as examine_machine;
 use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Format, Paint};
 use atoll_api_types::orgs::Whoami;
@@ -61,20 +62,26 @@ pub(super) async fn run(args: DoctorArgs, global: &Global) -> Outcome {
 impl DoctorReport {
     async fn run(&mut self, args: &DoctorArgs, global: &Global) {
         if args.dev {
-            return self.own.extend(dev::doctor::examine(args));
+            return self.own.extend(examine_machine(args));
         }
         let (api, context) = match chosen(global).and_then(|chosen| Ok((Api::new(&chosen)?, chosen.name))) {
             Ok(selected) => selected,
-            Err(failure) if failure.what == NONE_SELECTED => {
+            Err(failure) if failure.what == NONE_SELECTED && cfg!(feature = "node") => {
                 self.own.push(
                     Check::Context.ok(HERE, "no platform is selected, so these checks are for `atoll dev`"),
                 );
-                return self.own.extend(dev::doctor::examine(args));
+                return self.own.extend(examine_machine(args));
             }
             Err(failure) => return self.fail(Check::Context, HERE, &failure, "see `atoll help context`"),
         };
         match api.examine(&mut self.own).await {
-            Ok(who) => {
+            Ok(mut who) => {
+                if let Some(app) = &global.app {
+                    if let Err(failure) = api.get(&format!("/v1/status/{}", encode(app))).await {
+                        return self.fail(Check::Api, app, &failure, "`atoll apps` lists the apps");
+                    }
+                    who.apps = [app.clone()].into();
+                }
                 if let Err(failure) = self.ask_control(&api, &who).await {
                     self.fail(Check::Api, &api.address(), &failure, "try again, and read control's log");
                 }
@@ -84,7 +91,7 @@ impl DoctorReport {
                     Some(if step.check == Check::Token { Exit::NotAuthorized } else { Exit::Unreachable });
                 // The next thing that this user does is to start it.
                 if context == "dev" && step.check == Check::Connect {
-                    self.own.extend(dev::doctor::examine(args));
+                    self.own.extend(examine_machine(args));
                 }
                 self.own.push(step);
             }
@@ -134,4 +141,10 @@ fn version(of_control: Option<&str>) -> Finding {
             "upgrade control; until then, see `atoll status`, `atoll certs` and `atoll nodes`",
         ),
     }
+}
+
+#[cfg(not(feature = "node"))]
+fn examine_machine(_args: &DoctorArgs) -> Vec<Finding> {
+    let Failure { what, fix, .. } = crate::failure::client_only();
+    vec![Check::Version.error(HERE, &what, &fix.unwrap_or_default())]
 }

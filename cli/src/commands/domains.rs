@@ -15,8 +15,7 @@ use serde_json::{Value, json};
 
 pub(super) async fn run(args: DomainsArgs, global: &Global) -> Outcome {
     match args.command {
-        None => list(args.app, global).await,
-        Some(DomainsCommand::List { app }) => list(app, global).await,
+        None | Some(DomainsCommand::List { .. }) => list(args.app, global).await,
         Some(DomainsCommand::Add(args)) => add::add(args, global).await,
         Some(DomainsCommand::Check { domain }) => add::check(&domain, global).await,
         Some(DomainsCommand::Remove { domain, site }) => {
@@ -87,7 +86,7 @@ fn warn(rows: &[DomainView]) {
         let is_managed = row.managed;
         if let Some(error) = row.certificate_error.as_deref().filter(|_| is_managed) {
             let next_ms = row.certificate_next_ms.unwrap_or(0);
-            let wait_s = next_ms.saturating_sub(atoll_process::clock::unix_ms()) / 1_000;
+            let wait_s = next_ms.saturating_sub(atoll_os::clock::unix_ms()) / 1_000;
             out::note(&format!(
                 "{domain} waits for a certificate: {}; next attempt in {}",
                 out::harmless(error),
@@ -186,7 +185,7 @@ pub(super) async fn certificates(app: Option<String>, global: &Global) -> Outcom
 
 /// The certificates that a domain has at some sites in place of the usual one.
 fn at_sites(row: &DomainView) -> Vec<Value> {
-    let now_ms = atoll_process::clock::unix_ms();
+    let now_ms = atoll_os::clock::unix_ms();
     let at_site = |(site, certificate): (&String, &SiteCertificate)| {
         let not_after_ms = certificate.not_after_ms;
         json!({
@@ -216,7 +215,7 @@ fn issuer(row: &DomainView) -> String {
 }
 
 fn of_mesh(ca: &CaView) -> Vec<Value> {
-    let now_ms = atoll_process::clock::unix_ms();
+    let now_ms = atoll_os::clock::unix_ms();
     let row = |what: &str, not_after_ms: u64, fingerprint: &str| {
         json!({
             "kind": format!("mesh {what}"),

@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use crate::out::{self, cell};
 use atoll_api_types::apps::{EndpointState, ExternalEndpoint, ServiceView};
 use atoll_doctor::external::{ExternalState, RegionHealth};
-use atoll_process::clock::unix_ms;
+use atoll_os::clock::unix_ms;
 use serde_json::Value;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -67,7 +67,7 @@ pub(super) fn discovery_failure(
     let what =
         format!("{app} is deployed, but {} has no endpoint: its service discovery fails", name(failed));
     Some(Failure::failed(what).fix(format!(
-        "correct the cause above; the gateways keep trying, and `atoll status {app}` shows the result"
+        "check the service's `discover` and its secrets; the gateways keep trying, and `atoll status {app}` shows the result"
     )))
 }
 

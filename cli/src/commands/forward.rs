@@ -30,7 +30,8 @@ struct ForwardTarget {
 
 /// Carries connections to an instance's port, until Ctrl-C.
 pub(super) async fn run(args: ForwardArgs, global: &Global) -> Outcome {
-    let (app, service) = super::support::app_and_service(&args.of)?;
+    let of = super::service_selection::resolve(Some(&args.of), global).await?;
+    let (app, service) = super::support::app_and_service(&of)?;
     let port = local_port(&args.port)?;
     let api = api(global)?;
     let instance = match &args.instance {

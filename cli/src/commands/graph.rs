@@ -31,7 +31,8 @@ const CONNECTION_COLUMNS: [Column; 9] = [
 
 pub(super) async fn run(args: GraphArgs, global: &Global) -> Outcome {
     if args.dot && global.output == Format::Json {
-        return Err(Failure::usage("`--dot` and `-o json` are two formats").fix("leave one of them out"));
+        return Err(Failure::usage("`--dot` and `-o json` are two formats")
+            .fix("use `--dot` for Graphviz, or `-o json` for programs"));
     }
     let api = api(global)?;
     let Some(mut answer) =
@@ -42,7 +43,7 @@ pub(super) async fn run(args: GraphArgs, global: &Global) -> Outcome {
             api.get(&format!("/v1/apps/{}", crate::api::encode(app))).await?;
         }
         return Err(Failure::failed("control runs an earlier version, which has no service graph")
-            .fix("upgrade control"));
+            .fix("have an operator upgrade control with `atoll upgrade FILE`"));
     };
     if answer["connections"].is_null() {
         out::note("control runs an earlier version, which counts no connections: upgrade it to see them");

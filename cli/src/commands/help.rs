@@ -1,31 +1,35 @@
 //! `atoll help`: help for commands, and explanations of reason codes.
 
-use crate::args::Cli;
+use crate::command_line::{definition, groups, habits};
 use crate::failure::{Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_model::Reason;
-use clap::CommandFactory;
 use serde_json::{Value, json};
 
 /// Advice for each code. It comes from the docs, so that both say the same.
 const PAGE: &str = include_str!("../../../docs/reference/reason-codes.md");
 
 pub(super) fn run(topic: Option<&str>, below: Option<&str>, output: Format) -> Outcome {
-    let mut cli = Cli::command();
+    let mut cli = definition();
     // Gives the commands their full names.
     cli.build();
     let Some(topic) = topic else {
-        out::data(cli.render_help().to_string().trim_end());
+        print(&cli.render_help().to_string(), output);
         return Ok(());
     };
-    if let Some(mut command) = cli.find_subcommand_mut(topic) {
-        if let Some(below) = below {
+    if topic == "commands" {
+        print(&groups::catalog(&cli), output);
+        return Ok(());
+    }
+    let words = habits::translate([topic].into_iter().chain(below).map(Into::into).collect());
+    if let Some(mut command) = words.first().and_then(|name| cli.find_subcommand_mut(name)) {
+        if let Some(below) = words.get(1).and_then(|word| word.to_str()) {
             command = command.find_subcommand_mut(below).ok_or_else(|| {
                 Failure::usage(format!("`{topic}` has no command `{}`", out::harmless(below)))
                     .fix(format!("`atoll help {topic}` lists its commands"))
             })?;
         }
-        out::data(command.render_help().to_string().trim_end());
+        print(&command.render_help().to_string(), output);
         return Ok(());
     }
     if topic == "codes" {
@@ -42,9 +46,12 @@ pub(super) fn run(topic: Option<&str>, below: Option<&str>, output: Format) -> O
         }
         return Ok(());
     }
+    if let Some(hint) = habits::hint(&words) {
+        return Err(hint);
+    }
     let reason = Reason::from_code(topic).ok_or_else(|| {
         Failure::usage(format!("`{}` is neither a command nor a reason code", out::harmless(topic)))
-            .fix("`atoll help codes` lists the codes")
+            .fix("`atoll help commands` lists the commands, and `atoll help codes` the codes")
     })?;
     match output {
         Format::Json => out::json(&facts(reason)),
@@ -58,6 +65,13 @@ pub(super) fn run(topic: Option<&str>, below: Option<&str>, output: Format) -> O
         }
     }
     Ok(())
+}
+
+fn print(help: &str, output: Format) {
+    match output {
+        Format::Json => out::json(&json!({ "help": help.trim_end() })),
+        Format::Table => out::data(help.trim_end()),
+    }
 }
 
 fn facts(reason: Reason) -> Value {

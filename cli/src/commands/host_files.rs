@@ -3,7 +3,7 @@
 use atoll_manifest::{Manifest, ManifestError};
 use atoll_model::route::BODY_BYTES_MAX;
 use atoll_model::tls::CLIENT_CA_BYTES_MAX;
-use atoll_process::text;
+use atoll_os::text;
 use std::io::{self, Read as _};
 use std::path::Path;
 

@@ -9,7 +9,7 @@ use crate::out::{self, Format as Output};
 use atoll_detect::{ContainerEngine, Project};
 use atoll_import::{DeployedApp, Format, Import, Note, Options, SOURCE_BYTES_MAX};
 use atoll_model::{AppName, RegionName};
-use atoll_process::text;
+use atoll_os::text;
 use folder::LocalFolder;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};

@@ -29,7 +29,8 @@ const SIGNAL_BASE: i32 = 128;
 
 /// Runs a command, shows its output, and exits with its status.
 pub(super) async fn run(args: RunArgs, global: &Global) -> Outcome<ExitCode> {
-    let (app, service) = super::support::app_and_service(&args.of)?;
+    let of = super::service_selection::resolve(args.of.as_deref(), global).await?;
+    let (app, service) = super::support::app_and_service(&of)?;
     let api = api_to_change(global)?;
     let path = format!("/v1/apps/{}/services/{}/jobs", encode(app), encode(service));
     let input = json!({ "run": args.command, "region": args.region });
@@ -100,11 +101,7 @@ pub(super) async fn follow(api: &Api, app: &str, id: &str, format: Format, as_no
 pub(super) async fn jobs(args: JobsArgs, global: &Global) -> Outcome {
     match args.command {
         None | Some(JobsCommand::List { .. }) => {
-            let named = args.command.and_then(|command| match command {
-                JobsCommand::List { app } => app,
-                JobsCommand::Show { .. } | JobsCommand::Stop { .. } => None,
-            });
-            let path = match named.or_else(super::support::app_of_this_folder) {
+            let path = match args.app {
                 Some(app) => format!("/v1/jobs?app={}", encode(&app)),
                 None => "/v1/jobs".to_owned(),
             };

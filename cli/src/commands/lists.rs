@@ -9,7 +9,7 @@ use crate::out::{self, Column, Format};
 use atoll_api_types::apps::{AppView, CrashView, InstanceView, RegionView, ServiceView};
 use atoll_api_types::decode;
 use atoll_api_types::nodes::{AnycastView, NodeView, SiteNode, SiteView};
-use atoll_process::clock::unix_ms;
+use atoll_os::clock::unix_ms;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

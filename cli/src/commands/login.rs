@@ -14,7 +14,7 @@ use crate::out::{self, Format, harmless};
 use atoll_api_types::decode;
 use atoll_api_types::people::{SessionRequest, SessionTokens, SignInMethods, SignInProof};
 use atoll_model::OrgName;
-use atoll_process::clock::unix_ms;
+use atoll_os::clock::unix_ms;
 use data_encoding::BASE64URL_NOPAD;
 use http::Method;
 use serde_json::{Value, json};

@@ -35,10 +35,14 @@ pub(super) async fn run(mut args: LogsArgs, global: &Global) -> Outcome {
     if args.of.is_none() && args.instance.is_none() {
         args.of = Some(super::app_or_here(None)?);
     }
-    let mut asked = LogOptions::of(&args, atoll_process::clock::unix_ms())?;
+    let mut asked = LogOptions::of(&args, atoll_os::clock::unix_ms())?;
     let api = api(global)?;
     if let Some(begins) = &asked.instance {
         asked.instance = Some(ids::instance(&api, begins).await?);
+    } else if let (Some(_), Some(service)) = (&global.app, &asked.service)
+        && let Some(instance) = ids::instance_rather_than_app(&api, service).await?
+    {
+        (asked.service, asked.instance) = (None, Some(instance));
     } else if let (Some(app), None) = (&asked.app, &asked.service)
         && let Some(instance) = ids::instance_rather_than_app(&api, app).await?
     {
@@ -217,7 +221,7 @@ async fn follow(api: &Api, asked: &LogOptions, view: View) -> Outcome {
         connected = true;
         tokio::time::sleep(backoff.without_jitter()).await;
         if seen.at_ms > 0 {
-            let away = atoll_process::clock::unix_ms().saturating_sub(seen.at_ms);
+            let away = atoll_os::clock::unix_ms().saturating_sub(seen.at_ms);
             let overlap_ms = OVERLAP_MS + away / 128;
             asked.since_ms = asked.since_ms.max(seen.at_ms.saturating_sub(overlap_ms));
             seen.again_until_ms = seen.at_ms + overlap_ms;

@@ -17,7 +17,7 @@ pub(super) async fn run(command: PolicyCommand, global: &Global) -> Outcome {
         // Fails if it is the app that is unknown.
         api.get(&path).await?;
         return Err(Failure::failed("control runs an earlier version, which suggests no policy")
-            .fix("upgrade control"));
+            .fix("have an operator upgrade control with `atoll upgrade FILE`"));
     };
     if global.output == Format::Json {
         out::json(&answer);

@@ -9,7 +9,7 @@ use crate::failure::Outcome;
 use crate::out::{self, Column, Format, cell};
 use atoll_api_types::deploys::Plan;
 use atoll_api_types::protection::{EdgeProtectionView, LimitBound};
-use atoll_process::clock::unix_ms;
+use atoll_os::clock::unix_ms;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

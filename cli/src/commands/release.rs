@@ -32,7 +32,7 @@ pub(super) async fn run(command: ReleaseCommand, global: &Global) -> Outcome {
 }
 
 async fn list(app: Option<String>, global: &Global) -> Outcome {
-    let path = match app.or_else(super::support::app_of_this_folder) {
+    let path = match app {
         Some(app) => format!("/v1/releases?app={}", encode(&app)),
         None => "/v1/releases".to_owned(),
     };

@@ -27,7 +27,7 @@ pub(super) fn run(args: RemoteArgs, global: &Global) -> Outcome {
     git(&["config", "--add", &format!("credential.{address}.helper"), &helper])?;
     if let Some(ca) = context.ca {
         let file = ca_file(&name)?;
-        atoll_process::files::write_atomic(&file, ca.as_bytes(), 0o600)
+        atoll_os::files::write_atomic(&file, ca.as_bytes(), 0o600)
             .map_err(|error| failure::io(format!("cannot write {}", file.display()), &error))?;
         git(&["config", &format!("http.{address}/.sslCAInfo"), &file.display().to_string()])?;
     }
@@ -42,7 +42,7 @@ pub(super) fn run(args: RemoteArgs, global: &Global) -> Outcome {
 /// Where git finds the platform's CA.
 fn ca_file(context: &str) -> Outcome<PathBuf> {
     let folder = crate::contexts::ContextsFile::of_user()?.folder().join("ca");
-    atoll_process::files::private_dir(&folder)
+    atoll_os::files::private_dir(&folder)
         .map_err(|error| failure::io(format!("cannot create {}", folder.display()), &error))?;
     Ok(folder.join(format!("{context}.pem")))
 }

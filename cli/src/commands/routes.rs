@@ -10,15 +10,14 @@ use crate::failure::{Exit, Failure, Outcome, io};
 use crate::out::{self, Column, Format};
 use atoll_api_types::cache::RequestExplanation;
 use atoll_api_types::domains::RouteView;
-use atoll_process::text;
+use atoll_os::text;
 use serde_json::{Value, json};
 use std::path::Path;
 use table::{Case, ExpectedOutcome};
 
 pub(super) async fn run(args: RoutesArgs, global: &Global) -> Outcome {
     match args.command {
-        None => lists::run(&lists::ROUTES, args.app, global).await,
-        Some(RoutesCommand::List { app }) => lists::run(&lists::ROUTES, app, global).await,
+        None | Some(RoutesCommand::List { .. }) => lists::run(&lists::ROUTES, args.app, global).await,
         Some(RoutesCommand::Test(args)) => test(args, global).await,
     }
 }
@@ -99,7 +98,8 @@ impl DeployedRoutes {
         let mut domains = routes.into_iter().map(|route| route.domain);
         let host = domains.find(|domain| !domain.is_empty() && !domain.starts_with("*."));
         let host = host.ok_or_else(|| {
-            Failure::failed(format!("{} has no domain yet", out::harmless(app))).fix("deploy it first")
+            Failure::failed(format!("{} has no domain yet", out::harmless(app)))
+                .fix("run `atoll deploy` first, or leave out --deployed to test the manifest")
         })?;
         Ok(Self { api, host })
     }

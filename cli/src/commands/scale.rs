@@ -12,7 +12,14 @@ use atoll_model::ServiceName;
 use http::Method;
 use serde_json::{Map, Value, json};
 
-pub(super) async fn run(args: ScaleArgs, global: &Global) -> Outcome {
+pub(super) async fn run(mut args: ScaleArgs, global: &Global) -> Outcome {
+    if let Some(app) = &global.app {
+        args.counts.splice(..0, args.of.take_if(|of| of.contains('=')));
+        args.of = Some(match &args.of {
+            Some(service) => super::support::qualified(app, service)?,
+            None => super::service_selection::only_service(app, None, global).await?,
+        });
+    }
     let (of, counts) = named(args.of, args.counts, super::support::manifest_of_this_folder)?;
     let (app, service) = app_and_service(&of)?;
     if counts.is_empty() {

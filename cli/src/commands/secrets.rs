@@ -13,7 +13,7 @@ use atoll_api_types::decode;
 use atoll_api_types::secrets::SecretResponse;
 use atoll_model::secret::SECRET_BYTES_MAX;
 use atoll_model::{AppName, NameError, SecretName};
-use atoll_process::text;
+use atoll_os::text;
 use change::{announce, collection, follow};
 use data_encoding::BASE64;
 use http::Method;

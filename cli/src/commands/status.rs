@@ -1,6 +1,5 @@
 //! `atoll status`
 
-use super::support::app_of_this_folder;
 use super::{api, lists};
 use crate::api::encode;
 use crate::args::{Global, StatusArgs};
@@ -8,11 +7,11 @@ use crate::failure::{Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_api_types::apps::AppStatus;
 use atoll_api_types::decode;
-use atoll_process::clock::unix_ms;
+use atoll_os::clock::unix_ms;
 use serde_json::Value;
 
 pub(super) async fn run(args: StatusArgs, global: &Global) -> Outcome {
-    let Some(app) = args.app.or_else(app_of_this_folder) else {
+    let Some(app) = args.app else {
         return lists::run(lists::apps(false), None, global).await;
     };
     let api = api(global)?;

@@ -4,7 +4,8 @@ use crate::api::encode;
 use crate::failure::{Failure, Outcome};
 use crate::out;
 use atoll_manifest::{MANIFEST_BYTES_MAX, Manifest};
-use atoll_process::text;
+use atoll_model::AppName;
+use atoll_os::text;
 use std::io::{BufRead, Write};
 use std::path::Path;
 
@@ -23,7 +24,8 @@ pub(super) fn manifest_of_this_folder() -> Option<Manifest> {
 /// Returns the given app, or the app of this folder.
 pub(super) fn named_or_here(of: Option<String>) -> Outcome<String> {
     of.or_else(app_of_this_folder).ok_or_else(|| {
-        Failure::usage("which app?").fix("name the app, or run this in the folder of its atoll.toml")
+        Failure::usage("which app?")
+            .fix("name the app with -a APP, or run this in the folder of its atoll.toml")
     })
 }
 
@@ -38,6 +40,29 @@ pub(super) fn app_and_service(text: &str) -> Outcome<(&str, &str)> {
     text.split_once('/')
         .filter(|(app, service)| !app.is_empty() && !service.is_empty())
         .ok_or_else(|| Failure::usage(unclear(text)).fix(FIX))
+}
+
+/// Returns `APP/SERVICE` for a `[APP/]SERVICE` of this app.
+pub(super) fn qualified(app: &str, service: &str) -> Outcome<String> {
+    match service.split_once('/') {
+        Some((named, _)) => same_app(named, app).map(|()| service.to_owned()),
+        None => Ok(format!("{}/{service}", checked_app(app)?)),
+    }
+}
+
+/// An empty name, as from an unset variable, must not come to mean all apps.
+pub(super) fn checked_app(app: &str) -> Outcome<String> {
+    app.parse::<AppName>().map(|app| app.to_string()).map_err(|error| {
+        Failure::usage(out::harmless(&error.to_string())).place("--app").fix("`atoll apps` lists the names")
+    })
+}
+
+pub(super) fn same_app(one: &str, other: &str) -> Outcome {
+    if one == other {
+        return Ok(());
+    }
+    let what = out::harmless(&format!("two apps are named: `{one}` and `{other}`"));
+    Err(Failure::usage(what).fix("name the app once, or leave out --app"))
 }
 
 /// Adds what to do if another deploy of the app is running.

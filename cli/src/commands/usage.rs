@@ -6,7 +6,7 @@ use crate::args::{Global, UsageArgs, UsageGroup};
 use crate::failure::{Failure, Outcome};
 use crate::out::{self, Column, Format, csv};
 use atoll_model::size::format_size;
-use atoll_process::clock::unix_ms;
+use atoll_os::clock::unix_ms;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use time::Date;

@@ -9,7 +9,7 @@ use crate::args::{Global, VolumesArgs, VolumesCommand};
 use crate::failure::{Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_api_types::volumes::VolumesView;
-use atoll_process::clock::unix_ms;
+use atoll_os::clock::unix_ms;
 use http::Method;
 use serde_json::Value;
 
@@ -26,7 +26,10 @@ const COLUMNS: [Column; 8] = [
 
 pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
     match args.command {
-        None => list(args.app, args.all_orgs, global).await,
+        _ if args.all_orgs && args.app.is_some() => {
+            Err(Failure::usage("`--all-orgs` lists the volumes of all apps").fix("leave out the app"))
+        }
+        None | Some(VolumesCommand::List { .. }) => list(args.app, args.all_orgs, global).await,
         Some(_) if args.all_orgs => Err(Failure::usage("`--all-orgs` only lists volumes")),
         Some(VolumesCommand::Use { id }) => {
             let api = api_to_change(global)?;

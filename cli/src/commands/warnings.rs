@@ -4,7 +4,7 @@ use super::volumes::missing_advice;
 use crate::api::{Api, encode};
 use crate::out;
 use atoll_api_types::apps::AppStatus;
-use atoll_process::clock::unix_ms;
+use atoll_os::clock::unix_ms;
 use std::time::Duration;
 
 /// How long a kill is worth a warning.

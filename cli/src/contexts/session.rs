@@ -4,7 +4,7 @@
 use super::ContextsFile;
 use crate::failure::{self, Failure, Outcome};
 use atoll_api_types::people::SessionTokens;
-use atoll_process::{files, text};
+use atoll_os::{files, text};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

@@ -5,7 +5,6 @@ use super::layout::Layout;
 use crate::api::Api;
 use crate::failure::{Failure, Outcome};
 use crate::out;
-use crate::watch;
 use atoll_model::app::CompiledApp;
 use atoll_model::{RegionName, Scale};
 use std::collections::BTreeMap;
@@ -20,7 +19,7 @@ pub(crate) async fn deploy(api: &Api, layout: &Layout, program: &Path, data: &Pa
     let regions = layout.regions();
     let app = app(&regions, program, data)?;
     out::note(&format!("deploying the example app {}", app.app));
-    watch::deploy_quietly(api, &app).await
+    super::apps::deploy_quietly(api, &app).await
 }
 
 fn app(regions: &[RegionName], program: &Path, data: &Path) -> Outcome<CompiledApp> {

@@ -1,10 +1,11 @@
 //! Checks whether `atoll dev` can run on this machine. Leaves nothing behind.
 
+use super::layout::edge_ip;
 use super::procfs::boot_id;
 use super::settings::default_data_folder;
 use super::state::RunFile;
 use crate::api::doctor::HERE;
-use crate::args::{DoctorArgs, edge_ip};
+use crate::args::DoctorArgs;
 use atoll_doctor::words::duration;
 use atoll_doctor::{Check, Finding, machine as judge};
 use std::io::ErrorKind;

@@ -2,7 +2,6 @@
 
 use super::ports::Ports;
 use super::settings::Settings;
-use crate::args::edge_ip;
 use crate::failure::{self, Failure, Outcome};
 use atoll_control::BackupsConfig;
 use atoll_host::{BuildsConfig, SandboxMode};
@@ -347,6 +346,11 @@ pub(crate) struct AcmeAddresses {
     pub(super) management: SocketAddr,
     pub(super) dns: SocketAddr,
     pub(super) dns_management: SocketAddr,
+}
+
+/// The loopback address of edge `n`, counted from 0.
+pub(super) fn edge_ip(n: usize) -> IpAddr {
+    IpAddr::from([127, 0, 0, u8::try_from(n + 1).unwrap_or(u8::MAX)])
 }
 
 #[cfg(test)]

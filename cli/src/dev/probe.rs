@@ -6,7 +6,6 @@ use super::layout::Layout;
 use crate::api::Api;
 use crate::failure::{Exit, Failure, Outcome};
 use crate::out;
-use crate::watch;
 use atoll_api_types::domains::DomainView;
 use atoll_api_types::nodes::NodeView;
 use atoll_model::app::CompiledApp;
@@ -52,14 +51,14 @@ pub(crate) async fn pass_all_hops(api: &Api, layout: &Layout, program: &Path) ->
     let app = app(&regions, program)?;
     // The responses are enough: the deploy need not have finished. If it fails, its error says why.
     let deploy = async {
-        watch::deploy_quietly(api, &app).await?;
+        super::apps::deploy_quietly(api, &app).await?;
         std::future::pending().await
     };
     tokio::select! {
         failed = deploy => return failed,
         passed = pass_each_edge(api, &app, layout) => passed?,
     }
-    watch::delete_quietly(api, &app.app).await
+    super::apps::delete_quietly(api, &app.app).await
 }
 
 async fn pass_each_edge(api: &Api, app: &CompiledApp, layout: &Layout) -> Outcome {

@@ -45,7 +45,7 @@ pub(crate) fn for_stderr(paint: Paint, text: &str) -> String {
 
 fn wanted(is_terminal: bool) -> bool {
     let set = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-    let dumb = set("TERM").is_some_and(|term| term == "dumb");
+    let dumb = super::terminal::kind().is_some_and(|term| term == "dumb");
     decide(CHOICE.get().copied().unwrap_or_default(), is_terminal, set("NO_COLOR").is_some() || dumb)
 }
 

@@ -32,6 +32,8 @@ pub(in crate::commands) struct BuildOptions {
     pub is_pushed: bool,
     /// Whether nothing is started. The source then stands for a result that does not exist yet.
     pub dry_run: bool,
+    /// Whether this machine must not step in for a platform that can't build.
+    pub no_local_build: bool,
 }
 
 /// Builds one service after the other. Those with the same source and recipe share a build.
@@ -96,6 +98,10 @@ async fn build_one(
             Ok(Some(result))
         }
         (None, Some(job)) => follow(api, app, service, &out::harmless(&job)).await.map(Some),
+        (None, None) if build.makes_image() && options.no_local_build => {
+            Err(Failure::failed(format!("service {service} would be built on this machine, since {why}"))
+                .fix("run `atoll plan` in a terminal"))
+        }
         (None, None) if build.makes_image() && !options.is_pushed => {
             out::note(&format!("{service}  is built on this machine, since {why}"));
             Ok(None)

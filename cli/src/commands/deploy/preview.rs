@@ -8,7 +8,7 @@ use atoll_manifest::Manifest;
 use atoll_model::NameError;
 use atoll_model::app::CompiledApp;
 use atoll_model::duration::parse_duration_ms;
-use atoll_process::clock::unix_ms;
+use atoll_os::clock::unix_ms;
 
 /// Gives the app the name of its preview, if the deploy is one. Returns the request's parameters.
 pub(super) fn parameters(manifest: &mut Manifest, args: &DeployArgs) -> Outcome<Vec<String>> {

@@ -27,7 +27,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 const LOOK_PAUSE: Duration = Duration::from_secs(2);
 
 pub(super) async fn add(args: DomainArgs, global: &Global) -> Outcome {
-    let mut body = json!({ "app": args.app, "service": args.service, "challenge": args.challenge });
+    let app = crate::commands::app_or_here(args.app.clone())?;
+    let mut body = json!({ "app": app, "service": args.service, "challenge": args.challenge });
     if let Some((cert, key)) = args.cert.as_ref().zip(args.key.as_ref()) {
         let chain = read(cert)?;
         warn_of_missing_issuer(cert, &chain);

@@ -3,10 +3,9 @@
 use crate::api::{encode, query};
 use crate::args::Global;
 use crate::commands::api;
-use crate::commands::support::app_of_this_folder;
 use crate::failure::Outcome;
 use crate::out::{self, Column, Format, cell, millis};
-use atoll_process::clock::unix_ms;
+use atoll_os::clock::unix_ms;
 use serde_json::{Value, json};
 
 const BAR_WIDTH: f64 = 30.0;
@@ -58,7 +57,6 @@ fn describe(request: &Value) -> Vec<String> {
 }
 
 pub(super) async fn diagnosis(app: Option<String>, region: Option<String>, global: &Global) -> Outcome {
-    let app = app.or_else(app_of_this_folder);
     let of = app.as_deref().map_or_else(|| "all apps".to_owned(), out::harmless);
     let found =
         api(global)?.get(&format!("/v1/diagnosis{}", query(&[("app", app), ("region", region)]))).await?;

@@ -1,7 +1,7 @@
 //! Gives an import the files beside its source, and this process's environment.
 
 use atoll_import::{PathKind, SOURCE_BYTES_MAX, SourceFolder};
-use atoll_process::text;
+use atoll_os::text;
 use std::path::{Path, PathBuf};
 
 /// Files that only keep an empty folder in a repository.

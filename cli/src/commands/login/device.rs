@@ -32,5 +32,6 @@ pub(super) async fn sign_in(api: &Api, org: Option<OrgName>) -> Outcome<Value> {
             Err(failure) => return Err(failure),
         }
     }
-    Err(Failure::new(Exit::TimedOut, "the code was not confirmed in time").fix("run the command again"))
+    Err(Failure::new(Exit::TimedOut, "the code was not confirmed in time")
+        .fix("run `atoll login --device` for a new code"))
 }

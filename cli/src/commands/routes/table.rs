@@ -88,7 +88,7 @@ impl fmt::Display for ExpectedOutcome {
 pub(super) fn parse(text: &str) -> Result<Vec<Case>, (usize, String)> {
     let mut cases = Vec::new();
     for (number, line) in
-        atoll_process::text::lines(text).enumerate().map(|(number, line)| (number + 1, line.trim()))
+        atoll_os::text::lines(text).enumerate().map(|(number, line)| (number + 1, line.trim()))
     {
         if line.is_empty() || line.starts_with('#') {
             continue;

@@ -1,7 +1,7 @@
 //! Gives detection the files of a folder on this machine.
 
 use atoll_detect::Repository;
-use atoll_process::text;
+use atoll_os::text;
 use std::path::Path;
 
 /// Maximum size of a file that is read. Lock files are the largest.

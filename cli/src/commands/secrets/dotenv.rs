@@ -5,7 +5,7 @@
 //! other dotenv parsers keep their spaces, quotes and backslashes.
 
 use atoll_model::SecretName;
-use atoll_process::text;
+use atoll_os::text;
 
 /// Takes the place of `$` for `dotenvy`. Files that contain it are refused.
 const DOLLAR: char = '\0';

@@ -10,7 +10,7 @@ use atoll_api_types::decode;
 use atoll_api_types::secrets::SecretsResponse;
 use atoll_model::secret::SECRET_BYTES_MAX;
 use atoll_model::{AppName, SecretName};
-use atoll_process::text;
+use atoll_os::text;
 use http::Method;
 use serde_json::json;
 use std::collections::BTreeMap;

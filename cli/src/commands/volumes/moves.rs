@@ -54,7 +54,7 @@ pub(in crate::commands) async fn request(api: &Api, path: &str, to: Option<&str>
         Err(failure) if failure.exit != Exit::Unreachable => match api.get("/v1/openapi.json").await {
             Ok(described) if described["paths"].get("/v1/volumes/{id}/move").is_none() => {
                 Err(Failure::failed("control's version can't move volumes")
-                    .fix("upgrade control and the hosts"))
+                    .fix("have an operator upgrade control and the hosts with `atoll upgrade FILE`"))
             }
             _ => Err(failure),
         },
@@ -139,6 +139,6 @@ pub(in crate::commands) fn conclude(all: &[VolumeMoveView]) -> Outcome {
     match lines.is_empty() {
         true => Ok(()),
         false => Err(Failure::failed(out::harmless(&lines.join("; ")))
-            .fix("`atoll volumes` shows where they are; correct the cause, and run this again")),
+            .fix("`atoll volumes` shows where they are; check both hosts with `atoll doctor`, or choose another one with --to")),
     }
 }

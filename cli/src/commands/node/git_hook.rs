@@ -1,7 +1,7 @@
 //! `atoll received`: control's git runs it when somebody pushes. It deploys the pushed files. What it writes is shown to them.
 
-use super::deploy;
 use crate::args::{DeployArgs, Global};
+use crate::commands::deploy;
 use crate::failure::{self, Failure, Outcome};
 use crate::out;
 use atoll_manifest::{Build, Manifest};

@@ -13,7 +13,7 @@ mod uninstall;
 mod upgrade;
 mod verify;
 
-pub(super) use add::run as add;
+pub(in crate::commands) use add::run as add;
 pub(super) use install::refresh_unit;
 pub(super) use join::run as join;
 pub(super) use setup::run as setup;

@@ -21,11 +21,11 @@ pub(super) const ETCD_MASKED: &str = "/etc/atoll/etcd-unit-masked";
 pub(super) const FILES: [(&str, &str); 4] = [
     (
         "/usr/lib/systemd/system/atoll-node.service",
-        include_str!("../../../../infra/systemd/atoll-node.service"),
+        include_str!("../../../../../infra/systemd/atoll-node.service"),
     ),
-    ("/usr/lib/sysusers.d/atoll.conf", include_str!("../../../../infra/systemd/atoll.sysusers")),
-    ("/usr/lib/sysctl.d/50-atoll.conf", include_str!("../../../../infra/systemd/atoll.sysctl.conf")),
-    ("/usr/lib/modules-load.d/atoll.conf", include_str!("../../../../infra/systemd/atoll.modules.conf")),
+    ("/usr/lib/sysusers.d/atoll.conf", include_str!("../../../../../infra/systemd/atoll.sysusers")),
+    ("/usr/lib/sysctl.d/50-atoll.conf", include_str!("../../../../../infra/systemd/atoll.sysctl.conf")),
+    ("/usr/lib/modules-load.d/atoll.conf", include_str!("../../../../../infra/systemd/atoll.modules.conf")),
 ];
 
 /// Checks that this is a server on which `command` can work.

@@ -130,7 +130,8 @@ pub(super) async fn platform(api: &Api, name: &str, joins_etcd: bool) -> Outcome
     let examined = until(DOCTOR_WITHIN, examine).await;
     problems.iter().for_each(findings::note);
     healthy.and(examined).map_err(|failure| match failure.fix {
-        None => failure.fix("remove the cause, and run this command again"),
+        None => failure
+            .fix("follow the findings above, and run this command again; `atoll doctor` repeats the checks"),
         Some(_) => failure,
     })
 }

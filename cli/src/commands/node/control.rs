@@ -1,6 +1,7 @@
 //! `atoll control backup`, `atoll control restore`: on control's own machine, since they handle the platform's keys.
 
 use crate::args::{ControlBackupArgs, ControlCommand, ControlRestoreArgs, Global};
+use crate::commands::{block_on, support};
 use crate::failure::{Failure, Outcome, io as io_failure};
 use crate::out::{self, Format};
 use atoll_control::{Difference, archive};
@@ -30,8 +31,8 @@ const NAMES_MAX: usize = 5;
 
 pub(super) fn run(command: ControlCommand, global: &Global) -> Outcome {
     match command {
-        ControlCommand::Backup(args) => super::block_on(backup(args)),
-        ControlCommand::Restore(args) => super::block_on(restore(args, global)),
+        ControlCommand::Backup(args) => block_on(backup(args)),
+        ControlCommand::Restore(args) => block_on(restore(args, global)),
     }
 }
 
@@ -171,7 +172,7 @@ async fn restore(args: ControlRestoreArgs, global: &Global) -> Outcome {
         restoration.discard();
         return Ok(());
     }
-    if !args.yes && !super::support::agreed("put this backup in place?")? {
+    if !args.yes && !support::agreed("put this backup in place?")? {
         restoration.discard();
         return Err(Failure::failed("nothing was changed"));
     }

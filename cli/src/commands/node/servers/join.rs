@@ -58,7 +58,7 @@ pub(in crate::commands) async fn run(args: JoinArgs, global: &Global) -> Outcome
     let runs_etcd = node.roles.has(Role::Control) && !grant.external_etcd;
     if runs_etcd && let Some(why) = install::install_etcd(&mut journal).await? {
         return Err(Failure::failed(format!("this server can't be a control node yet: {why}"))
-            .fix("then run this command again"));
+            .fix("install the etcd that is named above and join again, or join without the role control"));
     }
     journal.take([Step::write(PublicAddress::file(&config.data_dir), format!("{public}\n"), 0o600)])?;
     let mut has_changed = file.save(&mut journal)?;

@@ -1,6 +1,6 @@
 //! Manual pages for packages.
 
-use super::completions::shown_commands;
+use crate::commands::completions::shown_commands;
 use crate::failure::{Failure, Outcome};
 use std::path::Path;
 

@@ -1,7 +1,7 @@
 //! Generates the manual's page about the command line from clap's description of it.
 
-use super::Cli;
-use clap::{Arg, Command, CommandFactory};
+use super::{definition, groups};
+use clap::{Arg, Command};
 
 const COMMAND: &str = "cargo test -p atoll --bin atoll reference";
 
@@ -11,17 +11,21 @@ fn the_cli_reference_is_current() {
 }
 
 fn page() -> String {
-    let mut root = Cli::command();
+    let mut root = definition();
     root.build();
     let mut page = format!(
         "<!-- Generated from the command line's definition by `UPDATE_GENERATED=1 {COMMAND}`. Don't edit. -->\n\n\
          # Command line\n\n\
-         Every command of `atoll`, with its options and examples. `atoll help COMMAND` prints the same.\n{}\n\
-         ## Commands\n\n| command | description |\n| --- | --- |\n",
+         Every command of `atoll`, with its options and examples. `atoll help COMMAND` prints the same.\n[The CLI](../guides/apps/cli.md) explains what they have in common.\n{}\n\
+         ## Commands\n",
         after_help(&root)
     );
-    for command in visible(&root) {
-        page += &format!("| [`{0}`](#atoll-{0}) | {1} |\n", command.get_name(), cell(command.get_about()));
+    for (heading, commands) in groups::of(&root) {
+        page += &format!("\n### {heading}\n\n| command | description |\n| --- | --- |\n");
+        for command in commands {
+            page +=
+                &format!("| [`{0}`](#atoll-{0}) | {1} |\n", command.get_name(), cell(command.get_about()));
+        }
     }
     page +=
         &format!("\n## Global options\n{}", table(root.get_arguments().filter(|arg| arg.is_global_set())));
@@ -48,9 +52,9 @@ fn section(root: &Command, command: &Command, level: &str) -> String {
     if !aliases.is_empty() {
         section += &format!("\nAlias: `{}`\n", aliases.join("`, `"));
     }
-    let is_of_root = |id| root.get_arguments().any(|arg| arg.is_global_set() && arg.get_id() == id);
-    section +=
-        &table(command.get_arguments().filter(|arg| !is_of_root(arg.get_id()) && arg.get_id() != "help"));
+    let is_of_root =
+        |own: &Arg| root.get_arguments().any(|arg| arg.is_global_set() && arg.get_help() == own.get_help());
+    section += &table(command.get_arguments().filter(|arg| !is_of_root(arg) && arg.get_id() != "help"));
     section += &after_help(command);
     section.extend(visible(command).map(|command| self::section(root, command, "###")));
     section
