@@ -1,6 +1,6 @@
 #!/bin/sh
-# Installs clients and servers of HTTP/2, HTTP/3 and WebSockets (from PyPI, in the versions that are pinned beside this
-# file) into the folder given, unless they are there.
+# Installs clients and servers of HTTP/2, HTTP/3, WebSockets and MCP (from PyPI, in the versions that are pinned beside
+# this file) into the folder given, unless they are there.
 set -eu
 folder=$1
 here=$(cd "$(dirname "$0")" && pwd)

@@ -1,6 +1,7 @@
 //! The CLI as it is typed: on a terminal, in a pipe, and by continuous integration; and the first page of the docs,
 //! followed as it stands.
 
+mod agents;
 mod getting_started;
 mod importing;
 
@@ -21,6 +22,8 @@ fn the_cli_as_it_is_typed() {
     tables_fit_a_terminal(&platform);
     ids_are_known_by_how_they_begin(&platform);
     names_are_completed(&platform);
+    the_folder_or_a_flag_names_the_app(&platform);
+    agents::use_tools_and_the_schema(&platform);
     a_manifest_may_be_saved_by_windows(&platform);
     a_left_over_socket_stays_behind(&platform);
     what_programs_write_moves_no_cursor(&platform);
@@ -125,6 +128,19 @@ fn ids_are_known_by_how_they_begin(platform: &Platform) {
     let _logs = atoll.run(&["logs", short]).expect_code(0);
     let unclear = atoll.run(&["logs", "--instance", "i-0"]).expect_code(2);
     assert!(unclear.stderr.contains("matches the ids of"), "{}", unclear.stderr);
+}
+
+fn the_folder_or_a_flag_names_the_app(platform: &Platform) {
+    let atoll = platform.atoll();
+    let manifest =
+        "manifest = 1\napp = \"absent\"\n[regions]\nfra = { min = 1 }\n[service.web]\nrun = [\"true\"]\n";
+    let folder = platform.manifest("absent", manifest);
+    assert!(on_terminal(&atoll, &folder, "ps", "").expect_code(1).stdout.contains("app absent, from"));
+    assert!(on_terminal(&atoll, &folder, "ps -A", "").expect_code(0).stdout.contains("healthy"));
+    let run = |line: &str| atoll.run_in(&folder, &Vec::from_iter(line.split(' ')));
+    assert_eq!(run("instances --json").expect_code(0).json()[0]["app"], "shop", "a script gets all apps");
+    assert_eq!(run("ssh -a shop -- printenv ATOLL_SERVICE").expect_code(0).stdout, "web\n");
+    assert!(run("env").expect_code(2).stderr.contains("atoll secrets set"));
 }
 
 fn names_are_completed(platform: &Platform) {
