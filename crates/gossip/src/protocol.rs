@@ -163,13 +163,7 @@ impl Protocol {
             self.parts.push(ScopeState { scope: scope.clone(), membership, version_1: Version1::default() });
             facts.iter().for_each(|entry| self.handle_record(now, entry));
             self.actions.push(Action::Note(scope.clone(), Change::Contact));
-            // Nothing else would tell members that this node knows from other scopes.
-            let is_admitted = |member: &&Member| scope.admits(member.roles, Some(&member.region));
-            let known = self.parts.iter().flat_map(ScopeState::alive).filter(is_admitted);
-            let targets: BTreeSet<Target> = known.map(|member| Target::of(member, scope)).collect();
-            for target in targets.into_iter().take(NEW_SCOPE_CONTACTS) {
-                self.actions.extend(self.schedule.exchange(target, ExchangeStart::Watermarks(Vec::new())));
-            }
+            self.seek_in_regions(NEW_SCOPE_CONTACTS);
         }
     }
 

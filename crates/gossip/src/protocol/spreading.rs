@@ -148,7 +148,29 @@ impl Protocol {
         }
         if self.schedule.sought.is_none_or(|at| now >= at + seek_every) {
             self.schedule.sought = Some(now);
-            self.seek(if seek_every == HEAL_EVERY { 1 } else { SEEK_MAX });
+            let most = if seek_every == HEAL_EVERY { 1 } else { SEEK_MAX };
+            self.seek(most);
+            self.seek_in_regions(most);
+        }
+    }
+
+    /// Asks members of the global scope about a region's scope to which they belong, but where they are not alive.
+    /// [`Self::seek`] leaves their addresses out, so nothing else would end a split of that scope alone.
+    pub(super) fn seek_in_regions(&mut self, most: usize) {
+        let Some(global) = self.parts.iter().find(|part| part.scope == Scope::Global) else { return };
+        let mut absent = Vec::new();
+        for part in self.parts.iter().filter(|part| part.scope != Scope::Global) {
+            let present: BTreeSet<_> = part.alive().map(|member| &member.name).collect();
+            let admitted =
+                global.alive().filter(|member| part.scope.admits(member.roles, Some(&member.region)));
+            absent.extend(
+                admitted
+                    .filter(|member| !present.contains(&member.name))
+                    .map(|member| Target::of(member, &part.scope)),
+            );
+        }
+        for target in absent.into_iter().sample(&mut self.rng, most) {
+            self.actions.extend(self.schedule.exchange(target, ExchangeStart::Watermarks(Vec::new())));
         }
     }
 
