@@ -9,7 +9,7 @@ use tokio::sync::watch;
 #[derive(Debug)]
 pub(crate) struct PeerGateways {
     gossip: Gossip,
-    scope: Scope,
+    region: RegionName,
     members: watch::Receiver<Arc<Members>>,
     records: Subscription,
 }
@@ -18,7 +18,7 @@ impl PeerGateways {
     pub(crate) fn new(gossip: &Gossip, region: &RegionName) -> Self {
         Self {
             gossip: gossip.clone(),
-            scope: Scope::Region(region.clone()),
+            region: region.clone(),
             members: gossip.members(),
             records: gossip.subscribe(&[Kind::REGION_NODE]).in_region(region),
         }
@@ -28,11 +28,12 @@ impl PeerGateways {
     pub(crate) fn serving(&mut self) -> Vec<NodeName> {
         let members = Arc::clone(&self.members.borrow_and_update());
         let has_failed = |name: &NodeName| {
-            let entry = self.gossip.get(Kind::REGION_NODE, &self.scope, name.as_str());
+            let entry =
+                self.gossip.get(Kind::REGION_NODE, &Scope::Region(self.region.clone()), name.as_str());
             let facts = entry.and_then(|entry| entry.decode::<NodeFacts>().ok());
             facts.is_some_and(|facts| facts.gateway_address.is_empty())
         };
-        let gateways = members.alive(&self.scope).iter().filter(|member| member.roles.has(Role::Gateway));
+        let gateways = members.in_region(&self.region, Role::Gateway);
         gateways.map(|member| member.name.clone()).filter(|name| !has_failed(name)).collect()
     }
 

@@ -2,7 +2,7 @@
 
 use crate::membership::Member;
 use crate::scope::Scope;
-use atoll_model::NodeName;
+use atoll_model::{NodeName, RegionName, Role};
 use std::collections::BTreeMap;
 
 /// The members that are alive, by scope. This node itself is not included.
@@ -17,6 +17,13 @@ impl Members {
     #[must_use]
     pub fn alive(&self, scope: &Scope) -> &[Member] {
         self.by_scope.get(scope).map_or(&[], Vec::as_slice)
+    }
+
+    /// Live members that have a role in a region. Its scope also has the control nodes of other regions, with all of
+    /// their roles.
+    pub fn in_region<'a>(&'a self, region: &'a RegionName, role: Role) -> impl Iterator<Item = &'a Member> {
+        let members = self.alive(&Scope::Region(region.clone())).iter();
+        members.filter(move |member| member.region == *region && member.roles.has(role))
     }
 
     /// Finds a live member by name, in any scope.

@@ -402,3 +402,35 @@ async fn a_lone_accuser_takes_nobody_out_and_is_named() {
         node.drain.force();
     }
 }
+
+/// Each asks the others about the new scope before any of them has signed its presence there.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn control_nodes_that_join_a_region_at_once_find_each_other() {
+    let (ca, _ca_dir) = ca();
+    let dirs: Vec<TempDir> = (0..3).map(|_| TempDir::new().unwrap()).collect();
+    let mut nodes: Vec<Node> = Vec::new();
+    for (name, dir) in ["one", "two", "three"].into_iter().zip(&dirs) {
+        let seeds: Vec<_> = nodes.iter().map(|node| node.gossip.local_addr()).collect();
+        nodes.push(start(&ca, name, "fra", &[Role::Control], &seeds, dir.path()).await);
+    }
+    let is_whole =
+        |scope: &Scope| nodes.iter().all(|node| node.gossip.members().borrow().alive(scope).len() == 2);
+    until("all are members", || is_whole(&Scope::Global)).await;
+    for region in ["ams", "sin", "syd", "nrt", "gru"] {
+        nodes.iter().for_each(|node| node.gossip.join_region(region.parse().unwrap()));
+        until(&format!("all are members in {region}"), || is_whole(&Scope::Region(region.parse().unwrap())))
+            .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_control_node_is_a_gateway_only_of_its_own_region() {
+    let ((ca, _ca_dir), dirs) = (ca(), [TempDir::new().unwrap(), TempDir::new().unwrap()]);
+    let roles = [Role::Control, Role::Gateway];
+    let near = start(&ca, "fra1-a", "fra", &roles, &[], dirs[0].path()).await;
+    let _far = start(&ca, "was1-a", "was", &roles, &[near.gossip.local_addr()], dirs[1].path()).await;
+    let members = near.gossip.members();
+    until("it is in all scopes", || members.borrow().by_scope.values().flatten().count() == 3).await;
+    let gateways = |region: &str| members.borrow().in_region(&region.parse().unwrap(), Role::Gateway).count();
+    assert_eq!((gateways("fra"), gateways("was")), (0, 1));
+}
