@@ -170,6 +170,9 @@ fn arguments(own: &MemberName, roster: &Roster, start: Start) -> Vec<String> {
         "--auto-compaction-retention=1h".to_owned(),
         // It keeps this many entries in memory: 100,000 by default.
         "--snapshot-count=5000".to_owned(),
+        // A change is in its database before it is acknowledged. Its log does not say so soon that the change is
+        // committed, and `--force-new-cluster` would drop it from the backup of a member that was killed.
+        "--backend-batch-limit=1".to_owned(),
         "--enable-grpc-gateway=false".to_owned(),
         "--logger=zap".to_owned(),
         "--log-level=error".to_owned(),
