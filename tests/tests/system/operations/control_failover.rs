@@ -118,6 +118,15 @@ impl Platform {
         listed.as_array().unwrap().iter().map(|app| app["app"].as_str().unwrap().to_owned()).collect()
     }
 
+    /// A node is listed once it has joined, but gets instances only when it is alive.
+    fn wait_for_node(&self, api: u16, name: &str) {
+        wait_until(&format!("{name} is alive, says the control node at {api}"), SOON, || {
+            let listed = self.try_atoll(api, &["nodes", "-o", "json"]).stdout;
+            let nodes: Vec<Value> = serde_json::from_slice(&listed).unwrap_or_default();
+            nodes.iter().any(|node| node["name"] == name && node["state"] == "alive")
+        });
+    }
+
     /// Waits until a control node makes a change, and returns how long that took.
     fn next_change(&self, api: u16, org: &str) -> Duration {
         let begun = Instant::now();
@@ -209,10 +218,11 @@ fn another_control_node_goes_on() {
     });
 
     platform.join(two, "worker", 7422, "edge,gateway,host", "[edge]\nhttps = [\"127.0.0.1:443\"]");
+    platform.wait_for_node(two, "worker");
     platform.deploy(two, "first");
     assert_eq!(platform.apps(one), ["first"]);
     // A control node that has never led serves in its other roles.
-    wait_until("the second one as a host", SOON, || platform.atoll(one, &["nodes"]).contains("two"));
+    platform.wait_for_node(one, "two");
     platform.atoll(two, &["scale", "first/web", "fra=2"]);
     let instances = platform.atoll(two, &["instances", "first"]);
     assert!(instances.contains("two") && instances.contains("worker"), "{instances}");
@@ -224,7 +234,7 @@ fn another_control_node_goes_on() {
     println!("the next change was made {took:?} after the leader was killed");
     // A host that has no file yet gets them from the new leader, who got them from the one that was killed.
     platform.join(two, "spare", 7432, "host", "");
-    wait_until("another host", SOON, || platform.atoll(two, &["nodes"]).contains("spare"));
+    platform.wait_for_node(two, "spare");
     platform.atoll(two, &["scale", "first/web", "fra=3"]);
     let instances = platform.atoll(two, &["instances", "first"]);
     assert!(instances.contains("spare"), "{instances}");

@@ -89,17 +89,13 @@ fn the_store_moves_to_etcd_and_outlives_its_first_node() {
     );
     std::fs::write(platform.path("spare.toml"), config).unwrap();
     platform.start_node("spare");
-    let sees_spare = |platform: &Platform, api| {
-        let nodes = String::from_utf8(platform.try_atoll(api, &["nodes"]).stdout).unwrap();
-        nodes.lines().any(|line| line.starts_with("spare") && line.contains("alive"))
-    };
-    wait_until("the host of a new region", SOON, || sees_spare(&platform, one));
+    platform.wait_for_node(one, "spare");
 
     processes::kill(first);
     platform.next_change(two, "after-loss");
     orgs.push("after-loss".to_owned());
     platform.has_orgs(three, &orgs);
-    wait_until("the new leader knows the region", SOON, || sees_spare(&platform, two));
+    platform.wait_for_node(two, "spare");
     let leader = platform.wait_for_members(two, &["voter"; 2]);
     let refused =
         platform.try_atoll(two, &["nodes", "remove", if leader == "two" { "three" } else { "two" }, "--yes"]);
