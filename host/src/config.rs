@@ -37,6 +37,9 @@ pub struct Config {
     pub instances_max: usize,
     /// How much of an instance's latest output is kept, bytes. The file can be up to an eighth larger. Default 8 MiB.
     pub log_bytes_max: u64,
+    /// Disk space for the output of all removed instances, bytes. Default 256 MiB; 0 keeps none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retired_log_bytes_max: Option<u64>,
     /// How long unused bundles are kept, ms, so that a rollback needs no download. Default one hour.
     pub bundles_unused_kept_ms: u64,
     /// Free disk space that bundles must leave, bytes. Default 256 MiB.
@@ -205,6 +208,7 @@ impl Default for Config {
             orphan_grace_ms: 10_000,
             instances_max: 1_024,
             log_bytes_max: 8 << 20,
+            retired_log_bytes_max: None,
             bundles_unused_kept_ms: 3_600_000,
             bundles_keep_free_bytes: 256 << 20,
             volume_bytes_max: None,

@@ -16,7 +16,7 @@ use crate::fleet::Fleet;
 use crate::instance::{
     HostContext, InstanceSnapshot, Location, Mesh, Report, Reporter, Reporting, Runtime, Storage,
 };
-use crate::logs::{self, Janitor};
+use crate::logs::{self, Janitor, RetiredLogs};
 use crate::metrics::HostMetrics;
 use crate::moves::VolumeStreams;
 use crate::network::{self, NetworkError};
@@ -181,6 +181,8 @@ impl Host {
         let volumes = Arc::new(Volumes::new(&handles.data_dir));
         let volume_streams =
             VolumeStreams::new(Arc::clone(&volumes), config.bundles_keep_free_bytes, metrics.clone());
+        let retired_logs =
+            RetiredLogs::new(&handles.data_dir, config.retired_log_bytes_max, &handles.metrics);
         let containers = Containers::new(&config, &handles.data_dir);
         let sandboxes =
             Sandboxes::open(&config, &handles.data_dir, &handles.launcher).map_err(BindError::Sandbox)?;
@@ -225,6 +227,7 @@ impl Host {
                 board: Arc::default(),
                 ended_programs: Default::default(),
                 telemetry: handles.telemetry,
+                retired_logs: retired_logs.clone(),
                 janitor: Janitor::start(metrics.clone(), Some(handles.relay_program))
                     .map_err(BindError::Thread)?,
                 metrics,
@@ -234,6 +237,7 @@ impl Host {
         let workloads = Arc::clone(&context.mesh.workloads);
         let view = HostView {
             board,
+            retired_logs,
             socket,
             volumes,
             volume_streams,
@@ -346,6 +350,12 @@ async fn sweep_bundles(context: Arc<HostContext>) {
             warn!(%cause, "bundles could not be swept");
         }
         context.runtime.containers.sweep_images(unused_kept).await;
+        let logs = context.reporting.retired_logs.clone();
+        if let Ok(Err(cause)) =
+            tokio::task::spawn_blocking(move || logs.sweep(std::time::SystemTime::now())).await
+        {
+            warn!(%cause, "the output of removed instances could not be swept");
+        }
         let context = Arc::clone(&context);
         if let Ok(Err(cause)) = tokio::task::spawn_blocking(move || sweep_build_caches(&context)).await {
             warn!(%cause, "the caches of builds could not be swept");
@@ -380,6 +390,7 @@ fn reporter(gossip: Gossip, name: NodeName, scope: Scope) -> Reporter {
 #[derive(Debug, Clone)]
 pub struct HostView {
     board: Arc<Mutex<BTreeMap<InstanceId, InstanceSnapshot>>>,
+    retired_logs: RetiredLogs,
     socket: PathBuf,
     volumes: Arc<Volumes>,
     volume_streams: VolumeStreams,
@@ -438,8 +449,8 @@ impl HostView {
     }
 
     /// Streams the requested lines of an instance's output. With `follow`, new lines follow until the instance is
-    /// removed or the stream dropped. The stream ends after an error. Returns `None` if the instance is not on this
-    /// host.
+    /// removed or the stream dropped. The stream ends after an error. Returns `None` if this host does not have
+    /// the output.
     #[must_use]
     pub fn read_logs(
         &self,
@@ -447,7 +458,9 @@ impl HostView {
     ) -> Option<impl Stream<Item = io::Result<LogLines>> + Send + Unpin + use<>> {
         let instance: InstanceId = question.instance.parse().ok()?;
         let board = self.board.lock().unwrap_or_else(PoisonError::into_inner);
-        board.get(&instance).map(|shown| logs::read(&shown.log, question))
+        let running = board.get(&instance).map(|shown| Arc::clone(&shown.log));
+        drop(board);
+        Some(logs::read(&running.or_else(|| self.retired_logs.open(&instance))?, question))
     }
 
     pub(crate) fn knows(&self, instance: &str) -> bool {

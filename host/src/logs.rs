@@ -11,9 +11,11 @@
 mod file;
 mod janitor;
 mod reader;
+mod retired;
 mod split;
 mod times;
 
 pub(crate) use file::{LogFile, LogPosition};
 pub(crate) use janitor::Janitor;
 pub(crate) use reader::read;
+pub(crate) use retired::RetiredLogs;

@@ -158,6 +158,10 @@ impl Instance {
         // The last lines often say why it has ended.
         let _exported = tokio::time::timeout(EXPORT_PATIENCE, self.output.exporting.join_next()).await;
         self.output.exporting.shutdown().await;
+        // Control keeps the output of jobs.
+        if !self.halted && !self.saved.is_job {
+            self.retire_output().await;
+        }
         self.context.reporting.board.lock().unwrap_or_else(PoisonError::into_inner).remove(&instance);
         if self.halted {
             // The instance is still placed here and restarts with the host, so its output stays readable.

@@ -4,7 +4,7 @@ use super::{InstanceSnapshot, Reporter};
 use crate::builds::Builds;
 use crate::config::Config;
 use crate::container::Containers;
-use crate::logs::{Janitor, LogFile};
+use crate::logs::{Janitor, LogFile, RetiredLogs};
 use crate::metrics::HostMetrics;
 use crate::ports::Ports;
 use crate::region::Region;
@@ -100,6 +100,7 @@ pub(crate) struct Reporting {
     pub(crate) metrics: HostMetrics,
     pub(crate) telemetry: Telemetry,
     pub(crate) janitor: Janitor,
+    pub(crate) retired_logs: RetiredLogs,
     pub(crate) ended_programs: EndedPrograms,
 }
 

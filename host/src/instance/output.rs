@@ -34,6 +34,15 @@ impl Output {
 }
 
 impl Instance {
+    /// Keeps the output beyond the instance's folder.
+    pub(super) async fn retire_output(&self) {
+        let (logs, log) = (self.context.reporting.retired_logs.clone(), Arc::clone(&self.output.log));
+        let instance = self.saved.instance.clone();
+        if let Ok(Err(cause)) = tokio::task::spawn_blocking(move || logs.keep(&instance, &log)).await {
+            tracing::warn!(instance = %self.saved.instance, %cause, "its output could not be kept");
+        }
+    }
+
     /// Begins or ends the export of the output, as collectors want it.
     pub(super) fn follow_collectors(&mut self) {
         if !self.output.telemetry.wants_output() {

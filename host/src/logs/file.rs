@@ -87,14 +87,9 @@ impl LogFile {
     /// appended.
     #[must_use]
     pub(crate) fn new(path: PathBuf, bytes_max: u64) -> Self {
-        let beside = |ending: &str| {
-            let mut beside = path.clone().into_os_string();
-            beside.push(ending);
-            PathBuf::from(beside)
-        };
         // Earlier versions of the host kept older output in this file.
-        let _absent = std::fs::remove_file(beside(".1"));
-        let (times, base) = TimesFile::open(beside(".times"));
+        let _absent = std::fs::remove_file(path.with_added_extension("1"));
+        let (times, base) = TimesFile::open(times_path(&path));
         let base = base.unwrap_or(0);
         let oldest = base + hole_at_front(&path).unwrap_or(0);
         Self {
@@ -223,6 +218,22 @@ impl LogFile {
         Ok(true)
     }
 
+    /// Frees all but the last `bytes_max` bytes of a closed file, if the filesystem can.
+    pub(super) fn shorten(&self, bytes_max: u64) {
+        let mut extent = self.extent();
+        let Ok(now) = self.now(&mut extent) else { return };
+        let hole = (now.end - extent.base).saturating_sub(bytes_max) / now.block * now.block;
+        let punch = |file| {
+            rustix::fs::fallocate(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, 0, hole)
+                .is_ok()
+        };
+        if extent.base + hole > extent.oldest
+            && OpenOptions::new().write(true).open(&self.path).is_ok_and(punch)
+        {
+            extent.oldest = extent.base + hole;
+        }
+    }
+
     /// Truncates the file. Output that arrives between the check of its length and the truncation is lost without
     /// notice.
     fn truncate(&self, extent: &mut Extent, file: &File) -> io::Result<()> {
@@ -306,6 +317,11 @@ impl Drop for LogReader {
     fn drop(&mut self) {
         self.0.readers.fetch_sub(1, Ordering::AcqRel);
     }
+}
+
+/// The index of times that belongs to an output file.
+pub(super) fn times_path(output: &Path) -> PathBuf {
+    output.with_added_extension("times")
 }
 
 fn written_ms(data: &Metadata) -> u64 {

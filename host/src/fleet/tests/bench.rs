@@ -198,6 +198,7 @@ impl Bench {
                 board: Arc::default(),
                 ended_programs: Default::default(),
                 telemetry: atoll_telemetry::Telemetry::default(),
+                retired_logs: crate::logs::RetiredLogs::new(self.folder.path(), None, &Metrics::new()),
                 janitor: Janitor::start(metrics.clone(), None).unwrap(),
                 metrics,
             },
