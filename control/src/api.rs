@@ -22,6 +22,7 @@ mod operation;
 mod pages;
 mod platform;
 mod policy;
+mod preconditions;
 mod problem;
 mod public;
 mod router;
@@ -87,6 +88,8 @@ pub(crate) struct Parts {
     pub attached: AttachedNodes,
     /// What nodes report about requests.
     pub traffic: Traffic,
+    /// The metrics of the past.
+    pub history: crate::history::History,
     /// Adds up what apps use.
     pub accounts: crate::usage::Accounts,
     /// What changes of apps need: zone, regions and certificates.

@@ -8,6 +8,7 @@ pub(crate) mod advertise;
 pub(crate) mod builds;
 pub(crate) mod cancel;
 pub(crate) mod ci;
+pub(crate) mod declared;
 pub(crate) mod domain_ownership;
 pub(crate) mod domains;
 pub(crate) mod drains;
@@ -312,6 +313,7 @@ fn purge(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Result<(), St
         for deploy in &stored.past {
             change.remove::<Deploy>(DeployKey(org, deploy));
         }
+        crate::state::timeline::forget_instances(change, &format!("{org}/{app}/"));
         change.remove::<App>(AppKey(org, app));
         tracing::info!(%app, "app is gone");
     }

@@ -84,6 +84,9 @@ pub struct Config {
     pub git: bool,
     /// Maximum segments in the path templates of all apps. An endpoint takes up to 15 KiB for its week.
     pub endpoint_segments_max: usize,
+    /// Disk space for the history of apps' metrics. Beyond that, the oldest minutes and hours go early.
+    #[serde(skip_serializing_if = "is_default_history")]
+    pub history_bytes_max: u64,
     /// Who is told of problems, and when.
     #[serde(skip_serializing_if = "AlertsConfig::is_default")]
     pub alerts: AlertsConfig,
@@ -91,6 +94,13 @@ pub struct Config {
     pub timing: Timing,
     /// Limits for bundles.
     pub bundles: BundlesConfig,
+}
+
+const HISTORY_BYTES_MAX: u64 = 4 << 30;
+
+/// Files that are written without the key can still be read by earlier versions.
+const fn is_default_history(bytes: &u64) -> bool {
+    *bytes == HISTORY_BYTES_MAX
 }
 
 /// `[control.backups]`: a folder or a bucket, and the key of all backups.
@@ -334,6 +344,7 @@ impl Default for Config {
             etcd: EtcdConfig::default(),
             git: false,
             endpoint_segments_max: 20_000,
+            history_bytes_max: HISTORY_BYTES_MAX,
             alerts: AlertsConfig::default(),
             timing: Timing::default(),
             bundles: BundlesConfig::default(),

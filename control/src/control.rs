@@ -12,6 +12,7 @@ use crate::config::Config;
 use crate::direct;
 use crate::domains::certificates::Certificates;
 use crate::etcd::{self, EtcdNode};
+use crate::history::Archive;
 use crate::people::IdentityProvider;
 use crate::state::store::objects::{Node, PlatformDefaults, SealedCa};
 use crate::state::store::seal::Sealer;
@@ -200,6 +201,7 @@ impl Control {
         let api_addr = local_addr("the API", &api_socket, config.api_listen)?;
         let node_plane_addr = local_addr("the node plane", &node_plane_socket, config.node_plane_listen)?;
         let bundles = Bundles::new(dir, config.bundles, &handles.metrics);
+        let history = Archive::new(dir, &config, &handles.metrics);
         let sealer = Sealer::open_or_create(&dir.join(SEAL_KEY_FILE)).map_err(prepare("its sealing key"))?;
         let keys = CaKeys::new(Arc::clone(&handles.mesh_ca), sealer.clone(), dir);
         let (node_plane, calls) =
@@ -218,7 +220,9 @@ impl Control {
         let etcd = etcd.transpose().map_err(prepare("its member of etcd"))?;
         let (store, feed, replaced) = match here {
             Some((store, feed)) => (store, feed, None),
-            None => election::wait_to_lead(&config, &handles, &mut listeners, &bundles, &keys).await?,
+            None => {
+                election::wait_to_lead(&config, &handles, &mut listeners, &bundles, &history, &keys).await?
+            }
         };
         let now_ms = unix_ms();
         if let Some(stored) = store.get(SealedCa::TAIL) {
@@ -253,8 +257,16 @@ impl Control {
             tls.as_ref().map(|_| atoll_identity::material::pem_certificates(&handles.mesh_ca.roots()));
         let git = config.git.then(|| git::Repositories::open(dir, api_addr, roots)).transpose();
         let git = git.map_err(prepare("what `git push` needs"))?;
-        let shared =
-            Resources { config: Arc::new(config), store, bundles, sealer, certificates, git, provider };
+        let shared = Resources {
+            config: Arc::new(config),
+            store,
+            bundles,
+            history,
+            sealer,
+            certificates,
+            git,
+            provider,
+        };
         let parts = BoundParts {
             shared,
             handles,

@@ -8,6 +8,7 @@ pub(crate) use copies::copy_bundles;
 use crate::direct::Accept;
 use crate::state::store::{CaReader, Leader};
 use crate::tasks::ca::CaKeys;
+use futures_util::future::OptionFuture;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
@@ -24,6 +25,21 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 /// The head start of each address of the leader over the next: the Connection Attempt Delay of RFC 8305.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 const FOLLOW_CA_EVERY: Duration = Duration::from_secs(1);
+
+/// Runs `work` with each leader, for as long as that one leads.
+pub(crate) async fn with_each_leader<F: Future<Output = Infallible>>(
+    mut leader: watch::Receiver<Option<Leader>>,
+    work: impl Fn(&Leader) -> F,
+) -> Infallible {
+    loop {
+        let working = OptionFuture::from(leader.borrow_and_update().as_ref().map(&work));
+        tokio::select! {
+            Some(never) = working => return never,
+            Ok(()) = leader.changed() => {}
+            else => std::future::pending().await,
+        }
+    }
+}
 
 /// Keeps this node's CA the same as the leader's. It reads etcd, and does not ask the leader: after a rotation that this
 /// node has missed, the leader would refuse its certificate.

@@ -6,5 +6,6 @@ pub(crate) mod caller;
 pub(crate) mod cluster_status;
 pub(crate) mod observer;
 pub(crate) mod store;
+pub(crate) mod timeline;
 pub(crate) mod tokens;
 pub(crate) mod world;

@@ -8,6 +8,7 @@ use crate::config::BundlesConfig;
 use crate::config::{Config, Timing};
 use crate::domains::certificates::Certificates;
 use crate::domains::domain_dns::DomainDns;
+use crate::history::{Archive, History};
 use crate::metrics::ControlMetrics;
 use crate::state::attach::AttachedNodes;
 use crate::state::cluster_status::ClusterStatus;
@@ -99,6 +100,7 @@ impl Platform {
         let parts = Api::new(Parts {
             accounts: crate::usage::Accounts::default(),
             traffic: crate::health::traffic::Traffic::default(),
+            history: History::new(Archive::new(folder.path(), &config, &Metrics::new()), &Metrics::new()),
             store: store.clone(),
             world: world_out,
             leading_ca: LeadingCa::new(keys, own, clock, store.clone(), attached.clone()),

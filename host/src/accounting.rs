@@ -1,4 +1,4 @@
-//! Measures what apps use of this host, for `atoll usage`: the CPU time and memory of their programs, and their volumes.
+//! Measures what apps use of this host, for usage and history: their programs' CPU time and memory, and their volumes.
 
 use crate::container::disk;
 use crate::instance::HostContext;
@@ -57,7 +57,7 @@ fn count_programs(context: &HostContext, ledger: &mut Ledger, now_ms: u64) {
         }));
     }
     let runs = |id: ProgramId| Stat::of(id.pid).is_some_and(|stat| stat.start_time == id.start_time);
-    ledger.count_programs(&samples, runs, now_ms);
+    context.reporting.telemetry.stats.add_resources(ledger.count_programs(&samples, runs, now_ms));
 }
 
 async fn walk_volumes(volumes: Arc<Volumes>, sizes: Arc<Mutex<VolumeSizes>>) {

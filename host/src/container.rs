@@ -25,8 +25,8 @@ mod spec;
 mod user_ranges;
 mod version;
 
-pub(crate) use carrier::over_memory;
 pub use carrier::{CarrierConfig, carry_container};
+pub(crate) use carrier::{oom_kill_in, over_memory};
 pub(crate) use engine::Engine;
 pub(crate) use exec::exec;
 pub(crate) use session::ExecSession;

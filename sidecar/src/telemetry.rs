@@ -174,6 +174,7 @@ impl Call<'_> {
             path,
             status,
             is_from_app,
+            is_cache_hit: false,
             took,
         });
         self.is_counted = true;

@@ -31,6 +31,8 @@ def good(case, turn):
     known = known[turn % len(known)]
     case.path_parameters = known.get("path", {})
     case.query = known.get("query", {})
+    for name in "If-Match", "If-None-Match", "Atoll-Source":
+        (case.headers or {}).pop(name, None)
     if "json" in known:
         case.body, case.media_type = known["json"], "application/json"
     if "bytes" in known:

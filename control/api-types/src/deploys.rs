@@ -74,6 +74,40 @@ pub struct DeployStatus {
     /// Why the deploy failed.
     #[schema(value_type = Option<Object>)]
     pub cause: Option<Cause>,
+    /// The person or token that asked for it.
+    pub by: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<DeploySource>,
+}
+
+/// The commit that was deployed, as the client describes it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DeploySource {
+    /// Its hash, followed by `-dirty` if tracked files had other changes.
+    pub commit: String,
+    #[serde(default)]
+    #[schema(required)]
+    pub author: String,
+    /// The first line of its message.
+    #[serde(default)]
+    #[schema(required)]
+    pub message: String,
+}
+
+impl DeploySource {
+    /// The header field that has it, as JSON. An earlier control would refuse it in the query or the body.
+    pub const HEADER: &'static str = "atoll-source";
+
+    /// Cuts each text to what control keeps.
+    #[must_use]
+    pub fn shortened(&self) -> Self {
+        let cut = |text: &str| text.chars().filter(|c| !c.is_control()).take(200).collect();
+        Self {
+            commit: cut(&self.commit),
+            author: cut(&self.author),
+            message: cut(self.message.lines().next().unwrap_or_default()),
+        }
+    }
 }
 
 /// Why a deploy failed.

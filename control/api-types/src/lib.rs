@@ -16,6 +16,7 @@ pub mod deploys;
 pub mod domains;
 pub mod gossip;
 pub mod health;
+pub mod history;
 pub mod jobs;
 pub mod nodes;
 pub mod orgs;

@@ -4,6 +4,7 @@ pub(super) mod backups;
 pub(super) mod builds;
 pub(super) mod bundles;
 pub(super) mod canaries;
+mod deploy_body;
 pub(super) mod deploys;
 mod egress;
 pub(super) mod git;
@@ -19,17 +20,19 @@ pub(super) mod volume_moves;
 pub(super) mod volumes;
 
 use super::app_filter::app_name;
-use super::changes::{ChangeRequest, change, decode};
+use super::changes::{ChangeRequest, change};
 use super::edge::protection;
 use super::pages::PageQuery;
+use super::preconditions::Preconditions;
 use super::{Api, Problem, policy};
+use crate::apps::declared::DeclaredApp;
 use crate::apps::validate::{ineffective_settings, unused_hosts};
 use crate::apps::{Caller, DeployRejection, accept, accept_delete, plan_changes};
 use crate::apps::{Context, advertise, effect, preview, seeding};
 use crate::artifacts::images::PinContext;
 use crate::state::store::Change;
-use crate::state::store::keys::{AppKey, RevisionKey};
-use crate::state::store::objects::{App, PlatformDefaults, Revision, Service};
+use crate::state::store::keys::{AppKey, DeployKey};
+use crate::state::store::objects::{App, Deploy, PlatformDefaults, Service};
 use atoll_api_types::apps::{AppDetail, AppView};
 use atoll_api_types::deploys::AcceptedDeploy;
 use atoll_api_types::deploys::{Plan, PlannedChange, Removal};
@@ -38,7 +41,9 @@ use atoll_model::{AppName, OrgName, ServiceName};
 use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use deploy_body::DeployBody;
 use http::StatusCode;
+use http::header::ETAG;
 use preview_data::DataOptions;
 use serde::Deserialize;
 
@@ -102,22 +107,31 @@ pub(super) async fn list(
 
 /// An app, with its services' revisions and its domains' settings
 #[utoipa::path(get, path = "/v1/apps/{app}", params(("app" = String, Path,)),
-    responses((status = 200, body = AppDetail), (status = 404, body = Problem), (status = 422, body = Problem)))]
+    responses((status = 200, body = AppDetail, description = "`PUT` takes it back",
+        headers(("ETag" = String, description = "changes with `spec` and `hosts`"))),
+        (status = 404, body = Problem), (status = 422, body = Problem)))]
 pub(super) async fn show(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
     Path(app): Path<String>,
-) -> Result<Json<AppDetail>, Problem> {
+) -> Result<Response, Problem> {
     let app = app_name(&app)?;
-    let found = api.store.get::<App>(AppKey(&caller.org, &app));
-    let stored = found.ok_or_else(|| Problem::from(DeployRejection::NoApp(app.clone())))?;
-    let services = api.store.list::<Service>(&format!("{}/{app}/", caller.org));
-    let spec = services.into_iter().map(|service| {
-        let id = service.target.as_ref();
-        let revision = id.and_then(|id| api.store.get::<Revision>(RevisionKey(&service.cluster, id)));
-        (service.cluster.service.to_string(), serde_json::json!(revision))
-    });
-    Ok(Json(AppDetail { spec: spec.collect(), hosts: stored.hosts.clone(), app: view(&api, stored) }))
+    let declared = api
+        .store
+        .read(|store| DeclaredApp::read(store, &caller.org, &app))
+        .ok_or(DeployRejection::NoApp(app))?;
+    let tag = [(ETAG, declared.entity_tag())];
+    let spec = declared
+        .revisions
+        .into_iter()
+        .map(|(name, revision)| (name.into(), serde_json::json!(revision)))
+        .collect();
+    Ok((tag, Json(AppDetail { spec, hosts: declared.app.hosts.clone(), app: view(&api, declared.app) }))
+        .into_response())
+}
+
+fn entity_tag(change: &Change<'_>, org: &OrgName, app: &AppName) -> Option<String> {
+    DeclaredApp::read(change, org, app).map(|declared| declared.entity_tag())
 }
 
 /// Replaces the tags of images by what they mean now.
@@ -142,10 +156,15 @@ async fn pinned(
             "deploy a preview, which is removed so long after its last deploy; not with `service`"),
         ("from_backup" = Option<String>, Query, description =
             "restore the latest backups of this app into a new preview, and run its scrub commands before it is served"),
-        ("allow_egress" = Option<bool>, Query, description = "don't close the egress of a preview with such data")),
-    request_body = CompiledApp,
+        ("allow_egress" = Option<bool>, Query, description = "don't close the egress of a preview with such data"),
+        ("If-Match" = Option<String>, Header, description = "only if the app still has this `ETag`"),
+        ("If-None-Match" = Option<String>, Header, description = "`*`: only if the app does not exist"),
+        ("Atoll-Source" = Option<String>, Header, description = "JSON with `commit`, `author` and `message`, for the timeline")),
+    request_body(content = CompiledApp, description =
+        "or what `GET` returns, of which `app`, `hosts` and `spec.SERVICE.spec` are read"),
     responses((status = 202, body = AcceptedDeploy), (status = 200, body = Plan, description = "with dry_run"),
-        (status = 409, body = Problem), (status = 422, body = Problem), (status = 507, body = Problem)))]
+        (status = 409, body = Problem), (status = 412, body = Problem), (status = 422, body = Problem),
+        (status = 507, body = Problem)))]
 pub(super) async fn deploy(
     State(api): State<Api>,
     Path(app): Path<String>,
@@ -154,7 +173,11 @@ pub(super) async fn deploy(
 ) -> Result<Response, Problem> {
     let caller = request.caller.clone();
     let app = app_name(&app)?;
-    let mut compiled: CompiledApp = decode(&request.body)?;
+    let (preconditions, source) =
+        (Preconditions::of(&request.headers), deploy_body::source(&request.headers)?);
+    let current = api.store.read(|store| DeclaredApp::read(store, &caller.org, &app));
+    let DeployBody { app: mut compiled, is_detail } = DeployBody::parse(&request.body, current.as_ref())?;
+    let kept_expiry_ms = current.and_then(|current| current.app.expires_ms).filter(|_| is_detail);
     if compiled.app != app {
         return Err(Problem::invalid(
             "app",
@@ -172,7 +195,8 @@ pub(super) async fn deploy(
     if !ineffective.is_empty() {
         return Err(DeployRejection::Invalid(ineffective).into());
     }
-    let (is_preview, from_backup) = (options.preview_ttl_ms.is_some(), options.from_backup.as_ref());
+    let (is_preview, from_backup) =
+        (options.preview_ttl_ms.or(kept_expiry_ms).is_some(), options.from_backup.as_ref());
     let data = DataOptions { is_preview, from_backup, allow_egress: options.allow_egress };
     crate::apps::gateway_selection::resolve(&api.world(), &mut compiled)?;
     preview_data::guard(&api, &caller, data, &mut compiled)?;
@@ -193,6 +217,7 @@ pub(super) async fn deploy(
     if options.dry_run {
         let org = caller.org.clone();
         let planned = api.store.change(move |change| {
+            preconditions.check(|| entity_tag(change, &org, &app))?;
             let compiled = options.of(change, &context, &org, compiled)?;
             let plan = Plan {
                 changes: plan_changes(change, &context, &org, &compiled)?,
@@ -211,6 +236,7 @@ pub(super) async fn deploy(
     bundles::check(&api, &caller.org, &compiled).await?;
     let metrics = api.metrics.clone();
     change(&api, request, move |change| {
+        preconditions.check(|| entity_tag(change, &caller.org, &app))?;
         let compiled = options.of(change, &context, &caller.org, compiled)?;
         let known = change.get::<App>(AppKey(&caller.org, &compiled.app));
         if options.preview_ttl_ms.is_some() && known.is_some_and(|known| known.expires_ms.is_none()) {
@@ -226,7 +252,10 @@ pub(super) async fn deploy(
         let restores: Vec<_> = data.backups.iter().flat_map(backups::shown).collect();
         restores.iter().for_each(|backup| caller.asked.note(&format!("restore backup {} of {}", backup.id, backup.app)));
         let accepted = accept(change, &context, &caller, &compiled, options.confirm, data.seeding)?;
-        let expires_ms = options.preview_ttl_ms.map(|ttl_ms| context.now_ms + ttl_ms);
+        if let Some(deploy) = change.get::<Deploy>(DeployKey(&caller.org, &accepted.deploy)) {
+            change.put(&Deploy { source, ..deploy })?;
+        }
+        let expires_ms = options.preview_ttl_ms.map(|ttl_ms| context.now_ms + ttl_ms).or(kept_expiry_ms);
         let stored = change.get::<App>(AppKey(&caller.org, &compiled.app));
         if let Some(stored) =
             stored.filter(|stored| stored.expires_ms != expires_ms && options.service.is_none())
@@ -249,8 +278,9 @@ pub(super) async fn deploy(
 
 /// Deletes an app, by a deploy that stops its instances
 #[utoipa::path(delete, path = "/v1/apps/{app}",
-    params(("app" = String, Path,)),
-    responses((status = 202, body = Removal), (status = 404, body = Problem)))]
+    params(("app" = String, Path,),
+        ("If-Match" = Option<String>, Header, description = "only if the app still has this `ETag`")),
+    responses((status = 202, body = Removal), (status = 404, body = Problem), (status = 412, body = Problem)))]
 pub(super) async fn remove(
     State(api): State<Api>,
     Path(app): Path<String>,
@@ -258,8 +288,9 @@ pub(super) async fn remove(
 ) -> Result<Response, Problem> {
     let caller = request.caller.clone();
     let app = app_name(&app)?;
-    let context = api.context();
+    let (context, preconditions) = (api.context(), Preconditions::of(&request.headers));
     change(&api, request, move |change| {
+        preconditions.check(|| entity_tag(change, &caller.org, &app))?;
         let deploy = accept_delete(change, &context, &caller, &app)?;
         caller.asked.note(&format!("remove app {app}, by deploy {deploy}"));
         Ok((StatusCode::ACCEPTED, Removal { deploy: deploy.to_string() }))

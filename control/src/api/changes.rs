@@ -30,7 +30,7 @@ pub(super) struct ChangeRequest {
     pub(super) caller: Caller,
     pub(super) method: Method,
     pub(super) body: Bytes,
-    headers: HeaderMap,
+    pub(super) headers: HeaderMap,
     uri: Uri,
     /// Whether the body has a secret.
     has_secret: bool,

@@ -14,7 +14,7 @@ use super::apps::{
     volume_moves, volumes,
 };
 use super::edge::{addresses, cache, dns, domains, explain, protection, purges};
-use super::observe::{alerts, doctor, endpoints, logs, requests, top, traffic, usage};
+use super::observe::{alerts, doctor, endpoints, events, history, logs, requests, top, traffic, usage};
 use super::operation::{Operation, RequiredRole};
 use super::platform::{ca, drains, gossip, join_tokens, nodes, sites};
 use super::{Api, auth, policy};
@@ -53,13 +53,13 @@ table! {
     Read {
         orgs::whoami, ca::roots,
         apps::list, apps::show,
-        deploys::show, deploys::events,
+        deploys::list, deploys::show, deploys::events,
         status::app, status::ready,
         lists::services, lists::revisions, lists::instances,
         domains::list, domains::show, domains::check, domains::routes,
         dns::list, dns::show, dns::check,
         doctor::apps,
-        logs::read, top::read,
+        logs::read, top::read, history::show, events::list,
         traffic::show, endpoints::list, endpoints::openapi, requests::show, requests::diagnose,
         policy::suggest,
         usage::list,

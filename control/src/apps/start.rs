@@ -213,6 +213,7 @@ pub(super) fn start(
         cause: None,
         output: Vec::new(),
         by: caller.name.clone(),
+        source: None,
         scale_before,
         hosts_before,
         restart_before,

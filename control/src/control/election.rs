@@ -5,7 +5,8 @@ use crate::artifacts::bundles::Bundles;
 use crate::config::Config;
 use crate::direct::Listener;
 use crate::etcd;
-use crate::standby::{addresses, copy_bundles, follow_ca, pass_on};
+use crate::history::{Archive, replication};
+use crate::standby::{addresses, copy_bundles, follow_ca, pass_on, with_each_leader};
 use crate::state::store::{CaReader, DesiredFeed, EtcdConfig, Leader, Store, StoreError};
 use crate::tasks::ca::CaKeys;
 use atoll_process::clock::unix_ms;
@@ -40,6 +41,7 @@ pub(super) async fn wait_to_lead(
     handles: &Handles,
     listeners: &mut Listeners,
     bundles: &Bundles,
+    history: &Archive,
     keys: &CaKeys,
 ) -> Result<(Store, DesiredFeed, Option<watch::Receiver<bool>>), BindError> {
     let (ip, node_plane_addr) = (handles.gossip.advertised_addr().ip(), listeners.node_plane_addr);
@@ -71,7 +73,8 @@ pub(super) async fn wait_to_lead(
         opened = opened => Ok(opened.map(|(store, feed, replaced)| (store, feed, Some(replaced)))?),
         never = pass_on(&mut listeners.api, leader.subscribe(), |leader| leader.api) => match never {},
         never = pass_on(&mut listeners.node_plane, leader.subscribe(), |leader| leader.node_plane) => match never {},
-        never = copy_bundles(bundles, leader.subscribe(), reach) => match never {},
+        never = with_each_leader(leader.subscribe(), |to| copy_bundles(bundles, reach(to))) => match never {},
+        never = with_each_leader(leader.subscribe(), |to| replication::follow(history, reach(to))) => match never {},
         never = follow_ca(reader, keys, leader.subscribe()) => match never {},
         never = tell_standby(leader.subscribe(), &handles.standby, node_plane_addr) => match never {},
     }

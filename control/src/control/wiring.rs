@@ -13,8 +13,10 @@ use crate::direct::Listener;
 use crate::domains::certificates::Certificates;
 use crate::domains::domain_dns::DomainDns;
 use crate::etcd::{EtcdNode, EtcdUpkeep};
+use crate::events::EventRecorder;
 use crate::health::alerts::{self, AlertState};
 use crate::health::traffic::{self, Traffic};
+use crate::history::{Archive, History};
 use crate::metrics::{
     AcmeMetrics, BackupMetrics, CaMetrics, ControlMetrics, EtcdMetrics, MoveMetrics, NodePlaneMetrics,
 };
@@ -51,6 +53,7 @@ pub(super) struct Resources {
     pub config: Arc<Config>,
     pub store: Store,
     pub bundles: Bundles,
+    pub history: Archive,
     pub sealer: Sealer,
     pub certificates: Certificates,
     pub git: Option<git::Repositories>,
@@ -65,13 +68,14 @@ impl Resources {
         keys: &CaKeys,
         world: watch::Receiver<Arc<World>>,
     ) -> Parts {
-        let Self { config, store, bundles, sealer, certificates, git, provider } = self;
+        let Self { config, store, bundles, history, sealer, certificates, git, provider } = self;
         let (attached, clock) = (AttachedNodes::default(), handles.identity.clock().clone());
         let (zone, regions) = (config.zone.as_str().into(), Regions::new(&config.regions, &store));
         Parts {
             context: Context { zone, regions, certificates, now_ms: 0 },
             metrics: ControlMetrics::new(&handles.metrics),
             traffic: Traffic::new(config.endpoint_segments_max, &handles.metrics),
+            history: History::new(history, &handles.metrics),
             images: Images::new(Arc::clone(&config), &handles.metrics),
             alerting: AlertState::new(&config.alerts, &handles.metrics).into(),
             ci: Providers::new(&config, &handles.metrics),
@@ -246,6 +250,9 @@ impl Wiring {
             "request statistics",
             api.traffic.clone().run(api.store.clone(), file, drain.clone()),
         );
+        tasks.spawn_vital("history", api.history.clone().run(api.store.clone(), drain.clone()));
+        let events = EventRecorder::new(api.store.clone(), api.world.clone(), &handles.metrics);
+        tasks.spawn_vital("events", events.run(handles.name.clone(), drain.clone()));
         tasks.spawn_vital("alerts", alerts::run(api.sources(), Arc::clone(&api.alerting), drain.clone()));
     }
 
@@ -267,7 +274,7 @@ impl Wiring {
         )?
         .by_clock(handles.identity.clock().clone())
         .with_repositories(repositories)
-        .counting(api.traffic.clone(), api.accounts.clone())
+        .counting(api.traffic.clone(), api.accounts.clone(), api.history.clone())
         .forwarding(self.spawn_public_api())
         .admitting(Admission { keys, config: Arc::clone(&api.config), world: api.world.clone() });
         tasks.spawn_vital(

@@ -20,6 +20,7 @@ use crate::artifacts::bundles::Bundles;
 use crate::domains::certificates::Certificates;
 use crate::domains::zones;
 use crate::health::traffic::Traffic;
+use crate::history::{Archive, History, replication};
 use crate::metrics::NodePlaneMetrics;
 use crate::state::attach::AttachedNodes;
 use crate::state::audit::{NodeAuditEvent, record_node_event};
@@ -44,7 +45,10 @@ use atoll_wire::node::{
     UploadBuildReply, WatchBundlesRequest, stream_piece,
 };
 use atoll_wire::node::{InspectTokenReply, InspectTokenRequest};
-use atoll_wire::stats::{Report, ReportReply, UsageBatch, UsageReply};
+use atoll_wire::stats::{
+    HistoryChunk, HistoryDifference, HistoryInventory, HistorySegmentName, Report, ReportReply, UsageBatch,
+    UsageReply,
+};
 use atoll_wire::{RSA_PREFIX, SITE_PREFIX};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
@@ -87,6 +91,7 @@ pub(crate) struct NodePlaneService {
     admission: Option<Admission>,
     traffic: Traffic,
     accounts: Accounts,
+    history: Option<History>,
     /// Takes the connections to the API's public name.
     public_api: Option<mpsc::Sender<DuplexStream>>,
     metrics: NodePlaneMetrics,
@@ -118,6 +123,7 @@ impl NodePlaneService {
             admission: None,
             traffic: Traffic::default(),
             accounts: Accounts::default(),
+            history: None,
             public_api: None,
             metrics,
         })
@@ -143,8 +149,8 @@ impl NodePlaneService {
 
     /// Keeps the statistics and the usage that nodes report.
     #[must_use]
-    pub(crate) fn counting(self, traffic: Traffic, accounts: Accounts) -> Self {
-        Self { traffic, accounts, ..self }
+    pub(crate) fn counting(self, traffic: Traffic, accounts: Accounts, history: History) -> Self {
+        Self { traffic, accounts, history: Some(history), ..self }
     }
 
     /// Lets control nodes join, and tokens be inspected.
@@ -201,6 +207,15 @@ impl NodePlaneService {
         Ok((identity, node))
     }
 
+    /// The history's segments, for a control node.
+    fn archive<T>(&self, request: &Request<T>) -> Result<&Archive, Status> {
+        self.control(request)?;
+        self.history
+            .as_ref()
+            .map(|history| &history.archive)
+            .ok_or_else(|| Status::unimplemented("no history is kept"))
+    }
+
     /// Lets only control nodes pass. One that has never led is not stored: it has its certificate from its own copy of
     /// the CA.
     fn control<T>(&self, request: &Request<T>) -> Result<NodeName, Status> {
@@ -211,8 +226,8 @@ impl NodePlaneService {
         });
         name.ok_or_else(|| {
             self.metrics.refused.inc();
-            tracing::warn!(peer = %identity.id, "refused all bundles to a node that is no control node");
-            Status::permission_denied("only control nodes get all bundles")
+            tracing::warn!(peer = %identity.id, "refused a call that only control nodes may make");
+            Status::permission_denied("only control nodes get all bundles and the history")
         })
     }
 
@@ -580,7 +595,9 @@ impl NodePlane for NodePlaneService {
         request: Request<Streaming<Report>>,
     ) -> Result<Response<ReportReply>, Status> {
         let (_, node) = self.node(&request)?;
-        stats::take(&self.store, &self.traffic, &node, request.into_inner()).await.map(Response::new)
+        stats::take(&self.store, &self.traffic, self.history.as_ref(), &node, request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn report_usage(&self, request: Request<UsageBatch>) -> Result<Response<UsageReply>, Status> {
@@ -590,6 +607,31 @@ impl NodePlane for NodePlaneService {
             Err(error @ BatchError::Invalid) => Err(Status::invalid_argument(error.to_string())),
             Err(error @ BatchError::Store(_)) => Err(Status::unavailable(error.to_string())),
         }
+    }
+
+    async fn compare_history(
+        &self,
+        request: Request<HistoryInventory>,
+    ) -> Result<Response<HistoryDifference>, Status> {
+        replication::compare(self.archive(&request)?, request.into_inner()).await.map(Response::new)
+    }
+
+    type FetchHistoryStream = BoxStream<'static, Result<HistoryChunk, Status>>;
+
+    async fn fetch_history(
+        &self,
+        request: Request<HistorySegmentName>,
+    ) -> Result<Response<Self::FetchHistoryStream>, Status> {
+        let chunks = replication::chunks(self.archive(&request)?, request.get_ref().segment).await?;
+        Ok(Response::new(futures_util::stream::iter(chunks).map(Ok).boxed()))
+    }
+
+    async fn upload_history(
+        &self,
+        request: Request<Streaming<HistoryChunk>>,
+    ) -> Result<Response<HistorySegmentName>, Status> {
+        let archive = self.archive(&request)?;
+        replication::receive(archive, request.into_inner()).await.map(Response::new)
     }
 
     type ForwardApiStream = public_api::Outbound;

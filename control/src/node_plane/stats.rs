@@ -1,8 +1,9 @@
-//! Takes a node's request statistics, as far as it may speak for them.
+//! Takes a node's statistics, as far as it may speak for them.
 
 use super::placed::placed_on;
 use super::secrets::collector_of;
 use crate::health::traffic::Traffic;
+use crate::history::History;
 use crate::state::store::Store;
 use crate::state::store::objects::{Node, Service};
 use atoll_model::{ClusterName, RegionName, Role};
@@ -14,6 +15,7 @@ use tonic::{Status, Streaming};
 pub(super) async fn take(
     store: &Store,
     traffic: &Traffic,
+    history: Option<&History>,
     node: &Node,
     mut reports: Streaming<Report>,
 ) -> Result<ReportReply, Status> {
@@ -24,7 +26,16 @@ pub(super) async fn take(
                 link.routes
                     .retain(|route| route.region.is_empty() || route.region.parse::<RegionName>().is_ok());
                 rows += (link.routes.len() + link.endpoints.len()) as u64;
+                if let Some(history) = history {
+                    history.add_requests(&node.region, &link);
+                }
                 traffic.add(&node.site, link, interval_ms);
+            }
+            Some(What::Resources(stats)) => {
+                if let Some(history) = history.filter(|_| may_report_resources(store, node, &stats.cluster)) {
+                    rows += 1;
+                    history.add_resources(&node.name, &node.region, &stats);
+                }
             }
             Some(What::Connections(stats)) => {
                 let link =
@@ -69,4 +80,11 @@ fn may_report_connections(store: &Store, node: &Node, link: &ConnectionLink) -> 
         Peer::External { .. } | Peer::Other => true,
     };
     is_known && !placed_on(store, node, &caller).is_empty()
+}
+
+/// Hosts report the services that are placed on them. Builds belong to none.
+fn may_report_resources(store: &Store, node: &Node, cluster: &str) -> bool {
+    store
+        .get_raw::<Service>(cluster)
+        .is_some_and(|service| !placed_on(store, node, &service.cluster).is_empty())
 }

@@ -7,6 +7,7 @@ use crate::artifacts::bundles::Bundles;
 use crate::config::BundlesConfig;
 use crate::config::Config;
 use crate::domains::certificates::Certificates;
+use crate::history::{Archive, History};
 use crate::local::renew_locally;
 use crate::metrics::NodePlaneMetrics;
 use crate::state::attach::AttachedNodes;
@@ -47,7 +48,7 @@ use tonic::Code;
 use tonic::transport::{Channel, Endpoint, Uri};
 
 struct Plane {
-    _folder: tempfile::TempDir,
+    folder: tempfile::TempDir,
     store: Store,
     ca: Arc<MeshCa>,
     certificates: Certificates,
@@ -77,7 +78,12 @@ impl Plane {
             bundles.clone(),
             metrics,
         )
-        .unwrap();
+        .unwrap()
+        .counting(
+            Default::default(),
+            Default::default(),
+            History::new(archive(folder.path()), &Metrics::new()),
+        );
         let identity =
             Identity::new(renew_locally(&ca, &subject("control", Role::Control), unix_ms()).unwrap())
                 .unwrap();
@@ -85,7 +91,7 @@ impl Plane {
         let address = listener.local_addr().unwrap();
         let (trigger, drain) = drain::channel();
         tokio::spawn(serve(listener, identity, service, drain));
-        Self { _folder: folder, store, ca, certificates, attached, bundles, address, _trigger: trigger }
+        Self { folder, store, ca, certificates, attached, bundles, address, _trigger: trigger }
     }
 
     async fn token(&self, role: Role, node: Option<&str>, ttl_ms: u64) -> String {
@@ -128,6 +134,10 @@ impl Plane {
         )
         .await
     }
+}
+
+fn archive(data_dir: &std::path::Path) -> Archive {
+    Archive::new(data_dir, &Config::default(), &Metrics::new())
 }
 
 fn subject(name: &str, role: Role) -> NodeSubject {

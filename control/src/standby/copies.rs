@@ -1,7 +1,6 @@
 //! Copies the bundles of the control node that leads, so that this one can go on without it.
 
 use crate::artifacts::bundles::{BundleError, Bundles};
-use crate::state::store::Leader;
 use atoll_bundle::{Digest, LIST_BYTES_MAX, List, batch_head};
 use atoll_model::OrgName;
 use atoll_wire::node::bundle_news::What;
@@ -12,7 +11,6 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 use tonic::transport::Channel;
@@ -36,28 +34,14 @@ enum CopyError {
     Other,
 }
 
-/// Copies bundles until it is dropped. `reach` opens a channel to a leader's node plane.
-pub(crate) async fn copy_bundles(
-    bundles: &Bundles,
-    mut leader: watch::Receiver<Option<Leader>>,
-    reach: impl Fn(&Leader) -> Channel,
-) -> Infallible {
+/// Copies bundles from a leader's node plane, until it is dropped.
+pub(crate) async fn copy_bundles(bundles: &Bundles, leader: Channel) -> Infallible {
+    let copies =
+        Copies { bundles, client: NodePlaneClient::new(leader).max_decoding_message_size(MESSAGE_BYTES_MAX) };
     loop {
-        let channel = leader.borrow_and_update().as_ref().map(&reach);
-        let copying = async {
-            let Some(channel) = channel else { return std::future::pending().await };
-            let client = NodePlaneClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-            let copies = Copies { bundles, client };
-            loop {
-                if let Err(error) = copies.follow().await {
-                    tracing::warn!(%error, "cannot copy the bundles of the leading control node");
-                    sleep(AGAIN).await;
-                }
-            }
-        };
-        tokio::select! {
-            never = copying => return never,
-            Ok(()) = leader.changed() => {}
+        if let Err(error) = copies.follow().await {
+            tracing::warn!(%error, "cannot copy the bundles of the leading control node");
+            sleep(AGAIN).await;
         }
     }
 }

@@ -401,6 +401,12 @@ impl Store {
         value.split_first_chunk::<8>().map(|(revision, _)| u64::from_be_bytes(*revision))
     }
 
+    /// Reads several objects at one revision, as a change would see them. Commits wait meanwhile.
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&Change<'_>) -> T) -> T {
+        let image = self.image();
+        read(&Change::new(&image, &image::Writes::new(), image.revision()))
+    }
+
     fn image(&self) -> std::sync::RwLockReadGuard<'_, Image> {
         self.shared.image.read().unwrap_or_else(PoisonError::into_inner)
     }

@@ -17,6 +17,7 @@ fn parse(line: &str) -> Option<CountedRequest<'_>> {
         path,
         status,
         is_from_app: true,
+        is_cache_hit: false,
         took: Duration::ZERO,
     })
 }

@@ -32,6 +32,8 @@ pub struct CountedRequest<'a> {
     pub status: u16,
     /// Whether the app made the response, now or before it was cached. Only then does it show that the path exists.
     pub is_from_app: bool,
+    /// Whether the edge answered from its cache.
+    pub is_cache_hit: bool,
     /// The time to the response's head.
     pub took: Duration,
 }
@@ -84,7 +86,9 @@ impl Table {
         };
         let CountedRequest { method, path, status, took, .. } = *request;
         let bucket = latency::bucket(took);
-        service.route(request.region, request.route).count_in(bucket, status, took);
+        let of_route = service.route(request.region, request.route);
+        of_route.count_in(bucket, status, took);
+        of_route.cache_hits += u64::from(request.is_cache_hit);
         let nodes = service.paths.nodes();
         let has_room =
             self.size < if nodes < NODES_GRANTED { self.size_max / 4 * 3 } else { self.size_max / 2 };
@@ -160,6 +164,7 @@ mod tests {
             path,
             status,
             is_from_app: true,
+            is_cache_hit: false,
             took: Duration::ZERO,
         }
     }

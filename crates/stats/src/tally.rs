@@ -14,6 +14,8 @@ pub struct Tally {
     pub latency: Latency,
     /// The sum of the times.
     pub sum_us: u64,
+    /// Responses from an edge's cache. Not counted for endpoints.
+    pub cache_hits: u64,
 }
 
 impl Tally {
@@ -54,6 +56,7 @@ impl Merge for Tally {
         }
         self.latency.merge(&other.latency);
         self.sum_us = self.sum_us.saturating_add(other.sum_us);
+        self.cache_hits = self.cache_hits.saturating_add(other.cache_hits);
     }
 }
 
@@ -66,6 +69,7 @@ impl From<&Tally> for stats::Tally {
             latency: counts[first..].to_vec(),
             first_bucket: first as u32,
             sum_us: tally.sum_us,
+            cache_hits: tally.cache_hits,
         }
     }
 }
@@ -73,7 +77,7 @@ impl From<&Tally> for stats::Tally {
 impl From<Option<stats::Tally>> for Tally {
     fn from(sent: Option<stats::Tally>) -> Self {
         let sent = sent.unwrap_or_default();
-        let mut tally = Self { sum_us: sent.sum_us, ..Self::default() };
+        let mut tally = Self { sum_us: sent.sum_us, cache_hits: sent.cache_hits, ..Self::default() };
         tally.classes.iter_mut().zip(sent.classes).for_each(|(own, count)| *own = count);
         for (bucket, count) in (sent.first_bucket as usize..BUCKETS).zip(sent.latency).rev() {
             tally.latency.add(bucket, count);

@@ -14,6 +14,7 @@ mod owner;
 mod queue;
 mod report;
 mod resource;
+mod resource_usage;
 mod series;
 mod stats;
 mod upkeep;

@@ -3,12 +3,13 @@
 use crate::connections::PendingConnections;
 use crate::lock;
 use crate::report::PendingReport;
+use crate::resource_usage::PendingResources;
 use crate::series::Series;
 use atoll_process::Metrics;
 use atoll_process::clock::unix_ms;
 use atoll_stats::usage::{self, Ledger, UsageTable, day_of};
 use atoll_stats::{CountedRequest, Table};
-use atoll_wire::stats::{ConnectionStats, LinkStats, UsageAmounts};
+use atoll_wire::stats::{ConnectionStats, LinkStats, ResourceStats, UsageAmounts};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::counter::Counter;
@@ -29,6 +30,7 @@ struct Inner {
     series_max: usize,
     pending: Mutex<PendingReport>,
     connections: Mutex<PendingConnections>,
+    resources: Mutex<PendingResources>,
     overflow: Counter,
     dropped: Counter,
 }
@@ -106,6 +108,16 @@ impl Stats {
     /// Adds what the sidecar of an instance has counted.
     pub fn add_connections(&self, instance: &str, link: ConnectionStats) {
         lock(&self.0.connections).add(instance, link);
+    }
+
+    /// Adds a sample of what the host's services use.
+    pub fn add_resources(&self, services: Vec<ResourceStats>) {
+        let mut pending = lock(&self.0.resources);
+        services.into_iter().for_each(|service| pending.add(service));
+    }
+
+    pub(crate) fn take_resources(&self) -> Vec<ResourceStats> {
+        lock(&self.0.resources).take(unix_ms())
     }
 
     pub(crate) fn take_connections(&self) -> Vec<ConnectionStats> {

@@ -85,6 +85,7 @@ impl<F: Fn(&str) -> Option<TelemetrySpec> + Send + Sync + 'static> Upkeep<F> {
             .into_iter()
             .map(What::Link)
             .chain(stats.take_connections().into_iter().map(What::Connections))
+            .chain(stats.take_resources().into_iter().map(What::Resources))
             .chain(exporter.sweep().into_iter().map(What::CollectorError));
         let reports: Vec<_> =
             all.map(|what| Report { what: Some(what), interval_ms: interval.as_millis() as u64 }).collect();

@@ -808,10 +808,21 @@ export type CrashView = {
   restarts: number;
 };
 
+/** The commit that was deployed, as the client describes it. */
+export type DeploySource = {
+  author: string;
+  /** Its hash, followed by `-dirty` if tracked files had other changes. */
+  commit: string;
+  /** The first line of its message. */
+  message: string;
+};
+
 /** The status of a deploy. */
 export type DeployStatus = {
   /** The app that it changes. */
   app: string;
+  /** The person or token that asked for it. */
+  by: string;
   /** Why the deploy failed. */
   cause?: Record<string, unknown> | null;
   /** Whether the deploy removes the app. */
@@ -826,6 +837,7 @@ export type DeployStatus = {
   regions: Record<string, Record<string, Counts>>;
   /** The new revision of each service; null if the service is removed. */
   services: Record<string, string | null>;
+  source?: DeploySource | null;
   /** When it was accepted, ms since 1970. */
   started_ms: number;
   /** `running`, `serving`, `done`, `rolled-back` or `failed`. */
@@ -1145,6 +1157,30 @@ export type Endpoints = {
   endpoints: EndpointView[];
 };
 
+/** An entry of an app's timeline. */
+export type EventView = {
+  /** When it first happened, ms since 1970. */
+  at_ms: number;
+  /** The person or token that asked for it. */
+  by?: string | null;
+  /** How often it was seen. */
+  count: number;
+  deploy?: string | null;
+  /** The instance or the job. */
+  instance?: string | null;
+  /** `deploy`, `rollback`, `restart`, `scale`, `delete`, `deploy-done`, `deploy-failed`, `release`, `crash`, `oom-kill`, `kill`, `health`, `failover`, `certificate`, `job` or `control`. */
+  kind: string;
+  /** When it last happened. Repetitions within ten minutes are one event. */
+  last_ms: number;
+  /** `info`, `warning` or `error`. */
+  level: string;
+  /** What happened, as text for people. */
+  message: string;
+  region?: string | null;
+  service?: string | null;
+  source?: DeploySource | null;
+};
+
 /** The result of an examination. */
 export type Examination = {
   /** The problems, worst first; then one finding for each check that found none. */
@@ -1328,6 +1364,41 @@ export type HeaderChanges = {
 export type HeldRemovals = {
   count: number;
   node: string;
+};
+
+/** What happened in one step. */
+export type HistoryPoint = {
+  cache_hits: number;
+  /** The average of all instances together; null if none was measured. */
+  cpu_cores?: number | null;
+  /** Responses with a status of 500 or above. */
+  errors: number;
+  /** The peak of all instances together; null if none was measured. */
+  memory_bytes?: number | null;
+  /** How much of the step was recorded. Divide counts by this for rates. */
+  observed_ms: number;
+  /** The time to the response's head; null without requests. */
+  p50_ms?: number | null;
+  p99_ms?: number | null;
+  /** From clients and from other services. */
+  requests: number;
+};
+
+/** The points of the whole selection, or of one of its services or regions. */
+export type HistorySeries = {
+  /** Null where nothing was recorded, as while control was down. */
+  points: (HistoryPoint | null)[];
+  region?: string | null;
+  service?: string | null;
+};
+
+/** An app's metrics over time. */
+export type HistoryView = {
+  /** When the first point begins, ms since 1970. */
+  from_ms: number;
+  series: HistorySeries[];
+  /** The time that each point covers. */
+  step_ms: number;
 };
 
 /** The time that a request has spent at one place, without the places behind it. */

@@ -2,7 +2,9 @@
 
 use atoll_wire::node::node_plane_server::{NodePlane, NodePlaneServer};
 use atoll_wire::node::*;
-use atoll_wire::stats::{Report, ReportReply};
+use atoll_wire::stats::{
+    HistoryChunk, HistoryDifference, HistoryInventory, HistorySegmentName, Report, ReportReply,
+};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -102,6 +104,25 @@ impl NodePlane for Plane {
         &self,
         _: Request<WatchBundlesRequest>,
     ) -> Result<Response<Self::WatchBundlesStream>, Status> {
+        no()
+    }
+    async fn compare_history(
+        &self,
+        _: Request<HistoryInventory>,
+    ) -> Result<Response<HistoryDifference>, Status> {
+        no()
+    }
+    type FetchHistoryStream = tokio_stream::Empty<Result<HistoryChunk, Status>>;
+    async fn fetch_history(
+        &self,
+        _: Request<HistorySegmentName>,
+    ) -> Result<Response<Self::FetchHistoryStream>, Status> {
+        no()
+    }
+    async fn upload_history(
+        &self,
+        _: Request<Streaming<HistoryChunk>>,
+    ) -> Result<Response<HistorySegmentName>, Status> {
         no()
     }
     type CarryStream = tokio_stream::Empty<Result<StreamPiece, Status>>;

@@ -204,7 +204,16 @@ impl ContainerShim<'_> {
 
 /// Why a program was killed. `likely` comes before what is not certain.
 pub(crate) fn over_memory(likely: &str, limit: u64) -> String {
-    format!("it was killed: {likely}it needed more than its limit of {}", format_size(limit))
+    format!("{WAS_KILLED}{likely}{OVER_LIMIT}{}", format_size(limit))
+}
+
+const WAS_KILLED: &str = "it was killed: ";
+const OVER_LIMIT: &str = "it needed more than its limit of ";
+
+/// Finds the cause of [`over_memory`] at the end of a program's output. A carrier has no other way to tell its host.
+pub(crate) fn oom_kill_in(output: &str) -> Option<&str> {
+    let (_, cause) = output.trim_end().lines().last()?.rsplit_once(WAS_KILLED)?;
+    cause.contains(OVER_LIMIT).then_some(cause)
 }
 
 /// Passes on the signals that ask a program to do something. The image may name another one than SIGTERM for its end.

@@ -191,6 +191,7 @@ fn forget(change: &mut Change<'_>, org: &OrgName) -> usize {
     }
     quotas::forget(change, org);
     crate::usage::forget(change, org);
+    crate::state::timeline::forget_org(change, org);
     change.remove::<DomainKey>(org.as_str());
     change.remove::<AuditHead>(org.as_str());
     change.remove::<Org>(org.as_str());

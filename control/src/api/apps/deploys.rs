@@ -2,9 +2,11 @@
 
 mod view;
 
+use crate::api::app_filter::app_name;
 use crate::api::{Api, Problem, variant_name};
-use crate::apps::{Caller, domains};
-use crate::state::store::objects::Deploy;
+use crate::apps::{Caller, DeployRejection, domains};
+use crate::state::store::keys::AppKey;
+use crate::state::store::objects::{App, Deploy};
 use crate::tasks::reconciler::progress;
 use atoll_api_types::deploys::DeployStatus;
 use axum::extract::{Path, State};
@@ -26,6 +28,20 @@ pub(super) fn status(api: &Api, caller: &Caller, id: &str) -> Result<progress::D
         status.edges = latest.edges;
     }
     Ok(status)
+}
+
+/// Lists an app's last deploys, newest first
+#[utoipa::path(get, path = "/v1/apps/{app}/deploys", params(("app" = String, Path,)),
+    responses((status = 200, body = Vec<DeployStatus>), (status = 404, body = Problem), (status = 422, body = Problem)))]
+pub(in crate::api) async fn list(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    Path(app): Path<String>,
+) -> Result<Json<Vec<DeployStatus>>, Problem> {
+    let name = app_name(&app)?;
+    let app = api.store.get::<App>(AppKey(&caller.org, &name)).ok_or(DeployRejection::NoApp(name))?;
+    let ids = app.past.iter().chain([&app.deploy]).rev();
+    Ok(Json(ids.filter_map(|id| Some(status(&api, &caller, id.as_str()).ok()?.into())).collect()))
 }
 
 /// The status of a deploy

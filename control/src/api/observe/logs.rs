@@ -8,7 +8,7 @@ use crate::api::{Api, Problem};
 use crate::state::attach::FanOutPermit;
 use crate::state::caller::Caller;
 use crate::state::store::keys::AppKey;
-use crate::state::store::objects::{App, Deploy, Job, KeptLine, Kill, Placement, Service};
+use crate::state::store::objects::{App, Deploy, Job, KeptLine, Kill, Placement, RetiredInstance, Service};
 use atoll_model::{AppName, ClusterName, InstanceId, RegionName, ServiceName};
 use axum::Extension;
 use axum::extract::{Query, State};
@@ -34,6 +34,7 @@ pub(in crate::api) struct Options {
     since_ms: Option<u64>,
     grep: Option<String>,
     follow: bool,
+    previous: bool,
 }
 
 /// Selects instances, and which of their lines to return.
@@ -48,6 +49,8 @@ struct LogQuery {
     since_ms: u64,
     grep: String,
     follow: bool,
+    /// Whether only retired instances are read.
+    previous: bool,
 }
 
 impl LogQuery {
@@ -75,11 +78,22 @@ impl LogQuery {
         kills
     }
 
+    /// The selected instances that were removed, newest first. None unless the query asks for the past.
+    fn retired(&self, api: &Api) -> Vec<Placement> {
+        if !self.previous && self.since_ms == 0 && self.instance.is_none() {
+            return Vec::new();
+        }
+        let mut retired = api.store.list::<RetiredInstance>(&self.prefix);
+        retired.retain(|one| one.ended_ms >= self.since_ms && self.means(&one.placement));
+        retired.sort_by_key(|one| std::cmp::Reverse(one.ended_ms));
+        retired.into_iter().map(|one| one.placement).collect()
+    }
+
     /// The selected instances that exist now, sorted by service, region and id.
     fn placements(&self, api: &Api) -> Vec<Placement> {
         let mut placements = api.store.list::<Placement>(&self.prefix);
         placements.extend(api.store.list::<Job>(&self.prefix).iter().filter_map(Job::as_placement));
-        placements.retain(|placement| self.means(placement));
+        placements.retain(|placement| !self.previous && self.means(placement));
         placements
             .sort_by(|a, b| (&a.cluster, &a.region, &a.instance).cmp(&(&b.cluster, &b.region, &b.instance)));
         placements
@@ -92,11 +106,12 @@ impl LogQuery {
         ("app" = Option<String>, Query, description = "only this app"),
         ("service" = Option<String>, Query, description = "only services of this name"),
         ("region" = Option<String>, Query, description = "only instances in this region"),
-        ("instance" = Option<String>, Query, description = "only this instance"),
+        ("instance" = Option<String>, Query, description = "only this instance; it may have been replaced"),
         ("tail" = Option<u32>, Query, maximum = 10_000, description =
             "last lines of each instance, counted after `since_ms` and `grep`; 100 by default"),
         ("since_ms" = Option<u64>, Query, description =
-            "only lines written at this time or later, ms since 1970"),
+            "only lines written at this time or later, ms since 1970; also by instances that were replaced"),
+        ("previous" = Option<bool>, Query, description = "only instances that were replaced; not with `follow`"),
         ("grep" = Option<String>, Query, max_length = 1024, description =
             "only lines that contain this text"),
         ("follow" = Option<bool>, Query, description =
@@ -109,6 +124,7 @@ impl LogQuery {
              line ends in all that the instance wrote; `cut`: the line was longer than 16 KiB. \
              `dropped` {instance, …, count}: so many lines were overwritten before they could be read. \
              `gone` {instance, …}: an instance has ended. \
+             `unavailable` {instance, …, host, detail}: the output of a replaced instance can't be read. \
              `error` {instance, …, host, detail}: it can't be read now; the others go on, and with `follow` it \
              is tried again. `end` {instances}: everything was told, of so many. Comments keep the \
              connection alive. With `follow` it ends with its token. Of an app without instances \
@@ -203,6 +219,9 @@ fn asked(api: &Api, caller: &Caller, options: Options) -> Result<LogQuery, Probl
     if grep.len() > GREP_BYTES_MAX {
         return Err(Problem::invalid("grep", format!("at most {GREP_BYTES_MAX} bytes")));
     }
+    if options.previous && options.follow {
+        return Err(Problem::invalid("follow", "instances that were replaced write nothing more"));
+    }
     let asked = LogQuery {
         prefix,
         service,
@@ -212,9 +231,12 @@ fn asked(api: &Api, caller: &Caller, options: Options) -> Result<LogQuery, Probl
         since_ms: options.since_ms.unwrap_or(0),
         grep,
         follow: options.follow,
+        previous: options.previous,
     };
     match &asked.instance {
-        Some(instance) if asked.placements(api).is_empty() => Err(unknown("instance", instance.as_str())),
+        Some(instance) if asked.placements(api).is_empty() && asked.retired(api).is_empty() => {
+            Err(unknown("instance", instance.as_str()))
+        }
         _ => Ok(asked),
     }
 }

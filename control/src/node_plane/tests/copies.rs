@@ -1,10 +1,11 @@
-//! Another control node copies the bundles of the one that leads.
+//! Another control node copies the bundles and the history of the one that leads.
 
 use super::*;
 use crate::config::BundlesConfig;
-use crate::standby::copy_bundles;
+use crate::standby::{copy_bundles, with_each_leader};
 use crate::state::store::Leader;
 use atoll_wire::node::WatchBundlesRequest;
+use atoll_wire::stats::{HistoryInventory, HistorySegmentName};
 use tokio::sync::watch;
 
 fn list(contents: &[&[u8]]) -> List {
@@ -57,7 +58,8 @@ async fn another_control_node_copies_what_there_is_and_what_comes() {
     let only_here = upload(&copies, &own, &[b"from when it led"]).await;
 
     let leader = watch::Sender::new(None);
-    let copying = copy_bundles(&copies, leader.subscribe(), |leader: &Leader| reach(leader.node_plane));
+    let copying =
+        with_each_leader(leader.subscribe(), |leader| copy_bundles(&copies, reach(leader.node_plane)));
     let checks = async {
         let at = plane.address;
         leader.send_replace(Some(Leader {
@@ -112,4 +114,37 @@ async fn no_other_node_gets_all_bundles() {
     };
     plane.store.change(move |change| change.put(&stored)).await.unwrap();
     assert_eq!(fetched(&mut as_removed, ask).await.unwrap_err(), Code::PermissionDenied);
+}
+
+#[tokio::test]
+async fn history_is_copied_both_ways_and_only_between_control_nodes() {
+    let (plane, folder) = (Plane::start().await, tempfile::tempdir().unwrap());
+    let path =
+        |data_dir: &std::path::Path, minute: u64| data_dir.join(format!("history/{minute:08x}00000001"));
+    // Without apps, and padded beyond the size of a message.
+    let (mut segment, now) = (b"ATH1".to_vec(), unix_ms() / 60_000);
+    segment.resize(1_500_000, 0);
+    let places = [(plane.folder.path(), now), (folder.path(), now - 1)];
+    for (data_dir, minute) in places {
+        std::fs::create_dir(data_dir.join("history")).unwrap();
+        std::fs::write(path(data_dir, minute), &segment).unwrap();
+    }
+    let second = renew_locally(&plane.ca, &subject("second", Role::Control), unix_ms()).unwrap();
+    let tls = Identity::new(second).unwrap().client_config(&[b"h2"], PeerPolicy::AnyNode).into();
+    let leader = Endpoint::from_static("http://mesh.atoll")
+        .connect_with_connector_lazy(Dial { address: plane.address, tls });
+    let has = |data_dir, minute| std::fs::read(path(data_dir, minute)).is_ok_and(|copy| copy == segment);
+    let own = archive(folder.path());
+    tokio::select! {
+        never = crate::history::replication::follow(&own, leader) => match never {},
+        () = until("both have both", || has(folder.path(), now) && has(plane.folder.path(), now - 1)) => {}
+    }
+
+    let mut as_host = plane.as_node(&plane.join("host", Role::Host).await).await;
+    let refusals = [
+        as_host.compare_history(HistoryInventory::default()).await.unwrap_err(),
+        as_host.fetch_history(HistorySegmentName { segment: now << 32 | 1 }).await.unwrap_err(),
+        as_host.upload_history(futures_util::stream::empty()).await.unwrap_err(),
+    ];
+    assert_eq!(refusals.map(|status| status.code()), [Code::PermissionDenied; 3]);
 }

@@ -6,6 +6,7 @@ mod certificates;
 mod checkpoint;
 mod defaults;
 mod deploy;
+mod event;
 mod job;
 mod kill;
 mod people;
@@ -29,6 +30,7 @@ pub(crate) use certificates::{
 pub(crate) use checkpoint::{Checkpoint, Rollback};
 pub(crate) use defaults::PlatformDefaults;
 pub(crate) use deploy::{Cause, Deploy, DeployState, KeptLine, ServiceChange};
+pub(crate) use event::{Event, EventKind, EventLevel, Outage, Outages, RetiredInstance};
 pub(crate) use job::{Job, JobBuild, JobEnd, JobOutput, JobPlace};
 pub(crate) use kill::Kill;
 pub(crate) use people::{
@@ -622,6 +624,9 @@ stored!(RestoreMarker, "restored", |_o| Self::TAIL);
 stored!(Secret, "secret", |o| Self::tail(&o.org, o.app.as_ref(), &o.name));
 stored!(DailyUsage, "usage", |o| o.tail());
 stored!(UsageCursor, "usage-cursor", |o| o.tail());
+stored!(Event, "event", |o| o.tail());
+stored!(Outages, "outages", |_o| Self::TAIL);
+stored!(RetiredInstance, "retired-instance", |o| o.tail());
 stored!(Org, "org", |o| format!("{}", o.org));
 stored!(AuditEntry, "audit", |o| Self::tail(&o.org, o.seq));
 stored!(AuditHead, "audit-head", |o| o.org.to_string());

@@ -13,7 +13,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Kinds that change by themselves, or say what was done: nobody decides by them.
-const SILENT: [&str; 16] = [
+const SILENT: [&str; 19] = [
+    "event",
+    "outages",
+    "retired-instance",
     "alert",
     "usage",
     "usage-cursor",

@@ -2,6 +2,7 @@
 
 use super::verdict::Regions;
 use crate::state::store::objects::{Cause, Deploy, DeployState};
+use atoll_api_types::deploys::DeploySource;
 pub(crate) use atoll_api_types::deploys::EdgeStatus;
 use atoll_model::{AppName, NodeName, ObjectId, RevisionId, ServiceName};
 use std::collections::BTreeMap;
@@ -35,6 +36,8 @@ pub(crate) struct DeployStatus {
     pub urls: Vec<String>,
     /// Why the deploy failed.
     pub cause: Option<Cause>,
+    pub by: String,
+    pub source: Option<DeploySource>,
 }
 
 impl DeployStatus {
@@ -58,6 +61,8 @@ impl DeployStatus {
             edges: BTreeMap::new(),
             urls,
             cause: deploy.cause.clone(),
+            by: deploy.by.clone(),
+            source: deploy.source.clone(),
         }
     }
 }

@@ -187,6 +187,7 @@ impl Simulation {
     pub(super) fn verdict_of(&self, from: Option<u64>, to: Option<u64>, started_ms: u64) -> Verdict {
         let change = ServiceChange { from: from.map(revision), to: to.map(revision) };
         let deploy = Deploy {
+            source: None,
             id: ObjectId::from_parts(0, 0),
             org: cluster().org,
             app: cluster().app,

@@ -2,13 +2,15 @@
 //! restarts counts what its programs have used meanwhile, once.
 
 use super::{DAY_MS, Ledger, day_of};
-use atoll_wire::stats::{CountedProgram, UsageAmounts};
+use atoll_wire::stats::{CountedProgram, ResourceStats, UsageAmounts};
 use std::collections::BTreeMap;
 
 /// How long a program is remembered after its end, for the report of that end.
 const ENDED_KEPT_MS: u64 = 600_000;
 /// The longest time between two samples that counts. More is likelier a clock that was set.
 const GAP_MS_MAX: u64 = 31 * DAY_MS;
+/// The longest time between two samples that says something about the present.
+const CURRENT_MS: u64 = 30_000;
 
 /// The first process of a program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,12 +35,13 @@ pub struct ProgramSample {
 
 impl Ledger {
     /// Counts what programs have used since the last samples. `runs` tells whether a program without one is still there.
+    /// Returns the same by service.
     pub fn count_programs(
         &mut self,
         samples: &[ProgramSample],
         runs: impl Fn(ProgramId) -> bool,
         now_ms: u64,
-    ) {
+    ) -> Vec<ResourceStats> {
         if self.meter.begun_ms == 0 {
             (self.meter.begun_ms, self.meter.memory_ms) = (now_ms, now_ms);
         }
@@ -46,6 +49,7 @@ impl Ledger {
         let mut programs: BTreeMap<_, _> =
             self.meter.programs.drain(..).map(|one| (id_of(&one), one)).collect();
         let since_ms = std::mem::replace(&mut self.meter.memory_ms, now_ms);
+        let mut services = BTreeMap::<&str, (u64, u64)>::new();
         for sample in samples {
             let (ProgramId { pid, start_time }, started_ms) =
                 (sample.id, now_ms.saturating_sub(sample.age_ms));
@@ -56,6 +60,8 @@ impl Ledger {
             // A child that ends while it is read is missing once, and back in its parent's time afterwards.
             let cpu_ms = sample.cpu_ms.saturating_sub(known.cpu_ms);
             (known.cpu_ms, known.seen_ms) = (known.cpu_ms + cpu_ms, now_ms);
+            let service = services.entry(&sample.owner).or_default();
+            *service = (service.0 + cpu_ms, service.1 + sample.memory_bytes);
             self.add(day_of(now_ms), &sample.owner, &UsageAmounts { cpu_ms, ..UsageAmounts::default() });
             for (day, memory_byte_seconds) in by_day(sample.memory_bytes, since_ms.max(started_ms), now_ms) {
                 self.add(
@@ -70,6 +76,14 @@ impl Ledger {
         }
         let is_recent = |known: &CountedProgram| now_ms.abs_diff(known.seen_ms) < ENDED_KEPT_MS;
         self.meter.programs = programs.into_values().filter(is_recent).collect();
+        // What programs have used while the host was away would look like a spike.
+        let is_current = now_ms.abs_diff(since_ms) <= CURRENT_MS;
+        let stats = |(cluster, (cpu_ms, memory_bytes)): (&str, _)| ResourceStats {
+            cluster: cluster.to_owned(),
+            cpu_ms,
+            memory_bytes,
+        };
+        services.into_iter().filter(|_| is_current).map(stats).collect()
     }
 
     /// Counts that volumes, by their service, have had these sizes since the last call.

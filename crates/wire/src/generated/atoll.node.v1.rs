@@ -1886,6 +1886,87 @@ pub mod node_plane_client {
                 .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "ReportUsage"));
             self.inner.unary(req, path, codec).await
         }
+        /// With these three, another control node and the leader give each other the segments of history that they lack.
+        pub async fn compare_history(
+            &mut self,
+            request: impl tonic::IntoRequest<
+                super::super::super::stats::v1::HistoryInventory,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<super::super::super::stats::v1::HistoryDifference>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/atoll.node.v1.NodePlane/CompareHistory",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "CompareHistory"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn fetch_history(
+            &mut self,
+            request: impl tonic::IntoRequest<
+                super::super::super::stats::v1::HistorySegmentName,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<
+                tonic::codec::Streaming<super::super::super::stats::v1::HistoryChunk>,
+            >,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/atoll.node.v1.NodePlane/FetchHistory",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "FetchHistory"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        pub async fn upload_history(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<
+                Message = super::super::super::stats::v1::HistoryChunk,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<super::super::super::stats::v1::HistorySegmentName>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/atoll.node.v1.NodePlane/UploadHistory",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "UploadHistory"));
+            self.inner.client_streaming(req, path, codec).await
+        }
         /// Carries one connection that a client has opened to the API's public name at an edge. Its TLS ends at control.
         pub async fn forward_api(
             &mut self,
@@ -2091,6 +2172,39 @@ pub mod node_plane_server {
             request: tonic::Request<super::super::super::stats::v1::UsageBatch>,
         ) -> std::result::Result<
             tonic::Response<super::super::super::stats::v1::UsageReply>,
+            tonic::Status,
+        >;
+        /// With these three, another control node and the leader give each other the segments of history that they lack.
+        async fn compare_history(
+            &self,
+            request: tonic::Request<super::super::super::stats::v1::HistoryInventory>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::super::stats::v1::HistoryDifference>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the FetchHistory method.
+        type FetchHistoryStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<
+                    super::super::super::stats::v1::HistoryChunk,
+                    tonic::Status,
+                >,
+            >
+            + std::marker::Send
+            + 'static;
+        async fn fetch_history(
+            &self,
+            request: tonic::Request<super::super::super::stats::v1::HistorySegmentName>,
+        ) -> std::result::Result<
+            tonic::Response<Self::FetchHistoryStream>,
+            tonic::Status,
+        >;
+        async fn upload_history(
+            &self,
+            request: tonic::Request<
+                tonic::Streaming<super::super::super::stats::v1::HistoryChunk>,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<super::super::super::stats::v1::HistorySegmentName>,
             tonic::Status,
         >;
         /// Server streaming response type for the ForwardApi method.
@@ -3084,6 +3198,153 @@ pub mod node_plane_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/atoll.node.v1.NodePlane/CompareHistory" => {
+                    #[allow(non_camel_case_types)]
+                    struct CompareHistorySvc<T: NodePlane>(pub Arc<T>);
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::UnaryService<
+                        super::super::super::stats::v1::HistoryInventory,
+                    > for CompareHistorySvc<T> {
+                        type Response = super::super::super::stats::v1::HistoryDifference;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::super::super::stats::v1::HistoryInventory,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodePlane>::compare_history(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CompareHistorySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/atoll.node.v1.NodePlane/FetchHistory" => {
+                    #[allow(non_camel_case_types)]
+                    struct FetchHistorySvc<T: NodePlane>(pub Arc<T>);
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::ServerStreamingService<
+                        super::super::super::stats::v1::HistorySegmentName,
+                    > for FetchHistorySvc<T> {
+                        type Response = super::super::super::stats::v1::HistoryChunk;
+                        type ResponseStream = T::FetchHistoryStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::super::super::stats::v1::HistorySegmentName,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodePlane>::fetch_history(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FetchHistorySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/atoll.node.v1.NodePlane/UploadHistory" => {
+                    #[allow(non_camel_case_types)]
+                    struct UploadHistorySvc<T: NodePlane>(pub Arc<T>);
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::ClientStreamingService<
+                        super::super::super::stats::v1::HistoryChunk,
+                    > for UploadHistorySvc<T> {
+                        type Response = super::super::super::stats::v1::HistorySegmentName;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<
+                                    super::super::super::stats::v1::HistoryChunk,
+                                >,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodePlane>::upload_history(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UploadHistorySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.client_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -1677,6 +1677,9 @@ pub struct Exit {
     /// Why the program could not be started; empty if it was.
     #[prost(string, tag = "5")]
     pub start_error: ::prost::alloc::string::String,
+    /// Says that it was killed at its memory limit; empty if it was not, and from earlier versions.
+    #[prost(string, tag = "6")]
+    pub oom_kill: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RegionSummary {

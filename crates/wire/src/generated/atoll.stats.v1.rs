@@ -46,6 +46,9 @@ pub struct Tally {
     pub first_bucket: u32,
     #[prost(uint64, tag = "4")]
     pub sum_us: u64,
+    /// Responses from an edge's cache. Not counted for endpoints.
+    #[prost(uint64, tag = "5")]
+    pub cache_hits: u64,
 }
 /// The connections of one service to one peer since the previous report. They are no LinkStats, whose readers take
 /// every peer for a service.
@@ -93,7 +96,7 @@ pub struct Report {
     /// The time that the counts cover.
     #[prost(uint64, tag = "3")]
     pub interval_ms: u64,
-    #[prost(oneof = "report::What", tags = "1, 2, 4")]
+    #[prost(oneof = "report::What", tags = "1, 2, 4, 5")]
     pub what: ::core::option::Option<report::What>,
 }
 /// Nested message and enum types in `Report`.
@@ -106,7 +109,21 @@ pub mod report {
         CollectorError(super::CollectorError),
         #[prost(message, tag = "4")]
         Connections(super::ConnectionStats),
+        #[prost(message, tag = "5")]
+        Resources(super::ResourceStats),
     }
+}
+/// What the programs of one service have used on a host since its previous report.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResourceStats {
+    /// org/app/service
+    #[prost(string, tag = "1")]
+    pub cluster: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub cpu_ms: u64,
+    /// The largest sample of all these programs together.
+    #[prost(uint64, tag = "3")]
+    pub memory_bytes: u64,
 }
 /// Why an app's own collector does not get its telemetry.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -254,4 +271,55 @@ pub struct CountedProgram {
     /// When it was last known to run.
     #[prost(uint64, tag = "4")]
     pub seen_ms: u64,
+}
+/// One app in a segment of control's history (decision 85).
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HistoryBlock {
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<HistoryRow>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryRow {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub region: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub tally: ::core::option::Option<Tally>,
+    #[prost(uint64, tag = "4")]
+    pub cpu_ms: u64,
+    /// The peak; unset if no host has reported.
+    #[prost(uint64, optional, tag = "5")]
+    pub memory_bytes: ::core::option::Option<u64>,
+}
+/// The segments that a control node has.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryInventory {
+    #[prost(fixed64, repeated, tag = "1")]
+    pub segments: ::prost::alloc::vec::Vec<u64>,
+    /// That of the previous reply. The leader waits, for a minute or two, until it has another one.
+    #[prost(fixed64, tag = "2")]
+    pub generation: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryDifference {
+    /// Segments that only the leader has, and those of the caller that it wants.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub offered: ::prost::alloc::vec::Vec<u64>,
+    #[prost(fixed64, repeated, tag = "2")]
+    pub wanted: ::prost::alloc::vec::Vec<u64>,
+    #[prost(fixed64, tag = "3")]
+    pub generation: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistorySegmentName {
+    #[prost(fixed64, tag = "1")]
+    pub segment: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryChunk {
+    #[prost(fixed64, tag = "1")]
+    pub segment: u64,
+    #[prost(bytes = "vec", tag = "2")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
 }

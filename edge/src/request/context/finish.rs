@@ -92,6 +92,7 @@ impl RequestContext {
                 path,
                 status,
                 is_from_app,
+                is_cache_hit: is_hit,
                 took,
             });
         }

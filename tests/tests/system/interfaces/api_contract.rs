@@ -124,6 +124,9 @@ fn known_request_calls(platform: &Platform) -> Value {
     json!({
         "GET /v1/requests/{id}": [{ "path": { "id": "known" }, "query": {} }],
         "GET /v1/diagnosis": [{ "query": { "app": "shop", "region": "fra" } }],
+        "GET /v1/history": [{ "query": { "app": "shop", "by": "region" } }],
+        "GET /v1/apps/{app}/events": [{ "path": { "app": "shop" }, "query": {} }],
+        "GET /v1/apps/{app}/deploys": [{ "path": { "app": "shop" }, "query": {} }],
         "GET /v1/traffic": [{ "query": { "app": "shop" } }],
         "GET /v1/apps/{app}/endpoints": [{ "path": { "app": "shop" }, "query": {} }],
         "GET /v1/apps/{app}/policy-suggestion": [{ "path": { "app": "shop" }, "query": {} }],

@@ -118,6 +118,14 @@ fn programs_are_separated_from_each_other_and_from_the_host() {
     drop(platform.manifest("apart", &greedy));
     let failed = deploy(&folder, 3);
     assert!(failed.stderr.contains("it needed more than its limit of 64 MiB"), "{failed:?}");
+    wait_until("the timeline has the OOM kill", Duration::from_secs(30), || {
+        platform
+            .api("/v1/apps/apart/events")
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|event| event["kind"] == "oom-kill")
+    });
 
     // A program that waits for its data has not started, and is no less separated.
     let processes = platform.instance_processes("apart");

@@ -40,6 +40,8 @@ impl From<progress::DeployStatus> for DeployStatus {
             edges: by_name(status.edges, |edge| edge),
             urls: status.urls,
             cause: status.cause.map(Cause::from),
+            by: status.by,
+            source: status.source,
         }
     }
 }

@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use serde_json::{Map, Value, json};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
 
@@ -74,6 +74,8 @@ pub(super) struct Reader {
     caller: Caller,
     asked: LogQuery,
     met: BTreeMap<InstanceId, InstanceReader>,
+    /// Those of them that were removed before the stream began.
+    retired: BTreeSet<InstanceId>,
     merge: Merge,
     asking: FuturesUnordered<PendingAnswer>,
     /// Open answers of instances whose lines still wait in `merge`.
@@ -91,8 +93,14 @@ impl Reader {
         let mut look = interval(LOOK_EVERY);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         look.reset();
+        let (mut placements, mut retired, mut kills) =
+            (asked.placements(&api), asked.retired(&api), asked.kills(&api));
+        let unread =
+            retired.split_off(retired.len().min(INSTANCES_MAX.saturating_sub(placements.len()))).len();
+        kills.retain(|(_, kill)| retired.iter().all(|placement| placement.instance != kill.instance));
         let mut reader = Self {
-            kills: asked.kills(&api).into(),
+            kills: kills.into(),
+            retired: retired.iter().map(|placement| placement.instance.clone()).collect(),
             api,
             caller,
             asked,
@@ -109,7 +117,13 @@ impl Reader {
             // No later line may come to take them along.
             reader.tell_kills(u64::MAX);
         }
-        let placements = reader.asked.placements(&reader.api);
+        if unread > 0 {
+            let detail = format!(
+                "{unread} replaced instances are not read; narrow them by app, service, region or time"
+            );
+            reader.ready.push_back(LogEvent { name: "unavailable", fields: json!({ "detail": detail }) });
+        }
+        placements.extend(retired);
         if placements.len() > INSTANCES_MAX {
             let detail = format!(
                 "there are {} instances, of which {INSTANCES_MAX} are read; narrow them by app, service or region",
@@ -287,7 +301,7 @@ impl Reader {
         let over = self.met.get(instance).is_some_and(|met| met.state == State::Over);
         if over && !self.merge.has(instance) {
             self.merge.leave(instance);
-            if self.asked.follow {
+            if self.asked.follow && !self.retired.contains(instance) {
                 self.ready.push_back(LogEvent { name: "gone", fields: self.who(instance).into() });
             }
         }
@@ -300,12 +314,14 @@ impl Reader {
         met.state = State::Away;
         met.failures += 1;
         // A host may not have started an instance that was placed a moment ago.
-        let early = self.asked.follow && matches!(error, AskError::Node(_));
+        let is_retired = self.retired.contains(instance);
+        let early = self.asked.follow && !is_retired && matches!(error, AskError::Node(_));
         if met.failures == if early { 3 } else { 1 } {
             let mut fields = fields;
             fields.insert("host".to_owned(), met.placement.host.as_str().into());
             fields.insert("detail".to_owned(), error.to_string().into());
-            self.ready.push_back(LogEvent { name: "error", fields: fields.into() });
+            let name = if is_retired && self.asked.instance.is_none() { "unavailable" } else { "error" };
+            self.ready.push_back(LogEvent { name, fields: fields.into() });
         }
     }
 

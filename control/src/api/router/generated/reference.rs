@@ -20,6 +20,9 @@ Control serves this REST API under `/v1`, and its OpenAPI 3.1 document at `/v1/o
   parameter gives 400. The OpenAPI document lists each operation's error statuses.
 - **Retries.** Every method except `GET` accepts an `Idempotency-Key` header. For 24 hours, the same request with the
   same key and token gets the first response again.
+- **Read, change, write.** `PUT /v1/apps/{app}` takes back what `GET` returns. Change `spec.SERVICE.spec` or `hosts`; the
+  other fields are read-only. With the `ETag` in `If-Match`, it gives 412 if somebody has changed the app meanwhile. A
+  preview stays a preview, and a canary goes on; a change to the canary's service gives 409.
 - **Request ids.** Responses carry the request's `X-Request-Id`, or a new one.
 ";
 

@@ -1,6 +1,7 @@
 //! Deploys: their state, and why they failed.
 
 use super::{Rollback, Seeding, SeedingPhase};
+use atoll_api_types::deploys::DeploySource;
 use atoll_model::{AppName, HostSpec, InstanceId, ObjectId, OrgName, RegionName, RevisionId, ServiceName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -90,11 +91,13 @@ pub(crate) struct Deploy {
     pub region_versions: BTreeMap<RegionName, u64>,
     /// Why the deploy failed.
     pub cause: Option<Cause>,
-    /// The output of the instance that made the deploy fail. Its host deletes it together with the instance.
+    /// The output of the instance that made the deploy fail. It outlasts the copy on its host.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub output: Vec<KeptLine>,
     /// The name of the token that requested it.
     pub by: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<DeploySource>,
     /// The previous [`super::Service::scale`] of services whose scale changes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub scale_before: BTreeMap<ServiceName, BTreeMap<RegionName, u32>>,
