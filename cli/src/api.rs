@@ -23,6 +23,7 @@ pub(crate) use upload::Uploader;
 use crate::contexts::SelectedContext;
 use crate::failure::{Exit, Failure, Outcome};
 use atoll_api_types::decode;
+use atoll_api_types::deploys::DeploySource;
 use atoll_http_client::{Body, ErrorKind};
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
@@ -68,6 +69,7 @@ pub(crate) struct Api {
     /// The session of the person who has signed in, if there is no token.
     session: Option<Arc<session::Session>>,
     endpoints: endpoints::Endpoints,
+    source: Option<DeploySource>,
 }
 
 impl Api {
@@ -88,7 +90,12 @@ impl Api {
         let job =
             JobToken::of(|name| std::env::var(name).ok()).filter(|_| token.is_none() && session.is_none());
         let (name, job) = (chosen.name.clone(), job.map(Arc::new));
-        Ok(Self { patience: PATIENCE, name, base, token, job, session, endpoints })
+        Ok(Self { patience: PATIENCE, name, base, token, job, session, endpoints, source: None })
+    }
+
+    /// The same client, for the request that deploys this commit.
+    pub(crate) fn naming(&self, source: Option<DeploySource>) -> Self {
+        Self { source, ..self.clone() }
     }
 
     /// The API's address.
@@ -223,6 +230,9 @@ impl Api {
             .header(header::ACCEPT, "application/json, application/problem+json");
         if let Some(token) = &self.token {
             builder = builder.header(header::AUTHORIZATION, format!("Bearer {}", token.trim()));
+        }
+        if let Some(source) = &self.source {
+            builder = builder.header(DeploySource::HEADER, serde_json::json!(source.shortened()).to_string());
         }
         if let Some(key) = key {
             builder = builder.header("idempotency-key", key);

@@ -7,6 +7,7 @@ mod dashboard;
 mod databases;
 mod doctor;
 mod examples;
+mod history;
 mod instances;
 mod node;
 mod observe;
@@ -23,6 +24,7 @@ pub(crate) use ca::*;
 pub(crate) use dashboard::*;
 pub(crate) use databases::*;
 pub(crate) use doctor::*;
+pub(crate) use history::*;
 pub(crate) use instances::*;
 pub(crate) use node::*;
 pub(crate) use observe::*;
@@ -214,6 +216,12 @@ pub(crate) enum Command {
     /// Show the output of an app's instances
     #[command(after_help = examples::LOGS)]
     Logs(LogsArgs),
+    /// Show an app's timeline: deploys, crashes, failovers
+    #[command(after_help = examples::EVENTS)]
+    Events(EventsArgs),
+    /// Show past requests, errors, latency, CPU and memory
+    #[command(after_help = examples::HISTORY)]
+    History(HistoryArgs),
     /// Show live requests, errors, latency, CPU and memory
     #[command(after_help = examples::TOP)]
     Top(TopArgs),

@@ -22,6 +22,7 @@ mod doctor;
 mod domains;
 mod drain;
 mod endpoints;
+mod events;
 mod exec;
 mod explain;
 mod external;
@@ -29,6 +30,7 @@ mod forward;
 mod gossip;
 mod graph;
 mod help;
+mod history;
 mod host_files;
 mod ids;
 mod import;
@@ -46,6 +48,7 @@ mod moments;
 mod node;
 mod nodes;
 mod open;
+mod past;
 mod plan;
 mod policy;
 mod protection;
@@ -159,6 +162,8 @@ fn dispatch(command: Command, global: &Global) -> Outcome<ExitCode> {
         Command::Alerts(args) => block_on(alerts::run(args, global)).map(done),
         Command::Held(args) => block_on(nodes::held(args, global)).map(done),
         Command::Logs(args) => block_on(logs::run(args, global)).map(done),
+        Command::Events(args) => block_on(events::run(args, global)).map(done),
+        Command::History(args) => block_on(history::run(args, global)).map(done),
         Command::Top(args) => block_on(top::run(args, global)).map(done),
         Command::Usage(args) => block_on(usage::run(args, global)).map(done),
         Command::Mcp { allow_write } => block_on(mcp::serve(allow_write, global)).map(done),

@@ -61,6 +61,8 @@ async def an_app_is_examined(reader):
         call(reader, "help", topic="no-instance"),
     )
     assert "healthy" in status and "web" in revisions and "version" in doctor, (status, revisions, doctor)
+    assert "web to revision 1" in await call(reader, "events", since="1h")
+    assert "REQUESTS" in await call(reader, "history")
     logs = await call(reader, "logs", tail=5000)
     assert re.search(r"<(untrusted-\w{16})>.*lines left out.*ignore.*</\1>$", logs, re.S), logs[-500:]
     assert "\x1b" not in logs

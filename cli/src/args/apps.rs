@@ -32,6 +32,9 @@ pub(crate) struct DeployArgs {
     /// Whether the files were pushed to control, where nothing may be built.
     #[arg(skip)]
     pub is_pushed: bool,
+    /// The commit that was pushed.
+    #[arg(skip)]
+    pub source: Option<atoll_api_types::deploys::DeploySource>,
     /// Don't wait for the deploy to finish
     #[arg(long)]
     pub no_wait: bool,

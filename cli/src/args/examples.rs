@@ -368,12 +368,25 @@ Examples:
   atoll certs list shop
   atoll certs -o json | jq '.[] | select(.state != \"valid\")'";
 
+pub(super) const EVENTS: &str = "\
+Examples:
+  atoll events                  show the latest events of this folder's app
+  atoll events shop/web --since 12h
+  atoll events shop --json";
+
+pub(super) const HISTORY: &str = "\
+Examples:
+  atoll history                 show the last hour of this folder's app
+  atoll history shop/web --since 12h --by region
+  atoll history shop --since 30d --step 1d --csv";
+
 pub(super) const LOGS: &str = "\
 Examples:
   atoll logs shop               show the last lines of every instance, sorted by time
   atoll logs shop/web -f        follow one service, across deploys too
   atoll logs shop/web --region fra -n 20
   atoll logs shop --since 10m --grep timeout
+  atoll logs shop --previous    show the instances that were replaced
   atoll logs i-01m7y7j0mm       show one instance, by the beginning of its id
   atoll logs shop -f -o json | jq -r .line
 

@@ -23,12 +23,15 @@ pub(crate) struct LogsArgs {
     /// Show only this instance
     #[arg(long, value_name = "ID")]
     pub instance: Option<String>,
-    /// Show only lines since this time: 10m (ago), or 2026-01-31T12:00:00Z
+    /// Show lines since this time, also of replaced instances: 10m (ago), or 2026-01-31T12:00:00Z
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,
     /// Show only lines that contain this text
     #[arg(long, value_name = "TEXT")]
     pub grep: Option<String>,
+    /// Show only instances that were replaced in the last three days
+    #[arg(short, long, conflicts_with = "follow")]
+    pub previous: bool,
     /// Show when each line was written
     #[arg(short, long)]
     pub times: bool,

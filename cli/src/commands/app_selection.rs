@@ -118,6 +118,8 @@ fn argument_of(command: &mut Command) -> Outcome<AppArgument<'_>> {
         Command::Deploy(args) => AppOrService(&mut args.of),
         Command::Rollback(args) => AppOrService(&mut args.of),
         Command::Restart(args) => AppOrService(&mut args.of),
+        Command::Events(args) => AppOrService(&mut args.past.of),
+        Command::History(args) => AppOrService(&mut args.past.of),
         Command::Logs(args) => AppOrService(&mut args.of),
         Command::Release(
             ReleaseCommand::Pause(args)

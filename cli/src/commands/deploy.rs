@@ -3,6 +3,7 @@
 mod compatibility;
 mod compose;
 mod preview;
+pub(super) mod source;
 
 use super::build::platform::BuildOptions;
 use super::plan::print_plan;
@@ -57,9 +58,10 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
     let confirm = args.confirm.map(|count| format!("confirm={count}"));
     let query = query(confirm.into_iter().chain(service.as_ref().map(of_service)).chain(preview));
     compatibility::check(&api, &manifest).await?;
+    let source = if is_pushed { args.source } else { source::of_checkout(&args.file) };
     let app = upload::upload(&api, &manifest, options).await?;
     preparation.run(&api, &manifest, &app, &plan_query(service.as_ref())).await?;
-    let answer = watch::send(&api, &app, &query)
+    let answer = watch::send(&api.naming(source), &app, &query)
         .await
         .map_err(|failure| in_file(&manifest, failure))
         .map_err(|failure| busy_fix(failure, manifest.app.as_str()))?;

@@ -29,6 +29,7 @@ struct LogOptions {
     since_ms: u64,
     tail: u32,
     follow: bool,
+    previous: bool,
 }
 
 pub(super) async fn run(mut args: LogsArgs, global: &Global) -> Outcome {
@@ -108,6 +109,7 @@ impl LogOptions {
             since_ms: since.transpose()?.unwrap_or(0),
             tail: args.tail,
             follow: args.follow,
+            previous: args.previous,
         })
     }
 
@@ -124,6 +126,9 @@ impl LogOptions {
             if let Some(text) = text {
                 path.push_str(&format!("&{name}={}", encode(text)));
             }
+        }
+        if self.previous {
+            path.push_str("&previous=true");
         }
         if self.since_ms > 0 {
             path.push_str(&format!("&since_ms={}", self.since_ms));
@@ -179,6 +184,10 @@ async fn show(api: &Api, asked: &LogOptions, view: View) -> Outcome {
     }
     if !ended {
         return Err(Failure::new(Exit::Unreachable, "control closed the stream before it sent all lines"));
+    }
+    if seen.instances == Some(0) && asked.previous {
+        out::note(&format!("no instance of `{}` was replaced in this time", asked.name()));
+        return Ok(());
     }
     if seen.instances == Some(0) {
         return Err(Failure::failed(format!("`{}` has no instances", asked.name()))
@@ -292,11 +301,11 @@ fn notice(name: &str, fields: &Value) -> Option<String> {
             let count = fields["count"].as_u64().unwrap_or(0);
             Some(format!("{who}: {count} lines were overwritten before they could be read"))
         }
-        ("error", Some(who)) => {
+        ("error" | "unavailable", Some(who)) => {
             let host = fields["host"].as_str().unwrap_or("unknown");
             Some(format!("{who} on {host}: {}", fields["detail"].as_str().unwrap_or("unknown")))
         }
-        ("error", None) => fields["detail"].as_str().map(str::to_owned),
+        ("error" | "unavailable", None) => fields["detail"].as_str().map(str::to_owned),
         // An event of a newer version of control.
         _ => None,
     }

@@ -9,7 +9,11 @@ pub(crate) fn line<'v>(cells: impl IntoIterator<Item = &'v Value>) -> String {
 }
 
 fn cell(value: &Value) -> String {
-    let Value::String(text) = value else { return value.to_string() };
+    let text = match value {
+        Value::String(text) => text,
+        Value::Null => return String::new(),
+        other => return other.to_string(),
+    };
     // Spreadsheets run a formula even if it is quoted.
     let guard = if text.trim_start().starts_with(['=', '+', '-', '@']) { "'" } else { "" };
     format!("\"{guard}{}\"", harmless(text).replace('"', "\"\""))

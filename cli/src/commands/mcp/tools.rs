@@ -33,6 +33,16 @@ pub(super) const TOOLS: &[ToolSpec] = &[
     )
     .with(&["--times"]),
     reading(
+        "events",
+        "Show an app's timeline: deploys with their commits, scaling, crashes, OOM kills, health and failovers.",
+        &[APP, SINCE, option("limit", "Only so many of the latest").count()],
+    ),
+    reading(
+        "history",
+        "Show an app's past requests, errors, latency, CPU and memory. Default: the last hour.",
+        &[APP, REGION, SINCE, option("by", "`service` or `region`")],
+    ),
+    reading(
         "explain",
         "Find the hop at which an app's recent requests fail or are slow. With a subject, explain that request.",
         &[APP, REGION, option("subject", "A URL, or the X-Request-Id of a recent request").positional()],

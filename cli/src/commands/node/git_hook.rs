@@ -45,7 +45,7 @@ pub(super) async fn run(global: &Global) -> Outcome {
         );
     }
     let files = check_out(&commit)?;
-    deploy_from(&files.0, &app, &branch, global).await
+    deploy_from(&files.0, &app, &branch, &commit, global).await
 }
 
 /// The pushed files. They are removed with this.
@@ -133,7 +133,7 @@ fn preview_of(branch: &str, app: &str) -> String {
     format!("{}-{hash}", name[..most - HASH_CHARS - 1].trim_end_matches('-'))
 }
 
-async fn deploy_from(folder: &Path, app: &str, branch: &str, global: &Global) -> Outcome {
+async fn deploy_from(folder: &Path, app: &str, branch: &str, commit: &str, global: &Global) -> Outcome {
     let file = folder.join("atoll.toml");
     if !file.is_file() {
         return Err(Failure::usage("there is no atoll.toml at the top of the repository")
@@ -152,6 +152,7 @@ async fn deploy_from(folder: &Path, app: &str, branch: &str, global: &Global) ->
         local_build: false,
         rebuild: false,
         is_pushed: true,
+        source: deploy::source::of_commit(Path::new("."), commit),
         no_wait: false,
         dry_run: false,
         confirm: None,

@@ -229,8 +229,24 @@ fn another_control_node_goes_on() {
     let (done, said) = platform.control(&["backup", "follower.age", "--config", "two.toml"]);
     assert!(done, "{said}");
 
+    let segments =
+        |node: &str| std::fs::read_dir(folder.join(node).join("history")).into_iter().flatten().flatten();
+    // One without any app has only its header.
+    wait_until("the second one has a minute of history", SOON * 3, || {
+        segments("two").any(|file| file.metadata().is_ok_and(|file| file.len() > 12))
+    });
+
     atoll_testkit::processes::kill(first);
     let took = platform.next_change(two, "acme");
+    let history: Value =
+        serde_json::from_str(&platform.atoll(two, &["history", "first", "--step", "1m", "--json"])).unwrap();
+    let first_point = history["series"][0]["points"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .position(|point| point["memory_bytes"].is_u64());
+    assert!(first_point.is_some_and(|minute| minute < 60), "{history}");
+    assert!(platform.atoll(two, &["events", "first"]).contains("web to 2 in fra"));
     println!("the next change was made {took:?} after the leader was killed");
     // A host that has no file yet gets them from the new leader, who got them from the one that was killed.
     platform.join(two, "spare", 7432, "host", "");
