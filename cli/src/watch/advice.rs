@@ -8,7 +8,6 @@ const SIGKILL: i32 = 9;
 /// Causes have no codes, so this goes by control's words. Unknown words still get the commands that show more.
 pub(super) fn for_cause(cause: &Cause, app: &str) -> String {
     let service = cause.service.as_deref().unwrap_or("NAME");
-    let instance = cause.instance.as_deref().unwrap_or(app);
     let says = |words: &str| cause.message.contains(words);
     let wrote = |words: &str| cause.output.iter().any(|line| line.contains(words));
     let advice = match cause.exit_status {
@@ -49,9 +48,7 @@ pub(super) fn for_cause(cause: &Cause, app: &str) -> String {
             format!("keep {service} in the foreground; a program that is meant to end needs a `schedule`")
         }
         status if status.is_some() || cause.signal.is_some() => {
-            format!(
-                "check `run` and `env` in `[service.{service}]` against its output, which `atoll logs {instance}` shows"
-            )
+            format!("check the program's last output, and `run` and `env` in `[service.{service}]`")
         }
         _ => format!("`atoll doctor -a {app}` checks the app, and `atoll logs {app}` shows its output"),
     };
