@@ -10,7 +10,6 @@ use atoll_model::container::ImageHealthcheck;
 use atoll_model::files::Files;
 use atoll_model::{Check, ServiceName};
 use std::ffi::{OsStr, OsString};
-use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -172,19 +171,19 @@ fn save(engine: &str, service: &ServiceName, id: &str, layout: &Path) -> Outcome
 
 fn is_there(engine: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|folder| folder.join(engine).is_file())
+    std::env::split_paths(&path)
+        .any(|folder| folder.join(engine).with_extension(std::env::consts::EXE_EXTENSION).is_file())
 }
 
 /// Runs a program whose output is for people.
 fn run(program: &str, service: &ServiceName, arguments: &[&OsStr]) -> Outcome {
     let cannot = |error: &std::io::Error| failure::io(format!("cannot run {program}"), error);
-    let output = std::io::stderr().as_fd().try_clone_to_owned().map_err(|error| cannot(&error))?;
     let mut command = Command::new(program);
     // Podman's default format has no `HEALTHCHECK` and no `SHELL`.
     command.env("BUILDAH_FORMAT", "docker");
     // Docker would add a description of the build to the image, as a second one.
     command.env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1");
-    let status = command.args(arguments).stdin(Stdio::null()).stdout(output).status();
+    let status = command.args(arguments).stdin(Stdio::null()).stdout(std::io::stderr()).status();
     match status.map_err(|error| cannot(&error))? {
         status if status.success() => Ok(()),
         status => {

@@ -259,12 +259,16 @@ impl Client {
             .connect_timeout(settings.connect_timeout)
             .pool_idle_timeout(settings.idle_timeout)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
-            // reqwest's default of 30 s would cut an upload whose receiver is slow. Callers have their own timeouts.
-            .tcp_user_timeout(None)
             .no_proxy();
+        // reqwest's default of 30 s would cut an upload whose receiver is slow. Callers have their own timeouts.
+        #[cfg(target_os = "linux")]
+        let builder = builder.tcp_user_timeout(None);
         let builder = if settings.is_http2 { builder.http2_prior_knowledge() } else { builder.http1_only() };
         match (&settings.unix_socket, proxy) {
+            #[cfg(unix)]
             (Some(path), _) => builder.unix_socket(path.clone()),
+            #[cfg(windows)]
+            (Some(path), _) => builder.windows_named_pipe(path.clone()),
             (None, Some(proxy)) => builder.proxy(reqwest::Proxy::all(proxy)?),
             (None, None) => builder
                 .dns_resolver(OriginResolver { policy: Arc::clone(&self.0.policy), origin: origin.clone() }),

@@ -9,6 +9,7 @@ pub(in crate::commands) fn print(finding: &Value, remark: Option<&str>) {
 }
 
 /// Prints it to stderr, beside the progress of another command.
+#[cfg(feature = "node")]
 pub(in crate::commands) fn note(finding: &Value) {
     write(finding, None, out::note, out::for_stderr);
 }
