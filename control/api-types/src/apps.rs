@@ -7,6 +7,27 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
+/// An entry in the list of apps.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct AppSummary {
+    #[serde(flatten)]
+    pub app: AppView,
+    /// The running or last deploy.
+    pub last_deploy: Option<DeploySummary>,
+}
+
+/// The outcome of a deploy, without its progress.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct DeploySummary {
+    /// `running`, `serving`, `done`, `rolled-back` or `failed`.
+    pub state: String,
+    /// Whether the deploy removes the app.
+    pub delete: bool,
+    pub started_ms: u64,
+    /// Null while it runs.
+    pub ended_ms: Option<u64>,
+}
+
 /// An app, as lists show it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct AppView {

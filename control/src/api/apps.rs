@@ -33,7 +33,7 @@ use crate::artifacts::images::PinContext;
 use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::{App, Deploy, PlatformDefaults, Service};
-use atoll_api_types::apps::{AppDetail, AppView};
+use atoll_api_types::apps::{AppDetail, AppSummary, AppView, DeploySummary};
 use atoll_api_types::deploys::AcceptedDeploy;
 use atoll_api_types::deploys::{Plan, PlannedChange, Removal};
 use atoll_model::app::CompiledApp;
@@ -88,12 +88,23 @@ fn view(api: &Api, app: App) -> AppView {
     }
 }
 
+fn summary(api: &Api, app: App) -> AppSummary {
+    let deploy = api.store.get::<Deploy>(DeployKey(&app.org, &app.deploy));
+    let last_deploy = deploy.map(|deploy| DeploySummary {
+        state: super::variant_name(deploy.state),
+        delete: deploy.delete,
+        started_ms: deploy.started_ms,
+        ended_ms: deploy.state.is_final().then_some(deploy.state_ms),
+    });
+    AppSummary { app: view(api, app), last_deploy }
+}
+
 /// Lists the apps
 #[utoipa::path(get, path = "/v1/apps",
     params(("all_orgs" = Option<bool>, Query, description = "those of all organizations; for operators"),
         ("limit" = Option<u64>, Query, description = "how many at most; 1000 by default, and at most"),
         ("after" = Option<String>, Query, description = "only what comes after this; see the field `Link`")),
-    responses((status = 200, body = Vec<AppView>, description =
+    responses((status = 200, body = Vec<AppSummary>, description =
         "where there is more, the field `Link` names the next page (`rel=\"next\"`)"),
         (status = 403, body = Problem), (status = 422, body = Problem)))]
 pub(super) async fn list(
@@ -102,7 +113,7 @@ pub(super) async fn list(
     Query(part): Query<PageQuery>,
 ) -> Result<Response, Problem> {
     let page = part.of(&api.store, &caller)?;
-    Ok(part.answer("/v1/apps", &caller, page, |app| view(&api, app)))
+    Ok(part.answer("/v1/apps", &caller, page, |app| summary(&api, app)))
 }
 
 /// An app, with its services' revisions and its domains' settings
