@@ -3,12 +3,21 @@
 use super::Api;
 use crate::failure::Outcome;
 use atoll_http_client::Body;
+use atoll_streams::websocket::PROTOCOL;
 use bytes::Bytes;
-use http::Response;
 use http::request::Parts;
+use http::{HeaderValue, Response, header};
 
 /// All other fields stay here. Cookies, above all, belong to other programs on this machine.
-const RELAYED_FIELDS: [&str; 4] = ["accept", "content-type", "idempotency-key", "if-none-match"];
+const RELAYED_FIELDS: [&str; 7] = [
+    "accept",
+    "content-type",
+    "idempotency-key",
+    "if-match",
+    "if-none-match",
+    "sec-websocket-key",
+    "sec-websocket-version",
+];
 
 impl Api {
     /// Sends a request once, with the context's token, and returns the response whatever its status.
@@ -18,6 +27,16 @@ impl Api {
         for name in RELAYED_FIELDS {
             if let Some(value) = head.headers.get(name) {
                 request.headers_mut().insert(name, value.clone());
+            }
+        }
+        if head.headers.contains_key(header::SEC_WEBSOCKET_KEY) {
+            // Not the browser's own list of subprotocols, which has its session key.
+            for (name, value) in [
+                (header::CONNECTION, "upgrade"),
+                (header::UPGRADE, "websocket"),
+                (header::SEC_WEBSOCKET_PROTOCOL, PROTOCOL),
+            ] {
+                request.headers_mut().insert(name, HeaderValue::from_static(value));
             }
         }
         *request.body_mut() = body;

@@ -8,6 +8,7 @@
 //! strings, so that it can show those of a newer control.
 
 pub mod apps;
+pub mod browser;
 pub mod builds;
 pub mod bundles;
 pub mod ca;

@@ -3,6 +3,7 @@
 mod scope;
 
 pub(super) use crate::state::tokens::{hash, new_token};
+pub(super) use scope::check_invitation;
 
 use super::operation::Operation;
 use super::{Api, Problem};
@@ -10,6 +11,7 @@ use crate::config::ADMIN_TOKEN_FILE;
 use crate::state::caller::{AuditedRequest, Caller};
 use crate::state::store::objects::{ApiToken, ClientKind};
 use crate::state::store::{Change, Store, StoreError};
+use atoll_api_types::browser::websocket_bearer;
 use atoll_api_types::tokens::TokenRole;
 use atoll_model::OrgName;
 use atoll_process::clock::unix_ms;
@@ -145,12 +147,7 @@ async fn answer(request: Request, next: Next, longest: Duration) -> Response {
 }
 
 fn caller(api: &Api, operation: &Operation, request: &Request, id: &str) -> Option<Caller> {
-    let value = request.headers().get(header::AUTHORIZATION)?.to_str().ok()?;
-    let (scheme, text) = value.split_once(' ')?;
-    let text = text.trim();
-    if !scheme.eq_ignore_ascii_case("bearer") || text.len() > TOKEN_TEXT_MAX {
-        return None;
-    }
+    let text = bearer(request.headers()).filter(|text| text.len() <= TOKEN_TEXT_MAX)?;
     let stored = token_of(api, text)
         .filter(|token| token.client == ClientKind::Program || scope::is_of_dashboard(operation))?;
     let (object, app) = named(&operation.template, request.uri().path());
@@ -162,6 +159,14 @@ fn caller(api: &Api, operation: &Operation, request: &Request, id: &str) -> Opti
         app,
     );
     Some(Caller::of(&stored, Arc::new(asked)))
+}
+
+fn bearer(headers: &HeaderMap) -> Option<&str> {
+    let Some(value) = headers.get(header::AUTHORIZATION) else {
+        return websocket_bearer(headers.get(header::SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?);
+    };
+    let (scheme, text) = value.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| text.trim())
 }
 
 /// The stored token, if it is valid. Notes its use.

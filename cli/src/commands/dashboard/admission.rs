@@ -2,6 +2,8 @@
 //! page that is open in a browser.
 
 use super::sessions::{BadCode, Sessions};
+use atoll_api_types::browser;
+use atoll_api_types::people::InvitationRequest;
 use http::request::Parts;
 use http::uri::Authority;
 use http::{HeaderMap, StatusCode, header};
@@ -60,14 +62,17 @@ pub(super) fn admit(request: &Parts, sessions: &Sessions) -> Result<Target, Refu
         ("GET" | "HEAD", [""] | ["assets", _]) => Ok(Target::File),
         ("POST", ["session"]) => Ok(Target::SignIn),
         _ if !session_key(&request.headers).is_some_and(|key| sessions.has(key)) => Err(Refusal::NoSession),
-        // The one GET that does more than read: it runs commands beside an instance.
-        (_, ["v1", "apps", _, "services", _, "stream"]) => Err(Refusal::NotRelayed),
-        // Only the changes that the page offers: a session must not be able to make a token that outlives it.
-        ("GET", ["v1", ..])
-        | ("POST", ["v1", "apps", _, "rollback" | "cancel" | "purges"])
-        | ("POST", ["v1", "apps", _, "services", _, "release"]) => Ok(Target::Api),
+        (method, _) if browser::may_request(method, request.uri.path()) => Ok(Target::Api),
         _ => Err(Refusal::NotRelayed),
     }
+}
+
+/// Control takes the proxy's requests for the CLI's, so the limit on a browser's invitations applies here.
+pub(super) fn admit_body(request: &Parts, body: &[u8]) -> Result<(), Refusal> {
+    let is_allowed = request.uri.path() != "/v1/invitations"
+        || serde_json::from_slice::<InvitationRequest>(body)
+            .is_ok_and(|invitation| browser::may_invite(invitation.role));
+    is_allowed.then_some(()).ok_or(Refusal::NotRelayed)
 }
 
 /// `Host` gives away a name that was rebound to 127.0.0.1, and `Origin` any other page. The port need not be ours:
@@ -82,6 +87,9 @@ fn is_same_origin(headers: &HeaderMap) -> bool {
 
 /// Not a cookie: browsers send those to every port of a host, where instances of `atoll dev` listen too.
 fn session_key(headers: &HeaderMap) -> Option<&[u8]> {
+    if let Some(protocols) = headers.get(header::SEC_WEBSOCKET_PROTOCOL) {
+        return browser::websocket_bearer(protocols.to_str().ok()?).map(str::as_bytes);
+    }
     headers.get(header::AUTHORIZATION)?.as_bytes().strip_prefix(b"Bearer ")
 }
 
@@ -131,12 +139,9 @@ mod tests {
     #[test]
     fn a_session_changes_only_what_the_page_offers() {
         assert_eq!(decide("POST", "/v1/apps/shop/rollback", &[]), Ok(Target::Api));
-        for (method, path) in [
-            ("POST", "/v1/tokens/api"),
-            ("GET", "/v1/apps/shop/services/web/stream"),
-            ("DELETE", "/v1/apps/shop"),
-            ("GET", "/git/shop/HEAD"),
-        ] {
+        for (method, path) in
+            [("POST", "/v1/tokens/api"), ("DELETE", "/v1/orgs/acme"), ("GET", "/git/shop/HEAD")]
+        {
             assert_eq!(decide(method, path, &[]), Err(Refusal::NotRelayed), "{path}");
         }
     }

@@ -1,6 +1,6 @@
 //! The HTTP server on the loopback port.
 
-use super::admission::{Refusal, Target, admit};
+use super::admission::{Refusal, Target, admit, admit_body};
 use super::sessions::{BadCode, Sessions};
 use crate::api::Api;
 use crate::out;
@@ -12,6 +12,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
+use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::{Value, json};
 use std::convert::Infallible;
@@ -24,7 +25,8 @@ use tokio::sync::Semaphore;
 const CONNECTIONS_MAX: usize = 128;
 /// Browsers open six connections to a port, for all tabs together. If streams held them all, every tab would hang.
 const STREAMS_MAX: usize = 4;
-const BODY_BYTES_MAX: usize = 256 * 1024;
+/// As in control: the page sends an app's whole specification.
+const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// For a request's head, and again for its body.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -77,6 +79,7 @@ impl Proxy {
             .timer(TokioTimer::new())
             .header_read_timeout(READ_TIMEOUT)
             .serve_connection(TokioIo::new(stream), service)
+            .with_upgrades()
             .await;
     }
 
@@ -88,7 +91,10 @@ impl Proxy {
         match target {
             Target::SignIn => self.sign_in(&body),
             Target::File => self.relay(&self.api.anonymous(), &head, Bytes::new()).await,
-            Target::Api => self.relay(&self.api, &head, body).await,
+            Target::Api => {
+                admit_body(&head, &body)?;
+                self.relay(&self.api, &head, body).await
+            }
         }
     }
 
@@ -111,6 +117,10 @@ impl Proxy {
         let permit = is_stream.then(|| Arc::clone(&self.streams).try_acquire_owned());
         let permit = permit.transpose().map_err(|_| Refusal::TooManyStreams)?;
         let response = api.relay(head, body).await.map_err(|failure| Refusal::Unreachable(failure.what))?;
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            let browser = head.extensions.get::<OnUpgrade>().ok_or(Refusal::NotRelayed)?;
+            return Ok(tunnel(browser.clone(), response));
+        }
         let (mut head, body) = response.into_parts();
         for name in [header::CONNECTION, header::TRANSFER_ENCODING, header::SET_COOKIE] {
             head.headers.remove(name);
@@ -125,6 +135,19 @@ impl Proxy {
     fn sessions(&self) -> MutexGuard<'_, Sessions> {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Joins the two ends of a console's WebSocket. Control bounds their number, and closes idle ones.
+fn tunnel(browser: OnUpgrade, mut response: Response<Body>) -> Response<Body> {
+    let control = hyper::upgrade::on(&mut response);
+    tokio::spawn(async move {
+        if let Ok((browser, control)) = tokio::try_join!(browser, control) {
+            // The page tells a broken connection from the end of its shell.
+            let _closed =
+                tokio::io::copy_bidirectional(&mut TokioIo::new(browser), &mut TokioIo::new(control)).await;
+        }
+    });
+    response.map(|_| Body::from(String::new()))
 }
 
 /// In the format of the API's own errors.

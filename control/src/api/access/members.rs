@@ -110,6 +110,7 @@ pub(in crate::api) async fn invite(
     }
     let org = orgs::meant(&api.store, &caller, org)?;
     check_role(&caller, &org, role)?;
+    crate::api::auth::check_invitation(&api.store, &caller, role)?;
     let public_url = crate::domains::public_name::current(&api.store).map(|name| api.config.url(&name));
     let (addresses, ca_fingerprint) = (addresses(&api), api.ca.fingerprint());
     change(&api, request, move |change| {

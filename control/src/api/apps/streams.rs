@@ -46,7 +46,8 @@ type Socket = WebSocketStream<TokioIo<Upgraded>>;
     params(("app" = String, Path,), ("service" = String, Path,)),
     responses(
         (status = 101, description =
-            "a WebSocket with the subprotocol `atoll.stream.v1`. The client's first message is text: \
+            "a WebSocket with the subprotocol `atoll.stream.v1`. A browser offers its token as a second one, \
+             `atoll.bearer.TOKEN`. The client's first message is text: \
              `{\"to\": {\"command\": {\"run\": [\"ls\"], \"terminal\": {\"kind\": \"xterm\", \"rows\": 24, \"columns\": 80}}}}` \
              runs a command beside an instance, or a shell if `run` is empty, with pipes if there is no `terminal`; `{\"to\": {\"port\": {}}}` connects to \
              its port. `instance` picks one; with `\"dry_run\": true`, nothing is opened. The answer is `{\"instance\", \

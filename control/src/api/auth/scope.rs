@@ -1,10 +1,13 @@
 //! Which operations a token may use that is limited to apps: those that concern nothing but these apps. And which
 //! ones a browser may use.
 
+use crate::api::Problem;
 use crate::api::operation::Operation;
 use crate::state::caller::Caller;
 use crate::state::store::Store;
-use crate::state::store::objects::{App, Deploy, Job};
+use crate::state::store::objects::{ApiToken, App, ClientKind, Deploy, Job};
+use atoll_api_types::browser;
+use atoll_api_types::tokens::TokenRole;
 
 /// What concerns no app in particular, and reveals none: the caller, the roots, and uploads that only their hash leads
 /// to.
@@ -18,20 +21,22 @@ const NO_APP: [&str; 7] = [
     "/v1/blobs/{sha256}",
 ];
 
-/// Whether a browser's token is valid for an operation: reads, and the changes that the page offers. A script that gets
-/// into the page must not be able to make a token that outlives the session, or to run commands.
+/// Whether a browser's token is valid for an operation.
 pub(in crate::api) fn is_of_dashboard(operation: &Operation) -> bool {
-    matches!(
-        (operation.method.as_str(), operation.template.as_str()),
-        (
-            "POST",
-            "/v1/apps/{app}/rollback"
-                | "/v1/apps/{app}/cancel"
-                | "/v1/apps/{app}/purges"
-                | "/v1/apps/{app}/services/{service}/release"
-        )
-    ) || operation.method == http::Method::GET
-        && operation.template != "/v1/apps/{app}/services/{service}/stream"
+    browser::may_request(operation.method.as_str(), &operation.template)
+}
+
+/// Refuses a browser's invitation for a role that can create tokens.
+pub(in crate::api) fn check_invitation(
+    store: &Store,
+    caller: &Caller,
+    role: TokenRole,
+) -> Result<(), Problem> {
+    let token = store.get::<ApiToken>(&format!("{}/{}", caller.org, caller.hash));
+    if token.ok_or_else(Problem::unauthorized)?.client == ClientKind::Program || browser::may_invite(role) {
+        return Ok(());
+    }
+    Err(Problem::invalid("role", "a browser can invite for `read` and `deploy`; use `atoll invite`"))
 }
 
 /// Whether the caller may use an operation with this query.
