@@ -28,9 +28,10 @@ macro_rules! embed {
     };
 }
 
-static FILES: [File; 5] = [
+static FILES: [File; 6] = [
     File { path: "/", ..embed!("index.html", "text/html") },
     embed!("assets/index.js", "text/javascript"),
+    embed!("assets/terminal.js", "text/javascript"),
     embed!("assets/index.css", "text/css"),
     embed!("assets/icon.svg", "image/svg+xml"),
     embed!("assets/licenses.txt", "text/plain"),

@@ -22,12 +22,22 @@ export function withQuery(path: string, query: Query): string {
   return pairs.length ? `${path}?${new URLSearchParams(pairs)}` : path;
 }
 
+/** A typed name as part of a path. The browser would resolve dots, and send the change to another route. */
+export function segment(name: string): string {
+  if (/^\.*$/.test(name.trim())) throw new ApiError("This is not a valid name.");
+  return encodeURIComponent(name.trim());
+}
+
+export async function bearer(): Promise<string | null> {
+  return isDirect ? token() : localStorage.getItem(SESSION_KEY);
+}
+
 /** Rejects with an `ApiError` unless the response is a success. */
 export async function send(path: string, init: RequestInit = {}): Promise<Response> {
-  const bearer = isDirect ? await token() : localStorage.getItem(SESSION_KEY);
-  let response = await sendWith(bearer, path, init);
+  const sent = await bearer();
+  let response = await sendWith(sent, path, init);
   // The token has ended early, as after a change of the person's role.
-  if (isDirect && bearer && response.status === 401) response = await sendWith(await token(bearer), path, init);
+  if (isDirect && sent && response.status === 401) response = await sendWith(await token(sent), path, init);
   if (response.ok) return response;
   throw await failureOf(response);
 }
@@ -50,9 +60,23 @@ export async function get<T>(path: string, cancel?: AbortSignal): Promise<T> {
   return next && next !== path && Array.isArray(body) ? (body.concat(await get(next, cancel)) as T) : body;
 }
 
-export async function post<T>(path: string, body: object | undefined, idempotencyKey: string): Promise<T> {
-  const headers = { "content-type": "application/json", "idempotency-key": idempotencyKey };
-  return parse(await (await send(path, { method: "POST", headers, body: JSON.stringify(body) })).text());
+export async function mutate<T>(
+  method: string,
+  path: string,
+  body: object | undefined,
+  idempotencyKey: string,
+  conditions: Record<string, string> = {},
+): Promise<T> {
+  const headers = { "content-type": "application/json", "idempotency-key": idempotencyKey, ...conditions };
+  return parse(await (await send(path, { method, headers, body: JSON.stringify(body) })).text());
+}
+
+export function post<T>(path: string, body: object | undefined, idempotencyKey: string): Promise<T> {
+  return mutate("POST", path, body, idempotencyKey);
+}
+
+export function remove<T>(path: string, idempotencyKey: string): Promise<T> {
+  return mutate("DELETE", path, undefined, idempotencyKey);
 }
 
 /** A plain link would not carry the session key. */

@@ -27,12 +27,16 @@ export class Resource<T> {
   }
 }
 
-/** Reads `path` again and again, or once if there is no interval. No path, no request. */
-export function poll<T>(path: () => string | undefined, intervalMs?: number): Resource<T> {
+/**
+ * Reads `path` again and again, or once if there is no interval. No path, no request. The data is dropped when
+ * `subject` changes.
+ */
+export function poll<T>(path: () => string | undefined, intervalMs?: number, subject = path): Resource<T> {
   const resource = new Resource<T>();
   const current = $derived(path());
+  const currentSubject = $derived(subject());
   $effect.pre(() => {
-    void current;
+    void currentSubject;
     resource.set(undefined);
   });
   $effect(() => {

@@ -1,48 +1,26 @@
 <script lang="ts">
-  import type { Component } from "svelte";
   import { poll } from "../api/live.svelte";
   import type { AppStatus } from "../api/types";
-  import Cache from "../cache/Cache.svelte";
-  import Deploys from "../deploys/Deploys.svelte";
-  import Diagnosis from "../diagnosis/Diagnosis.svelte";
-  import Endpoints from "../endpoints/Endpoints.svelte";
-  import Explain from "../explain/Explain.svelte";
-  import Graph from "../graph/Graph.svelte";
-  import Logs from "../logs/Logs.svelte";
+  import { groupBy } from "../lists";
   import { useRights } from "../shell/rights";
-  import { appLink, route } from "../shell/route.svelte";
+  import { route } from "../shell/route.svelte";
   import Badge from "../ui/Badge.svelte";
   import Empty from "../ui/Empty.svelte";
   import External from "../ui/External.svelte";
   import Loaded from "../ui/Loaded.svelte";
   import Tabs from "../ui/Tabs.svelte";
-  import Domains from "./Domains.svelte";
-  import Overview from "./Overview.svelte";
-  import { stateOf, type TabProps } from "./status";
+  import { stateOf } from "./status";
+  import { tabsOf } from "./tabs";
 
   let { app }: { app: string } = $props();
 
-  const views: Record<string, Component<TabProps>> = {
-    Overview,
-    Graph,
-    Endpoints,
-    Logs,
-    Deploys,
-    Domains,
-    Cache,
-    Diagnosis,
-  };
-  // /v1/explain takes the URL of any app, so it refuses tokens that are limited to some.
-  if (useRights().allApps) views.Explain = Explain;
-
-  const tabs = $derived(
-    Object.entries(views).map(([label, View]) => ({
-      label,
-      View,
-      href: appLink(app, View === Overview ? "" : label.toLowerCase()),
-    })),
+  const rights = useRights();
+  const tabs = $derived(tabsOf(app, rights));
+  const sections = $derived(
+    [...groupBy(tabs, ({ section }) => section)].map(([label, tabs]) => ({ label, tabs, href: tabs[0]!.href })),
   );
   const tab = $derived(tabs.find(({ href }) => href === `#${route.path}`));
+  const section = $derived(sections.find(({ label }) => label === tab?.section));
   const resource = poll<AppStatus>(() => `/v1/status/${app}`, 1500);
 </script>
 
@@ -55,7 +33,13 @@
 </div>
 <Loaded {resource}>
   {#snippet children(status)}
-    <Tabs label="App" {tabs} current={tab?.href} />
+    <Tabs label="App" tabs={sections} current={section?.href} />
+    {#if section && section.tabs.length > 1}<Tabs
+        secondary
+        label={section.label}
+        tabs={section.tabs}
+        current={tab?.href}
+      />{/if}
     {#if tab}
       <tab.View {app} {status} />
     {:else}

@@ -1,19 +1,23 @@
 <script lang="ts">
   import { poll } from "../api/live.svelte";
-  import type { AppView, TrafficView } from "../api/types";
+  import type { AppSummary, ServiceView, TrafficView } from "../api/types";
   import { groupBy } from "../lists";
   import { useRights } from "../shell/rights";
-  import { appLink } from "../shell/route.svelte";
   import { plural } from "../text/format";
   import RateCells, { RATE_COLUMNS } from "../traffic/RateCells.svelte";
   import { combine } from "../traffic/rates";
   import Card from "../ui/Card.svelte";
   import Loaded from "../ui/Loaded.svelte";
   import Table from "../ui/Table.svelte";
-  import When from "../ui/When.svelte";
+  import AppCells, { APP_COLUMNS } from "./AppCells.svelte";
+  import PermittedApp from "./PermittedApp.svelte";
 
   const rights = useRights();
-  const listed = poll<AppView[]>(() => (rights.allApps ? "/v1/apps" : undefined), 15_000);
+  const listed = poll<AppSummary[]>(() => (rights.allApps ? "/v1/apps" : undefined), 5000);
+  const services = poll<ServiceView[]>(() => (rights.allApps ? "/v1/services" : undefined), 5000);
+  const servicesByApp = $derived(
+    services.data && !services.error ? groupBy(services.data, ({ app }) => app) : undefined,
+  );
   const traffic = poll<TrafficView>(() => (rights.allApps ? "/v1/traffic" : undefined), 2000);
   const publicCalls = $derived(groupBy(traffic.data?.graph.filter((call) => !call.caller) ?? [], (call) => call.app));
   let search = $state("");
@@ -32,19 +36,13 @@
         {#key search}
           <Table
             label="Apps"
-            columns={["App", "Created", ...RATE_COLUMNS]}
+            columns={[...APP_COLUMNS, ...RATE_COLUMNS]}
             rows={apps.filter(({ app }) => app.includes(search.trim().toLowerCase()))}
             key={({ app }) => app}
-            empty={search
-              ? "No app matches."
-              : "No apps yet. Run `atoll init` and `atoll deploy` in your project's folder."}
+            empty={search ? "No app matches." : "No apps yet. Run `atoll launch` in your project's folder."}
           >
-            {#snippet cells({ app, services, created_ms })}
-              <td>
-                <a href={appLink(app)}><strong>{app}</strong></a>
-                <small>{services.join(", ")}</small>
-              </td>
-              <td class="muted"><When ms={created_ms} /></td>
+            {#snippet cells({ app, last_deploy })}
+              <AppCells {app} services={servicesByApp && (servicesByApp.get(app) ?? [])} deploy={last_deploy} />
               <RateCells rates={traffic.data && combine(publicCalls.get(app) ?? [])} />
             {/snippet}
           </Table>
@@ -54,6 +52,8 @@
   </Loaded>
 {:else}
   <Card title={plural(rights.apps.length, "app")} hint="Your token is limited to these.">
-    {#each rights.apps as app}<a href={appLink(app)}><strong>{app}</strong></a>{/each}
+    <Table label="Apps" columns={APP_COLUMNS} rows={rights.apps} key={(app) => app} empty="">
+      {#snippet cells(app)}<PermittedApp {app} />{/snippet}
+    </Table>
   </Card>
 {/if}

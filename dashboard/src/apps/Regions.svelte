@@ -16,7 +16,10 @@
   );
 </script>
 
-<Card title="Regions" hint="Requests through each region's gateways. Direct calls between services are in the graph.">
+<Card
+  title="Regions"
+  hint="Requests at each region's gateways in the last 2 seconds: without cache hits, and without direct calls between services."
+>
   <Table label="Regions" {columns} {rows} empty="No service runs in any region.">
     {#snippet cells({ service, region, healthy, wanted, external })}
       {const now = $derived(top?.services.find((row) => row.service === service && row.region === region))}

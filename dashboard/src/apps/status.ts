@@ -1,4 +1,4 @@
-import type { AppStatus } from "../api/types";
+import type { AppStatus, DeploySummary, ServiceView } from "../api/types";
 
 /** What every tab of an app gets. */
 export interface TabProps {
@@ -9,7 +9,7 @@ export interface TabProps {
 export const servicesOf = (status: AppStatus) => status.services.map(({ service }) => service);
 export const regionsOf = (status: AppStatus) => status.services.flatMap(({ regions }) => Object.keys(regions));
 
-export function stateOf({ deploy, services }: AppStatus): string {
+export function stateOf({ deploy, services }: { deploy?: DeploySummary | null; services: ServiceView[] }): string {
   if (deploy && !deploy.ended_ms) return deploy.delete ? "deleting" : "deploying";
   const regions = services.flatMap(({ regions }) => Object.values(regions));
   const states = regions.map(

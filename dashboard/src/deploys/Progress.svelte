@@ -11,8 +11,9 @@
   import Notice from "../ui/Notice.svelte";
   import Table from "../ui/Table.svelte";
   import When from "../ui/When.svelte";
+  import Source from "./Source.svelte";
 
-  let { app, deploy }: { app: string; deploy: DeployStatus } = $props();
+  let { app, deploy, title }: { app: string; deploy: DeployStatus; title?: string } = $props();
 
   const rights = useRights();
   const rows = $derived(
@@ -22,7 +23,7 @@
   );
 </script>
 
-<Card title={deploy.ended_ms ? "Last deploy" : "Deploy in progress"}>
+<Card title={title ?? (deploy.ended_ms ? "Last deploy" : "Deploy in progress")}>
   {#snippet actions()}
     {#if rights.change && !deploy.ended_ms && !deploy.delete}
       <Confirm
@@ -42,6 +43,7 @@
       {/if}
     </span>
   </div>
+  <Source source={deploy.source} />
   {#if deploy.cause}
     {const cause = $derived(deploy.cause as DeployCause)}
     <Notice tone="bad" text={cause.message} />

@@ -63,7 +63,10 @@
     >
       {#snippet cells(endpoint)}
         <td class="wrap">
-          <code><strong class="accent">{endpoint.method}</strong> {endpoint.path}</code>
+          {#if endpoint.method === "CONNECT"}<strong class="accent">Connections</strong>{:else}<code>
+              <strong class="accent">{endpoint.method}</strong>
+              {endpoint.path}
+            </code>{/if}
           {#if endpoint.unusual.length}<Badge state="unusual" />{/if}
           <small>{endpoint.callers.join(", ")} → {endpoint.service}</small>
           {#each endpoint.unusual as { detail }}<small class="warn">{detail}</small>{/each}

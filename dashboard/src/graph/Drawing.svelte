@@ -27,9 +27,14 @@
     if (total(call, "refused")) return "warn";
     return total(call, "active") ? "accent" : trafficTone(call);
   };
+
+  /** A graph that runs downwards has its root in the middle. */
+  function centre(view: HTMLElement) {
+    view.scrollLeft = narrow.current ? (view.scrollWidth - view.clientWidth) / 2 : 0;
+  }
 </script>
 
-<div class="scroll" role="group" aria-label="Service graph">
+<div class="scroll" role="group" aria-label="Service graph" {@attach centre}>
   <div class="canvas" style:width="{width}px" style:height="{height}px">
     <svg {width} {height} aria-hidden="true">
       <marker
@@ -63,8 +68,8 @@
         style:width="{NODE.width}px"
         style:height="{NODE.height}px"
       >
-        <strong>{service ?? name}</strong>
-        <small>{service ? app : external.has(name) ? "external" : "through the edges"}</small>
+        <strong>{app}</strong>
+        <small>{service ?? (external.has(name) ? "external" : "public")}</small>
       </a>
     {/each}
     {#each edges as { call, label } (callKey(call))}

@@ -1,14 +1,16 @@
 <script lang="ts">
   import { regionsOf, servicesOf, type TabProps } from "../apps/status";
   import { route } from "../shell/route.svelte";
-  import { shortId } from "../text/format";
+  import { dateTime, shortId } from "../text/format";
   import Filter from "../ui/Filter.svelte";
   import Tail from "./Tail.svelte";
 
   let { app, status }: TabProps = $props();
 
-  const { service, region, instance, grep } = $derived(route.query);
-  const query = $derived({ app, service, region, instance, grep });
+  const { service, region, instance, grep, since } = $derived(route.query);
+  const query = $derived({ app, service, region, instance, grep, since_ms: since });
+  // With a start, control also reads the instances that were replaced since.
+  const starts = [1, 6, 24, 72].map((hours) => String(Date.now() - hours * 3_600_000));
   let typed = $derived(grep ?? "");
 
   function onsubmit(event: Event) {
@@ -21,6 +23,13 @@
   <Filter label="Service" name="service" options={servicesOf(status)} />
   <Filter label="Region" name="region" options={regionsOf(status)} />
   <Filter label="Instance" name="instance" options={status.instances.map(({ id }) => id)} format={shortId} />
+  <Filter
+    label="With replaced instances"
+    name="since"
+    unset="No"
+    options={starts}
+    format={(ms) => `since ${dateTime(Number(ms))}`}
+  />
   <label class="grow">Lines that contain<input type="search" bind:value={typed} /></label>
   <button>Search</button>
 </form>

@@ -46,6 +46,8 @@ function textOf(name: string, event: LogEvent): string | undefined {
       return `${plural(event.count ?? 0, "line")} lost: the instance wrote faster than they could be read`;
     case "gone":
       return "the instance has ended";
+    case "unavailable":
+      return `the output of this replaced instance can't be read: ${event.detail}`;
     case "error":
       return `the instance can't be read now: ${event.detail}`;
   }

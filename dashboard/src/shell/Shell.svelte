@@ -9,6 +9,9 @@
   import Graph from "../graph/Graph.svelte";
   import icon from "../icon.svg";
   import Platform from "../map/Platform.svelte";
+  import Nodes from "../nodes/Nodes.svelte";
+  import Members from "../org/Members.svelte";
+  import Usage from "../org/Usage.svelte";
   import Empty from "../ui/Empty.svelte";
   import Notice from "../ui/Notice.svelte";
   import Tabs from "../ui/Tabs.svelte";
@@ -23,7 +26,10 @@
     { href: "#/", label: "Map", View: Platform, offered: rights.allApps },
     { href: "#/apps", label: "Apps", View: Apps, offered: true },
     { href: "#/graph", label: "Services", View: Graph, offered: rights.allApps },
-    { href: "#/diagnosis", label: "Diagnosis", View: Diagnosis, offered: rights.allApps },
+    { href: "#/diagnosis", label: "Failures", View: Diagnosis, offered: rights.allApps },
+    { href: "#/usage", label: "Usage", View: Usage, offered: rights.allApps },
+    { href: "#/members", label: "Members", View: Members, offered: rights.administer },
+    { href: "#/nodes", label: "Nodes", View: Nodes, offered: rights.operate },
     { href: "#/health", label: "Health", View: Health, offered: rights.operate },
   ].filter((page) => page.offered);
 
@@ -118,7 +124,7 @@
     top: 8px;
     z-index: 1;
   }
-  @media (width < 720px) {
+  @media (width < 960px) {
     .tabs {
       order: 1;
       width: 100%;

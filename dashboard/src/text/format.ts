@@ -13,6 +13,9 @@ function tenths(value: number): string {
 }
 
 export const count = measured((value) => value.toLocaleString("en"));
+export const decimal = measured((value) =>
+  value > 0 && value < 0.001 ? "<0.001" : short(Math.round(value * 1000) / 1000),
+);
 export const rate = measured((value) => `${tenths(value)}/s`);
 export const percent = measured((share) => `${tenths(share * 100)}%`);
 export const duration = measured((ms) => (ms < 999.5 ? `${tenths(ms)} ms` : `${tenths(ms / 1000)} s`));
@@ -24,6 +27,13 @@ export const bytes = measured((value) => {
   return `${(value / 1024 ** power).toFixed(power ? 1 : 0)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
 });
 export const clock = measured(new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" }).format);
+const day = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" }).format;
+export const dateTime = measured((ms) => `${day(ms)} ${clock(ms)}`);
+
+/** Midnight stands for its day. */
+export function axisTime(time: Date): string {
+  return time.getHours() || time.getMinutes() ? clock(Number(time)).slice(0, 5) : day(time);
+}
 
 export function plural(number: number, noun: string): string {
   return `${count(number)} ${noun}${number === 1 ? "" : "s"}`;

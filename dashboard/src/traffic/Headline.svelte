@@ -28,9 +28,10 @@
 
 <Stats
   stats={[
-    stat("Requests", (rates) => rates.requests_per_s, rate),
+    stat("Public requests", (rates) => rates.requests_per_s, rate),
     { ...stat("Errors", errorShare, percent), tone: now.failures_per_s ? "bad" : undefined },
-    stat("p50, slowest flow", (rates) => rates.p50_ms, duration),
-    stat("p99, slowest flow", (rates) => rates.p99_ms, duration),
+    stat("Median latency", (rates) => rates.p50_ms, duration),
+    stat("p99 latency", (rates) => rates.p99_ms, duration),
   ]}
 />
+<small>At the edges, over the last 10 seconds. Latency is that of the slowest path from an edge to a region.</small>

@@ -1,10 +1,10 @@
 <script lang="ts">
-  import { toneOf } from "./tone";
+  import { toneOf, type Tone } from "./tone";
 
-  let { state }: { state: string } = $props();
+  let { state, tone }: { state: string; tone?: Tone } = $props();
 </script>
 
-<span class={toneOf(state)}>{state}</span>
+<span class={tone ?? toneOf(state)}>{state}</span>
 
 <style>
   span {

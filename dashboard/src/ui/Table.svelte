@@ -1,4 +1,4 @@
-<!-- @component Shows rows a page at a time. Cells can have the class `number` or `wrap`. -->
+<!-- @component Shows rows a page at a time. Cells can have the class `number`, `wrap` or `actions`. -->
 <script module lang="ts">
   const PAGE_ROWS = 50;
 
@@ -6,16 +6,23 @@
   export function numeric(...titles: string[]) {
     return titles.map((title) => ({ title }));
   }
+
+  type Column = string | { title: string };
+
+  export function withActions(isOffered: boolean, columns: Column[]): Column[] {
+    return isOffered ? [...columns, ...numeric("Actions")] : columns;
+  }
 </script>
 
 <script lang="ts" generics="T">
   import type { Snippet } from "svelte";
   import { count } from "../text/format";
+  import { labelCells } from "./column-labels";
   import Empty from "./Empty.svelte";
 
   interface Props {
     label: string;
-    columns: (string | { title: string })[];
+    columns: Column[];
     rows: T[];
     /** Keeps focus and dialogs with their row when rows come and go. */
     key?: (row: T) => string;
@@ -45,7 +52,9 @@
         </tr>
       </thead>
       <tbody>
-        {#each rows.slice(first, end) as row, index (key?.(row) ?? index)}<tr>{@render cells(row)}</tr>{/each}
+        {#each rows.slice(first, end) as row, index (key?.(row) ?? index)}<tr {@attach labelCells}>
+            {@render cells(row)}
+          </tr>{/each}
       </tbody>
     </table>
   </div>
@@ -109,9 +118,58 @@
       white-space: normal;
       overflow-wrap: anywhere;
     }
+    .actions {
+      text-align: right;
+    }
+    .actions > :is(a, button) {
+      margin-left: 6px;
+    }
     td > small {
       display: block;
       white-space: normal;
+    }
+  }
+  /* On a phone a row is a block of labelled values, so that no figure or button is out of sight. */
+  @media (width < 720px) {
+    table,
+    tbody {
+      display: block;
+      white-space: normal;
+      overflow-wrap: anywhere;
+    }
+    thead {
+      display: none;
+    }
+    tbody tr {
+      display: grid;
+      grid-template-columns: repeat(3, minmax(0, 1fr));
+      grid-auto-flow: dense;
+      gap: 8px;
+      padding: 12px 16px;
+    }
+    table tbody :global {
+      tr > td:nth-child(n) {
+        padding: 0;
+        text-align: left;
+      }
+      td:not(.actions)::before {
+        content: attr(data-label);
+        display: block;
+        color: var(--muted);
+        font-size: 0.6875rem;
+      }
+      .wrap,
+      .actions,
+      td:has(button, details) {
+        grid-column: 1 / -1;
+      }
+      .actions > :is(a, button) {
+        margin: 0 8px 0 0;
+      }
+      td:empty,
+      .actions:not(:has(*)) {
+        display: none;
+      }
     }
   }
 </style>

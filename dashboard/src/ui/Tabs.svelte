@@ -1,8 +1,14 @@
 <script lang="ts">
-  let { label, tabs, current }: { label: string; tabs: { href: string; label: string }[]; current?: string } = $props();
+  interface Props {
+    label: string;
+    tabs: { href: string; label: string }[];
+    current?: string;
+    secondary?: boolean;
+  }
+  let { label, tabs, current, secondary }: Props = $props();
 </script>
 
-<nav aria-label={label}>
+<nav class={{ secondary }} aria-label={label}>
   {#each tabs as { href, label } (href)}
     <a {href} aria-current={href === current ? "page" : undefined}>
       {label}
@@ -33,5 +39,17 @@
   }
   a[aria-current] {
     border-color: var(--accent);
+  }
+  .secondary {
+    gap: 4px 0;
+    border: 0;
+  }
+  .secondary a {
+    padding: 5px clamp(6px, 1vw, 12px);
+    border: 0;
+    border-radius: 6px;
+  }
+  .secondary a[aria-current] {
+    background: var(--line);
   }
 </style>

@@ -1,6 +1,8 @@
 <script module lang="ts">
   let now = $state(Date.now());
   setInterval(() => (now = Date.now()), 10_000);
+
+  export const nowMs = () => now;
 </script>
 
 <script lang="ts">

@@ -1,11 +1,19 @@
 /** Each is a class of style.css. */
 export type Tone = "good" | "warn" | "bad" | "accent" | "muted";
 
+/** How an action went, for a `Notice`. */
+export interface Outcome {
+  tone: Tone;
+  title?: string;
+  text: string;
+}
+
 const STATES: [Tone, string[]][] = [
-  ["good", ["healthy", "done", "valid", "served", "promoted", "ok", "current"]],
-  ["accent", ["running", "serving", "starting", "placed", "deploying"]],
+  ["good", ["healthy", "done", "valid", "served", "promoted", "ok", "current", "alive", "active", "used"]],
+  ["accent", ["running", "serving", "starting", "placed", "deploying", "restoring", "moving", "invited"]],
   ["warn", ["degraded", "draining", "paused", "pending", "expiring", "warning", "unknown", "unusual", "aborted"]],
-  ["warn", ["stale", "empty"]],
+  ["warn", ["stale", "empty", "drained", "detached", "deleting", "removing"]],
+  ["bad", ["missing", "conflict", "blocked"]],
   ["bad", ["unhealthy", "exited", "gone", "down", "failed", "rolled-back", "expired", "error", "refused"]],
 ];
 

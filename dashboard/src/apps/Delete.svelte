@@ -1,0 +1,21 @@
+<script lang="ts">
+  import { remove } from "../api/client";
+  import Card from "../ui/Card.svelte";
+  import Confirm from "../ui/Confirm.svelte";
+
+  const EFFECT =
+    "Its instances stop, and its domains are no longer served. Volumes and backups stay, unless it is a preview.";
+
+  let { app }: { app: string } = $props();
+
+  async function change(key: string) {
+    await remove(`/v1/apps/${app}`, key);
+    // The list shows it as `deleting` until it is gone.
+    location.hash = "#/apps";
+  }
+</script>
+
+<Card title="Delete {app}">
+  <p class="muted">{EFFECT}</p>
+  <div><Confirm danger label="Delete app" question="Delete {app}?" effect={EFFECT} phrase={app} {change} /></div>
+</Card>
