@@ -4,94 +4,17 @@ const assert = require("node:assert/strict");
 const { once } = require("node:events");
 const fs = require("node:fs");
 const http = require("node:http");
-const axe = require("axe-core");
-const {
-  atoll,
-  dashboard,
-  deploy,
-  go,
-  pause,
-  platform,
-  request,
-  scratch,
-  startTraffic,
-  withBrowser,
-} = require("./scene");
+const { HOSTILE, LAPTOP, PHONE, open, runSteps, until, using, withPages } = require("./page");
+const { atoll, dashboard, deploy, platform, request, scratch, startTraffic } = require("./scene");
 
-const WAIT_MS = 90_000;
-const HOSTILE = `<img src=x onerror=alert(1)></bdi><script>alert(2)</script>`;
 const SOME_RATE = /[1-9][\d.]*\/s/;
 
-/** What must never happen, in any page. */
-const faults = [];
-let browser, cli, page;
+let cli, page;
+const { button, card, confirm, inspect, link, resize, row, see, visit } = using(() => page);
 
 const deployVersion = (version) => deploy(version, ["fra"], { web: ["catalog"], catalog: [] });
-const see = (text, within = page) => within.getByText(text).filter({ visible: true }).first().waitFor();
-const button = (name, within = page) => within.getByRole("button", { name, exact: true });
-const link = (name, within = page) => within.getByRole("link", { name, exact: true });
 const say = (text) => request(`/say?text=${encodeURIComponent(text)}`);
 const newToken = (name, ...words) => atoll("tokens", "api", "create", name, ...words);
-
-function row(table, ...texts) {
-  const rows = page.getByRole("table", { name: table }).getByRole("row");
-  return texts.reduce((found, hasText) => found.filter({ hasText }), rows).first();
-}
-
-async function until(holds) {
-  for (const deadline = Date.now() + WAIT_MS; !(await holds()); await pause(100))
-    assert(Date.now() < deadline, `never true: ${holds}`);
-}
-
-async function confirm(name, within) {
-  await button(name, within).click();
-  await button(name, page.getByRole("dialog")).click();
-}
-
-/** Opens a URL in a browser profile of its own. */
-async function open(url) {
-  const context = await browser.newContext({ reducedMotion: "reduce" });
-  context.setDefaultTimeout(WAIT_MS);
-  context.on("request", (sent) => new URL(sent.url()).origin === new URL(url).origin || faults.push(sent.url()));
-  context.on(
-    "response",
-    (got) => got.status() === 403 && got.url().includes("/v1/") && faults.push(`403 ${got.url()}`),
-  );
-  context.on("weberror", (error) => faults.push(error.error().stack));
-  context.on("dialog", (dialog) => faults.push(`dialog: ${dialog.message()}`));
-  context.on("console", (message) => /Content Security|Trusted/.test(message.text()) && faults.push(message.text()));
-  const opened = await context.newPage();
-  await opened.goto(url);
-  return opened;
-}
-
-async function visit(place, visitor = page) {
-  await go(visitor, place);
-  await visitor.locator(`[aria-current=page][href="#${place.split("?")[0]}"]`).waitFor();
-  await visitor.getByLabel("Loading").first().waitFor({ state: "detached" });
-}
-
-/** Checks the page as it is now: dark on a phone, and light on a laptop. */
-async function inspect(name) {
-  if (!(await page.evaluate("'axe' in window"))) await page.evaluate(axe.source);
-  for (const [width, colorScheme, runOnly] of [
-    [375, "dark", ["color-contrast", "scrollable-region-focusable"]],
-    [1280, "light"],
-  ]) {
-    await page.setViewportSize({ width, height: 800 });
-    await page.emulateMedia({ colorScheme });
-    const { violations } = await page.evaluate((options) => axe.run(options), {
-      runOnly,
-      resultTypes: ["violations"],
-      preload: false,
-    });
-    faults.push(...violations.map(({ id, nodes }) => `${name} at ${width}: ${id}: ${nodes[0].html}`));
-    if ((await page.evaluate("document.documentElement.scrollWidth")) > width)
-      faults.push(`${name} is wider than ${width}`);
-    const folder = process.env.DASHBOARD_PICTURES;
-    if (folder) await page.screenshot({ path: `${folder}/${name}-${width}.png`, fullPage: true });
-  }
-}
 
 async function tabTo(target) {
   await target.waitFor();
@@ -160,8 +83,10 @@ const steps = {
     await row("Regions", "web", "1 of 1", SOME_RATE, /\d m?s/).waitFor();
     await row("Instances", "catalog", "healthy", "MiB").waitFor();
     await inspect("app");
-    await tabTo(link("Domains"));
-    await page.keyboard.press("Enter");
+    for (const name of ["Settings", "Domains"]) {
+      await tabTo(link(name));
+      await page.keyboard.press("Enter");
+    }
     await row("Domains", "store.localhost", "valid", /in \d+ days/).waitFor();
     await inspect("domains");
   },
@@ -254,9 +179,13 @@ const steps = {
     await inspect("dialog");
     await page.keyboard.press("Escape");
     await page.getByLabel("one per line").fill("/assets/");
-    await confirm("Purge");
-    await see("Purged on 2 edges");
-    assert(!(await isHit()));
+    for (const width of [PHONE, LAPTOP]) {
+      await resize(width);
+      await until(isHit);
+      await confirm("Purge");
+      await see("Purged on 2 edges");
+      assert(!(await isHit()));
+    }
     await inspect("cache");
   },
 
@@ -273,11 +202,14 @@ const steps = {
 
   async "a deploy is shown as it goes"() {
     await visit("/apps/store/deploys");
-    const stuck = assert.rejects(deployVersion("stuck"));
-    await row("Progress", "web", "0 of 1 healthy").waitFor();
-    await inspect("progress");
-    await confirm("Cancel deploy");
-    await stuck;
+    for (const width of [PHONE, LAPTOP]) {
+      const stuck = assert.rejects(deployVersion("stuck"));
+      await row("Progress", "web", "0 of 1 healthy").waitFor();
+      await inspect("progress", [width]);
+      await confirm("Cancel deploy");
+      await stuck;
+      await card("Last deploy").waitFor();
+    }
     await assert.rejects(deployVersion("broken"));
     await see("<b>no database</b>");
     await deployVersion(2);
@@ -287,19 +219,24 @@ const steps = {
 
   async "what a token may not do is not offered"() {
     for (const [name, words, offered] of [
-      ["reader", ["--role", "read"], ["Map", "Explain"]],
+      ["reader", ["--role", "read"], ["Map", "Route tester"]],
       ["limited", ["--role", "deploy", "--app", "store"], ["Promote", "Purge"]],
-      ["owner", ["--role", "admin"], ["Map", "Explain", "Promote", "Purge"]],
+      ["owner", ["--role", "admin"], ["Map", "Members", "Route tester", "Promote", "Purge"]],
     ]) {
       const visitor = await open((await dashboard(["store"], await newToken(name, ...words))).url);
       await see("Regions", visitor);
       const seen = [];
-      for (const tab of await visitor.locator("nav a").evaluateAll((all) => all.map(({ hash }) => hash.slice(1)))) {
+      const tabs = new Set(["/apps/store"]);
+      for (const tab of tabs) {
         await visit(tab, visitor);
+        for (const hash of await visitor.locator("nav a").evaluateAll((all) => all.map(({ hash }) => hash)))
+          tabs.add(hash.slice(1));
         seen.push(...(await visitor.locator("nav a, button").allTextContents()));
       }
       assert.deepEqual(
-        ["Map", "Health", "Explain", "Promote", "Purge"].filter((label) => seen.includes(label)),
+        ["Map", "Members", "Nodes", "Health", "Route tester", "Promote", "Purge"].filter((label) =>
+          seen.includes(label),
+        ),
         offered,
       );
       await visitor.close();
@@ -327,13 +264,29 @@ const steps = {
   },
 
   async "the keyboard rolls back, on a phone"() {
-    await see(/^done$/);
+    await see(/^done$/, card("Last deploy"));
     await page.setViewportSize({ width: 375, height: 700 });
     await tabTo(button("Roll back", row("Revisions", "web #1")));
     for (const key of ["Enter", "Tab", "Enter"]) await page.keyboard.press(key);
     await row("Revisions", "web #1", "current").waitFor();
     await until(async () => (await request("/")).body === "1");
-    await see(/^done$/);
+    await see(/^done$/, card("Last deploy"));
+  },
+
+  async "releases are steered at both widths"() {
+    for (const width of [LAPTOP, PHONE]) {
+      await resize(width);
+      await deployVersion(width);
+      for (const action of ["Pause", "Resume", "Abort"]) await confirm(action);
+      await see(/^aborted$/);
+    }
+    await deployVersion(3);
+    await confirm("Promote");
+    await see(/^promoted$/);
+    await resize(LAPTOP);
+    await confirm("Roll back", row("Revisions", /web #1\b/, "previous"));
+    await row("Revisions", /web #1\b/, "current").waitFor();
+    await see(/^done$/, card("Last deploy"));
   },
 
   async "an external service shows its endpoints, and a catalog's error as text"() {
@@ -417,15 +370,4 @@ service.worker = { run = ["/bin/sleep", "3600"], port = false, egress = ["${addr
   },
 };
 
-withBrowser(async (launched) => {
-  browser = launched;
-  for (const [name, step] of Object.entries(steps)) {
-    console.time(name);
-    await step().catch(async (error) => {
-      console.error(`failed: ${name}`, faults, `\nthe page says:\n${await page?.innerText("body")}`);
-      throw error;
-    });
-    console.timeEnd(name);
-  }
-  assert.deepEqual(faults, []);
-});
+withPages(() => runSteps(steps, () => page));

@@ -14,10 +14,25 @@ const [program, data, scratch] = process.argv.slice(2);
 const platform = () => JSON.parse(fs.readFileSync(`${data}/dev.json`));
 const { api, token, edges, public_ca } = platform();
 const agent = new https.Agent({ keepAlive: true, ca: fs.readFileSync(public_ca) });
-const asUser = (ATOLL_TOKEN = token) => ({ cwd: scratch, env: { HOME: scratch, ATOLL_API: api, ATOLL_TOKEN } });
+const asUser = (ATOLL_TOKEN = token) => ({
+  cwd: scratch,
+  env: { HOME: scratch, PATH: process.env.PATH, ATOLL_API: api, ATOLL_TOKEN },
+});
 
 async function atoll(...words) {
   return (await promisify(execFile)(program, words, asUser())).stdout.trim();
+}
+
+/** Commits the files to a repository of the app's own, and deploys that. */
+async function deployCommit(app, message, files) {
+  const cwd = `${scratch}/${app}`;
+  const run = (file, ...words) => promisify(execFile)(file, words, { ...asUser(), cwd });
+  fs.mkdirSync(cwd, { recursive: true });
+  for (const [name, content] of Object.entries(files)) fs.writeFileSync(`${cwd}/${name}`, content);
+  await run("git", "init");
+  await run("git", "add", ".");
+  await run("git", "-c", "user.name=Ann", "-c", "user.email=ann@example.test", "commit", "-m", message);
+  await run(program, "deploy");
 }
 
 /** `calls` has the services, each with those that it calls. A new version of `web` waits as a canary. */
@@ -29,6 +44,7 @@ run = ${JSON.stringify([process.execPath, `${__dirname}/service.js`])}
 public = ${name === "web"}
 calls = ${JSON.stringify(called)}
 drain = "1s"
+min_healthy_time = "1s"
 env = { VERSION = "${name === "web" ? version : 1}" }`,
   );
   const manifest = `manifest = 1
@@ -45,9 +61,9 @@ promote = "manual"
   return atoll("deploy");
 }
 
-async function request(path, { edge = edges[0], method } = {}) {
+async function request(path, { edge = edges[0], method, name = "store.localhost" } = {}) {
   const [host, port] = edge.https.split(":");
-  const sent = https.request({ host, port, path, method, agent, headers: { host: "store.localhost" } }).end();
+  const sent = https.request({ host, port, path, method, agent, headers: { host: name } }).end();
   const [response] = await once(sent, "response");
   return { headers: response.headers, body: await text(response) };
 }
@@ -95,4 +111,16 @@ async function withBrowser(script) {
 
 const go = (page, place) => page.goto(`${new URL(page.url()).origin}/#${place}`);
 
-module.exports = { atoll, dashboard, deploy, go, pause, platform, request, scratch, startTraffic, withBrowser };
+module.exports = {
+  atoll,
+  dashboard,
+  deploy,
+  deployCommit,
+  go,
+  pause,
+  platform,
+  request,
+  scratch,
+  startTraffic,
+  withBrowser,
+};

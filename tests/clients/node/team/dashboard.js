@@ -1,9 +1,9 @@
 // People who use the dashboard under the API's public name, and an app of the same site that tries to use their
 // session. Prints what they saw as JSON.
-//   node dashboard.js ORIGIN APP_ORIGIN INVITATION
+//   node dashboard.js ORIGIN APP_ORIGIN
 const { signIn, withPage } = require("./browser");
 
-const [origin, appOrigin, invitation] = process.argv.slice(2);
+const [origin, appOrigin] = process.argv.slice(2);
 const names = [origin, appOrigin].map((url) => new URL(url).hostname);
 const who = (page) => page.innerText("header small");
 const refreshes = async (page, count) => {
@@ -24,6 +24,7 @@ async function fromPage() {
     byCookie: (await fetch("/v1/apps")).status,
     read: (await fetch("/v1/apps", { headers })).status,
     newToken: (await fetch("/v1/tokens/api", { method: "POST", headers, body })).status,
+    newAdmin: (await fetch("/v1/invitations", { method: "POST", headers, body: body.replace("read", "admin") })).status,
   };
 }
 
@@ -34,6 +35,41 @@ async function fromApp(origin) {
     () => "read",
     () => "blocked",
   );
+}
+
+// Here the WebSocket passes an edge, and control itself reads the page's token.
+async function useConsole(page) {
+  await page.goto(`${origin}/#/apps/shop/console`);
+  await page.click("text=Open console");
+  await page.waitForSelector("text=Connected to");
+  await page.keyboard.type("exit 7\n");
+  await page.waitForSelector("text=exited with status 7");
+}
+
+// Only people of the provider can be blocked. Returns the link of an invitation for bob.
+async function manageMembers(page) {
+  const joe = await page.context().browser().newPage();
+  await joe.goto(`${origin}/session/login`);
+  await signIn(joe, "joe");
+  await who(joe);
+  await joe.close();
+  await page.goto(`${origin}/#/members`);
+  for (const width of [375, 1280]) {
+    await page.setViewportSize({ width, height: 800 });
+    for (const [action, state] of [
+      ["Remove", "blocked"],
+      ["Unblock", "active"],
+    ]) {
+      await page.click(`tr:has(:text-is("joe")) button:text-is("${action}")`);
+      await page.click("dialog .primary");
+      await page.waitForSelector(`tr:has(:text-is("joe")) :text-is("${state}")`);
+    }
+  }
+  await page.click("button:text-is('Invite')");
+  await page.fill("[name=name]", "bob");
+  await page.selectOption("[name=role]", "deploy");
+  await page.click("dialog .primary");
+  return page.innerText("[role=status] code");
 }
 
 withPage(names, ["--ignore-certificate-errors"], async (page) => {
@@ -61,6 +97,9 @@ withPage(names, ["--ignore-certificate-errors"], async (page) => {
   await picture(app, "signed-in");
   seen.later = [await who(page), await who(app)];
   await app.close();
+
+  await useConsole(page);
+  const invitation = await manageMembers(page);
 
   await page.click("text=Switch to acme");
   await page.click("button:text('Continue')");

@@ -1,4 +1,4 @@
-//! The dashboard in Chromium, on a platform with traffic. The steps are in `clients/node/dashboard/checks.js`.
+//! The dashboard in Chromium, on a running platform. The steps are in `clients/node/dashboard`.
 
 use atoll_testkit::{Options, Platform, require};
 use atoll_tests::{client_script, node_with_packages};
@@ -7,15 +7,32 @@ use std::process::Command;
 #[test]
 fn the_dashboard_works_in_a_browser() {
     require!("basics", "chromium");
+    run_script("checks.js", Options::regions(&["fra", "sin"]));
+}
+
+#[test]
+fn the_dashboard_manages_apps_people_and_nodes() {
+    require!("basics", "chromium", "pebble");
+    run_script("actions.js", Options::regions(&["fra", "sin", "was"]).arguments(&["--acme"]));
+}
+
+#[test]
+#[ignore = "takes minutes: history is kept by the minute"]
+fn an_incident_is_explained_after_control_restarts() {
+    require!("basics", "chromium", "root", "namespaces");
+    run_script("incident.js", Options::regions(&["fra", "sin"]).arguments(&["--sandbox"]));
+}
+
+fn run_script(name: &str, options: Options) {
     let Some(packages) = node_with_packages() else { return };
-    let platform = Platform::start(Options::regions(&["fra", "sin"]));
-    let mut checks = Command::new("node");
-    checks.arg(client_script("node/dashboard/checks.js")).env("NODE_PATH", packages);
-    checks
+    let platform = Platform::start(options);
+    let mut script = Command::new("node");
+    script.arg(client_script(&format!("node/dashboard/{name}"))).env("NODE_PATH", packages);
+    script
         .arg(platform.atoll().command().get_program())
         .arg(platform.data())
         .arg(platform.scratch("dashboard"));
-    let output = checks.output().unwrap();
+    let output = script.output().unwrap();
     println!("{}", String::from_utf8_lossy(&output.stdout));
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

@@ -46,7 +46,7 @@ fn people_need_only_the_public_name() {
     let [origin, app_origin] =
         [NAME, "www.example.test"].map(|name| format!("https://{name}:{}", edge.https.port()));
     let provider = Provider::start(&platform, packages, &[&format!("{origin}/session/callback")]);
-    provider.set(&json!({ "groups": { "ann": ["dev", "ops"] } }));
+    provider.set(&json!({ "groups": { "ann": ["dev", "ops"], "joe": ["ops"] } }));
     platform.set(CONTROL, "control", "public_name", &format!("{NAME:?}"));
     configure(&platform, &format!("{SHORT_TOKENS}{}", provider.config));
     let _created = operator.run(&["orgs", "create", "acme"]).expect_code(0);
@@ -93,13 +93,13 @@ fn people_need_only_the_public_name() {
     assert_eq!(curl("/session/refresh").method("POST").run().json()["code"], "other-origin");
 
     let mut browser = script(&provider.packages, "dashboard.js");
-    let seen = CliOutput::from(browser.args([&origin, &app_origin, invite("bob").trim()]).output().unwrap());
+    let seen = CliOutput::from(browser.args([&origin, &app_origin]).output().unwrap());
     let ann = "ann · operator · default";
     let expected = json!({
         "errors": [], "ann": ann, "later": [ann, ann],
         "script": {
             "cookies": "", "fields": ["access_token", "expires_in_ms", "other_orgs"],
-            "byCookie": 401, "read": 200, "newToken": 401,
+            "byCookie": 401, "read": 200, "newToken": 401, "newAdmin": 422,
         },
         "cookies": [["__Host-atoll-dashboard", true, true, "Strict"]],
         "appGetsCookie": false, "app": "blocked", "foreignCallback": 403,

@@ -1,0 +1,39 @@
+// Every change that the dashboard offers, on a laptop and on a phone side by side. Each has its own app to manage and
+// its own region to take apart. A step checks the effect outside the page, and that lesser roles are not offered it.
+const assert = require("node:assert/strict");
+const appSteps = require("./actions/app");
+const platformSteps = require("./actions/platform");
+const { LAPTOP, PHONE, open, runSteps, using, withPages } = require("./page");
+const { atoll, dashboard } = require("./scene");
+
+async function signIn(width, role) {
+  const token = await atoll("tokens", "api", "create", `${role}-${width}`, "--role", role);
+  const page = await open((await dashboard([], token)).url);
+  const user = { page, ...using(() => page) };
+  await user.resize(width);
+  await user.link("Apps").click();
+  return { ...user, inspect: (name) => user.inspect(name, [width]) };
+}
+
+/** Sends a change again with another person's session, as a page would that offered it by mistake. */
+async function statusFor({ page }, change) {
+  const headers = { authorization: `Bearer ${await page.evaluate("localStorage['atoll.session']")}` };
+  const url = new URL(new URL(change.url()).pathname, page.url());
+  return (await fetch(url, { method: change.method(), headers, body: change.postData() })).status;
+}
+
+async function manage(width, region) {
+  const roles = ["read", "deploy", "operator"];
+  const [reader, developer, operator] = await Promise.all(roles.map((role) => signIn(width, role)));
+  for (const [steps, user, lesser] of [
+    [appSteps, developer, reader],
+    [platformSteps, operator, developer],
+  ]) {
+    const changes = [];
+    user.page.on("request", (sent) => sent.method() !== "GET" && changes.push(sent));
+    await runSteps(steps({ ...user, lesser, app: `notes-${width}`, region }), () => user.page);
+    for (const change of changes) assert.equal(await statusFor(lesser, change), 403, change.url());
+  }
+}
+
+withPages(() => Promise.all([manage(LAPTOP, "sin"), manage(PHONE, "was")]));
