@@ -4,7 +4,7 @@
   import Confirm from "../ui/Confirm.svelte";
 
   const EFFECT =
-    "Its instances stop, and its domains are no longer served. Volumes and backups stay, unless it is a preview.";
+    "Its instances stop, and its domains are no longer served. Volumes and backups stay, unless it is a preview. If none stay, its secrets are deleted too.";
 
   let { app }: { app: string } = $props();
 

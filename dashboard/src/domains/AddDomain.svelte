@@ -19,7 +19,7 @@
   primary
   label="Add domain"
   question="Add a domain to {app}"
-  effect="You then get the DNS records to set. The domain stays through deploys."
+  effect="You then get the DNS records to set. The domain stays through deploys. Adding it again replaces its certificate."
   {change}
 >
   <label>Domain<input name="domain" required placeholder="www.example.com" /></label>

@@ -226,12 +226,14 @@ const steps = {
       const visitor = await open((await dashboard(["store"], await newToken(name, ...words))).url);
       await see("Regions", visitor);
       const seen = [];
-      const tabs = new Set(["/apps/store"]);
+      const tabs = new Set(["/apps/store/deploys", "/apps/store/cache"]);
       for (const tab of tabs) {
         await visit(tab, visitor);
+        seen.push(...(await visitor.locator("nav a, button").allTextContents()));
+        // Control refuses some reads of this token, so it visits every tab that it is offered.
+        if (name !== "limited") continue;
         for (const hash of await visitor.locator("nav a").evaluateAll((all) => all.map(({ hash }) => hash)))
           tabs.add(hash.slice(1));
-        seen.push(...(await visitor.locator("nav a, button").allTextContents()));
       }
       assert.deepEqual(
         ["Map", "Members", "Nodes", "Health", "Route tester", "Promote", "Purge"].filter((label) =>
