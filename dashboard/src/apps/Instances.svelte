@@ -35,7 +35,7 @@
   >
     {#snippet cells(instance)}
       {const load = $derived(top?.instances.find((row) => row.instance === instance.id)?.program)}
-      <td>
+      <td class="wrap">
         <a href={appLink(app, "logs", { instance: instance.id })} title="Logs of {instance.id}">
           <code>{shortId(instance.id)}</code>
         </a>

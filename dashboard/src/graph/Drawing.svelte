@@ -20,6 +20,8 @@
   const { nodes, edges, ...size } = $derived(layOut(calls, narrow.current ? DOWNWARDS : RIGHTWARDS));
   const [width, height] = $derived(turn(size.width, size.height));
   const external = $derived(new Set(calls.map((call) => call.external)));
+  // Many apps call a service `web`, so among several the app's name comes first.
+  const isOneApp = $derived(new Set(calls.flatMap(({ app }) => app || [])).size <= 1);
   const total = (call: Call, figure: "active" | "opened" | "refused" | "sent_bytes" | "received_bytes") =>
     sum(call.connections ?? [], (link) => link[figure]);
   const tone = (call: Call) => {
@@ -68,8 +70,11 @@
         style:width="{NODE.width}px"
         style:height="{NODE.height}px"
       >
-        <strong>{app}</strong>
-        <small>{service ?? (external.has(name) ? "external" : "public")}</small>
+        {#if service}
+          <strong>{isOneApp ? service : app}</strong><small>{isOneApp ? app : service}</small>
+        {:else}
+          <strong>{name}</strong><small>{external.has(name) ? "external" : "public"}</small>
+        {/if}
       </a>
     {/each}
     {#each edges as { call, label } (callKey(call))}

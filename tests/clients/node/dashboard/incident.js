@@ -95,7 +95,7 @@ const steps = {
   },
 
   async "the lost region is named"() {
-    await row("Events", /failover|health/, "web in sin").waitFor();
+    await row("Events", "failover", "region sin is unreachable").waitFor();
   },
 };
 
