@@ -41,6 +41,7 @@ export function poll<T>(path: () => string | undefined, intervalMs?: number, sub
   });
   $effect(() => {
     void changes;
+    void currentSubject;
     const target = current;
     if (!target || (intervalMs && !visible)) return;
     return repeat(resource, intervalMs, async (signal) => {

@@ -14,15 +14,15 @@
 
 <Table
   label="Events"
-  columns={withActions(true, ["Time", "Event", "Where", "What happened"])}
+  columns={withActions(true, ["Time", "Where", "Event", "What happened"])}
   rows={events}
   empty="No events in this period."
 >
   {#snippet cells(event)}
     {const { at_ms, instance, deploy } = $derived(event)}
     <td><a href={appLink(app, "history", around(at_ms))} title="Show the hour around it">{dateTime(at_ms)}</a></td>
-    <td><Badge state={event.kind} tone={eventTone(event)} /></td>
     <td>{[event.service, event.region].filter(Boolean).join(" in ")}</td>
+    <td><Badge state={event.kind} tone={eventTone(event)} /></td>
     <td class="wrap">
       <Prose text={event.message} />
       <Source source={event.source} />

@@ -2,6 +2,7 @@
   import { regionsOf, servicesOf, type TabProps } from "../apps/status";
   import { route } from "../shell/route.svelte";
   import { dateTime, shortId } from "../text/format";
+  import Card from "../ui/Card.svelte";
   import Filter from "../ui/Filter.svelte";
   import Tail from "./Tail.svelte";
 
@@ -11,6 +12,8 @@
   const query = $derived({ app, service, region, instance, grep, since_ms: since });
   // With a start, control also reads the instances that were replaced since.
   const starts = [1, 6, 24, 72].map((hours) => String(Date.now() - hours * 3_600_000));
+  // A program restarts within its instance, so newer lines soon bury those that explain a crash.
+  const exit = $derived(status.instances.find(({ id }) => id === instance)?.last_exit);
   let typed = $derived(grep ?? "");
 
   function onsubmit(event: Event) {
@@ -33,4 +36,7 @@
   <label class="grow">Lines that contain<input type="search" bind:value={typed} /></label>
   <button>Search</button>
 </form>
+{#if exit?.output_tail}
+  <Card title="Output before the last exit" hint={dateTime(exit.at_ms)}><pre>{exit.output_tail}</pre></Card>
+{/if}
 {#key JSON.stringify(query)}<Tail {query} />{/key}

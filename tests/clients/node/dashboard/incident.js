@@ -88,7 +88,7 @@ const steps = {
   },
 
   async "the OOM kill leads to the program's last words"() {
-    await link("Logs", row("Events", "oom-kill", "web in fra")).click();
+    await link("Logs", row("Events", "oom-kill", "limit of 64 MiB")).click();
     await see("loading every note into memory");
     await inspect("incident-logs");
     await page.goBack();

@@ -22,7 +22,7 @@ volume = [{ name = "data" }]
 `;
 
 module.exports = ({ app, page, lesser, button, card, confirm, dialog, inspect, link, row, see, submit, visit }) => {
-  const variable = async (name, domain = `${app}.localhost`) => (await request(`/${name}`, { name: domain })).body;
+  const variable = async (name) => (await request(`/${name}`, { name: `${app}.localhost` })).body;
   const inVolume = (script) => atoll("exec", `${app}/db`, "--", "sh", "-c", `cd "$VOLUME_DATA" && ${script}`);
   const gone = (locator) => locator.waitFor({ state: "detached" });
   const refused = (text) => see(text, dialog().getByRole("alert"));
@@ -187,7 +187,7 @@ module.exports = ({ app, page, lesser, button, card, confirm, dialog, inspect, l
     },
 
     async "history has the requests, and marks for all of this"() {
-      await visit(`/apps/${app}/history?range=15m&by=service`);
+      await visit(`/apps/${app}/history?by=service`);
       const chart = card("Requests per second");
       for (const part of [".series[d]", ".gap", ".mark circle", ".mark path"])
         await chart.locator(part).first().waitFor({ state: "attached" });
@@ -197,8 +197,11 @@ module.exports = ({ app, page, lesser, button, card, confirm, dialog, inspect, l
       await button("Earlier").click();
       await see("No events in this period");
       await button("Now").click();
-      await link("Deploy", row("Events", "deploy-failed")).click();
-      await see("<b>no database</b>");
+      for (const name of ["Logs", "Deploy"]) {
+        await link(name, row("Events", "deploy-failed")).click();
+        await see("<b>no database</b>");
+        await page.goBack();
+      }
     },
 
     async "an app is deleted only by its name"() {
