@@ -3,17 +3,8 @@
 const assert = require("node:assert/strict");
 const appSteps = require("./actions/app");
 const platformSteps = require("./actions/platform");
-const { LAPTOP, PHONE, open, runSteps, using, withPages } = require("./page");
-const { atoll, dashboard } = require("./scene");
-
-async function signIn(width, role) {
-  const token = await atoll("tokens", "api", "create", `${role}-${width}`, "--role", role);
-  const page = await open((await dashboard([], token)).url);
-  const user = { page, ...using(() => page) };
-  await user.resize(width);
-  await user.link("Apps").click();
-  return { ...user, inspect: (name) => user.inspect(name, [width]) };
-}
+const { signIn } = require("./actions/user");
+const { LAPTOP, PHONE, runSteps, withPages } = require("./page");
 
 /** Sends a change again with another person's session, as a page would that offered it by mistake. */
 async function statusFor({ page }, change) {

@@ -11,7 +11,14 @@ fn the_dashboard_works_in_a_browser() {
 }
 
 #[test]
-fn the_dashboard_manages_apps_people_and_nodes() {
+fn the_dashboard_manages_an_app() {
+    require!("basics", "chromium");
+    run_script("smoke.js", Options::regions(&["fra"]));
+}
+
+#[test]
+#[ignore = "takes minutes: most actions wait for a deploy"]
+fn every_action_works_at_both_widths() {
     require!("basics", "chromium", "pebble");
     run_script("actions.js", Options::regions(&["fra", "sin", "was"]).arguments(&["--acme"]));
 }
