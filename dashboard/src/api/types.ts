@@ -240,6 +240,12 @@ export type AppStatus = {
   urls: string[];
 };
 
+/** An entry in the list of apps. */
+export type AppSummary = AppView & {
+  /** The running or last deploy. */
+  last_deploy?: DeploySummary | null;
+};
+
 /** An app, as lists show it. */
 export type AppView = {
   app: string;
@@ -846,6 +852,17 @@ export type DeployStatus = {
   urls: string[];
   /** The version of the desired state that edges must have before the deploy is done. */
   version: number;
+};
+
+/** The outcome of a deploy, without its progress. */
+export type DeploySummary = {
+  /** Whether the deploy removes the app. */
+  delete: boolean;
+  /** Null while it runs. */
+  ended_ms?: number | null;
+  started_ms: number;
+  /** `running`, `serving`, `done`, `rolled-back` or `failed`. */
+  state: string;
 };
 
 /** The start of a sign-in with a browser on another machine (RFC 8628). */
