@@ -50,10 +50,11 @@ impl RetiredLogs {
         log.shorten(TAIL_BYTES);
         let kept = folder.join(FILE);
         for (from, to) in [(times_path(log.path()), times_path(&kept)), (log.path().to_owned(), kept)] {
-            match fs::rename(from, to) {
+            // A link, since readers that follow the file have its last lines yet to read.
+            match fs::hard_link(from, to) {
                 // The program has never started, or has written nothing.
                 Err(cause) if cause.kind() == io::ErrorKind::NotFound => {}
-                moved => moved?,
+                linked => linked?,
             }
         }
         self.bytes.inc_by(size_of(&folder) as i64);
@@ -107,7 +108,7 @@ mod tests {
         let logs = RetiredLogs::new(folder.path(), Some(3 * TAIL_BYTES), &atoll_process::Metrics::new());
         let instances = [1, 2, 3].map(|number| InstanceId::from_parts(number, Default::default()));
         for instance in &instances {
-            let log = LogFile::new(folder.path().join("running.log"), 8 * TAIL_BYTES);
+            let log = LogFile::new(folder.path().join(instance.as_str()), 8 * TAIL_BYTES);
             fs::write(log.path(), format!("{}{instance}", "line\n".repeat(1 << 19))).unwrap();
             log.close();
             logs.keep(instance, &log).unwrap();
