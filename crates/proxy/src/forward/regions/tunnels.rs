@@ -130,23 +130,26 @@ impl Tunnels {
         region_views(&states, summaries, &to.text, regions, to.stays())
     }
 
-    /// Waits until a tunnel to one of the regions is up again. Returns false at once when one is already up, or when
-    /// none is known: waiting would change nothing.
+    /// Waits until a tunnel to one of the regions is up again: for `within`, or longer while a gateway restarts. Returns
+    /// false at once when one is already up, or when none is known: waiting would change nothing.
     pub(super) async fn come_up(&self, regions: &[RegionName], within: Duration) -> bool {
-        let deadline = Instant::now() + within;
-        let any = |up: bool| {
-            let open = self.open.borrow();
-            let mut wanted = open
-                .values()
-                .filter(|open| regions.is_empty() || regions.binary_search(&open.gateway.region).is_ok());
-            wanted.any(|open| !up || open.tunnel.state().connected)
+        let states = || -> Vec<Arc<TunnelState>> {
+            let is_wanted = |open: &&OpenTunnel| {
+                regions.is_empty() || regions.binary_search(&open.gateway.region).is_ok()
+            };
+            self.open.borrow().values().filter(is_wanted).map(|open| open.tunnel.state()).collect()
         };
-        if !any(false) || any(true) {
+        let is_up = || states().iter().any(|state| state.connected);
+        if is_up() || states().is_empty() {
             return false;
         }
+        let deadline = states()
+            .iter()
+            .filter_map(|state| state.restart_deadline())
+            .fold(Instant::now() + within, Instant::max);
         while Instant::now() < deadline {
             tokio::time::sleep(LOOK_EVERY).await;
-            if any(true) {
+            if is_up() {
                 return true;
             }
         }

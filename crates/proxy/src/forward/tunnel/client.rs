@@ -29,6 +29,10 @@ const PING_AFTER: u32 = 2;
 const IDLE_PAUSE_MS: u32 = 4000;
 /// A gateway that has sent nothing for this long counts as dead.
 const DEAD_AFTER: Duration = Duration::from_millis(1500);
+/// A new connection takes requests after four round trips: TCP, TLS, the control stream and a ping. One is to spare.
+const RECONNECT_ROUND_TRIPS: u32 = 5;
+/// A gateway that drains may be making a hot restart, and its next process gets all connections at once.
+const RESTART_TIME: Duration = Duration::from_secs(3);
 const PINGS_OUT_MAX: usize = 16;
 /// Most clusters whose headroom is kept. The size limit of frames allows about as many.
 const CLUSTERS_MAX: usize = 4096;
@@ -56,13 +60,20 @@ pub struct TunnelState {
     pub rtt: Option<Duration>,
     /// Whether the gateway is shutting down.
     pub draining: bool,
+    /// When it last said so.
+    pub drained_at: Option<std::time::Instant>,
     /// Headroom by cluster, as the gateway has last reported it.
     pub headroom: Arc<HashMap<String, ClusterHeadroom>>,
 }
 
 impl TunnelState {
+    /// Until when a gateway that has drained may be back with a new process.
+    pub(crate) fn restart_deadline(&self) -> Option<std::time::Instant> {
+        Some(self.drained_at? + RESTART_TIME + self.rtt.unwrap_or_default() * RECONNECT_ROUND_TRIPS)
+    }
+
     fn is_same(&self, other: &Self) -> bool {
-        let rest = |state: &Self| (state.connected, state.rtt, state.draining);
+        let rest = |state: &Self| (state.connected, state.rtt, state.draining, state.drained_at);
         rest(self) == rest(other) && Arc::ptr_eq(&self.headroom, &other.headroom)
     }
 }
@@ -370,7 +381,7 @@ impl Session {
                 self.draining = true;
                 self.connection.retire();
                 self.live.set(true);
-                self.shared.update(|_| {});
+                self.shared.update(|state| state.drained_at = Some(std::time::Instant::now()));
             }
             Frame::Ping(ping) => {
                 self.writer.write(Frame::Pong(ping));
@@ -385,6 +396,17 @@ impl Session {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_far_gateway_has_time_to_restart_and_a_dead_one_has_none() {
+        let (now, rtt) = (std::time::Instant::now(), Duration::from_millis(300));
+        let dead = TunnelState { rtt: Some(rtt), ..TunnelState::default() };
+        assert_eq!(dead.restart_deadline(), None);
+        assert!(
+            TunnelState { drained_at: Some(now), ..dead }.restart_deadline()
+                > Some(now + RESTART_TIME + rtt * 4)
+        );
+    }
 
     #[test]
     fn a_thread_that_was_held_up_does_not_blame_the_gateway() {
