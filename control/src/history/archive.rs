@@ -133,7 +133,8 @@ impl Archive {
 
     /// Merges the minutes of past hours, and then sweeps.
     pub(super) fn compact(&self, now_ms: u64) {
-        if let Err(error) = self.merge_hours(now_ms).and(self.sweep(now_ms)) {
+        // On a full disk, the sweep makes room for the next merge.
+        for error in [self.merge_hours(now_ms), self.sweep(now_ms)].into_iter().filter_map(Result::err) {
             self.note_error("the history could not be compacted", &error);
         }
     }
