@@ -84,8 +84,7 @@ fn only_http_and_services_come_from_localhost() {
     assert!(deployed.stderr.contains("mirror/six: it listens only on ::1"), "{deployed:?}");
 }
 
-const START: &str =
-    "#!/bin/busybox sh\necho start >> /data/starts\nexec busybox httpd -f -p 127.0.0.1:$PORT -h /www\n";
+const START: &str = "#!/bin/busybox sh\ntrap '' TERM\necho start >> /data/starts\nexec busybox httpd -f -p 127.0.0.1:$PORT -h /www\n";
 const WHO: &str = "#!/bin/busybox sh\nprintf 'content-type: text/plain\\r\\n\\r\\n'\necho $REMOTE_ADDR $(busybox wc -l < /data/starts)\n";
 
 #[test]
@@ -112,7 +111,7 @@ fn a_container_sees_the_same_and_is_warned_of_a_volume_that_it_lacks() {
     let address = (platform.edges()[0].https.ip(), port).into();
     assert_eq!(answer(address), "127.0.0.6 1");
 
-    // As the first process of its container, it ignores SIGTERM.
+    // It ignores SIGTERM.
     let _restarted = platform.atoll().run(&["restart", "boxed"]).expect_code(0);
     assert_eq!((answer(address).as_str(), engine.containers().len()), ("127.0.0.6 2", 1));
     assert!(platform.atoll().run(&["status", "boxed"]).stderr.contains("was killed"));
