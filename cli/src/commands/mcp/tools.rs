@@ -225,8 +225,13 @@ mod tests {
             for tried in tool.parameters {
                 let given =
                     tool.parameters.iter().filter(|other| other.is_required || other.name == tried.name);
-                let arguments = given
-                    .map(|one| (one.name.to_owned(), if one.is_count { json!(1) } else { json!("--help") }));
+                let value = |one: &Parameter| match one.name {
+                    _ if one.is_count => json!(1),
+                    // The command takes only its two choices.
+                    "by" => json!("region"),
+                    _ => json!("--help"),
+                };
+                let arguments = given.map(|one| (one.name.to_owned(), value(one)));
                 let line = tool.command_line(arguments.collect(), None).unwrap().join(" ");
                 assert!(crate::command_line::tests::parsed(&line).is_ok(), "{line}");
             }
