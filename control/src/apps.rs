@@ -15,6 +15,7 @@ pub(crate) mod drains;
 pub(crate) mod edge_secrets;
 pub(crate) mod effect;
 pub(crate) mod fault;
+pub(crate) mod filters;
 pub(crate) mod gateway_selection;
 mod generated_secrets;
 mod history;

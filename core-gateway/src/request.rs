@@ -149,6 +149,10 @@ impl Connection {
                 return Ok(UpstreamResponse::OwnRegion(instances::InstanceResponse { key, ..answered }));
             }
             match downstream {
+                // A replay to one instance.
+                Downstream::Client if outgoing.head.headers.contains_key(headers::SELECTOR) => {
+                    boxed(|| forward_call(&self.worker, cluster, &outgoing, true, tries)).await
+                }
                 Downstream::Client => {
                     let endpoints = || shared.views.load().endpoints.get(&cluster.to.text).cloned();
                     let answered =
@@ -237,6 +241,8 @@ impl Connection {
                 headers::COHORT,
                 headers::MIRROR,
                 headers::PORT,
+                headers::SELECTOR,
+                headers::REPLAY_SOURCE,
             ],
             Downstream::Service { .. } => &[
                 headers::PROTOCOL,

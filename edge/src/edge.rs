@@ -355,7 +355,15 @@ impl ServingEdge {
         let (ticket_keys, node_plane) = (shared.tls.ticket_keys.clone(), fetcher.node_plane.clone());
         let follow = async move { ticket_keys.follow(node_plane).await };
         tasks.spawn("edge ticket keys", until_forced(released.clone(), follow));
-        tasks.spawn("edge sites", until_forced(released.clone(), sites.run(Arc::clone(&shared.views.sites))));
+        let modules = Arc::clone(&shared.protections.modules);
+        tasks.spawn(
+            "edge filter modules",
+            until_forced(released.clone(), Arc::clone(&modules).run(sites.bundles())),
+        );
+        tasks.spawn(
+            "edge sites",
+            until_forced(released.clone(), sites.run(Arc::clone(&shared.views.sites), modules)),
+        );
         tasks.spawn("edge certificates", until_forced(released.clone(), fetcher.run()));
         tasks.spawn("edge certificates on disk", until_forced(released, keeper.run()));
         if let Some(cache) = shared.cache.store.clone() {

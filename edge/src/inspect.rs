@@ -155,6 +155,14 @@ impl Inspector {
         self.shared.protections.apps.describe(app)
     }
 
+    /// Compiles and starts a filter. Blocks, and must run on a blocking thread of a runtime.
+    ///
+    /// # Errors
+    /// Why it does not start, for its developer.
+    pub fn try_filter(trial: &atoll_wire::node::FilterTrial) -> Result<(), String> {
+        crate::protection::filters::trial(trial)
+    }
+
     /// The newest applied desired state: the store's epoch and revision.
     #[must_use]
     pub fn applied(&self) -> (u64, u64) {

@@ -3,6 +3,7 @@
 mod control_api;
 mod https;
 pub(crate) mod ports;
+mod postgres;
 mod proxy_protocol;
 pub(crate) mod quic;
 mod stream;

@@ -7,9 +7,12 @@ pub(crate) mod adaptive;
 pub(crate) mod addresses;
 pub(crate) mod auth;
 mod explain;
+mod filter_metrics;
+pub(crate) mod filters;
 pub(crate) mod firewall;
 mod geoip;
 pub(crate) mod limits;
+pub(crate) mod modules;
 pub(crate) mod offload;
 pub(crate) mod rules;
 pub(crate) mod secrets;
@@ -52,7 +55,8 @@ pub(crate) struct Protections {
     /// Apart, because a password can take a thousand times as long as an inspection.
     pub(crate) hashing: offload::Offload,
     pub(crate) inspecting: offload::Offload,
-    pub(crate) apps: activity::Apps,
+    pub(crate) apps: Arc<activity::Apps>,
+    pub(crate) modules: Arc<modules::Modules>,
     pub(crate) metrics: ProtectionMetrics,
 }
 
@@ -69,6 +73,8 @@ impl Protections {
             loopback: config.outside_loopback,
             own: config.outside_refused.clone(),
         };
+        let apps = Arc::new(activity::Apps::new(data_dir));
+        metrics.register_collector(filter_metrics::FilterMetrics(Arc::clone(&apps)));
         Ok(Self {
             region,
             counters: Counters::default(),
@@ -80,7 +86,8 @@ impl Protections {
             firewall: Arc::new(firewall::Engine::open(config.firewall_rules.as_deref())?),
             hashing: offload::Offload::new(1),
             inspecting: offload::Offload::new(workers::count(config.workers)),
-            apps: activity::Apps::new(data_dir),
+            apps,
+            modules: Arc::default(),
             metrics: ProtectionMetrics::register(metrics),
         })
     }

@@ -15,6 +15,8 @@ mod origin;
 pub(crate) mod plain;
 mod protect;
 mod query;
+mod read_your_writes;
+mod replay;
 pub(crate) mod route;
 mod site;
 mod sticky;
@@ -259,6 +261,7 @@ impl ClientRequests {
             RouteDecision::Forward(routed) => routed,
         };
         routed.choose_track(facts.client);
+        routed.filter_variant = context.filter_variant.take();
         context.note_cluster(&routed.cluster, fields);
         let is_secure = exchange.connection.tls.is_some();
         if let Some(pages) = &routed.cluster.pages {

@@ -35,6 +35,7 @@ use site::Site;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::net::IpAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 use views::Views;
 
@@ -96,7 +97,10 @@ pub(crate) struct Worker {
     /// Copies of requests that are under way.
     pub(crate) copies: Cell<usize>,
     /// Bytes of request bodies that were read ahead.
-    pub(crate) buffered: RefCell<BufferBudget>,
+    pub(crate) buffered: Rc<RefCell<BufferBudget>>,
+    /// Bytes of request bodies that are kept for a replay. Apart, so that uploads take no room from the firewall.
+    pub(crate) kept_for_replay: Rc<RefCell<BufferBudget>>,
+    pub(crate) filters: atoll_wasm::Runtime,
     /// Selects the connections without a PROXY header that are logged.
     pub(crate) without_header: LogSampler,
     /// Selects the failed connections without HTTP that are logged.

@@ -51,6 +51,9 @@ pub(crate) struct InstanceRecord {
     /// The port of its sidecar's forward proxy; 0 without one.
     #[serde(default)]
     pub proxy_port: u16,
+    /// The port of its sidecar's xDS server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub xds_port: Option<u16>,
     pub program: Option<SavedProcess>,
     /// The program's port.
     pub port: u16,
@@ -133,6 +136,7 @@ impl InstanceRecord {
             spec,
             calls,
             proxy_port: 0,
+            xds_port: None,
             program: None,
             port,
             ip: loopback(),

@@ -3,6 +3,7 @@
 use crate::logs::{self, LogFile};
 use atoll_model::{Signal, TelemetrySpec};
 use atoll_process::clock::unix_ms;
+use atoll_stats::org_of;
 use atoll_telemetry::{Resource, Subject, Telemetry};
 use atoll_wire::Message;
 use atoll_wire::node::{LogLines, ReadLogs};
@@ -53,6 +54,12 @@ impl Source {
             .filter(|link| link.cluster.split('/').next() == self.cluster.split('/').next())
         {
             stats.add(LinkStats { caller: self.cluster.clone(), ..link });
+        }
+        for mut link in sent.commands {
+            link.routes.iter_mut().for_each(|route| route.region.clone_from(&self.state.borrow().region));
+            if link.caller.is_empty() || org_of(&link.caller) == org_of(&self.cluster) {
+                stats.add(LinkStats { cluster: self.cluster.clone(), ..link });
+            }
         }
         let instance = self.state.borrow().instance.clone();
         for link in sent.connections {

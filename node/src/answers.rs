@@ -169,6 +169,7 @@ fn look_into_cache(edge: &Inspector, question: &AskCache) -> Result<String, Stri
             edge.cache_explain(&asked.app, &asked.host, &asked.target, &fields.collect::<Vec<_>>())
         }
         Some(What::Recent(asked)) => serde_json::json!(edge.recent(asked)),
+        Some(What::Filter(trial)) => serde_json::json!({ "error": Inspector::try_filter(trial).err() }),
         Some(What::Protection(asked)) => edge.protection(&asked.app),
         Some(What::Request(asked)) => {
             let request = SampleRequest::get(&asked.host, &asked.target).map_err(|why| why.to_string())?;

@@ -165,8 +165,11 @@ impl Question {
                 tell(&send, id, backup(ask).await, true).await;
             }
             (Ask::AskCache(question), ..) if answers.cache.is_some() => {
-                let none = || Err("this node has no cache".to_owned());
-                let answer = match answers.cache.as_ref().map_or_else(none, |look| look(&question)) {
+                let Some(look) = answers.cache.clone() else { return };
+                // The trial of a filter compiles and runs it.
+                let looked = tokio::task::spawn_blocking(move || look(&question)).await;
+                let answer = match looked.unwrap_or_else(|_| Err("the edge has failed to answer".to_owned()))
+                {
                     Ok(json) => Answer::Cache(CacheAnswer { json }),
                     Err(why) => Answer::Error(why),
                 };

@@ -12,9 +12,11 @@ use self::admission::{InFlight, Load};
 use self::utilization::Utilization;
 use crate::state::InboundConfig;
 use crate::telemetry::Telemetry;
+use crate::telemetry::commands::CommandTap;
 use atoll_identity::{PeerIdentity, SpiffeId};
 use atoll_model::{Hop, Reason, RequestLimits};
 use atoll_process::network::connect_udp;
+use atoll_protocols::database::Sender;
 use atoll_proxy::forward::backend::{Backend, BackendConfig, NoResponse, SourceAddress};
 use atoll_proxy::forward::counts::{COHORTS, Counts};
 use atoll_proxy::http::answer;
@@ -38,7 +40,8 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 
 /// The only platform fields that the instance gets, and only on public requests.
-const SHOWN: [HeaderName; 4] = [headers::EDGE, headers::REGION, headers::CLIENT_IP, headers::MIRROR];
+const SHOWN: [HeaderName; 5] =
+    [headers::EDGE, headers::REGION, headers::CLIENT_IP, headers::MIRROR, headers::REPLAY_SOURCE];
 /// Where connections and datagrams from the edges' public ports come from, as in Istio. Programs trust 127.0.0.1:
 /// PostgreSQL asks it for no password. HTTP keeps that address, from which servers accept `X-Forwarded-*`.
 const PUBLIC_SOURCE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 6);
@@ -280,6 +283,11 @@ impl Inbound {
         if carried == PayloadKind::Bytes && source == Source::Public {
             request.extensions_mut().insert(SourceAddress(PUBLIC_SOURCE));
         }
+        let tap = if carried == PayloadKind::Bytes && port == 0 {
+            self.tap(&source, request.body_mut())
+        } else {
+            None
+        };
         let backend = self.backends.borrow().get(port).cloned().flatten();
         let backend = backend.ok_or(unsent(Reason::InstanceUnreachable))?;
         let has_upload = slot.is_some() && upgrade.is_none() && !request.body().is_end_stream();
@@ -290,6 +298,9 @@ impl Inbound {
             None => sending.await?,
         };
         if carried == PayloadKind::Bytes {
+            if let Some(tap) = tap {
+                tap.attach(Sender::Server, response.body_mut());
+            }
             return Ok(response);
         }
         let hops = HopTimings {
@@ -310,6 +321,18 @@ impl Inbound {
 }
 
 impl Inbound {
+    /// Begins to count a connection's commands, if the instance is a database.
+    fn tap(&self, source: &Source, upload: &mut Body) -> Option<CommandTap> {
+        let protocol = self.serving.borrow().app_protocol?;
+        let caller = match source {
+            Source::Public => String::new(),
+            Source::Service(caller) => caller.to_string(),
+        };
+        let tap = self.telemetry.commands.tap(protocol, caller);
+        tap.attach(Sender::Client, upload);
+        Some(tap)
+    }
+
     /// Exchanges datagrams with the instance.
     async fn pass_flow(
         &self,

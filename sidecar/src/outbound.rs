@@ -9,6 +9,7 @@ mod mesh;
 mod names;
 mod refusals;
 mod tcp;
+mod xds;
 
 use self::capture::Capture;
 use self::http::Caller;

@@ -4,7 +4,9 @@ use atoll_identity::{
     Identity, IdentityError, KeyMaterial, MaterialError, SpiffeId, SpiffeIdError, TrustDomain,
 };
 use atoll_model::cluster::ClusterNameError;
-use atoll_model::{ClusterName, NameError, NamedPort, PortName, Protocol, RegionName, RequestLimits};
+use atoll_model::{
+    AppProtocol, ClusterName, NameError, NamedPort, PortName, Protocol, RegionName, RequestLimits,
+};
 use atoll_process::NetworkNamespace;
 use atoll_routing::authorize::AuthorizationPolicy;
 use atoll_wire::record::RegionCluster;
@@ -45,6 +47,7 @@ pub(crate) struct InboundConfig {
     /// Region of the instance.
     pub(crate) region: RegionName,
     pub(crate) protocol: Protocol,
+    pub(crate) app_protocol: Option<AppProtocol>,
     pub(crate) ports: Vec<(PortName, NamedPort)>,
     /// Callers that are allowed. `None` while this is unknown: then no service may call.
     pub(crate) policy: Option<AuthorizationPolicy>,
@@ -122,6 +125,7 @@ pub(crate) fn serving(state: &SidecarState) -> Result<InboundConfig, StateError>
         },
         region: state.region.parse()?,
         protocol: protocol(&state.protocol)?,
+        app_protocol: AppProtocol::from_name(&state.app_protocol),
         ports: state.ports.iter().filter_map(|port| port.read().ok()).collect(),
         policy: state.policy.as_ref().and_then(|told| policy(&cluster, told)),
         cluster,

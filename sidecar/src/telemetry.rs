@@ -1,5 +1,6 @@
 //! Spans, and the counts of calls, until the next status takes them to the host.
 
+pub(crate) mod commands;
 mod connections;
 mod names;
 
@@ -34,6 +35,7 @@ pub(crate) struct Telemetry {
     sampling: Cell<Option<Sampling>>,
     calls: RefCell<Table>,
     connections: ConnectionTable,
+    pub(crate) commands: commands::CommandTable,
     pub(crate) names: ResolvedNames,
     unsent: RefCell<SidecarTelemetry>,
     span_bytes: Cell<usize>,
@@ -48,6 +50,7 @@ impl Telemetry {
             sampling: Cell::new(None),
             calls: RefCell::new(Table::new(TABLE_SIZE_MAX)),
             connections: ConnectionTable::default(),
+            commands: commands::CommandTable::default(),
             names: ResolvedNames::default(),
             unsent: RefCell::default(),
             span_bytes: Cell::new(0),
@@ -125,6 +128,7 @@ impl Telemetry {
             SidecarTelemetry {
                 links: self.calls.borrow_mut().take(unix_ms()),
                 connections: self.connections.take(),
+                commands: self.commands.take(),
                 ..self.unsent.take()
             }
         })

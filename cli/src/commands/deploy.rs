@@ -271,8 +271,10 @@ fn place_of(manifest: &Manifest, field: &str, message: &str) -> Option<ManifestE
         return match key {
             "tls.client.ca" | "advertise" => Some(ManifestError { key: format!("host.{key}"), ..error }),
             _ if key.starts_with("protection") => {
-                let rule =
-                    key.split(['.', '[']).nth(1).map(|kind| format!(".{}", kind.replace("limits", "limit")));
+                let rule = key
+                    .split(['.', '['])
+                    .nth(1)
+                    .map(|kind| format!(".{}", kind.replace("limits", "limit").replace("filters", "filter")));
                 Some(ManifestError { key: format!("host{}", rule.unwrap_or_default()), ..error })
             }
             _ => key.starts_with("domains").then_some(error),

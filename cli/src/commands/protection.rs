@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 
 /// Requests that are shown for each rule.
 const RECENT_SHOWN: usize = 3;
+/// Lines that are shown of each filter's log.
+const LINES_SHOWN: usize = 20;
 
 pub(super) async fn run(args: ProtectionArgs, global: &Global) -> Outcome {
     let edges =
@@ -57,11 +59,38 @@ pub(super) async fn run(args: ProtectionArgs, global: &Global) -> Outcome {
             ));
         }
     }
+    show_filters(&edges);
     let of_edges: Vec<String> = edges.iter().filter_map(of_edge).collect();
     if !of_edges.is_empty() {
         out::data(&format!("\n{}", of_edges.join("\n")));
     }
     Ok(())
+}
+
+/// Prints each filter's metrics, summed over the edges, and its latest lines.
+fn show_filters(edges: &[EdgeProtectionView]) {
+    let mut filters = BTreeMap::<&str, (BTreeMap<&str, i64>, Vec<&Value>)>::new();
+    for (name, filter) in
+        edges.iter().filter_map(|edge| edge.protection.as_ref()?["filters"].as_object()).flatten()
+    {
+        let (metrics, lines) = filters.entry(name).or_default();
+        for (metric, value) in filter["metrics"].as_object().into_iter().flatten() {
+            let sum = metrics.entry(metric).or_default();
+            *sum = sum.saturating_add(value.as_i64().unwrap_or(0));
+        }
+        lines.extend(filter["log"].as_array().into_iter().flatten());
+    }
+    for (name, (metrics, mut lines)) in
+        filters.into_iter().filter(|(_, (metrics, lines))| metrics.len() + lines.len() > 0)
+    {
+        out::data(&format!("\nmetrics and log of the filter {}", out::harmless(name)));
+        metrics.iter().for_each(|(metric, sum)| out::data(&format!("  {} = {sum}", out::harmless(metric))));
+        lines.sort_by_key(|line| line["at_ms"].as_u64());
+        for line in &lines[lines.len().saturating_sub(LINES_SHOWN)..] {
+            let ago = out::age(unix_ms(), line["at_ms"].as_u64().unwrap_or(0));
+            out::data(&format!("  {ago} ago, {}: {}", cell(&line["level"]), cell(&line["text"])));
+        }
+    }
 }
 
 /// Says why an edge is not counted, or what its adaptive defense does.

@@ -6,7 +6,7 @@ use crate::args::{Global, TopArgs};
 use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Column, Format, Keys, Paint};
 use atoll_api_types::decode;
-use atoll_api_types::traffic::{InstanceTop, NodeTop, ServiceTop, TopSample};
+use atoll_api_types::traffic::{CommandTop, InstanceTop, NodeTop, ServiceTop, TopSample};
 use atoll_model::duration::parse_duration_ms;
 use serde_json::{Value, json};
 
@@ -30,6 +30,17 @@ const SERVICES: [Column; 11] = [
     Column("CPU", "cpu_share"),
     Column("MEMORY", "memory"),
 ];
+const COMMANDS: [Column; 7] = [
+    Column("APP", "app"),
+    Column("SERVICE", "service"),
+    Column("COMMAND", "command"),
+    Column("REQ/S", "requests"),
+    Column("ERR/S", "errors"),
+    Column("P50", "p50"),
+    Column("P99", "p99"),
+];
+/// The most frequent commands that the table shows.
+const COMMANDS_SHOWN: usize = 10;
 const INSTANCES: [Column; 8] = [
     Column("INSTANCE", "instance"),
     Column("SERVICE", "name"),
@@ -139,6 +150,10 @@ fn text(turn: &Value, args: &TopArgs) -> String {
         [] => "no instances".to_owned(),
         services => out::table_text(&SERVICES, services),
     });
+    if !turn.commands.is_empty() {
+        let commands: Vec<Value> = turn.commands.iter().take(COMMANDS_SHOWN).map(command_row).collect();
+        parts.push(out::table_text(&COMMANDS, &commands));
+    }
     if args.instances && !turn.instances.is_empty() {
         let instances: Vec<Value> = turn.instances.iter().map(instance_row).collect();
         parts.push(out::table_text(&INSTANCES, &instances));
@@ -161,6 +176,15 @@ fn service_row(service: &ServiceTop) -> Value {
     row["failures"] = service.failures_per_s.map(|rate| format!("{rate:.1}")).into();
     row["p50"] = out::millis(&service.p50_ms.into()).into();
     row["p99"] = out::millis(&service.p99_ms.into()).into();
+    row
+}
+
+fn command_row(command: &CommandTop) -> Value {
+    let mut row = json!(command);
+    row["requests"] = format!("{:.1}", command.requests_per_s).into();
+    row["errors"] = format!("{:.1}", command.errors_per_s).into();
+    row["p50"] = out::millis(&command.p50_ms.into()).into();
+    row["p99"] = out::millis(&command.p99_ms.into()).into();
     row
 }
 

@@ -1,5 +1,6 @@
 //! Packs the `files` of a manifest, and uploads what control doesn't have.
 
+mod filters;
 mod mounts;
 mod site;
 
@@ -24,6 +25,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Builds the app's services and uploads their files. Returns the app with the names of their bundles. A dry run
 /// uploads nothing, and builds only on this machine.
 pub(super) async fn upload(api: &Api, manifest: &Manifest, options: BuildOptions) -> Outcome<CompiledApp> {
+    let modules = filters::bundles(manifest)?;
     let mut packed = pack_files(manifest).await?;
     packed.built = build_all(api, manifest, options).await?;
     add_results(api, manifest, &mut packed, options.dry_run).await?;
@@ -36,7 +38,18 @@ pub(super) async fn upload(api: &Api, manifest: &Manifest, options: BuildOptions
             sent.push(digest);
         }
     }
-    Ok(with_bundles(manifest, &packed))
+    for (path, module) in modules.iter().filter(|_| !options.dry_run) {
+        out::note(&format!("{}  {}", out::harmless(path), bundles::upload(api, module).await?));
+    }
+    let mut app = with_bundles(manifest, &packed);
+    for filter in app.hosts.iter_mut().flat_map(|host| &mut host.protection.filters) {
+        filter.bundle = modules.get(filter.wasm.as_str()).map(|module| name_of(module));
+    }
+    Ok(app)
+}
+
+fn name_of(packed: &PackedBundle) -> Bundle {
+    Bundle { digest: packed.list.digest().to_string(), size: packed.list.size() }
 }
 
 /// The bundle of each service that has one.
@@ -73,7 +86,7 @@ fn with_bundles(manifest: &Manifest, packed: &AllPacked) -> CompiledApp {
     }
     for (service, packed) in &packed.all {
         if let Some(spec) = app.services.get_mut(service) {
-            spec.bundle = Some(Bundle { digest: packed.list.digest().to_string(), size: packed.list.size() });
+            spec.bundle = Some(name_of(packed));
         }
     }
     app

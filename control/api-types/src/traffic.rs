@@ -12,6 +12,9 @@ pub struct TopSample {
     /// When it was taken, ms since 1970.
     pub at_ms: u64,
     pub services: Vec<ServiceTop>,
+    /// The commands of databases, the most frequent first.
+    #[serde(default)]
+    pub commands: Vec<CommandTop>,
     pub instances: Vec<InstanceTop>,
     /// Nodes with any role besides control; only for operators.
     pub nodes: Vec<NodeTop>,
@@ -41,6 +44,19 @@ pub struct ServiceTop {
     pub cpu: Option<f64>,
     /// Resident memory of the instances, sidecars included.
     pub memory_bytes: Option<u64>,
+}
+
+/// A command of a database, in all regions, over the last ten seconds.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct CommandTop {
+    pub app: String,
+    pub service: String,
+    pub command: String,
+    pub requests_per_s: f64,
+    /// Errors of clients and of the server.
+    pub errors_per_s: f64,
+    pub p50_ms: Option<f64>,
+    pub p99_ms: Option<f64>,
 }
 
 /// An instance.

@@ -7,6 +7,8 @@ pub(super) mod canaries;
 mod deploy_body;
 pub(super) mod deploys;
 mod egress;
+mod features;
+mod filters;
 pub(super) mod git;
 pub(super) mod jobs;
 pub(super) mod lists;
@@ -47,7 +49,7 @@ use http::header::ETAG;
 use preview_data::DataOptions;
 use serde::Deserialize;
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct DeployOptions {
     dry_run: bool,
@@ -219,6 +221,7 @@ pub(super) async fn deploy(
     let defaults = api.store.get(PlatformDefaults::TAIL).unwrap_or_default();
     egress::check_hosts(&world, &compiled, options.service.as_ref(), &defaults)?;
     ports::check_nodes(&world, &compiled)?;
+    features::check_nodes(&world, &compiled)?;
     backups::check_hosts(&world, &compiled)?;
     volumes::check_hosts(&world, &compiled)?;
     let mut warnings = advertise::check(&world, &compiled, options.service.as_ref())?;
@@ -245,6 +248,7 @@ pub(super) async fn deploy(
         return Ok(Json(plan).into_response());
     }
     bundles::check(&api, &caller.org, &compiled).await?;
+    filters::check(&api, &caller.org, &options, &compiled).await?;
     let metrics = api.metrics.clone();
     change(&api, request, move |change| {
         preconditions.check(|| entity_tag(change, &caller.org, &app))?;

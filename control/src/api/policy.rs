@@ -108,7 +108,8 @@ fn observed(traffic: &Traffic, org: &OrgName, app: &AppName, hours: u32, created
     for (caller, service, method, template, history) in endpoints {
         let tally = history.since(first);
         let (count, failures) = (tally.requests(), tally.failures());
-        if count > 0 {
+        // Policies decide about a database's connections, and not about their commands.
+        if count > 0 && atoll_model::AppProtocol::from_method(method).is_none() {
             observed.calls.push(ObservedCalls { caller, service, method, template, count, failures });
         }
     }

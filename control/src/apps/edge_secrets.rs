@@ -5,7 +5,7 @@ use crate::state::store::Change;
 use crate::state::store::objects::{App, Deploy, Secret};
 use crate::state::store::seal::Sealer;
 use atoll_auth::{EdgeKey, OpenedSecret, check_secret};
-use atoll_model::protection::{AuthRule, SecretFormat};
+use atoll_model::protection::SecretFormat;
 use atoll_model::{AppName, HostSpec, Kind, OrgName, SecretName};
 use atoll_wire::record::EdgeSecret;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ pub(crate) fn key(sealer: &Sealer) -> [u8; 32] {
 }
 
 fn named<'h>(hosts: impl Iterator<Item = &'h HostSpec>) -> BTreeSet<(&'h SecretName, SecretFormat)> {
-    hosts.flat_map(|host| &host.protection.auth).flat_map(AuthRule::secrets).collect()
+    hosts.flat_map(|host| host.protection.secrets()).collect()
 }
 
 pub(crate) fn users(apps: Vec<App>, find: impl Fn(&str) -> Option<Deploy>) -> EdgeUsers {

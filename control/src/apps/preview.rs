@@ -9,7 +9,6 @@ use crate::state::store::objects::Secret;
 use atoll_model::app::CompiledApp;
 use atoll_model::external::EgressRule;
 use atoll_model::mesh::AllowRule;
-use atoll_model::protection::AuthRule;
 use atoll_model::route::RouteMatch;
 use atoll_model::{
     AppName, HostSpec, HostTls, OrgName, Protocol, RouteSpec, Scale, Scaling, SecretName, Selector,
@@ -30,8 +29,7 @@ const NAME_MAX: usize = 56;
 /// region, which sleeps while nobody uses it, no scheduled jobs, and no place in search engines.
 pub(crate) fn adapt(change: &Change<'_>, context: &Context, org: &OrgName, app: CompiledApp) -> CompiledApp {
     let CompiledApp { app, mut services, mut hosts, generated_secrets } = app;
-    for secret in hosts.iter_mut().flat_map(|host| &mut host.protection.auth).flat_map(AuthRule::secrets_mut)
-    {
+    for secret in hosts.iter_mut().flat_map(|host| host.protection.secrets_mut()) {
         *secret = own_secret(change, org, &app, secret);
     }
     // Reports and clean-ups would run twice.

@@ -11,9 +11,9 @@ mod tests;
 
 use crate::config::BundlesConfig;
 use crate::state::store::Store as ControlStore;
-use crate::state::store::objects::{Org, Revision};
+use crate::state::store::objects::{App, Checkpoint, Deploy, Org, Revision};
 use atoll_bundle::{Digest, LIST_BYTES_MAX, List, Store, StoreError};
-use atoll_model::{Bundle, OrgName};
+use atoll_model::{Bundle, HostSpec, OrgName};
 use atoll_process::Metrics;
 use prometheus_client::metrics::counter::Counter;
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -399,11 +399,7 @@ impl Bundles {
     pub(crate) fn sweep(&self, store: &ControlStore, now: SystemTime) -> Result<(), BundleError> {
         self.sweep_others(now, |org| {
             let exists = *org == OrgName::default_org() || store.get::<Org>(org.as_str()).is_some();
-            exists.then(|| {
-                let revisions = store.list::<Revision>(&format!("{org}/"));
-                let digest = |revision: &Revision| revision.spec.bundle.as_ref()?.digest.parse().ok();
-                revisions.iter().filter_map(digest).collect()
-            })
+            exists.then(|| referenced(store, org))
         })
     }
 
@@ -456,6 +452,21 @@ impl Bundles {
         let names = entries.map(|entry| Ok(entry?.file_name().to_str().map(str::to_owned)));
         names.filter_map(io::Result::transpose).collect()
     }
+}
+
+/// The bundles of an organization's revisions and filters, with those that a rollback would need.
+fn referenced(store: &ControlStore, org: &OrgName) -> HashSet<Digest> {
+    let prefix = format!("{org}/");
+    let hosts: Vec<HostSpec> = (store.list::<App>(&prefix).into_iter().flat_map(|app| app.hosts))
+        .chain(store.list::<Checkpoint>(&prefix).into_iter().flat_map(|checkpoint| checkpoint.hosts))
+        .chain(store.list::<Deploy>(&prefix).into_iter().filter_map(|deploy| deploy.hosts_before).flatten())
+        .collect();
+    let revisions = store.list::<Revision>(&prefix);
+    let bundles = revisions.iter().filter_map(|revision| revision.spec.bundle.as_ref());
+    bundles
+        .chain(hosts.iter().flat_map(HostSpec::modules))
+        .filter_map(|bundle| bundle.digest.parse().ok())
+        .collect()
 }
 
 async fn in_turn(places: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, BundleError> {

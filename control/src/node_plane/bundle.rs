@@ -1,11 +1,11 @@
 //! Sends bundles to nodes. A host only gets the bundles of services that are placed on it, and an edge those of static
-//! sites.
+//! sites and filters.
 
 use super::placed::{builds_on, placed_on};
 use crate::artifacts::bundles::Bundles;
 use crate::state::store::Store;
-use crate::state::store::keys::RevisionKey;
-use crate::state::store::objects::{Job, Node, Revision, Service};
+use crate::state::store::keys::{AppKey, RevisionKey};
+use crate::state::store::objects::{App, Job, Node, Revision, Service};
 use atoll_bundle::Digest;
 use atoll_model::{ClusterName, NodeName, OrgName, Role};
 use atoll_wire::node::{BundlePiece, FetchBundleRequest};
@@ -74,7 +74,8 @@ impl BundleSender {
         let cluster = request.cluster.parse::<ClusterName>();
         let cluster = cluster.map_err(|_| Status::invalid_argument("the cluster is not well formed"))?;
         let wanted = BundleQuery::read(request)?;
-        let is_for_edge = has_role(Role::Edge) && is_site(store, &cluster, &wanted.digest);
+        let is_for_edge = has_role(Role::Edge)
+            && (is_site(store, &cluster, &wanted.digest) || is_module(store, &cluster, &wanted.digest));
         if !is_for_edge && !has_role(Role::Host) {
             return Err(Status::permission_denied("only hosts get bundles, and edges those of static sites"));
         }
@@ -153,6 +154,12 @@ fn is_site(store: &Store, cluster: &ClusterName, digest: &Digest) -> bool {
     specs.any(|spec| {
         spec.site.is_some() && spec.bundle.is_some_and(|bundle| bundle.digest == digest.to_string())
     })
+}
+
+/// Whether the bundle has the module of one of the app's filters.
+fn is_module(store: &Store, cluster: &ClusterName, digest: &Digest) -> bool {
+    let hosts = store.get::<App>(AppKey(&cluster.org, &cluster.app)).map(|app| app.hosts).unwrap_or_default();
+    hosts.iter().flat_map(atoll_model::HostSpec::modules).any(|module| module.digest == digest.to_string())
 }
 
 /// A running answer.

@@ -59,9 +59,19 @@ pub(super) async fn take(
     Ok(ReportReply { pause_ms: traffic.pause_ms(&node.name, rows) })
 }
 
-/// Edges report public requests, and hosts the calls of what is placed on them.
+/// Edges report public requests, and hosts the calls of what is placed on them and the commands to their databases.
 fn may_report(store: &Store, node: &Node, link: &LinkStats) -> bool {
     let Some(called) = store.get_raw::<Service>(&link.cluster) else { return false };
+    let has_commands = link
+        .endpoints
+        .iter()
+        .any(|endpoint| atoll_model::AppProtocol::from_method(&endpoint.method).is_some());
+    if has_commands && !placed_on(store, node, &called.cluster).is_empty() {
+        return link.caller.is_empty()
+            || store
+                .get_raw::<Service>(&link.caller)
+                .is_some_and(|caller| caller.cluster.org == called.cluster.org);
+    }
     if link.caller.is_empty() {
         return node.roles.has(Role::Edge);
     }

@@ -29,6 +29,7 @@ pub fn check_secret(format: SecretFormat, value: &[u8]) -> Result<String, String
     match format {
         SecretFormat::Passwords => drop(Passwords::parse(&text)?),
         SecretFormat::ApiKeys => drop(ApiKeys::parse(&text)?),
+        SecretFormat::Text => {}
         SecretFormat::ClientSecret if text.trim().lines().count() == 1 => {}
         SecretFormat::ClientSecret => {
             return Err("a client secret is one line, as the provider shows it".to_owned());

@@ -29,6 +29,7 @@ const OF_PROGRAMS: &[&str] = &[
     "env",
     "calls",
     "proxy_env",
+    "xds",
     "egress",
     "egress_via",
     "drain",

@@ -23,11 +23,23 @@ pub(super) const KEYS: &[&str] = &[
     "limit",
     "auth",
     "firewall",
+    "filter",
     "adaptive",
 ];
 /// Keys that have no meaning for a port alone.
-const NOT_BY_PORT: &[&str] =
-    &["advertise", "https", "http3", "tls", "cache", "access", "limit", "auth", "firewall", "adaptive"];
+const NOT_BY_PORT: &[&str] = &[
+    "advertise",
+    "https",
+    "http3",
+    "tls",
+    "cache",
+    "access",
+    "limit",
+    "auth",
+    "firewall",
+    "filter",
+    "adaptive",
+];
 
 /// The hosts of a manifest.
 #[derive(Debug, Default)]

@@ -1,6 +1,7 @@
 //! Parses what protects a `[[host]]`: `access`, `limit`, `firewall` and `adaptive`. [`crate::protection::auth`] parses `auth`.
 
 pub(crate) mod auth;
+pub(crate) mod filter;
 
 use super::error::Problems;
 use super::limits::read_size;
@@ -9,7 +10,7 @@ use super::section::Section;
 use super::tls::choice;
 use atoll_model::duration::DURATION_MS_MAX;
 use atoll_model::protection::{
-    AccessRule, Adaptive, AuthRule, FirewallMode, FirewallRule, LimitRule, LimitScope, Protection,
+    AccessRule, Adaptive, AuthRule, FilterRule, FirewallMode, FirewallRule, LimitRule, LimitScope, Protection,
 };
 use atoll_model::route::{RouteFault, RouteMatch};
 use std::fmt;
@@ -38,6 +39,7 @@ pub(super) fn read(host: &Section<'_, '_>, siblings: &[&str], problems: &mut Pro
         limits: checked(host.tables("limit", problems), read_limit, LimitRule::faults, problems),
         auth: checked(host.tables("auth", problems), read_auth, AuthRule::faults, problems),
         firewall: checked(host.tables("firewall", problems), read_firewall, FirewallRule::faults, problems),
+        filters: checked(host.tables("filter", problems), filter::read, FilterRule::faults, problems),
         adaptive,
     }
 }

@@ -110,6 +110,11 @@ const TABLES: &[(&str, &[&str], &str)] = &[
     ("`[[host.access]]`", protection::ACCESS_KEYS, "[[host]]\n[[host.access]]\n@\ndeny = [\"a\"]\n"),
     ("`[[host.limit]]`", protection::LIMIT_KEYS, "[[host]]\n[[host.limit]]\n@\nrate = \"1/s\"\n"),
     ("`[[host.auth]]`", auth::KEYS, "[[host]]\n[[host.auth]]\n@\nclient_cert = true\n"),
+    (
+        "`[[host.filter]]`",
+        protection::filter::KEYS,
+        "[[host]]\n[[host.filter]]\n@\nwasm = \"a.wasm\"\nresponse_body = \"1KiB\"\n",
+    ),
     ("`[[host.firewall]]`", protection::FIREWALL_KEYS, "[[host]]\n[[host.firewall]]\n@\n"),
     ("`[host.adaptive]`", protection::ADAPTIVE_KEYS, "[[host]]\n[host.adaptive]\n@\n"),
     ("`[[host.cache]]`", cache::KEYS, "[[host]]\n[[host.cache]]\n@\nmatch = { path = \"/a/**\" }\n"),
@@ -169,6 +174,7 @@ fn each_example_is_taken_and_each_default_is_what_holds_without_the_key() {
             // `force` asks for a lifetime, a check of tcp has no path, and one that runs a command is of its own kind.
             let place = match row.key.as_str() {
                 "force" => place.replace('@', "@\nttl = \"1h\""),
+                "read_your_writes" => place.replace('@', "@\nregion = \"fra\""),
                 "kind" => place.replace("path = \"/\"\n", ""),
                 "service" => place.replace("kind = \"http\"\npath = \"/\"\n", "kind = \"grpc\"\n"),
                 "run" => place.replace("kind = \"http\"\npath = \"/\"\n", "kind = \"exec\"\n"),

@@ -27,6 +27,8 @@ pub(super) const KEYS: &[&str] = &[
     "to",
     "port",
     "select",
+    "region",
+    "read_your_writes",
     "split",
     "sticky",
     "redirect",
@@ -113,6 +115,10 @@ impl Reader<'_> {
             to: self.service(table, problems),
             port: port_name::read(table, problems),
             select: parsed(table, "select", problems),
+            region: parsed(table, "region", problems),
+            read_your_writes_ms: table.get("read_your_writes").and_then(|_| {
+                table.duration_ms("read_your_writes", 0, 0, atoll_model::duration::DURATION_MS_MAX, problems)
+            }),
             split: self.split(table, problems),
             sticky: table.table("sticky", problems).and_then(|table| read_sticky(&table, problems)),
             redirect: read_redirect(table, problems),

@@ -22,7 +22,7 @@ use crate::external;
 use atoll_model::image::Volume;
 use atoll_model::mesh::CallTarget;
 use atoll_model::names::RegionName;
-use atoll_model::protocol::Protocol;
+use atoll_model::protocol::{AppProtocol, Protocol};
 use atoll_model::schedule::{Schedule, ScheduleError, TIME_ZONE_DEFAULT};
 use atoll_model::spec::{Check, CheckKind, Scale, ServiceSpec};
 use atoll_model::telemetry::TelemetrySpec;
@@ -46,6 +46,7 @@ pub(super) const KEYS: &[&str] = &[
     "protocol",
     "calls",
     "proxy_env",
+    "xds",
     "files",
     "timeout",
     "limits",
@@ -141,8 +142,9 @@ pub(super) fn read(
         Some(_) => table.boolean("proxy_env", problems),
         None => Some(false),
     };
+    let xds = table.boolean("xds", problems).unwrap_or(false);
     let volumes = image::read_volumes(table, problems);
-    let variables = |port| Variables { env: &env, calls: &calls, siblings, volumes: &volumes, port };
+    let variables = |port| Variables { env: &env, calls: &calls, siblings, volumes: &volumes, port, xds };
     let is_set = |name: &str| wrong_variable(&format!("${{{name}}}"), &variables(port)).is_none();
     env.check_references(table.path(), is_set, problems);
     let run = match table.get("run") {
@@ -181,7 +183,10 @@ pub(super) fn read(
     let min_healthy_ms = table
         .get("min_healthy_time")
         .and_then(|_| table.duration_ms("min_healthy_time", 0, 0, ServiceSpec::MIN_HEALTHY_MS_MAX, problems));
-    let protocol = read_protocol(table, Protocol::Http, problems);
+    let app_protocol =
+        table.get("protocol").and_then(|name| AppProtocol::from_name(name.get_ref().as_str()?));
+    let protocol =
+        app_protocol.map_or_else(|| read_protocol(table, Protocol::Http, problems), |_| Some(Protocol::Tcp));
     let checks = read_checks(table, problems);
     if let Some(protocol @ (Protocol::Tcp | Protocol::Udp)) = protocol {
         check_without_http(table, protocol, public == Some(true), &checks, problems);
@@ -212,6 +217,8 @@ pub(super) fn read(
         calls,
         allow: Vec::new(),
         proxy_env: proxy_env?,
+        xds,
+        app_protocol,
         bundle: None,
         built: None,
         program: None,
@@ -373,7 +380,12 @@ fn read_protocol(
         return Some(protocol);
     }
     let shown: String = text.escape_debug().take(40).collect();
-    let what = format!("\"{shown}\" is no protocol; use \"http\", \"http2\", \"grpc\", \"tcp\" or \"udp\"");
+    let what = match AppProtocol::from_name(&text) {
+        Some(_) => format!("only a service's main port can speak \"{shown}\"; use \"tcp\""),
+        None => format!(
+            "\"{shown}\" is no protocol; use \"http\", \"http2\", \"grpc\", \"tcp\", \"udp\", \"redis\" or \"postgres\""
+        ),
+    };
     problems.add(at, &table.path_of("protocol"), what);
     None
 }
@@ -382,6 +394,7 @@ fn read_protocol(
 pub(super) struct Variables<'a> {
     env: &'a Environment,
     calls: &'a [CallTarget],
+    xds: bool,
     siblings: &'a [&'a str],
     volumes: &'a [Volume],
     /// Whether `PORT` is set.
@@ -452,7 +465,8 @@ fn wrong_variable(text: &str, variables: &Variables<'_>) -> Option<String> {
     let called: Vec<String> = variables.calls.iter().map(CallTarget::variable).collect();
     let is_volume = |name: &str| variables.volumes.iter().any(|volume| volume.variable() == name);
     let is_set = |name: &str| {
-        let is_given = GIVEN.contains(&name) || is_volume(name);
+        let is_given =
+            GIVEN.contains(&name) || is_volume(name) || (variables.xds && name == "ATOLL_XDS_PORT");
         is_given || variables.env.has(name) || called.iter().any(|url| url == name)
     };
     let unknown = names.into_iter().find(|name| !is_set(name))?;

@@ -58,6 +58,11 @@ pub struct HostSpec {
 }
 
 impl HostSpec {
+    /// The bundles of its filters' modules.
+    pub fn modules(&self) -> impl Iterator<Item = &crate::spec::Bundle> {
+        self.protection.filters.iter().filter_map(|filter| filter.bundle.as_ref())
+    }
+
     /// Every tag that a rule or a route asks for, some of them several times.
     #[must_use]
     pub fn tags(&self) -> Vec<ClientTag> {

@@ -4,13 +4,16 @@
 
 mod auth;
 mod check;
+mod filter;
 mod firewall;
 mod limit;
 
 pub use auth::{ApiKeyAuth, AuthRule, BasicAuth, Claims, ForwardAuth, JwtAuth, OidcAuth, SecretFormat};
+pub use filter::FilterRule;
 pub use firewall::{FirewallMode, FirewallRule, RuleIds};
 pub use limit::{LimitKey, LimitRule, LimitScope, Rate};
 
+use crate::names::SecretName;
 use crate::route::RouteMatch;
 use crate::tag::ClientTag;
 use serde::{Deserialize, Serialize};
@@ -36,6 +39,9 @@ pub struct Protection {
     /// Sheds unusual requests during a flood.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adaptive: Option<Adaptive>,
+    /// Each of these that matches gets the request, in this order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub filters: Vec<FilterRule>,
 }
 
 impl Protection {
@@ -57,6 +63,19 @@ impl Protection {
             .chain(self.limits.iter().map(|rule| &rule.matched))
             .chain(self.auth.iter().map(|rule| &rule.matched))
             .chain(self.firewall.iter().map(|rule| &rule.matched))
+            .chain(self.filters.iter().map(|rule| &rule.matched))
+    }
+
+    /// The secrets that edges need for the rules.
+    pub fn secrets(&self) -> impl Iterator<Item = (&SecretName, SecretFormat)> {
+        let of_filters = self.filters.iter().flat_map(|filter| filter.secrets.values());
+        self.auth.iter().flat_map(AuthRule::secrets).chain(of_filters.map(|name| (name, SecretFormat::Text)))
+    }
+
+    /// The names of [`Self::secrets`], to change them.
+    pub fn secrets_mut(&mut self) -> impl Iterator<Item = &mut SecretName> {
+        let of_filters = self.filters.iter_mut().flat_map(|filter| filter.secrets.values_mut());
+        self.auth.iter_mut().flat_map(AuthRule::secrets_mut).chain(of_filters)
     }
 
     /// Adds rules that come after these.
@@ -65,6 +84,9 @@ impl Protection {
         self.limits.extend(later.limits);
         self.auth.extend(later.auth);
         self.firewall.extend(later.firewall);
+        // An equal filter would change each message twice.
+        let earlier = self.filters.clone();
+        self.filters.extend(later.filters.into_iter().filter(|filter| !earlier.contains(filter)));
         self.adaptive = self.adaptive.take().or(later.adaptive);
     }
 }

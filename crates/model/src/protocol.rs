@@ -67,3 +67,47 @@ impl Protocol {
         !matches!(self, Self::Udp | Self::None)
     }
 }
+
+/// What a TCP service speaks. Its sidecar counts the commands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum AppProtocol {
+    /// RESP2 or RESP3.
+    Redis,
+    /// Version 3 of PostgreSQL's frontend/backend protocol.
+    Postgres,
+}
+
+impl AppProtocol {
+    const ALL: [Self; 2] = [Self::Redis, Self::Postgres];
+
+    /// The name in manifests and records.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Redis => "redis",
+            Self::Postgres => "postgres",
+        }
+    }
+
+    /// Finds a protocol by its name.
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|protocol| protocol.as_str() == name)
+    }
+
+    /// The method of its commands among a service's endpoints. Their path is `/COMMAND`.
+    #[must_use]
+    pub const fn method(self) -> &'static str {
+        match self {
+            Self::Redis => "REDIS",
+            Self::Postgres => "POSTGRES",
+        }
+    }
+
+    /// Finds a protocol by [`Self::method`].
+    #[must_use]
+    pub fn from_method(method: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|protocol| protocol.method() == method)
+    }
+}

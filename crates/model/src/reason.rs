@@ -175,6 +175,22 @@ reasons! {
     InstanceFull = "instance-full", 503, "connection_limit_reached", "The instance has reached its limit of concurrent requests.";
     /// The service has as many requests, waiting requests or streams as its breaker allows.
     ServiceFull = "service-full", 503, "connection_limit_reached", "The service has reached its limit of concurrent requests.";
+    /// An instance asks for a replay in a form that the edge does not know.
+    ReplayInvalid = "replay-invalid", 502, "http_protocol_error", "The instance asked for a replay with a header that is not valid.";
+    /// An instance asks for a replay to something that does not exist.
+    ReplayUnknownTarget = "replay-unknown-target", 502, "destination_not_found", "The instance asked for a replay to an unknown region, instance or service.";
+    /// An instance asks for a replay to a service that it may not call.
+    ReplayDenied = "replay-denied", 502, "http_request_denied", "The instance asked for a replay that is not allowed.";
+    /// The target of a replay asks for another one.
+    ReplayLoop = "replay-loop", 508, "proxy_loop_detected", "The target of a replay asked for another replay.";
+    /// The request's body is larger than the edge keeps for a replay.
+    ReplayTooLarge = "replay-too-large", 413, "http_request_error", "The request has to be replayed, and its body is larger than 1 MiB.";
+    /// A WebAssembly filter has trapped, or has broken a rule.
+    FilterFailed = "filter-failed", 500, "proxy_internal_error", "A filter of the app has failed.";
+    /// A filter, or its organization, has used up its fuel or memory.
+    FilterLimit = "filter-limit", 503, "proxy_internal_error", "A filter of the app has reached a limit.";
+    /// The edge lacks a filter's module or secrets.
+    FilterUnavailable = "filter-unavailable", 503, "proxy_configuration_error", "The edge has not loaded a filter of the app yet.";
     /// The client closed the connection.
     ClientGone = "client-gone", 499, "connection_terminated", "The client closed the connection.";
     /// A bug in the platform.
@@ -227,6 +243,7 @@ impl Reason {
                 | Self::EdgeFull
                 | Self::UnusualTraffic
                 | Self::CheckUnavailable
+                | Self::FilterUnavailable
                 | Self::GatewayFull
                 | Self::InstanceFull
                 | Self::ServiceFull

@@ -17,7 +17,7 @@ pub use shadow::shadowed;
 pub use template::{Part, Template, TemplateError, Variable};
 
 use crate::condition::Condition;
-use crate::names::{PortName, ServiceName};
+use crate::names::{PortName, RegionName, ServiceName};
 use crate::selector::Selector;
 use crate::share::Share;
 use serde::{Deserialize, Serialize};
@@ -58,6 +58,12 @@ pub struct RouteSpec {
     /// The revisions of the service that get them, by their labels. Default: those that are being deployed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub select: Option<Selector>,
+    /// The only region that gets them. Default: the nearest healthy one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<RegionName>,
+    /// For how long the client's other requests then go to `region` too, past the cache, ms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_your_writes_ms: Option<u64>,
     /// Divides the requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub split: Vec<SplitPart>,

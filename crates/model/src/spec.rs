@@ -15,7 +15,7 @@ use crate::limits::RequestLimits;
 use crate::listener::Listener;
 use crate::mesh::{AllowRule, CallTarget};
 use crate::names::{PortName, RegionName, SecretName};
-use crate::protocol::Protocol;
+use crate::protocol::{AppProtocol, Protocol};
 use crate::release::ReleaseSpec;
 use crate::scaling::Scaling;
 use crate::schedule::Schedule;
@@ -212,6 +212,12 @@ pub struct ServiceSpec {
     /// Whether instances get the variable `http_proxy`, through which they reach `*.internal`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub proxy_env: bool,
+    /// Whether the sidecar of each instance serves xDS to it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub xds: bool,
+    /// What the main port speaks, if `protocol` is `tcp`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub app_protocol: Option<AppProtocol>,
     /// The bundle that hosts unpack as the working directory, instead of `working_dir`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle: Option<Bundle>,
@@ -373,6 +379,8 @@ impl ServiceSpec {
             calls,
             allow: _,
             proxy_env,
+            xds,
+            app_protocol,
             bundle,
             built,
             program,
@@ -418,6 +426,8 @@ impl ServiceSpec {
             && *checks == other.checks
             && *calls == other.calls
             && *proxy_env == other.proxy_env
+            && *xds == other.xds
+            && *app_protocol == other.app_protocol
             && *egress == other.egress
             && *egress_inspected == other.egress_inspected
             && *egress_fields == other.egress_fields
@@ -496,6 +506,12 @@ impl ServiceSpec {
                     && (self.is_external() || !self.protocol.is_http()),
                 "`auto` needs the response times of an instance that speaks HTTP: set `soft` or `hard` instead",
             ),
+            (
+                "protocol",
+                self.app_protocol.is_some() && (self.is_external() || self.protocol != Protocol::Tcp),
+                "commands are counted by the sidecar of an instance with a TCP port: write \"tcp\"",
+            ),
+            ("xds", self.xds && self.is_external(), "an external service has no sidecar"),
             ("min_healthy_time", is_job && self.min_healthy_ms.is_some(), job),
             ("scale", is_job && !self.scaling.is_default(), job),
             (

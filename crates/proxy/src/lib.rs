@@ -16,7 +16,7 @@ pub mod metrics;
 pub mod net;
 pub mod sample;
 
-pub use atoll_head::WrittenTarget;
+pub use atoll_head::{ReasonPhrase, WrittenTarget};
 pub use forward::request::{AttemptCounter, ClusterRules, Destination, UpstreamRequest};
 pub use http::body::replay::Replay;
 pub use http::body::{Body, ByteCount};

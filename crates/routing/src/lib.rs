@@ -24,6 +24,7 @@ pub mod path;
 pub mod placed;
 mod recent;
 pub mod region;
+pub mod replay;
 pub mod retry;
 pub mod revisions;
 pub mod routes;

@@ -40,6 +40,7 @@ pub struct Routes {
     scopes: Box<[Scope]>,
     /// Routes for every domain. They come last.
     everywhere: Box<[Candidate]>,
+    has_read_your_writes: bool,
 }
 
 /// A domain for which the routes of a `[[host]]` are.
@@ -193,8 +194,9 @@ impl Routes {
         sections: impl IntoIterator<Item = (Vec<String>, Vec<RouteSpec>)>,
         subsets: &[Subset],
     ) -> Result<Self, RouteError> {
-        let (mut scopes, mut everywhere) = (Vec::new(), Vec::new());
+        let (mut scopes, mut everywhere, mut has_read_your_writes) = (Vec::new(), Vec::new(), false);
         for (domains, specs) in sections {
+            has_read_your_writes |= specs.iter().any(|spec| spec.read_your_writes_ms.is_some());
             let routes = specs.into_iter().map(|spec| Route::new(app, spec, subsets));
             let routes = routes.collect::<Result<Vec<_>, _>>()?.into_iter().map(Candidate::new);
             if domains.is_empty() {
@@ -205,7 +207,13 @@ impl Routes {
             }
         }
         scopes.sort_by_key(|scope| scope.port.is_none());
-        Ok(Self { scopes: scopes.into(), everywhere: everywhere.into() })
+        Ok(Self { scopes: scopes.into(), everywhere: everywhere.into(), has_read_your_writes })
+    }
+
+    /// Whether a route keeps clients in its region.
+    #[must_use]
+    pub const fn has_read_your_writes(&self) -> bool {
+        self.has_read_your_writes
     }
 
     /// Whether there is no route.

@@ -6,6 +6,7 @@
 
 mod segment;
 
+use atoll_model::AppProtocol;
 use segment::Kind;
 use std::collections::BTreeMap;
 use std::iter::from_fn;
@@ -91,11 +92,30 @@ impl<T: Merge> Paths<T> {
 
     /// Changes the value of a path's template, or else that of all paths without one.
     pub fn update(&mut self, visit: PathLookup<'_>, change: impl FnOnce(&mut T)) {
+        if visit.is_template
+            && let Some(protocol) = AppProtocol::from_method(visit.method)
+        {
+            return change(self.command(visit).value(protocol.method()));
+        }
         let method = known_method(visit.method);
         match self.find(visit).filter(|node| visit.may_learn || !node.values.is_empty()) {
             Some(node) => change(node.value(method)),
             None => change(self.root.value(method)),
         }
+    }
+
+    /// A database's commands are from a fixed list, and never become a parameter.
+    fn command(&mut self, visit: PathLookup<'_>) -> &mut Node<T> {
+        let name = visit.path.trim_start_matches('/');
+        let is_new = self.root.position(name).is_err();
+        let has_room =
+            visit.may_learn && self.nodes < NODES_MAX && (1..=PATH_BYTES_MAX).contains(&name.len());
+        if is_new && !has_room {
+            return &mut self.root;
+        }
+        self.nodes += usize::from(is_new);
+        let index = self.root.position_or_insert(name);
+        &mut self.root.children[index].1
     }
 
     fn find(&mut self, visit: PathLookup<'_>) -> Option<&mut Node<T>> {

@@ -24,6 +24,14 @@ impl Tally {
         self.count_in(latency::bucket(took), status, took);
     }
 
+    /// Counts responses that are alike.
+    pub fn count_many(&mut self, status: u16, took: Duration, count: u64) {
+        self.classes[usize::from(status / 100).clamp(1, 5) - 1] += count;
+        self.latency.add(latency::bucket(took), count);
+        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        self.sum_us = self.sum_us.saturating_add(took_us.saturating_mul(count));
+    }
+
     pub(crate) fn count_in(&mut self, bucket: usize, status: u16, took: Duration) {
         self.classes[usize::from(status / 100).clamp(1, 5) - 1] += 1;
         self.latency.add(bucket, 1);

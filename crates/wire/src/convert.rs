@@ -92,6 +92,8 @@ impl From<&ServiceSpec> for record::Spec {
             // What the names mean depends on the app: control fills them in.
             calls: Vec::new(),
             proxy_env: spec.proxy_env,
+            xds: spec.xds,
+            app_protocol: spec.app_protocol.map(|protocol| protocol.as_str().to_owned()).unwrap_or_default(),
             bundle: spec
                 .bundle
                 .as_ref()
@@ -148,6 +150,8 @@ impl TryFrom<record::Spec> for ServiceSpec {
             stop_timeout_ms: spec.stop_timeout_ms,
             checks: checks.map(Check::try_from).collect::<Result<_, _>>()?,
             proxy_env: spec.proxy_env,
+            xds: spec.xds,
+            app_protocol: atoll_model::AppProtocol::from_name(&spec.app_protocol),
             bundle: spec.bundle.map(|bundle| Bundle { digest: bundle.digest, size: bundle.size }),
             built: spec.built.map(|built| atoll_model::spec::BuiltFiles { path: built.path }),
             image: spec.image.map(workload::image).transpose()?,

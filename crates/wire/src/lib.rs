@@ -53,6 +53,11 @@ pub mod otlp {
     include!("generated/otlp.rs");
 }
 
+/// The part of Envoy's discovery API that sidecars serve.
+pub mod xds {
+    include!("generated/xds.rs");
+}
+
 /// What gossip peers exchange.
 pub use atoll::gossip::v1 as gossip;
 /// The node plane.

@@ -16,6 +16,7 @@ fn the_generated_code_is_that_of_the_proto_files() {
         "stats.proto",
         "etcd.proto",
         "otlp.proto",
+        "xds.proto",
     ];
     let descriptors = protox::compile(files, [package.join("proto")]).unwrap();
     let made = tempfile::TempDir::new().unwrap();
@@ -36,7 +37,7 @@ fn the_generated_code_is_that_of_the_proto_files() {
     for file in files {
         let name = match file {
             "etcd.proto" => "etcdserverpb.rs".to_owned(),
-            "otlp.proto" => "otlp.rs".to_owned(),
+            "otlp.proto" | "xds.proto" => file.replace(".proto", ".rs"),
             own => format!("atoll.{}.v1.rs", own.trim_end_matches(".proto")),
         };
         let kept = package.join("src/generated").join(&name);

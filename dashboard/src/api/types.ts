@@ -211,6 +211,9 @@ export type AppDetail = AppView & {
 
 export type AppName = string;
 
+/** What a TCP service speaks. Its sidecar counts the commands. */
+export type AppProtocol = "redis" | "postgres";
+
 /** An app in the form that the API accepts. */
 export type AppSpec = {
   /** The app's name. */
@@ -681,6 +684,18 @@ export type CollectorFailure = {
   at_ms: number;
   endpoint: string;
   error: string;
+};
+
+/** A command of a database, in all regions, over the last ten seconds. */
+export type CommandTop = {
+  app: string;
+  command: string;
+  /** Errors of clients and of the server. */
+  errors_per_s: number;
+  p50_ms?: number | null;
+  p99_ms?: number | null;
+  requests_per_s: number;
+  service: string;
 };
 
 /** How many requests an instance gets at a time. */
@@ -1278,6 +1293,28 @@ export type FileMount = {
   path: string;
   /** Its path below the manifest's folder, and below `mounts/` in the bundle. */
   source: string;
+};
+
+/** A Proxy-Wasm plugin that edges run for some requests. */
+export type FilterRule = {
+  /** A bundle whose only file is the module. The deploying client uploads it. */
+  bundle?: Bundle | null;
+  /** The plugin's configuration. */
+  config?: string;
+  /** Whether a message goes on unchanged if the filter fails. */
+  fail_open?: boolean;
+  /** The requests that it gets. */
+  match?: RouteMatch;
+  /** It gets the bodies of requests, which may have so many bytes. */
+  request_body_bytes?: number | null;
+  /** The same for responses. */
+  response_body_bytes?: number | null;
+  /** The media types of the responses whose bodies it gets; empty: all but streams. */
+  response_types?: string[];
+  /** The secrets that it can read, by the names that it knows them by. */
+  secrets?: Record<string, SecretName>;
+  /** The module's path, from the manifest's folder. */
+  wasm: string;
 };
 
 /** The result of one check for one subject. */
@@ -2045,6 +2082,8 @@ export type Protection = {
   adaptive?: Adaptive | null;
   /** The first one that matches decides. */
   auth?: AuthRule[];
+  /** Each of these that matches gets the request, in this order. */
+  filters?: FilterRule[];
   /** The first one that matches decides. */
   firewall?: FirewallRule[];
   /** A request counts against each of these that matches. */
@@ -2497,8 +2536,12 @@ export type RouteSpec = {
   name?: string;
   /** The named port that gets them, at every service that the route leads to. Default: the main port. */
   port?: PortName | null;
+  /** For how long the client's other requests then go to `region` too, past the cache, ms. */
+  read_your_writes_ms?: number | null;
   /** Sends clients elsewhere. */
   redirect?: Redirect | null;
+  /** The only region that gets them. Default: the nearest healthy one. */
+  region?: RegionName | null;
   /** Changes the request's header fields. */
   request_headers?: HeaderChanges;
   /** Answers at the edge. */
@@ -2618,6 +2661,8 @@ export type ServiceName = string;
 export type ServiceSpec = {
   /** The callers that it accepts. A change replaces no instance, since this is not part of what runs. */
   allow?: AllowRule[];
+  /** What the main port speaks, if `protocol` is `tcp`. */
+  app_protocol?: AppProtocol | null;
   /** How its volumes are backed up. Control asks hosts to do it; it is not part of what runs. */
   backup?: BackupSpec;
   /** How requests divide among its instances. A change replaces no instance. */
@@ -2708,6 +2753,8 @@ export type ServiceSpec = {
   volumes?: Volume[];
   /** Absolute working directory; empty with a bundle. */
   working_dir: string;
+  /** Whether the sidecar of each instance serves xDS to it. */
+  xds?: boolean;
 };
 
 /** A service in a region. Figures that were not measured are left out. */
@@ -3117,6 +3164,8 @@ export type TrustWish = {
 export type Turn = {
   /** When it was taken, ms since 1970. */
   at_ms: number;
+  /** The commands of databases, the most frequent first. */
+  commands?: CommandTop[];
   instances: InstanceTop[];
   /** What did not answer this time: nodes for operators, regions for others. */
   missing: Missing[];

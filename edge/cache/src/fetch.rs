@@ -307,6 +307,9 @@ impl<O: Origin> Fetch<O> {
         if length_of(response).is_some_and(|length| length > self.cache.index.object_max()) {
             return Err(NotStored::TooLarge);
         }
+        if hop_fields.contains_key(atoll_proxy::http::headers::REPLAY_SOURCE) {
+            return Err(NotStored::Replayed);
+        }
         if fetched.is_stand_in {
             return Err(NotStored::StandIn);
         }

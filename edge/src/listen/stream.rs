@@ -115,7 +115,7 @@ fn metered(mut body: Body, worker: &Rc<Worker>, cluster: &Arc<Cluster>, directio
     body.holding(UsageGuard { worker: Rc::clone(worker), cluster: Arc::clone(cluster), direction, count })
 }
 
-fn failed(worker: &Worker, rule: &Rule, made: &LocalReply) {
+pub(super) fn failed(worker: &Worker, rule: &Rule, made: &LocalReply) {
     let LocalReply { hop, reason, .. } = *made;
     worker.shared.metrics.failed(hop, reason);
     if reason != Reason::ClientGone

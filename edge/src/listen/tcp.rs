@@ -1,14 +1,16 @@
 //! Connections to services without HTTP: each one becomes a byte stream through the region's gateway.
 
 use super::ports::{Socket, WorkerSocket};
+use super::postgres::{self, Opening, UpstreamNegotiation};
 use super::proxy_protocol::client_behind;
-use super::stream::{admit, open};
+use super::stream::{admit, failed, open};
 use super::{proxy_protocol, udp};
+use crate::request::edge_reply;
 use crate::state::Worker;
 use crate::state::places::EdgeLabels;
 use crate::state::views::ports::{Port, Rule};
 use crate::tls::challenges::is_validation;
-use atoll_model::Listener;
+use atoll_model::{Listener, Reason};
 use atoll_proxy::Side;
 use atoll_proxy::http::bytes::{abort, from_socket, into_socket, reset};
 use atoll_proxy::net::activity::Activity;
@@ -71,22 +73,39 @@ async fn serve(worker: Rc<Worker>, port: u16, mut stream: TcpStream, peer: Socke
     worker.shared.listeners.prepare(&stream, peer.ip());
     let Some(peer) = client_behind(&worker, &mut stream, peer).await else { return };
     let Ok(local) = stream.local_addr() else { return };
-    let rule = match worker.shared.views.load().ports.tcp.get(&port).cloned() {
-        Some(port) => {
-            let places = &worker.shared.site.labels;
-            let rest = port.rest().filter(|rule| rule.is_for(places, local.ip()));
-            by_name(&port, places, &stream, local.ip()).await.or_else(|| rest.cloned())
+    let (ports, places) = (Arc::clone(&worker.shared.views.load().ports), &worker.shared.site.labels);
+    let Some(rules) = ports.tcp.get(&port) else { return abort(&stream) };
+    let rest = rules.rest().filter(|rule| rule.is_for(places, local.ip()));
+    let mut opening = Opening::Other;
+    let named = async {
+        if !rules.asks_names() {
+            return None;
         }
-        None => None,
+
+        // A service that gets all other connections answers for itself, unless a database needs the name.
+        let is_shared = || rest.is_none() || has_postgres(&worker, rules);
+        opening = postgres::negotiate(&mut stream, is_shared).await.ok()?;
+        by_name(rules, places, &stream, local.ip()).await
     };
-    match rule {
-        Some(rule) => forward(&worker, &rule, stream, peer).await,
-        None => {
-            worker.shared.metrics.handshake_errors.inc();
-            debug!(%peer, port, "a client asks for no name, or for one that nobody has here");
-            abort(&stream);
-        }
+    let named = timeout(HELLO_TIMEOUT, named).await.ok().flatten();
+    let rule = named.or_else(|| rest.cloned());
+    drop(ports);
+    if let Some(rule) = rule {
+        return carry(&worker, &rule, stream, peer, opening).await;
     }
+    worker.shared.metrics.handshake_errors.inc();
+    debug!(%peer, port, "a client asks for no name, or for one that nobody has here");
+    match opening {
+        Opening::Other => abort(&stream),
+        opening => drop(timeout(HELLO_TIMEOUT, postgres::refuse(&mut stream, opening)).await),
+    }
+}
+
+fn has_postgres(worker: &Worker, port: &Port) -> bool {
+    let snapshot = worker.shared.views.load();
+    port.rules()
+        .iter()
+        .any(|rule| snapshot.clusters.get(&rule.cluster).is_some_and(|cluster| cluster.is_postgres))
 }
 
 /// Finds the rule for the name that a TLS client asks for at `local`. Takes nothing from the connection.
@@ -175,6 +194,10 @@ fn read_name(mut bytes: &[u8]) -> Hello {
 
 /// Carries a connection to the service and back, until both directions have ended.
 pub(crate) async fn forward(worker: &Rc<Worker>, rule: &Rule, stream: TcpStream, peer: SocketAddr) {
+    carry(worker, rule, stream, peer, Opening::Other).await;
+}
+
+async fn carry(worker: &Rc<Worker>, rule: &Rule, stream: TcpStream, peer: SocketAddr, opening: Opening) {
     let (Ok(local), Some((cluster, held))) = (stream.local_addr(), admit(worker, rule, peer.ip())) else {
         return abort(&stream);
     };
@@ -182,10 +205,19 @@ pub(crate) async fn forward(worker: &Rc<Worker>, rule: &Rule, stream: TcpStream,
     let (activity, idle) = (Activity::begin(), Duration::from_millis(idle_ms));
     let (read, write) = stream.into_split();
     let mut up = from_socket(read, Side::Client, &activity, idle).holding(Rc::clone(&held));
+    let negotiation = (opening == Opening::SslRequest).then(|| UpstreamNegotiation::begin(&mut up));
     if let Some(version) = rule.listener.proxy_protocol {
         up = up.after(proxy_protocol::write(version, peer, local));
     }
-    let Ok(down) = open(worker, rule, &cluster, peer.ip(), up, idle_ms).await else { return reset(write) };
+    let Ok(mut down) = open(worker, rule, &cluster, peer.ip(), up, idle_ms).await else {
+        return reset(write);
+    };
+    if let Some(negotiation) = negotiation
+        && timeout(HELLO_TIMEOUT, negotiation.finish(&mut down)).await != Ok(true)
+    {
+        failed(worker, rule, &edge_reply(Reason::EndpointTls));
+        return reset(write);
+    }
     tokio::select! {
         whole = into_socket(down, write, &activity) => {
             debug!(cluster = %rule.cluster, %peer, whole, "a connection's bytes for the client ended");

@@ -17,7 +17,7 @@ use atoll_proxy::http::server::{HttpVersion, MeshAcceptor, ServerLimits, serve_c
 use atoll_proxy::net::listen::serve_all;
 use atoll_proxy::net::workers::spawn_task;
 use atoll_proxy::sample::LogSampler;
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -48,7 +48,9 @@ pub(crate) async fn run(shared: Arc<EdgeState>, index: usize, sockets: Listeners
         peers: EdgeConnections::new(shared.site.name.clone(), shared.tunnel_facts.clone()),
         limits: ServerLimits { shedding: shared.capacity.connections.shedding(), ..ServerLimits::public() },
         copies: Cell::default(),
-        buffered: RefCell::default(),
+        buffered: Rc::default(),
+        kept_for_replay: Rc::default(),
+        filters: atoll_wasm::Runtime::default(),
         without_header: LogSampler::default(),
         refused: LogSampler::default(),
         shared,
@@ -60,6 +62,7 @@ pub(crate) async fn run(shared: Arc<EdgeState>, index: usize, sockets: Listeners
     });
     let measured = worker.shared.capacity.overload.clone();
     let measure = spawn_task("delay", &worker.shared.metrics, async move { measured.measure().await });
+    let sweep = spawn_task("idle filters", &worker.shared.metrics, sweep_filters(Rc::clone(&worker)));
     let connections = TaskTracker::new();
     let https = sockets.https.into_iter().map(|socket| (socket, true));
     let http = sockets.http.into_iter().map(|socket| (socket, false));
@@ -79,6 +82,16 @@ pub(crate) async fn run(shared: Arc<EdgeState>, index: usize, sockets: Listeners
     connections.wait().await;
     follow.abort();
     measure.abort();
+    sweep.abort();
+}
+
+async fn sweep_filters(worker: Rc<Worker>) {
+    let mut before = 0;
+    loop {
+        tokio::time::sleep(std::time::Duration::from_secs(15)).await;
+        let bytes = worker.filters.sweep(std::time::Instant::now()) as i64;
+        worker.shared.protections.metrics.filter_memory.inc_by(bytes - std::mem::replace(&mut before, bytes));
+    }
 }
 
 async fn accept(worker: &Rc<Worker>, socket: TcpListener, secure: bool, connections: &TaskTracker) {

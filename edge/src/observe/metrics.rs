@@ -14,6 +14,8 @@ pub(crate) struct RouteMetrics {
     pub(crate) copies_left_out: Counter,
     /// Bodies that were not read ahead, because too much was held already.
     pub(crate) buffers_left_out: Counter,
+    /// Requests whose instance has asked for a replay.
+    pub(crate) replays: Counter,
 }
 
 /// What the ports for datagrams could not take.
@@ -47,6 +49,7 @@ impl RouteMetrics {
     pub(crate) fn register(metrics: &Metrics) -> Self {
         Self {
             copies: metrics.counter("atoll_edge_copies", "Copies of requests that routes mirror"),
+            replays: metrics.counter("atoll_edge_replays", "Requests whose instance has asked for a replay"),
             copies_left_out: metrics.counter(
                 "atoll_edge_copies_left_out",
                 "Requests that were not mirrored because too many copies were under way",
@@ -68,6 +71,7 @@ pub(crate) struct ProtectionMetrics {
     pub(crate) counters_unreported: Counter,
     pub(crate) reports: Counter,
     pub(crate) flooded_apps: Gauge,
+    pub(crate) filter_memory: Gauge,
 }
 
 impl ProtectionMetrics {
@@ -85,6 +89,8 @@ impl ProtectionMetrics {
             ),
             reports: metrics
                 .counter("atoll_edge_limit_reports", "Reports of other edges about shared rate limits"),
+            filter_memory: metrics
+                .gauge("atoll_edge_filter_memory_bytes", "Memory of the VMs of WebAssembly filters"),
             flooded_apps: metrics
                 .gauge("atoll_edge_flooded_apps", "Apps whose adaptive defense sheds requests"),
         }

@@ -4,6 +4,7 @@ use super::adaptive::AppDefense;
 use super::locked;
 use atoll_model::protection::Adaptive;
 use atoll_routing::limit::{Tenant, counter_of};
+use atoll_wasm::Telemetry;
 use aws_lc_rs::hmac;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -36,6 +37,8 @@ pub(crate) struct App {
     pub(crate) key: hmac::Key,
     learner: Mutex<Weak<AppDefense>>,
     rules: Mutex<BTreeMap<String, Tally>>,
+    /// By the filter's name, with the digest of its module.
+    filters: Mutex<BTreeMap<String, (String, Weak<Telemetry>)>>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -75,6 +78,7 @@ impl Apps {
                 key,
                 learner: Mutex::default(),
                 rules: Mutex::default(),
+                filters: Mutex::default(),
             });
             known.insert(name, Arc::downgrade(&app));
             app
@@ -100,17 +104,45 @@ impl Apps {
         known.values().filter_map(Weak::upgrade).filter_map(of_app).collect()
     }
 
+    /// Sorted by name.
+    pub(crate) fn all(&self) -> Vec<Arc<App>> {
+        let mut apps: Vec<_> = locked(&self.known).values().filter_map(Weak::upgrade).collect();
+        apps.sort_by(|a, b| a.name.cmp(&b.name));
+        apps
+    }
+
     /// What `atoll protection` shows.
     pub(crate) fn describe(&self, name: &str) -> Value {
         let Some(app) = locked(&self.known).get(name).and_then(Weak::upgrade) else {
             return json!({ "rules": {} });
         };
         let adaptive = locked(&app.learner).upgrade().map(|learner| learner.status());
-        json!({ "rules": *locked(&app.rules), "adaptive": adaptive })
+        let filters = app.filters().into_iter();
+        let filters: Value = filters
+            .map(|(name, own)| (name, json!({ "metrics": own.metrics(), "log": own.lines() })))
+            .collect();
+        json!({ "rules": *locked(&app.rules), "adaptive": adaptive, "filters": filters })
     }
 }
 
 impl App {
+    /// A filter's logs and metrics last as long as its module stays the same.
+    pub(crate) fn filter_telemetry(&self, name: &str, digest: &str) -> Arc<Telemetry> {
+        let mut filters = locked(&self.filters);
+        filters.retain(|_, (_, telemetry)| telemetry.strong_count() > 0);
+        let known = filters.get(name).filter(|(known, _)| known == digest);
+        let telemetry = known.and_then(|(_, telemetry)| telemetry.upgrade()).unwrap_or_default();
+        filters.insert(name.to_owned(), (digest.to_owned(), Arc::downgrade(&telemetry)));
+        telemetry
+    }
+
+    pub(crate) fn filters(&self) -> Vec<(String, Arc<Telemetry>)> {
+        locked(&self.filters)
+            .iter()
+            .filter_map(|(name, (_, telemetry))| Some((name.clone(), telemetry.upgrade()?)))
+            .collect()
+    }
+
     pub(crate) fn record(&self, rule: &str, event: Event) {
         let mut rules = locked(&self.rules);
         if rules.len() >= RULES_MAX && !rules.contains_key(rule) {

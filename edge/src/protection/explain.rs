@@ -1,6 +1,7 @@
 //! Explains what the protections would do with a request. Nothing is counted, and no credentials are verified.
 
 use super::addresses::{Client, objection};
+use super::filters::Filter;
 use super::firewall::Firewall;
 use super::rules::HostRules;
 use super::{Protections, Tables};
@@ -85,6 +86,18 @@ fn of_rules(
             .deciding(domain, request)
             .map(|rule| step(&rule.name, of_firewall(&rule.does, own, request))),
     );
+    steps.extend(rules.filters.matching(domain, request).map(|rule| step(&rule.name, of_filter(&rule.does))));
+}
+
+fn of_filter(filter: &Filter) -> (String, Option<Reason>) {
+    let digest = filter.spec.bundle.as_ref().map_or("", |bundle| &bundle.digest);
+    let mode = if filter.spec.fail_open { "open" } else { "closed" };
+    match filter.module.get() {
+        Ok(_) => {
+            (format!("runs module {digest:.12}, which may change or answer the request; fails {mode}"), None)
+        }
+        Err(why) => (why, None),
+    }
 }
 
 fn of_limit(spec: &LimitRule) -> String {

@@ -3,9 +3,11 @@
 use super::activity::App;
 use super::adaptive::AppDefense;
 use super::auth::Auth;
+use super::filters::Filter;
 use super::firewall::Firewall;
 use super::limits::Limit;
 use super::{Protections, TableError};
+use arc_swap::ArcSwapOption;
 use atoll_model::protection::{AccessRule, Adaptive, Protection};
 use atoll_model::route::RouteMatch;
 use atoll_routing::condition::{Outcome, RequestAttributes};
@@ -23,6 +25,12 @@ pub(crate) struct Rule<T> {
     domains: Vec<String>,
     matcher: Matcher,
     pub(crate) does: T,
+}
+
+impl<T> Rule<T> {
+    pub(crate) fn may_match(&self, facts: &impl RequestAttributes) -> bool {
+        self.matcher.test(facts).may_hold()
+    }
 }
 
 /// The rules of one kind, in their order.
@@ -81,6 +89,9 @@ pub(crate) struct HostRules {
     pub(crate) adaptive: Rules<(Adaptive, Arc<AppDefense>)>,
     pub(crate) auth: Rules<Auth>,
     pub(crate) firewall: Rules<Firewall>,
+    pub(crate) filters: Rules<Filter>,
+    /// The rules whose filters still run, until the modules of these are loaded.
+    previous: ArcSwapOption<Self>,
 }
 
 impl HostRules {
@@ -96,6 +107,8 @@ impl HostRules {
             adaptive: Rules(Vec::new()),
             auth: Rules(Vec::new()),
             firewall: Rules(Vec::new()),
+            filters: Rules(Vec::new()),
+            previous: ArcSwapOption::empty(),
         };
         for section in &host.protection {
             let protection: Protection = serde_json::from_str(&section.rules)?;
@@ -103,8 +116,40 @@ impl HostRules {
                 return Err(TableError::Invalid(format!("{field}: {what}")));
             }
             rules.add(&section.domains, &protection, protections);
+            for rule in &protection.filters {
+                let filter = Filter::new(rule, &rules.app, &protections.modules)
+                    .ok_or_else(|| TableError::Invalid("a filter has no module".to_owned()))?;
+                rules.filters.add(format!("filter {}", rule.name()), &section.domains, &rule.matched, filter);
+            }
         }
         Ok(Some(rules))
+    }
+
+    /// Lets the filters of `before` run while new modules are fetched, so that no request waits for control. A filter
+    /// for other requests may be there to keep them out, and is waited for.
+    pub(crate) fn succeeding(self, before: Option<&Arc<Self>>) -> Self {
+        fn scope(rule: &Rule<Filter>) -> (&[String], &RouteMatch) {
+            (&rule.domains, &rule.does.spec.matched)
+        }
+        let before = before.filter(|before| {
+            !self.has_modules() && before.filters.iter().map(scope).eq(self.filters.iter().map(scope))
+        });
+        self.previous.store(before.map(|before| before.stand_in().unwrap_or_else(|| Arc::clone(before))));
+        self
+    }
+
+    /// The rules whose filters run in place of these.
+    pub(crate) fn stand_in(&self) -> Option<Arc<Self>> {
+        let previous = self.previous.load_full()?;
+        if self.has_modules() {
+            self.previous.store(None);
+            return None;
+        }
+        Some(previous)
+    }
+
+    fn has_modules(&self) -> bool {
+        self.filters.iter().all(|rule| rule.does.module.get().is_ok())
     }
 
     /// Whether a rule wants credentials of the request.

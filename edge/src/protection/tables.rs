@@ -63,6 +63,14 @@ impl Tables {
                 return Err(format!("the cluster `{cluster}` is not known yet"));
             }
         }
+        for filter in rules.filters.iter().map(|rule| &rule.does) {
+            filter.module.get()?;
+            filter
+                .spec
+                .secrets
+                .values()
+                .try_for_each(|name| self.secret(protections, &rules.app.name, name).map(drop))?;
+        }
         if rules.firewall.iter().any(|rule| rule.does.is_on()) {
             protections.firewall.loaded()?;
         }

@@ -6,6 +6,7 @@ use super::route::RouteTarget;
 use crate::state::{BufferBudget, Worker};
 use atoll_model::Reason;
 use atoll_proxy::http::answer::LocalReply;
+use atoll_proxy::http::body::replay::MemoryReservation;
 use atoll_proxy::http::upgrade::Upgrade;
 use atoll_proxy::{Body, BodyError, BodyFault, Exchange};
 use atoll_routing::limit::Tenant;
@@ -14,6 +15,7 @@ use http::Request;
 use http::header::CONTENT_TYPE;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::BodyExt as _;
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -74,16 +76,23 @@ fn length_of(frame: &Frame<Bytes>) -> u64 {
 }
 
 /// The memory that a body holds.
-struct BufferPermit {
-    worker: Rc<Worker>,
+#[derive(Debug)]
+pub(super) struct BufferPermit {
+    budget: Rc<RefCell<BufferBudget>>,
     org: Tenant,
     bytes: u64,
 }
 
 impl BufferPermit {
-    /// Returns whether there is room for more. An organization may take as much as it leaves to the others.
+    pub(super) fn new(budget: &Rc<RefCell<BufferBudget>>, org: &str) -> Self {
+        Self { budget: Rc::clone(budget), org: Tenant::named(org), bytes: 0 }
+    }
+}
+
+impl MemoryReservation for BufferPermit {
+    /// An organization may take as much as it leaves to the others.
     fn grow(&mut self, bytes: u64) -> bool {
-        let BufferBudget { all, by_org } = &mut *self.worker.buffered.borrow_mut();
+        let BufferBudget { all, by_org } = &mut *self.budget.borrow_mut();
         let own = by_org.entry(self.org).or_default();
         (self.bytes, *all, *own) = (self.bytes + bytes, *all + bytes, *own + bytes);
         *all + *own <= 2 * HELD_BYTES_MAX || self.bytes <= SMALL_BYTES_MAX
@@ -92,7 +101,7 @@ impl BufferPermit {
 
 impl Drop for BufferPermit {
     fn drop(&mut self) {
-        let mut buffered = self.worker.buffered.borrow_mut();
+        let mut buffered = self.budget.borrow_mut();
         buffered.all -= self.bytes;
         buffered.by_org.entry(self.org).and_modify(|own| *own -= self.bytes);
     }
@@ -128,7 +137,7 @@ pub(super) async fn read_ahead(
 }
 
 /// Whether the client may wait for the instance's messages before it sends more.
-fn is_rpc_stream(request: &Request<Body>) -> bool {
+pub(super) fn is_rpc_stream(request: &Request<Body>) -> bool {
     let kind = request.headers().get(CONTENT_TYPE).map(|kind| kind.as_bytes()).unwrap_or_default();
     let is_rpc = kind.starts_with(b"application/grpc") || kind.starts_with(b"application/connect+");
     is_rpc && request.body().size_hint().exact().is_none()
@@ -166,6 +175,19 @@ pub(crate) async fn peek(
     }
 }
 
+/// Returns all of a body, which keeps it.
+pub(super) async fn whole(of: (&Rc<Worker>, &str), body: &mut Body, bytes_max: u64) -> Result<Bytes, Reason> {
+    if body.size_hint().lower() > bytes_max {
+        return Err(Reason::BodyTooLarge);
+    }
+    match read(of, body, bytes_max + 1, PEEK_TIME_MAX).await? {
+        (bytes, BufferEnd::Ended) => Ok(bytes),
+        (_, BufferEnd::Enough) => Err(Reason::BodyTooLarge),
+        (_, BufferEnd::NoRoom) => Err(Reason::EdgeFull),
+        (_, BufferEnd::Late) => Err(Reason::RequestTimeout),
+    }
+}
+
 /// Why no more of a body was read.
 #[derive(Debug, PartialEq, Eq)]
 enum BufferEnd {
@@ -183,7 +205,7 @@ async fn read(
     bytes_max: u64,
     time_max: Duration,
 ) -> Result<(Bytes, BufferEnd), Reason> {
-    let mut held = BufferPermit { worker: Rc::clone(worker), org: Tenant::named(org), bytes: 0 };
+    let mut held = BufferPermit::new(&worker.buffered, org);
     let (mut rest, mut data, mut trailers) = (std::mem::take(body), Vec::new(), None);
     let reading = async {
         while held.bytes < bytes_max {

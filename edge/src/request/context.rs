@@ -44,6 +44,8 @@ pub(crate) struct RequestContext {
     log: RequestLog,
     /// The request's share of the edge's capacity, held until its whole response is sent.
     admission: Option<Admission>,
+    /// A digest of the fields that filters have changed, until the request is routed.
+    pub(super) filter_variant: Option<Arc<str>>,
 }
 
 /// What is known when the request arrives.
@@ -165,6 +167,7 @@ impl RequestContext {
             },
             worker: Rc::clone(worker),
             admission: None,
+            filter_variant: None,
         });
         context.note_user_agent(request.headers());
         context

@@ -3,10 +3,12 @@
 //! Everything is worked out before the request leaves, because its templates are about the request alone.
 
 use super::edge_reply;
+use super::read_your_writes::RegionCookie;
 use super::route::{RequestFacts, RouteMatch, RouteTarget, with_path};
 use super::sticky::StickyCookie;
 use atoll_model::Reason;
 use atoll_model::route::{HeaderChanges, RouteSpec, Sticky, StickyBy, Template};
+use atoll_process::clock::unix_ms;
 use atoll_proxy::Body;
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::headers;
@@ -119,6 +121,7 @@ pub(crate) struct ResponseEdits {
     varies_by_origin: bool,
     restore: Option<ReverseRewrite>,
     cookie: Option<StickyCookie>,
+    region_cookie: Option<RegionCookie>,
     /// Answers errors with the app's own pages.
     pub(crate) route: Option<Arc<Route>>,
 }
@@ -147,6 +150,10 @@ impl ResponseEdits {
         }
         self.fields.apply(fields);
         if let Some(cookie) = self.cookie.as_ref().and_then(|cookie| cookie.value(answered)) {
+            fields.append(SET_COOKIE, cookie);
+        }
+        let written = self.region_cookie.as_ref().filter(|_| answered.contains_key(headers::REGION));
+        if let Some(cookie) = written.and_then(|cookie| cookie.value(unix_ms())) {
             fields.append(SET_COOKIE, cookie);
         }
         if self.varies_by_origin {
@@ -286,9 +293,15 @@ pub(super) fn of_match(
     let may_change = |sticky: &&Sticky| {
         sticky.by == StickyBy::Cookie && (sticky.instance || !route_match.session.is_known)
     };
+    let key = || routed.host.settings().map(|settings| settings.cookie_key.clone()).unwrap_or_default();
+    response.region_cookie = spec
+        .region
+        .clone()
+        .zip(spec.read_your_writes_ms)
+        .map(|(region, lifetime_ms)| RegionCookie { region, lifetime_ms, key: key(), is_secure });
     response.cookie = spec.sticky.as_ref().filter(may_change).map(|sticky| StickyCookie {
         sticky: sticky.clone(),
-        key: routed.host.settings().map(|settings| settings.cookie_key.clone()).unwrap_or_default(),
+        key: key(),
         session: route_match.session.clone(),
         target: route_match.target(&routed.cluster.to.text),
         is_secure,
@@ -361,6 +374,7 @@ fn with_cors(
         varies_by_origin: spec.cors.is_some(),
         restore: None,
         cookie: None,
+        region_cookie: None,
         route: (!spec.errors.is_empty()).then(|| Arc::clone(route)),
     }
 }

@@ -49,6 +49,25 @@ impl ClientRequests {
         }
     }
 
+    /// Like [`Self::slow_path`], for a caller that goes on with the response. The exchange keeps what it takes to refuse
+    /// the request afterwards.
+    pub(super) async fn respond_in_place(
+        &self,
+        exchange: &mut Exchange,
+        pending: PendingRequest,
+        context: &mut RequestContext,
+    ) -> Result<Response<Body>, LocalReply> {
+        let request = &exchange.request;
+        let (method, uri) = (request.method().clone(), request.uri().clone());
+        let kept = [ACCEPT, http::header::ORIGIN]
+            .map(|name| request.headers().get(&name).cloned().map(|value| (name, value)));
+        let event_ping = pending.routed.cluster.to.rules.limits.event_ping();
+        let answered = self.respond(exchange, pending, context).await;
+        (*exchange.request.method_mut(), *exchange.request.uri_mut()) = (method, uri);
+        exchange.request.headers_mut().extend(kept.into_iter().flatten());
+        answered.map(|response| events::keep_alive(response, event_ping))
+    }
+
     /// Takes the exchange by reference, as the steps below do, because each future that has it makes all around it
     /// larger.
     async fn respond(

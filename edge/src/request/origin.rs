@@ -2,18 +2,19 @@
 
 use super::context::RequestContext;
 use super::route::{RouteMatch, RouteTarget};
-use super::{edge_reply, query};
+use super::{edge_reply, query, replay};
 use crate::state::Worker;
 use crate::state::views::{Cluster, Snapshot};
 use atoll_cache::fetch::{Origin, OriginResponse};
 use atoll_cache::key::Key;
 use atoll_cache::status::CacheStatus;
-use atoll_model::{Hop, Reason, Tier};
+use atoll_model::{Hop, Reason, RegionName, Tier};
 use atoll_proxy::forward::request::RegionAffinity;
 use atoll_proxy::http::answer::{self, LocalReply};
 use atoll_proxy::http::client::timeout_margin;
 use atoll_proxy::http::headers;
 use atoll_proxy::http::upgrade::Upgrade;
+use atoll_proxy::in_place::boxed;
 use atoll_proxy::{AttemptCounter, Body, Downstream, UpstreamRequest};
 use atoll_routing::routes::Subset;
 use atoll_routing::tier::{self, NextTier, TierRequester};
@@ -33,6 +34,8 @@ pub(crate) struct RegionalOrigin {
     /// The revisions that may serve it, with their regions; `None`: all.
     subset: Option<Arc<Subset>>,
     affinity: Option<Rc<RegionAffinity>>,
+    /// The only region that may serve it.
+    region: Option<RegionName>,
     /// Whether only edges that know the app's routes can be asked.
     needs_routes: bool,
     /// Whether a response is stored whichever revision made it. A canary may not run in the nearest region yet, and its
@@ -62,6 +65,7 @@ impl RegionalOrigin {
     ) -> Self {
         let is_plain = routed.page.is_none()
             && !routed.is_for_canary()
+            && routed.filter_variant.is_none()
             && routed.route_match.as_ref().is_none_or(RouteMatch::is_plain);
         let tier = routed.rule.as_ref().map_or_else(Tier::default, |rule| rule.tier);
         Self {
@@ -69,6 +73,7 @@ impl RegionalOrigin {
             cluster: Arc::clone(&routed.cluster),
             subset: routed.route_match.as_ref().and_then(|route_match| route_match.subset.clone()),
             affinity: routed.affinity().map(Rc::new),
+            region: routed.only_region().cloned(),
             tries,
             tier: if is_plain { tier } else { Tier::None },
             needs_routes: routed.route_match.is_some(),
@@ -86,6 +91,7 @@ impl RegionalOrigin {
             cluster: Arc::clone(cluster),
             subset: None,
             affinity: None,
+            region: None,
             tries: Rc::default(),
             tier: Tier::None,
             needs_routes: false,
@@ -102,6 +108,7 @@ impl RegionalOrigin {
         let mut outgoing =
             UpstreamRequest::new(head, body, Arc::clone(&self.cluster.to), self.interim.clone());
         outgoing.affinity.clone_from(&self.affinity);
+        replay::keep_body(&self.worker, &self.cluster, &outgoing);
         outgoing
     }
 
@@ -111,10 +118,13 @@ impl RegionalOrigin {
         let regions = self.subset.as_ref().map_or(&*self.cluster.regions, |subset| &subset.regions);
         let summaries = || self.worker.shared.views.load().summaries.of(&to.text).cloned();
         let forward = || self.worker.regions.forward(summaries, regions, outgoing, &self.tries);
-        if regions.len() == 1 {
+        if regions.len() == 1 || self.region.is_some() {
             outgoing.turn_to_last_resort();
         }
         let attempts = pin!(async {
+            if let Some(region) = &self.region {
+                return boxed(|| self.worker.regions.forward_to(region, outgoing, &self.tries)).await;
+            }
             match forward().await {
                 // No region has room. The request may wait in the nearest one.
                 Err(made) if made.is_full() && outgoing.turn_to_last_resort() => forward().await,
@@ -122,6 +132,12 @@ impl RegionalOrigin {
             }
         });
         let mut response = outgoing.within_limits(Hop::Edge, attempts).await?.response;
+        if replay::directive_of(response.headers()).is_some() {
+            let replaying =
+                boxed(|| replay::replay(&self.worker, &self.cluster, outgoing, response, &self.tries));
+            let response = outgoing.within_limits(Hop::Edge, pin!(replaying)).await?;
+            return Ok(marked_as_replayed(split_internal_fields(outgoing.limited(response))));
+        }
         let pin = self.affinity.as_ref().and_then(|_| response.headers_mut().remove(headers::PIN));
         let mut fetched = split_internal_fields(outgoing.limited(response));
         if let Some(pin) = pin {
@@ -281,7 +297,15 @@ fn split_fields_of_edge(mut response: Response<Body>) -> OriginResponse {
         // Edges of version 0.1 store some responses together with the cookie that they set.
         response.headers_mut().remove(SET_COOKIE);
     }
-    OriginResponse { last_purge, from_edge: true, ..split_internal_fields(response) }
+    let is_replayed = response.headers().contains_key(headers::REPLAY_SOURCE);
+    let fetched = OriginResponse { last_purge, from_edge: true, ..split_internal_fields(response) };
+    if is_replayed { marked_as_replayed(fetched) } else { fetched }
+}
+
+/// Keeps a response out of all caches: the instance decides for each request whether it is replayed.
+fn marked_as_replayed(mut fetched: OriginResponse) -> OriginResponse {
+    fetched.hop_fields.insert(headers::REPLAY_SOURCE, HeaderValue::from_static("1"));
+    fetched
 }
 
 /// The response to a request that no edge would send like that.

@@ -3,6 +3,7 @@
 mod adaptive;
 pub(super) mod auth;
 mod check;
+mod filters;
 mod firewall;
 mod limits;
 mod steps;
@@ -10,13 +11,17 @@ mod steps;
 use super::context::RequestContext;
 use super::route::{self, RequestFacts, RouteDecision};
 use super::{ClientRequests, FastPath, edge_reply, edits};
+use crate::protection::HostRules;
 use crate::state::views::Snapshot;
 use atoll_model::Reason;
 use atoll_proxy::http::answer::LocalReply;
+use atoll_proxy::in_place::boxed;
+use atoll_proxy::net::admission::Admission;
 use atoll_proxy::{Body, Exchange};
 use atoll_routing::hosts::{HostMatch, VirtualHost};
 use atoll_routing::routes::{Route, preflight};
-use check::{CheckContext, Refusal};
+use check::{CheckContext, CheckResult, Refusal};
+use filters::FilterChain;
 use http::{Method, Response};
 use std::sync::Arc;
 use steps::ScreeningResult;
@@ -114,10 +119,20 @@ impl ClientRequests {
                 return Ok(FastPath::Done(response));
             }
             let admission = self.admit()?;
-            let examined = CheckContext::new(&self.worker, &snapshot, &host).examine(exchange, context).await;
-            drop(admission);
-            match examined {
-                Ok(()) => return self.route(&snapshot, host, exchange, context),
+            let check = CheckContext::new(&self.worker, &snapshot, &host);
+            let examined = check.examine(exchange, context).await;
+            let has_filters =
+                check.rules.is_some_and(|rules| rules.filters.of(check.domain).next().is_some());
+            let filtered = match examined {
+                Ok(()) if has_filters => boxed(|| self.filtered(&check, admission, exchange, context)).await,
+                Ok(()) => {
+                    drop(admission);
+                    return self.route(&snapshot, host, exchange, context);
+                }
+                Err(refusal) => Err(refusal),
+            };
+            match filtered {
+                Ok(answered) => return answered.map(FastPath::Done),
                 Err(refusal) => refusal,
             }
         };
@@ -129,6 +144,42 @@ impl ClientRequests {
         drop(snapshot);
         refusal.linger(shared).await;
         answer(*refusal, context).map(FastPath::Done)
+    }
+
+    /// Serves a request between its filters' callbacks. The cache is inside: it sees the request as the filters have
+    /// left it, and the response before they get it.
+    async fn filtered(
+        &self,
+        check: &CheckContext<'_>,
+        admission: Admission,
+        exchange: &mut Exchange,
+        context: &mut RequestContext,
+    ) -> CheckResult<Result<Response<Body>, LocalReply>> {
+        let stand_in = check.rules.and_then(HostRules::stand_in);
+        let mut chain = FilterChain::new(check, exchange);
+        let reply = chain.on_request(stand_in.as_deref().or(check.rules), exchange, context).await?;
+        let routed = match reply {
+            Some(reply) => {
+                context.admit(admission);
+                Ok(FastPath::Done(reply))
+            }
+            None => {
+                drop(admission);
+                self.route(check.snapshot, check.host.clone(), exchange, context)
+            }
+        };
+        let response = match routed {
+            Ok(FastPath::Done(response)) => Ok(response),
+            Ok(FastPath::Pending(pending)) => {
+                boxed(|| self.respond_in_place(exchange, pending, context)).await
+            }
+            Ok(FastPath::Stopped(_)) => Err(edge_reply(Reason::Internal)),
+            Err(refusal) => Err(refusal),
+        };
+        match response {
+            Ok(response) => chain.on_response(response, exchange, context).await.map(Ok),
+            Err(refusal) => Ok(Err(refusal)),
+        }
     }
 }
 

@@ -44,6 +44,7 @@ pub(super) async fn lookup(
         && !overrides_method(request.headers())
         && !super::normalize::has_own_spelling(request)
         && !super::is_personal(request)
+        && routed.written_region.is_none()
         && rule_allows;
     if !is_for_cache {
         return Ok(None);

@@ -1,7 +1,7 @@
 //! Decides where a request goes: virtual host, route, cluster and cache rule.
 
-use super::edge_reply;
 use super::sticky::{Pin, Session, tag};
+use super::{edge_reply, read_your_writes};
 use crate::protection::Client;
 use crate::state::EdgeState;
 use crate::state::views::release::Track;
@@ -12,6 +12,7 @@ use atoll_cache::object::Resource;
 use atoll_model::balance::Algorithm;
 use atoll_model::route::Fault;
 use atoll_model::{CacheRule, ClientTag, Reason, RegionName, Share};
+use atoll_process::clock::unix_ms;
 use atoll_proxy::forward::counts::COHORTS;
 use atoll_proxy::forward::request::RegionAffinity;
 use atoll_proxy::http::answer::LocalReply;
@@ -42,6 +43,10 @@ pub(crate) struct RouteTarget {
     pub(super) track: Option<Track>,
     /// Whether chance alone has decided about the track, so that the client had no say in it.
     is_drawn: bool,
+    /// The region in which the client has just written. The request goes there, and past the cache.
+    pub(super) written_region: Option<RegionName>,
+    /// A digest of the request's fields that filters have changed.
+    pub(super) filter_variant: Option<Arc<str>>,
 }
 
 /// A route of the app's own that has matched a request, and the target that it has chosen.
@@ -294,8 +299,13 @@ fn routed(
     let page = pages.and_then(|pages| pages.revision_for(facts).cloned());
     let release = cluster.release.as_ref().filter(|_| !is_selected && page.is_none());
     let track = release.map(|release| release.stable());
+    let settings = host.virtual_host().settings().filter(|settings| settings.routes.has_read_your_writes());
+    let written_region =
+        settings.and_then(|settings| read_your_writes::region_of(settings, facts, unix_ms()));
     Ok(RouteTarget {
         host: Arc::clone(host.virtual_host()),
+        written_region,
+        filter_variant: None,
         cluster,
         rule,
         route_match,
@@ -340,8 +350,16 @@ impl RouteTarget {
         }
     }
 
-    /// What keeps a sticky client in its instance's region.
+    /// The region that the route names.
+    pub(super) fn only_region(&self) -> Option<&RegionName> {
+        self.route_match.as_ref()?.route.spec.as_ref()?.region.as_ref()
+    }
+
+    /// What keeps a client in the region of its write, or a sticky one in that of its instance.
     pub(super) fn affinity(&self) -> Option<RegionAffinity> {
+        if self.written_region.is_some() {
+            return Some(RegionAffinity { key: rand::random(), region: self.written_region.clone() });
+        }
         let route_match = self.route_match.as_ref().filter(|route_match| route_match.is_by_instance())?;
         let region = self
             .pin()
@@ -376,11 +394,17 @@ impl RouteTarget {
 
     /// Whether the cache may handle the request, by its kind and by the app's rule.
     pub(crate) fn may_cache(&self, facts: &RequestFacts<'_>) -> bool {
-        is_for_cache(facts.request) && rule_allows_cache(self.rule.as_deref(), facts)
+        is_for_cache(facts.request)
+            && self.written_region.is_none()
+            && rule_allows_cache(self.rule.as_deref(), facts)
     }
 
-    /// The regions that may serve the request.
+    /// The regions that are to serve the request.
     pub(crate) fn regions(&self) -> &[RegionName] {
+        let written = || self.written_region.as_ref().filter(|region| self.cluster.regions.contains(region));
+        if let Some(region) = self.only_region().or_else(written) {
+            return std::slice::from_ref(region);
+        }
         let subset = self.route_match.as_ref().and_then(|route_match| route_match.subset.as_deref());
         subset.map_or(&self.cluster.regions, |subset| &subset.regions)
     }
@@ -393,6 +417,10 @@ impl RouteTarget {
                 Some(route_match) => key_host(&self.host, &route_match.route, route_match.part).into(),
                 None => (*self.host.id).into(),
             };
+        let host = match &self.filter_variant {
+            Some(variant) => of_variant(&host, variant).into(),
+            None => host,
+        };
         match (&self.page, &self.track) {
             (Some(page), _) => of_page(&host, page).into(),
             (None, Some(Track::Canary(revision))) => of_canary(&host, revision).into(),
@@ -424,6 +452,11 @@ fn key_host(host: &VirtualHost, route: &Route, part: usize) -> String {
     format!("{}/{:x}/{part}", host.id, route.id)
 }
 
+/// The first part of cache keys for requests that filters have changed in the same way.
+fn of_variant(host: &str, variant: &str) -> String {
+    format!("{host}+{variant}")
+}
+
 /// The first part of cache keys for what the pages of a revision load.
 fn of_page(host: &str, revision: &str) -> String {
     format!("{host}@{revision}")
@@ -443,6 +476,9 @@ pub(crate) fn key_hosts(routed: &RouteTarget, authority: &str, name: &str, path:
         let routes =
             settings.routes.of(domain, port_of(authority, true)).filter(|route| route.takes_path(path));
         all.extend(routes.flat_map(|route| (0..route.ways()).map(|part| key_host(host, route, part))));
+    }
+    if let Some(variant) = &routed.filter_variant {
+        all.extend(all.clone().iter().map(|host| of_variant(host, variant)));
     }
     let revisions = routed.cluster.pages.iter().flat_map(|pages| pages.revisions());
     let of_pages: Vec<String> =

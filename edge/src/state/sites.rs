@@ -3,7 +3,7 @@
 mod history;
 mod loader;
 
-pub(crate) use loader::{SiteLoader, read_or_remove};
+pub(crate) use loader::SiteLoader;
 
 use arc_swap::ArcSwapOption;
 use atoll_bundle::Digest;

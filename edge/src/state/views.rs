@@ -16,7 +16,9 @@ use arc_swap::ArcSwap;
 use atoll_cache::counts::{AppCounts, Counts};
 use atoll_cache::shareable::CacheabilityEstimate;
 use atoll_gossip::{Applier, Entry, Owner};
-use atoll_model::{ClusterName, Kind, Listener, NodeName, RegionName, Role, RouteSpec, Selector};
+use atoll_model::{
+    AppProtocol, ClusterName, Kind, Listener, NodeName, RegionName, Role, RouteSpec, Selector,
+};
 use atoll_proxy::Destination;
 use atoll_proxy::forward::journal::Journal;
 use atoll_proxy::forward::regions::{BadAddress, Gateway, Gateways, Summaries};
@@ -52,6 +54,12 @@ pub(crate) struct Cluster {
     pub(crate) release: Option<Arc<ReleaseSplit>>,
     /// Set if the edge serves it from its disk.
     pub(crate) site: Option<Arc<SiteSlot>>,
+    /// Whether gateways accept an edge's requests for it.
+    pub(crate) is_public: bool,
+    pub(crate) is_external: bool,
+    pub(crate) is_postgres: bool,
+    /// Who may call it, and so have requests replayed to it.
+    pub(crate) allow: Box<[record::AllowRule]>,
 }
 
 /// What selects the addresses at which domains are served.
@@ -288,6 +296,7 @@ impl ViewWriter {
         }
         body.routes.append(&mut body.restricted_routes);
         let rules = HostRules::of(&body, &self.protections)?;
+        let rules = rules.map(|rules| rules.succeeding(self.working.protection.hosts.get(&entry.key)));
         let settings = settings_of(&mut body)?;
         let routes: Vec<Route> =
             body.routes.into_iter().map(|one| route(one, &self.working)).collect::<Result<_, _>>()?;
@@ -350,6 +359,9 @@ impl ViewWriter {
         let pages = body.open_pages.take().map(|pages| Arc::new(OpenPages::from(pages)));
         let release = ReleaseSplit::of(&body).map(Arc::new);
         let site = body.site.take();
+        let (is_public, is_external, allow) =
+            (body.public, body.outside.is_some(), std::mem::take(&mut body.allow).into());
+        let is_postgres = body.app_protocol == AppProtocol::Postgres.as_str();
         let policy = body.policy_of(&entry.key)?;
         let site = self.views.sites.want(&entry.key, site);
         let known = self.working.clusters.get(&entry.key);
@@ -359,7 +371,20 @@ impl ViewWriter {
         let name = Arc::clone(&to.text);
         let shareable = known.map(|known| Arc::clone(&known.shareable)).unwrap_or_default();
         let counts = self.counts.of(&app);
-        let cluster = Cluster { regions, to, app, counts, shareable, pages, release, site };
+        let cluster = Cluster {
+            regions,
+            to,
+            app,
+            counts,
+            shareable,
+            pages,
+            release,
+            site,
+            is_public,
+            is_external,
+            is_postgres,
+            allow,
+        };
         self.working.clusters.insert_shared(&name, Arc::new(cluster));
         self.listen(&entry.key, listeners);
         Ok(())

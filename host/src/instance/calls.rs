@@ -6,6 +6,7 @@ use crate::supervisor::{Demand, Event};
 use crate::telemetry::spec_of;
 use atoll_model::ClusterName;
 use atoll_wire::sidecar::{Call, SidecarStatus};
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::io;
 use tracing::{info, warn};
@@ -14,11 +15,17 @@ use tracing::{info, warn};
 const WANTS_MAX: usize = 64;
 /// Identifies the forward proxy among the holders of ports. No variable has this name.
 const PROXY: &str = "proxy";
+/// The same for the xDS server.
+const XDS: &str = "xds";
 
 impl Instance {
     /// Whether the program makes calls through its sidecar.
     pub(super) fn makes_calls(&self) -> bool {
-        !self.saved.calls.is_empty() || self.saved.spec.has_proxy() || self.saved.is_isolated
+        !self.saved.calls.is_empty() || self.calls_by_name()
+    }
+
+    fn calls_by_name(&self) -> bool {
+        self.saved.spec.has_proxy() || self.saved.spec.xds || self.saved.is_isolated
     }
 
     /// The variables that tell the program where its sidecar listens.
@@ -38,6 +45,16 @@ impl Instance {
             let direct = "localhost,127.0.0.1,::1";
             variables.extend(["no_proxy", "NO_PROXY"].map(|name| (name.to_owned(), direct.to_owned())));
         }
+        if let Some(port) = self.saved.xds_port {
+            let server = json!({
+                "server_uri": format!("127.0.0.1:{port}"),
+                "channel_creds": [{ "type": "insecure" }],
+                "server_features": ["xds_v3"],
+            });
+            let bootstrap = json!({ "xds_servers": [server], "node": { "id": self.saved.instance } });
+            variables.push(("GRPC_XDS_BOOTSTRAP_CONFIG".to_owned(), bootstrap.to_string()));
+            variables.push(("ATOLL_XDS_PORT".to_owned(), port.to_string()));
+        }
         variables
     }
 
@@ -56,6 +73,13 @@ impl Instance {
             match self.saved.proxy_port {
                 0 => self.saved.proxy_port = ports.take(&holder)?,
                 port => ports.hold(&holder, port),
+            }
+        }
+        if self.saved.spec.xds {
+            let holder = format!("{instance}#{XDS}");
+            match self.saved.xds_port {
+                None => self.saved.xds_port = Some(ports.take(&holder)?),
+                Some(port) => ports.hold(&holder, port),
             }
         }
         Ok(())
@@ -90,7 +114,7 @@ impl Instance {
 
     pub(super) fn listener_ports(&self) -> impl Iterator<Item = u16> {
         let proxy = Some(self.saved.proxy_port).filter(|port| *port != 0);
-        self.saved.calls.iter().map(|call| call.port).chain(proxy)
+        self.saved.calls.iter().map(|call| call.port).chain(proxy).chain(self.saved.xds_port)
     }
 
     /// Replaces occupied ports. Returns true if there are new ones.
@@ -113,6 +137,9 @@ impl Instance {
         if is_taken(self.saved.proxy_port) {
             self.saved.proxy_port =
                 ports.take(&format!("{instance}#{PROXY}")).unwrap_or(self.saved.proxy_port);
+        }
+        if let Some(port) = self.saved.xds_port.as_mut().filter(|port| is_taken(**port)) {
+            *port = ports.take(&format!("{instance}#{XDS}")).unwrap_or(*port);
         }
         self.take_neighbours();
         true
@@ -139,6 +166,7 @@ impl Instance {
             new.sampling =
                 self.context.reporting.telemetry.exporter.sampling(spec_of(&new).as_ref()).map(Into::into);
             (new.calls, new.gateways, new.proxy_port) = (calls, gateways, proxy_port);
+            new.xds_port = self.saved.xds_port.map_or(0, u32::from);
             let changed = *state != new;
             *state = new;
             changed
@@ -166,7 +194,7 @@ impl Instance {
 
     /// Services that the program called by name; only those of its own organization.
     fn wanted_by_name(&self) -> Vec<ClusterName> {
-        if !self.saved.spec.has_proxy() && !self.saved.is_isolated {
+        if !self.calls_by_name() {
             return Vec::new();
         }
         let status = self.sidecar.status.borrow();

@@ -50,6 +50,11 @@ impl SidecarHandle {
             site: context.location.site.to_string(),
             protocol: saved.spec.protocol.as_str().to_owned(),
             ports: atoll_wire::named_ports(&saved.spec),
+            app_protocol: saved
+                .spec
+                .app_protocol
+                .map(|protocol| protocol.as_str().to_owned())
+                .unwrap_or_default(),
             hostname: saved.hostname(),
             egress: saved.spec.egress.iter().map(ToString::to_string).collect(),
             egress_inspected: saved.spec.egress_inspected.iter().map(Into::into).collect(),

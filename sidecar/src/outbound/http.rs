@@ -17,7 +17,7 @@ use atoll_proxy::sample::LogSampler;
 use atoll_proxy::{AttemptCounter, Body, Exchange, Handler, ProxyMetrics, UpstreamRequest};
 use egress::Egress;
 use http::header::{HOST, HeaderMap};
-use http::{Method, Response};
+use http::{Method, Response, StatusCode};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Instant;
@@ -73,7 +73,7 @@ impl Handler for ProxyHandler {
     }
 }
 
-fn not_internal(fields: &HeaderMap) -> Response<Body> {
+pub(super) fn not_internal(fields: &HeaderMap) -> Response<Body> {
     answer::error_page(Hop::Sidecar, Reason::NotInternal, fields, "")
 }
 
@@ -104,7 +104,7 @@ impl Caller {
         Some(found.map_or(CallTarget { name, port: None }, |found| found.target))
     }
 
-    async fn call(&self, target: &CallTarget, mut exchange: Exchange) -> Response<Body> {
+    pub(super) async fn call(&self, target: &CallTarget, mut exchange: Exchange) -> Response<Body> {
         let MeshName { cluster, selector } = &target.name;
         let request_id = prepare(exchange.request.headers_mut(), target);
         let span = self.telemetry.trace(SpanKind::Client, &mut exchange);
@@ -125,6 +125,10 @@ impl Caller {
             Ok(mut response) => {
                 Upgrade::complete(&mut response);
                 shown(response.headers_mut());
+                // Only edges replay. A caller that does not pass the field on must not take its write for done.
+                if response.status().is_success() && response.headers().contains_key(headers::REPLAY) {
+                    *response.status_mut() = StatusCode::CONFLICT;
+                }
                 response.map(|body| body.holding(admission))
             }
             Err(made) => self.refuse(made, cluster, &outgoing.head.headers, &request_id),
@@ -178,10 +182,10 @@ fn ensure_trace(fields: &mut HeaderMap) {
     fields.entry(headers::TRACEPARENT).or_insert_with(|| TraceContext::root().to_value());
 }
 
-/// Removes the platform's fields from a response, except those that name the region and the instance that responded.
+/// Removes the platform's fields from a response, except those that say who responded, or ask for a replay.
 fn shown(fields: &mut HeaderMap) {
     headers::strip_hop_by_hop(fields);
-    headers::strip_internal_except(fields, &[headers::REGION, headers::INSTANCE]);
+    headers::strip_internal_except(fields, &[headers::REGION, headers::INSTANCE, headers::REPLAY]);
 }
 
 #[cfg(test)]

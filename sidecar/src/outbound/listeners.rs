@@ -4,6 +4,7 @@ use super::connect;
 use super::http::egress;
 use super::http::{CallHandler, Caller, ProxyHandler};
 use super::tcp;
+use super::xds::{XdsHandler, XdsServer};
 use crate::state::Locality;
 use atoll_model::{ClusterName, Protocol};
 use atoll_process::Drain;
@@ -39,6 +40,7 @@ enum Purpose {
     Http(ClusterName),
     Tcp(ClusterName),
     Proxy,
+    Xds,
 }
 
 /// An open port. Dropping it cuts its connections; [`close`] lets them finish.
@@ -52,6 +54,7 @@ struct Listener {
 #[derive(Debug)]
 pub(crate) struct Listeners {
     caller: Rc<Caller>,
+    xds: Rc<XdsServer>,
     cap: ConnectionCap,
     limits: Rc<ServerLimits>,
     /// Where the ports are opened.
@@ -70,7 +73,15 @@ impl Listeners {
         };
         let cap = ConnectionCap::new(connections_max);
         let (wanted, open) = (BTreeMap::new(), BTreeMap::new());
-        Self { caller, cap, limits: Rc::new(limits), place: Locality::default(), wanted, open }
+        Self {
+            xds: XdsServer::new(Rc::clone(&caller)),
+            caller,
+            cap,
+            limits: Rc::new(limits),
+            place: Locality::default(),
+            wanted,
+            open,
+        }
     }
 
     pub(crate) fn limits(&self) -> Rc<ServerLimits> {
@@ -79,6 +90,7 @@ impl Listeners {
 
     /// Opens and closes ports as the host's state demands.
     pub(crate) fn update(&mut self, state: &SidecarState) {
+        self.xds.update(state);
         self.wanted = wanted(state);
         let (wanted, place) = (&self.wanted, Locality::of(state));
         // The ports of a container that has ended lead nowhere.
@@ -138,10 +150,10 @@ impl Listeners {
 
     fn accept(&self, socket: std::net::TcpListener, purpose: Purpose, drain: Drain) {
         let (caller, limits) = (Rc::clone(&self.caller), Rc::clone(&self.limits));
-        let during = drain.clone();
+        let (xds, during) = (Rc::clone(&self.xds), drain.clone());
         let on_connection = move |stream: TcpStream, peer: SocketAddr, permit: ConnectionPermit| {
             let (caller, limits) = (Rc::clone(&caller), Rc::clone(&limits));
-            let (purpose, drain) = (purpose.clone(), during.clone());
+            let (purpose, xds, drain) = (purpose.clone(), Rc::clone(&xds), during.clone());
             let metrics = caller.metrics.clone();
             spawn_task("call connection", &metrics, async move {
                 match purpose {
@@ -169,6 +181,9 @@ impl Listeners {
                             () = Box::pin(tunnel) => {}
                             () = drain.forced() => {}
                         }
+                    }
+                    Purpose::Xds => {
+                        Box::pin(serve(stream, peer, XdsHandler(xds), &limits, &caller.metrics, drain)).await;
                     }
                     Purpose::Proxy => {
                         let handler = ProxyHandler { caller: Rc::clone(&caller) };
@@ -202,6 +217,7 @@ fn wanted(state: &SidecarState) -> BTreeMap<u16, Purpose> {
         }
     }
     add(state.proxy_port, Purpose::Proxy);
+    add(state.xds_port, Purpose::Xds);
     wanted
 }
 

@@ -1,7 +1,9 @@
 //! Volumes and their backups.
 
 pub(crate) mod backups;
+pub(crate) mod database_protocols;
 pub(crate) mod databases;
+pub(crate) mod primary_region;
 pub(crate) mod volume_moves;
 pub(crate) mod volume_safety;
 pub(crate) mod volumes;

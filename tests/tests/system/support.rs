@@ -3,4 +3,5 @@
 pub(crate) mod bind;
 pub(crate) mod browser;
 pub(crate) mod extra_host;
+pub(crate) mod scripted;
 pub(crate) mod tutorial;

@@ -203,7 +203,8 @@ fn takes_h2(fields: &mut Fields, notes: &mut Notes) -> bool {
     if let Some(off) = options.text("compress").filter(|on| !on.is_true()) {
         notes.lost(off.line, &options.path_of("compress"), compress);
     }
-    let replay = "edges don't replay requests: the header `fly-replay` has no effect";
+    let replay =
+        "edges follow `fly-replay`, but don't remember it: a route with `region` saves the first hop";
     options.refuse(&[("replay_cache", replay)], notes);
     options
         .finish(&[("response", HEADERS), ("idle_timeout", idle), ("headers_read_timeout", timeout)], notes);

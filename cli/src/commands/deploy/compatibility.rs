@@ -13,6 +13,8 @@ fn recent_fields(spec: &ServiceSpec) -> impl Iterator<Item = (&'static str, &'st
         (!spec.scrub_command.is_empty(), "scrub_command", "`scrub_command`"),
         (spec.built.is_some(), "built", "a `build` with commands and without `image`"),
         (spec.site.is_some(), "site", "`static`"),
+        (spec.xds, "xds", "`xds`"),
+        (spec.app_protocol.is_some(), "app_protocol", "the protocols `redis` and `postgres`"),
         (!spec.ports.is_empty(), "ports", "`ports`"),
         (!spec.templates.is_empty(), "templates", "references in `env`"),
         (!spec.egress_inspected.is_empty(), "egress_inspected", "`http` or `inspect` in `egress`"),

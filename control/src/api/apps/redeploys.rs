@@ -38,6 +38,7 @@ pub(in crate::api) async fn rollback(
             let plan = plan_rollback(change, &context, &caller, &app, service.as_ref(), which)?;
             if service.is_none() {
                 protection::check_edges(&world, &plan.app)?;
+                super::features::check_nodes(&world, &plan.app)?;
             }
             Ok::<_, Problem>(plan)
         }

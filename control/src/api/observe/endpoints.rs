@@ -123,7 +123,11 @@ fn view(
     (tally.requests() > 0 || !unusual.is_empty()).then(|| EndpointView {
         service,
         method: method.to_owned(),
-        path: if path.is_empty() { OTHER.to_owned() } else { path },
+        path: match atoll_model::AppProtocol::from_method(method) {
+            _ if path.is_empty() => OTHER.to_owned(),
+            Some(_) => path.trim_start_matches('/').to_owned(),
+            None => path,
+        },
         callers: callers.into_iter().map(|(name, _)| name).collect(),
         requests: tally.requests(),
         classes: tally.classes,

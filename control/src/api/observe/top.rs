@@ -1,6 +1,7 @@
 //! Live figures: the requests of services, and the CPU and memory of instances and nodes. Nodes are asked for each
 //! update.
 
+mod commands;
 mod rates;
 
 use super::traffic::prefix_of;
@@ -205,8 +206,11 @@ impl Watcher {
             (top.app, top.service, top.region) = (app, service, region);
             shown.then_some(top)
         });
+        let at_ms = atoll_process::clock::unix_ms();
+        let commands = commands::of(&self.api.traffic.state(), &self.prefix, at_ms);
         TopSample {
-            at_ms: atoll_process::clock::unix_ms(),
+            at_ms,
+            commands,
             services: services.collect(),
             instances,
             nodes: if self.is_operator() { self.nodes(now) } else { Vec::new() },

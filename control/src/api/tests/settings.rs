@@ -123,6 +123,7 @@ fn with_context(table: &str, key: &str) -> String {
     match key {
         "domains" => format!("{table}\nhttp3 = false\n[service.other]\nrun = [\"./other\"]\npublic = true"),
         "force" => beside("ttl = \"1h\""),
+        "read_your_writes" => beside("region = \"fra\""),
         "fixed" => beside("policy = \"fixed\""),
         "other_names" => beside("sni = [\"web--shop.localhost\"]"),
         "egress_via" => beside("egress = [\"a.example:1\"]"),

@@ -22,6 +22,8 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
         calls,
         allow,
         proxy_env,
+        xds,
+        app_protocol,
         port,
         ports,
         bundle,
@@ -99,7 +101,7 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
         ("folder", old.working_dir != *working_dir),
         ("env", old.env != *env || old.secrets != *secrets || old.templates != *templates),
         ("labels", old.labels != *labels),
-        ("protocol", old.protocol != *protocol),
+        ("protocol", old.protocol != *protocol || old.app_protocol != *app_protocol),
         ("public", old.public != *public),
         ("drain", old.drain_ms != *drain_ms),
         ("stop_timeout", old.stop_timeout_ms != *stop_timeout_ms),
@@ -110,6 +112,7 @@ pub(crate) fn changed_fields(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'stat
         ("port", old.port != *port),
         ("ports", old.ports != *ports),
         ("proxy_env", old.proxy_env != *proxy_env),
+        ("xds", old.xds != *xds),
         (
             "egress",
             (&old.egress, &old.egress_inspected, &old.egress_fields)

@@ -84,12 +84,13 @@ fn protections(old: &Protection, new: &Protection) -> impl Iterator<Item = Strin
     fn change<R: PartialEq>(key: &str, old: &[R], new: &[R]) -> Option<String> {
         (old != new).then(|| format!("{key}{}", if new.len() < old.len() { " removed" } else { "" }))
     }
-    let Protection { access, limits, auth, firewall, adaptive } = new;
+    let Protection { access, limits, auth, firewall, adaptive, filters } = new;
     [
         change("access", &old.access, access),
         change("limit", &old.limits, limits),
         change("auth", &old.auth, auth),
         change("firewall", &old.firewall, firewall),
+        change("filter", &old.filters, filters),
         change("adaptive", old.adaptive.as_slice(), adaptive.as_slice()),
     ]
     .into_iter()

@@ -57,6 +57,18 @@ pub(super) fn cluster(
         telemetry: revision.spec.telemetry.as_deref().map(record::Telemetry::from),
         traffic: (!revision.spec.traffic.is_default()).then(|| (&revision.spec.traffic).into()),
         outside: external_of(change, revision, service),
+        allow: revision
+            .spec
+            .allow
+            .iter()
+            .filter(|_| is_public)
+            .map(|rule| allow_rule(rule, &service.cluster))
+            .collect(),
+        app_protocol: revision
+            .spec
+            .app_protocol
+            .map(|protocol| protocol.as_str().to_owned())
+            .unwrap_or_default(),
         site: site_of(current_of(change, service).as_ref(), revision),
         listeners: listeners_of(change, zone, revision, service).iter().map(record::Listener::from).collect(),
         egress: match revision.spec.egress_by_gateway {

@@ -137,7 +137,8 @@ fn protections(hosts: &routes::Hosts, domains: &[String]) -> (Vec<record::HostPr
             let named: Vec<String> =
                 host.domains.iter().filter(|domain| domains.contains(domain)).cloned().collect();
             if !rules.is_empty() && named.is_empty() == host.domains.is_empty() {
-                is_restricted |= rules.is_restricted();
+                is_restricted |=
+                    rules.is_restricted() || rules.filters.iter().any(|filter| !filter.fail_open);
                 // Every type in a rule can be written as JSON.
                 sections.push(record::HostProtection {
                     domains: named,

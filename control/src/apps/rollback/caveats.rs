@@ -5,7 +5,6 @@ use crate::apps::rejection::DeployRejection;
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Revision, Secret};
-use atoll_model::protection::AuthRule;
 use atoll_model::{OrgName, SecretName, ServiceSpec};
 use std::collections::BTreeSet;
 
@@ -79,7 +78,6 @@ fn secrets_of(plan: &RollbackPlan) -> BTreeSet<&SecretName> {
         spec.variable_secrets().map(|(name, _)| name).chain(further)
     });
     let hosts = plan.checkpoint.iter().flat_map(|(checkpoint, _)| &checkpoint.hosts);
-    let of_edges =
-        hosts.flat_map(|host| &host.protection.auth).flat_map(AuthRule::secrets).map(|(name, _)| name);
+    let of_edges = hosts.flat_map(|host| host.protection.secrets()).map(|(name, _)| name);
     of_services.chain(of_edges).collect()
 }

@@ -2,7 +2,7 @@
 
 use super::Faults;
 use crate::apps::fault::Fault;
-use crate::apps::{Context, edge_secrets};
+use crate::apps::{Context, edge_secrets, filters};
 use crate::state::store::Change;
 use crate::state::store::objects::AddressList;
 use atoll_model::app::CompiledApp;
@@ -85,6 +85,7 @@ pub(super) fn missing(
     app: &CompiledApp,
 ) -> Vec<Fault> {
     let mut faults = Faults::default();
+    faults.0.extend(filters::limit_fault(change, org, app));
     // Too many are refused anyway, and each secret takes a moment.
     let hosts = if record_bytes(&app.hosts) > BYTES_MAX { &[] } else { app.hosts.as_slice() };
     for (i, host) in hosts.iter().enumerate() {
@@ -99,6 +100,7 @@ pub(super) fn missing(
                 faults.add(format!("hosts[{i}].protection.auth[{j}]"), why);
             }
         }
+        faults.0.extend(filters::secret_faults(change, context, (org, &app.app), (i, host)));
         let is_missing = |tag: &ClientTag| matches!(tag, ClientTag::List(name) if change.get::<AddressList>(&format!("{org}/{name}")).is_none());
         if let Some(name) = host.tags().into_iter().find(is_missing) {
             faults.add(

@@ -52,10 +52,24 @@ pub(super) fn check(app: &CompiledApp, faults: &mut Faults) {
                 Some(_) => {}
             }
         }
+        if let Some(what) = region_fault(app, route) {
+            faults.add(format!("{at}.region"), what);
+        }
         if own.is_empty() && leads_to_itself(host, route) {
             faults.add(format!("{at}.redirect"), "it leads to itself: clients would be sent in circles");
         }
     }
+}
+
+/// A route with `region` has no other region to fall back on.
+fn region_fault(app: &CompiledApp, route: &RouteSpec) -> Option<String> {
+    let region = route.region.as_ref()?;
+    let served = RouteSpec { mirror: None, ..route.clone() };
+    served.targets().find_map(|(service, _)| {
+        let spec = app.services.get(service)?;
+        let runs_there = spec.regions.get(region).is_some_and(|scale| scale.max > 0 || spec.is_external());
+        (!runs_there).then(|| format!("`{service}` does not run in `{region}`: name one of its regions"))
+    })
 }
 
 pub(super) fn numbered(hosts: &[HostSpec]) -> impl Iterator<Item = (String, &HostSpec, &RouteSpec)> {

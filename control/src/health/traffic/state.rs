@@ -2,7 +2,7 @@
 
 use super::connections::ConnectionLinks;
 use super::live::{LiveRates, Sample};
-use atoll_model::{ClusterName, NodeName, SiteName};
+use atoll_model::{AppProtocol, ClusterName, NodeName, SiteName};
 use atoll_stats::history::{HOURS_KEPT, History, ObservedSeconds, hour_of};
 use atoll_stats::paths::{PathLookup, Paths};
 use atoll_stats::{Tally, has_room, org_of};
@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const SHOWN_MS: u64 = 3_600_000;
 /// How long a node counts as one that reports, and a collector's error holds.
 const FRESH_MS: u64 = 90_000;
+/// Commands of one link that have a live rate.
+const COMMANDS_MAX: usize = 128;
 const ERROR_CHARS_MAX: usize = 500;
 /// Links of all organizations; each takes about 500 bytes without its endpoints.
 const LINKS_MAX: usize = 200_000;
@@ -21,6 +23,8 @@ const LINKS_MAX: usize = 200_000;
 #[derive(Debug, Default)]
 pub(crate) struct Link {
     pub live: LiveRates,
+    /// The same by command, if the service is a database.
+    pub commands: BTreeMap<String, LiveRates>,
     pub endpoints: Paths<History>,
 }
 
@@ -72,6 +76,20 @@ impl State {
     pub(super) fn add(&mut self, site: &SiteName, stats: LinkStats, interval_ms: u64, at_ms: u64) -> u64 {
         let key = (stats.cluster, stats.caller);
         let Some(link) = self.link(&key) else { return stats.endpoints.len() as u64 };
+
+        for command in stats.endpoints.iter().filter(|one| AppProtocol::from_method(&one.method).is_some()) {
+            let name = command.path.trim_start_matches('/');
+            if link.commands.len() < COMMANDS_MAX || link.commands.contains_key(name) {
+                let (site, region, tally) = (site.clone(), String::new(), command.tally.clone().into());
+                link.commands.entry(name.to_owned()).or_default().add(Sample {
+                    site,
+                    region,
+                    tally,
+                    at_ms,
+                    interval_ms,
+                });
+            }
+        }
         for route in stats.routes {
             link.live.add(Sample {
                 site: site.clone(),
@@ -180,6 +198,10 @@ impl State {
         self.by_org.values_mut().for_each(|usage| *usage = Usage::default());
         self.links.retain(|(cluster, caller), link| {
             link.live.expire(now_ms);
+            link.commands.retain(|_, live| {
+                live.expire(now_ms);
+                now_ms.abs_diff(live.used_ms) < FRESH_MS
+            });
             if is_new_hour {
                 link.endpoints.retain(|_, _, history| history.expire(hour));
             }

@@ -152,6 +152,15 @@ impl Bundles {
         &self.contents
     }
 
+    /// Reads a content, and removes it if it is damaged, so that it is fetched again. Blocks.
+    pub fn read_or_remove(&self, digest: &Digest, bytes_max: u64) -> io::Result<Vec<u8>> {
+        self.contents.read_all(digest, bytes_max).inspect_err(|cause| {
+            if cause.kind() == io::ErrorKind::InvalidData {
+                let _gone_already = self.contents.remove(digest).is_err();
+            }
+        })
+    }
+
     /// The list of a bundle, whose contents may be missing. Asks nobody.
     pub async fn stored_list(&self, digest: Digest) -> Option<List> {
         self.kept(digest).await.map(|(list, _missing)| list)

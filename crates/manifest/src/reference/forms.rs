@@ -188,6 +188,8 @@ fn of_host(key: &str) -> Option<Value> {
                 ("show", boolean(), "Whether clients see it"),
             ]),
         ),
+        "filter.config" => either(string(), json!({ "type": "object" })),
+        "filter.secrets" => map(string()),
         "access.allow" | "access.deny" | "limit.key" | "firewall.except" | "auth.client_cert" => several(),
         _ => {
             return match key.split_once('.')? {

@@ -49,6 +49,8 @@ pub enum SecretFormat {
     ApiKeys,
     /// What an OpenID provider has given the app.
     ClientSecret,
+    /// Any text, for a filter.
+    Text,
 }
 
 impl AuthRule {

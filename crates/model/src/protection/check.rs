@@ -1,6 +1,9 @@
 //! Finds the faults of rules that show without a look at the rest of the app. Fields have the manifest's names.
 
-use super::{AccessRule, Adaptive, AuthRule, Claims, FirewallRule, JwtAuth, LimitRule, OidcAuth, Protection};
+use super::{
+    AccessRule, Adaptive, AuthRule, Claims, FilterRule, FirewallRule, JwtAuth, LimitRule, OidcAuth,
+    Protection,
+};
 use crate::route::check::{Faults, check_headers, is_token, shown};
 use crate::route::{HeaderChanges, RouteFault, RouteMatch};
 
@@ -23,6 +26,7 @@ impl Protection {
             each("limits", &self.limits, LimitRule::faults),
             each("auth", &self.auth, AuthRule::faults),
             each("firewall", &self.firewall, FirewallRule::faults),
+            each("filters", &self.filters, FilterRule::faults),
             adaptive.map(|(field, what)| (format!("adaptive.{field}"), what)).collect(),
         ]
         .concat()
@@ -50,6 +54,45 @@ impl AccessRule {
         let mut faults = Faults::of_match(&self.matched);
         let names_some = !self.allow.is_empty() || !self.deny.is_empty();
         faults.unless(names_some, "", "it names nobody: give it `allow` or `deny`");
+        faults.0
+    }
+}
+
+impl FilterRule {
+    /// What is wrong with it.
+    #[must_use]
+    pub fn faults(&self) -> Vec<RouteFault> {
+        let mut faults = Faults::of_match(&self.matched);
+        let is_plain = self.name().chars().all(|char| char.is_alphanumeric() || " -_.()".contains(char));
+        faults.unless(
+            is_plain && (1..=100).contains(&self.name().len()),
+            "wasm",
+            "it is the path of one file, such as \"filter.wasm\"",
+        );
+        faults.unless(self.secrets.len() <= 8, "secrets", "a filter has at most 8 secrets");
+        for (key, bytes) in
+            [("request_body", self.request_body_bytes), ("response_body", self.response_body_bytes)]
+        {
+            faults.unless(
+                bytes.is_none_or(|bytes| (1..=Self::BODY_BYTES_MAX).contains(&bytes)),
+                key,
+                "expected 1 byte to 1 MiB",
+            );
+        }
+        let is_type = |kind: &String| {
+            !kind.contains('*')
+                && kind.split_once('/').is_some_and(|(main, sub)| is_token(main) && is_token(sub))
+        };
+        faults.unless(
+            self.response_types.iter().all(is_type),
+            "response_types",
+            "expected media types such as \"text/html\"",
+        );
+        faults.unless(
+            self.response_types.is_empty() || self.response_body_bytes.is_some(),
+            "response_types",
+            "it needs `response_body`",
+        );
         faults.0
     }
 }

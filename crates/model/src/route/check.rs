@@ -12,6 +12,8 @@ pub type RouteFault = (String, String);
 
 /// Maximum delay of a fault, ms.
 const DELAY_MS_MAX: u64 = 60_000;
+/// The valid range of `read_your_writes`, ms.
+const READ_YOUR_WRITES_MS: std::ops::RangeInclusive<u64> = 1_000..=3_600_000;
 /// Maximum length of a route's name, in bytes.
 const NAME_BYTES_MAX: usize = 63;
 /// Fields that say how a message is framed or which hops it has passed.
@@ -67,6 +69,7 @@ impl RouteSpec {
         self.matched.check(&mut faults);
         self.check_action(&mut faults);
         self.check_split(&mut faults);
+        self.check_region(&mut faults);
         self.check_templates(&mut faults);
         self.check_rewrite(&mut faults);
         check_headers("request_headers", &self.request_headers, &mut faults);
@@ -93,6 +96,7 @@ impl RouteSpec {
         for (field, is_there) in [
             ("port", self.port.is_some()),
             ("select", self.select.is_some()),
+            ("region", self.region.is_some()),
             ("sticky", self.sticky.is_some()),
             ("rewrite", self.rewrite.is_some()),
             ("request_headers", !self.request_headers.is_empty()),
@@ -106,6 +110,16 @@ impl RouteSpec {
             if is_there && self.redirect.is_some() | self.respond.is_some() {
                 faults.add(field, "it needs `to`: no instance is asked");
             }
+        }
+    }
+
+    fn check_region(&self, faults: &mut Faults) {
+        let Some(ms) = self.read_your_writes_ms else { return };
+        if self.region.is_none() {
+            faults.add("read_your_writes", "it needs `region`: where the client's reads are to go");
+        }
+        if !READ_YOUR_WRITES_MS.contains(&ms) {
+            faults.add("read_your_writes", "expected a second to an hour");
         }
     }
 

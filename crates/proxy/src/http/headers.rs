@@ -87,9 +87,12 @@ pub const CACHE: HeaderName = HeaderName::from_static("atoll-cache");
 /// On a response whose body the instance ends by closing the connection: when it breaks off, it looks complete (RFC
 /// 9112, section 8).
 pub const UNTIL_CLOSE: HeaderName = HeaderName::from_static("atoll-until-close");
-/// Directives of an instance for this platform's caches alone (RFC 9213). The one `atoll-*` field of an instance's
-/// response that passes the hops.
+/// Directives of an instance for this platform's caches alone (RFC 9213).
 pub const CDN_CACHE_CONTROL: HeaderName = HeaderName::from_static("atoll-cdn-cache-control");
+/// On an instance's response: where the edge is to send the request instead.
+pub const REPLAY: HeaderName = HeaderName::from_static("atoll-replay");
+/// On a replayed request: who has asked for that. Sent to the instance. Between edges, it marks the response.
+pub const REPLAY_SOURCE: HeaderName = HeaderName::from_static("atoll-replay-src");
 /// Where a service's request leaves the platform: `api.example.com:443`, or `https://api.example.com:443` if the
 /// gateway is to begin TLS.
 pub const EGRESS: HeaderName = HeaderName::from_static("atoll-egress");
@@ -214,9 +217,12 @@ const TRUSTED: [&str; 8] = [
 /// Removes fields such as `content_length`: programs that get fields as environment variables can't tell them from the
 /// real ones.
 pub(crate) fn strip_aliases(headers: &mut HeaderMap) {
-    strip_if(headers, |name| {
-        TRUSTED.iter().any(|trusted| name.len() == trusted.len() && name != *trusted && begins(name, trusted))
-    });
+    strip_if(headers, is_alias);
+}
+
+#[inline]
+fn is_alias(name: &str) -> bool {
+    TRUSTED.iter().any(|trusted| name.len() == trusted.len() && name != *trusted && begins(name, trusted))
 }
 
 /// Whether a field's values never repeat.
@@ -327,9 +333,25 @@ pub fn strip_internal_except(headers: &mut HeaderMap, kept: &[HeaderName]) {
     }
 }
 
-/// Removes every `atoll-*` field from a response, except the one that an instance may set.
+/// Removes every `atoll-*` field from a response, except those that an instance may set.
 pub fn strip_internal_from_answer(headers: &mut HeaderMap) {
-    strip_if(headers, |name| is_internal(name) && name != CDN_CACHE_CONTROL.as_str());
+    strip_if(headers, |name| {
+        is_internal(name) && name != CDN_CACHE_CONTROL.as_str() && name != REPLAY.as_str()
+    });
+}
+
+/// Whether the edge removes a field from requests, because only the platform may say such a thing.
+#[must_use]
+pub fn is_untrusted(name: &str) -> bool {
+    is_internal(name) || forwarded::is_forwarded(name)
+}
+
+/// Whether a field says how a message is framed or which hops it has passed, or could be taken for such a one.
+#[must_use]
+pub fn is_framing(name: &str) -> bool {
+    is_hop_by_hop(name)
+        || is_alias(name)
+        || matches!(name, "host" | "via" | "cdn-loop" | "trailer" | "expect")
 }
 
 fn is_internal(name: &str) -> bool {

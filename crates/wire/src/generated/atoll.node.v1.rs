@@ -969,7 +969,7 @@ pub struct Ready {}
 /// Asks the edge what it does, above all its cache. The answer is a CacheAnswer.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AskCache {
-    #[prost(oneof = "ask_cache::What", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "ask_cache::What", tags = "1, 2, 3, 4, 5, 6")]
     pub what: ::core::option::Option<ask_cache::What>,
 }
 /// Nested message and enum types in `AskCache`.
@@ -986,7 +986,24 @@ pub mod ask_cache {
         Protection(super::ProtectionStats),
         #[prost(message, tag = "5")]
         Recent(super::RecentRequests),
+        #[prost(message, tag = "6")]
+        Filter(super::FilterTrial),
     }
+}
+/// Asks whether a WebAssembly filter starts. The answer has `error` if it does not.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FilterTrial {
+    #[prost(bytes = "vec", tag = "1")]
+    pub module: ::prost::alloc::vec::Vec<u8>,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub config: ::prost::alloc::string::String,
+    #[prost(btree_map = "string, string", tag = "4")]
+    pub secrets: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// Asks about the requests of the last minutes: for those with an id, or else for a summary.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

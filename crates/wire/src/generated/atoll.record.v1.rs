@@ -172,6 +172,9 @@ pub struct NodeFacts {
     /// Absent unless the node has the role control.
     #[prost(message, optional, tag = "55")]
     pub control: ::core::option::Option<ControlFacts>,
+    /// The names of the `atoll_model::Feature`s that its version has.
+    #[prost(string, repeated, tag = "62")]
+    pub features: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Where others reach a control node, whether or not it leads.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -652,6 +655,12 @@ pub struct Cluster {
     /// Present if edges serve it from their disks.
     #[prost(message, optional, tag = "19")]
     pub site: ::core::option::Option<Site>,
+    /// Of a public service: who may call it, and so have requests replayed to it.
+    #[prost(message, repeated, tag = "20")]
+    pub allow: ::prost::alloc::vec::Vec<AllowRule>,
+    /// As in `Spec`.
+    #[prost(string, tag = "21")]
+    pub app_protocol: ::prost::alloc::string::String,
 }
 /// A static site.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1351,6 +1360,12 @@ pub struct Spec {
     /// refuse the placement.
     #[prost(message, optional, tag = "100")]
     pub built: ::core::option::Option<BuiltFiles>,
+    /// What a service of "tcp" speaks: "redis" | "postgres"; empty: unknown.
+    #[prost(string, tag = "27")]
+    pub app_protocol: ::prost::alloc::string::String,
+    /// Its sidecar serves xDS.
+    #[prost(bool, tag = "28")]
+    pub xds: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InspectedEgress {

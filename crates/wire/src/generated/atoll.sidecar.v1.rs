@@ -101,6 +101,12 @@ pub struct SidecarState {
     /// As in `Endpoint`.
     #[prost(string, tag = "36")]
     pub hostname: ::prost::alloc::string::String,
+    /// As in `Spec`.
+    #[prost(string, tag = "37")]
+    pub app_protocol: ::prost::alloc::string::String,
+    /// Loopback port of the xDS server; 0: none.
+    #[prost(uint32, tag = "38")]
+    pub xds_port: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IsolatedNetwork {
@@ -402,6 +408,9 @@ pub struct SidecarTelemetry {
     pub spans_dropped: u64,
     #[prost(message, repeated, tag = "4")]
     pub connections: ::prost::alloc::vec::Vec<super::super::stats::v1::ConnectionStats>,
+    /// The database commands that the instance has answered, by caller.
+    #[prost(message, repeated, tag = "5")]
+    pub commands: ::prost::alloc::vec::Vec<super::super::stats::v1::LinkStats>,
 }
 /// How busy an instance says it is: what we read of xds.data.orca.v3.OrcaLoadReport, so the numbers of the fields are given.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]

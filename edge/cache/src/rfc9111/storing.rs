@@ -52,6 +52,8 @@ pub(crate) enum NotStored {
     UntilClose,
     /// An instance of another revision has responded, because none of the wanted one serves.
     StandIn,
+    /// It is the response to a replay.
+    Replayed,
     /// The response has too many tags: purges would miss it.
     Tags,
 }
@@ -84,6 +86,7 @@ impl NotStored {
             Self::TooLarge => "too-large",
             Self::UntilClose => "until-close",
             Self::StandIn => "other-revision",
+            Self::Replayed => "replayed",
             Self::Tags => "too-many-tags",
         }
     }

@@ -136,6 +136,10 @@ fn nothing_is_said_of_what_is_another_apps() {
         pages: None,
         release: None,
         site: None,
+        is_public: true,
+        is_external: false,
+        is_postgres: false,
+        allow: Box::default(),
     };
     snapshot.clusters.insert("o/shop/web", Arc::new(cluster));
     let of = |app, host, target| resolve_request(&snapshot, app, host, target, &[]);

@@ -124,7 +124,7 @@ impl<'a> CheckContext<'a> {
             let event = Event {
                 at_ms: unix_ms(),
                 request_id: context.request_id().to_owned(),
-                client: self.worker.shared.client_of(exchange),
+                client: context.client(),
                 request: format!("{:.20} {:.200}", request.method().as_str(), request.uri().path()),
                 refused,
                 detail: detail.clone(),

@@ -1,5 +1,5 @@
 //! The order of the checks: lists and access rules, rate limits, the adaptive defense, authentication, limits by claims,
-//! the organization's quota, the firewall. Cheap checks come first.
+//! the organization's quota, the firewall. Cheap checks come first. Filters follow them all.
 
 use super::auth::{self, sign_in};
 use super::check::{CheckContext, CheckResult, Refusal};
@@ -76,6 +76,7 @@ impl CheckContext<'_> {
         rules.authenticates(self.domain, facts)
             || rules.firewall.deciding(self.domain, facts).any(|rule| rule.does.is_on())
             || sign_in::is_step(rules, self.domain, facts.path())
+            || rules.filters.matching(self.domain, facts).next().is_some()
     }
 
     async fn slow_steps(&self, exchange: &mut Exchange, context: &mut RequestContext) -> CheckResult {

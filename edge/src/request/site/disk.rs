@@ -1,7 +1,7 @@
 //! Reads a site's file from the edge's disk, as the origin behind the cache.
 
 use crate::request::edge_reply;
-use crate::state::sites::{SiteSlot, read_or_remove};
+use crate::state::sites::SiteSlot;
 use atoll_bundle_replica::Bundles;
 use atoll_cache::fetch::{Origin, OriginResponse};
 use atoll_cache::key::Key;
@@ -61,7 +61,7 @@ impl DiskOrigin {
     async fn read(&self, part: Range<u64>, verify: bool) -> io::Result<Body> {
         let (bundles, SiteFile { digest, size, .. }) = (Arc::clone(&self.bundles), self.file.clone());
         if verify {
-            let whole = Bytes::from(spawn_blocking(move || read_or_remove(&bundles, &digest, size)).await??);
+            let whole = Bytes::from(spawn_blocking(move || bundles.read_or_remove(&digest, size)).await??);
             return Ok(Body::full(whole.slice(part.start as usize..part.end as usize)));
         }
         let file = Arc::new(spawn_blocking(move || bundles.contents().read(&digest)).await??);

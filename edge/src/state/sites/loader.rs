@@ -2,6 +2,7 @@
 
 use super::history::History;
 use super::{ServedSite, SiteSlot, Sites};
+use crate::protection::modules::Modules;
 use atoll_bundle::{Digest, List};
 use atoll_bundle_replica::{Bundles, Fetch, FetchBackoff, FetchError};
 use atoll_model::{Bundle, ClusterName};
@@ -61,7 +62,12 @@ impl SiteLoader {
         })
     }
 
-    pub(crate) async fn run(self, sites: Arc<Sites>) {
+    /// The store, which has the modules of filters too.
+    pub(crate) fn bundles(&self) -> Arc<Bundles> {
+        Arc::clone(&self.bundles)
+    }
+
+    pub(crate) async fn run(self, sites: Arc<Sites>, modules: Arc<Modules>) {
         let mut tasks = JoinSet::new();
         let mut sweeps = tokio::time::interval_at(tokio::time::Instant::now() + SWEEP_EVERY, SWEEP_EVERY);
         loop {
@@ -74,7 +80,7 @@ impl SiteLoader {
                     }
                 }
                 Some(_ended) = tasks.join_next() => {}
-                _ = sweeps.tick() => self.sweep(&sites).await,
+                _ = sweeps.tick() => self.sweep(&sites, modules.in_use()).await,
             }
             self.count.set(tasks.len() as i64);
         }
@@ -167,7 +173,7 @@ impl SiteLoader {
         }
         let (bundles, is_spa) = (Arc::clone(&self.bundles), history.is_spa);
         let served = tokio::task::spawn_blocking(move || {
-            let site = Site::new(&list, is_spa, |digest| read_or_remove(&bundles, digest, RULES_BYTES_MAX))?;
+            let site = Site::new(&list, is_spa, |digest| bundles.read_or_remove(digest, RULES_BYTES_MAX))?;
             let earlier =
                 lists.iter().map(|(until_ms, list)| (*until_ms, Assets::new(list, &site))).collect();
             Ok::<_, SiteError>(ServedSite { site, bundles, digest: list.digest(), is_spa, earlier })
@@ -182,7 +188,7 @@ impl SiteLoader {
     }
 
     /// Removes the files, and the histories, that no site has needed for a while.
-    async fn sweep(&self, sites: &Sites) {
+    async fn sweep(&self, sites: &Sites, modules: Vec<Digest>) {
         let wanted = |(cluster, slot): (&Arc<str>, &Arc<SiteSlot>)| {
             Some((self.history_file(cluster), slot.wanted.borrow().clone()?))
         };
@@ -190,7 +196,7 @@ impl SiteLoader {
             sites.lock().by_cluster.iter().filter_map(wanted).collect();
         let (bundles, histories) = (Arc::clone(&self.bundles), Arc::clone(&self.histories));
         let sweep = move || {
-            let (mut in_use, mut files) = (HashSet::<Digest>::new(), HashSet::new());
+            let (mut in_use, mut files) = (HashSet::<Digest>::from_iter(modules), HashSet::new());
             for (file, site) in wanted {
                 let history = read_history(&file);
                 let earlier = history.after(&history.current, false, site.keep_assets_ms, unix_ms()).earlier;
@@ -216,13 +222,4 @@ impl SiteLoader {
 
 fn read_history(file: &Path) -> History {
     std::fs::read(file).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
-}
-
-/// Reads a content, and removes it if it is damaged, so that it is fetched again. Blocks.
-pub(crate) fn read_or_remove(bundles: &Bundles, digest: &Digest, bytes_max: u64) -> io::Result<Vec<u8>> {
-    bundles.contents().read_all(digest, bytes_max).inspect_err(|cause| {
-        if cause.kind() == io::ErrorKind::InvalidData {
-            let _gone_already = bundles.contents().remove(digest).is_err();
-        }
-    })
 }

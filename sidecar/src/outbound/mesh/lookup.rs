@@ -35,7 +35,7 @@ pub(crate) struct ServicePorts {
 pub(crate) struct ServiceStatus {
     ports: Rc<ServicePorts>,
     /// Whether any of the instances that it stands for is healthy.
-    is_healthy: bool,
+    pub(crate) is_healthy: bool,
 }
 
 /// A port of a name that exists.
@@ -54,6 +54,11 @@ impl ServicePorts {
 }
 
 impl ServiceStatus {
+    /// What its main port speaks.
+    pub(crate) fn protocol(&self) -> Protocol {
+        self.ports.protocol
+    }
+
     /// What callers reach at a port. URLs need none for an HTTP service.
     pub(crate) fn port(&self, name: MeshName, number: u16) -> Option<ServicePort> {
         let ServicePorts { protocol, main, named } = &*self.ports;

@@ -33,7 +33,7 @@ pub enum InstanceFilter {
     Healthy,
     /// The others, as a last resort.
     Poor,
-    /// The one whose hostname has this hash, even while it starts: the members of a cluster must find each other
+    /// The one whose hostname or id has this hash, even while it starts: the members of a cluster must find each other
     /// before they are healthy.
     Named(u64),
 }
@@ -48,7 +48,10 @@ impl InstanceFilter {
     /// What counts as the state of an instance.
     fn state(self, endpoint: &Endpoint) -> EndpointState {
         match self {
-            Self::Named(hash) if key_of(&endpoint.hostname) == hash => {
+            Self::Named(hash)
+                if key_of(&endpoint.hostname) == hash
+                    || endpoint.key.split_once('/').is_some_and(|(_host, id)| key_of(id) == hash) =>
+            {
                 endpoint.state.min(EndpointState::Draining)
             }
             Self::Named(_) => EndpointState::Absent,

@@ -156,9 +156,11 @@ impl Regions {
             && let Some((gateway, tunnel, _)) = self.tunnels.pick(region, &tried, rand::random())
             && let Some(body) = outgoing.body.body()
         {
+            tries.remote.borrow_mut().begin(region, Instant::now());
             let failed = match ask_gateway(hop, TO_REGION, outgoing, body, tries.left(), tunnel.peer()).await
             {
                 Ok(response) => {
+                    tries.remote.borrow_mut().succeed(Instant::now());
                     outgoing.body.release();
                     tries.spend(tries_used(response.headers(), tries.left()));
                     return Ok(RegionResponse { response, region: region.clone() });
@@ -166,6 +168,7 @@ impl Regions {
                 Err(failed) => failed,
             };
             tries.spend(failed.tries);
+            tries.remote.borrow_mut().fail(failed.answer);
             tried.push(gateway);
             last = LocalReply { sent: last.sent || failed.answer.sent, ..failed.answer };
             if !may_try_other_gateway(hop, last, outgoing.after(last.reason, last.sent, tries)) {

@@ -25,7 +25,7 @@ struct State {
     source: Body,
     bytes_max: usize,
     kept: Vec<Bytes>,
-    kept_bytes: usize,
+    read_bytes: usize,
     trailers: Option<HeaderMap>,
     /// Whether the end of the source was read.
     ended: bool,
@@ -37,6 +37,34 @@ struct State {
     /// Generation of the body that may read. Earlier ones get an error.
     generation: u64,
     length: Option<u64>,
+    overflow: Option<Overflow>,
+}
+
+/// Smaller pieces beyond the limit are joined, so that their number stays bounded.
+const OVERFLOW_PIECE_BYTES_MIN: usize = 4 * 1024;
+
+/// Memory for more of a body than retries need.
+pub trait MemoryReservation: std::fmt::Debug {
+    /// Returns whether there is room for so many more bytes.
+    fn grow(&mut self, bytes: u64) -> bool;
+}
+
+/// Keeps what exceeds the limit, for [`Replay::rewind`] alone.
+#[derive(Debug)]
+struct Overflow {
+    bytes_max: usize,
+    reservation: Box<dyn MemoryReservation>,
+    /// Small pieces that follow those in `kept`.
+    tail: Vec<u8>,
+    is_used: bool,
+}
+
+impl Overflow {
+    fn flush(&mut self, kept: &mut Vec<Bytes>) {
+        if !self.tail.is_empty() {
+            kept.push(std::mem::take(&mut self.tail).into());
+        }
+    }
 }
 
 impl Replay {
@@ -58,7 +86,7 @@ impl Replay {
             source,
             bytes_max,
             kept: Vec::new(),
-            kept_bytes: 0,
+            read_bytes: 0,
             trailers: None,
             ended: false,
             failed: None,
@@ -66,7 +94,47 @@ impl Replay {
             released: false,
             generation: 0,
             length,
+            overflow: None,
         }))))
+    }
+
+    /// Keeps up to `bytes_max` for [`Self::rewind`], as far as the reservation grows. Retries have their limit as before.
+    pub fn keep_for_rewind<R: MemoryReservation + 'static>(
+        &self,
+        bytes_max: usize,
+        reserve: impl FnOnce() -> R,
+    ) {
+        let Some(mut state) = self.0.as_ref().map(|state| state.borrow_mut()) else { return };
+        if state.length.is_none_or(|length| (REPLAY_PIECES_MAX as u64..=bytes_max as u64).contains(&length)) {
+            state.overflow = Some(Overflow {
+                bytes_max,
+                reservation: Box::new(reserve()),
+                tail: Vec::new(),
+                is_used: false,
+            });
+        }
+    }
+
+    /// Returns the body from its first byte, for the last time; `None` if not all that was read is kept.
+    #[must_use]
+    pub fn rewind(&self) -> Option<Body> {
+        self.release();
+        if let Some(state) = &self.0
+            && let State { overflow: Some(overflow), kept, .. } = &mut *state.borrow_mut()
+        {
+            overflow.flush(kept);
+            overflow.is_used = false;
+        }
+        self.body()
+    }
+
+    /// The declared length, or else the bytes that were read.
+    #[must_use]
+    pub fn bytes_min(&self) -> u64 {
+        self.0
+            .as_ref()
+            .map(|state| state.borrow())
+            .map_or(0, |state| state.length.unwrap_or(state.read_bytes as u64))
     }
 
     /// Returns the body from its first byte; `None` when part of it is lost or its source has failed.
@@ -97,7 +165,11 @@ impl Replay {
     pub fn is_empty(&self) -> bool {
         self.0.as_ref().is_none_or(|state| {
             let state = state.borrow();
-            state.ended && state.kept.is_empty() && state.trailers.is_none() && !state.lost
+            state.ended
+                && state.kept.is_empty()
+                && state.trailers.is_none()
+                && !state.lost
+                && !state.has_overflowed()
         })
     }
 
@@ -106,7 +178,7 @@ impl Replay {
     pub fn can_replay(&self) -> bool {
         self.0.as_ref().is_none_or(|state| {
             let state = state.borrow();
-            !state.lost && state.failed.is_none()
+            !state.lost && state.failed.is_none() && !state.has_overflowed()
         })
     }
 
@@ -205,16 +277,32 @@ impl HttpBody for ReplayBody {
 }
 
 impl State {
+    fn has_overflowed(&self) -> bool {
+        self.overflow.as_ref().is_some_and(|overflow| overflow.is_used)
+    }
+
     fn keep(&mut self, data: &Bytes) {
-        let full = self.kept_bytes + data.len() > self.bytes_max || self.kept.len() >= REPLAY_PIECES_MAX;
-        if self.lost || self.released || full {
-            self.lost = true;
-            self.kept = Vec::new();
-            self.kept_bytes = 0;
-            return;
+        self.read_bytes = self.read_bytes.saturating_add(data.len());
+        if self.lost || self.released || !self.try_keep(data) {
+            (self.lost, self.kept, self.overflow) = (true, Vec::new(), None);
         }
-        self.kept_bytes += data.len();
+    }
+
+    fn try_keep(&mut self, data: &Bytes) -> bool {
+        if self.read_bytes > self.bytes_max || self.kept.len() >= REPLAY_PIECES_MAX {
+            let Some(overflow) = &mut self.overflow else { return false };
+            if self.read_bytes > overflow.bytes_max || !overflow.reservation.grow(data.len() as u64) {
+                return false;
+            }
+            overflow.is_used = true;
+            if data.len() < OVERFLOW_PIECE_BYTES_MIN {
+                overflow.tail.extend_from_slice(data);
+                return true;
+            }
+            overflow.flush(&mut self.kept);
+        }
         self.kept.push(data.clone());
+        true
     }
 }
 
@@ -279,7 +367,7 @@ mod tests {
                 read_most = read_most.max(read.len());
             }
             prop_assert_eq!(replay.can_replay(), read_most <= limit);
-            prop_assert!(replay.0.as_ref().is_none_or(|state| state.borrow().kept_bytes <= limit));
+            prop_assert!(replay.0.as_ref().is_none_or(|state| state.borrow().kept.concat().len() <= limit));
             if let Some(last) = replay.body() {
                 let collected = last.collect().now_or_never().unwrap().unwrap();
                 prop_assert_eq!(collected.trailers().is_some(), trailers);
@@ -317,5 +405,33 @@ mod tests {
         assert_eq!(read(&mut body, 1), b"hello");
         assert!(body.is_end_stream() && !replay.can_replay());
         assert!(Replay::new(Body::empty()).body().unwrap().is_end_stream());
+    }
+
+    impl MemoryReservation for u64 {
+        fn grow(&mut self, bytes: u64) -> bool {
+            self.checked_sub(bytes).map(|left| *self = left).is_some()
+        }
+    }
+
+    #[tokio::test]
+    async fn a_body_that_is_too_large_for_a_retry_is_rewound_within_its_limit_and_reservation() {
+        let pieces: Vec<Bytes> =
+            (0..900).map(|i| vec![i as u8; if i % 50 == 9 { 9_000 } else { 70 }].into()).collect();
+        let whole = pieces.concat();
+        for (bytes_max, room, is_kept) in
+            [(whole.len(), u64::MAX, true), (whole.len() - 1, u64::MAX, false), (whole.len(), 999, false)]
+        {
+            let frames = pieces.clone().into_iter().map(|piece| Ok(Frame::data(piece)));
+            let replay =
+                Replay::new(Body::boxed(http_body_util::StreamBody::new(futures_util::stream::iter(frames))));
+            replay.keep_for_rewind(bytes_max, || room);
+            assert_eq!(replay.body().unwrap().collect().await.unwrap().to_bytes(), whole);
+            assert!(!replay.can_replay());
+            let again = replay.rewind();
+            assert_eq!(again.is_some(), is_kept);
+            if let Some(again) = again {
+                assert_eq!(again.collect().await.unwrap().to_bytes(), whole);
+            }
+        }
     }
 }

@@ -38,7 +38,7 @@ pub struct ClientFacts<'a> {
 }
 
 /// Prefixes of fields in which proxies describe the client, and which programs trust.
-const CLIENT_FIELDS: [&str; 9] = [
+const CLIENT_FIELDS: [&str; 10] = [
     "x-forwarded",
     "forwarded",
     "x-real-ip",
@@ -48,6 +48,7 @@ const CLIENT_FIELDS: [&str; 9] = [
     "cf-connecting-ip",
     "fastly-client-ip",
     "client-cert",
+    "fly-replay",
 ];
 
 /// Fields that make some programs serve another host or path than the request's. The response would then be cached
@@ -58,9 +59,12 @@ const OVERRIDES: [&str; 5] =
 /// Removes what the client claims about itself (`X-Forwarded-*`, `Forwarded`, `X-Real-Ip` and the like) and about the
 /// true target of its request.
 pub fn strip_forwarded(headers: &mut HeaderMap) {
-    strip_if(headers, |name| {
-        OVERRIDES.contains(&name) || CLIENT_FIELDS.iter().any(|prefix| begins(name, prefix))
-    });
+    strip_if(headers, is_forwarded);
+}
+
+#[inline]
+pub(super) fn is_forwarded(name: &str) -> bool {
+    OVERRIDES.contains(&name) || CLIENT_FIELDS.iter().any(|prefix| begins(name, prefix))
 }
 
 /// Describes the client in `X-Forwarded-For`, `-Proto`, `-Host` and `Forwarded` (RFC 7239). Returns its address.

@@ -1,0 +1,30 @@
+//! Features that nodes announce, so that control refuses a setting which an older node would ignore.
+
+/// Something that not every version of a node has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Feature {
+    /// A route's `region`.
+    RouteRegion,
+    /// WebAssembly filters.
+    Filters,
+    /// Redis and PostgreSQL as a service's protocol.
+    AppProtocols,
+    /// The sidecar's xDS server.
+    Xds,
+}
+
+impl Feature {
+    /// Those of this version.
+    pub const ALL: [Self; 4] = [Self::RouteRegion, Self::Filters, Self::AppProtocols, Self::Xds];
+
+    /// The name in a node's facts.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::RouteRegion => "route-region",
+            Self::Filters => "filters",
+            Self::AppProtocols => "app-protocols",
+            Self::Xds => "xds",
+        }
+    }
+}

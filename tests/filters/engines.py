@@ -1,0 +1,41 @@
+"""Compares wasmi with wasmtime on the example `gate`, without a proxy. Both count fuel. After `tests/filters/run`:
+
+pip install wasmtime && cargo build --release -p atoll-wasm --example engine && python3 tests/filters/engines.py
+"""
+
+import os
+import statistics
+import subprocess
+import time
+from pathlib import Path
+
+import wasmtime
+
+REQUESTS = 200_000
+MODULE = "target/filters/engines.wasm"
+
+
+def with_wasmi():
+    return [float(word) for word in subprocess.check_output(["target/release/examples/engine", MODULE, str(REQUESTS)]).split()]
+
+
+def with_wasmtime():
+    config = wasmtime.Config()
+    config.consume_fuel, config.parallel_compilation = True, False
+    engine, started = wasmtime.Engine(config), time.perf_counter()
+    module = wasmtime.Module.from_file(engine, MODULE)
+    compiled, store, linker = time.perf_counter() - started, wasmtime.Store(engine), wasmtime.Linker(engine)
+    store.set_fuel(1 << 60)
+    linker.define_unknown_imports_as_traps(module)
+    run, started = linker.instantiate(store, module).exports(store)["run"], time.perf_counter()
+    run(store, REQUESTS)
+    return [compiled, time.perf_counter() - started]
+
+
+os.chdir(Path(__file__).resolve().parents[2])
+sdk = next(Path("target/filters/wasm32-unknown-unknown/release/deps").glob("libproxy_wasm-*.rlib"))
+options = f"--edition 2021 --target wasm32-unknown-unknown --crate-type cdylib -O -Clto -Cstrip=symbols -L {sdk.parent}"
+subprocess.run(["rustc", *options.split(), "--extern", f"proxy_wasm={sdk}", "-o", MODULE, "tests/filters/engines.rs"], check=True)
+for name, measure in ("wasmi", with_wasmi), ("wasmtime", with_wasmtime):
+    compiling, running = map(statistics.median, zip(*(measure() for _ in range(5)), strict=True))
+    print(f"{name}: {compiling * 1e3:.0f} ms to compile, {running / REQUESTS * 1e6:.2f} µs a request")

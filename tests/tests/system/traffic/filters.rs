@@ -1,0 +1,192 @@
+//! WebAssembly filters, with a plugin whose requests say what it does. `tests/filters` has those of the Rust SDK.
+
+use crate::support::scripted::{app, assert_reason, is_hit};
+use atoll_testkit::{Curl, CurlAnswer, Load, Options, Platform, processes, require, wait_until};
+use rustix::process::Signal;
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+const SOON: Duration = Duration::from_secs(60);
+const PLUGIN: &str = include_str!("../../../../edge/wasm/tests/scripted.wat");
+const SHOP: &str = r#"regions.fra.min = 1
+[service.web]
+SERVER
+public = true
+[[host]]
+access = [{ match = { path = "/admin" }, allow = "192.0.2.0/24" }]
+[[host.filter]]
+wasm = "scripted.wasm"
+match = { path = "/f/**" }
+config = "CONFIG"
+secrets = { key = "signing" }
+[[host.filter]]
+wasm = "scripted.wasm"
+match = { path = "/bodies/**" }
+config = { n = [1, true] }
+request_body = "1KiB"
+response_body = "64KiB"
+response_types = ["text/html"]
+[[host.filter]]
+wasm = "scripted.wasm"
+match = { path = "/open" }
+fail_open = true
+"#;
+
+#[test]
+fn filters_run_within_their_limits_and_deploy_like_routes() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["fra"]));
+    set_secret(&platform, "signing", "first");
+    platform.deploy(&shop(&platform, "v1", &module("x-did")));
+    headers_and_cache(&platform);
+    bodies(&platform);
+    failures(&platform);
+    secrets(&platform);
+    bad_modules_are_refused(&platform);
+    deploys(&platform);
+}
+
+fn module(header: &str) -> Vec<u8> {
+    wat::parse_str(PLUGIN.replace("x-did", header)).unwrap()
+}
+
+fn shop(platform: &Platform, config: &str, module: &[u8]) -> PathBuf {
+    let folder = app(platform, "shop", &SHOP.replace("CONFIG", config));
+    fs::write(folder.join("scripted.wasm"), module).unwrap();
+    folder
+}
+
+fn set_secret(platform: &Platform, name: &str, value: &str) {
+    let _set = platform.atoll().run_with(&["secrets", "set", name], value.as_bytes()).expect_code(0);
+}
+
+fn ask(platform: &Platform, path: &str, action: &str) -> Curl {
+    platform.curl(&platform.edges()[0], "shop", path).header(&format!("x-do: {action}"))
+}
+
+fn set(platform: &Platform, path: &str, name: &str, value: &str) -> CurlAnswer {
+    ask(platform, path, "set").header(&format!("x-name: {name}")).header(&format!("x-value: {value}")).run()
+}
+
+fn headers_and_cache(platform: &Platform) {
+    assert_eq!(ask(platform, "/", "trap").run().status, 200);
+    for (variant, is_cached) in [("a", false), ("b", false), ("a", true), ("b", true)] {
+        let answer = set(platform, "/f/cached", "x-variant", variant);
+        assert_eq!(
+            (answer.json()["headers"]["x-variant"].as_str(), is_hit(&answer)),
+            (Some(variant), is_cached)
+        );
+    }
+    for letter in ["x", "y"] {
+        let answer = ask(platform, "/f/cached", letter).run();
+        assert!(
+            answer.json()["headers"]["x-variant"].is_null() && answer.header("x-did") == Some(letter),
+            "{answer:?}"
+        );
+    }
+    assert_eq!(set(platform, "/f/a", ":path", "/b/../c?d").json()["path"], "/c?d");
+    assert_reason(&set(platform, "/f/a", ":path", "/admin"), "filter-failed");
+    for name in [
+        "Atoll-Client-IP",
+        "x_forwarded_user",
+        "client-cert",
+        "authorization",
+        "host",
+        ":authority",
+        "connection",
+    ] {
+        assert_reason(&set(platform, "/f/a", name, "forged"), "filter-failed");
+    }
+}
+
+fn bodies(platform: &Platform) {
+    let post = |path, body: &str| ask(platform, path, "body").arguments(["--data-binary", body]).run();
+    assert_eq!(post("/bodies/a", "own").json()["start"], r#"{"n":[1,true]}own"#);
+    assert_reason(&post("/bodies/a", &"x".repeat(1025)), "body-too-large");
+    assert_reason(&post("/f/a", "own"), "filter-failed");
+    wait_until("a compressed page is changed", SOON, || {
+        let page =
+            ask(platform, "/bodies/cached.html", "body").arguments(["--compressed", "-r", "5-9"]).run();
+        assert!(
+            page.text().starts_with(r#"{"n":[1,true]}<html>"#) && page.text().ends_with("</html>"),
+            "{page:?}"
+        );
+        page.header("content-encoding") == Some("gzip")
+    });
+    assert!(ask(platform, "/bodies/cached.html", "x").run().text().starts_with("<html>"));
+}
+
+fn failures(platform: &Platform) {
+    let load = Load::start(platform.load_targets("shop", "/f/cached"), 10);
+    for action in ["trap", "response", "grow", "unsupported"] {
+        load.wait_for_more(2);
+        assert_reason(
+            &ask(platform, "/f/a", action).run(),
+            if action == "grow" { "filter-limit" } else { "filter-failed" },
+        );
+        let open = ask(platform, "/open", action).run();
+        assert_eq!((open.status, open.header("x-did")), (200, None));
+    }
+    load.stop().expect_no_failure("failures of other requests");
+    assert_reason(&ask(platform, "/f/a", "loop").run(), "filter-limit");
+    let said = platform.atoll().run(&["protection", "shop"]).expect_code(0).stdout;
+    for expected in ["GET /f/a: it has run out of fuel", "`proxy_grpc_cancel`", "requests = ", "info: v1"] {
+        assert!(said.contains(expected), "{expected}: {said}");
+    }
+    let metrics = Curl::new(format!("http://{}/metrics", platform.node("fra1", "edge").admin)).run().text();
+    assert!(metrics.contains(r#"app="shop",filter="scripted",name="requests"}"#), "{metrics}");
+    let explained = platform.atoll().run(&["explain", "https://shop.localhost/f/a"]);
+    assert!(explained.stdout.contains("filter scripted"), "{explained:?}");
+}
+
+fn secrets(platform: &Platform) {
+    assert_eq!(ask(platform, "/f/a", "key").run().text(), "first");
+    set_secret(platform, "signing", "second");
+    wait_until("the filter has the new value", SOON, || {
+        ask(platform, "/f/a", "key").run().text() == "second"
+    });
+    set_secret(platform, "preview.signing", "harmless");
+    let folder = shop(platform, "v1", &module("x-did"));
+    let _deployed = platform.atoll().run_in(&folder, &["deploy", "--preview", "pr1"]).expect_code(0);
+    assert_eq!(
+        platform.curl(&platform.edges()[0], "shop-pr1", "/f/a").header("x-do: key").run().text(),
+        "harmless"
+    );
+}
+
+fn bad_modules_are_refused(platform: &Platform) {
+    let good = module("x-did");
+    for (config, module, expected) in [
+        ("no", &good[..], "refuses its configuration"),
+        ("v9", &good[..200], "not a valid module"),
+        ("v9", &vec![0; 3 << 20], "not a binary WebAssembly module"),
+        ("v9", &vec![0; (3 << 20) + 1], "at most 3 MiB"),
+    ] {
+        let refused = platform.atoll().run_in(&shop(platform, config, module), &["deploy"]).expect_code(2);
+        assert!(refused.stderr.contains(expected), "{refused:?}");
+    }
+}
+
+fn deploys(platform: &Platform) {
+    let runs = |config, header| {
+        let answer = ask(platform, "/f/a", "x").run();
+        answer.header("x-config") == Some(config) && answer.header(header).is_some()
+    };
+    let load = Load::start(platform.load_targets("shop", "/f/cached"), 10);
+    assert!(runs("v1", "x-did"));
+    platform.deploy(&shop(platform, "v2", &module("x-new")));
+    assert!(runs("v2", "x-new"));
+    let _back = platform.atoll().run(&["rollback", "shop"]).expect_code(0);
+    assert!(runs("v1", "x-did"));
+    load.stop().expect_no_failure("a deploy and a rollback");
+
+    let control =
+        platform.nodes().into_iter().find(|node| node.roles.iter().any(|role| role == "control")).unwrap();
+    processes::signal(control.pid, Signal::STOP);
+    processes::kill(platform.edges()[0].pid);
+    wait_until("the edge runs the filter from its disk", SOON, || {
+        ask(platform, "/f/a", "key").run().status == 418
+    });
+    processes::signal(control.pid, Signal::CONT);
+}
