@@ -62,7 +62,7 @@ def answer(way, target="", method=""):
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         try:
-            status, body = 200, answer(*self.path.split("/")[1:])
+            status, body = 200, answer(*self.path.split("?")[0].split("/")[1:])
         except grpc.RpcError as error:
             status, body = 502, f"{error.code().name} {error.details()}".encode()
         self.send_response(status)

@@ -61,6 +61,11 @@ const TABLES: &[(&str, &str, &str)] = &[
     ("[[host.limit]]", "limit", "[[host]]\n[[host.limit]]\n@\nrate = \"1/s\""),
     ("[[host.auth]]", "auth", "[[host]]\n[[host.auth]]\n@\nforward = \"web\""),
     ("[[host.firewall]]", "firewall", "[[host]]\n[[host.firewall]]\n@"),
+    (
+        "[[host.filter]]",
+        "filter",
+        "[[host]]\n[[host.filter]]\n@\nwasm = \"a.wasm\"\nresponse_body = \"1KiB\"",
+    ),
     ("[host.adaptive]", "adaptive", "[[host]]\n[host.adaptive]\n@"),
 ];
 
@@ -77,8 +82,9 @@ const REPLACED: &[(&str, &str)] = &[
     ),
 ];
 /// Examples that can only say what holds anyway, and those that need a CA's file, for which `client_certificates::` has
-/// tests with real clients.
-const NOT_TRIED: &[&str] = &["unit = ", "tls = { cert = ", "tls = { client = ", "client_cert = "];
+/// tests with real clients. `filters::` tries a filter's secrets.
+const NOT_TRIED: &[&str] =
+    &["unit = ", "tls = { cert = ", "tls = { client = ", "client_cert = ", "secrets = { key"];
 
 /// Whether something reads a field of this service's specification. Hosts read that of instances and jobs, gateways and
 /// sidecars what is about requests, and of an external service only what `core-gateway/src/external` does.
