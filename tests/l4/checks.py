@@ -118,7 +118,7 @@ def datagrams(lab: Lab) -> str:
     with udp_flow() as first, udp_flow() as second:
         table = lab.active.connections()
         assert {table["udp", flow.getsockname()[1]] for flow in (first, second)} == set(EDGES), table
-        until("a datagram that fills the MTU returns", lambda: echoes(first, 1472))
+        until("a fragmented datagram returns", lambda: echoes(first, 4000))
     for transport in ("+notcp", "+notcp", "+tcp"):
         answer = run(["dig", "+short", transport, f"@{VIP}", HOST])
         assert answer == VIP, answer

@@ -17,4 +17,5 @@ pub mod sever;
 pub mod shedding;
 pub(crate) mod stall_timer;
 pub mod tcp_options;
+pub mod udp_options;
 pub mod workers;

@@ -7,6 +7,7 @@ use crate::state::views::ports::Rule;
 use atoll_model::{Listener, Reason};
 use atoll_proxy::http::datagrams::{DATAGRAM_BYTES_MAX, Datagrams, frame};
 use atoll_proxy::net::activity::Activity;
+use atoll_proxy::net::udp_options::allow_fragmentation;
 use atoll_proxy::net::workers::spawn_task;
 use atoll_proxy::{Body, BodyError};
 use bytes::Bytes;
@@ -100,8 +101,9 @@ pub(crate) async fn serve_port(
 
 impl Port {
     fn new(number: u16, socket: std::net::UdpSocket, running: TaskTracker) -> io::Result<Self> {
-        let socket = UdpSocket::from_std(socket)?;
         let state = UdpSocketState::new((&socket).into())?;
+        allow_fragmentation(&socket)?;
+        let socket = UdpSocket::from_std(socket)?;
         let (flows, waiting, made_room) = (RefCell::default(), Rc::default(), Cell::default());
         Ok(Self { number, socket, state, flows, waiting, made_room, running })
     }
@@ -243,7 +245,10 @@ impl Port {
                 arrived.push(&data);
                 while let Some(datagram) = arrived.next_whole() {
                     activity.note();
-                    self.send(flow, &datagram).await;
+                    if let Err(error) = self.send(flow, &datagram).await {
+                        shared.observe.flows.datagrams_dropped.inc();
+                        debug!(client = %flow.0, %error, "a datagram could not be sent");
+                    }
                 }
             }
         };
@@ -261,14 +266,11 @@ impl Port {
     }
 
     /// Answers a client, from the address that it has asked.
-    async fn send(&self, (client, own): Flow, datagram: &[u8]) {
+    async fn send(&self, (client, own): Flow, datagram: &[u8]) -> io::Result<()> {
         let transmit =
             Transmit { destination: client, ecn: None, contents: datagram, segment_size: None, src_ip: own };
-        let sent = self
-            .socket
-            .async_io(Interest::WRITABLE, || self.state.try_send((&self.socket).into(), &transmit));
-        if let Err(error) = sent.await {
-            debug!(%client, %error, "a datagram could not be sent");
-        }
+        self.socket
+            .async_io(Interest::WRITABLE, || self.state.try_send((&self.socket).into(), &transmit))
+            .await
     }
 }

@@ -39,7 +39,7 @@ impl FlowMetrics {
             ),
             datagrams_dropped: metrics.counter(
                 "atoll_edge_datagrams_dropped",
-                "Datagrams of clients that were dropped because earlier ones still waited",
+                "Datagrams that were dropped because a queue was full, or that could not be sent",
             ),
         }
     }
