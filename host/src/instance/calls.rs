@@ -1,7 +1,7 @@
 //! The program's outgoing calls: listeners of its sidecar, and what the sidecar must know about the called services.
 
 use super::Instance;
-use crate::state::SavedCall;
+use crate::state::{InstanceRecord, SavedCall};
 use crate::supervisor::{Demand, Event};
 use crate::telemetry::spec_of;
 use atoll_model::ClusterName;
@@ -60,26 +60,11 @@ impl Instance {
 
     /// Reserves the ports of an earlier run, and picks those that are missing.
     pub(super) fn hold_ports(&mut self) -> io::Result<()> {
-        let (ports, instance) = (&self.context.runtime.ports, self.saved.instance.clone());
-        for call in &mut self.saved.calls {
-            let holder = format!("{instance}#{}", call.variable);
-            match call.port {
-                0 => call.port = ports.take(&holder)?,
+        let ports = &self.context.runtime.ports;
+        for (holder, port) in listeners(&mut self.saved) {
+            match *port {
+                0 => *port = ports.take(&holder)?,
                 port => ports.hold(&holder, port),
-            }
-        }
-        if self.saved.spec.has_proxy() {
-            let holder = format!("{instance}#{PROXY}");
-            match self.saved.proxy_port {
-                0 => self.saved.proxy_port = ports.take(&holder)?,
-                port => ports.hold(&holder, port),
-            }
-        }
-        if self.saved.spec.xds {
-            let holder = format!("{instance}#{XDS}");
-            match self.saved.xds_port {
-                None => self.saved.xds_port = Some(ports.take(&holder)?),
-                Some(port) => ports.hold(&holder, port),
             }
         }
         Ok(())
@@ -130,16 +115,9 @@ impl Instance {
         }
         info!(%instance, ports = ?status.ports_taken, "somebody else has the ports of listeners; others are picked");
         let ports = &self.context.runtime.ports;
-        for call in self.saved.calls.iter_mut().filter(|call| is_taken(call.port)) {
+        for (holder, port) in listeners(&mut self.saved).filter(|(_, port)| is_taken(**port)) {
             // Without a free port, the sidecar keeps trying this one.
-            call.port = ports.take(&format!("{instance}#{}", call.variable)).unwrap_or(call.port);
-        }
-        if is_taken(self.saved.proxy_port) {
-            self.saved.proxy_port =
-                ports.take(&format!("{instance}#{PROXY}")).unwrap_or(self.saved.proxy_port);
-        }
-        if let Some(port) = self.saved.xds_port.as_mut().filter(|port| is_taken(**port)) {
-            *port = ports.take(&format!("{instance}#{XDS}")).unwrap_or(*port);
+            *port = ports.take(&holder).unwrap_or(*port);
         }
         self.take_neighbours();
         true
@@ -201,4 +179,13 @@ impl Instance {
         let wanted = status.wants.iter().filter_map(|name| name.parse::<ClusterName>().ok());
         wanted.filter(|cluster| cluster.org == self.saved.cluster.org).take(WANTS_MAX).collect()
     }
+}
+
+/// The sidecar's listeners for the program: the name that reserves each port, and the port, which is 0 until it is picked.
+fn listeners(saved: &mut InstanceRecord) -> impl Iterator<Item = (String, &mut u16)> {
+    let calls = saved.calls.iter_mut().map(|call| (call.variable.as_str(), &mut call.port));
+    let proxy = saved.spec.has_proxy().then_some((PROXY, &mut saved.proxy_port));
+    let xds = saved.spec.xds.then(|| (XDS, saved.xds_port.get_or_insert(0)));
+    let instance = &saved.instance;
+    calls.chain(proxy).chain(xds).map(move |(name, port)| (format!("{instance}#{name}"), port))
 }
