@@ -160,7 +160,7 @@ impl Inspector {
     /// # Errors
     /// Why it does not start, for its developer.
     pub fn try_filter(trial: &atoll_wire::node::FilterTrial) -> Result<(), String> {
-        crate::protection::filters::trial(trial)
+        crate::protection::filters::trial(trial).map_err(|error| error.to_string())
     }
 
     /// The newest applied desired state: the store's epoch and revision.

@@ -1,6 +1,6 @@
 //! Features that nodes announce, so that control refuses a setting which an older node would ignore.
 
-/// Something that not every version of a node has.
+/// A capability that older versions of a node lack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Feature {
     /// A route's `region`.
@@ -14,7 +14,7 @@ pub enum Feature {
 }
 
 impl Feature {
-    /// Those of this version.
+    /// The features of this version.
     pub const ALL: [Self; 4] = [Self::RouteRegion, Self::Filters, Self::AppProtocols, Self::Xds];
 
     /// The name in a node's facts.

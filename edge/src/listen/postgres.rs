@@ -18,43 +18,48 @@ const NEEDS_TLS: &[u8] =
     b"SFATAL\0VFATAL\0C08004\0Mthis port is shared, and finds a database by the host name in TLS\0\
     HConnect to the database's host name with sslmode=require.\0\0";
 
-/// How a connection begins.
+/// What a client sends first on a shared port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Opening {
-    /// With an SSLRequest, which the edge has taken and granted.
+pub(super) enum FirstMessage {
+    /// An SSLRequest, which the edge has consumed and accepted.
     SslRequest,
-    /// With PostgreSQL's startup message, without TLS.
+    /// PostgreSQL's startup message, without TLS.
     Plaintext,
     Other,
 }
 
 /// Answers a client's requests for encryption, if the port `is_shared` by databases. Takes nothing else.
-pub(super) async fn negotiate(stream: &mut TcpStream, is_shared: impl Fn() -> bool) -> io::Result<Opening> {
+pub(super) async fn negotiate(
+    stream: &mut TcpStream,
+    is_shared: impl Fn() -> bool,
+) -> io::Result<FirstMessage> {
     loop {
         let mut first = [0; 8];
         match (stream.peek(&mut first).await?, first) {
             (8, SSL_REQUEST | GSS_REQUEST) if is_shared() => {
                 stream.read_exact(&mut first).await?;
                 if first == SSL_REQUEST {
-                    return stream.write_all(b"S").await.map(|()| Opening::SslRequest);
+                    return stream.write_all(b"S").await.map(|()| FirstMessage::SslRequest);
                 }
                 // GSSAPI names no server. Clients go on to ask for TLS.
                 stream.write_all(b"N").await?;
             }
-            (8, [0, 0, _, _, 0, 3, ..]) => return Ok(Opening::Plaintext),
+            (8, [0, 0, _, _, 0, 3, ..]) => return Ok(FirstMessage::Plaintext),
             // The bytes that are there keep the socket readable, so nothing signals the arrival of the rest.
             (count @ 1..8, _) if SSL_REQUEST.starts_with(&first[..count]) && is_shared() => {
                 tokio::time::sleep(Duration::from_millis(20)).await
             }
-            _ => return Ok(Opening::Other),
+            _ => return Ok(FirstMessage::Other),
         }
     }
 }
 
 /// Tells a client why no database gets its connection.
-pub(super) async fn refuse(stream: &mut TcpStream, opening: Opening) -> io::Result<()> {
+pub(super) async fn refuse(stream: &mut TcpStream, first_message: FirstMessage) -> io::Result<()> {
     let error = [b"E", &(NEEDS_TLS.len() as u32 + 4).to_be_bytes()[..], NEEDS_TLS].concat();
-    stream.write_all(if opening == Opening::SslRequest { &UNRECOGNIZED_NAME } else { &error }).await?;
+    stream
+        .write_all(if first_message == FirstMessage::SslRequest { &UNRECOGNIZED_NAME } else { &error })
+        .await?;
     stream.shutdown().await?;
     // Unread bytes would turn the close into a reset, which may overtake the message.
     tokio::io::copy(&mut stream.take(64 * 1024), &mut tokio::io::sink()).await.map(drop)

@@ -1,7 +1,7 @@
 //! Connections to services without HTTP: each one becomes a byte stream through the region's gateway.
 
 use super::ports::{Socket, WorkerSocket};
-use super::postgres::{self, Opening, UpstreamNegotiation};
+use super::postgres::{self, FirstMessage, UpstreamNegotiation};
 use super::proxy_protocol::client_behind;
 use super::stream::{admit, failed, open};
 use super::{proxy_protocol, udp};
@@ -76,7 +76,7 @@ async fn serve(worker: Rc<Worker>, port: u16, mut stream: TcpStream, peer: Socke
     let (ports, places) = (Arc::clone(&worker.shared.views.load().ports), &worker.shared.site.labels);
     let Some(rules) = ports.tcp.get(&port) else { return abort(&stream) };
     let rest = rules.rest().filter(|rule| rule.is_for(places, local.ip()));
-    let mut opening = Opening::Other;
+    let mut first_message = FirstMessage::Other;
     let named = async {
         if !rules.asks_names() {
             return None;
@@ -84,20 +84,20 @@ async fn serve(worker: Rc<Worker>, port: u16, mut stream: TcpStream, peer: Socke
 
         // A service that gets all other connections answers for itself, unless a database needs the name.
         let is_shared = || rest.is_none() || has_postgres(&worker, rules);
-        opening = postgres::negotiate(&mut stream, is_shared).await.ok()?;
+        first_message = postgres::negotiate(&mut stream, is_shared).await.ok()?;
         by_name(rules, places, &stream, local.ip()).await
     };
     let named = timeout(HELLO_TIMEOUT, named).await.ok().flatten();
     let rule = named.or_else(|| rest.cloned());
     drop(ports);
     if let Some(rule) = rule {
-        return carry(&worker, &rule, stream, peer, opening).await;
+        return carry(&worker, &rule, stream, peer, first_message).await;
     }
     worker.shared.metrics.handshake_errors.inc();
     debug!(%peer, port, "a client asks for no name, or for one that nobody has here");
-    match opening {
-        Opening::Other => abort(&stream),
-        opening => drop(timeout(HELLO_TIMEOUT, postgres::refuse(&mut stream, opening)).await),
+    match first_message {
+        FirstMessage::Other => abort(&stream),
+        first_message => drop(timeout(HELLO_TIMEOUT, postgres::refuse(&mut stream, first_message)).await),
     }
 }
 
@@ -194,10 +194,16 @@ fn read_name(mut bytes: &[u8]) -> Hello {
 
 /// Carries a connection to the service and back, until both directions have ended.
 pub(crate) async fn forward(worker: &Rc<Worker>, rule: &Rule, stream: TcpStream, peer: SocketAddr) {
-    carry(worker, rule, stream, peer, Opening::Other).await;
+    carry(worker, rule, stream, peer, FirstMessage::Other).await;
 }
 
-async fn carry(worker: &Rc<Worker>, rule: &Rule, stream: TcpStream, peer: SocketAddr, opening: Opening) {
+async fn carry(
+    worker: &Rc<Worker>,
+    rule: &Rule,
+    stream: TcpStream,
+    peer: SocketAddr,
+    first_message: FirstMessage,
+) {
     let (Ok(local), Some((cluster, held))) = (stream.local_addr(), admit(worker, rule, peer.ip())) else {
         return abort(&stream);
     };
@@ -205,7 +211,8 @@ async fn carry(worker: &Rc<Worker>, rule: &Rule, stream: TcpStream, peer: Socket
     let (activity, idle) = (Activity::begin(), Duration::from_millis(idle_ms));
     let (read, write) = stream.into_split();
     let mut up = from_socket(read, Side::Client, &activity, idle).holding(Rc::clone(&held));
-    let negotiation = (opening == Opening::SslRequest).then(|| UpstreamNegotiation::begin(&mut up));
+    let negotiation =
+        (first_message == FirstMessage::SslRequest).then(|| UpstreamNegotiation::begin(&mut up));
     if let Some(version) = rule.listener.proxy_protocol {
         up = up.after(proxy_protocol::write(version, peer, local));
     }

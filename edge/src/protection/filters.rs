@@ -6,7 +6,7 @@ use arc_swap::ArcSwapOption;
 use atoll_model::SecretName;
 use atoll_model::protection::FilterRule;
 use atoll_proxy::http::headers;
-use atoll_wasm::{FieldAccess, Module, Plugin, Runtime, Telemetry};
+use atoll_wasm::{FieldAccess, FilterError, Module, ModuleError, Plugin, Runtime, Telemetry};
 use atoll_wire::node::FilterTrial;
 use std::sync::Arc;
 
@@ -75,16 +75,25 @@ fn field_access(name: &str) -> FieldAccess {
     }
 }
 
-/// Compiles and starts a filter on a blocking thread. The error is for its developer.
-pub(crate) fn trial(trial: &FilterTrial) -> Result<(), String> {
+/// Why a filter does not start.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TrialError {
+    #[error(transparent)]
+    Compile(#[from] ModuleError),
+    #[error(transparent)]
+    Start(#[from] FilterError),
+}
+
+/// Compiles and starts a filter on a blocking thread.
+pub(crate) fn trial(trial: &FilterTrial) -> Result<(), TrialError> {
     let plugin = Plugin {
         name: trial.name.clone(),
         org: String::new(),
-        module: Module::compile(&trial.module).map_err(|error| error.to_string())?,
+        module: Module::compile(&trial.module)?,
         config: trial.config.clone(),
         secrets: trial.secrets.clone(),
         access: field_access,
         telemetry: Arc::default(),
     };
-    tokio::runtime::Handle::current().block_on(Runtime::trial(plugin)).map_err(|error| error.to_string())
+    Ok(tokio::runtime::Handle::current().block_on(Runtime::trial(plugin))?)
 }

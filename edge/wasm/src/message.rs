@@ -17,37 +17,37 @@ const PSEUDO_HEADERS: [&[u8]; 5] = [b":method", b":scheme", b":authority", b":pa
 /// What a filter may do with a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FieldAccess {
-    /// Anything.
+    /// The filter can read, set and remove the field.
     Writable,
-    /// Read it or remove it.
+    /// The filter can read and remove the field, but not set it.
     Removable,
     /// The proxy derives it from the body, whatever the filter writes.
     Derived,
-    /// Read it.
+    /// The filter can only read the field.
     ReadOnly,
-    /// Nothing: it looks absent.
+    /// The filter sees the field as absent, and cannot set it.
     Hidden,
 }
 
 /// The source of the pseudo-headers.
 #[derive(Debug)]
 pub enum StartLine {
-    /// With the scheme. The authority is in `Host`.
+    /// A request's method, target and scheme. The authority is in `Host`.
     Request(Method, Uri, &'static str),
-    /// Of a response.
+    /// A response's status.
     Response(StatusCode),
 }
 
 /// The body of a message.
 #[derive(Debug)]
 pub enum Content {
-    /// There is none.
+    /// The message has no body.
     Empty,
     /// The filter's settings don't ask for bodies. It fails if it wants this one.
     NotRequested,
-    /// Its settings ask for other bodies.
+    /// The body's media type is not one that the filter's settings ask for.
     Skipped,
-    /// All of it.
+    /// The whole body, decoded.
     Buffered(Bytes),
 }
 
@@ -55,10 +55,10 @@ pub enum Content {
 #[derive(Debug)]
 pub struct Message {
     start: StartLine,
-    /// As they were before the filter.
+    /// The header fields without the filter's changes.
     pub fields: HeaderMap,
     pub(crate) content: Content,
-    /// What the filter has done to it.
+    /// The filter's changes, which the proxy applies only if the filter succeeds.
     pub changes: Changes,
 }
 

@@ -17,7 +17,7 @@ const CACHED_STACKS_MAX: usize = 16;
 pub struct Module(pub(crate) wasmi::Module);
 
 impl Module {
-    /// Blocks for a time that is proportional to the size.
+    /// Validates and translates a module. Blocks for a time that is proportional to the size.
     ///
     /// # Errors
     /// Why the bytes are no plugin.
@@ -47,17 +47,17 @@ impl Module {
 pub struct Plugin {
     /// The property `plugin_name`.
     pub name: String,
-    /// Whose budget it uses.
+    /// The organization whose fuel and memory budgets it uses.
     pub org: String,
-    /// Its code.
+    /// The compiled code.
     pub module: Module,
-    /// What `proxy_on_configure` gets.
+    /// The plugin configuration for `proxy_on_configure`.
     pub config: String,
     /// The properties `secrets.NAME`.
     pub secrets: BTreeMap<String, String>,
     /// What it may do with a field, by the name in lower case.
     pub access: fn(&str) -> FieldAccess,
-    /// Gets its logs and metrics.
+    /// The sink for the plugin's logs and metrics.
     pub telemetry: Arc<Telemetry>,
 }
 

@@ -15,7 +15,7 @@ use atoll_model::AppProtocol;
 use command::StopCause;
 use std::time::{Duration, Instant};
 
-/// Who has sent some bytes.
+/// The side of a database connection from which bytes come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sender {
     /// The database's client.

@@ -38,7 +38,7 @@ pub(super) async fn check(
             Ok(module) => ask_edges(api, FilterTrial { module, ..trial })
                 .await
                 .map(|why| format!("`{path}` does not start: {why}")),
-            Err(why) => Some(why),
+            Err(error) => Some(error.to_string()),
         };
         if let Some(message) = fault {
             return Err(DeployRejection::Invalid(vec![Fault { field, message }]).into());
@@ -78,21 +78,32 @@ async fn trials(
     Ok(trials.await?.0)
 }
 
-/// Blocks. The error is a message for the developer.
-fn module_of(bundles: &Bundles, org: &OrgName, filter: &FilterRule) -> Result<Vec<u8>, String> {
-    let bundle =
-        filter.bundle.as_ref().ok_or("it has no `bundle`: upload the module first, by POST /v1/bundles")?;
-    filter.size_fault(bundle.size).or_else(|| bundles.fault(org, bundle)).map_or(Ok(()), Err)?;
+/// Why control can't hand a filter's module to an edge.
+#[derive(Debug, thiserror::Error)]
+enum ModuleReadError {
+    #[error("it has no `bundle`: upload the module first, by POST /v1/bundles")]
+    NoBundle,
+    #[error("{0}")]
+    InvalidBundle(String),
+    #[error("its bundle must have one file, the module")]
+    NotOneFile,
+    #[error("control can't read its module: {0}")]
+    Io(#[from] std::io::Error),
+}
+
+/// Reads a filter's module from the disk. Blocks.
+fn module_of(bundles: &Bundles, org: &OrgName, filter: &FilterRule) -> Result<Vec<u8>, ModuleReadError> {
+    let bundle = filter.bundle.as_ref().ok_or(ModuleReadError::NoBundle)?;
+    if let Some(fault) = filter.size_fault(bundle.size).or_else(|| bundles.fault(org, bundle)) {
+        return Err(ModuleReadError::InvalidBundle(fault));
+    }
     let list = bundle.digest.parse().ok().and_then(|digest| bundles.list(org, &digest));
     let Some([atoll_bundle::Entry::File { sha256, .. }]) = list.as_ref().map(atoll_bundle::List::entries)
     else {
-        return Err("its bundle must have one file, the module".to_owned());
+        return Err(ModuleReadError::NotOneFile);
     };
     let mut module = Vec::new();
-    bundles
-        .content(org, sha256)
-        .and_then(|mut file| file.read_to_end(&mut module))
-        .map_err(|error| error.to_string())?;
+    bundles.content(org, sha256)?.read_to_end(&mut module)?;
     Ok(module)
 }
 

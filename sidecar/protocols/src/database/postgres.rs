@@ -2,11 +2,13 @@
 
 mod framing;
 mod keyword;
+mod message_types;
 
 use super::command::{Completion, OTHER, Outcome, PENDING_MAX, StopCause, TLS_HANDSHAKE};
 use foldhash::HashMap;
 use framing::Framer;
 use keyword::keyword_of;
+use message_types::{backend, frontend};
 use std::collections::VecDeque;
 use std::hash::BuildHasher as _;
 use std::time::Instant;
@@ -137,30 +139,33 @@ impl Session {
 
     fn on_request(&mut self, kind: u8, prefix: &[u8], now: Instant) -> Result<(), StopCause> {
         match kind {
-            b'Q' => self.push(Step::Query, keyword_of(prefix), now)?,
-            b'F' => self.push(Step::Query, "FUNCTION", now)?,
-            // Parse
-            b'P' => {
+            frontend::QUERY => self.push(Step::Query, keyword_of(prefix), now)?,
+            frontend::FUNCTION_CALL => self.push(Step::Query, "FUNCTION", now)?,
+            frontend::PARSE => {
                 let (statement, text) = split_string(prefix);
                 self.statements.set(statement, self.last_keyword.insert(keyword_of(text)));
             }
-            // Bind
-            b'B' => {
+            frontend::BIND => {
                 let (portal, rest) = split_string(prefix);
                 self.portals.set(portal, self.statements.get(split_string(rest).0));
             }
-            b'E' => {
+            frontend::EXECUTE => {
                 let keyword = *self.last_keyword.insert(self.portals.get(split_string(prefix).0));
                 self.push(Step::Execute, keyword, now)?;
             }
-            b'S' => self.push(Step::Sync, self.last_keyword.unwrap_or(OTHER), now)?,
-            // CopyDone and CopyFail. The server ignores a Sync that was sent since the COPY.
-            b'c' | b'f' => {
+            frontend::SYNC => self.push(Step::Sync, self.last_keyword.unwrap_or(OTHER), now)?,
+            // The server ignores a Sync that was sent since the COPY.
+            frontend::COPY_DONE | frontend::COPY_FAIL => {
                 while self.pending.back().is_some_and(|last| last.step == Step::Sync) {
                     self.pending.pop_back();
                 }
             }
-            b'C' | b'D' | b'H' | b'X' | b'd' | b'p' => {}
+            frontend::CLOSE
+            | frontend::DESCRIBE
+            | frontend::FLUSH
+            | frontend::TERMINATE
+            | frontend::COPY_DATA
+            | frontend::PASSWORD => {}
             _ => return Err(StopCause::Malformed),
         }
         Ok(())
@@ -173,23 +178,21 @@ impl Session {
         now: Instant,
     ) -> Result<Option<(PendingRequest, Outcome)>, StopCause> {
         let succeeded = match kind {
-            // CommandComplete, EmptyQueryResponse and PortalSuspended.
-            b'C' | b'I' | b's' => {
+            backend::COMMAND_COMPLETE | backend::EMPTY_QUERY_RESPONSE | backend::PORTAL_SUSPENDED => {
                 if let Some(first) = self.pending.front_mut().filter(|first| first.command == OTHER) {
                     first.command = keyword_of(prefix);
                 }
                 self.pending.pop_front_if(|first| first.step == Step::Execute)
             }
-            // ReadyForQuery
-            b'Z' => {
+            backend::READY_FOR_QUERY => {
                 if std::mem::take(&mut self.is_discarding) {
                     while self.pending.pop_front_if(|first| first.step != Step::Sync).is_some() {}
                 }
                 self.pending.pop_front().filter(|request| request.step == Step::Query)
             }
-            b'E' => return Ok(Some((self.fail(now), outcome_of(prefix)))),
-            // CopyBothResponse begins replication.
-            b'W' => return Err(StopCause::Unsupported),
+            backend::ERROR_RESPONSE => return Ok(Some((self.fail(now), outcome_of(prefix)))),
+            // Replication begins.
+            backend::COPY_BOTH_RESPONSE => return Err(StopCause::Unsupported),
             _ => None,
         };
         Ok(succeeded.map(|request| (request, Outcome::Success)))
