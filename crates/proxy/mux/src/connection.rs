@@ -183,6 +183,13 @@ impl Connection {
         self
     }
 
+    /// The bytes of [`Self::with_spare_window`] that no stream has borrowed.
+    #[inline]
+    #[must_use]
+    pub fn spare_window_left(&self) -> u32 {
+        self.0.spare_window.left()
+    }
+
     /// Takes what has arrived.
     ///
     /// # Errors

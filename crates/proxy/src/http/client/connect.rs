@@ -3,6 +3,7 @@
 use crate::net::delay::DelayedIo;
 use crate::net::framed_io::widen_writes;
 use crate::net::listen::tune_for_wan;
+use crate::net::paced::PacedStream;
 use crate::net::read_ahead::ReadAhead;
 use crate::net::sever::{SeverHandle, SeverableIo, severable};
 use atoll_identity::identity::mesh_server_name;
@@ -94,7 +95,7 @@ impl std::fmt::Debug for MeshConnector {
     }
 }
 
-pub(crate) type MeshStream = SeverableIo<TlsStream<DelayedIo<ReadAhead<TcpStream>>>>;
+pub(crate) type MeshStream = SeverableIo<TlsStream<DelayedIo<ReadAhead<PacedStream>>>>;
 
 pub(crate) struct ConnectedStream {
     pub(crate) stream: MeshStream,
@@ -137,11 +138,10 @@ impl MeshConnector {
         if is_long {
             tune_for_wan(&tcp);
         }
+        let io = DelayedIo::new(ReadAhead::new(PacedStream::new(tcp)), self.read_delay);
         let tls = self
             .tls
-            .connect_with(mesh_server_name(), DelayedIo::new(ReadAhead::new(tcp), self.read_delay), |tls| {
-                widen_writes(tls)
-            })
+            .connect_with(mesh_server_name(), io, |tls| widen_writes(tls))
             .await
             .map_err(|cause| ConnectError::Tls { address, cause })?;
         let speaks_mux = tls.get_ref().1.alpn_protocol() == Some(atoll_mux::ALPN);

@@ -32,6 +32,8 @@ const BUSY_KEEP_ALIVE: Duration = Duration::from_millis(500);
 pub(super) const PONG_TIMEOUT: Duration = Duration::from_millis(1750);
 /// How long a peer that has responded may accept nothing of the rest of the request.
 const UPLOAD_PATIENCE: Duration = Duration::from_secs(60);
+/// The window that weighs as much as one request in the choice of a connection.
+const WINDOW_BYTES_PER_REQUEST: u32 = 16 * 1024;
 
 /// A connection that ends once its last handle is dropped and its streams have ended. Clones are handles.
 #[derive(Debug, Clone)]
@@ -70,6 +72,18 @@ impl Connection {
         match self {
             Self::Http2(connection) => &connection.occupancy,
             Self::Mux(connection) => &connection.occupancy,
+        }
+    }
+
+    /// Its load, in requests. A download counts by its window, because a new response would wait behind its bytes.
+    #[inline]
+    pub(crate) fn load(&self) -> usize {
+        match self {
+            Self::Http2(connection) => connection.occupancy.streams(),
+            Self::Mux(connection) => {
+                connection.occupancy.streams()
+                    + (connection.window_growth() / WINDOW_BYTES_PER_REQUEST) as usize
+            }
         }
     }
 

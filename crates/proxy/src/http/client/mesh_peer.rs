@@ -322,15 +322,18 @@ impl MeshPeer {
         ))
     }
 
-    /// Picks the open connection with the fewest streams. Waits for one that is being opened.
+    /// Picks the open connection with the least load. Waits for one that is being opened.
     async fn pick(&self) -> Result<Connection, (SendFault, String)> {
         let inner = &self.0.inner;
+        let is_full = |connection: &Connection| {
+            let occupancy = connection.occupancy();
+            occupancy.streams() >= occupancy.streams_max().min(inner.config.streams_max)
+        };
         let mut deadline = None;
         loop {
             let open = inner.slots.iter().filter_map(Slot::candidate);
-            if let Some(found) = open.min_by_key(|connection| connection.occupancy().streams()) {
-                if found.occupancy().streams() < found.occupancy().streams_max().min(inner.config.streams_max)
-                {
+            if let Some(found) = open.min_by_key(|connection| (is_full(connection), connection.load())) {
+                if !is_full(&found) {
                     return Ok(found);
                 }
                 return Err((SendFault::Full, "every connection has its most streams".to_owned()));

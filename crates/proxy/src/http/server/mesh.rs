@@ -6,6 +6,7 @@ use super::serve::{HttpVersion, serve_connection, serve_mux};
 use crate::http::exchange::{ConnectionInfo, Handler, TlsInfo};
 use crate::metrics::ProxyMetrics;
 use crate::net::framed_io::{spare_for_line, widen_writes};
+use crate::net::paced::PacedStream;
 use crate::net::poll_if_woken::seldom;
 use crate::net::read_ahead::ReadAhead;
 use atoll_identity::{
@@ -63,7 +64,7 @@ impl std::fmt::Debug for MeshAcceptor {
 /// A connection of a peer whose identity is verified.
 #[derive(Debug)]
 pub struct MeshConnection {
-    stream: TlsStream<ReadAhead<TcpStream>>,
+    stream: TlsStream<ReadAhead<PacedStream>>,
     guard: ConnectionGuard,
     info: Arc<ConnectionInfo>,
     peer: Arc<PeerIdentity>,
@@ -95,7 +96,7 @@ impl MeshAcceptor {
         let began = Instant::now();
         let stream = tokio::time::timeout(
             HANDSHAKE_TIMEOUT,
-            self.tls.accept_with(ReadAhead::new(stream), |tls| widen_writes(tls)),
+            self.tls.accept_with(ReadAhead::new(PacedStream::new(stream)), |tls| widen_writes(tls)),
         )
         .await
         .map_err(|_elapsed| AcceptError::Timeout)?

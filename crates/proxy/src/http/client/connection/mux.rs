@@ -32,8 +32,8 @@ pub(crate) struct MuxConnection {
     pub(in crate::http::client) occupancy: Occupancy,
     /// The window of a response whose client takes any amount.
     stream_window: u32,
-    /// Whether the peer is so near that content can be asked for when it is needed.
-    is_near: bool,
+    /// How much all windows may grow. 0 if the peer is so near that content can be asked for when it is needed.
+    spare_window: u32,
 }
 
 impl Drop for MuxConnection {
@@ -68,7 +68,7 @@ impl MuxConnection {
             mux: mux.clone(),
             occupancy: Occupancy::new(mux.streams_max()),
             stream_window: config.stream_window,
-            is_near: config.spare_window == 0,
+            spare_window: config.spare_window,
         });
         let keep_alive = config
             .keep_alive
@@ -115,11 +115,19 @@ impl MuxConnection {
         Ok(Response::from_parts(head, body))
     }
 
+    /// Bytes by which the windows of its responses have grown for a high-latency link.
+    #[inline]
+    pub(super) fn window_growth(&self) -> u32 {
+        self.spare_window - self.mux.spare_window_left()
+    }
+
     fn window_policy<'a>(&self, allowance: &'a ResponseWindow) -> WindowPolicy<'a> {
         let most = self.stream_window;
         match *allowance {
             ResponseWindow::Budget(ref budget) => WindowPolicy::Shared(budget),
-            ResponseWindow::Credit(demand) if self.is_near => WindowPolicy::Following { demand, most },
+            ResponseWindow::Credit(demand) if self.spare_window == 0 => {
+                WindowPolicy::Following { demand, most }
+            }
             // The previous hop may be near, with a window that is too small for a high-latency link.
             ResponseWindow::Credit(bytes) => WindowPolicy::Own(most.min(bytes.saturating_mul(4))),
             ResponseWindow::Usual => WindowPolicy::Own(most),
