@@ -72,7 +72,9 @@ impl Scanner {
         mut on_message: impl FnMut(&Message) -> Result<(), StopCause>,
     ) -> Result<(), StopCause> {
         while !data.is_empty() {
-            if !self.read_value(&mut data, is_client)? {
+            if let Some(rest) = self.read_whole_message(data, is_client) {
+                data = rest;
+            } else if !self.read_value(&mut data, is_client)? {
                 continue;
             }
             self.state = State::Start;
@@ -84,6 +86,26 @@ impl Scanner {
             }
         }
         Ok(())
+    }
+
+    /// The fast path for pipelines: a command or a string reply that is whole in `data`. Returns what follows it.
+    #[inline]
+    fn read_whole_message<'a>(&mut self, data: &'a [u8], is_client: bool) -> Option<&'a [u8]> {
+        if self.message.kind != 0 || self.values_left > 0 || !matches!(self.state, State::Start) {
+            return None;
+        }
+        let rest = if is_client {
+            let (strings, rest) = split_length(data.strip_prefix(b"*")?)?;
+            let (name, rest) = split_bulk(rest).filter(|(name, _)| !name.eq_ignore_ascii_case(b"client"))?;
+            let rest = (0..strings.checked_sub(1)?).try_fold(rest, |rest, _| Some(split_bulk(rest)?.1))?;
+            self.message.first.extend(name);
+            self.message.strings = strings;
+            rest
+        } else {
+            data.strip_prefix(b"+OK\r\n").or_else(|| Some(split_bulk(data)?.1))?
+        };
+        self.message.kind = data[0];
+        Some(rest)
     }
 
     /// Returns whether a value, or the header of an aggregate, has ended.
@@ -192,4 +214,20 @@ impl Scanner {
         self.values_left = self.values_left.saturating_add(values);
         true
     }
+}
+
+#[inline]
+fn split_length(mut data: &[u8]) -> Option<(u32, &[u8])> {
+    let mut length = 0_u32;
+    while let [digit @ b'0'..=b'9', rest @ ..] = data {
+        (length, data) = (length.checked_mul(10)?.checked_add(u32::from(digit - b'0'))?, rest);
+    }
+    Some((length, data.strip_prefix(b"\r\n")?))
+}
+
+#[inline]
+fn split_bulk(data: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = split_length(data.strip_prefix(b"$")?)?;
+    let (text, rest) = rest.split_at_checked(length as usize)?;
+    Some((text, rest.get(2..)?))
 }
