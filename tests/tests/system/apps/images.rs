@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(30);
-/// Counts for ever, and serves its folder and two scripts.
+/// Counts for ever, and serves its folder and the scripts below.
 const START: &str = r#"#!/bin/busybox sh
 echo "version $VERSION"
 (n=0; while :; do n=$((n + 1)); echo "tick $n"; busybox sleep 0.05; done) &
@@ -30,6 +30,12 @@ printf 'content-type: text/plain\r\n\r\n'
 # A client that closes its side has given up.
 (printf 'GET /name HTTP/1.0\r\nhost: api\r\n\r\n'; busybox sleep 1) | busybox nc 127.0.0.1 "${API_URL##*:}"
 "#;
+/// Asks for a replay, and then says whether its xDS port is open.
+const REPLAY: &str = r#"#!/bin/busybox sh
+[ -n "$HTTP_ATOLL_REPLAY_SRC" ] || printf 'atoll-replay: region=fra\r\n'
+printf 'content-type: text/plain\r\n\r\n%s\n' "$HTTP_ATOLL_REPLAY_SRC"
+busybox nc 127.0.0.1 "$ATOLL_XDS_PORT" </dev/null >/dev/null && echo "has xDS"
+"#;
 
 #[test]
 fn images_run_like_any_program() {
@@ -38,7 +44,7 @@ fn images_run_like_any_program() {
     let version = |name: &str| {
         [("start", START), ("www/cgi-bin/rights", RIGHTS), ("www/cgi-bin/call", CALL)]
             .into_iter()
-            .chain([("www/name", name)])
+            .chain([("www/cgi-bin/replay", REPLAY), ("www/name", name)])
             .map(|(path, text)| (path, text.to_owned()))
             .collect::<Vec<_>>()
     };
@@ -86,6 +92,8 @@ fn images_run_like_any_program() {
     assert!(rights.contains("db://app:a%20key%20file@one"), "{rights}");
     let called = get(&platform, "/cgi-bin/call");
     assert!(called.ends_with("first"), "it calls another service: {called}");
+    let replayed = get(&platform, "/cgi-bin/replay");
+    assert!(replayed.contains("service=web") && replayed.contains("has xDS"), "{replayed}");
     let job = platform.atoll().run(&["run", "boxed/web", "--", "/bin/busybox", "cat", "/www/name"]);
     assert_eq!(job.expect_code(0).stdout.trim(), "first", "a job runs in the image");
     it_survives_its_host(&platform);
@@ -124,6 +132,7 @@ port = {port}
 public = true
 drain = "1s"
 calls = ["api"]
+xds = true
 [service.web.env]
 VERSION = "one"
 KEY = {{ secret = "key", as = "file" }}

@@ -47,7 +47,7 @@ fn filters_run_within_their_limits_and_deploy_like_routes() {
     deploys(&platform);
 }
 
-fn module(header: &str) -> Vec<u8> {
+pub(super) fn module(header: &str) -> Vec<u8> {
     wat::parse_str(PLUGIN.replace("x-did", header)).unwrap()
 }
 
