@@ -27,6 +27,10 @@ def with_wasmtime():
     compiled, store, linker = time.perf_counter() - started, wasmtime.Store(engine), wasmtime.Linker(engine)
     store.set_fuel(1 << 60)
     linker.define_unknown_imports_as_traps(module)
+    linker.allow_shadowing = True
+    host_call = linker.instantiate(store, module).exports(store)["host_call"]
+    for name in "proxy_get_header_map_value", "proxy_replace_header_map_value":
+        linker.define(store, "env", name, host_call)
     run, started = linker.instantiate(store, module).exports(store)["run"], time.perf_counter()
     run(store, REQUESTS)
     return [compiled, time.perf_counter() - started]

@@ -1,4 +1,4 @@
-//! The example `gate` with a stub of the host inside the module, so that any engine can run its callbacks unaided.
+//! The example `gate` with a driver, so that any engine can run it unaided. A second instance provides `host_call`.
 
 #[path = "../../examples/filters/gate.rs"]
 mod gate;
@@ -26,20 +26,8 @@ unsafe extern "C" fn run(requests: u32) {
     }
 }
 
+/// Stands for the host's functions that get and set a header. They succeed, without an effect.
 #[no_mangle]
-extern "C" fn proxy_get_header_map_value(
-    _: u32,
-    _: u32,
-    _: u32,
-    data: &mut *mut u8,
-    size: &mut usize,
-) -> u32 {
-    let path = std::hint::black_box(b"/open").to_vec().leak();
-    (*data, *size) = (path.as_mut_ptr(), path.len());
+extern "C" fn host_call(_: u32, _: u32, _: u32, _: u32, _: u32) -> u32 {
     0
-}
-
-#[no_mangle]
-extern "C" fn proxy_replace_header_map_value(_: u32, _: u32, _: u32, _: u32, _: u32) -> u32 {
-    std::hint::black_box(0)
 }

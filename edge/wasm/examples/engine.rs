@@ -14,8 +14,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut store = Store::new(&engine, ());
     store.set_fuel(u64::MAX)?;
     let signatures = module.imports().filter_map(|import| import.ty().func().cloned());
-    let stubs: Vec<_> =
+    let mut stubs: Vec<_> =
         signatures.map(|ty| Func::new(&mut store, ty, |_, _, _| Err(Error::new("a stub"))).into()).collect();
+    let host = Instance::new(&mut store, &module, &stubs)?;
+    for (import, stub) in module.imports().zip(&mut stubs) {
+        if matches!(import.name(), "proxy_get_header_map_value" | "proxy_replace_header_map_value") {
+            *stub = host.get_export(&store, "host_call").ok_or("the module has no `host_call`")?;
+        }
+    }
     let run = Instance::new(&mut store, &module, &stubs)?.get_typed_func::<u32, ()>(&store, "run")?;
     let started = Instant::now();
     run.call(&mut store, requests)?;
