@@ -69,6 +69,7 @@ fn units_are_well_formed() {
             text.contains("\nUser=root\n") && text.contains("\nEnvironment=ATOLL_REQUIRE_SANDBOX=1\n"),
             "{unit}"
         );
+        assert!(text.contains("\nSystemCallErrorNumber=ENOSYS\n"), "{unit} would kill apps with SIGSYS");
     }
     // What containers take.
     let host = folder.path().join("atoll-host.service");
