@@ -61,17 +61,19 @@ impl UsedBy {
         users.map(|(user, usage)| (user.clone(), *usage)).collect()
     }
 
-    /// The apps that have it in a `[[host.auth]]`, and as what.
+    /// The apps that have it in a `[[host.auth]]` or a `[[host.filter]]`, and as what.
     pub(crate) fn edges(&self, secret: &Secret) -> Vec<(AppName, SecretFormat)> {
         let named = self.edges.get(&secret.name).into_iter().flatten();
         named.filter(|(app, _)| self.is_for(secret, app)).cloned().collect()
     }
 
-    /// Names the users of a secret: `app/service`, or `app/host.auth`.
+    /// Names the users of a secret: `app/service`, `app/host.auth` or `app/host.filter`.
     pub(crate) fn names(&self, secret: &Secret) -> Vec<String> {
         let services =
             self.services(secret).into_iter().map(|(user, _)| format!("{}/{}", user.app, user.service));
-        services.chain(self.edges(secret).into_iter().map(|(app, _)| format!("{app}/host.auth"))).collect()
+        let rules =
+            self.edges(secret).into_iter().map(|(app, format)| format!("{app}/{}", manifest_table(format)));
+        services.chain(rules).collect()
     }
 
     /// The apps that get new instances when it changes.
@@ -113,4 +115,12 @@ fn service_users(services: Vec<Service>, find: impl Fn(&str) -> Option<Revision>
         }
     }
     users
+}
+
+/// Where a manifest names a secret of this format.
+pub(super) const fn manifest_table(format: SecretFormat) -> &'static str {
+    match format {
+        SecretFormat::Passwords | SecretFormat::ApiKeys | SecretFormat::ClientSecret => "host.auth",
+        SecretFormat::Text => "host.filter",
+    }
 }

@@ -2,7 +2,7 @@
 
 use super::pending::unfinished;
 use super::rejection::DeployRejection;
-use super::secret_users::UsedBy;
+use super::secret_users::{UsedBy, manifest_table};
 use super::secret_values::{limit_reached, open, purpose};
 use super::start::{DeployWork, begin, restart};
 use super::{Context, records};
@@ -27,8 +27,8 @@ pub(crate) enum SecretRefusal {
         "the value of `{0}` is no text, and {1} has it in an environment variable: write `as = \"file\"` beside the secret there"
     )]
     NotText(SecretName, ClusterName),
-    #[error("{app} has `{name}` in a `[[host.auth]]`, and edges can't use this value: {why}")]
-    NotForEdges { app: AppName, name: SecretName, why: String },
+    #[error("{app} has `{name}` in a `[[{table}]]`, and edges can't use this value: {why}")]
+    NotForEdges { app: AppName, name: SecretName, table: &'static str, why: String },
     #[error("there is no secret `{0}`; `atoll secrets list --all` shows those there are")]
     None(SecretName),
     #[error("`{name}` is used by {users}: deploy them without it first", users = users.join(", "))]
@@ -185,6 +185,7 @@ impl SecretConsumers {
                 .map_err(|why| SecretRefusal::NotForEdges {
                     app: app.clone(),
                     name: secret.name.clone(),
+                    table: manifest_table(format),
                     why,
                 })?;
             self.edges.insert(app);

@@ -142,6 +142,8 @@ fn failures(platform: &Platform) {
 
 fn secrets(platform: &Platform) {
     assert_eq!(ask(platform, "/f/a", "key").run().text(), "first");
+    let refused = platform.atoll().run(&["secrets", "remove", "signing"]).expect_code(1);
+    assert!(refused.stderr.contains("/host.filter"), "{refused:?}");
     set_secret(platform, "signing", "second");
     wait_until("the filter has the new value", SOON, || {
         ask(platform, "/f/a", "key").run().text() == "second"
