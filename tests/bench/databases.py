@@ -15,7 +15,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "suites"))
 from platform_for_suites import ROOT, platform  # noqa: E402
 
 ATOLL = Path(os.environ.get("ATOLL_BIN", ROOT / "target/release/atoll")).resolve()
-ROUNDS = 7
+ROUNDS = 25
 PATH = "PATH=$(echo /usr/lib/postgresql/*/bin):$PATH"
 SERVERS = {
     "redis": (6379, "exec redis-server --save ''"),
