@@ -71,8 +71,23 @@ pub(crate) fn describe(
 
 /// The latest build with this key that has succeeded.
 pub(crate) fn earlier(store: &Store, cluster: &ClusterName, key: &str) -> Option<Job> {
-    let jobs = store.list::<Job>(&format!("{cluster}/")).into_iter();
-    jobs.filter(|job| has_key(job, key) && job.result().is_some()).max_by_key(|job| job.created_ms)
+    latest_success(store.list(&format!("{cluster}/")), key)
+}
+
+/// The build that has succeeded since [`earlier`] returned `known`.
+pub(crate) fn succeeded_since(
+    change: &Change<'_>,
+    cluster: &ClusterName,
+    key: &str,
+    known: Option<&InstanceId>,
+) -> Option<Job> {
+    latest_success(change.list(&format!("{cluster}/")), key).filter(|job| Some(&job.id) != known)
+}
+
+fn latest_success(jobs: Vec<Job>, key: &str) -> Option<Job> {
+    jobs.into_iter()
+        .filter(|job| has_key(job, key) && job.result().is_some())
+        .max_by_key(|job| job.created_ms)
 }
 
 fn has_key(job: &Job, key: &str) -> bool {

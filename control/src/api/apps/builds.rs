@@ -35,6 +35,7 @@ pub(in crate::api) async fn create(
     let regions = regions(&api, &asked.regions)?;
     let build = builds::describe(&api.store, &cluster, &asked, api.config.docker_hub_mirror.as_ref())?;
     let earlier = builds::earlier(&api.store, &cluster, &build.key).filter(|_| !asked.rebuild);
+    let known = earlier.clone().map(|job| job.id);
     let (bundles, org, source) = (api.bundles.clone(), caller.org.clone(), asked.source);
     let (earlier, source_fault) = blocking(move || {
         let is_kept =
@@ -57,7 +58,10 @@ pub(in crate::api) async fn create(
         return Err(Problem::invalid("source", why));
     }
     change(&api, request, move |change| {
-        let job = builds::start(change, (&caller.name, unix_ms()), cluster, build, regions)?;
+        let job = match builds::succeeded_since(change, &cluster, &build.key, known.as_ref()) {
+            Some(job) if !asked.rebuild => job,
+            _ => builds::start(change, (&caller.name, unix_ms()), cluster, build, regions)?,
+        };
         caller.asked.note(&format!("job {}", job.id));
         Ok((StatusCode::CREATED, BuildView { job: Some(job.id.to_string()), ..BuildView::default() }))
     })
