@@ -31,7 +31,7 @@ const ROUTER_BIRD: &str = "
     protocol device { scan time 1; }
     protocol kernel { ipv4 { import none; export where source = RTS_BGP; }; }
     protocol kernel { ipv6 { import none; export where source = RTS_BGP; }; }
-    protocol bfd { interface \"*\" { interval 50 ms; multiplier 3; }; }
+    protocol bfd { interface \"*\" { interval BFD_MS ms; multiplier 3; }; }
     template bgp edge {
         local as 65000; hold time 9; bfd on; connect delay time 1; connect retry time 1; error wait time 1, 2;
         ipv4 { import all; export none; }; ipv6 { import all; export none; };
@@ -334,7 +334,9 @@ fn edge_config(n: usize, folder: &Path) -> String {
 fn clients_of_a_shared_address_always_find_an_edge() {
     require!("basics", "namespaces", "ip", "nft", "bird", "keepalived", "dig");
     let mut network = Network::new().unwrap();
-    network.start_bird("router", ROUTER_BIRD, |network| &network.router);
+    // BFD takes the slower end's interval. With the edges' 50 ms, sessions flap on a machine that runs other tests.
+    let bfd_ms = std::env::var("ATOLL_BFD_MS").unwrap_or_else(|_| "700".to_owned());
+    network.start_bird("router", &ROUTER_BIRD.replace("BFD_MS", &bfd_ms), |network| &network.router);
     let config = network.write("core.toml", &core_config(&network.path("core")));
     let mut core = network.core.command(atoll_binary());
     core.args(["node", "--config"]).arg(config);
