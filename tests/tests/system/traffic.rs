@@ -7,7 +7,7 @@ pub(crate) mod clients;
 pub(crate) mod datagrams;
 pub(crate) mod egress_rules;
 pub(crate) mod explain_agrees;
-pub(crate) mod extensions;
+mod extensions;
 mod filters;
 pub(crate) mod grpc_service;
 pub(crate) mod http3;
