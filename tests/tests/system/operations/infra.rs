@@ -66,7 +66,7 @@ fn units_are_well_formed() {
     for unit in ["systemd/atoll-host.service", "systemd/atoll-node.service"] {
         let text = std::fs::read_to_string(infra(unit)).unwrap();
         assert!(
-            text.contains("\nUser=root\n") && text.contains("\nEnvironment=ATOLL_REQUIRE_SANDBOX=1\n"),
+            !text.contains("\nUser=") && text.contains("\nEnvironment=ATOLL_REQUIRE_SANDBOX=1\n"),
             "{unit}"
         );
         assert!(text.contains("\nSystemCallErrorNumber=ENOSYS\n"), "{unit} would kill apps with SIGSYS");
