@@ -4,7 +4,7 @@ import subprocess
 from typing import Any
 
 from discovery import backend, becomes, external, fails_visibly, health, serves, uncached
-from lab import Case, Result, atoll, check, deploy, log, node, request, sh, start, stop, until, write
+from harness import Case, Result, atoll, check, deploy, log, node, request, sh, start, stop, until, write
 from packages import conda
 
 CONSUL = conda("Consul", "consul=1.7.3")

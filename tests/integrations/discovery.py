@@ -4,7 +4,7 @@ import subprocess
 import uuid
 from typing import Any
 
-from lab import Result, atoll, check, deploy, get, request, start, until, write
+from harness import Result, atoll, check, deploy, get, request, start, until, write
 
 
 def backend(name: str, address: str, port: int) -> subprocess.Popen[bytes]:

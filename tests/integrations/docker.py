@@ -7,7 +7,7 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
-from lab import ATOLL, Case, Result, atoll, check, deploy, get, node, sh, start, stop, until, write
+from harness import ATOLL, Case, Result, atoll, check, deploy, get, node, sh, start, stop, until, write
 from packages import debian
 from registry import PASSWORD, REGISTRY, push_image, service, start_registry
 

@@ -5,7 +5,7 @@ import json
 import subprocess
 
 from discovery import backend, becomes, external, fails_visibly, health, serves, uncached
-from lab import Case, Result, atoll, certificates, check, deploy, node, request, sh, start, stop, until, write
+from harness import Case, Result, atoll, certificates, check, deploy, node, request, sh, start, stop, until, write
 from packages import debian
 
 ETCD = debian("etcd", "trixie", "etcd-server", "etcd-client")

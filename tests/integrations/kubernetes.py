@@ -5,7 +5,7 @@ import subprocess
 from typing import Any
 
 from discovery import backend, becomes, external, fails_visibly, health, serves, uncached
-from lab import Case, Result, atoll, certificates, check, deploy, node, request, sh, start, stop, until, write
+from harness import Case, Result, atoll, certificates, check, deploy, node, request, sh, start, stop, until, write
 from packages import conda, debian
 
 KUBERNETES = conda("Kubernetes", "kubernetes-server=1.34.3", "kubernetes-client=1.34.3")

@@ -10,7 +10,7 @@ import threading
 from pathlib import Path
 from typing import Any
 
-from lab import Case, Result, atoll, certificates, check, deploy, get, node, request, sh, start, until, write
+from harness import Case, Result, atoll, certificates, check, deploy, get, node, request, sh, start, until, write
 from packages import conda
 
 MINIO = conda("MinIO", "minio-server=2025.01.20.14.49.07")

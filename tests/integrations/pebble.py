@@ -4,7 +4,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from lab import Case, certificates, check, deploy, log, node, request, sh, start, until, write
+from harness import Case, certificates, check, deploy, log, node, request, sh, start, until, write
 from packages import debian
 
 PEBBLE = debian("Pebble", "trixie", "pebble")

@@ -11,7 +11,7 @@ import tarfile
 from pathlib import Path
 from typing import Any
 
-from lab import Case, atoll, certificates, check, deploy, log, node, request, start, until, write
+from harness import Case, atoll, certificates, check, deploy, log, node, request, start, until, write
 from packages import debian
 
 REGISTRY = debian("registry", "bookworm", "docker-registry")

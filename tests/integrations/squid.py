@@ -6,9 +6,9 @@ import subprocess
 import threading
 from pathlib import Path
 
-import lab
+import harness
 import minio
-from lab import Case, atoll, check, deploy, get, node, request, sh, start, stop, until, write
+from harness import Case, atoll, check, deploy, get, node, request, sh, start, stop, until, write
 from packages import debian
 
 SQUID = debian("Squid", "bookworm", "squid", "squid-common", "squid-langpack", "libecap3", "libltdl7",
@@ -60,7 +60,7 @@ def squid() -> subprocess.Popen[bytes]:
 
 def cli() -> None:
     proxy = squid()
-    lab.API = f"https://{ADDRESS}:7400"
+    harness.API = f"https://{ADDRESS}:7400"
     node(control=f'api_listen = "{ADDRESS}:7400"\napi_names = ["control.corp.test"]')
     os.environ.update(ATOLL_API="https://control.corp.test:7400", ATOLL_CA=f"{Path.cwd()}/data/identity/roots.pem")
     check("without the proxy, control is unreachable", atoll("apps", must=False).status == 6)
@@ -83,7 +83,7 @@ def cli() -> None:
     stop(proxy)
     text = atoll("apps", must=False).text
     check("a proxy that is down is named", "127.0.0.1:3128" in text and "NO_PROXY" in text, text)
-    os.environ.update(ATOLL_API=lab.API, NO_PROXY="10.0.0.0/8")
+    os.environ.update(ATOLL_API=harness.API, NO_PROXY="10.0.0.0/8")
     check("NO_PROXY bypasses it", "shop" in atoll("apps").text)
 
 
@@ -100,7 +100,7 @@ def chat(messages: list[bytes]) -> None:
 def nodes() -> None:
     squid()
     here = Path.cwd()
-    lab.certificates()
+    harness.certificates()
     sh("openssl req -x509 -key key.pem -days 2 -subj /CN=corp -CA ca.pem -CAkey ca.key -out cert.pem "
        "-addext basicConstraints=CA:FALSE -addext 'subjectAltName=DNS:localhost,DNS:*.corp.test'")
     sh("mkdir certs && cp cert.pem certs/public.crt && cp key.pem certs/private.key")

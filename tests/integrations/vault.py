@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pebble
-from lab import Case, atoll, certificates, check, deploy, get, node, request, serve, sh, start, stop, until, write
+from harness import Case, atoll, certificates, check, deploy, get, node, request, serve, sh, start, stop, until, write
 from packages import conda
 
 VAULT = conda("Vault", "vault=2.0.1")

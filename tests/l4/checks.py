@@ -9,7 +9,7 @@ import subprocess
 import sys
 
 from app import CONTENT
-from lab import CA, CLIENT, DATA, ECHO_PORT, EDGES, HERE, HOST, TIMEOUT_S, VIP, Director, Lab, inside, ip, run, until
+from topology import CA, CLIENT, DATA, ECHO_PORT, EDGES, HERE, HOST, TIMEOUT_S, VIP, Director, Lab, inside, ip, run, until
 
 STALL_S = 30
 CURL_CANNOT_CONNECT = 7
