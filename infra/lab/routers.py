@@ -82,7 +82,7 @@ def start_edge(lab, prefix, region):
     config = config.replace("65001", str(EDGE_AS + n)).replace("65000", str(REGION_AS + n))
     bird(lab, f"{prefix}-{machine}", f"router-{machine}", config.replace("hold time 9;", "hold time 9; connect delay time 1;"))
     file = lab.folder / f"{machine}.toml"
-    lab.start(f"anycast-{region}", ["ip", "netns", "exec", f"{prefix}-{machine}", lab.atoll, "anycast", "--config", file])
+    lab.start(f"anycast-{region}", ["ip", "netns", "exec", f"{prefix}-{machine}", lab.program, "anycast", "--config", file])
     lab.until("the shared address", 10, lambda: SHARED in subprocess.run(
         ["ip", "-n", f"{prefix}-{machine}", "addr"], capture_output=True, text=True, check=True).stdout)
 
@@ -101,7 +101,7 @@ def edge_settings(lab, region):
 
 def announcing(lab):
     """The number of edges that announce the shared address."""
-    done = subprocess.run(lab.cli_command(["sites", "-o", "json"]), env=lab.cli_environment(), capture_output=True, text=True)
+    done = lab.try_cli("sites", "-o", "json")
     sites = json.loads(done.stdout) if done.returncode == 0 else []
     addresses = [address for site in sites for node in site["nodes"] for address in node["anycast"]]
     return sum(address["state"] == "announced" for address in addresses)

@@ -3,16 +3,17 @@
 import contextlib
 import itertools
 import json
-import os
 import signal
-import subprocess
-import sys
-import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from lab import network, nginx
+from lab.network import inside
+from lab.platforms import DevPlatform
+from lab.processes import Process, attempt, run, until
+from lab.suite import ROOT
+
 HERE = Path(__file__).resolve().parent
-ROOT = HERE.parent.parent
 ADDRESS = "198.51.100.1"
 PORTS = {"atoll": 443, "nginx": 444}
 # The app runs in another region than the edge, so that the tunnel has a round trip of its own.
@@ -38,7 +39,7 @@ timeout = {{ headers = "10m" }}
 NGINX = """daemon off; user root; pid nginx.pid; error_log nginx.log;
 events {{ worker_connections 4096; }}
 http {{
-    access_log off; client_body_temp_path body; proxy_temp_path proxy;
+    access_log off; {temp_paths}
     client_max_body_size 0; client_body_timeout 5m;
     map $http_upgrade $hop_connection {{ default upgrade; "" ""; }}
     server {{
@@ -65,39 +66,12 @@ class Link:
         return f"{self.mbit_per_second:g} Mbit/s, {self.round_trip_ms} ms, {self.loss_percent:g} % loss"
 
 
-def until(what, holds, seconds=180):
-    end = time.monotonic() + seconds
-    while not holds():
-        if time.monotonic() > end:
-            sys.exit(f"not within {seconds} s: {what}")
-        time.sleep(0.1)
-
-
-def inside(namespace, *command):
-    return ["ip", "netns", "exec", namespace, *map(str, command)]
-
-
-@contextlib.contextmanager
 def namespace(name):
-    """Makes a network namespace with the package's socket buffers, and in the end stops what runs in it."""
-    subprocess.run(["ip", "netns", "add", name], check=True)
-    try:
-        subprocess.run(["ip", "-n", name, "link", "set", "lo", "up"], check=True)
-        lines = (ROOT / "infra/systemd/atoll.sysctl.conf").read_text().splitlines()
-        settings = [line.replace(" = ", "=") for line in lines if line.startswith("net.ipv4.tcp_")]
-        # A link-local address would appear seconds after its link, and Chromium ends its requests at such a change.
-        settings.append("net.ipv6.conf.default.disable_ipv6=1")
-        subprocess.run(inside(name, "sysctl", "-qew", *settings), check=True)
-        yield name
-    finally:
-        for _ in range(3):
-            for pid in subprocess.run(["ip", "netns", "pids", name], capture_output=True, check=False).stdout.split():
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(int(pid), signal.SIGKILL)
-        subprocess.run(["ip", "netns", "del", name], check=False)
+    # A link-local address would appear seconds after its link, and Chromium ends its requests at such a change.
+    return network.namespace(name, *network.packaged_sysctls(), "net.ipv6.conf.default.disable_ipv6=1")
 
 
-class Lab:
+class Testbed:
     """Both servers, each with its own copy of the app."""
 
     def __init__(self, servers, folder, atoll):
@@ -105,7 +79,6 @@ class Lab:
         self.begun, self.numbers = folder / "begun", itertools.count(1)
         self.python = ROOT / "target/grpcio/bin/python"
         self.environment = {
-            **os.environ,
             "HOME": str(folder),
             "NODE_PATH": str(ROOT / "target/clients-node/node_modules"),
             "BEGUN": str(self.begun),
@@ -121,65 +94,41 @@ class Lab:
         self.ca = folder / "ca.pem"
         self.ca.write_text((folder / "data/public-ca.pem").read_text() + (folder / "nginx.pem").read_text())
 
-    def run(self, *command, **environment):
-        environment = {**self.environment, **environment}
-        done = subprocess.run(
-            inside(self.servers, *command), cwd=self.folder, env=environment, capture_output=True, text=True
-        )
-        if done.returncode:
-            sys.exit(f"{command} has failed: {done.stdout}{done.stderr}")
-        return done.stdout
+    def run(self, *command):
+        return run(*inside(self.servers, *command), cwd=self.folder, env=self.environment)
 
     def start(self, name, *command, **environment):
-        environment = {**self.environment, **environment}
-        with open(self.folder / f"{name}.out", "wb") as log:
-            return subprocess.Popen(inside(self.servers, *command), cwd=self.folder, env=environment, stdout=log, stderr=log)
-
-    def platform(self):
-        return json.loads((self.folder / "data/dev.json").read_text())
-
-    def edge(self):
-        return next(node for node in self.platform()["nodes"] if node["name"] == "fra1-edge")
+        return Process(name, inside(self.servers, *command), self.folder, self.environment | environment)
 
     def start_atoll(self):
-        options = ["--regions", "fra,was", "--wan", "--https-port", PORTS["atoll"], "--http-port", 0, "--no-context"]
-        self.start("atoll", self.atoll, "dev", "--data", self.folder / "data", *options)
-        until("Atoll is ready", lambda: "ready" in (self.folder / "atoll.out").read_text().splitlines())
+        options = ["--regions", "fra,was", "--wan", "--https-port", PORTS["atoll"]]
+        self.platform = DevPlatform(self.atoll, self.folder, *options, namespace=self.servers)
+        self.platform.wait_until_ready()
         paths = {"app": HERE / "app.js", "grpc": HERE / "grpc_peer.py", "python": self.python, "begun": self.begun}
         paths["packages"] = Path(self.environment["NODE_PATH"])
-        app = self.folder / "app/atoll.toml"
-        app.parent.mkdir()
-        app.write_text(MANIFEST.format(**{name: json.dumps(str(path)) for name, path in paths.items()}))
-        told = self.platform()
-        trust = {"ATOLL_CA": told["api_ca"]} if "api_ca" in told else {}
-        self.run(self.atoll, "deploy", "--file", app, ATOLL_API=told["api"], ATOLL_TOKEN=told["token"], **trust)
+        self.platform.deploy(MANIFEST.format(**{name: json.dumps(str(path)) for name, path in paths.items()}))
         # `atoll dev` listens on loopback only. NAT would not do: it breaks the checksums of segmented UDP.
         config, port = self.folder / "data/nodes/fra1-edge.toml", PORTS["atoll"]
         config.write_text(config.read_text().replace(f'"127.0.0.1:{port}"', f'"127.0.0.1:{port}", "{ADDRESS}:{port}"'))
-        self.restart_edge()
+        self.platform.restart_node("fra1-edge")
         request = ["curl", "-sk", "-w", "%{http_code}", "--connect-to", f"::{ADDRESS}:", "https://files.localhost/"]
-        until("the edge serves", lambda: subprocess.run(inside(self.servers, *request), capture_output=True).stdout == b"200")
+        until("the edge serves", lambda: attempt(*inside(self.servers, *request)).stdout == "200", 180)
 
     def start_nginx(self):
         names = "subjectAltName=DNS:files.localhost,DNS:grpc--files.localhost"
         key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "nginx.key"]
         self.run("openssl", "req", "-x509", *key, "-out", "nginx.pem", "-subj", "/CN=nginx", "-addext", names)
-        (self.folder / "nginx.conf").write_text(NGINX.format(port=PORTS["nginx"]))
+        (self.folder / "nginx.conf").write_text(NGINX.format(port=PORTS["nginx"], temp_paths=nginx.TEMP_PATHS))
         self.start("app", "node", HERE / "app.js", PORT="9001")
         self.start("grpc", self.python, HERE / "grpc_peer.py", "serve", PORT="9002")
-        self.nginx = self.start("nginx", "nginx", "-p", self.folder, "-c", self.folder / "nginx.conf")
+        self.nginx = self.start("nginx", "nginx", "-e", "stderr", "-p", self.folder, "-c", self.folder / "nginx.conf")
         ports = [f":{port} " for port in (9001, 9002, PORTS["nginx"])]
-        until("nginx and its apps listen", lambda: all(port in self.run("ss", "-Hltn") for port in ports))
+        self.nginx.wait_until("nginx and its apps listen", lambda: all(port in self.run("ss", "-Hltn") for port in ports))
 
     def restart(self):
         """Begins a hot restart of the edge, and a reload of nginx."""
         self.nginx.send_signal(signal.SIGHUP)
-        self.restart_edge()
-
-    def restart_edge(self):
-        before = self.edge()["pid"]
-        os.kill(before, signal.SIGTERM)
-        until("the edge is started again", lambda: self.edge()["pid"] not in (0, before))
+        self.platform.restart_node("fra1-edge")
 
     @contextlib.contextmanager
     def client(self, link):
@@ -187,13 +136,8 @@ class Lab:
         number = next(self.numbers)
         net = f"198.{18 + number // 256}.{number % 256}"
         with namespace(f"{self.servers}-{number}") as name:
-            ends = [self.servers, f"line{number}", f"{net}.1/24", name, "line", f"{net}.2/24"]
-            shape = [link.round_trip_ms / 2, 0, link.loss_percent, link.mbit_per_second]
-            command = inside(name, sys.executable, ROOT / "infra/lab/link.py", *ends, *shape)
-            with subprocess.Popen(command, stdout=subprocess.PIPE) as line:
-                try:
-                    assert line.stdout and line.stdout.readline() == b"up\n"
-                    subprocess.run(["ip", "-n", name, "route", "add", "default", "via", f"{net}.1"], check=True)
-                    yield name
-                finally:
-                    line.kill()
+            ends = (self.servers, f"line{number}", f"{net}.1/24"), (name, "line", f"{net}.2/24")
+            shape = link.round_trip_ms / 2, 0, link.loss_percent, link.mbit_per_second
+            with network.start_link(f"line{number}", self.folder, *ends, *shape):
+                network.ip(f"-n {name} route add default via {net}.1")
+                yield name
