@@ -13,8 +13,9 @@ import sys
 
 sys.dont_write_bytecode = True
 HERE = pathlib.Path(__file__).resolve()
-sys.path.insert(0, str(HERE.parents[2] / "tests/suites"))
-from platform_for_suites import platform  # noqa: E402
+sys.path.insert(0, str(HERE.parents[2] / "tests"))
+from lab import suite  # noqa: E402
+from lab.platforms import dev_platform  # noqa: E402
 
 # The compiler makes a function that seldom ran small and slow. One that is not in the profile is optimized as usual, which
 # is right for all that this traffic does not stand for: control, gossip, HTTP/3, the firewall.
@@ -94,8 +95,10 @@ async def serve():
 
 
 def send_traffic():
-    with platform(lambda _folder: MANIFEST) as (folder, address, port):
-        upload = folder / "upload"
+    suite.exit_on_signals()
+    with dev_platform(suite.find_atoll("release"), MANIFEST) as platform:
+        address, port = platform.edge_address()
+        upload = platform.folder / "upload"
         upload.write_bytes(b"x" * 3000)
         for count, options, paths in loads(upload):
             urls = [f"https://suite.localhost:{port}{path}" for path in paths]

@@ -4,18 +4,18 @@
 Two equal databases get the same load at the same time, one with `protocol = "tcp"`. Needs root, Redis and PostgreSQL.
 """
 
-import json
-import os
 import statistics
 import subprocess
 import sys
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "suites"))
-from platform_for_suites import ROOT, platform  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from lab import benchmark
+from lab.platforms import dev_platform
 
-ATOLL = Path(os.environ.get("ATOLL_BIN", ROOT / "target/release/atoll")).resolve()
-ROUNDS = 25
+SHORT = benchmark.parser(__doc__).parse_args().short
+ATOLL = benchmark.prepare("namespaces", "redis", "postgresql")
+ROUNDS = 1 if SHORT else 25
 PATH = "PATH=$(echo /usr/lib/postgresql/*/bin):$PATH"
 SERVERS = {
     "redis": (6379, "exec redis-server --save ''"),
@@ -29,7 +29,7 @@ LOADS = [
 ]
 
 
-def manifest(_folder):
+def manifest():
     text = 'manifest = 1\napp = "suite"\nregions.fra.min = 1\n[service.web]\nrun = ["sleep", "3600"]\nport = false\nfiles = []\n'
     for kind, (port, script) in SERVERS.items():
         for protocol in "tcp", kind:
@@ -40,7 +40,7 @@ def manifest(_folder):
 
 def on_both(kind, command):
     script = f"{PATH}; {command} -h {kind}-tcp & {command} -h {kind}-{kind} && wait $!"
-    subprocess.run([ATOLL, "exec", "suite/web", "--", "sh", "-c", script], check=True, capture_output=True)
+    platform.cli("exec", "suite/web", "--", "sh", "-c", script)
 
 
 def cpu_ns(instance):
@@ -48,10 +48,8 @@ def cpu_ns(instance):
     return sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{pid}/task").glob("*/schedstat"))
 
 
-with platform(manifest, "--sandbox") as (folder, _, _):
-    told = json.loads((folder / "data/dev.json").read_text())
-    os.environ.update(ATOLL_API=told["api"], ATOLL_TOKEN=told["token"])
-    ids = {one["service"]: one["id"] for one in json.loads(subprocess.check_output([ATOLL, "instances", "-o", "json"]))}
+with dev_platform(ATOLL, manifest(), "--sandbox") as platform:
+    ids = {one["service"]: one["id"] for one in platform.query("instances")}
     on_both("postgres", "pgbench -U app -i postgres")
     for kind, load in LOADS:
         pair, shares = [ids[f"{kind}-tcp"], ids[f"{kind}-{kind}"]], []

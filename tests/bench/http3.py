@@ -1,25 +1,29 @@
 #!/usr/bin/env python3
-"""Measures the memory of idle HTTP/3 connections at an edge: http3.py [CONNECTIONS]. See README.md.
-
-Needs the Python packages of tests/clients (run it with their interpreter).
-"""
+"""Measures the memory of idle HTTP/3 connections at an edge: http3.py [CONNECTIONS]. See README.md."""
 import asyncio
-import json
 import pathlib
 import re
 import ssl
 import sys
 
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+from lab import benchmark
+from lab.platforms import dev_platform
+from lab.suite import ROOT
+
+parser = benchmark.parser(__doc__)
+parser.add_argument("count", nargs="?", type=int, default=500)
+OPTIONS = parser.parse_args()
+ATOLL = benchmark.prepare("clients", python=ROOT / "target/clients/bin/python")
+IDLE = 20 if OPTIONS.short else OPTIONS.count
+
+# Only that interpreter has aioquic.
 from aioquic.asyncio.client import connect
 from aioquic.asyncio.protocol import QuicConnectionProtocol
 from aioquic.h3.connection import H3Connection
 from aioquic.h3.events import DataReceived, HeadersReceived
 from aioquic.quic.configuration import QuicConfiguration
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "suites"))
-from platform_for_suites import platform  # noqa: E402
-
-IDLE = int(sys.argv[1]) if len(sys.argv) > 1 else 500
 HOST = "suite.localhost"
 APP = """import http.server, os
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -83,6 +87,5 @@ def memory(pid):
     return int(re.search(r"VmRSS:\s+(\d+)", pathlib.Path(f"/proc/{pid}/status").read_text())[1])
 
 
-with platform(lambda _folder: MANIFEST % APP) as (folder, address, port):
-    pid = json.loads((folder / "data/dev.json").read_text())["edges"][0]["pid"]
-    asyncio.run(idle(address, int(port), pid))
+with dev_platform(ATOLL, MANIFEST % APP) as platform:
+    asyncio.run(idle(*platform.edge_address(), platform.node("fra1-edge")["pid"]))

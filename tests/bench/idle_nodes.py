@@ -1,45 +1,29 @@
 #!/usr/bin/env python3
 """Measures the CPU time of idle nodes, by role. See docs/explanation/performance.md."""
 
-import argparse
 import collections
 import contextlib
-import os
 import pathlib
-import subprocess
 import sys
 import tempfile
 import time
 import tomllib
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
-ATOLL = pathlib.Path(os.environ.get("ATOLL_BIN", ROOT / "target/release/atoll")).resolve()
-
-
-def start(stack, folder, log, *arguments):
-    """Runs `atoll` until the stack is closed."""
-    environment = {**os.environ, "HOME": str(folder)}
-    with log.open("w") as output:
-        process = subprocess.Popen([ATOLL, *arguments], env=environment, stdout=output, stderr=output)
-    stack.callback(process.wait)
-    stack.callback(process.terminate)
-    return process
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+from lab import benchmark
+from lab.platforms import DevPlatform
+from lab.processes import Process, until
 
 
 def wait_until_running(logs, count):
-    deadline = time.monotonic() + 60
-    while sum('"message":"running"' in log.read_text() for log in logs.glob("*.log")) < count:
-        if time.monotonic() > deadline:
-            sys.exit("the nodes did not start within a minute")
-        time.sleep(0.2)
+    until("the nodes run", lambda: sum('"message":"running"' in log.read_text() for log in logs.glob("*.log")) >= count, 60)
 
 
-def enroll(folder, regions, edges):
+def enroll(atoll, folder, regions, edges):
     """Has `atoll dev` make the nodes, and returns their configuration files, that of control first."""
     names = ",".join(f"r{chr(ord('a') + number)}" for number in range(regions))
-    options = ["--regions", names, "--edges", str(edges), "--https-port", "0", "--http-port", "0", "--no-context"]
     with contextlib.ExitStack() as stack:
-        start(stack, folder, folder / "dev.txt", "dev", "--data", folder / "data", *options)
+        stack.callback(DevPlatform(atoll, folder, "--regions", names, "--edges", edges).stop)
         wait_until_running(folder / "data/logs", 1 + regions * (edges + 2))
     return sorted(folder.glob("data/nodes/*.toml"), key=lambda config: (role_of(config) != "control", config))
 
@@ -49,13 +33,13 @@ def role_of(config):
 
 
 @contextlib.contextmanager
-def platform(regions, edges):
+def platform(atoll, regions, edges):
     """Yields the role and the process of each node. They start one by one: a hundred at once overload two cores."""
     with contextlib.ExitStack() as stack:
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="atoll-idle-")))
         nodes = []
-        for config in enroll(folder, regions, edges):
-            process = start(stack, folder, folder / f"{config.stem}.log", "node", "--config", config)
+        for config in enroll(atoll, folder, regions, edges):
+            process = stack.enter_context(Process(config.stem, [atoll, "node", "--config", config], folder))
             # An orderly end would drain one node after the other.
             stack.callback(process.kill)
             nodes.append((role_of(config), process))
@@ -82,13 +66,15 @@ def measure(nodes, seconds):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = benchmark.parser(__doc__)
     parser.add_argument("--regions", type=int, default=3, help="each has a gateway and a host")
     parser.add_argument("--edges", type=int, default=4, help="in each region")
     parser.add_argument("--settle", type=float, default=20, help="seconds before the measurement")
     parser.add_argument("--seconds", type=float, default=20, help="length of the measurement")
     options = parser.parse_args()
-    with platform(options.regions, options.edges) as nodes:
+    if options.short:
+        options.regions = options.edges = options.settle = options.seconds = 1
+    with platform(benchmark.prepare(), options.regions, options.edges) as nodes:
         time.sleep(options.settle)
         cores = measure(nodes, options.seconds)
     for role, used in sorted(cores.items()):

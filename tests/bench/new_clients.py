@@ -1,7 +1,6 @@
 #!/usr/bin/env python3
 """Measures what clients that connect cost others: the time of requests on open connections while 400 clients connect at
 once, and the memory of each idle connection: new_clients.py [COUNT]. See README.md."""
-import json
 import pathlib
 import resource
 import socket
@@ -11,12 +10,17 @@ import sys
 import threading
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "suites"))
-from platform_for_suites import platform  # noqa: E402
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+from lab import benchmark
+from lab.platforms import dev_platform
 
-COUNT = int(sys.argv[1]) if len(sys.argv) > 1 else 3_000
+parser = benchmark.parser(__doc__)
+parser.add_argument("count", nargs="?", type=int, default=3_000)
+OPTIONS = parser.parse_args()
+ATOLL = benchmark.prepare("h2load")
+COUNT = 100 if OPTIONS.short else OPTIONS.count
 BURST = 400
-SECONDS = 10
+SECONDS = 1 if OPTIONS.short else 10
 HOST = "suite.localhost"
 MANIFEST = """manifest = 1
 app = "suite"
@@ -76,9 +80,8 @@ def times(connections, flooded):
     return f"p50 {p50:.1f} ms, p99 {p99:.1f} ms; {sum(joined) / SECONDS:.0f} new clients a second"
 
 
-def main(folder, address, port):
+def main(edges, address, port):
     context = ssl._create_unverified_context()
-    edges = json.loads((folder / "data/dev.json").read_text())["edges"]
     connections = [connected(address, port, context) for _ in range(4)]
     print("requests on open connections:", times(connections, None))
     print("while clients connect to another edge:", times(connections, edges[1]["https"]))
@@ -94,5 +97,5 @@ def main(folder, address, port):
 
 
 resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-with platform(lambda _folder: MANIFEST % APP, "--edges", "2") as (folder, address, port):
-    main(folder, address, int(port))
+with dev_platform(ATOLL, MANIFEST % APP, "--edges", "2") as platform:
+    main(platform.state()["edges"], *platform.edge_address())

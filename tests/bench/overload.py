@@ -7,11 +7,12 @@ import ssl
 import sys
 import time
 
-HERE = pathlib.Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE.parent / "suites"))
-from platform_for_suites import platform  # noqa: E402
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+from lab import benchmark
+from lab.platforms import dev_platform
 
-CAPACITY, RATE, SECONDS, PATIENCE = 40, 120, 60, 10
+HERE = pathlib.Path(__file__).resolve().parent
+CAPACITY, RATE, PATIENCE = 40, 120, 10
 # The kind of app, whether it has a limit, whether the overload is there from the first request, and open streams.
 SCENARIOS = {
     "no-limit": ("four", False, False, 0),
@@ -84,8 +85,14 @@ async def measure(client, is_from_start, streams):
             str(sum(status not in (200, 503) for status, *_ in results))]
 
 
+parser = benchmark.parser(__doc__)
+parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help=", ".join(SCENARIOS))
+options = parser.parse_args()
+if unknown := set(options.scenarios) - set(SCENARIOS):
+    parser.error(f"no such scenario: {', '.join(unknown)}")
+ATOLL, SECONDS = benchmark.prepare(), 3 if options.short else 60
 print("| scenario | goodput | p99 unloaded | p99 of served | median of shed | no response |")
-for name in sys.argv[1:] or SCENARIOS:
+for name in options.scenarios or (["streams"] if options.short else SCENARIOS):
     kind, is_limited, *rest = SCENARIOS[name]
     manifest = f"""manifest = 1
 app = "suite"
@@ -96,5 +103,6 @@ run = ["python3", "{HERE / "overload_app.py"}", "{kind}"]
 public = true
 {'concurrency = "auto"' if is_limited else ""}
 """
-    with platform(lambda _folder, manifest=manifest: manifest) as (_, address, port):
+    with dev_platform(ATOLL, manifest) as platform:
+        address, port = platform.edge_address()
         print("|", " | ".join([name, *asyncio.run(measure(Client(address, port), *rest))]), "|", flush=True)

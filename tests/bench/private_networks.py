@@ -2,7 +2,6 @@
 """Measures what a private network costs an instance, beside the host's network and slirp4netns. See README.md."""
 
 import contextlib
-import json
 import os
 import pathlib
 import re
@@ -14,12 +13,16 @@ import threading
 import time
 from collections.abc import Iterator
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "suites"))
-from platform_for_suites import ROOT, platform, until
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+from lab import benchmark
+from lab.nginx import TEMP_PATHS
+from lab.platforms import DevPlatform, dev_platform
+from lab.processes import until
 
-ATOLL = str(pathlib.Path(os.environ.get("ATOLL_BIN", ROOT / "target/release/atoll")).resolve())
-ROUNDS, CALLS, CONNECTIONS, IDLE, STARTS = 7, 30_000, 3_000, 30, 15
-GIB = 1 << 30
+SHORT = benchmark.parser(__doc__).parse_args().short
+ATOLL = benchmark.prepare("namespaces", "tun", "busybox", "h2load", "nginx", "slirp4netns")
+ROUNDS, CALLS, CONNECTIONS, IDLE, STARTS = (1, 500, 100, 2, 1) if SHORT else (7, 30_000, 3_000, 30, 15)
+DOWNLOAD_BYTES = 1 << (24 if SHORT else 30)
 MANIFEST = """manifest = 1
 app = "suite"
 [regions]
@@ -30,7 +33,7 @@ port = false
 calls = ["api"]
 [service.api]
 run = ["sh", "-c", '''echo "daemon off; master_process off; pid api.pid; events {{}}
-  http {{ access_log off; keepalive_requests 1000000;
+  http {{ access_log off; keepalive_requests 1000000; {temp_paths}
   server {{ listen 127.0.0.1:$PORT; return 200 ok; }} }}" > api.conf; exec nginx -e stderr -p . -c api.conf''']
 [service.idle]
 run = ["sh", "-c", "touch started-$ATOLL_INSTANCE; exec busybox httpd -f -p 127.0.0.1:$PORT"]
@@ -49,21 +52,14 @@ TIMED = [
 ]
 
 
-class Platform:
-    """One `atoll dev` with the app."""
+class AppProbe:
+    """Measures the app on one platform."""
 
-    def __init__(self, folder: pathlib.Path, api_url: str) -> None:
-        told = json.loads((folder / "data/dev.json").read_text())
-        self.folder, self.api_url = folder, api_url
-        self.environment = {**os.environ, "ATOLL_API": told["api"], "ATOLL_TOKEN": told["token"]}
-
-    def atoll(self, *words: str) -> str:
-        return subprocess.check_output(
-            [ATOLL, *words], cwd=self.folder / "app", env=self.environment, text=True, stderr=subprocess.DEVNULL
-        )
+    def __init__(self, platform: DevPlatform, api_url: str) -> None:
+        self.platform, self.folder, self.api_url = platform, platform.folder, api_url
 
     def instances(self, service: str) -> list[dict[str, str]]:
-        every = json.loads(self.atoll("status", "suite", "-o", "json"))["instances"]
+        every = self.platform.query("status", "suite")["instances"]
         return [one for one in every if one["service"] == service and one["state"] == "healthy"]
 
     def run(self, command: str) -> tuple[float, str]:
@@ -71,7 +67,7 @@ class Platform:
         web, api = self.instances("web")[0], self.instances("api")[0]
         pids = [int(pid) for pid in (web["sidecar_pid"], api["sidecar_pid"], api["pid"])]
         before = sum(map(cpu_s, pids))
-        said = self.atoll("exec", "suite/web", "--", *TIMED, "sh", "-c", command)
+        said = self.platform.cli("exec", "suite/web", "--", *TIMED, "sh", "-c", command)
         return sum(map(cpu_s, pids)) - before + float(said.split()[-1]), said
 
     def call_us(self, count: int, options: str) -> float:
@@ -81,7 +77,7 @@ class Platform:
 
     def start_ms(self, service: str) -> float:
         """From the creation of a new instance's folder until its program runs."""
-        self.atoll("restart", f"suite/{service}")
+        self.platform.cli("restart", f"suite/{service}")
         name = self.instances(service)[-1]["id"]
         own = self.folder / "data/nodes/fra1-host/instances" / name
         born = float(subprocess.check_output(["stat", "-c", "%.6W", own]))
@@ -90,9 +86,8 @@ class Platform:
     def idle_mib(self) -> tuple[float, float]:
         """What one more instance takes: in its sidecar, and in the kernel."""
         before = kernel_mib()
-        (self.folder / "app/atoll.toml").write_text(MANIFEST.format(idle=IDLE + 1))
-        self.atoll("deploy")
-        time.sleep(10)
+        self.platform.deploy(MANIFEST.format(idle=IDLE + 1, temp_paths=TEMP_PATHS))
+        time.sleep(0 if SHORT else 10)
         status = [pathlib.Path(f"/proc/{one['sidecar_pid']}/status") for one in self.instances("idle")]
         return statistics.median(field_mib(one, "RssAnon") for one in status), (kernel_mib() - before) / IDLE
 
@@ -110,22 +105,23 @@ def kernel_mib() -> float:
 
 
 @contextlib.contextmanager
-def started(option: str, api_url: str) -> Iterator[Platform]:
-    with platform(lambda _: MANIFEST.format(idle=1), option, "--min-healthy-time", "0s") as (folder, _, _):
-        yield Platform(folder, api_url)
+def started(option: str, api_url: str) -> Iterator[AppProbe]:
+    manifest = MANIFEST.format(idle=1, temp_paths=TEMP_PATHS)
+    with dev_platform(ATOLL, manifest, option, "--min-healthy-time", "0s") as platform:
+        yield AppProbe(platform, api_url)
 
 
 def serve_downloads() -> int:
-    """Gives each client one GiB, and returns the port."""
+    """Gives each client one download, and returns the port."""
     server = socket.create_server(("127.0.0.1", 0))
 
     def serve() -> None:
         for _ in range(2 * ROUNDS):
             with server.accept()[0] as client:
                 client.recv(4096)
-                client.sendall(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n" % GIB)
+                client.sendall(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n" % DOWNLOAD_BYTES)
                 for _ in range(1024):
-                    client.sendall(bytes(GIB // 1024))
+                    client.sendall(bytes(DOWNLOAD_BYTES // 1024))
 
     threading.Thread(target=serve, daemon=True).start()
     return int(server.getsockname()[1])
@@ -144,15 +140,15 @@ def slirp_download_s(port: int) -> float:
                 before = cpu_s(slirp.pid)
                 curl = ["curl", "-fsS", "-o", "/dev/null", "-w", "%{size_download} ", f"10.0.2.2:{port}"]
                 size, took = subprocess.check_output(["nsenter", f"--net={network}", *TIMED, *curl]).split()
-                assert int(size) == GIB
+                assert int(size) == DOWNLOAD_BYTES
                 return cpu_s(slirp.pid) - before + float(took)
             finally:
                 slirp.terminate()
 
 
-def download_s(isolated: Platform, port: int) -> float:
+def download_s(isolated: AppProbe, port: int) -> float:
     took, said = isolated.run(f"exec curl -fsS -o /dev/null -w '%{{size_download}} ' host.internal:{port}")
-    assert int(said.split()[0]) == GIB
+    assert int(said.split()[0]) == DOWNLOAD_BYTES
     return took
 
 

@@ -13,10 +13,13 @@ import threading
 import time
 import urllib.parse
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "suites"))
-from platform_for_suites import ROOT, platform, until  # noqa: E402
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+from lab import benchmark
+from lab.platforms import dev_platform
+from lab.processes import until
 
-ATOLL = pathlib.Path(os.environ.get("ATOLL_BIN", ROOT / "target/release/atoll")).resolve()
+SHORT = benchmark.parser(__doc__).parse_args().short
+ATOLL = benchmark.prepare("h2load", "htpasswd", "node", "crs")
 # The edge answers by itself, so that the rest of the path adds no noise.
 APP = """manifest = 1
 app = "suite"
@@ -78,6 +81,7 @@ def of_edge():
 def measure(name, rule="", field=lambda: "accept: */*", count=50_000):
     pathlib.Path("atoll.toml").write_text(APP + rule)
     run(ATOLL, "deploy")
+    count //= 100 if SHORT else 1
     field, times = field(), []
     for _ in range(3):
         before = of_edge()[0]
@@ -98,10 +102,11 @@ def denial_ms(client):
 server = http.server.HTTPServer(("127.0.0.1", 0), Provider)
 issuer = f"http://127.0.0.1:{server.server_port}/"
 threading.Thread(target=server.serve_forever, daemon=True).start()
-with platform(lambda _folder: APP, "--edges", "2") as (folder, address, port):
-    told, origin = json.loads((folder / "data/dev.json").read_text()), f"https://suite.localhost:{port}"
-    os.environ.update(ATOLL_API=told["api"], ATOLL_TOKEN=told["token"])
-    os.chdir(folder / "app")
+with dev_platform(ATOLL, APP, "--edges", "2") as platform:
+    address, port = platform.edge_address()
+    told, origin = platform.state(), f"https://suite.localhost:{port}"
+    os.environ.update(platform.environment())
+    os.chdir(platform.app)
     run("openssl", "genrsa", "-out", "key.pem", "2048")
     run(ATOLL, "secrets", "set", "users", stdin=run("htpasswd", "-nbB", "ann", "pw"))
     run(ATOLL, "secrets", "set", "key", stdin=KEY.encode())
@@ -116,10 +121,11 @@ with platform(lambda _folder: APP, "--edges", "2") as (folder, address, port):
     measure("session", f"auth = [{{ oidc = {{ issuer = '{issuer}', client_id = 'a', secret = 'key' }} }}]", session)
     measure("forward", "auth = [{ forward = 'web' }]", count=10_000)
     measure("firewall", "firewall = [{}]", count=5_000)
-    networks = "".join(f"{ipaddress.ip_address((16 << 24) + (n << 8))}/{24 + n % 9}\n" for n in range(1_000_000))
+    listed = 10_000 if SHORT else 1_000_000
+    networks = "".join(f"{ipaddress.ip_address((16 << 24) + (n << 8))}/{24 + n % 9}\n" for n in range(listed))
     began, before = time.monotonic(), of_edge()[1]
     run(ATOLL, "addresses", "deny", "--from", "-", "127.9.0.0", stdin=networks.encode())
     until("the list holds", lambda: curl("%{http_code}", "--interface", "127.9.0.0") == "403")
-    print(f"a million networks: added in {time.monotonic() - began:.0f} s, {of_edge()[1] - before} MiB more at the edge")
+    print(f"{listed:,} networks: added in {time.monotonic() - began:.0f} s, {of_edge()[1] - before} MiB more at the edge")
     measure("that list")
     print("one more denial, until both edges refuse:", [denial_ms(f"127.9.0.{n}") for n in range(1, 6)], "ms")

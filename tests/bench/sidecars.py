@@ -11,10 +11,15 @@ import statistics
 import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "suites"))
-from platform_for_suites import platform  # noqa: E402
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+from lab import benchmark
+from lab.platforms import dev_platform
 
-COUNT = int(sys.argv[1]) if len(sys.argv) > 1 else 10
+parser = benchmark.parser(__doc__)
+parser.add_argument("count", nargs="?", type=int, default=10)
+OPTIONS = parser.parse_args()
+ATOLL = benchmark.prepare()
+COUNT = 2 if OPTIONS.short else OPTIONS.count
 HOST = "suite.localhost"
 MANIFEST = f"""manifest = 1
 app = "suite"
@@ -42,17 +47,17 @@ def mib(process, field):
     return int(re.search(rf"^{field}:\s+(\d+) kB", text, re.MULTILINE)[1]) / 1024
 
 
-with platform(lambda _folder: MANIFEST) as (folder, address, port):
+with dev_platform(ATOLL, MANIFEST) as platform:
     client = http.client.HTTPConnection(HOST)
-    plain = socket.create_connection((address, int(port)))
+    plain = socket.create_connection(platform.edge_address())
     client.sock = ssl._create_unverified_context().wrap_socket(plain, server_hostname=HOST)
     for _ in range(20 * COUNT):
         client.request("GET", "/", headers={"cache-control": "no-store"})
         response = client.getresponse()
         response.read()
         assert response.status == 200, response.status
-    time.sleep(15)
-    found = list(sidecars(folder))
+    time.sleep(0 if OPTIONS.short else 15)
+    found = list(sidecars(platform.folder))
     assert len(found) == COUNT, f"{len(found)} sidecars"
     print(f"{COUNT} of {os.readlink(found[0] / 'exe')}, medians:")
     for field in ("VmRSS", "RssAnon", "RssFile", "Pss"):

@@ -1,21 +1,22 @@
 #!/usr/bin/env python3
 """Measures what tracing costs each hop, with a collector that works and with one that hangs. See docs/explanation/performance.md."""
 import http.server
-import json
 import os
 import pathlib
 import statistics
-import subprocess
 import sys
 import threading
 import time
 import urllib.request
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "suites"))
-from platform_for_suites import ROOT, platform, until  # noqa: E402
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+from lab import benchmark
+from lab.platforms import dev_platform
+from lab.processes import run
 
-ATOLL = pathlib.Path(os.environ.get("ATOLL_BIN", ROOT / "target/release/atoll")).resolve()
-COUNT, ROUNDS = 60_000, 5
+SHORT = benchmark.parser(__doc__).parse_args().short
+ATOLL = benchmark.prepare("h2load", "node")
+COUNT, ROUNDS = (500, 1) if SHORT else (60_000, 5)
 APP = """manifest = 1
 app = "suite"
 [regions]
@@ -35,12 +36,8 @@ class Collector(http.server.BaseHTTPRequestHandler):
         self.wfile.write(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
 
 
-def run(*command):
-    return subprocess.run(command, check=True, capture_output=True, text=True).stdout
-
-
 def nodes():
-    return {node["roles"][0]: node for node in json.loads((folder / "data/dev.json").read_text())["nodes"]}
+    return {node["roles"][0]: node for node in platform.state()["nodes"]}
 
 
 def usage(pid):
@@ -58,8 +55,7 @@ def measure(sample, path=""):
     """Microseconds for a request at each hop."""
     url = f"http://127.0.0.1:{server.server_port}/{path}"
     telemetry = f"[telemetry]\nendpoint = '{url}'\nsignals = ['traces']\nsample = '{sample}'" if sample else ""
-    pathlib.Path("atoll.toml").write_text(APP + telemetry)
-    run(ATOLL, "deploy")
+    platform.deploy(APP + telemetry)
     before = {hop: usage(pid)[0] for hop, pid in pids.items()}
     said = run("h2load", f"-n{COUNT}", "-c4", "-m16", f"--connect-to={address}:{port}", f"https://suite.localhost:{port}/users/7")
     assert f" {COUNT} 2xx" in said, said
@@ -68,15 +64,10 @@ def measure(sample, path=""):
 
 server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Collector)
 threading.Thread(target=server.serve_forever, daemon=True).start()
-with platform(lambda _folder: APP) as (folder, address, port):
-    told, first = json.loads((folder / "data/dev.json").read_text()), nodes()["edge"]["pid"]
-    os.environ.update(ATOLL_API=told["api"], ATOLL_TOKEN=told["token"])
-    os.chdir(folder / "app")
+with dev_platform(ATOLL, APP) as platform:
+    address, port = platform.edge_address()
     # An access log would cost more than what is measured.
-    run("sed", "-i", "/^access_log =/d", folder / "data/nodes/fra1-edge.toml")
-    os.kill(first, 9)
-    until("the edge is back", lambda: nodes()["edge"]["pid"] not in (first, 0, None)
-          and subprocess.run(["curl", "-sfo/dev/null", f"{nodes()['edge']['admin']}/readyz"]).returncode == 0)
+    platform.disable_access_log("fra1-edge")
     pids = {role: nodes()[role]["pid"] for role in ("edge", "gateway", "host")}
     pids["sidecar"] = int(run("pgrep", "-P", str(pids["host"]), "-f", " sidecar "))
     # The settings take turns, since the machine's speed drifts.

@@ -8,12 +8,15 @@ import subprocess
 import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "suites"))
-from platform_for_suites import ROOT, platform
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+from lab import benchmark
+from lab.platforms import dev_platform
 
-ATOLL = str(pathlib.Path(os.environ.get("ATOLL_BIN", ROOT / "target/release/atoll")).resolve())
+SHORT = benchmark.parser(__doc__).parse_args().short
+ATOLL = benchmark.prepare()
+FILES = 256 if SHORT else 8192
 # `/fill/N` makes N rows of 4 KiB, and files for the rest of the GiB. Any other request changes a row, and counts.
-SERVER = """
+SERVER = f"""
 import http.server, os, random, sqlite3
 os.chdir(os.environ["VOLUME_DATA"])
 db = sqlite3.connect("db")
@@ -23,8 +26,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         if self.path.startswith("/fill/"):
             rows = int(self.path[6:])
             db.executemany("insert into rows values (?)", ((os.urandom(4000),) for _ in range(rows)))
-            for number in range(8192 - rows // 32):
-                open(f"file-{number}", "wb").write(os.urandom(128 << 10))
+            for number in range({FILES} - rows // 32):
+                open(f"file-{{number}}", "wb").write(os.urandom(128 << 10))
         last = db.execute("select max(rowid) from rows").fetchone()[0]
         db.execute("update rows set data = ? where rowid = ?", (os.urandom(4000), random.randint(1, last)))
         count = db.execute("insert into writes values (0)").lastrowid
@@ -45,16 +48,16 @@ volume = [{{ name = "data" }}]
 
 
 def measure(name: str, rows: int) -> None:
-    with platform(lambda _: MANIFEST, "--regions", "fra,was") as (folder, address, port):
-        told = json.loads((folder / "data/dev.json").read_text())
-        environment = {**os.environ, "ATOLL_API": told["api"], "ATOLL_TOKEN": told["token"]}
+    with dev_platform(ATOLL, MANIFEST, "--regions", "fra,was") as platform:
+        address, port = platform.edge_address()
+        environment = {**os.environ, **platform.environment()}
         host = f"suite.localhost:{port}"
 
         def write(path: str) -> int:
             return int(subprocess.check_output(["curl", "-sSfk", "--resolve", f"{host}:{address}", f"https://{host}{path}"]))
 
         count = write(f"/fill/{rows}")
-        [volumes] = json.loads(subprocess.check_output([ATOLL, "volumes", "-o", "json"], env=environment))
+        [volumes] = platform.query("volumes")
         for region in ["was", "fra", "was"]:
             command = [ATOLL, "volumes", "move", volumes["id"], "--to", region, "-o", "json"]
             move = subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
@@ -72,5 +75,5 @@ def measure(name: str, rows: int) -> None:
 
 
 if __name__ == "__main__":
-    measure("one file", 1 << 18)
-    measure("8,192 files", 1)
+    measure("one file", 32 * FILES)
+    measure(f"{FILES:,} files", 1)

@@ -6,7 +6,6 @@ import json
 import os
 import re
 import shutil
-import socket
 import statistics
 import subprocess
 import sys
@@ -16,11 +15,14 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "suites"))
-from platform_for_suites import ROOT, platform, until  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from lab import suite
+from lab.platforms import dev_platform
+from lab.processes import Process, attempt, free_port, run, until
+from lab.suite import ROOT
 
-ATOLL = Path(os.environ.get("ATOLL_BIN", ROOT / "target/release/atoll")).resolve()
-MODULES = ROOT / "target/filters/wasm32-unknown-unknown/release/examples"
+WASM_TARGET = "wasm32-unknown-unknown"
+MODULES = ROOT / f"target/filters/{WASM_TARGET}/release/examples"
 SERVER = ROOT / "tests/clients/scripted_server.py"
 KEY = "a key for links"
 CONFIGS = {"gate": "", "signed_urls": KEY, "ab_test": "50", "html_rewrite": "<footer>Staging</footer>"}
@@ -58,21 +60,19 @@ class Proxy:
         return (self.cpu_ns() - before) / count / 1000
 
 
-def run(*command, stdin=""):
-    done = subprocess.run(command, input=stdin, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done
-    return done.stdout
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        return free.getsockname()[1]
-
-
 def start(stack, *command):
-    process = stack.enter_context(subprocess.Popen(command, stderr=subprocess.DEVNULL))
-    stack.callback(process.terminate)
-    return process.pid
+    return stack.enter_context(Process(Path(command[0]).name, command, Path.cwd().parent)).pid
+
+
+def build_examples():
+    run("cargo", "build", "--manifest-path", "examples/filters/Cargo.toml", "--locked", "--release", "--examples",
+        "--target", WASM_TARGET, "--target-dir", "target/filters", cwd=ROOT)
+
+
+def need_wasm_target():
+    libraries = shutil.which("rustc") and attempt("rustc", "--print", "target-libdir", "--target", WASM_TARGET).stdout
+    if not (libraries and Path(libraries.strip()).is_dir()):
+        suite.skip(f"Rust's WebAssembly target (run `rustup target add {WASM_TARGET}`)")
 
 
 def envoy(stack, upstream, name):
@@ -139,9 +139,9 @@ def check_html_rewrite(proxy):
     assert json.loads(proxy.get("/pages/data")[1])["path"] == "/pages/data"
 
 
-def deploy(edge, app, filters):
-    Path("atoll.toml").write_text(APP.replace('"suite"', f'"{app}"') + filters)
-    run(ATOLL, "deploy")
+def deploy(platform, app, filters):
+    platform.deploy(APP.replace('"suite"', f'"{app}"') + filters)
+    edge = platform.state()["edges"][0]
     return Proxy(f"https://{app}.localhost:{edge['https'].split(':')[1]}", edge["https"], edge["pid"])
 
 
@@ -157,25 +157,27 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=7, help="of the measurement; 0 only checks")
     rounds = parser.parse_args().rounds
-    with platform(lambda _folder: APP) as (folder, _, _), ExitStack() as stack:
-        told, upstream = json.loads((folder / "data/dev.json").read_text()), free_port()
-        os.environ.update(ATOLL_API=told["api"], ATOLL_TOKEN=told["token"])
-        os.chdir(folder / "app")
+    need_wasm_target()
+    atoll = suite.find_atoll("release" if rounds else "debug")
+    suite.need("basics", "grpc", *["h2load"] * bool(rounds))
+    build_examples()
+    with dev_platform(atoll, APP) as platform, ExitStack() as stack:
+        upstream = free_port()
+        os.chdir(platform.app)
         for name in CONFIGS:
             shutil.copy(MODULES / f"{name}.wasm", ".")
         start(stack, sys.executable, SERVER, str(upstream))
-        run(ATOLL, "secrets", "set", "url-key", stdin=KEY)
+        platform.cli("secrets", "set", "url-key", stdin=KEY)
         guide = re.findall(r"    \[\[host\]\]\n(?:    .*\n|\n)+", (ROOT / "docs/guides/traffic/filters.md").read_text())[0]
-        edge = told["edges"][0]
-        examples, gate = deploy(edge, "examples", textwrap.dedent(guide)), deploy(edge, "gate", 'filter = [{ wasm = "gate.wasm" }]')
+        examples, gate = deploy(platform, "examples", textwrap.dedent(guide)), deploy(platform, "gate", 'filter = [{ wasm = "gate.wasm" }]')
         envoys = {name: envoy(stack, upstream, name) for name in CONFIGS}
         for name, check in zip(CONFIGS, (check_gate, check_signed_urls, check_ab_test, check_html_rewrite), strict=True):
             check(gate if name == "gate" else examples)
             check(envoys[name])
             print(f"{name}: the same in Atoll and in Envoy", flush=True)
-        assert "assigned_b = " in run(ATOLL, "protection", "examples")
+        assert "assigned_b = " in platform.cli("protection", "examples")
         if rounds:
-            measure({"Atoll": (deploy(edge, "suite", ""), gate), "Envoy": (envoy(stack, upstream, None), envoys["gate"])}, rounds)
+            measure({"Atoll": (deploy(platform, "suite", ""), gate), "Envoy": (envoy(stack, upstream, None), envoys["gate"])}, rounds)
 
 
 if __name__ == "__main__":

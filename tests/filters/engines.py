@@ -1,15 +1,17 @@
-"""Compares wasmi with wasmtime on the example `gate`, without a proxy. Both count fuel. After `tests/filters/run`:
+"""Compares wasmi with wasmtime on the example `gate`, without a proxy. Both count fuel."""
 
-pip install wasmtime && cargo build --release -p atoll-wasm --example engine && python3 tests/filters/engines.py
-"""
-
+import argparse
 import os
 import statistics
 import subprocess
+import sys
 import time
 from pathlib import Path
 
-import wasmtime
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from compare import build_examples, need_wasm_target  # noqa: E402
+from lab import suite  # noqa: E402
 
 REQUESTS = 200_000
 MODULE = "target/filters/engines.wasm"
@@ -20,6 +22,8 @@ def with_wasmi():
 
 
 def with_wasmtime():
+    import wasmtime
+
     config = wasmtime.Config()
     config.consume_fuel, config.parallel_compilation = True, False
     engine, started = wasmtime.Engine(config), time.perf_counter()
@@ -36,7 +40,12 @@ def with_wasmtime():
     return [compiled, time.perf_counter() - started]
 
 
-os.chdir(Path(__file__).resolve().parents[2])
+argparse.ArgumentParser(description=__doc__).parse_args()
+need_wasm_target()
+suite.need("wasmtime", python=suite.ROOT / "target/wasmtime/bin/python")
+os.chdir(suite.ROOT)
+build_examples()
+subprocess.run(["cargo", "build", "--release", "-p", "atoll-wasm", "--example", "engine"], check=True)
 sdk = next(Path("target/filters/wasm32-unknown-unknown/release/deps").glob("libproxy_wasm-*.rlib"))
 options = f"--edition 2021 --target wasm32-unknown-unknown --crate-type cdylib -O -Clto -Cstrip=symbols -L {sdk.parent}"
 subprocess.run(["rustc", *options.split(), "--extern", f"proxy_wasm={sdk}", "-o", MODULE, "tests/filters/engines.rs"], check=True)

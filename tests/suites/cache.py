@@ -6,7 +6,9 @@ import pathlib
 import subprocess
 import sys
 
-from platform_for_suites import platform
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+from lab import suite
+from lab.platforms import dev_platform
 
 HERE = pathlib.Path(__file__).resolve().parent
 MANIFEST = """manifest = 1
@@ -29,8 +31,10 @@ for (const suite of tests) for (const test of suite.tests) if (!test.browser_onl
 
 def main():
     checkout = pathlib.Path(sys.argv[1]).resolve()
-    with platform(lambda folder: MANIFEST.format(checkout=checkout, folder=folder)) as (folder, address, port):
-        rows = run(checkout, folder, address, port)
+    suite.exit_on_signals()
+    with dev_platform(suite.find_atoll()) as platform:
+        platform.deploy(MANIFEST.format(checkout=checkout, folder=platform.folder))
+        rows = run(checkout, platform.folder, *platform.edge_address())
     judge(rows)
 
 
@@ -63,7 +67,7 @@ def judge(rows):
         print(f"{kind}: {len(of_kind) - len(failed[kind])} of {len(of_kind)}")
     for test in sorted(failed["required"] | failed["optimal"]):
         print(f"  {'' if test in expected else 'NEW '}{test}")
-    sys.exit(bool((failed["required"] | failed["optimal"]) - expected))
+    sys.exit(not rows or bool((failed["required"] | failed["optimal"]) - expected))
 
 
 main()

@@ -10,7 +10,9 @@ import ssl
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-from platform_for_suites import platform
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
+from lab.suite import exit_on_signals, find_atoll
+from lab.platforms import dev_platform
 
 SUITES = ["Compliance", "Smuggling", "MalformedInput"]
 EXPECTED = pathlib.Path(__file__).with_name("http11probe-expected.txt")
@@ -130,7 +132,9 @@ known = {}
 for line in EXPECTED.read_text().splitlines():
     name, _, why = line.partition("#")
     known[name.strip()] = why.strip()
-with platform(lambda _folder: MANIFEST % APP) as (_folder, address, port):
+exit_on_signals()
+with dev_platform(find_atoll(), MANIFEST % APP) as platform:
+    address, port = platform.edge_address()
     host, unread, asked = f"{HOST}:{port}", [], []
     for name, case in cases(pathlib.Path(sys.argv[1])):
         request = payload(case, host)
@@ -143,4 +147,4 @@ for name, got in failed.items():
 print(f"{len(asked) - len(failed)} of {len(asked)} cases pass; {len(unread)} are sequences or real C#, and not read")
 for name in sorted(known.keys() - failed.keys()):
     print(f"{name} passes now: remove it from {EXPECTED.name}")
-sys.exit(bool(failed.keys() - known.keys()))
+sys.exit(not asked or bool(failed.keys() - known.keys()))

@@ -4,7 +4,6 @@ import contextlib
 import json
 import os
 import resource
-import signal
 import sys
 import tempfile
 import time
@@ -12,13 +11,16 @@ from argparse import Namespace
 from collections.abc import Iterator
 from pathlib import Path
 
-from . import certificates, chart, content, profiling, report, results, scenarios
+from lab import suite
+from lab.processes import Failure
+
+from . import certificates, chart, content, profiling, report, results, scenarios, tools
 from .atoll import AtollBuild
 from .model import Scenario, Target
-from .options import PEERS, parse
+from .options import parse
 from .peer import Peer
 from .runner import Runner
-from .support import BENCH, OUTPUT, REPOSITORY, BenchmarkError, log, require
+from .support import BENCH, OUTPUT, REPOSITORY, log, require
 
 BUILDS = {"package": REPOSITORY / "target/dist/atoll", "release": REPOSITORY / "target/release/atoll"}
 
@@ -27,19 +29,21 @@ def choose_builds(options: Namespace) -> list[Target]:
     if options.atoll == ["none"]:
         return []
     builds = {}
-    for given in options.atoll or filter(None, [os.environ.get("ATOLL_BIN")]):
+    is_named = os.environ.get("ATOLL_BIN") or os.environ.get("ATOLL_TEST_PROGRAMS")
+    for given in options.atoll or ([str(suite.find_atoll())] if is_named else []):
         name, _, program = given.rpartition("=")
         require(os.path.isfile(program), f"{program} is not a program")
         builds[name or Path(program).resolve().parent.name] = Path(program)
         options.complete = False
     builds = builds or {name: program for name, program in BUILDS.items() if program.exists()}
-    require(builds, "there is no build of Atoll: run `cargo build --release` or `infra/package/optimize`")
+    if not builds:
+        suite.skip("a build of Atoll (run `cargo build --release` or `infra/package/optimize`)")
     return [AtollBuild(name, program) for name, program in builds.items()]
 
 
 def choose_peers(options: Namespace) -> list[Target]:
     by_default = options.peers is None
-    names = ([] if options.hold else PEERS) if by_default else options.peers
+    names = tools.peer_names(options)
     peers = [*(Peer(str(BENCH / "peers" / name), limited=by_default) for name in names), *map(Peer, options.target)]
     for peer in peers:
         if peer.missing:
@@ -59,7 +63,9 @@ def raise_open_file_limit(options: Namespace) -> None:
 
 @contextlib.contextmanager
 def open_runner(chosen: list[Scenario], options: Namespace) -> Iterator[Runner]:
-    targets = choose_peers(options) + choose_builds(options)
+    builds = choose_builds(options)
+    tools.provide(options)
+    targets = choose_peers(options) + builds
     raise_open_file_limit(options)
     OUTPUT.mkdir(parents=True, exist_ok=True)
     parent = os.environ.get("BENCH_DIR") or ("/dev/shm" if os.access("/dev/shm", os.W_OK) else None)
@@ -110,9 +116,6 @@ def publish(measured: results.Results, options: Namespace) -> None:
 
 def main() -> None:
     options = parse()
-    # As an exception, so that what was started is stopped.
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        signal.signal(number, lambda received, _frame: sys.exit(128 + received))
     if options.hold:
         return profile(options)
     records = results.read(options.from_jsonl, options.renumber) if options.from_jsonl else measure(options)
@@ -125,5 +128,5 @@ def main() -> None:
 if __name__ == "__main__":
     try:
         main()
-    except BenchmarkError as error:
+    except Failure as error:
         sys.exit(f"tests/bench/run: {error}")

@@ -9,7 +9,7 @@ from pathlib import Path
 from .content import BROWSER_FIELDS, JSON_BODY
 from .support import BENCH, find, render
 
-ENVIRONMENT = {"PYTHONPATH": str(BENCH), "PATH": os.environ["PATH"], "PYTHONDONTWRITEBYTECODE": "1"}
+ENVIRONMENT = {"PYTHONPATH": f"{BENCH}:{BENCH.parent}", "PATH": os.environ["PATH"], "PYTHONDONTWRITEBYTECODE": "1"}
 
 
 @dataclass
@@ -56,7 +56,7 @@ def nginx(app: App, port: str) -> list[str]:
         "BROWSER_FIELDS": "|".join(fields.values()),
     }
     Path("nginx.conf").write_text(render((BENCH / "compare/app.conf").read_text(), variables))
-    return ["nginx", "-p", str(app.folder), "-c", "nginx.conf"]
+    return ["nginx", "-e", "stderr", "-p", str(app.folder), "-c", "nginx.conf"]
 
 
 def nghttpd(app: App, port: str) -> list[str]:

@@ -1,14 +1,15 @@
 """Atoll as a target: a platform of four nodes, to which the CLI deploys the apps."""
 
 import json
-import os
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from . import apps, procfs
+from lab import procfs
+from lab.platforms import NodePlatform
+from lab.processes import free_port, listens
+
+from . import apps
 from .model import Deployment, Endpoint, Scenario, Target
-from .processes import Process, free_port, listens, run
-from .support import BENCH, find, render, require, wait_until
+from .support import BENCH, find, render, require, run, wait_until
 
 DOMAIN = "app.example.test"
 JOINING_ROLES = ("edge", "gateway", "host")
@@ -26,66 +27,39 @@ class AtollBuild(Target):
         return "platform"
 
     def deployment(self, root: Path, threads: int) -> Deployment:
-        return Platform(self.program, root, threads)
+        return AtollDeployment(self.program, root, threads)
 
 
-class Platform(Deployment):
+class AtollDeployment(Deployment):
     def __init__(self, program: Path, root: Path, threads: int):
         super().__init__(root, threads)
-        self.program = program
         self.ports = {name: free_port() for name in ("EDGE", "PLAIN", "GW", "API", "PLANE", "SEED")}
         self.tcp_ports: dict[str, int] = {}
-        self.nodes: dict[str, Process] = {}
-        self.cleanup.callback(self.stop_nodes)
+        api = f"http://127.0.0.1:{self.ports['API']}"
+        self.platform = NodePlatform(program, self.folder, self.folder / "control", api=api)
+        self.cleanup.callback(self.platform.stop)
 
     def start(self, scenarios: list[Scenario]) -> None:
         self.scenarios = scenarios
         self.apps = {scenario.app: apps.App(scenario.app, self.folder, self.content) for scenario in scenarios}
         self.tcp_ports = {kind: free_port() for kind in self.apps if PROTOCOLS[kind] == "tcp"}
-        for name in ("tokens", "cli", "app"):
-            (self.folder / name).mkdir(mode=0o700)
-        self.start_node("control").wait_for_port(self.ports["API"])
-        wait_until((self.folder / "control/admin-token").exists, "control's API token")
+        self.platform.start_control("control", self.node_config("control"))
         for role in JOINING_ROLES:
-            self.create_join_token(role)
-            self.start_node(role)
-        wait_until(self.all_joined, "the nodes to join")
-        self.deploy()
+            self.platform.create_join_token(f"fra1-{role}", role, "fra")
+            self.platform.start_node(role, self.node_config(role))
+        self.platform.wait_for_nodes()
+        self.platform.deploy(self.manifest())
         if any(PROTOCOLS[kind] == "http" for kind in self.apps):
             self.use_certificate("server")
         wait_until(lambda: all(map(listens, self.tcp_ports.values())), "the edge's TCP ports")
-
-    def stop_nodes(self) -> None:
-        with ThreadPoolExecutor() as pool:
-            list(pool.map(Process.stop, self.nodes.values()))
-
-    def cli(self, *arguments: object) -> str:
-        env = {**os.environ, "XDG_CONFIG_HOME": str(self.folder / "cli"),
-               "ATOLL_API": f"http://127.0.0.1:{self.ports['API']}",
-               "ATOLL_TOKEN": (self.folder / "control/admin-token").read_text().strip()}
-        return run(self.program, *arguments, env=env, cwd=self.folder / "app")
 
     def template(self, name: str, **variables: object) -> str:
         common = {"RUN": self.folder, "THREADS": self.threads, **self.ports}
         return render((BENCH / f"atoll/{name}.toml").read_text(), common | variables)
 
-    def create_join_token(self, role: str) -> None:
-        output = self.cli("tokens", "create", "--role", role, "--site", "fra1", "--region", "fra",
-                          "--node", f"fra1-{role}", "--ttl", "10m")
-        file = self.folder / "tokens" / role
-        file.touch(0o600)
-        file.write_text(find(r"atl1\.\S+", output)[0])
-
-    def start_node(self, role: str) -> Process:
+    def node_config(self, role: str) -> str:
         parts = ("node", role, "join") if role in JOINING_ROLES else ("node", role)
-        file = self.folder / f"{role}.toml"
-        file.write_text("".join(self.template(part, NAME=role) for part in parts))
-        self.nodes[role] = Process(role, [self.program, "node", "--config", file], self.folder)
-        return self.nodes[role]
-
-    def all_joined(self) -> bool:
-        listed = self.cli("nodes")
-        return all(f"fra1-{role}" in listed for role in JOINING_ROLES)
+        return "".join(self.template(part, NAME=role) for part in parts)
 
     def manifest(self) -> str:
         parts = [self.template("app", **apps.ENVIRONMENT)]
@@ -101,19 +75,15 @@ class Platform(Deployment):
             parts.append("[[host.firewall]]")
         return "\n".join(parts)
 
-    def deploy(self) -> None:
-        (self.folder / "app/atoll.toml").write_text(self.manifest())
-        self.cli("deploy")
-
     def redeploy(self) -> None:
         old_pid = self.apps["web"].pid()
         self.apps["web"].revision += 1
-        self.deploy()
+        self.platform.deploy(self.manifest())
         wait_until(lambda: not procfs.threads(old_pid), "the old instance to stop")
 
     def use_certificate(self, name: str) -> None:
-        self.cli("domains", "add", DOMAIN, "--app", "bench",
-                 "--cert", self.certs / f"{name}.pem", "--key", self.certs / f"{name}.key")
+        self.platform.cli("domains", "add", DOMAIN, "--app", "bench",
+                          "--cert", self.certs / f"{name}.pem", "--key", self.certs / f"{name}.key")
 
     def endpoint(self, scenario: Scenario) -> Endpoint:
         # A route for a direct response would add work to the other scenarios, so a cache hit stands in for it.
@@ -132,15 +102,15 @@ class Platform(Deployment):
     def hops(self, scenario: Scenario) -> dict[str, list[int]]:
         if scenario.listener == "mesh":
             return {"caller": self.sidecar("caller"), "sidecar": self.sidecar(scenario.app)}
-        edge = {"edge": self.nodes["edge"].pids()}
+        edge = {"edge": self.platform.nodes["edge"].pids()}
         if scenario.edge_only:
             return edge
-        return {**edge, "gateway": self.nodes["gateway"].pids(), "sidecar": self.sidecar(scenario.app)}
+        return {**edge, "gateway": self.platform.nodes["gateway"].pids(), "sidecar": self.sidecar(scenario.app)}
 
     def sidecar(self, service: str) -> list[int]:
         """Each instance writes its id to a file."""
         folder = self.apps[service].folder if service in self.apps else self.folder
         arguments = {"sidecar", "--instance", (folder / "instance").read_text().strip()}
-        found = [pid for pid in self.nodes["host"].pids() if arguments <= set(procfs.read(pid, "cmdline").split("\0"))]
+        found = [pid for pid in self.platform.nodes["host"].pids() if arguments <= set(procfs.read(pid, "cmdline").split("\0"))]
         require(len(found) == 1, f"{service} has {len(found)} sidecars")
         return found

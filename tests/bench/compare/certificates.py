@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from .processes import run
+from .support import run
 
 SERVER = ("DNS:localhost,DNS:app.example.test,IP:127.0.0.1", "serverAuth")
 MESH = ("DNS:localhost,URI:spiffe://bench/mesh", "serverAuth,clientAuth")

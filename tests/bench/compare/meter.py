@@ -2,7 +2,7 @@
 
 import time
 
-from . import procfs
+from lab import procfs
 
 
 class Meter:

@@ -11,9 +11,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal
 
+from lab.processes import Process
+
 from .apps import App
 from .meter import Meter
-from .processes import Process
 
 
 @dataclass(frozen=True)

@@ -27,7 +27,7 @@ def build_parser() -> argparse.ArgumentParser:
     add("--scenarios", type=names_from(list(SCENARIOS)), default="all", help="all, or some of " + ", ".join(SCENARIOS))
     add("--peers", type=names_from(PEERS), help=f"all, none, or some of {', '.join(PEERS)} (each scenario's own)")
     add("--atoll", action="append", default=[], metavar="NAME=PROGRAM",
-        help="a build, or none; repeatable ($ATOLL_BIN, or else those in target/dist and target/release)")
+        help="a build, or none; repeatable ($ATOLL_BIN, $ATOLL_TEST_PROGRAMS, or target/dist and target/release)")
     add("--target", action="append", default=[], help="a target.json, its folder, or a command that prints one")
     add = parser.add_argument_group("load").add_argument
     add("--rounds", type=int, default=3, help="(%(default)s)")

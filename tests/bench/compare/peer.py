@@ -9,10 +9,11 @@ import shutil
 import signal
 from pathlib import Path
 
+from lab.processes import Process, free_port
+
 from . import apps, checks
 from .model import Deployment, Endpoint, Scenario, Target
-from .processes import Process, free_port, run
-from .support import BENCH, find, render, wait_until
+from .support import BENCH, find, render, run, wait_until
 
 
 class Peer(Target):
@@ -129,9 +130,9 @@ class PeerDeployment(Deployment):
     def reload(self, hop: dict) -> None:
         """Returns when the old worker has finished its requests."""
         process = self.processes[hop["name"]]
-        workers = set(process.pids()) - {process.child.pid}
+        workers = set(process.pids()) - {process.pid}
         self.configure(hop)
-        process.child.send_signal(signal.Signals[self.entry["reload_signal"]])
+        process.send_signal(signal.Signals[self.entry["reload_signal"]])
         wait_until(lambda: workers.isdisjoint(process.pids()), f"the {hop['name']} to reload")
 
     def redeploy(self) -> None:

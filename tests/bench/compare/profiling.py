@@ -24,7 +24,7 @@ def hold(target: Target, scenario: Scenario, deployment: Deployment, options: ar
     while time.monotonic() < deadline:
         log(describe(trial.measure(trial.prepare(scenario, deployment, options)), options.verbose))
     if perf:
-        require(perf.child.poll() in (None, 0), f"perf failed: {perf.log.read_text()}")
-        perf.child.send_signal(signal.SIGINT)
-        perf.child.wait(120)
+        require(perf.poll() in (None, 0), f"perf failed: {perf.log.read_text()}")
+        perf.send_signal(signal.SIGINT)
+        perf.wait(120)
         log(f"perf report --no-children --sort sym -i {file}")

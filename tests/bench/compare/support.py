@@ -2,9 +2,11 @@
 
 import re
 import sys
-import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
+
+from lab import processes
+from lab.processes import Failure
 
 BENCH = Path(__file__).resolve().parent.parent
 REPOSITORY = BENCH.parent.parent
@@ -12,27 +14,25 @@ OUTPUT = REPOSITORY / "target/bench"
 KIB, MIB, GIB = 2**10, 2**20, 2**30
 
 
-class BenchmarkError(Exception):
-    """A target did not start, or did not do a scenario's work."""
-
-
 def require(condition: object, message: str) -> None:
     if not condition:
-        raise BenchmarkError(message)
+        raise Failure(message)
 
 
 def find(pattern: str, output: str) -> re.Match[str]:
     found = re.search(pattern, output)
     if not found:
-        raise BenchmarkError(f"expected {pattern!r} in: {output[-800:]}")
+        raise Failure(f"expected {pattern!r} in: {output[-800:]}")
     return found
 
 
 def wait_until(condition: Callable[[], object], what: str, timeout_s: float = 30) -> None:
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        require(time.monotonic() < deadline, f"waited {timeout_s} s for {what}")
-        time.sleep(0.02)
+    processes.until(f"waiting for {what}", condition, timeout_s, 0.02)
+
+
+def run(*command: object, timeout_s: float = 60, **options) -> str:
+    """Returns both outputs: some load generators and proxies report on stderr."""
+    return processes.run(*command, timeout_s=timeout_s, merge_stderr=True, **options)
 
 
 def render(template: str, variables: Mapping[str, object]) -> str:

@@ -4,7 +4,9 @@ import argparse
 import os
 import time
 
-from . import checks, machine, procfs
+from lab import procfs
+
+from . import checks, machine
 from .meter import Meter
 from .model import Deployment, Scenario, Trial
 from .support import require

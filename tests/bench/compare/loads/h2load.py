@@ -4,11 +4,12 @@ import dataclasses
 import math
 import subprocess
 
+from lab.processes import Failure
+
 from .. import checks, content
 from ..meter import percentiles
 from ..model import Endpoint, Trial
-from ..processes import run
-from ..support import BenchmarkError, find, require
+from ..support import find, require, run
 from .sizing import for_duration
 
 # The part of a batch that is metered: after the handshakes, and before connections run out of requests.
@@ -41,7 +42,7 @@ def read_until(lines, prefix: str) -> str:
         output += line
         if line.startswith(prefix):
             return output
-    raise BenchmarkError(f"h2load ended early: {output[-800:]}")
+    raise Failure(f"h2load ended early: {output[-800:]}")
 
 
 def batch(trial: Trial, count: int, arguments: tuple[str, ...]) -> dict:

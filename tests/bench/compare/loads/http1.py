@@ -5,8 +5,7 @@ import re
 
 from .. import checks
 from ..model import Trial
-from ..processes import run
-from ..support import find, require
+from ..support import find, require, run
 from . import h2load
 
 MILLISECONDS = {"us": 0.001, "ms": 1, "s": 1000, "secs": 1000}

@@ -5,8 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from .. import checks, content
 from ..model import Trial
-from ..processes import run
-from ..support import find, require
+from ..support import find, require, run
 from .sizing import for_duration
 
 # The client reports nothing unless it logs every frame. But it writes only bodies, so the kernel's count of the

@@ -28,6 +28,6 @@ def commands(trial: Trial) -> dict:
         with trial.meter:
             time.sleep(duration)
             done = counter() - before
-        require(client.child.poll() is None, f"redis-benchmark exited: {client.log.read_text()[-300:]}")
+        require(client.poll() is None, f"redis-benchmark exited: {client.log.read_text()[-300:]}")
         client.stop()
     return trial.meter.per_request(done)

@@ -2,8 +2,9 @@
 
 from collections.abc import Callable
 
+from lab.processes import Failure
+
 from ..model import Trial
-from ..support import BenchmarkError
 
 WARM_UP_S = 0.15
 ATTEMPTS = 6
@@ -21,4 +22,4 @@ def for_duration(batch: Callable[[int], dict], count_min: int, trial: Trial) -> 
         if figures["rps"] < 1.7 * rate:
             return figures
         rate = figures["rps"]
-    raise BenchmarkError("the rate did not settle")
+    raise Failure("the rate did not settle")

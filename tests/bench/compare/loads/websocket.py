@@ -6,13 +6,17 @@ import contextlib
 import os
 import time
 
-from websockets.asyncio.client import connect
-from websockets.exceptions import InvalidStatus
+from lab.processes import Failure
 
 from ..meter import percentiles
 from ..model import Endpoint, Trial
-from ..support import BenchmarkError, require
+from ..support import require
 from .memory import SETTLE_S, WARM_UP_CONNECTIONS
+
+# The package is installed only once a scenario needs it.
+with contextlib.suppress(ImportError):
+    from websockets.asyncio.client import connect
+    from websockets.exceptions import InvalidStatus
 
 MESSAGE = os.urandom(256)
 # With its default of 256 KiB for each connection, page faults take most of the time to open thousands.
@@ -39,7 +43,7 @@ async def open_connections(endpoint: Endpoint, count: int, cleanup: contextlib.E
     try:
         return await asyncio.gather(*(open_one() for _ in range(count)))
     except InvalidStatus as error:
-        raise BenchmarkError(f"{error} {error.response.headers.get_all('proxy-status')}") from error
+        raise Failure(f"{error} {error.response.headers.get_all('proxy-status')}") from error
 
 
 async def exchange_messages(connections: list, seconds: float) -> list[float]:
