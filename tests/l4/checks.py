@@ -3,13 +3,13 @@
 import hashlib
 import os
 import re
-import signal
 import socket
 import subprocess
 import sys
 
 from app import CONTENT
-from topology import CA, CLIENT, DATA, ECHO_PORT, EDGES, HERE, HOST, TIMEOUT_S, VIP, Director, Lab, inside, ip, run, until
+from lab.network import inside, ip
+from topology import CA, CLIENT, DATA, ECHO_PORT, EDGES, HERE, HOST, TIMEOUT_S, VIP, Director, Site, run, until
 
 STALL_S = 30
 CURL_CANNOT_CONNECT = 7
@@ -52,13 +52,13 @@ def echoes(flow: socket.socket, size_bytes: int = 100) -> bool:
 class Downloads:
     """One running download from each edge, for each protocol. No client retries."""
 
-    def __init__(self, lab: Lab, name: str, protocols: tuple[str, ...] = ("tcp", "udp")) -> None:
+    def __init__(self, site: Site, name: str, protocols: tuple[str, ...] = ("tcp", "udp")) -> None:
         self.name = name
         self.clients: list[subprocess.Popen[bytes]] = []
         self.connections: set[tuple[str, int]] = set()
         for protocol in protocols:
             started = {self.start(protocol) for _ in EDGES}
-            table = lab.active.connections()
+            table = site.active.connections()
             assert {table[connection] for connection in started} == set(EDGES), table
             self.connections |= started
 
@@ -95,28 +95,28 @@ class Downloads:
         assert not errors, errors
 
 
-def serving_edges(lab: Lab) -> set[int]:
+def serving_edges(site: Site) -> set[int]:
     """Makes requests, all of which must succeed, and returns the edges that got them."""
     ports = []
     for _ in range(4):
         address, port = run([*curl("/"), "-w", " %{local_port}"]).split()
         assert address == CLIENT, address
         ports.append(port)
-    rows = re.findall(rf"TCP .* {CLIENT}:(?:{'|'.join(ports)}) +\S+ +\S+\.(\d+):443", lab.active.run("ipvsadm -Lnc"))
+    rows = re.findall(rf"TCP .* {CLIENT}:(?:{'|'.join(ports)}) +\S+ +\S+\.(\d+):443", site.active.run("ipvsadm -Lnc"))
     return set(map(int, rows))
 
 
-def traffic(lab: Lab) -> str:
-    assert serving_edges(lab) == set(EDGES)
+def traffic(site: Site) -> str:
+    assert serving_edges(site) == set(EDGES)
     for _ in EDGES:
         assert run(http3("/")) == CLIENT
     assert run([*status_of(f"http://{VIP}/"), "-H", f"Host: {HOST}"]) in ("301", "308")
     return "both edges serve, and the app sees the client's address by TCP and HTTP/3"
 
 
-def datagrams(lab: Lab) -> str:
+def datagrams(site: Site) -> str:
     with udp_flow() as first, udp_flow() as second:
-        table = lab.active.connections()
+        table = site.active.connections()
         assert {table["udp", flow.getsockname()[1]] for flow in (first, second)} == set(EDGES), table
         until("a fragmented datagram returns", lambda: echoes(first, 4000))
     for transport in ("+notcp", "+notcp", "+tcp"):
@@ -125,112 +125,111 @@ def datagrams(lab: Lab) -> str:
     return "a UDP service and DNS reply from the VIP, and DNS names only the VIP"
 
 
-def exposure(lab: Lab) -> str:
+def exposure(site: Site) -> str:
     health = f"http://10.1.0.{EDGES[0]}:7409"
     for page, status in {"readyz": 200, "metrics": 404, "state": 404, "explain": 404}.items():
-        assert f" {status} " in lab.active.run(f"wget -SO /dev/null {health}/{page} || true"), page
+        assert f" {status} " in site.active.run(f"wget -SO /dev/null {health}/{page} || true"), page
     for address in (VIP, f"192.0.2.{EDGES[0]}"):
         assert is_refused(status_of(f"http://{address}:7409/readyz")), address
     replies = run(inside("router", "busybox", "arping", "-b", "-c3", "-I", "eth0", VIP))
-    assert set(re.findall(r"\[(.*?)\]", replies)) == {lab.active.public_mac}, replies
+    assert set(re.findall(r"\[(.*?)\]", replies)) == {site.active.public_mac}, replies
     return "directors reach only the health pages, clients none, and only the active director answers ARP"
 
 
-def return_path(lab: Lab) -> str:
+def return_path(site: Site) -> str:
     def sent_bytes() -> int:
-        return int(run(inside("switch", "cat", f"/sys/class/net/public{lab.active.number}/statistics/rx_bytes")))
+        return int(run(inside("switch", "cat", f"/sys/class/net/public{site.active.number}/statistics/rx_bytes")))
 
     # The router's ICMP errors go to the VIP, and the download stalls unless they reach the edge.
     ip(f"-n router route add {CLIENT} dev client mtu lock 1300")
     before = sent_bytes()
-    Downloads(lab, "path", ("tcp",)).assert_intact()
+    Downloads(site, "path", ("tcp",)).assert_intact()
     share = (sent_bytes() - before) / (len(EDGES) * len(CONTENT))
-    assert share > 1 if lab.mode == "nat" else share < 0.01, share
+    assert share > 1 if site.mode == "nat" else share < 0.01, share
     ip(f"-n router route del {CLIENT}")
     return f"downloads pass a smaller MTU, and the director sends {share:.0%} of their size"
 
 
-def drained_edge(lab: Lab) -> str:
-    downloads = Downloads(lab, "drain")
-    lab.cli("drain", f"edge{EDGES[0]}")
-    lab.wait_for_pool(EDGES[1])
-    assert serving_edges(lab) == {EDGES[1]}
-    lab.cli("drain", f"edge{EDGES[1]}")
-    lab.wait_for_pool()
+def drained_edge(site: Site) -> str:
+    downloads = Downloads(site, "drain")
+    site.cli("drain", f"edge{EDGES[0]}")
+    site.wait_for_pool(EDGES[1])
+    assert serving_edges(site) == {EDGES[1]}
+    site.cli("drain", f"edge{EDGES[1]}")
+    site.wait_for_pool()
     assert is_refused(curl("/"))
-    lab.cli("drain", f"edge{EDGES[1]}", "--off")
-    lab.wait_for_pool(EDGES[1])
+    site.cli("drain", f"edge{EDGES[1]}", "--off")
+    site.wait_for_pool(EDGES[1])
     downloads.assert_intact()
-    lab.cli("drain", f"edge{EDGES[0]}", "--off")
-    lab.wait_for_pool(*EDGES)
-    assert serving_edges(lab) == set(EDGES)
+    site.cli("drain", f"edge{EDGES[0]}", "--off")
+    site.wait_for_pool(*EDGES)
+    assert serving_edges(site) == set(EDGES)
     return "a drained edge leaves the pool, finishes its downloads, and returns; an empty pool refuses clients"
 
 
-def stopped_edge(lab: Lab) -> str:
-    name, downloads = f"edge{EDGES[0]}", Downloads(lab, "stop")
-    lab.nodes[name].terminate()
-    seconds = lab.wait_for_pool(EDGES[1])
+def stopped_edge(site: Site) -> str:
+    name, downloads = f"edge{EDGES[0]}", Downloads(site, "stop")
+    site.nodes[name].terminate()
+    seconds = site.wait_for_pool(EDGES[1])
     downloads.assert_intact()
-    lab.nodes[name].wait(TIMEOUT_S)
-    lab.start_node(name)
-    lab.wait_for_pool(*EDGES)
+    site.nodes[name].wait(TIMEOUT_S)
+    site.start_node(name, namespace=name)
+    site.wait_for_pool(*EDGES)
     return f"after SIGTERM an edge leaves the pool in {seconds:.1f} s, and finishes its downloads"
 
 
-def killed_edge(lab: Lab) -> str:
-    name, config = f"edge{EDGES[1]}", f"/l4/{lab.mode}/keepalived.conf"
+def killed_edge(site: Site) -> str:
+    name, config = f"edge{EDGES[1]}", f"/l4/{site.mode}/keepalived.conf"
     reload = "kill -HUP $(cat /run/keepalived.pid)"
     with udp_flow() as first, udp_flow() as second:
-        lab.nodes[name].kill()
-        seconds = lab.wait_for_pool(EDGES[0])
-        assert serving_edges(lab) == {EDGES[0]}
+        site.nodes[name].kill()
+        seconds = site.wait_for_pool(EDGES[0])
+        assert serving_edges(site) == {EDGES[0]}
         assert not (echoes(first) and echoes(second)), "the guide says that UDP flows stay with a dead edge"
-        lab.active.run(f"cp {config} /tmp/saved && sed -i '/real_server 10.1.0.{EDGES[1]}/,+2d' {config} && {reload}")
+        site.active.run(f"cp {config} /tmp/saved && sed -i '/real_server 10.1.0.{EDGES[1]}/,+2d' {config} && {reload}")
         until("the flow moves", lambda: echoes(first) and echoes(second))
-    lab.active.run(f"cp /tmp/saved {config} && {reload}")
-    lab.start_node(name)
-    lab.wait_for_pool(*EDGES)
+    site.active.run(f"cp /tmp/saved {config} && {reload}")
+    site.start_node(name, namespace=name)
+    site.wait_for_pool(*EDGES)
     return f"a killed edge leaves the pool in {seconds:.1f} s, and its UDP flows move once it is removed"
 
 
-def lost_director(lab: Lab) -> str:
-    downloads = Downloads(lab, "failover")
-    sync_s = downloads.wait_for_sync(lab.standby)
-    seconds = lab.fail_over()
-    lab.standby.power_on()
-    downloads.wait_for_sync(lab.standby)
+def lost_director(site: Site) -> str:
+    downloads = Downloads(site, "failover")
+    sync_s = downloads.wait_for_sync(site.standby)
+    seconds = site.fail_over()
+    site.standby.power_on()
+    downloads.wait_for_sync(site.standby)
     downloads.assert_intact()
-    assert serving_edges(lab) == set(EDGES)
+    assert serving_edges(site) == set(EDGES)
     return (
         f"downloads by TCP and HTTP/3 survive the active director (synchronized in {sync_s:.1f} s, "
         f"takeover in {seconds:.1f} s), which learns of them again after its restart"
     )
 
 
-def lost_director_without_sync(lab: Lab) -> str:
-    lab.wait_for_pool(*EDGES)
-    lab.standby.run("ipvsadm --stop-daemon backup")
+def lost_director_without_sync(site: Site) -> str:
+    site.wait_for_pool(*EDGES)
+    site.standby.run("ipvsadm --stop-daemon backup")
     # A UDP flow would be scheduled anew, and might reach its edge by chance.
-    downloads = Downloads(lab, "control", ("tcp",))
+    downloads = Downloads(site, "control", ("tcp",))
     # Longer than synchronization would take.
     until("the downloads run for 5 s", lambda: all(len(body) > 50_000 for body in downloads.bodies()))
-    lab.fail_over()
-    assert serving_edges(lab) == set(EDGES)
+    site.fail_over()
+    assert serving_edges(site) == set(EDGES)
     errors = downloads.finish()
     assert len(errors) == len(EDGES), errors
     return f"negative control: without synchronization, new requests succeed and downloads fail ({errors[0]})"
 
 
 def main() -> None:
-    if os.getpid() != 1:
+    if os.getppid() != 1 or os.listdir("/run") not in ([], ["mount"]):
         sys.exit("start this with tests/l4/run, which makes its namespaces")
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    lab = Lab(*sys.argv[1:])
-    lab.start()
+    site = Site(*sys.argv[1:])
+    site.start()
     faults = (drained_edge, stopped_edge, killed_edge, lost_director, lost_director_without_sync)
     for check in (traffic, datagrams, exposure, return_path, *faults):
-        print(f"ok {lab.mode}: {check(lab)}")
+        print(f"ok {site.mode}: {check(site)}")
 
 
 main()

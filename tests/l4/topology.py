@@ -13,6 +13,10 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from lab import processes
+from lab.network import add_namespace, inside, ip
+from lab.platforms import NodePlatform
+
 HERE = Path(__file__).resolve().parent
 SHIPPED = HERE.parents[1] / "infra/l4"
 OUTPUT = HERE.parents[1] / "target/l4"
@@ -23,6 +27,7 @@ VIP, CLIENT, HOST, ECHO_PORT = "192.0.2.100", "198.51.100.2", "files.apps.exampl
 DIRECTORS, CORE, EDGES = (2, 3), 5, (11, 12)
 NETWORKS = {"eth0": ("public", "192.0.2"), "eth1": ("private", "10.1.0")}
 TIMEOUT_S = 180
+SYSCTLS = ("net.ipv4.conf.all.rp_filter=1", "net.ipv4.conf.all.arp_ignore=0")
 
 CORE_CONFIG = f"""roles = ["control", "gateway", "host"]
 gateway.listen = "192.0.2.{CORE}:7403"
@@ -50,41 +55,23 @@ to = "echo"
 def until(what: str, holds: Callable[[], object], pause_s: float = 0.5) -> float:
     """Returns the seconds that it has waited."""
     began = time.monotonic()
-    while not holds():
-        assert time.monotonic() - began < TIMEOUT_S, f"not within {TIMEOUT_S} s: {what}"
-        time.sleep(pause_s)
+    processes.until(what, holds, TIMEOUT_S, pause_s)
     return time.monotonic() - began
 
 
-def inside(namespace: str, *command: object) -> list[str]:
-    return ["ip", "netns", "exec", namespace, *map(str, command)]
-
-
-def run(command: list[str], check: bool = True) -> str:
-    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S)
-    assert not (check and done.returncode), f"{command} failed: {done.stdout}{done.stderr}"
-    return done.stdout.strip()
-
-
-def ip(arguments: str) -> str:
-    return run(["ip", *arguments.split()])
-
-
-def add_namespace(name: str) -> None:
-    ip(f"netns add {name}")
-    ip(f"-n {name} link set lo up")
-    run(inside(name, "sysctl", "net.ipv4.conf.all.rp_filter=1", "net.ipv4.conf.all.arp_ignore=0"))
+def run(command: list[str]) -> str:
+    return processes.run(*command, timeout_s=TIMEOUT_S).strip()
 
 
 def build_network() -> None:
-    add_namespace("switch")
+    add_namespace("switch", *SYSCTLS)
     for bridge, _ in NETWORKS.values():
         ip(f"-n switch link add {bridge} up type bridge mcast_snooping 0")
         for number in DIRECTORS:
             ip(f"-n switch tuntap add {bridge}{number} mode tap")
             ip(f"-n switch link set {bridge}{number} master {bridge} up")
     for name, number in {"router": 1, "core": CORE, **{f"edge{edge}": edge for edge in EDGES}}.items():
-        add_namespace(name)
+        add_namespace(name, *SYSCTLS)
         for device in list(NETWORKS) if number in EDGES else ["eth0"]:
             bridge, prefix = NETWORKS[device]
             ip(f"-n {name} link add {device} up type veth peer name {bridge}{number} netns switch")
@@ -158,28 +145,29 @@ class Director:
         return {(protocol.lower(), int(port)): int(edge) for protocol, port, edge in rows}
 
 
-class Lab:
+def node_config(name: str, number: int, settings: str) -> str:
+    head = {"name": name, "site": "fra1", "region": "fra", "data_dir": str(DATA / name)}
+    head["gossip.listen"] = f"192.0.2.{number}:7402"
+    return "\n".join([*(f"{key} = {json.dumps(value)}" for key, value in head.items()), settings])
+
+
+class Site(NodePlatform):
     def __init__(self, mode: str, atoll: str) -> None:
-        self.mode, self.atoll, self.logs = mode, atoll, OUTPUT / mode
-        self.nodes: dict[str, subprocess.Popen[bytes]] = {}
+        super().__init__(Path(atoll), DATA, DATA / "core", "core", logs=OUTPUT / mode)
+        self.mode = mode
         self.active, self.standby = (Director(mode, number) for number in DIRECTORS)
 
     def start(self) -> None:
-        (DATA / "app").mkdir(parents=True)
         # The caller's proxies and CLI contexts must not apply.
         path = os.environ["PATH"]
         os.environ.clear()
-        os.environ.update(PATH=path, HOME=str(DATA), ATOLL_API="http://127.0.0.1:7400")
+        os.environ.update(PATH=path, HOME=str(DATA))
         build_network()
-        self.add_node("core", CORE, CORE_CONFIG)
-        until("control has a token", (DATA / "core/admin-token").exists)
-        os.environ["ATOLL_TOKEN"] = (DATA / "core/admin-token").read_text().strip()
-        until("control answers", lambda: run(inside("core", self.atoll, "nodes"), check=False))
+        self.start_control("core", node_config("core", CORE, CORE_CONFIG), seconds=TIMEOUT_S)
         for edge in EDGES:
             self.add_edge(edge)
         shutil.copy(HERE / "app.py", DATA / "app")
-        (DATA / "app/atoll.toml").write_text(MANIFEST)
-        self.cli("deploy", "--file", DATA / "app/atoll.toml")
+        self.deploy(MANIFEST)
         self.active.power_on()
         until("the first director has the VIP", self.active.has_vip)
         self.standby.power_on()
@@ -189,32 +177,16 @@ class Lab:
         def shipped(file: str) -> str:
             return (SHIPPED / self.mode / file).read_text().replace("10.1.0.11", f"10.1.0.{number}")
 
-        name, token = f"edge{number}", DATA / f"edge{number}.token"
+        name = f"edge{number}"
         # Twice, as a hook of an interface may run.
         run(inside(name, "sh", "-c", shipped("edge-network") * 2))
-        token.touch(mode=0o600)
-        token.write_text(self.cli("tokens", "create", "--role", "edge", "--site", "fra1", "--region", "fra"))
+        token = self.create_join_token(name, "edge", "fra")
         config = f"""roles = ["edge"]
 drain_ms = {TIMEOUT_S * 1000}
 gossip.seeds = ["192.0.2.{CORE}:7402"]
 join = {{ control = ["192.0.2.{CORE}:7401"], token_file = "{token}" }}
 """
-        self.add_node(name, number, config + shipped("edge.toml"))
-
-    def add_node(self, name: str, number: int, config: str) -> None:
-        head = {"name": name, "site": "fra1", "region": "fra", "data_dir": str(DATA / name)}
-        head["gossip.listen"] = f"192.0.2.{number}:7402"
-        lines = [f"{key} = {json.dumps(value)}" for key, value in head.items()]
-        (DATA / f"{name}.toml").write_text("\n".join([*lines, config]))
-        self.start_node(name)
-
-    def start_node(self, name: str) -> None:
-        with (self.logs / f"{name}.log").open("ab") as log:
-            command = inside(name, self.atoll, "node", "--config", DATA / f"{name}.toml")
-            self.nodes[name] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
-    def cli(self, *arguments: object) -> str:
-        return run(inside("core", self.atoll, *arguments))
+        self.start_node(name, node_config(name, number, config + shipped("edge.toml")), name)
 
     def wait_for_pool(self, *edges: int) -> float:
         return until(f"the pool is {edges}", lambda: self.active.pool() == set(edges) == self.standby.pool())
