@@ -63,6 +63,21 @@ pub(super) async fn change<T: Serialize>(
     request: ChangeRequest,
     run: impl FnOnce(&mut Change<'_>) -> Result<(StatusCode, T), Problem> + Send + 'static,
 ) -> Result<Response, Problem> {
+    let mutation: Mutation = Box::new(|change| {
+        let (status, value) = run(change)?;
+        Ok((status, serde_json::to_value(&value).map_err(damaged)?))
+    });
+    commit(api, request, mutation).await
+}
+
+/// A handler's change and its response. It is boxed so that [`commit`] is compiled once, and not for each handler.
+type Mutation = Box<dyn FnOnce(&mut Change<'_>) -> Result<(StatusCode, serde_json::Value), Problem> + Send>;
+
+fn damaged(error: serde_json::Error) -> StoreError {
+    StoreError::Damaged(error.to_string())
+}
+
+async fn commit(api: &Api, request: ChangeRequest, run: Mutation) -> Result<Response, Problem> {
     let key = key(&request.headers)?;
     let has_secret = request.has_secret;
     // What tells requests apart is stored, or else is needed to open the answer.
@@ -121,13 +136,8 @@ pub(super) async fn change<T: Serialize>(
 }
 
 /// Applies the change and writes its entry in the audit log.
-fn make<T: Serialize>(
-    change: &mut Change<'_>,
-    caller: &Caller,
-    run: impl FnOnce(&mut Change<'_>) -> Result<(StatusCode, T), Problem>,
-) -> Result<(StatusCode, Vec<u8>), Problem> {
+fn make(change: &mut Change<'_>, caller: &Caller, run: Mutation) -> Result<(StatusCode, Vec<u8>), Problem> {
     let (status, value) = run(change)?;
-    let value = serde_json::to_value(&value).map_err(|error| StoreError::Damaged(error.to_string()))?;
     super::audit_calls::of_call(change, caller, status, &value)?;
     Ok((status, value.to_string().into_bytes()))
 }

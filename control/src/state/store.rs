@@ -421,8 +421,26 @@ impl Store {
         T: Send + 'static,
         E: From<StoreError> + Send + 'static,
     {
+        let output: Arc<Mutex<Option<Result<T, E>>>> = Arc::default();
+        let slot = Arc::clone(&output);
+        let commit = self.commit(Box::new(move |transaction| {
+            let result = change(transaction);
+            slot.lock().unwrap_or_else(PoisonError::into_inner).insert(result).is_ok()
+        }));
+        let revision = commit.await;
+        let output = output.lock().unwrap_or_else(PoisonError::into_inner).take();
+        match (output, revision) {
+            (Some(Err(own)), _) => Err(own),
+            (_, Err(store)) => Err(store.into()),
+            (Some(Ok(value)), Ok(revision)) => Ok((value, revision)),
+            (None, Ok(_)) => Err(StoreError::Broken("the change failed inside".to_owned()).into()),
+        }
+    }
+
+    /// The part of [`Self::change`] that is compiled once, and not for each caller.
+    async fn commit(&self, mutation: writer::Mutation) -> Result<u64, StoreError> {
         let (answer, mut answered) = oneshot::channel();
-        let job = writer::job(change, answer);
+        let job = writer::job(mutation, answer);
         let sender = self.jobs.sender.as_ref().ok_or(StoreError::Closed)?;
         sender.try_send(job).map_err(|refused| match refused {
             mpsc::error::TrySendError::Full(_) => StoreError::Busy,

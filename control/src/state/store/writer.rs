@@ -5,8 +5,8 @@ use super::engine::Engine;
 use super::image::Writes;
 use super::{DesiredRecord, Shared, StoreError};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{mpsc, oneshot};
 
 /// Maximum changes in one commit.
@@ -16,8 +16,7 @@ type Feeder = mpsc::Sender<Vec<DesiredRecord>>;
 
 /// A change that waits in the queue.
 pub(super) struct Job {
-    /// Runs the change. Returns true if its writes should be kept.
-    run: Box<dyn FnOnce(&mut Change<'_>) -> bool + Send>,
+    run: Mutation,
     /// Tells the caller the commit's revision, or the error.
     finish: Box<dyn FnOnce(Result<u64, StoreError>) + Send>,
 }
@@ -28,38 +27,17 @@ impl std::fmt::Debug for Job {
     }
 }
 
-/// Wraps a caller's change, so that the thread need not know its types.
-pub(super) fn job<T, E>(
-    change: impl FnOnce(&mut Change<'_>) -> Result<T, E> + Send + 'static,
-    answer: oneshot::Sender<Result<(T, u64), E>>,
-) -> Job
-where
-    T: Send + 'static,
-    E: From<StoreError> + Send + 'static,
-{
-    let made: Arc<Mutex<Option<Result<T, E>>>> = Arc::default();
-    let slot = made.clone();
+/// Prepares a caller's change for the queue.
+pub(super) fn job(mutation: Mutation, answer: oneshot::Sender<Result<u64, StoreError>>) -> Job {
     // The writer's thread runs it, in the span of the call or the loop that wants it.
     let span = tracing::Span::current();
-    let run = Box::new(move |transaction: &mut Change<'_>| {
-        let result = span.in_scope(|| change(transaction));
-        let keep = result.is_ok();
-        *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(result);
-        keep
-    });
-    let finish = Box::new(move |committed: Result<u64, StoreError>| {
-        let made = made.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let result = match (made, committed) {
-            (Some(Err(own)), _) => Err(own),
-            (_, Err(store)) => Err(store.into()),
-            (Some(Ok(value)), Ok(revision)) => Ok((value, revision)),
-            (None, Ok(_)) => Err(StoreError::Broken("the change failed inside".to_owned()).into()),
-        };
-        // This fails only if the caller has gone away.
-        let _gone = answer.send(result).is_err();
-    });
-    Job { run, finish }
+    let run = Box::new(move |transaction: &mut Change<'_>| span.in_scope(|| mutation(transaction)));
+    // Sending fails only if the caller has gone away.
+    Job { run, finish: Box::new(move |revision| drop(answer.send(revision))) }
 }
+
+/// Writes to a transaction, and returns whether to keep the writes.
+pub(super) type Mutation = Box<dyn FnOnce(&mut Change<'_>) -> bool + Send>;
 
 /// Runs until every handle to the store is dropped.
 pub(super) fn run(mut disk: Box<dyn Engine>, shared: &Shared, mut jobs: mpsc::Receiver<Job>, feed: Feeder) {
