@@ -209,6 +209,8 @@ fn install_crypto() {
 }
 
 fn block_on<T>(work: impl Future<Output = Outcome<T>>) -> Outcome<T> {
+    // As a trait object, so that the runtime's loop is not compiled again for each command.
+    let work: std::pin::Pin<Box<dyn Future<Output = Outcome<T>>>> = Box::pin(work);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -1,27 +1,5 @@
 //! The `atoll` binary.
 
-mod api;
-mod args;
-mod command_line;
-mod commands;
-mod contexts;
-#[cfg(feature = "node")]
-mod dev;
-mod failure;
-mod out;
-mod program;
-pub(crate) mod watch;
-
-use std::process::ExitCode;
-
-fn main() -> ExitCode {
-    #[cfg(feature = "node")]
-    if let Some(ended) =
-        atoll_process::relay::run_if_asked().or_else(atoll_process::network::launcher::run_if_asked)
-    {
-        return ended;
-    }
-    // Answers a shell that asks for completions, and exits.
-    commands::complete();
-    commands::run(command_line::read())
+fn main() -> std::process::ExitCode {
+    atoll::run()
 }

@@ -3,7 +3,7 @@
 use super::{definition, groups};
 use clap::{Arg, Command};
 
-const COMMAND: &str = "cargo test -p atoll --bin atoll reference";
+const COMMAND: &str = "cargo test -p atoll --lib reference";
 
 #[test]
 fn the_cli_reference_is_current() {
