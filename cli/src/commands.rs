@@ -220,12 +220,19 @@ fn block_on<T>(work: impl Future<Output = Outcome<T>>) -> Outcome<T> {
 
 fn version(format: out::Format) {
     let version = env!("CARGO_PKG_VERSION");
+    let optimized = atoll_os::IS_OPTIMIZED;
     match format {
-        out::Format::Json => out::json(&serde_json::json!({ "version": version })),
-        out::Format::Table => out::data(&format!(
-            "atoll {version}{}",
-            if cfg!(feature = "node") { "" } else { " (client only)" }
-        )),
+        out::Format::Json => out::json(&serde_json::json!({ "version": version, "optimized": optimized })),
+        out::Format::Table if !cfg!(feature = "node") => out::data(&format!("atoll {version} (client only)")),
+        out::Format::Table => {
+            out::data(&format!("atoll {version}"));
+            // Scripts read the standard output.
+            if !optimized {
+                out::note(
+                    "this build is not optimized; for servers and benchmarks, use `cargo build --release`",
+                );
+            }
+        }
     }
 }
 

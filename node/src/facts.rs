@@ -223,6 +223,7 @@ fn facts(config: &NodeConfig, admin: SocketAddr, gossip: &Gossip) -> NodeFacts {
         wire_version_min: 1,
         wire_version_max: 1,
         software_version: env!("CARGO_PKG_VERSION").to_owned(),
+        unoptimized: !atoll_process::IS_OPTIMIZED,
         started_ms: unix_ms(),
         pid: std::process::id(),
         processor: processor().to_owned(),

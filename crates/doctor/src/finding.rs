@@ -51,6 +51,7 @@ checks! {
     ControlLink "control-link" true "nodes answer control",
     Identity "identity" true "no two machines share an identity",
     Version "version" false "nodes run control's version",
+    Build "build" false "no node reports an unoptimized build",
     Clock "clock" true "clocks agree",
     Disk "disk" true "disks have room and can be written",
     Memory "memory" true "memory is left",

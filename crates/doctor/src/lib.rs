@@ -16,3 +16,7 @@ pub mod words;
 
 pub use finding::{Check, Finding, Severity};
 pub use report::Report;
+
+/// The remedy for a node whose program was compiled without optimization.
+pub const UNOPTIMIZED_ADVICE: &str = "that is fine for a trial; before you serve real traffic, run `cargo build --release`, \
+    and install target/release/atoll with `atoll upgrade`";

@@ -98,7 +98,7 @@ impl Platform {
         findings.extend(self.regions_without_gateway());
         findings.extend(self.etcd_members().chain(self.quorum()).chain(self.control_settings()));
         findings.extend(self.public_addresses());
-        findings.extend([self.root(), self.held()]);
+        findings.extend([self.root(), self.held(), self.build()]);
         let unknown = self.nodes.iter().filter(|node| match node.contact {
             NodeQueryResult::Gone => !node.is_drained,
             NodeQueryResult::Silent(_) => true,
@@ -123,6 +123,16 @@ impl Platform {
             0..3 => 0,
             count => 0.clamp(all[(count - 1) / 2], all[count / 2]),
         }
+    }
+
+    fn build(&self) -> Finding {
+        let nodes: Vec<_> =
+            self.alive().filter(|node| node.facts.unoptimized).map(|node| &node.name).collect();
+        if nodes.is_empty() {
+            return Check::Build.pass("platform");
+        }
+        let summary = format!("the build on {} is not optimized", listed(&nodes));
+        Check::Build.warning("platform", &summary, crate::UNOPTIMIZED_ADVICE)
     }
 
     fn tunnels(&self) -> impl Iterator<Item = Finding> {

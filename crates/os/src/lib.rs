@@ -7,3 +7,6 @@ pub mod address;
 pub mod clock;
 pub mod files;
 pub mod text;
+
+/// Whether this program was compiled with full optimization, as by `cargo build --release`.
+pub const IS_OPTIMIZED: bool = !matches!(env!("ATOLL_OPT_LEVEL").as_bytes(), b"0" | b"1");

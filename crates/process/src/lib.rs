@@ -23,7 +23,7 @@ pub mod tasks;
 pub mod usage;
 
 pub use admin::Admin;
-pub use atoll_os::{address, clock, text};
+pub use atoll_os::{IS_OPTIMIZED, address, clock, text};
 pub use drain::{Drain, DrainTrigger};
 pub use listen::ListenError;
 pub use metrics::Metrics;

@@ -110,6 +110,7 @@ fn a_port_that_some_node_cannot_use_is_named() {
 fn each_fault_has_its_finding() {
     assert_eq!(after(|_| {}), "");
     assert_eq!(after(|p| p.nodes[EDGE].contact = NodeQueryResult::Outdated), "warning version edge");
+    assert_eq!(after(|p| p.nodes[EDGE].facts.unoptimized = true), "warning build platform");
     assert_eq!(after(|p| p.nodes[EDGE].facts.software_version = "9".into()), "warning version edge");
     assert_eq!(
         after(|p| p.nodes[HOST].contact = NodeQueryResult::Silent(String::new())),

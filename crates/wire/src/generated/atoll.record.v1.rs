@@ -175,6 +175,9 @@ pub struct NodeFacts {
     /// The names of the `atoll_model::Feature`s that its version has.
     #[prost(string, repeated, tag = "62")]
     pub features: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether its program was compiled without full optimization.
+    #[prost(bool, tag = "63")]
+    pub unoptimized: bool,
 }
 /// Where others reach a control node, whether or not it leads.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -68,6 +68,13 @@ impl Summary {
             .map_err(|error| Failure::failed(format!("the server's answer can't be read: {error}")))
     }
 
+    /// Warns if this program, which the server runs from now on, is not optimized.
+    pub(super) fn check_build(&mut self) {
+        if !atoll_os::IS_OPTIMIZED {
+            self.warnings.push(format!("this build is not optimized: {}", atoll_doctor::UNOPTIMIZED_ADVICE));
+        }
+    }
+
     /// Warns if the zone's wildcard does not lead to this edge yet.
     pub(super) async fn check_dns(&mut self, config: &NodeConfig, zone: &str) {
         let Some(public) =

@@ -72,6 +72,7 @@ pub(in crate::commands) async fn run(args: JoinArgs, global: &Global) -> Outcome
 
     let mut summary = Summary::of(&config, public, &grant.zone);
     summary.check_dns(&config, &grant.zone).await;
+    summary.check_build();
     (summary.dry_run, summary.steps, summary.runs_etcd) = (journal.is_dry_run, journal.steps, runs_etcd);
     if !summary.dry_run {
         check(&config, &token).await.inspect_err(|_| summary.print_to_stderr())?;

@@ -115,6 +115,7 @@ async fn here(args: &SetupArgs) -> Outcome<Summary> {
     let mut summary = Summary::of(&config, public, &args.zone);
     summary.warnings.extend(no_etcd.map(|why| format!("a second control node can't join yet: {why}")));
     summary.check_dns(&config, &args.zone).await;
+    summary.check_build();
     (summary.dry_run, summary.steps) = (journal.is_dry_run, journal.steps);
     if !summary.dry_run {
         summary.join_command = Some(finish(&config, &args.zone).await?);
