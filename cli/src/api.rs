@@ -24,6 +24,7 @@ use crate::contexts::SelectedContext;
 use crate::failure::{Exit, Failure, Outcome};
 use atoll_api_types::decode;
 use atoll_api_types::deploys::DeploySource;
+use atoll_api_types::nodes::Ready;
 use atoll_http_client::{Body, ErrorKind};
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
@@ -105,6 +106,18 @@ impl Api {
 
     pub(crate) async fn get(&self, path: &str) -> Outcome<Value> {
         self.json(Method::GET, path, None, None).await
+    }
+
+    /// Lists the regions and their state, for every role. While one region is down, control sends them with status 503.
+    pub(crate) async fn readiness(&self) -> Outcome<Ready> {
+        const PATH: &str = "/v1/ready";
+        let response = self.while_there(self.send(self.request(Method::GET, PATH, None, None)?)).await??;
+        let status = response.status();
+        let body = read_body(PATH, response).await?;
+        match serde_json::from_slice::<Value>(&body) {
+            Ok(value) if value["regions"].is_object() => Ok(decode(&value)),
+            _ => Err(problem::failure(status, &body)),
+        }
     }
 
     /// Reads a response as its type. `-o json` uses [`Self::get`], which keeps the fields that this version doesn't know.
@@ -358,26 +371,20 @@ async fn read(path: &str, answer: http::Response<Body>) -> Outcome<Value> {
         .map_err(|error| Failure::failed(format!("the API's response to {path} is not valid JSON: {error}")))
 }
 
+async fn read_body(path: &str, response: http::Response<Body>) -> Outcome<Bytes> {
+    let body = atoll_http_client::read(response.into_body(), ANSWER_BYTES_MAX);
+    let cause = match tokio::time::timeout(ANSWER_WAIT, body).await {
+        Ok(Ok(body)) => return Ok(body),
+        Ok(Err(error)) => format!("the connection broke during the response to {path}: {error}"),
+        Err(_) => format!("the response to {path} did not finish in time"),
+    };
+    Err(Failure::new(Exit::Unreachable, cause))
+}
+
 /// Returns the body of a successful response, or the problem as a failure.
 async fn whole(path: &str, answer: http::Response<Body>) -> Outcome<Bytes> {
     let status = answer.status();
-    let collected =
-        tokio::time::timeout(ANSWER_WAIT, atoll_http_client::read(answer.into_body(), ANSWER_BYTES_MAX));
-    let bytes = match collected.await {
-        Ok(Ok(body)) => body,
-        Ok(Err(error)) => {
-            return Err(Failure::new(
-                Exit::Unreachable,
-                format!("the connection broke during the response to {path}: {error}"),
-            ));
-        }
-        Err(_) => {
-            return Err(Failure::new(
-                Exit::Unreachable,
-                format!("the response to {path} did not finish in time"),
-            ));
-        }
-    };
+    let bytes = read_body(path, answer).await?;
     if !status.is_success() {
         return Err(problem::failure(status, &bytes));
     }

@@ -192,6 +192,9 @@ pub(crate) enum Command {
     /// List, add or remove nodes
     #[command(after_help = examples::NODES)]
     Nodes(NodesArgs),
+    /// List the regions in which apps can run
+    #[command(after_help = examples::REGIONS)]
+    Regions(AllArgs),
     /// List sites with their region, health, nodes and location
     #[command(after_help = examples::SITES)]
     Sites(AllArgs),

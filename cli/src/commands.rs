@@ -53,6 +53,7 @@ mod plan;
 mod policy;
 mod protection;
 mod quotas;
+mod regions;
 mod release;
 mod remote;
 mod restart;
@@ -152,6 +153,7 @@ fn dispatch(command: Command, global: &Global) -> Outcome<ExitCode> {
         Command::Explain(args) => block_on(explain::run(args, global)).map(done),
         Command::Certs(args) => block_on(domains::certificates(args.app, global)).map(done),
         Command::Nodes(args) => block_on(nodes::run(args, global)).map(done),
+        Command::Regions(_) => block_on(regions::run(global)).map(done),
         Command::Sites(_) => block_on(lists::run(&lists::SITES, None, global)).map(done),
         Command::Drain(args) => block_on(drain::run(args, global)).map(done),
         Command::Cache(args) => block_on(cache::run(args, global)).map(done),

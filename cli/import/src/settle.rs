@@ -107,7 +107,7 @@ fn choose_regions(app: &mut App, options: &Options<'_>, notes: &mut Notes) {
     let names: Vec<String> = unknown.iter().map(|said| format!("`{}`", said.text)).collect();
     let chosen: Vec<&str> = app.chosen_regions.iter().map(RegionName::as_str).collect();
     let what = format!(
-        "{} of the other platform: here, the operator names the regions (`atoll sites`). The app runs in {}; change \
+        "{} of the other platform: here, the operator names the regions (`atoll regions`). The app runs in {}; change \
          `[regions]` for others",
         names.join(", "),
         chosen.join(", ")

@@ -226,6 +226,11 @@ States:
   gone       no other node sees it
   removed    cut off; must join again to come back";
 
+pub(super) const REGIONS: &str = "\
+Examples:
+  atoll regions
+  atoll regions -o json | jq -r '.[] | select(.ready) | .region'";
+
 pub(super) const SITES: &str = "\
 Examples:
   atoll sites

@@ -17,7 +17,7 @@ const SYNONYMS: &[(&str, &[&str])] = &[
     ("apps", &["list", "ls"]),
     ("revisions", &["releases"]),
     ("rollback", &["releases rollback"]),
-    ("sites", &["regions", "platform regions"]),
+    ("regions", &["platform regions"]),
     ("forward", &["port-forward"]),
     ("plan", &["diff"]),
     ("logs", &["log"]),

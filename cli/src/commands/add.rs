@@ -80,7 +80,7 @@ fn unchanged(manifest: &Manifest, why: &str) -> Failure {
 /// What the region's hosts can run; `None` if the platform does not say.
 pub(super) async fn hosts_of(region: &RegionName, global: &Global) -> Option<RegionReady> {
     let api = super::api(global).ok()?;
-    let mut ready: Ready = tokio::time::timeout(PLATFORM_WAIT, api.get_as("/v1/ready")).await.ok()?.ok()?;
+    let mut ready: Ready = tokio::time::timeout(PLATFORM_WAIT, api.readiness()).await.ok()?.ok()?;
     ready.regions.remove(region.as_str())
 }
 

@@ -1,9 +1,9 @@
 //! `atoll completions`: the shell script, and the answers to its questions.
 
+use crate::api::Api;
 use crate::args::{APP_OPTION, Global};
+use crate::failure::Outcome;
 use crate::out;
-use atoll_api_types::decode;
-use atoll_api_types::nodes::SiteView;
 use clap::Command;
 use clap_complete::Shell;
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate};
@@ -53,19 +53,27 @@ fn with_names(command: Command) -> Command {
         "app" | APP_OPTION => argument.add(ArgValueCandidates::new(|| candidates(&ask("/v1/apps"), apps))),
         "of" => argument.add(ArgValueCandidates::new(|| candidates(&ask("/v1/services"), apps_and_services))),
         "service" => argument.add(ArgValueCandidates::new(|| candidates(&ask("/v1/services"), services))),
-        "region" => argument.add(ArgValueCandidates::new(|| candidates(&ask("/v1/sites"), regions))),
-        "counts" => argument.add(ArgValueCandidates::new(|| candidates(&ask("/v1/sites"), counts))),
+        "region" => argument.add(ArgValueCandidates::new(|| candidates(&ask_for_regions(), regions))),
+        "counts" => argument.add(ArgValueCandidates::new(|| candidates(&ask_for_regions(), counts))),
         _ => argument,
     });
     named.mut_subcommands(with_names)
 }
 
-/// Reads a list from the API. Returns nothing on any error: a shell can't show it.
 fn ask(path: &str) -> Vec<Value> {
+    fetch(async |api| api.list(path).await)
+}
+
+fn ask_for_regions() -> Vec<Value> {
+    fetch(async |api| Ok(super::regions::rows(&api.readiness().await?)))
+}
+
+/// Reads a list from the API. Returns nothing on any error: a shell can't show it.
+fn fetch(request: impl AsyncFnOnce(&Api) -> Outcome<Vec<Value>>) -> Vec<Value> {
     super::install_crypto();
     let asked = super::block_on(async {
         let api = super::api(&Global::default())?;
-        tokio::time::timeout(WAIT, api.list(path)).await.unwrap_or_else(|_elapsed| Ok(Vec::new()))
+        tokio::time::timeout(WAIT, request(&api)).await.unwrap_or_else(|_elapsed| Ok(Vec::new()))
     });
     asked.unwrap_or_default()
 }
@@ -92,11 +100,11 @@ fn apps_and_services(row: &Value) -> Vec<String> {
 }
 
 fn regions(row: &Value) -> Vec<String> {
-    vec![decode::<SiteView>(row).region]
+    vec![text(row, "region")]
 }
 
 fn counts(row: &Value) -> Vec<String> {
-    vec![format!("{}=", decode::<SiteView>(row).region)]
+    vec![format!("{}=", text(row, "region"))]
 }
 
 #[cfg(test)]

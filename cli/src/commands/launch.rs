@@ -19,7 +19,7 @@ pub(super) async fn run(args: LaunchArgs, global: &Global) -> Outcome {
             .fix("add --yes to accept what it detects"));
     }
     // What is written depends on the platform's hosts, so nothing is written without one.
-    let _reachable: Ready = api(global)?.get_as("/v1/ready").await?;
+    let _reachable: Ready = api(global)?.readiness().await?;
     if !Path::new(FILE).exists() {
         write_manifest(&args, global).await?;
     } else if args.init.dockerfile || args.init.no_databases {

@@ -4,19 +4,17 @@ mod repository;
 
 pub(super) use repository::LocalRepository;
 
-use crate::api::Api;
 use crate::args::Global;
 use crate::failure::{self, Failure, Outcome};
-use atoll_api_types::nodes::SiteView;
+use crate::out;
 use atoll_model::{AppName, RegionName};
-use std::collections::BTreeSet;
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 use std::time::Duration;
 
 /// How long to wait for the platform's regions.
-const REGIONS_WAIT: Duration = Duration::from_millis(900);
+const REGIONS_WAIT: Duration = Duration::from_secs(5);
 
 /// Writes a manifest. Overwrites one only with `force`; otherwise, `fix` says what to do.
 pub(super) fn write(path: &Path, text: &str, force: bool, fix: &str) -> Outcome {
@@ -45,17 +43,21 @@ pub(super) fn app_of(folder: &Path) -> AppName {
         .unwrap_or_else(|| unreachable!("`app` is a name"))
 }
 
-/// Returns the platform's regions, or `fra`, the first region of `atoll dev`, if none are known.
+/// Returns the platform's regions. Without them it returns `fra`, the first region of `atoll dev`, and says so if a
+/// platform is selected.
 pub(super) async fn regions(global: &Global) -> Vec<RegionName> {
-    let api = super::api(global);
-    let asked = async |api: Api| api.list_as::<SiteView>("/v1/sites").await;
-    let sites = match api {
-        Ok(api) => tokio::time::timeout(REGIONS_WAIT, asked(api)).await.ok().and_then(Result::ok),
-        Err(_) => None,
-    };
-    let known: BTreeSet<RegionName> =
-        sites.iter().flatten().filter_map(|site| site.region.parse().ok()).collect();
-    if known.is_empty() { "fra".parse().into_iter().collect() } else { known.into_iter().collect() }
+    if let Ok(api) = super::api(global) {
+        let cause = match tokio::time::timeout(REGIONS_WAIT, api.readiness()).await {
+            Ok(Ok(readiness)) if readiness.regions.is_empty() => "it has none yet".to_owned(),
+            Ok(Ok(readiness)) => return super::regions::for_new_app(&readiness),
+            Ok(Err(failure)) => out::harmless(&failure.what),
+            Err(_elapsed) => format!("no answer within {} s", REGIONS_WAIT.as_secs()),
+        };
+        out::note(&format!(
+            "warning: cannot list the platform's regions ({cause}); compare the manifest's [regions] with `atoll regions`"
+        ));
+    }
+    "fra".parse().into_iter().collect()
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ pub(super) fn for_cause(cause: &Cause, app: &str) -> String {
         _ if says("scrub command") => format!("make `service.{service}.scrub_command` exit with 0"),
         _ if says("backup was not restored") => format!("check the backup with `atoll backups {app}`"),
         _ if says("no live host") => {
-            "choose a region with a host from `atoll sites`, or add one with `atoll nodes add`".to_owned()
+            "choose a region with a host from `atoll regions`, or add one with `atoll nodes add`".to_owned()
         }
         _ if says("lost contact")
             || says("not every ")

@@ -8,7 +8,6 @@ use crate::commands::{api, rollout};
 use crate::failure::{Failure, Outcome};
 use crate::{out, watch};
 use atoll_api_types::decode;
-use atoll_api_types::nodes::SiteView;
 use atoll_api_types::secrets::SecretView;
 use atoll_import::{DeployedApp, Import, SecretValues};
 use atoll_manifest::Manifest;
@@ -63,27 +62,20 @@ pub(super) async fn read(file: &Path, global: &Global) -> Outcome<(Manifest, Pre
     Ok((manifest, Preparation { secrets: import.secrets, stored: existing.app.secrets, start_first }))
 }
 
-/// The regions that have hosts.
 async fn regions(api: &Api) -> Outcome<Vec<RegionName>> {
-    let sites = api.list_as::<SiteView>("/v1/sites").await?;
-    let with_hosts = sites.iter().filter(|site| site.roles.contains("host"));
-    let regions: BTreeSet<RegionName> = with_hosts.filter_map(|site| site.region.parse().ok()).collect();
+    let regions = crate::commands::regions::for_new_app(&api.readiness().await?);
     if regions.is_empty() {
-        return Err(
-            Failure::failed("the platform has no region with a host").fix("`atoll sites` shows what it has")
-        );
+        return Err(Failure::failed("the platform has no region")
+            .fix("have an operator add one with `atoll nodes add`"));
     }
-    Ok(regions.into_iter().collect())
+    Ok(regions)
 }
 
 async fn existing(api: &Api, app: &str) -> Outcome<Existing> {
     let mut found = Existing::default();
     let secrets = api.list_as::<SecretView>(&format!("/v1/apps/{app}/secrets")).await?;
     found.app.secrets = secrets.into_iter().map(|secret| secret.name).collect();
-    if !api.list("/v1/apps").await?.iter().any(|known| known["app"] == app) {
-        return Ok(found);
-    }
-    let detail = api.get(&format!("/v1/apps/{app}")).await?;
+    let Some(detail) = api.get_if_known(&format!("/v1/apps/{app}")).await? else { return Ok(found) };
     let revisions = detail["spec"].as_object().into_iter().flatten();
     for (service, revision) in revisions.filter(|(_, revision)| revision.is_object()) {
         let spec = &revision["spec"];
