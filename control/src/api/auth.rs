@@ -3,7 +3,7 @@
 mod scope;
 
 pub(super) use crate::state::tokens::{hash, new_token};
-pub(super) use scope::check_invitation;
+pub(super) use scope::{check_invitation, has_app};
 
 use super::operation::Operation;
 use super::{Api, Problem};

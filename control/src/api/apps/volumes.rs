@@ -1,5 +1,6 @@
 //! Volumes: folders of instances that stay on their hosts.
 
+use crate::api::auth::has_app;
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::pages::check_all_orgs;
 use crate::api::{Api, Problem};
@@ -131,7 +132,8 @@ pub(in crate::api) async fn list(
     let prefix = if of.all_orgs { String::new() } else { format!("{}/", caller.org) };
     let world = api.world();
     let all = api.store.list::<VolumeSet>(&prefix).into_iter();
-    let wanted = all.filter(|set| of.is_of(&set.cluster));
+    let wanted =
+        all.filter(|set| of.is_of(&set.cluster) && has_app(&api.store, &caller, set.cluster.app.as_str()));
     Ok(Json(
         wanted
             .map(|set| {

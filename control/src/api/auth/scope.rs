@@ -5,7 +5,7 @@ use crate::api::Problem;
 use crate::api::operation::Operation;
 use crate::state::caller::Caller;
 use crate::state::store::Store;
-use crate::state::store::objects::{ApiToken, App, ClientKind, Deploy, Job};
+use crate::state::store::objects::{ApiToken, App, ClientKind, Deploy, Job, VolumeSet};
 use atoll_api_types::browser;
 use atoll_api_types::tokens::TokenRole;
 
@@ -39,16 +39,30 @@ pub(in crate::api) fn check_invitation(
     Err(Problem::invalid("role", "a browser can invite for `read` and `deploy`; use `atoll invite`"))
 }
 
+/// Operations whose handlers find the app themselves, and then check it with [`has_app`].
+const CHECKED_BY_HANDLER: [&str; 2] = ["/v1/explain", "/v1/cache/explain"];
+
+/// Whether an app of the caller's organization is within its token's scope.
+pub(in crate::api) fn has_app(store: &Store, caller: &Caller, app: &str) -> bool {
+    let is_named = |app: &str| caller.apps.iter().any(|own| own.as_str() == app);
+    // Until a preview is scrubbed, a command in it can read the data of the app.
+    let source = || store.get_raw::<App>(&format!("{}/{app}", caller.org))?.unscrubbed_source().cloned();
+    caller.apps.is_empty() || is_named(app) && source().is_none_or(|source| is_named(source.as_str()))
+}
+
 /// Whether the caller may use an operation with this query.
 pub(in crate::api) fn allows(store: &Store, caller: &Caller, operation: &Operation, query: &str) -> bool {
     let (org, object) = (&caller.org, &caller.asked.object);
-    let is_named = |app: &str| caller.apps.iter().any(|own| own.as_str() == app);
-    // Until a preview is scrubbed, a command in it can read the data of the app.
-    let source = |app: &str| store.get_raw::<App>(&format!("{org}/{app}"))?.unscrubbed_source().cloned();
-    let is_own = |app: &str| is_named(app) && source(app).is_none_or(|source| is_named(source.as_str()));
+    let is_own = |app: &str| has_app(store, caller, app);
     match operation.template.as_str() {
         _ if caller.apps.is_empty() => true,
-        template if NO_APP.contains(&template) => true,
+        template if NO_APP.contains(&template) || CHECKED_BY_HANDLER.contains(&template) => true,
+        // The handler lists only those of the token's apps.
+        "/v1/volumes" if query.is_empty() => true,
+        "/v1/volumes/{id}/move" => {
+            let sets = store.list::<VolumeSet>(&format!("{org}/"));
+            sets.iter().any(|set| set.id.as_str() == object && is_own(set.cluster.app.as_str()))
+        }
         "/v1/deploys/{id}" | "/v1/deploys/{id}/events" => store
             .get_raw::<Deploy>(&format!("{org}/{object}"))
             .is_some_and(|deploy| is_own(deploy.app.as_str())),

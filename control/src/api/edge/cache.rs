@@ -4,6 +4,7 @@
 //! here.
 
 use crate::api::app_filter::app_name;
+use crate::api::auth::has_app;
 use crate::api::problem::too_many;
 use crate::api::{Api, Problem};
 use crate::state::attach::{AskError, FanOutPermit};
@@ -95,7 +96,7 @@ pub(in crate::api) async fn explain(
     Query(parameters): Query<Vec<(String, String)>>,
 ) -> Result<Json<CacheExplanation>, Problem> {
     let ExplainedRequest { host, target, fields } = ExplainedRequest::of(&parameters)?;
-    let domain = domain_of(&api, &caller.org, &host)?;
+    let domain = domain_of(&api, &caller, &host)?;
     let app = domain.cluster.app.to_string();
     let question = What::Explain(CacheExplain { app: format!("{}/{app}", caller.org), host, target, fields });
     let answers = ask(&api, &caller.org, question).await?;
@@ -162,12 +163,18 @@ fn field(line: &str) -> Result<CacheField, Problem> {
 }
 
 /// Finds the organization's domain that matches a host, directly or by a wildcard.
-pub(in crate::api) fn domain_of(api: &Api, org: &OrgName, host: &str) -> Result<Domain, Problem> {
+pub(in crate::api) fn domain_of(api: &Api, caller: &Caller, host: &str) -> Result<Domain, Problem> {
+    let org = &caller.org;
     let name = normalize_host(host).map(std::borrow::Cow::into_owned).unwrap_or_default();
     let names = [Some(name.clone()), wildcard_of(&name)];
     let domain = names.into_iter().flatten().find_map(|name| {
         api.store.get::<Domain>(&format!("{org}/{name}")).filter(|found| found.domain == name)
     });
+    // A token that is limited to apps does not learn which other domains exist.
+    let domain = domain.filter(|domain| has_app(&api.store, caller, domain.cluster.app.as_str()));
+    if domain.is_none() && !caller.apps.is_empty() {
+        return Err(Problem::not_of_app(&caller.name, &caller.apps));
+    }
     domain.ok_or_else(|| {
         Problem::not_found(format!("`{name}` is no domain of an app; `atoll domains` shows those there are"))
     })

@@ -38,7 +38,7 @@ pub(in crate::api) async fn request(
     if !client.is_empty() && client.parse::<IpAddr>().is_err() {
         return Err(Problem::invalid("client", "that is no address such as 192.0.2.7"));
     }
-    let app = domain_of(&api, &caller.org, &host)?.cluster.app.to_string();
+    let app = domain_of(&api, &caller, &host)?.cluster.app.to_string();
     let question = What::Request(RequestExplain {
         app: format!("{}/{app}", caller.org),
         host,
