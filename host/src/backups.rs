@@ -119,7 +119,8 @@ async fn run_before(instance: ExecContext, words: Vec<String>) -> Result<(), Che
         return container::exec(&Engine::new(socket), &name, &words, timeout_ms).await.map(drop);
     }
     let spec = ServiceSpec { run: words, ..ServiceSpec::default() };
-    let command = program::command(&spec, &instance.folder, &instance.environment);
+    let command =
+        program::command(&spec, &instance.folder, &instance.environment, instance.enclosure.lookup());
     let command = command.map_err(|error| CheckError::Exec(error.to_string()))?;
     check::exec(instance.enclosure.around(command).map_err(CheckError::Exec)?, timeout_ms).await
 }

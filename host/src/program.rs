@@ -73,11 +73,21 @@ pub(crate) fn sidecar_environment() -> BTreeMap<String, String> {
     known.collect()
 }
 
+/// Where a command's program is searched for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lookup {
+    Host,
+    /// The launcher searches, with the service's user and view of the files. The host would do it as root, and its
+    /// errors would tell a tenant which files exist.
+    Sandbox,
+}
+
 /// Builds the command that runs `spec` in `folder`. `environment` also provides the variables in `run`.
 pub(crate) fn command(
     spec: &ServiceSpec,
     folder: &Path,
     environment: &BTreeMap<String, String>,
+    lookup: Lookup,
 ) -> Result<Command, ProgramError> {
     let public = environment.iter().filter(|(name, _)| !spec.is_secret_value(name));
     let public = public.map(|(name, value)| (name.clone(), value.clone())).collect();
@@ -90,7 +100,10 @@ pub(crate) fn command(
     if !folder.is_dir() {
         return Err(ProgramError::WorkingDir(folder.to_owned()));
     }
-    let mut command = Command::new(find(name, folder, environment)?);
+    let mut command = Command::new(match lookup {
+        Lookup::Host => find(name, folder, environment.get("PATH").map(String::as_str))?,
+        Lookup::Sandbox => name.into(),
+    });
     command.args(arguments).env_clear().envs(environment).current_dir(folder);
     Ok(command)
 }
@@ -115,7 +128,8 @@ pub(crate) fn launched(command: &Command, launcher: &Path, words: &[&str]) -> Co
     wrapped
 }
 
-fn find(name: &str, folder: &Path, environment: &BTreeMap<String, String>) -> Result<PathBuf, ProgramError> {
+/// Finds a program as a shell in `folder` with this PATH would.
+pub(crate) fn find(name: &str, folder: &Path, path: Option<&str>) -> Result<PathBuf, ProgramError> {
     if name.is_empty() {
         return Err(ProgramError::Empty);
     }
@@ -126,7 +140,7 @@ fn find(name: &str, folder: &Path, environment: &BTreeMap<String, String>) -> Re
         }
         return if is_executable(&path) { Ok(path) } else { Err(ProgramError::NotExecutable(path)) };
     }
-    let path = environment.get("PATH").map_or(PATH_DEFAULT, String::as_str);
+    let path = path.unwrap_or(PATH_DEFAULT);
     // As in a shell, an empty entry in PATH means the working directory, and relative ones start there.
     std::env::split_paths(path)
         .map(|entry| folder.join(entry).join(name))
@@ -220,14 +234,15 @@ mod tests {
         let file = folder.path().join("web");
         std::fs::write(&file, "#!/bin/sh\n").unwrap();
         let base = base_environment();
-        let why =
-            |run: &[&str]| command(&spec(folder.path(), run), folder.path(), &base).unwrap_err().to_string();
+        let why = |run: &[&str]| {
+            command(&spec(folder.path(), run), folder.path(), &base, Lookup::Host).unwrap_err().to_string()
+        };
         assert!(why(&["./web"]).contains("not executable"));
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o755)).unwrap();
-        let found = command(&spec(folder.path(), &["./web"]), folder.path(), &base).unwrap();
+        let found = command(&spec(folder.path(), &["./web"]), folder.path(), &base, Lookup::Host).unwrap();
         assert_eq!(Path::new(found.get_program()), folder.path().join("./web"));
         assert!(
-            command(&spec(folder.path(), &["sh"]), folder.path(), &base)
+            command(&spec(folder.path(), &["sh"]), folder.path(), &base, Lookup::Host)
                 .unwrap()
                 .get_program()
                 .to_str()
@@ -242,7 +257,7 @@ mod tests {
             secrets: [("HOME".to_owned(), used)].into(),
             ..spec(folder.path(), &["sh", "-c", "echo $HOME"])
         };
-        let refused = command(&spec, folder.path(), &base).unwrap_err().to_string();
+        let refused = command(&spec, folder.path(), &base, Lookup::Host).unwrap_err().to_string();
         assert!(refused.contains("`$HOME` is a secret"), "{refused}");
         assert!(why(&[]).contains("empty"));
     }

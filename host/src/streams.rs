@@ -9,6 +9,7 @@ mod terminal;
 use crate::metrics::HostMetrics;
 use crate::network::NetworkLauncher;
 use crate::process::SavedProcess;
+use crate::program::Lookup;
 use crate::sandbox::Launcher;
 use atoll_model::Protocol;
 use atoll_process::NetworkNamespace;
@@ -66,6 +67,14 @@ pub(crate) enum Isolation {
 }
 
 impl Isolation {
+    pub(crate) fn lookup(&self) -> Lookup {
+        match self {
+            Self::None => Lookup::Host,
+            Self::Network { inner, .. } => inner.lookup(),
+            Self::Sandbox(_) | Self::Container { .. } | Self::Lost(_) => Lookup::Sandbox,
+        }
+    }
+
     /// Puts a command where the program is.
     pub(crate) fn around(&self, command: Command) -> Result<Command, String> {
         match self {

@@ -92,7 +92,8 @@ impl Instance {
         let (run, secrets) = (words.to_vec(), self.saved.spec.secrets.clone());
         let templates = self.saved.spec.templates.clone();
         let spec = ServiceSpec { run, secrets, templates, ..ServiceSpec::default() };
-        let command = program::command(&spec, &self.working_dir(), &self.environment())?;
+        let command =
+            program::command(&spec, &self.working_dir(), &self.environment(), self.enclosure().lookup())?;
         self.enclosure().around(command).map_err(ProgramError::Enclosed)
     }
 

@@ -127,11 +127,13 @@ impl Instance {
         let (own_folder, app) = (self.folder.clone(), self.saved.cluster.app.clone());
         let start = move || {
             kill_strays(INSTANCE_VARIABLE, instance.as_str());
+            let door = sandbox()?;
+            let lookup = if door.is_some() { program::Lookup::Sandbox } else { program::Lookup::Host };
             let mut command = match builder {
                 Some(builder) => builder,
-                None => program::command(&spec, &folder, &environment).map_err(|cause| cause.to_string())?,
+                None => program::command(&spec, &folder, &environment, lookup)
+                    .map_err(|cause| cause.to_string())?,
             };
-            let door = sandbox()?;
             if let Some(door) = &door {
                 command = door.of_program(&command);
             }

@@ -2,14 +2,14 @@
 
 use super::vm::{self, Machine};
 use super::{PRIVATE, Sandbox, ownership, syscalls};
-use crate::program::start_fault;
-use atoll_process::deferred_env::next_command;
+use crate::program::{find, start_fault};
+use atoll_process::deferred_env::{next_command, next_environment};
 use nix::sched::{CloneFlags, unshare};
 use rustix::fs::{FileType, Mode, OFlags, fstat, open};
 use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_bind, mount_change};
 use rustix::process::{Gid, Uid};
 use rustix::thread::{set_no_new_privs, set_thread_groups, set_thread_res_gid, set_thread_res_uid};
-use std::ffi::{CString, OsString};
+use std::ffi::{CString, OsStr, OsString};
 use std::fs;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -28,12 +28,21 @@ pub fn enter(described: &str, command: &[OsString]) -> Result<u8, String> {
         described.map_err(|_| "the sandbox is not described as this version expects".to_owned())?;
     let (program, arguments) = command.split_first().ok_or("which command?")?;
     lock_in(&sandbox).map_err(|why| format!("cannot enter the sandbox: {why}"))?;
+    let program = &find_program(program)?.into_os_string();
     if let Some(machine) = machine {
-        let ended = vm::run(&machine, sandbox.user, command);
+        let ended = vm::run(&machine, sandbox.user, &[std::slice::from_ref(program), arguments].concat());
         return ended.map_err(|cause| format!("its virtual machine can't be started: {cause}"));
     }
     let cause = next_command(program, arguments).exec();
     Err(start_fault(Path::new(program), &cause))
+}
+
+fn find_program(name: &OsStr) -> Result<PathBuf, String> {
+    let folder =
+        std::env::current_dir().map_err(|cause| format!("cannot find the working directory: {cause}"))?;
+    let environment = next_environment();
+    let path = environment.get(OsStr::new("PATH")).and_then(|path| path.to_str());
+    find(&name.to_string_lossy(), &folder, path).map_err(|error| error.to_string())
 }
 
 fn lock_in(sandbox: &Sandbox) -> Result<(), String> {

@@ -169,11 +169,15 @@ fn command(instance: &ExecContext, wish: &RunCommand) -> Result<Command, String>
     }
     let made = |run: Vec<String>| {
         let spec = ServiceSpec { run, ..ServiceSpec::default() };
-        let command = program::command(&spec, &instance.folder, &environment);
+        let command = program::command(&spec, &instance.folder, &environment, instance.enclosure.lookup());
         command.map_err(|cause| cause.to_string()).and_then(|command| instance.enclosure.around(command))
     };
     if wish.run.is_empty() {
-        return made(vec!["bash".to_owned()]).or_else(|_absent| made(vec!["sh".to_owned()]));
+        return made(
+            ["/bin/sh", "-c", "command -v bash >/dev/null && exec bash; exec /bin/sh"]
+                .map(str::to_owned)
+                .into(),
+        );
     }
     made(wish.run.iter().map(|word| word.replace('$', "$$")).collect())
 }
