@@ -2,7 +2,7 @@
 
 use crate::state::store::objects::Placement;
 use crate::state::world::{InstanceState, ObservedInstance, World};
-use atoll_model::{InstanceId, NodeName};
+use atoll_model::{InstanceId, NodeName, RegionName, Role};
 use atoll_wire::record::instance::Volumes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +21,8 @@ pub(crate) struct ObservationHistory {
     /// The last process seen of each instance: its pid and restart count.
     runs: BTreeMap<InstanceId, (u32, u32)>,
     dead_since: BTreeMap<NodeName, u64>,
+    /// The regions of dead hosts in which no host is alive.
+    lost_regions: BTreeSet<RegionName>,
     exits: BTreeMap<InstanceId, Exits>,
     /// What each instance did last on its way to its first start, and since when.
     steps: BTreeMap<InstanceId, (String, u64)>,
@@ -56,7 +58,29 @@ impl ObservationHistory {
                 changed.push(host.clone());
             }
         }
+        changed.extend(self.restart_timers_of_healed_regions(now_ms, world));
         changed
+    }
+
+    /// After a partition, a region's hosts return one by one. If their timers ran on, the first one would make the
+    /// healthy instances of all others replaceable. Returns the hosts whose timers start again.
+    fn restart_timers_of_healed_regions(&mut self, now_ms: u64, world: &World) -> Vec<NodeName> {
+        let lost_before = std::mem::take(&mut self.lost_regions);
+        let mut hosts = Vec::new();
+        if self.dead_since.is_empty() {
+            return hosts;
+        }
+        let live_regions: BTreeSet<_> = world.alive_with(Role::Host).map(|(_, node)| &node.region).collect();
+        for (host, since) in &mut self.dead_since {
+            let Some(node) = world.nodes.get(host) else { continue };
+            if !live_regions.contains(&node.region) {
+                self.lost_regions.insert(node.region.clone());
+            } else if lost_before.contains(&node.region) {
+                *since = now_ms;
+                hosts.push(host.clone());
+            }
+        }
+        hosts
     }
 
     /// Drops an instance whose placement was removed.

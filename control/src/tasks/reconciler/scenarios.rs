@@ -244,6 +244,19 @@ fn a_lost_hosts_instances_move_within_the_region_after_a_while() {
 }
 
 #[test]
+fn the_first_host_of_a_healed_region_does_not_evict_the_others() {
+    let mut simulation = deployed(&[("fra", 2)]);
+    let (lost_at, gone_ms) = (simulation.now_ms, simulation.timing.host_gone_ms);
+    simulation.kill_host("fra1-host");
+    simulation.kill_host("fra2-host");
+    simulation.until(3 * gone_ms, |s| s.now_ms - lost_at > 2 * gone_ms);
+    simulation.world.nodes.get_mut("fra1-host").unwrap().alive = true;
+    let healed_at = simulation.now_ms;
+    simulation.until(2 * gone_ms, |s| s.placements.values().all(|p| p.host.as_str() == "fra1-host"));
+    assert!(simulation.now_ms - healed_at > gone_ms, "{:#?}", simulation.log);
+}
+
+#[test]
 fn a_broken_old_instance_does_not_hold_up_its_repair() {
     let mut simulation = Simulation::new(TWO_REGIONS);
     simulation.behaviour.insert(1, Behaviour::NeverHealthy);
