@@ -246,9 +246,12 @@ impl Membership {
     pub(crate) fn handle_contact(&mut self, now: Duration) {
         self.detector.heard = Some(now);
         if !std::mem::replace(&mut self.in_contact, true) {
-            // While isolated, this node accused all peers: withdraw that.
+            // While isolated, this node accused all peers. Its suspicions are void, but a verdict stands until that member
+            // answers: otherwise the return of one member would bring the dead ones back.
             let verdicts = &self.verdicts;
-            self.detector.withdraw(verdicts, |seat| verdicts.accusers(&seat.member).count() >= 2);
+            self.detector
+                .withdraw(verdicts, |seat| seat.down || verdicts.accusers(&seat.member).count() >= 2);
+            self.detector.reset_backoff(now);
             self.detector.changed = true;
             self.changes.push(Change::Contact);
         }

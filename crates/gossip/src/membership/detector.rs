@@ -87,6 +87,12 @@ impl FailureDetector {
         });
     }
 
+    /// Pings the accused members again as if they had just failed.
+    pub(super) fn reset_backoff(&mut self, now: Duration) {
+        self.next_retries = now;
+        self.accused.values_mut().for_each(|accused| (accused.since, accused.retry) = (now, now));
+    }
+
     pub(super) fn local_health(&self) -> u32 {
         self.local_health
     }

@@ -314,6 +314,24 @@ fn short_seeds_keep_the_invariants() {
 }
 
 #[test]
+fn the_return_of_one_member_does_not_revive_a_dead_one() {
+    for (seed, nodes) in (0..12).zip([3, 4, 5].into_iter().cycle()) {
+        let mut run = Run::new(nodes, seed);
+        let alive =
+            |run: &Run| run.world.machines[0].node.membership().members().filter(|(_, alive)| *alive).count();
+        (0..8).try_for_each(|_| run.turn()).unwrap();
+        assert_eq!(alive(&run), nodes - 1);
+        let restart = run.world.now + ms(40_000);
+        (1..nodes).for_each(|node| run.kill(node, if node == 1 { restart } else { Duration::MAX }));
+        while run.world.now < restart + ms(10_000) {
+            run.turn().unwrap();
+            assert!(run.world.now < restart || alive(&run) <= 1, "seed {seed}, at {:?}", run.world.now);
+        }
+        assert_eq!(alive(&run), 1, "seed {seed}");
+    }
+}
+
+#[test]
 fn a_seed_always_runs_the_same_way() {
     let [first, again, other] = [1, 1, 2].map(|seed| simulate(12, 10, seed).unwrap());
     assert!(first == again && first != other);
