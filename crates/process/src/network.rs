@@ -215,13 +215,14 @@ mod tests {
 
     #[tokio::test]
     async fn sockets_are_made_in_the_network_of_a_process() {
+        // Without the right to enter a namespace, a helper would make the sockets, and its program would be this test.
+        atoll_testkit::require!("namespaces");
         let own = std::process::id();
         let started = Stat::of(own).unwrap().start_time;
         assert!(NetworkNamespace::of_process(own, started + 1).is_err(), "another process with the same pid");
         let network = NetworkNamespace::of_process(own, started).unwrap();
         assert_eq!(network, network.clone());
-        // A helper would be this test.
-        let Ok(_socket) = network.enter(SocketKind::Tcp6) else { return };
+        network.enter(SocketKind::Tcp6).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         assert_eq!(network.connect(address).await.unwrap().peer_addr().unwrap(), address);

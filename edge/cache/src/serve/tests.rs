@@ -327,7 +327,13 @@ async fn readers_of_a_fetch_that_is_cut_off_hear_of_it() {
         tasks.run_until(respond(&cache, &stand, get(&[]), &ProxyMetrics::unregistered())).await.unwrap();
     drop(tasks);
     let mut body = answered.response.into_body();
-    let read = async { while let Some(Ok(_)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {} };
+    let read = async {
+        while poll_fn(|cx| Pin::new(&mut body).poll_frame(cx))
+            .await
+            .expect("half a body must not end cleanly")
+            .is_ok()
+        {}
+    };
     tokio::time::timeout(Duration::from_secs(60), read).await.unwrap();
 }
 
