@@ -185,14 +185,14 @@ def raised_minimum() -> None:
 OLD, NEW = [DOCKER_20, REGISTRY], [DOCKER_26, RUNC, REGISTRY]
 CASES = [
     Case("20-pull", pull, OLD),
-    Case("20-build-by-podman", functools.partial(build, "podman"), OLD),
+    Case("20-build-by-podman", functools.partial(build, "podman"), OLD, needs=("containers",)),
     Case("20-release", release, OLD),
     Case("20-stock", stock, [*OLD, TINI]),
     Case("26-stock", stock, [*NEW, TINI]),
     Case("26-containerd-stock", functools.partial(stock, containerd_store=True), [*NEW, TINI]),
     Case("26-pull", pull, NEW),
     Case("26-names", names, NEW),
-    Case("26-build-by-podman", functools.partial(build, "podman", DOCKER_MIN_API_VERSION="1.44"), NEW),
+    Case("26-build-by-podman", functools.partial(build, "podman", DOCKER_MIN_API_VERSION="1.44"), NEW, needs=("containers",)),
     Case("26-build-by-docker", functools.partial(build, "docker"), NEW),
     Case("26-release", release, NEW),
     Case("26-raised-minimum", raised_minimum, NEW),

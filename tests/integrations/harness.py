@@ -10,16 +10,19 @@ import os
 import ssl
 import subprocess
 import threading
-import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
-from packages import ROOT, Program
+from lab import processes
+from lab.platforms import NodePlatform
+from lab.processes import Failure, Process
+from packages import Program
 
-ATOLL = str(Path(os.environ.get("ATOLL_BIN", ROOT / "target/debug/atoll")).resolve())
+# `run` sets it for each case.
+ATOLL = os.environ.get("ATOLL_BIN", "atoll")
 API = "http://127.0.0.1:7400"
 
 T = TypeVar("T")
@@ -33,10 +36,8 @@ class Case:
     function: Callable[[], None]
     programs: list[Program]
     timeout_s: int = 600
-
-
-class Failure(Exception):
-    """Something is not as the case expects."""
+    # Rows of tests/needs, beyond those of every case.
+    needs: tuple[str, ...] = ()
 
 
 @dataclasses.dataclass(frozen=True)
@@ -59,29 +60,21 @@ def check(what: str, holds: object, seen: object = "") -> None:
 
 def until(what: str, probe: Callable[[], T | None], seconds: float = 90, seen: Callable[[], object] = str) -> T:
     """Waits until `probe` returns something true, and returns that. `seen` describes the state if it never does."""
-    deadline = time.monotonic() + seconds
-    while not (found := probe()):
-        if time.monotonic() > deadline:
-            raise Failure(f"not within {seconds} s: {what}\n{seen()}")
-        time.sleep(0.3)
+    found = processes.until(what, probe, seconds, 0.3, seen)
     print("  ok:", what, flush=True)
     return found
 
 
 def sh(command: str | list[str], stdin: str = "", must: bool = True, cwd: str = ".") -> Result:
     """Runs a command to its end. The result has both of its outputs."""
-    done = subprocess.run(command, shell=isinstance(command, str), input=stdin, cwd=cwd, text=True, errors="replace",
-                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-    if must and done.returncode:
-        raise Failure(f"{command} exited with {done.returncode}\n{done.stdout}")
-    return Result(done.returncode, done.stdout)
+    argv = ["sh", "-c", command] if isinstance(command, str) else command
+    result = processes.attempt(*argv, stdin=stdin, cwd=cwd, merge_stderr=True)
+    return Result(result.returncode, processes.checked(result) if must else result.stdout)
 
 
 def start(name: str, command: str, **environment: str) -> subprocess.Popen[bytes]:
     """Starts a server, whose output goes to NAME.log."""
-    with open(f"{name}.log", "ab") as output:
-        return subprocess.Popen(f"exec {command}", shell=True, stdin=subprocess.DEVNULL, stdout=output, stderr=output,
-                                env=os.environ | environment)
+    return Process(name, ["sh", "-c", f"exec {command}"], Path.cwd(), environment)
 
 
 def stop(process: subprocess.Popen[bytes]) -> None:
@@ -146,7 +139,7 @@ def certificates() -> None:
 def node(control: str = "", gateway: str = "", host: str = "", edge: str = "", more: str = "", zone: str = "localhost",
          address: str = "127.0.0.1", **environment: str) -> subprocess.Popen[bytes]:
     """Starts Atoll. The first four are lines of those sections, `more` has further ones; `address` is the edge's."""
-    write("node.toml", f"""
+    config = f"""
         name = "a"
         site = "fra1"
         region = "fra"
@@ -172,14 +165,11 @@ def node(control: str = "", gateway: str = "", host: str = "", edge: str = "", m
         [control.timing]
         min_healthy_ms = 500
         {more}
-    """)
-    connections = log("node").count("connected to control") if Path("node.log").exists() else 0
-    process = start("node", f"'{ATOLL}' node --config node.toml", **environment)
-    token = Path("data/admin-token")
-    until("control answers", lambda: process.poll() is not None or token.exists() and request(API).status)
-    check("the node runs", process.poll() is None, log("node")[-2000:])
-    os.environ.update(ATOLL_API=API, ATOLL_TOKEN=token.read_text().strip())
-    until("the host is connected to control", lambda: log("node").count("connected to control") > connections)
+    """
+    platform = NodePlatform(Path(ATOLL), Path.cwd(), Path.cwd() / "data", api=API)
+    process = platform.start_control("node", config, environment, seconds=90)
+    os.environ.update(platform.environment())
+    until("the host is connected to control", lambda: "connected to control" in process.output())
     return process
 
 

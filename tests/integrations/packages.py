@@ -1,4 +1,4 @@
-"""Installs real programs below target/integrations, from Debian or conda-forge. Nothing is installed system-wide."""
+"""Installs real programs into the tests' cache, from Debian or conda-forge. Nothing is installed system-wide."""
 
 import dataclasses
 import fcntl
@@ -7,16 +7,13 @@ import json
 import os
 import re
 import shutil
-import subprocess
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-FOLDER = Path(os.environ.get("ATOLL_INTEGRATIONS_DIR", ROOT / "target/integrations")).resolve()
+from lab.processes import Failure, run
+from lab.suite import cache_folder
+
+FOLDER = Path(os.environ.get("ATOLL_INTEGRATIONS_DIR") or cache_folder() / "integrations").resolve()
 KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
-
-
-class InstallError(Exception):
-    """A program could not be installed."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -36,6 +33,10 @@ class Program:
     @property
     def path(self) -> list[Path]:
         return [self.folder / name for name in ("bin", "sbin", "usr/bin", "usr/sbin")]
+
+    def missing_installer(self) -> str | None:
+        installer = "micromamba" if self.source == "conda-forge" else "apt-get"
+        return None if (self.folder / "installed-version").exists() or shutil.which(installer) else installer
 
     def install(self) -> str:
         """Installs the packages unless they are there, and returns the version."""
@@ -61,7 +62,7 @@ def debian(title: str, suite: str, *packages: str) -> Program:
 
 def from_conda(program: Program) -> str:
     run("micromamba", "create", "-qy", "-p", str(program.folder), "--override-channels", "-c", "conda-forge",
-        *program.packages)
+        *program.packages, env={"MAMBA_ROOT_PREFIX": str(FOLDER / "mamba")})
     records = (json.loads(path.read_text()) for path in program.folder.glob("conda-meta/*.json"))
     return next(str(record["version"]) for record in records if record["name"] == program.packages[0].split("=")[0])
 
@@ -84,7 +85,7 @@ def apt_options(suite: str) -> list[str]:
     """Gives apt a state of its own, for one suite of the mirror that this machine uses."""
     mirror = re.search(r"'(\S+/debian)/dists/", run("apt-get", "update", "--print-uris"))
     if not mirror:
-        raise InstallError("apt has no mirror of Debian among its sources")
+        raise Failure("apt has no mirror of Debian among its sources")
     state = FOLDER / f"apt-{suite}"
     for name in ("lists/partial", "cache/archives/partial", "none"):
         (state / name).mkdir(parents=True, exist_ok=True)
@@ -92,13 +93,6 @@ def apt_options(suite: str) -> list[str]:
     (state / "sources.list").write_text(f"deb [signed-by={KEYRING}] {mirror[1]} {suite} main\n")
     paths = {"Etc::sourcelist": "sources.list", "Etc::sourceparts": "none", "State::lists": "lists",
              "State::status": "status", "Cache": "cache"}
-    return [f"-oDir::{key}={state / name}" for key, name in paths.items()]
-
-
-def run(*command: str, cwd: Path | None = None) -> str:
-    if not shutil.which(command[0]):
-        raise InstallError(f"{command[0]} is not on the PATH")
-    done = subprocess.run(command, cwd=cwd, stdin=subprocess.DEVNULL, capture_output=True, text=True)
-    if done.returncode:
-        raise InstallError(f"{' '.join(command)}: {done.stderr.strip()[-1000:]}")
-    return done.stdout
+    # This machine's hooks would refresh its own caches.
+    (state / "config").write_text("#clear APT::Update;\n")
+    return [f"--config-file={state}/config", *(f"-oDir::{key}={state / name}" for key, name in paths.items())]
