@@ -294,6 +294,12 @@ impl World {
         };
         node.gossip.publish(Kind::NODE, &Scope::Global, name, &facts);
         tokio::spawn(bound.run());
+        // Gossip's own task applies the record, and `Mesh::connect` reads the address from it.
+        until("the gateway has its own record", async || {
+            let has_record = node.gossip.entries(Kind::NODE).iter().any(|entry| *entry.key == *name);
+            has_record.then_some(()).ok_or_else(String::new)
+        })
+        .await;
         (node, serving)
     }
 

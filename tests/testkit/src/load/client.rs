@@ -15,7 +15,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpStream;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -23,6 +23,10 @@ type Body = Empty<Bytes>;
 
 /// Most idle HTTP/1.1 connections that are kept.
 const IDLE_MAX: usize = 64;
+
+/// Most HTTP/1.1 handshakes at a time, as in a browser. Without a limit, each request during a stall would open a
+/// connection, and those handshakes would prolong the stall without end.
+const HANDSHAKES_MAX: usize = 6;
 
 /// Most edges at which a request is tried.
 const TRIES_MAX: usize = 4;
@@ -53,6 +57,7 @@ pub(super) struct Client {
     edge: Cell<usize>,
     tls: TlsConnector,
     idle: RefCell<Vec<http1::SendRequest<Body>>>,
+    handshakes: Semaphore,
     /// Locked while connecting, so that requests without a connection share a new one.
     shared: Mutex<Option<(usize, http2::SendRequest<Body>)>>,
 }
@@ -79,7 +84,14 @@ impl Client {
             Version::H2 => vec![b"h2".to_vec()],
         };
         let tls = TlsConnector::from(Arc::new(config));
-        Self { target, edge: Cell::new(0), tls, idle: RefCell::default(), shared: Mutex::default() }
+        Self {
+            target,
+            edge: Cell::new(0),
+            tls,
+            idle: RefCell::default(),
+            handshakes: Semaphore::new(HANDSHAKES_MAX),
+            shared: Mutex::default(),
+        }
     }
 
     /// Sends a request, and returns the region that responded. Sets `head_seen` once the head of an instance's response
@@ -122,18 +134,24 @@ impl Client {
         edge.checked_sub(1).and_then(|at| others.get(at)).copied().unwrap_or(self.target.address)
     }
 
+    /// Returns a connection, and whether it has served requests before.
+    async fn checkout_h1(&self) -> Result<(http1::SendRequest<Body>, bool), Failure> {
+        let idle = || self.idle.borrow_mut().pop().filter(http1::SendRequest::is_ready);
+        if let Some(sender) = idle() {
+            return Ok((sender, true));
+        }
+        let _permit = self.handshakes.acquire().await.unwrap();
+        if let Some(sender) = idle() {
+            return Ok((sender, true));
+        }
+        let io = TokioIo::new(self.connect().await.map_err(Failure::unanswered)?);
+        let (sender, connection) = http1::handshake(io).await.map_err(unanswered)?;
+        tokio::task::spawn_local(connection);
+        Ok((sender, false))
+    }
+
     async fn get_h1(&self, number: u64, head_seen: &Cell<bool>) -> Result<String, Failure> {
-        let idle = self.idle.borrow_mut().pop().filter(http1::SendRequest::is_ready);
-        let reused = idle.is_some();
-        let mut sender = match idle {
-            Some(sender) => sender,
-            None => {
-                let io = TokioIo::new(self.connect().await.map_err(Failure::unanswered)?);
-                let (sender, connection) = http1::handshake(io).await.map_err(unanswered)?;
-                tokio::task::spawn_local(connection);
-                sender
-            }
-        };
+        let (mut sender, reused) = self.checkout_h1().await?;
         let edge = self.edge.get();
         let answer = sender.send_request(self.request(number)).await;
         let answer = answer.map_err(|error| Failure { reused, ..unanswered(error) })?;
