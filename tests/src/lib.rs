@@ -6,7 +6,6 @@ pub mod certificates;
 
 use atoll_testkit::require;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 /// A manifest of the example's web service: an app's name, and instances by region. `$SHOP` stands for
 /// the program.
@@ -69,45 +68,34 @@ drain = "1s"
 }
 
 /// The interpreter of an environment with clients and servers of HTTP/2, HTTP/3 and WebSockets. `None`, with the reason
-/// in the output, if it can't be installed.
+/// in the output, if it is not installed.
 #[must_use]
 pub fn python_with_clients() -> Option<PathBuf> {
-    Some(install("venv", "clients", "clients")?.join("bin/python"))
+    Some(folder_of("clients", "clients")?.join("bin/python"))
 }
 
 /// The same with grpcio and the messages of OTLP.
 #[must_use]
 pub fn python_with_grpc() -> Option<PathBuf> {
-    Some(install("venv", "grpc", "grpcio")?.join("bin/python"))
+    Some(folder_of("grpc", "grpcio")?.join("bin/python"))
 }
 
-/// The folder of the Node packages in `tests/clients/node`. `None` if Node is missing or they can't be installed.
+/// The folder of the Node packages in `tests/clients/node`. `None` if Node is missing or they are not installed.
 #[must_use]
 pub fn node_with_packages() -> Option<PathBuf> {
-    Some(install("node", "clients/node", "clients-node")?.join("node_modules"))
+    Some(folder_of("node-clients", "clients-node")?.join("node_modules"))
 }
 
 /// The program that calls every operation of the API by its description.
 #[must_use]
 pub fn schemathesis() -> Option<PathBuf> {
-    Some(install("venv", "schemathesis", "schemathesis")?.join("bin/schemathesis"))
+    Some(folder_of("schemathesis", "schemathesis")?.join("bin/schemathesis"))
 }
 
-/// Runs the `install.sh` of a folder of `tests`, for a folder of `target`.
-fn install(need: &str, from: &str, into: &str) -> Option<PathBuf> {
-    if !require::all(&[need]) {
-        return None;
-    }
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let folder = tests.join("../target").join(into);
-    let installed =
-        Command::new(tests.join(from).join("install.sh")).arg(&folder).output().expect("install.sh starts");
-    if !installed.status.success() {
-        let error = String::from_utf8_lossy(&installed.stderr);
-        require::unmet(&format!("the packages of tests/{from}, which can't be installed: {}", error.trim()));
-        return None;
-    }
-    Some(folder.canonicalize().expect("install.sh makes the folder"))
+/// The folder of `target` into which `tests/tools` has installed a need's packages.
+fn folder_of(need: &str, name: &str) -> Option<PathBuf> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target").join(name);
+    require::all(&[need]).then(|| folder.canonicalize().expect("the need's probe has found it"))
 }
 
 /// A file of `tests/clients`.

@@ -46,7 +46,7 @@ impl Engine {
     /// When its images can't be built.
     #[must_use]
     pub fn with_stock_images() -> Option<Self> {
-        let engine = crate::require::all(&["debootstrap"]).then(|| Self::start_with(true)).flatten()?;
+        let engine = Self::start_with(true)?;
         watchdog::without_limit(|| stock::provide(&engine));
         Some(engine)
     }

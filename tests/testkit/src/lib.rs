@@ -46,6 +46,7 @@ mod probe;
 pub mod processes;
 pub mod require;
 pub mod rogue;
+mod table;
 mod turn;
 mod wait;
 mod watchdog;

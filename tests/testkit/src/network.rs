@@ -39,7 +39,7 @@ pub fn inside_own() -> bool {
     command
         .args(["--net", "--mount", "sh", "-c", SET_UP, "sh"])
         .arg(executable)
-        .args(["--exact", &test, "--nocapture", "--test-threads=1"])
+        .args(["--exact", &test, "--include-ignored", "--nocapture", "--test-threads=1"])
         .env(INSIDE, "1");
     let ended = command.stderr(Stdio::inherit()).output().unwrap();
     let said = String::from_utf8_lossy(&ended.stdout);

@@ -1,5 +1,7 @@
 //! The platform as its users start it: `atoll dev` in a folder of its own.
 
+mod callers;
+
 use crate::{Atoll, CliOutput, Curl, CurlAnswer, LoadTarget, Turn, Version, processes, wait, watchdog};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -8,6 +10,7 @@ use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus, Stdio};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
@@ -29,13 +32,27 @@ pub struct Options {
     pub program: Option<PathBuf>,
     /// Whether that program is of an earlier version, and so gets only the flags of the first release.
     pub is_earlier: bool,
+    /// Whether [`Platform::atoll`] acts as the operator, and not as a tenant.
+    pub is_operator: bool,
 }
 
 impl Options {
     /// Uses these regions.
     #[must_use]
     pub fn regions(regions: &[&'static str]) -> Self {
-        Self { regions: regions.to_vec(), arguments: Vec::new(), program: None, is_earlier: false }
+        Self {
+            regions: regions.to_vec(),
+            arguments: Vec::new(),
+            program: None,
+            is_earlier: false,
+            is_operator: false,
+        }
+    }
+
+    /// Acts as the operator, in the organization `default`. It is for tests of the operator's own work, and of the demo.
+    #[must_use]
+    pub fn as_operator(self) -> Self {
+        Self { is_operator: true, ..self }
     }
 
     /// Adds arguments.
@@ -97,6 +114,7 @@ pub struct Platform {
     options: Options,
     environment: Vec<(String, String)>,
     dev: Option<Child>,
+    tenant: OnceLock<callers::TenantTokens>,
     // The last field, so that it is released once everything has ended.
     _turn: Turn,
 }
@@ -125,7 +143,7 @@ impl Platform {
         let folder = tempfile::Builder::new().prefix("atoll-").tempdir_in("/tmp").unwrap();
         watchdog::watch(folder.path());
         fs::create_dir_all(folder.path().join("home")).unwrap();
-        Self { folder, options, environment: Vec::new(), dev: None, _turn: turn }
+        Self { folder, options, environment: Vec::new(), dev: None, tenant: OnceLock::new(), _turn: turn }
     }
 
     /// Returns the command that starts the platform, with all arguments.
@@ -171,6 +189,8 @@ impl Platform {
     /// With the ends of all logs, when that does not happen.
     pub fn wait_until_ready(&mut self) {
         wait::timed("atoll dev gets ready", || self.poll_until_ready());
+        // Creates the tenant now: the test may stop control before its first command.
+        let _token = self.token();
     }
 
     fn poll_until_ready(&mut self) {
@@ -289,13 +309,6 @@ impl Platform {
             .to_owned()
     }
 
-    /// Returns the CLI, set up for this platform.
-    #[must_use]
-    pub fn atoll(&self) -> Atoll {
-        let dev = self.dev_json();
-        self.anonymous().with_api(&text(&dev["api"]), &text(&dev["token"]))
-    }
-
     /// Returns the CLI, set up for no platform.
     #[must_use]
     pub fn anonymous(&self) -> Atoll {
@@ -323,19 +336,6 @@ impl Platform {
         let output = self.atoll().run_in(folder, &["deploy"]);
         assert_eq!(output.code, 0, "{}\n{}\n{}", output.stdout, output.stderr, self.logs());
         output
-    }
-
-    /// Returns the API's response to a GET of `path`.
-    ///
-    /// # Panics
-    /// When the status is not 200.
-    #[must_use]
-    pub fn api(&self, path: &str) -> Value {
-        let dev = self.dev_json();
-        let url = format!("{}{path}", text(&dev["api"]));
-        let answer = Curl::new(url).header(&format!("Authorization: Bearer {}", text(&dev["token"]))).run();
-        assert_eq!(answer.status, 200, "{path}: {answer:?}");
-        answer.json()
     }
 
     /// The instances of an app, as the API lists them.

@@ -3,16 +3,17 @@
 //! A test whose need is not met is skipped, and says so in the output of a plain `cargo test`. With
 //! `ATOLL_TEST_STRICT=1`, which `tests/run` sets, it fails instead. Only the lack of root is a reason to skip even then.
 
+use crate::table;
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex, PoisonError};
 
-const NEEDS: &str = include_str!("../../../tests/needs");
 /// A shell function for the probes: whether all of these programs are in the `PATH`.
 const HAS: &str = r#"has() { for program; do command -v "$program" || return 1; done; }"#;
 
-/// Returns from the test unless all these needs of `tests/needs` are met.
+/// Returns from the test unless all these needs of `tests/needs` are met. It must be the test's first statement, where
+/// `tests/run` looks for the tools to provide.
 ///
 /// ```no_run
 /// atoll_testkit::require!("basics", "etcd", "root");
@@ -36,10 +37,10 @@ struct Need {
 }
 
 fn needs() -> impl Iterator<Item = Need> {
-    NEEDS.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(|line| {
-        let mut columns = line.splitn(3, '|').map(str::trim);
-        let mut next = || columns.next().unwrap_or_else(|| panic!("tests/needs: not three columns: {line}"));
-        Need { name: next(), packages: next(), probe: next() }
+    static ROWS: LazyLock<Vec<Vec<String>>> = LazyLock::new(|| table::rows("needs", 3));
+    ROWS.iter().map(|row| match row.as_slice() {
+        [name, packages, probe] => Need { name, packages, probe },
+        _ => panic!("tests/needs: not three columns: {row:?}"),
     })
 }
 
@@ -50,9 +51,13 @@ impl Need {
 
     fn is_met(self) -> bool {
         static PROBED: Mutex<BTreeMap<&str, bool>> = Mutex::new(BTreeMap::new());
+        let mut included = self.packages.split(' ').filter_map(|source| source.strip_prefix('+'));
+        if !included.all(|name| Self::named(name).is_met()) {
+            return false;
+        }
         *PROBED.lock().unwrap_or_else(PoisonError::into_inner).entry(self.name).or_insert_with(|| {
             let mut shell = Command::new("/bin/sh");
-            shell.args(["-c", &format!("{HAS}; {}", self.probe)]);
+            shell.current_dir(table::ROOT).args(["-c", &format!("{HAS}; {}", self.probe)]);
             shell.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
             shell.status().is_ok_and(|status| status.success())
         })
@@ -72,7 +77,7 @@ pub fn all(names: &[&str]) -> bool {
     }
     let describe = |need: Need| match need.packages {
         "" => format!("{} (`{}` fails)", need.name, need.probe),
-        packages => format!("{} (Debian: {packages})", need.name),
+        _ => format!("{} (`tests/run` provides it)", need.name),
     };
     let missing: Vec<String> = needs.into_iter().filter(|need| !need.is_met()).map(describe).collect();
     if !missing.is_empty() {
@@ -117,7 +122,7 @@ mod tests {
         };
         let (plain, strict) = (run("0"), run("1"));
         assert!(plain.status.success(), "{plain:?}");
-        let expected = format!("skipped: {test} needs etcd (Debian: etcd-server etcd-client)\n");
+        let expected = format!("skipped: {test} needs etcd (`tests/run` provides it)\n");
         assert_eq!(String::from_utf8_lossy(&plain.stderr), expected);
         assert!(!strict.status.success());
         assert!(String::from_utf8_lossy(&strict.stdout).contains("this test needs etcd"), "{strict:?}");

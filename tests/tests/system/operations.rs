@@ -1,11 +1,22 @@
 //! Nodes and control: installation, restarts, failover and upgrades.
 
+mod clocks;
 pub(crate) mod control_backup;
 pub(crate) mod control_failover;
+mod control_gone;
+mod crowd;
+mod disks;
+mod drain;
 pub(crate) mod hot_restart;
+mod infra;
 pub(crate) mod installed;
+mod membership;
 pub(crate) mod nodes;
 pub(crate) mod old_data;
 pub(crate) mod operating;
+mod rolling_restart;
+mod scale;
 pub(crate) mod second_machine;
 pub(crate) mod staging;
+mod static_stability;
+mod upgrade;

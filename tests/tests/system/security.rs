@@ -2,8 +2,13 @@
 
 pub(crate) mod abuse;
 pub(crate) mod bad_input;
+mod ca;
+mod floods;
 pub(crate) mod identity;
 pub(crate) mod protection;
+mod rate_limits;
+mod roles;
 pub(crate) mod sandbox;
 pub(crate) mod sign_in;
 pub(crate) mod tenants;
+mod virtual_machine;

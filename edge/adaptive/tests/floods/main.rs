@@ -52,10 +52,8 @@ fn generated_traffic() {
 
 #[test]
 fn recorded_traffic() {
+    atoll_testkit::require!("access-log");
     let path = std::env::var("ATOLL_ACCESS_LOG").unwrap_or_else(|_| PACKAGED_LOG.into());
-    if path == PACKAGED_LOG {
-        atoll_testkit::require!("access-log");
-    }
     let log = std::fs::read(&path).unwrap_or_else(|error| panic!("cannot read {path}: {error}"));
     let lines = traffic::parse(&String::from_utf8_lossy(&log));
     assert!(lines.len() >= 2000, "only {} lines are in the combined log format", lines.len());

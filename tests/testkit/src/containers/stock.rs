@@ -13,14 +13,20 @@ fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().unwrap()
 }
 
+fn cache() -> PathBuf {
+    let output = Command::new(repository().join("tests/tools")).arg("--cache").output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    Path::new(String::from_utf8_lossy(&output.stdout).trim_end()).join("images")
+}
+
 /// The files of a registry with the images.
 pub(super) fn storage() -> PathBuf {
-    repository().join("target/images/registry")
+    cache().join("registry")
 }
 
 /// Builds the images with this engine, and pushes them to its registry, unless they are there.
 pub(super) fn provide(engine: &Engine) {
-    let (sources, cache) = (repository().join("tests/images"), repository().join("target/images"));
+    let (sources, cache) = (repository().join("tests/images"), cache());
     fs::create_dir_all(&cache).unwrap();
     let lock = File::create(cache.join("lock")).unwrap();
     lock.lock().unwrap();
@@ -58,12 +64,18 @@ pub(super) fn provide(engine: &Engine) {
 }
 
 fn bootstrap(folder: &Path, archive: &Path) {
-    let script = r#"PATH=$PATH:/usr/sbin:/sbin
-        debootstrap --variant=minbase bookworm "$1"
+    let script = r#"root=$(tests/debian-root bookworm)
+        cp -a "$root" "$1"
         printf '#!/bin/sh\nexit 101\n' >"$1/usr/sbin/policy-rc.d" && chmod +x "$1/usr/sbin/policy-rc.d"
         rm -rf "$1"/var/cache/apt/* "$1"/var/lib/apt/lists/* "$1"/usr/share/locale/* "$1"/usr/share/doc/*
         echo 'APT::Keep-Downloaded-Packages "false"; Dir::Cache::pkgcache ""; Dir::Cache::srcpkgcache "";' >"$1/etc/apt/apt.conf.d/no-cache"
         tar -C "$1" --exclude './dev/*' -cf "$2.new" . && mv "$2.new" "$2""#;
-    let output = Command::new("sh").args(["-ec", script, "sh"]).arg(folder).arg(archive).output().unwrap();
+    let output = Command::new("sh")
+        .current_dir(repository())
+        .args(["-ec", script, "sh"])
+        .arg(folder)
+        .arg(archive)
+        .output()
+        .unwrap();
     assert!(output.status.success(), "debootstrap: {output:?}");
 }

@@ -40,8 +40,8 @@ fn set(platform: &Platform, what: &str, record: &Value) {
 #[test]
 fn domains_get_their_certificates_by_themselves() {
     require!("basics", "pebble");
-    let platform = Platform::start(Options::regions(&["fra", "was"]).arguments(&["--acme"]));
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]).as_operator().arguments(&["--acme"]));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
     is_served_everywhere(&platform, "shop.localhost");
     the_ca_may_look_at_any_edge(&platform);
     a_manifests_domain_comes_with_its_deploy(&platform);
@@ -70,11 +70,11 @@ fn the_ca_may_look_at_any_edge(platform: &Platform) {
 
 /// A token of an organization, with its app.
 fn organization(platform: &Platform, org: &str) -> Atoll {
-    let _made = platform.atoll().run(&["orgs", "create", org]).expect_code(0);
+    let _made = platform.operator().run(&["orgs", "create", org]).expect_code(0);
     let command = ["tokens", "api", "create", org, "--role", "deploy", "--org", org];
-    let token = platform.atoll().run(&command).expect_code(0).stdout.trim().to_owned();
+    let token = platform.operator().run(&command).expect_code(0).stdout.trim().to_owned();
     let atoll = platform.anonymous().with_api(platform.dev_json()["api"].as_str().unwrap(), &token);
-    let folder = platform.manifest(org, &shop_manifest(org, &[("fra", 1)]));
+    let folder = platform.manifest(org, &shop_manifest(org, &[("cdg", 1)]));
     let _deployed = atoll.run_in(&folder, &["deploy"]).expect_code(0);
     atoll
 }
@@ -87,7 +87,7 @@ fn target(atoll: &Atoll, domain: &str) -> String {
 
 /// A manifest names the domain; nothing else is needed but its DNS.
 fn a_manifests_domain_comes_with_its_deploy(platform: &Platform) {
-    let text = shop_manifest("blog", &[("fra", 1)]) + "\n[[host]]\ndomains = [\"blog.example.com\"]\n";
+    let text = shop_manifest("blog", &[("cdg", 1)]) + "\n[[host]]\ndomains = [\"blog.example.com\"]\n";
     let _deployed = platform.deploy(&platform.manifest("blog", &text));
     let fingerprints = || {
         wait_until("blog.example.com is served", SOON, || {
@@ -108,7 +108,7 @@ fn a_manifests_domain_comes_with_its_deploy(platform: &Platform) {
 fn a_manifest_says_how_certificates_come(platform: &Platform) {
     let host =
         "[[host]]\ndomains = [\"old.example.com\"]\ntls = { challenge = \"tls-alpn-01\", rsa = true }\n";
-    let text = format!("{}\n{host}", shop_manifest("old", &[("fra", 1)]));
+    let text = format!("{}\n{host}", shop_manifest("old", &[("cdg", 1)]));
     let _deployed = platform.deploy(&platform.manifest("old", &text));
     let edge = platform.edges().remove(0);
     let serves = |name: &str, suite: &str| {
@@ -121,7 +121,7 @@ fn a_manifest_says_how_certificates_come(platform: &Platform) {
         serves("old.example.com", rsa) && serves("old.example.com", ecdsa)
     });
     assert!(!serves("old.localhost", rsa) && serves("old.localhost", ecdsa));
-    let log = fs::read_to_string(platform.data().join("logs/fra1-control.log")).unwrap();
+    let log = fs::read_to_string(platform.data().join("logs/cdg1-control.log")).unwrap();
     let ways = log.lines().filter(|line| line.contains("has issued") && line.contains("old.example.com"));
     let ways: Vec<&str> = ways.collect();
     assert!(ways.len() == 2 && ways.iter().all(|line| line.contains("tls-alpn-01")), "{ways:?}");
@@ -154,7 +154,7 @@ fn a_domain_is_its_owners(platform: &Platform) {
     let lost = row(&second);
     assert_eq!((&lost["proven"], &lost["served"]), (&json!(false), &json!(false)), "{lost}");
     // A manifest may name a domain before it is proven.
-    let text = shop_manifest("second", &[("fra", 1)]) + "\n[[host]]\ndomains = [\"later.example.org\"]\n";
+    let text = shop_manifest("second", &[("cdg", 1)]) + "\n[[host]]\ndomains = [\"later.example.org\"]\n";
     let deployed = second.run_in(&platform.manifest("second", &text), &["deploy"]).expect_code(0);
     assert!(deployed.stderr.contains("`atoll domains check later.example.org`"), "{}", deployed.stderr);
     let refused = second.run(&add("second")).expect_code(1);
@@ -180,7 +180,7 @@ fn what_is_wrong_is_said_before_the_ca_is_asked(platform: &Platform) {
 /// Kills control once the CA has got each request of an order.
 fn a_killed_control_node_goes_on_with_its_orders(platform: &Platform) {
     let log = platform.data().join("acme/pebble.log");
-    let control = platform.node("fra1", "control");
+    let control = platform.node("cdg1", "control");
     for (i, step) in ["/order-plz", "/chalZ/", "/finalize-order/", "/certZ/"].into_iter().enumerate() {
         let count = || fs::read_to_string(&log).unwrap().matches(step).count();
         let (before, domain) = (count(), format!("killed{i}.example.net"));
@@ -199,8 +199,8 @@ fn a_killed_control_node_goes_on_with_its_orders(platform: &Platform) {
 fn certificates_are_renewed_under_load() {
     require!("basics", "pebble");
     let life = ["--acme", "--acme-certificate-life", "60s"];
-    let platform = Platform::start(Options::regions(&["fra", "was"]).arguments(&life));
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]).arguments(&life));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
     let fingerprint = || {
         let domains = platform.api("/v1/domains?app=shop");
         domains[0]["certificate_fingerprint"].as_str().unwrap().to_owned()
@@ -236,13 +236,14 @@ pub(crate) fn with_bind(arguments: &[&str], zones: &str, records: &str) -> (Plat
     let port = free_port();
     let address = format!("127.0.0.1:{port}");
     let arguments = [&["--acme", "--acme-dns", &address], arguments].concat();
-    let mut platform = Platform::prepare(Options::regions(&["fra", "was"]).arguments(&arguments));
+    let mut platform =
+        Platform::prepare(Options::regions(&["cdg", "was"]).as_operator().arguments(&arguments));
     platform.start_dev();
-    let config = platform.data().join("nodes/fra1-control.toml");
+    let config = platform.data().join("nodes/cdg1-control.toml");
     wait_until("the platform has chosen its ports", SOON, || config.exists());
     // It would go on to order certificates, and each validation that fails for want of BIND makes control pause.
     processes::signal(platform.dev_pid(), Signal::STOP);
-    let dns = platform.setting("fra1-control", "dns", "listen");
+    let dns = platform.setting("cdg1-control", "dns", "listen");
     let bind = Bind::start(
         &platform,
         SocketAddr::from(([127, 0, 0, 1], port)),
@@ -259,7 +260,7 @@ pub(crate) fn with_bind(arguments: &[&str], zones: &str, records: &str) -> (Plat
 fn a_wildcard_is_validated_by_the_platforms_dns() {
     require!("basics", "pebble", "bind", "dig");
     let (platform, bind) = with_bind(&[], &Bind::open_zone("example.test"), "");
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
 
     let domain = "*.example.test";
     let added =
@@ -284,7 +285,7 @@ fn a_wildcard_is_validated_by_the_platforms_dns() {
 fn a_delegated_domain_needs_no_records() {
     require!("basics", "pebble", "bind", "dig");
     let (platform, _bind) = with_bind(&[], "", "");
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
     let atoll = platform.atoll();
     let added = atoll.run(&["dns", "add", "Delegated.test", "-o", "json"]).expect_code(0).json();
     assert_eq!(added["name_servers"].as_array().unwrap().len(), 2, "{added}");
@@ -303,7 +304,7 @@ fn a_delegated_domain_needs_no_records() {
         assert!(served.stderr.contains("is served") && !served.stderr.contains("needs these records"));
         is_served_everywhere(&platform, &domain.replace('*', "any"));
     }
-    let servers = ["fra1-control", "fra1-edge", "was1-edge"].map(|node| {
+    let servers = ["cdg1-control", "cdg1-edge", "was1-edge"].map(|node| {
         let listen = platform.setting(node, "dns", "listen");
         listen.trim_matches(['[', ']', '"']).parse().unwrap()
     });
@@ -334,7 +335,7 @@ fn a_delegated_domain_needs_no_records() {
 fn the_domains_of_a_delegated_zone_are_renewed_three_times() {
     require!("basics", "pebble", "bind", "dig");
     let (platform, _bind) = with_bind(&["--acme-certificate-life", "30s"], "", "");
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
     let atoll = platform.atoll();
     let _delegated = atoll.run(&["dns", "add", "renewed.test"]).expect_code(0);
     let domains = [
@@ -350,7 +351,7 @@ fn the_domains_of_a_delegated_zone_are_renewed_three_times() {
     for (domain, way) in domains {
         let _added = add(domain, way).expect_code(0);
     }
-    let log = platform.data().join("logs/fra1-control.log");
+    let log = platform.data().join("logs/cdg1-control.log");
     for (domain, way) in domains {
         let is_its = |line: &&str| {
             let names = |word: &str| word == domain;
@@ -390,13 +391,13 @@ fn validated(
 fn apps_share_the_certificate_of_their_zone() {
     require!("basics", "pebble", "bind", "dig");
     let (platform, _bind) = with_bind(&["--zone", "apps.example"], "", "");
-    let log = platform.data().join("logs/fra1-control.log");
+    let log = platform.data().join("logs/cdg1-control.log");
     wait_until("the zone has a certificate", SOON, || {
         let log = fs::read_to_string(&log).unwrap_or_default();
         log.lines().any(|line| line.contains("has issued") && line.contains("*.apps.example"))
     });
     let certificate = |app: &str| {
-        let text = shop_manifest(app, &[("fra", 1)]);
+        let text = shop_manifest(app, &[("cdg", 1)]);
         platform.deploy(&platform.manifest(app, &text));
         is_served_everywhere(&platform, &format!("{app}.apps.example"));
         let domains = platform.api(&format!("/v1/domains?app={app}"));
@@ -405,8 +406,8 @@ fn apps_share_the_certificate_of_their_zone() {
     let shared = certificate("shop");
     assert_eq!(certificate("blog"), shared);
     // It is on the disks of the edges and in control's store.
-    platform.restart("fra1-control", Signal::KILL);
-    platform.restart("fra1-edge", Signal::KILL);
+    platform.restart("cdg1-control", Signal::KILL);
+    platform.restart("cdg1-edge", Signal::KILL);
     assert_eq!(certificate("news"), shared);
     is_served_everywhere(&platform, "shop.apps.example");
 }
@@ -486,9 +487,9 @@ impl Drop for Running {
 #[test]
 fn a_certificate_is_renewed_when_the_ca_wants_it() {
     require!("basics", "pebble");
-    let platform = Platform::start(Options::regions(&["fra"]).arguments(&["--acme"]));
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
-    let config = platform.data().join("nodes/fra1-control.toml");
+    let platform = Platform::start(Options::regions(&["cdg"]).arguments(&["--acme"]));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
+    let config = platform.data().join("nodes/cdg1-control.toml");
     let text = fs::read_to_string(&config).unwrap();
     let (_, directory) = text.split_once("https://localhost:").unwrap();
     let port = directory.split('/').next().unwrap();
@@ -507,7 +508,7 @@ fn a_certificate_is_renewed_when_the_ca_wants_it() {
     };
     let front = wait_for("the CA's front listens", SOON, || said("port"));
     fs::write(&config, text.replace(&format!("localhost:{port}/"), &format!("localhost:{front}/"))).unwrap();
-    platform.restart("fra1-control", Signal::TERM);
+    platform.restart("cdg1-control", Signal::TERM);
 
     let replaced = wait_for("a certificate is replaced", SOON, || said("replaced"));
     assert_eq!(said("asked").unwrap(), replaced);
@@ -521,8 +522,8 @@ fn a_certificate_is_renewed_when_the_ca_wants_it() {
 #[test]
 fn an_account_that_the_ca_knows_is_used() {
     require!("basics", "pebble");
-    let platform = Platform::start(Options::regions(&["fra"]).arguments(&["--acme"]));
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
+    let platform = Platform::start(Options::regions(&["cdg"]).arguments(&["--acme"]));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
     let folder = platform.scratch("second-ca");
     let text = fs::read_to_string(platform.data().join("acme/pebble.json")).unwrap();
     let mut config: Value = serde_json::from_str(&text).unwrap();
@@ -535,7 +536,7 @@ fn an_account_that_the_ca_knows_is_used() {
     pebble["externalAccountMACKeys"] = json!({ "kid-7": key });
     fs::write(folder.join("pebble.json"), config.to_string()).unwrap();
     fs::write(folder.join("account.key"), &key).unwrap();
-    let resolver = platform.setting("fra1-control", "control", "resolvers");
+    let resolver = platform.setting("cdg1-control", "control", "resolvers");
     let mut command = Command::new("pebble");
     command.arg("-config").arg(folder.join("pebble.json"));
     command.args(["-dnsserver", resolver.trim_matches(['[', ']', '"'])]).env("PEBBLE_VA_NOSLEEP", "1");
@@ -543,17 +544,17 @@ fn an_account_that_the_ca_knows_is_used() {
     let _ca = Running(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
 
     let set =
-        |key: &str, value: &str| platform.set("fra1-control", "control.acme", key, &format!("{value:?}"));
+        |key: &str, value: &str| platform.set("cdg1-control", "control.acme", key, &format!("{value:?}"));
     let domain = || platform.api("/v1/domains?app=shop")[0].clone();
     set("directory", &format!("https://localhost:{port}/dir"));
-    platform.restart("fra1-control", Signal::TERM);
+    platform.restart("cdg1-control", Signal::TERM);
     wait_until("the CA refuses an unknown account", SOON, || {
         domain()["certificate_error"].as_str().is_some_and(|error| error.contains("no account"))
     });
     is_served_everywhere(&platform, "shop.localhost");
     set("external_account_id", "kid-7");
     set("external_account_key_file", folder.join("account.key").to_str().unwrap());
-    platform.restart("fra1-control", Signal::TERM);
+    platform.restart("cdg1-control", Signal::TERM);
     wait_until("the mended configuration is tried at once", SOON, || {
         let issuer = domain()["certificate_issuer"].as_str().unwrap_or_default().to_owned();
         issuer.contains(&format!("localhost:{port}/"))

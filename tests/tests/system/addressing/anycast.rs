@@ -332,7 +332,7 @@ fn edge_config(n: usize, folder: &Path) -> String {
 
 #[test]
 fn clients_of_a_shared_address_always_find_an_edge() {
-    require!("basics", "namespaces", "ip", "nft", "bird", "keepalived", "dig");
+    require!("basics", "namespaces", "ip", "nft", "bird", "keepalived", "dig", "bind", "clients");
     let mut network = Network::new().unwrap();
     // BFD takes the slower end's interval. With the edges' 50 ms, sessions flap on a machine that runs other tests.
     let bfd_ms = std::env::var("ATOLL_BFD_MS").unwrap_or_else(|_| "700".to_owned());

@@ -77,12 +77,13 @@ impl Ca {
 
 #[test]
 fn clients_are_known_by_their_certificates() {
-    require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    require!("basics", "clients");
+    // A tenant would have to prove by DNS that it owns the domains.
+    let platform = Platform::start(Options::regions(&["cdg"]).as_operator());
     let edge = platform.edges().remove(0);
     let port = edge.https.port();
     let ca = Ca::new(platform.scratch("ca"));
-    let plain = shop_manifest("shop", &[("fra", 1)]);
+    let plain = shop_manifest("shop", &[("cdg", 1)]);
     platform.deploy(&platform.manifest("shop", &plain));
     let [chain, key] = ca.make("server", &[OPEN, CLOSED]);
     for domain in [OPEN, CLOSED] {

@@ -96,9 +96,9 @@ fn a_domain_belongs_to_whom_it_is_delegated() {
         return require::unmet(&format!("{address}: {error}"));
     }
     let platform = Platform::start(Options::regions(&["fra"]));
-    let _made = platform.atoll().run(&["orgs", "create", "acme"]).expect_code(0);
+    let _made = platform.operator().run(&["orgs", "create", "acme"]).expect_code(0);
     let token = ["tokens", "api", "create", "ana", "--role", "deploy", "--org", "acme"];
-    let token = platform.atoll().run(&token).expect_code(0).stdout.trim().to_owned();
+    let token = platform.operator().run(&token).expect_code(0).stdout.trim().to_owned();
     let forward = control_dns(&platform).to_string();
     // Its own name server has to have an address that leads to it.
     let zone = Bind::open_zone("test");
@@ -141,7 +141,7 @@ fn edge_dns(platform: &Platform, site: &str) -> SocketAddr {
 #[test]
 fn the_zone_is_answered_by_control_and_every_edge() {
     require!("basics", "dig");
-    let platform = Platform::start(Options::regions(&["fra", "was", "sin"]));
+    let platform = Platform::start(Options::regions(&["fra", "was", "sin"]).as_operator());
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
     platform.set("fra1-control", "dns.networks", "\"198.51.100.0/24\"", "\"was\"");
     platform.restart("fra1-control", Signal::TERM);

@@ -46,8 +46,9 @@ fn serial(edge: &Edge, domain: &str) -> Option<String> {
 #[test]
 fn an_own_domain_is_served_renewed_and_given_up() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
+    // A tenant would have to prove by DNS that it owns the domains.
+    let platform = Platform::start(Options::regions(&["cdg", "was"]).as_operator());
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
     let ca = Ca::new(platform.scratch("ca"));
     let first = ca.make("first", &[WWW], "rsa:2048", "20");
     served_at_every_edge(&platform, &ca, &first);
@@ -73,7 +74,7 @@ fn served_at_every_edge(platform: &Platform, ca: &Ca, made: &Made) {
     }
     let routes = platform.atoll().run(&["routes", "list", "shop", "-o", "json"]).expect_code(0).json();
     let own = routes.as_array().unwrap().iter().find(|route| route["domain"] == WWW).unwrap();
-    assert_eq!((&own["service"], &own["regions"][0]), (&"web".into(), &"fra".into()));
+    assert_eq!((&own["service"], &own["regions"][0]), (&"web".into(), &"cdg".into()));
 }
 
 fn every_kind_of_key(platform: &Platform, ca: &Ca) {
@@ -110,7 +111,7 @@ fn a_wildcard_is_for_one_label(platform: &Platform, ca: &Ca) {
 
 /// With own domains, a wildcard among them.
 fn a_deploy_goes_on_as_before(platform: &Platform) {
-    let text = shop_manifest("shop", &[("fra", 1)]) + "\n[service.web.env]\nCHANGED = \"1\"\n";
+    let text = shop_manifest("shop", &[("cdg", 1)]) + "\n[service.web.env]\nCHANGED = \"1\"\n";
     let deployed = platform.deploy(&platform.manifest("shop", &text));
     let urls: Vec<&str> = deployed.stdout.lines().collect();
     assert!(urls.iter().any(|url| url.starts_with(&format!("https://{WWW}"))), "{urls:?}");
@@ -145,8 +146,8 @@ fn renewed_without_a_dropped_connection(platform: &Platform, ca: &Ca) {
 }
 
 fn a_site_may_have_another_certificate(platform: &Platform, ca: &Ca) {
-    let [fra, was] = &platform.edges()[..] else { panic!("two edges") };
-    let usual = serial(fra, WWW).unwrap();
+    let [cdg, was] = &platform.edges()[..] else { panic!("two edges") };
+    let usual = serial(cdg, WWW).unwrap();
     let made = ca.make("there", &[WWW], "rsa:2048", "25");
     let files = ["--cert", made.chain.to_str().unwrap(), "--key", made.key.to_str().unwrap()];
     let set = |site: &str| {
@@ -154,10 +155,10 @@ fn a_site_may_have_another_certificate(platform: &Platform, ca: &Ca) {
         platform.atoll().run(&[&at_site[..], &files].concat())
     };
     let wrong = set("was9").expect_code(2);
-    assert!(wrong.stderr.contains("there is no site `was9`; the sites are fra1, was1"), "{}", wrong.stderr);
+    assert!(wrong.stderr.contains("there is no site `was9`; the sites are cdg1, was1"), "{}", wrong.stderr);
     let _set = set("was1").expect_code(0);
     wait_until("the site has its own", SOON, || serial(was, WWW).is_some_and(|now| now != usual));
-    assert_eq!(serial(fra, WWW).unwrap(), usual);
+    assert_eq!(serial(cdg, WWW).unwrap(), usual);
     let certs = platform.atoll().run(&["certs"]).expect_code(0);
     assert!(certs.stdout.contains(&format!("{WWW} at was1")), "{}", certs.stdout);
     let domain = platform.api(&format!("/v1/domains/{WWW}"));
@@ -183,7 +184,7 @@ fn expiry_is_shown_and_warned_of(platform: &Platform) {
 }
 
 fn what_is_wrong_is_refused_by_name(platform: &Platform, ca: &Ca, first: &Made) {
-    platform.deploy(&platform.manifest("blog", &shop_manifest_with_api("blog", &[("fra", 1)])));
+    platform.deploy(&platform.manifest("blog", &shop_manifest_with_api("blog", &[("cdg", 1)])));
     let other = ca.make("other", &["other.example.com"], "rsa:2048", "20");
     let swapped = Made { chain: other.chain.clone(), key: first.key.clone() };
     let reversed = ca.folder.join("reversed.pem");
@@ -212,7 +213,7 @@ fn what_is_wrong_is_refused_by_name(platform: &Platform, ca: &Ca, first: &Made) 
 
 /// The certificate is kept sealed at the edge.
 fn served_by_a_restarted_edge_without_control(platform: &Platform, ca: &Ca) {
-    let control = platform.node("fra1", "control");
+    let control = platform.node("cdg1", "control");
     let held = platform.hold_down(&control.name, Signal::KILL);
     let edge = platform.node("was1", "edge");
     platform.restart(&edge.name, Signal::TERM);
@@ -220,7 +221,7 @@ fn served_by_a_restarted_edge_without_control(platform: &Platform, ca: &Ca) {
     let answer = wait_for("the edge serves the domain again", SOON, || {
         Some(ask(edge, WWW, &ca.root())).filter(|answer| answer.status == 200)
     });
-    assert_eq!(answer.header("atoll-region"), Some("fra"));
+    assert_eq!(answer.header("atoll-region"), Some("cdg"));
     drop(held);
     wait_until("control is back", SOON, || platform.atoll().run(&["apps"]).code == 0);
 }

@@ -10,7 +10,7 @@ use std::fs;
 fn manifest(app: &str, rest: &str) -> String {
     let script = "[ -z \"$$FAILS\" ] || exit 3; d=$$(mktemp -d); printf %s \"$$A\" > $$d/A; printf %s \"$$B\" > $$d/B; \
                   exec python3 -m http.server --bind 127.0.0.1 -d $$d $PORT";
-    program_manifest(app, "fra", &["/bin/sh", "-c", script]) + rest
+    program_manifest(app, "cdg", &["/bin/sh", "-c", script]) + rest
 }
 
 fn served(platform: &Platform, app: &str, variable: &str) -> String {
@@ -33,7 +33,7 @@ fn own(platform: &Platform, app: &str) -> Vec<Value> {
 #[test]
 fn an_app_s_secret_overrides_the_organization_s() {
     require!("basics", "script");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let env = "env = { A = { secret = \"A\" }, B = \"${secret:B}\" }\n";
     set(&platform, &["A"], "shared");
     set(&platform, &["B"], "shared");
@@ -122,7 +122,7 @@ fn a_file_is_imported_with_one_restart(platform: &Platform) {
 
 fn a_token_of_one_app_sets_only_its_secrets(platform: &Platform) {
     let create = ["tokens", "api", "create", "ci", "--role", "deploy", "--app", "staging", "-o", "json"];
-    let token = platform.atoll().run(&create).expect_code(0).json();
+    let token = platform.admin().run(&create).expect_code(0).json();
     let dev = platform.dev_json();
     let limited =
         platform.anonymous().with_api(dev["api"].as_str().unwrap(), token["token"].as_str().unwrap());
@@ -133,7 +133,7 @@ fn a_token_of_one_app_sets_only_its_secrets(platform: &Platform) {
 #[test]
 fn a_secret_is_generated_once() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let atoll = platform.atoll();
     let version = |variable: &str| {
         let rest = format!(

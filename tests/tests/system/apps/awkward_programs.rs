@@ -13,7 +13,7 @@ const MIB: u64 = 1 << 20;
 #[test]
 fn any_program_runs_and_none_harms_the_platform() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     a_program_that_nobody_here_wrote(&platform);
     one_that_forks(&platform);
     one_that_ignores_sigterm(&platform);
@@ -36,7 +36,7 @@ fn file_server() -> String {
 }
 
 fn shell(platform: &Platform, app: &str, script: &str) -> PathBuf {
-    platform.manifest(app, &program_manifest(app, "fra", &["/bin/sh", "-c", script]))
+    platform.manifest(app, &program_manifest(app, "cdg", &["/bin/sh", "-c", script]))
 }
 
 fn get(platform: &Platform, app: &str, path: &str) -> CurlAnswer {
@@ -56,7 +56,7 @@ fn remove(platform: &Platform, app: &str, folder: &Path) {
 fn a_program_that_nobody_here_wrote(platform: &Platform) {
     let run = [&python(), "-m", "http.server", "--bind", "127.0.0.1", "$PORT"].map(str::to_owned);
     let run: Vec<&str> = run.iter().map(String::as_str).collect();
-    let folder = platform.manifest("files", &program_manifest("files", "fra", &run));
+    let folder = platform.manifest("files", &program_manifest("files", "cdg", &run));
     fs::write(folder.join("hello.txt"), "hello\n").unwrap();
     platform.deploy(&folder);
     let answer = get(platform, "files", "/hello.txt");
@@ -134,7 +134,7 @@ http.server.ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_
 fn one_that_prints_a_gigabyte(platform: &Platform) {
     let run = [&python(), "talker.py", "$PORT"].map(str::to_owned);
     let run: Vec<&str> = run.iter().map(String::as_str).collect();
-    let folder = platform.manifest("talker", &program_manifest("talker", "fra", &run));
+    let folder = platform.manifest("talker", &program_manifest("talker", "cdg", &run));
     fs::write(folder.join("talker.py"), TALKER).unwrap();
     let before = size(&platform.data());
     platform.deploy(&folder);
@@ -179,7 +179,7 @@ fn one_that_fails_to_start(platform: &Platform) {
         "it fails once the starts have, not after a timeout: {:?}",
         began.elapsed()
     );
-    for part in ["status 7", "it went boom", "fra"] {
+    for part in ["status 7", "it went boom", "cdg"] {
         assert!(failed.stderr.contains(part), "no {part}: {}", failed.stderr);
     }
     let answer = get(platform, "changes", "/which");

@@ -11,7 +11,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
-const HEAD: &str = "manifest = 1\napp = \"shop\"\nregions = { fra = { min = 1 }, was = { min = 1 } }\n";
+const HEAD: &str = "manifest = 1\napp = \"shop\"\nregions = { cdg = { min = 1 }, was = { min = 1 } }\n";
 /// Makes a virtual environment with a script, as pip writes it.
 const INSTALL: &str = r##"python3 -m venv --without-pip .venv
 printf '#!%s\n' "$PWD/.venv/bin/python3" | cat - serve.py > .venv/bin/serve
@@ -78,7 +78,7 @@ impl App {
 #[test]
 fn commands_are_built_once_and_run_in_every_region() {
     require!("basics", "venv");
-    let app = App::start(Options::regions(&["fra", "was"]));
+    let app = App::start(Options::regions(&["cdg", "was"]));
     dependencies_are_reused(&app);
     a_failure_names_its_step_and_changes_nothing(&app);
     a_build_is_cancelled_like_a_deploy(&app);
@@ -91,7 +91,7 @@ fn commands_are_built_once_and_run_in_every_region() {
 #[test]
 fn sandboxed_builds_have_their_own_user_and_limits() {
     require!("basics", "venv", "root", "namespaces");
-    let app = App::start(Options::regions(&["fra", "was"]).arguments(&["--sandbox"]));
+    let app = App::start(Options::regions(&["cdg", "was"]).arguments(&["--sandbox"]));
     dependencies_are_reused(&app);
     app.set_build("command = 'test $(id -u) != 0; cat /proc/self/cgroup; exit 7'");
     let failed = app.run(&["deploy"]).expect_code(3);
@@ -193,20 +193,20 @@ impl HeldBuild {
 
 fn set_site(app: &App, command: &str) {
     let head =
-        "manifest = 1\napp = 'shop'\nregions.fra.min = 1\n[service.web]\nstatic = 'dist'\npublic = true";
+        "manifest = 1\napp = 'shop'\nregions.cdg.min = 1\n[service.web]\nstatic = 'dist'\npublic = true";
     app.write("atoll.toml", &format!("{head}\nbuild.command = '{command}'"));
 }
 
 #[test]
 fn a_build_outlives_its_client_and_its_host_and_ends_at_its_limits() {
     require!("basics");
-    let app = App::start(Options::regions(&["fra"]));
+    let app = App::start(Options::regions(&["cdg"]));
     ctrl_c_detaches(&app);
     a_build_runs_on_while_its_host_restarts(&app);
     a_build_that_is_lost_with_its_machine_fails(&app);
-    app.platform.set("fra1-host", "host.builds", "timeout_ms", "8000");
-    app.platform.set("fra1-host", "host.builds", "disk_bytes", "20000000");
-    app.platform.restart("fra1-host", Signal::TERM);
+    app.platform.set("cdg1-host", "host.builds", "timeout_ms", "8000");
+    app.platform.set("cdg1-host", "host.builds", "disk_bytes", "20000000");
+    app.platform.restart("cdg1-host", Signal::TERM);
     for (name, command, key) in
         [("slow", "true", "timeout_ms"), ("big", "head -c 30000000 /dev/zero > big", "disk_bytes")]
     {
@@ -238,7 +238,7 @@ fn ctrl_c_detaches(app: &App) {
 fn a_build_runs_on_while_its_host_restarts(app: &App) {
     for (name, signal) in [("upgraded", Signal::TERM), ("restarted", Signal::KILL)] {
         let held = HeldBuild::start(app, name);
-        app.platform.restart("fra1-host", signal);
+        app.platform.restart("cdg1-host", signal);
         held.release();
         let pids = held.marks.join("pids");
         let _deployed = CliOutput::from(held.deploy.wait_with_output().unwrap()).expect_code(0);
@@ -249,9 +249,9 @@ fn a_build_runs_on_while_its_host_restarts(app: &App) {
 fn a_build_that_is_lost_with_its_machine_fails(app: &App) {
     let held = HeldBuild::start(app, "lost");
     let shell = rustix::process::Pid::from_raw(held.pids()[0].try_into().unwrap());
-    processes::signal(app.platform.node("fra1", "host").pid, Signal::STOP);
+    processes::signal(app.platform.node("cdg1", "host").pid, Signal::STOP);
     rustix::process::kill_process_group(rustix::process::getpgid(shell).unwrap(), Signal::KILL).unwrap();
-    processes::kill(app.platform.node("fra1", "host").pid);
+    processes::kill(app.platform.node("cdg1", "host").pid);
     let failed = CliOutput::from(held.deploy.wait_with_output().unwrap()).expect_code(3);
     assert!(failed.stderr.contains("its host was restarted meanwhile"), "{failed:?}");
 }
@@ -269,14 +269,14 @@ RUN echo out of cheese; exit 7
 "#;
 
 #[test]
-#[ignore = "needs the stock images: tests/images/run"]
+#[ignore = "builds the stock images: tests/schedule has its tier"]
 fn a_dockerfile_is_built_on_a_host() {
-    require!("basics", "namespaces");
+    require!("basics", "namespaces", "root", "containers", "busybox");
     let Some(engine) = Engine::with_stock_images() else { return };
-    let app = App::start(engine.options(&["fra"]));
+    let app = App::start(engine.options(&["cdg"]));
     let deploy = |name: &str, keys: &str, build: &str| {
         let head = format!(
-            "manifest = 1\napp = '{name}'\nregions.fra.min = 1\n[service.web]\npublic = true\nstop_timeout = '200ms'"
+            "manifest = 1\napp = '{name}'\nregions.cdg.min = 1\n[service.web]\npublic = true\nstop_timeout = '200ms'"
         );
         app.write("atoll.toml", &format!("{head}\n{keys}\n[service.web.build]\n{build}"));
         app.run(&["deploy"])

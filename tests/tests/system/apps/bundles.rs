@@ -33,7 +33,7 @@ http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler)
 const MANIFEST: &str = r#"manifest = 1
 app = "files"
 [regions]
-fra = { min = 1 }
+cdg = { min = 1 }
 was = { min = 1 }
 [service.web]
 run = ["./bin/web"]
@@ -45,7 +45,7 @@ drain = "1s"
 #[test]
 fn code_travels_to_the_hosts() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     let folder = app(&platform);
     a_deploy_brings_its_files(&platform, &folder);
     only_what_changed_travels(&platform, &folder);
@@ -90,7 +90,7 @@ fn said(platform: &Platform, edge: usize) -> Value {
 }
 
 fn control(platform: &Platform) -> Node {
-    platform.node("fra1", "control")
+    platform.node("cdg1", "control")
 }
 
 fn host(platform: &Platform, site: &str) -> Node {
@@ -120,7 +120,7 @@ fn only_what_changed_travels(platform: &Platform, folder: &Path) {
     let counts = || {
         let fetched = |site| platform.metric(&host(platform, site), "atoll_host_bundle_contents_total");
         let uploads = platform.metric(&control(platform), "atoll_control_bundle_uploads_total");
-        [uploads, fetched("fra1"), fetched("was1")]
+        [uploads, fetched("cdg1"), fetched("was1")]
     };
     let before = counts();
     assert_eq!(before, [23.0, 23.0, 23.0]);
@@ -144,7 +144,7 @@ fn only_what_changed_travels(platform: &Platform, folder: &Path) {
     assert_eq!(plan.code, 10, "{}{}", plan.stdout, plan.stderr);
     assert_eq!(counts()[0], 24.0, "a plan uploads nothing");
     fs::write(folder.join("static/page"), "two").unwrap();
-    for site in ["fra1", "was1"] {
+    for site in ["cdg1", "was1"] {
         let instances = folder_of(platform, &host(platform, site), "instances");
         wait_until("the folders of old instances are gone", SOON, || {
             fs::read_dir(&instances).unwrap().count() == 1
@@ -185,10 +185,7 @@ struct Client {
 impl Client {
     fn of(platform: &Platform) -> Self {
         let dev = platform.dev_json();
-        Self {
-            api: dev["api"].as_str().unwrap().to_owned(),
-            token: dev["token"].as_str().unwrap().to_owned(),
-        }
+        Self { api: dev["api"].as_str().unwrap().to_owned(), token: platform.token() }
     }
 
     fn call(&self, method: &str, path: &str, body: &str) -> CurlAnswer {
@@ -243,21 +240,23 @@ fn hostile_uploads_are_refused(platform: &Platform) {
     }
     let spec = json!({ "app": "hostile", "services": { "web": {
         "run": ["./x"], "working_dir": "", "env": {}, "labels": {}, "protocol": "http", "public": false,
-        "drain_ms": 0, "checks": [], "regions": { "fra": { "min": 1, "max": 1 } },
+        "drain_ms": 0, "checks": [], "regions": { "cdg": { "min": 1, "max": 1 } },
         "bundle": { "digest": HELLO, "size": 5 } } } });
     let answer = client.call("PUT", "/v1/apps/hostile", &spec.to_string());
     assert_eq!(answer.status, 422, "{answer:?}");
     assert!(answer.json()["detail"].as_str().unwrap().contains("there is no bundle"), "{answer:?}");
-    let incoming = folder_of(platform, &control(platform), "uploads/default/contents/incoming");
+    let incoming = folder_of(platform, &control(platform), "uploads/globex/contents/incoming");
     assert_eq!(fs::read_dir(incoming).unwrap().count(), 0);
 }
 
 fn another_organization_sees_nothing(platform: &Platform) {
     let client = Client::of(platform);
-    let made = client.call("POST", "/v1/orgs", &json!({ "name": "other" }).to_string());
+    let operator =
+        Client { token: platform.dev_json()["token"].as_str().unwrap().to_owned(), ..Client::of(platform) };
+    let made = operator.call("POST", "/v1/orgs", &json!({ "name": "other" }).to_string());
     assert_eq!(made.status, 201, "{made:?}");
     let wish = json!({ "name": "thief", "role": "deploy", "org": "other" });
-    let made = client.call("POST", "/v1/tokens/api", &wish.to_string());
+    let made = operator.call("POST", "/v1/tokens/api", &wish.to_string());
     assert_eq!(made.status, 201, "{made:?}");
     let other = Client { api: client.api.clone(), token: made.json()["token"].as_str().unwrap().to_owned() };
     // Something that the first one has, as both would list it.
@@ -267,12 +266,12 @@ fn another_organization_sees_nothing(platform: &Platform) {
     assert_eq!(other.offer(json!([hello("x")])).json()["missing"], json!([HELLO]));
     let mut spec = json!({ "app": "stolen", "services": { "web": {
         "run": ["./x"], "working_dir": "", "env": {}, "labels": {}, "protocol": "http", "public": false,
-        "drain_ms": 0, "checks": [], "regions": { "fra": { "min": 1, "max": 1 } } } } });
+        "drain_ms": 0, "checks": [], "regions": { "cdg": { "min": 1, "max": 1 } } } } });
     spec["services"]["web"]["bundle"] = json!({ "digest": own["digest"], "size": 5 });
     let answer = other.call("PUT", "/v1/apps/stolen", &spec.to_string());
     assert_eq!(answer.status, 422, "{answer:?}");
     let reader = json!({ "name": "reader", "role": "read" });
-    let made = client.call("POST", "/v1/tokens/api", &reader.to_string()).json();
+    let made = operator.call("POST", "/v1/tokens/api", &reader.to_string()).json();
     let reader = Client { api: client.api, token: made["token"].as_str().unwrap().to_owned() };
     assert_eq!(reader.offer(json!([hello("x")])).status, 403);
     assert_eq!(reader.call("PUT", &format!("/v1/blobs/{HELLO}"), "hello").status, 403);
@@ -283,7 +282,7 @@ fn a_host_without_the_folder_says_what_to_do(platform: &Platform) {
     let client = Client::of(platform);
     let spec = json!({ "app": "afar", "services": { "web": {
         "run": ["./web"], "working_dir": "/home/somebody/else", "env": {}, "labels": {}, "protocol": "http",
-        "public": false, "drain_ms": 0, "checks": [], "regions": { "fra": { "min": 1, "max": 1 } } } } });
+        "public": false, "drain_ms": 0, "checks": [], "regions": { "cdg": { "min": 1, "max": 1 } } } } });
     let answer = client.call("PUT", "/v1/apps/afar", &spec.to_string());
     assert_eq!(answer.status, 202, "{answer:?}");
     let path = format!("/v1/deploys/{}", answer.json()["deploy"].as_str().unwrap());
@@ -305,7 +304,7 @@ fn a_restart_needs_no_control(platform: &Platform) {
     wait_until("the program runs again, in a folder made anew", SOON, || {
         let answer = platform.curl(&platform.edges()[0], "files", "/").run();
         answer.status == 200
-            && answer.header("atoll-region") == Some("fra")
+            && answer.header("atoll-region") == Some("cdg")
             && answer.json()["pid"] != before["pid"]
             && answer.json()["was_here"] == false
             && answer.json()["cwd"] == before["cwd"]
@@ -319,7 +318,7 @@ fn a_host_that_dies_while_it_fetches_begins_anew(platform: &Platform, folder: &P
     fs::write(folder.join("static/page"), "large").unwrap();
     let text = MANIFEST.replace("was = { min = 1 }\n", "");
     fs::write(folder.join("atoll.toml"), text).unwrap();
-    let (control, host) = (control(platform), host(platform, "fra1"));
+    let (control, host) = (control(platform), host(platform, "cdg1"));
     let incoming = folder_of(platform, &host, "bundles/contents/incoming");
     let arriving = || -> u64 {
         let files = fs::read_dir(&incoming).into_iter().flatten().flatten();
@@ -333,7 +332,7 @@ fn a_host_that_dies_while_it_fetches_begins_anew(platform: &Platform, folder: &P
     let broken_off = arriving();
     assert!(0 < broken_off && broken_off < LARGE, "{broken_off}");
     wait_until("the host is started again, without what it had half", SOON, || {
-        let now = platform.node("fra1", "host").pid;
+        let now = platform.node("cdg1", "host").pid;
         now != host.pid && now != 0 && arriving() == 0
     });
     processes::signal(control.pid, Signal::CONT);
@@ -345,7 +344,7 @@ fn a_host_that_dies_while_it_fetches_begins_anew(platform: &Platform, folder: &P
 
 fn a_deleted_app_leaves_no_folder(platform: &Platform) {
     assert_eq!(platform.atoll().run(&["delete", "files"]).code, 0);
-    for site in ["fra1", "was1"] {
+    for site in ["cdg1", "was1"] {
         let instances = folder_of(platform, &host(platform, site), "instances");
         wait_until("every folder of an instance is gone", SOON, || {
             fs::read_dir(&instances).unwrap().count() == 0

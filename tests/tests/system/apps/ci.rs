@@ -73,15 +73,15 @@ impl Drop for Provider {
 #[test]
 fn a_ci_job_deploys_what_its_branch_may() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let provider = provider(&platform);
-    let shop = platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)]));
-    let other = platform.manifest("other", &shop_manifest("other", &[("fra", 1)]));
+    let shop = platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)]));
+    let other = platform.manifest("other", &shop_manifest("other", &[("cdg", 1)]));
 
     let refused = job(&platform, &provider, &shop, "", &["deploy"]).expect_code(7);
     assert!(refused.stderr.contains("does not trust acme/shop"), "{refused:?}");
     let trust = ["ci", "trust", "test", "acme/shop", "--branch", "main", "--app", "shop"];
-    let _added = platform.atoll().run(&trust).expect_code(0);
+    let _added = platform.admin().run(&trust).expect_code(0);
     let _deployed = job(&platform, &provider, &shop, "", &["deploy"]).expect_code(0);
     assert_eq!(platform.answer(&platform.edges()[0], "shop").status, 200);
 
@@ -99,12 +99,12 @@ fn a_ci_job_deploys_what_its_branch_may() {
     }
     the_token_is_for_its_app(&platform, &provider, &other);
 
-    let trusts = platform.atoll().run(&["ci", "list", "-o", "json"]).expect_code(0).json();
+    let trusts = platform.admin().run(&["ci", "list", "-o", "json"]).expect_code(0).json();
     assert_eq!((trusts[0]["app"].as_str(), trusts[0]["role"].as_str()), (Some("shop"), Some("deploy")));
-    let _removed = platform.atoll().run(&["ci", "remove", trusts[0]["id"].as_str().unwrap()]).expect_code(0);
+    let _removed = platform.admin().run(&["ci", "remove", trusts[0]["id"].as_str().unwrap()]).expect_code(0);
     let _refused = job(&platform, &provider, &shop, "", &["status", "shop"]).expect_code(7);
     let audit =
-        platform.atoll().run(&["audit", "--app", "shop", "--all", "-o", "json"]).expect_code(0).json();
+        platform.admin().run(&["audit", "--app", "shop", "--all", "-o", "json"]).expect_code(0).json();
     let by = |entry: &Value| entry["by"] == "test:acme/shop@main" && entry["method"] == "PUT";
     assert!(audit.as_array().unwrap().iter().any(by), "{audit}");
 }
@@ -134,7 +134,7 @@ fn job(platform: &Platform, provider: &Provider, folder: &Path, changed: &str, w
     command.args(words).current_dir(folder).stdin(Stdio::null());
     command.env("ATOLL_API", platform.dev_json()["api"].as_str().unwrap()).env_remove("ATOLL_TOKEN");
     command.env("ACTIONS_ID_TOKEN_REQUEST_URL", format!("{}{with}", provider.tokens));
-    command.env("ACTIONS_ID_TOKEN_REQUEST_TOKEN", "of-the-job");
+    command.env("ACTIONS_ID_TOKEN_REQUEST_TOKEN", "of-the-job").env("ATOLL_ORG", "globex");
     command.output().unwrap().into()
 }
 
@@ -149,7 +149,7 @@ fn provider(platform: &Platform) -> Provider {
     let about: Value = wait_for("the provider listens", SOON, || {
         serde_json::from_str(&fs::read_to_string(&said).unwrap()).ok()
     });
-    let config = platform.data().join("nodes/fra1-control.toml");
+    let config = platform.data().join("nodes/cdg1-control.toml");
     let text = fs::read_to_string(&config).unwrap();
     let issuer = format!(
         "\n[[control.ci_issuers]]\nname = \"test\"\nkind = \"github\"\nurl = {}\nca = {:?}\n",
@@ -157,6 +157,6 @@ fn provider(platform: &Platform) -> Provider {
         ca.root()
     );
     fs::write(&config, text + &issuer).unwrap();
-    platform.restart("fra1-control", Signal::TERM);
+    platform.restart("cdg1-control", Signal::TERM);
     Provider { process, tokens: about["tokens"].as_str().unwrap().to_owned() }
 }

@@ -56,12 +56,12 @@ const PROGRAMS: [(&str, &str); 6] = [
 ];
 
 #[test]
-#[ignore = "needs the stock images: tests/images/run"]
+#[ignore = "builds the stock images: tests/schedule has its tier"]
 fn a_compose_file_is_deployed_as_it_is() {
-    require!("basics");
+    require!("basics", "root", "containers", "busybox");
     // This engine has the driver `overlay`. With `vfs`, containers of two services can't be created at the same time.
     let Some(engine) = Engine::with_stock_images() else { return };
-    let platform = Platform::start(engine.options(&["fra"]));
+    let platform = Platform::start(engine.options(&["cdg"]));
     let folder = platform.scratch("stack");
     let write = |name: &str, text: &str| fs::write(folder.join(name), text).unwrap();
     write_image(&folder, &PROGRAMS);
@@ -130,11 +130,11 @@ services:
 "#;
 
 #[test]
-#[ignore = "needs the stock images: tests/images/run"]
+#[ignore = "builds the stock images: tests/schedule has its tier"]
 fn databases_get_their_passwords_and_their_migration() {
-    require!("basics");
+    require!("basics", "root", "containers", "busybox");
     let Some(engine) = Engine::with_stock_images() else { return };
-    let platform = Platform::start(engine.options(&["fra"]));
+    let platform = Platform::start(engine.options(&["cdg"]));
     let folder = platform.scratch("stores");
     fs::write(folder.join("compose.yaml"), DATABASES).unwrap();
     fs::write(folder.join(".env"), "REDIS_PASSWORD=from-dotenv").unwrap();

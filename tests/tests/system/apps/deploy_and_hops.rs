@@ -104,7 +104,7 @@ fn what_a_client_may_not_say_is_removed(platform: &Platform) {
         .header("x-forwarded-proto: http")
         .header("forwarded: for=6.6.6.6")
         .header("atoll-client-ip: 6.6.6.6")
-        .header("atoll-cluster: default/other/web")
+        .header("atoll-cluster: globex/other/web")
         .header("atoll-anything: at-all")
         .header(&format!("x-request-id: {long}"))
         .header(&format!("traceparent: {parent}"))
@@ -164,7 +164,8 @@ fn lists_and_status_tell(platform: &Platform) {
     assert_eq!(list("apps"), 1);
     assert_eq!(list("services"), 2);
     assert_eq!(list("instances"), 8);
-    assert_eq!(list("nodes"), 10);
+    assert_eq!(list("regions"), 3);
+    assert_eq!(platform.operator().run(&["nodes", "-o", "json"]).json().as_array().unwrap().len(), 10);
     assert!(list("revisions") >= 2);
     let status = atoll.run(&["status", "shop"]).expect_code(0);
     for part in ["shop.localhost", "fra", "was", "sin", "healthy"] {
@@ -172,7 +173,7 @@ fn lists_and_status_tell(platform: &Platform) {
     }
     assert!(status.stderr.contains("nothing separates"), "it says that nothing does: {status:?}");
     let _json = atoll.run(&["status", "shop", "-o", "json"]).expect_code(0).json();
-    let _ca = atoll.run(&["ca", "status", "-o", "json"]).expect_code(0).json();
+    let _ca = platform.operator().run(&["ca", "status", "-o", "json"]).expect_code(0).json();
 }
 
 fn large_bodies_stream(platform: &Platform) {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 fn folder(platform: &Platform, app: &str, more: &str) -> PathBuf {
     let manifest =
-        program_manifest(app, "fra", &["python3", "app.py"]) + "min_healthy_time = \"0s\"\n" + more;
+        program_manifest(app, "cdg", &["python3", "app.py"]) + "min_healthy_time = \"0s\"\n" + more;
     let folder = platform.manifest(app, &manifest);
     std::fs::write(folder.join("app.py"), APP).unwrap();
     folder
@@ -17,7 +17,7 @@ fn folder(platform: &Platform, app: &str, more: &str) -> PathBuf {
 #[test]
 fn a_deploy_says_what_is_so() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     a_migration_finds_the_new_database(&platform);
     advertise_must_select_an_edge(&platform);
     unreachable_endpoints_are_named(&platform);
@@ -37,10 +37,10 @@ fn a_migration_finds_the_new_database(platform: &Platform) {
 }
 
 fn advertise_must_select_an_edge(platform: &Platform) {
-    for selector in ["site = \"fra9\"", "virtual_site = \"tier = gold\""] {
+    for selector in ["site = \"cdg9\"", "virtual_site = \"tier = gold\""] {
         let folder = folder(platform, "nowhere", &format!("[[host]]\nadvertise = {{ {selector} }}\n"));
         let refused = platform.atoll().run_in(&folder, &["deploy"]).expect_code(2).stderr;
-        assert!(refused.contains("host.advertise") && refused.contains("fra1 in fra"), "{refused}");
+        assert!(refused.contains("host.advertise") && refused.contains("cdg1 in cdg"), "{refused}");
     }
 }
 
@@ -52,7 +52,7 @@ fn unreachable_endpoints_are_named(platform: &Platform) {
     rustix::net::bind(&closed, &"127.0.0.1:0".parse::<std::net::SocketAddrV4>().unwrap()).unwrap();
     let refusing = std::net::SocketAddr::try_from(rustix::net::getsockname(&closed).unwrap()).unwrap();
     let manifest = format!(
-        "manifest = 1\napp = \"ext\"\n[regions]\nfra = {{ min = 1 }}\n\
+        "manifest = 1\napp = \"ext\"\n[regions]\ncdg = {{ min = 1 }}\n\
          [service.up]\nendpoints = [\"{}\"]\n[service.down]\nendpoints = [\"{refusing}\"]\n",
         listening.local_addr().unwrap()
     );
@@ -78,4 +78,29 @@ fn a_preview_shows_the_app_and_not_a_side_domain(platform: &Platform) {
     let _deployed = platform.atoll().run_in(&folder, &["deploy", "--preview", "pr"]).expect_code(0);
     let service = |path| platform.curl(&platform.edges()[0], "shop-pr", path).run().json()["service"].clone();
     assert_eq!([service("/"), service("/api/x")], ["web", "api"]);
+}
+
+/// The CLI chooses its advice by control's words, so only a real control shows that the two still agree.
+#[test]
+fn a_failed_deploy_gets_the_advice_for_its_cause() {
+    require!("basics");
+    let platform = &Platform::start(Options::regions(&["cdg"]));
+    let check = "[[service.web.check]]\nkind = \"tcp\"\ngrace = \"1s\"\n";
+    let cases = [
+        ("ends", "true", "", "in the foreground"),
+        ("fails", "false", "", "`[service.web]`"),
+        ("missing", "no-such-program", "", "`service.web.run`"),
+        ("module", "python3 -c 'import no_such_module'", "", "`service.web.build.install`"),
+        ("deaf", "sleep 600", check, "listen on $PORT and pass its check"),
+        ("migrates", "sleep 600", "release_command = [\"false\"]\n", "`service.web.release_command`"),
+    ];
+    std::thread::scope(|scope| {
+        for (app, script, keys, advice) in cases {
+            scope.spawn(move || {
+                let manifest = program_manifest(app, "cdg", &["sh", "-c", script]) + keys;
+                let output = platform.atoll().run_in(&platform.manifest(app, &manifest), &["deploy"]);
+                assert!(output.code != 0 && output.stderr.contains(advice), "{app}: {output:?}");
+            });
+        }
+    });
 }

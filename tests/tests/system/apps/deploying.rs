@@ -12,7 +12,7 @@ const SOON: Duration = Duration::from_secs(30);
 #[test]
 fn deploys_tell_the_truth_and_leave_alone_what_is_unchanged() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     only_what_changed_is_replaced(&platform);
     what_listens_elsewhere_is_said_and_the_corrected_one_takes_its_place(&platform);
     one_that_is_cancelled_leaves_what_ran(&platform);
@@ -42,7 +42,7 @@ const PORT: &str = "int(os.environ['PORT'])";
 
 /// The folder of an app with this `server.py`.
 fn folder(platform: &Platform, app: &str, program: &str, services: &str) -> PathBuf {
-    let text = format!("manifest = 1\napp = \"{app}\"\n[regions]\nfra = {{ min = 1 }}\n{services}");
+    let text = format!("manifest = 1\napp = \"{app}\"\n[regions]\ncdg = {{ min = 1 }}\n{services}");
     let folder = platform.manifest(app, &text);
     fs::write(folder.join("server.py"), program).unwrap();
     folder
@@ -196,7 +196,7 @@ fn a_worker_needs_no_port(platform: &Platform) {
     let _done = deploy(platform, &folder, &[]).expect_code(0);
     assert_eq!(platform.instances("quiet")[0]["state"], "healthy");
     let refused = service("worker", "port = false\npublic = true");
-    let text = format!("manifest = 1\napp = \"quiet\"\n[regions]\nfra = {{ min = 1 }}\n{refused}");
+    let text = format!("manifest = 1\napp = \"quiet\"\n[regions]\ncdg = {{ min = 1 }}\n{refused}");
     fs::write(folder.join("atoll.toml"), text).unwrap();
     let refused = deploy(platform, &folder, &[]).expect_code(2);
     assert!(refused.stderr.contains("atoll.toml:9:1: service.worker.public"), "{}", refused.stderr);

@@ -53,7 +53,7 @@ sys.exit(os.waitstatus_to_exitcode(status))
 #[test]
 fn commands_and_connections_reach_an_instance() {
     require!("basics", "redis");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let secret = platform.atoll().run_with(&["secrets", "set", "KEY"], b"correct-horse");
     let _kept = secret.expect_code(0);
     let folder = platform.manifest("work", &manifest());
@@ -71,7 +71,7 @@ fn commands_and_connections_reach_an_instance() {
 
 fn manifest() -> String {
     let serve = ["python3", "-m", "http.server", "--bind", "127.0.0.1", "$PORT"];
-    program_manifest("work", "fra", &serve)
+    program_manifest("work", "cdg", &serve)
         + "\n[service.web.env]\nKEY = { secret = \"KEY\" }\n\
            [service.cache]\nprotocol = \"tcp\"\n\
            run = [\"redis-server\", \"--port\", \"$PORT\", \"--bind\", \"127.0.0.1\", \"--save\", \"\"]\n\
@@ -134,7 +134,7 @@ fn a_command_ends_with_its_client_or_host(platform: &Platform) {
     // Its host may be the one that leaves.
     let mut child = start(&platform.atoll(), &["exec", "work/web", "--", "sleep", "65432"]);
     wait_until("the command runs", SOON, || is_there("65432"));
-    platform.restart("fra1-host", Signal::TERM);
+    platform.restart("cdg1-host", Signal::TERM);
     wait_until("the command has ended", SOON, || !is_there("65432"));
     assert_eq!(child.wait().unwrap().code(), Some(1));
     // The next one knows the secrets of the instances that it has taken over.
@@ -181,13 +181,13 @@ fn port_of(child: &mut Child) -> String {
 }
 
 fn others_get_nothing(platform: &Platform) {
-    let _made = platform.atoll().run(&["orgs", "create", "acme"]).expect_code(0);
+    let _made = platform.operator().run(&["orgs", "create", "acme"]).expect_code(0);
     let with = |words: &[&str]| {
-        let made = platform.atoll().run(&[&["tokens", "api", "create"], words].concat()).expect_code(0);
+        let made = platform.operator().run(&[&["tokens", "api", "create"], words].concat()).expect_code(0);
         platform.anonymous().with_api(platform.dev_json()["api"].as_str().unwrap(), made.stdout.trim())
     };
     let other = with(&["other", "--role", "admin", "--org", "acme"]);
-    let reader = with(&["reader", "--role", "read"]);
+    let reader = with(&["reader", "--role", "read", "--org", "globex"]);
     for words in [&["exec", "work/web", "--", "true"][..], &["forward", "work/cache", "0"]] {
         let refused = other.run(words).expect_code(1);
         assert!(refused.stderr.contains("there is no service"), "{refused:?}");
@@ -201,7 +201,7 @@ fn uses_are_in_the_audit_log(platform: &Platform) {
     let wanted = format!("instance {}: sh -c 'kill -9 $$'", instance["id"].as_str().unwrap());
     let entries = wait_for("the audit log", SOON, || {
         let listed =
-            platform.atoll().run(&["audit", "--app", "work", "--all", "-o", "json"]).expect_code(0).json();
+            platform.admin().run(&["audit", "--app", "work", "--all", "-o", "json"]).expect_code(0).json();
         listed.as_array().cloned()
     });
     let details = || entries.iter().filter_map(|entry| entry["detail"].as_str());

@@ -10,9 +10,9 @@ const PAGE: &str = include_str!("../../../../docs/tutorial/app-with-databases.md
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples");
 
 #[test]
-#[ignore = "needs the stock images: tests/images/run"]
+#[ignore = "builds the stock images: tests/schedule has its tier"]
 fn an_app_with_databases_survives_a_redeploy_a_rollback_and_a_restore() {
-    require!("basics");
+    require!("basics", "root", "containers", "busybox");
     let Some(engine) = Engine::with_stock_images() else { return };
     let platform = Platform::start(engine.options(&["fra"]));
     let mut shell = Shell::new(&platform, "guestbook");

@@ -32,14 +32,14 @@ printf 'content-type: text/plain\r\n\r\n'
 "#;
 /// Asks for a replay, and then says whether its xDS port is open.
 const REPLAY: &str = r#"#!/bin/busybox sh
-[ -n "$HTTP_ATOLL_REPLAY_SRC" ] || printf 'atoll-replay: region=fra\r\n'
+[ -n "$HTTP_ATOLL_REPLAY_SRC" ] || printf 'atoll-replay: region=cdg\r\n'
 printf 'content-type: text/plain\r\n\r\n%s\n' "$HTTP_ATOLL_REPLAY_SRC"
 busybox nc 127.0.0.1 "$ATOLL_XDS_PORT" </dev/null >/dev/null && echo "has xDS"
 "#;
 
 #[test]
 fn images_run_like_any_program() {
-    require!("basics");
+    require!("basics", "root", "containers", "busybox");
     let Some(mut engine) = Engine::start() else { return };
     let version = |name: &str| {
         [("start", START), ("www/cgi-bin/rights", RIGHTS), ("www/cgi-bin/call", CALL)]
@@ -68,7 +68,7 @@ fn images_run_like_any_program() {
     ]
     .map(str::to_owned);
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let platform = Platform::start(Options::regions(&["fra"]).arguments(&arguments));
+    let platform = Platform::start(Options::regions(&["cdg"]).arguments(&arguments));
     let port = atoll_testkit::free_port();
     let folder = platform.manifest("boxed", &manifest(&image, port));
 
@@ -124,7 +124,7 @@ fn manifest(image: &str, port: u16) -> String {
         r#"manifest = 1
 app = "boxed"
 [regions]
-fra = {{ min = 1 }}
+cdg = {{ min = 1 }}
 [service.web]
 {image}
 read_only = true
@@ -166,9 +166,9 @@ fn get(platform: &Platform, path: &str) -> String {
 /// The container goes on, and no line of its output is lost.
 fn it_survives_its_host(platform: &Platform) {
     let ids = || platform.instances("boxed").iter().map(|one| one["id"].clone()).collect::<Vec<_>>();
-    let (before, host) = (ids(), platform.node("fra1", "host").pid);
+    let (before, host) = (ids(), platform.node("cdg1", "host").pid);
     processes::signal(host, Signal::KILL);
-    wait_until("another host runs", SOON, || ![0, host].contains(&platform.node("fra1", "host").pid));
+    wait_until("another host runs", SOON, || ![0, host].contains(&platform.node("cdg1", "host").pid));
     let ticks = || {
         let said = platform.atoll().run(&["logs", "boxed/web", "--tail", "5000"]);
         let numbers = said.stdout.lines().filter_map(|line| line.split("tick ").nth(1)?.trim().parse().ok());
@@ -203,7 +203,7 @@ fn what_can_t_run_is_refused_at_once(platform: &Platform, folder: &Path, image: 
 
 /// No registry is needed: the deploy brings the image.
 fn a_deploy_builds(platform: &Platform, engine: &Engine) {
-    let text = "manifest = 1\napp = \"built\"\n[regions]\nfra = { min = 1 }\n[service.web]\nbuild = \"app\"\npublic = true\n";
+    let text = "manifest = 1\napp = \"built\"\n[regions]\ncdg = { min = 1 }\n[service.web]\nbuild = \"app\"\npublic = true\n";
     let folder = platform.manifest("built", text);
     fs::create_dir(folder.join("app")).unwrap();
     let deploy = |name: &str| {
@@ -228,7 +228,7 @@ fn a_deploy_builds(platform: &Platform, engine: &Engine) {
 fn too_much_memory_is_explained(platform: &Platform, image: &str) {
     let script = "x=aaaaaaaaaaaaaaaa; while :; do x=$$x$$x; done";
     let text = format!(
-        "manifest = 1\napp = \"greedy\"\n[regions]\nfra = {{ min = 1 }}\n[service.web]\n\
+        "manifest = 1\napp = \"greedy\"\n[regions]\ncdg = {{ min = 1 }}\n[service.web]\n\
          image = {{ name = \"{image}\", user = \"{REGISTRY_USER}\", password = {{ secret = \"registry\" }} }}\n\
          run = [\"/bin/sh\", \"-c\", \"{script}\"]\n[service.web.resources]\nmemory = \"32MiB\"\n"
     );

@@ -13,7 +13,7 @@ const A_MINUTE: Duration = Duration::from_secs(75);
 #[test]
 fn jobs_run_to_their_end() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     let serve = ["python3", "-m", "http.server", "--bind", "127.0.0.1", "$PORT"];
     let tick = "\n[service.tick]\nrun = [\"sh\", \"-c\", \"echo tick >> ticks; echo ticked\"]\nschedule = \"* * * * *\"\n\
                 [service.tick.env]\nWHO = \"tick\"\n";
@@ -42,7 +42,7 @@ fn a_release_command_comes_first(platform: &Platform) {
     let serve = ["sh", "-c", "test -e migrated && exec python3 -m http.server --bind 127.0.0.1 $$PORT"];
     let manifest = |command: &str, version: u32| {
         let labels = format!("\nlabels = {{ version = \"v{version}\" }}\n");
-        program_manifest("moved", "fra", &serve)
+        program_manifest("moved", "cdg", &serve)
             + &format!("release_command = [\"sh\", \"-c\", \"{command}\"]{labels}")
     };
     // The first instance would fail without it.

@@ -8,7 +8,7 @@ const SERVER: &str = "import http.server as h, sys\nh.test(h.SimpleHTTPRequestHa
 #[test]
 fn a_repository_gets_from_source_to_its_url() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let folder = platform.scratch("launched");
     let atoll = |arguments: &[&str]| platform.atoll().run_in(&folder, arguments);
     let manifest = folder.join("atoll.toml");
@@ -46,7 +46,7 @@ fn a_repository_gets_from_source_to_its_url() {
 #[test]
 fn php_is_served_by_fpm_behind_nginx() {
     require!("basics", "php");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let folder = platform.scratch("php");
     let page =
         "<?php echo PHP_SAPI, ' ', $_SERVER['HTTPS'], ' ', $_SERVER['REQUEST_URI'], ' ', $_POST['a'] ?? '-';";

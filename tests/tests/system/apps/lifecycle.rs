@@ -78,9 +78,9 @@ fn text(manifest: Manifest, crashes: bool) -> String {
     let canary = "release = { strategy = \"canary\", steps = [\"50% 1h\"], promote = \"manual\" }";
     format!(
         "manifest = 1\napp = \"shop\"\n\
-         [service.web]\n{common}\npublic = true\nregions = {{ fra = {{ min = 1, max = 2 }} }}\n{}\n\
+         [service.web]\n{common}\npublic = true\nregions = {{ cdg = {{ min = 1, max = 2 }} }}\n{}\n\
          env = {{ VERSION = \"{}\", KEY = {{ secret = \"KEY\" }}{} }}\n\
-         [service.db]\n{common}\nregions = {{ fra = {{ min = 1 }} }}\nenv = {{ VERSION = \"{db}\" }}\n\
+         [service.db]\n{common}\nregions = {{ cdg = {{ min = 1 }} }}\nenv = {{ VERSION = \"{db}\" }}\n\
          volume = [{{ name = \"data\" }}]\n\
          [[host]]\n[[host.route]]\nmatch = {{ path = \"/db\" }}\nto = \"db\"\nset_response_headers = {{ x-route = \"{route}\" }}\n",
         if web.is_canary { canary } else { "" },
@@ -101,7 +101,7 @@ struct Trial {
 impl Trial {
     fn start() -> Self {
         let first = Manifest { web: Web { version: 1, is_canary: false }, db: 1, route: 1 };
-        let platform = Platform::start(Options::regions(&["fra"]));
+        let platform = Platform::start(Options::regions(&["cdg"]));
         let mut trial = Self { platform, model: Model::new(first), counter: 1, secret: 0, acknowledged: 0 };
         trial.happen(Event::SetSecret);
         trial.submit(first, false);
@@ -153,7 +153,7 @@ impl Trial {
             }
             Event::Rollback => self.roll_back("shop", self.model.rolled_back()),
             Event::RollbackWeb => self.roll_back("shop/web", self.model.web_rolled_back()),
-            Event::Scale => self.run(&["scale", "shop/web", "fra=2"], true),
+            Event::Scale => self.run(&["scale", "shop/web", "cdg=2"], true),
             Event::SetSecret => {
                 let arguments = ["secrets", "set", "KEY"];
                 drop(self.platform.atoll().run_with(&arguments, next.to_string().as_bytes()).expect_code(0));

@@ -39,8 +39,8 @@ http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler)
 #[test]
 fn what_runs_can_be_watched() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]).arguments(&["--no-isolate"]));
-    let talker = manifest("fra = { min = 2, max = 2 }\nwas = { min = 1, max = 1 }");
+    let platform = Platform::start(Options::regions(&["cdg", "was"]).arguments(&["--no-isolate"]));
+    let talker = manifest("cdg = { min = 2, max = 2 }\nwas = { min = 1, max = 1 }");
     platform.deploy(&platform.manifest("talk", &talker));
     lines_are_chosen_and_in_order(&platform);
     awkward_lines_are_shown_safely(&platform);
@@ -79,8 +79,8 @@ fn objects(text: &str) -> Vec<Value> {
 }
 
 fn lines_are_chosen_and_in_order(platform: &Platform) {
-    let fra = in_region(platform, "fra");
-    for (number, instance) in fra.iter().chain(&in_region(platform, "was")).enumerate() {
+    let cdg = in_region(platform, "cdg");
+    for (number, instance) in cdg.iter().chain(&in_region(platform, "was")).enumerate() {
         tell(instance, &format!("/say/needle%20{number}"));
     }
     let found = || platform.atoll().run(&["logs", "talk", "--grep", "needle", "-o", "json"]).expect_code(0);
@@ -95,11 +95,11 @@ fn lines_are_chosen_and_in_order(platform: &Platform) {
         platform.atoll().run(&arguments).expect_code(0).stdout
     };
     assert_eq!(lines(&["talk/web", "--region", "was", "--grep", "needle"]).lines().count(), 1);
-    let (first, id) = (&fra[0], fra[0]["id"].as_str().unwrap());
+    let (first, id) = (&cdg[0], cdg[0]["id"].as_str().unwrap());
     assert_eq!(lines(&[id, "--grep", "needle"]), "needle 0\n", "one instance has no label");
     assert!((3..=4).contains(&lines(&["--instance", id, "-n", "3"]).lines().count()));
     // Two of each instance, and what one says just then.
-    let two = lines(&["talk", "-n", "2", "--region", "fra"]).lines().count();
+    let two = lines(&["talk", "-n", "2", "--region", "cdg"]).lines().count();
     assert!((4..=6).contains(&two), "{two}");
     // Later than times are exact.
     wait_until("beats follow", SOON, || {
@@ -223,7 +223,7 @@ fn a_slow_reader_is_told_what_it_missed(platform: &Platform) {
     let instance = in_region(platform, "was")[0].clone();
     let id = instance["id"].as_str().unwrap();
     let dev = platform.dev_json();
-    let (api, token) = (dev["api"].as_str().unwrap(), dev["token"].as_str().unwrap());
+    let (api, token) = (dev["api"].as_str().unwrap(), platform.token());
     let mut curl = Command::new("curl")
         .args(["-sN", "-H", &format!("authorization: Bearer {token}")])
         .arg(format!("{api}/v1/logs?instance={id}&tail=1&follow=true"))
@@ -279,10 +279,10 @@ fn a_host_that_is_away_is_named(platform: &Platform) {
 fn following_goes_on_over_a_restart_of_control_without_doubles(platform: &Platform) {
     let follower = Follower::start(platform, &["logs", "talk", "-f", "-n", "1", "-o", "json"]);
     wait_until("lines come", SOON, || follower.count() > 20);
-    let control = platform.node("fra1", "control").pid;
+    let control = platform.node("cdg1", "control").pid;
     processes::kill(control);
     wait_until("control is back", SOON, || {
-        let now = platform.node("fra1", "control").pid;
+        let now = platform.node("cdg1", "control").pid;
         now != control && now != 0
     });
     let before = follower.count();
@@ -306,7 +306,7 @@ fn following_goes_on_over_a_deploy(platform: &Platform) {
     wait_until("lines come", SOON, || follower.count() > 5);
     let ids = || platform.instances("talk").into_iter().map(|one| one["id"].as_str().unwrap().to_owned());
     let before: Vec<String> = ids().collect();
-    let talker = manifest("fra = { min = 1, max = 2 }") + "\n[service.web.env]\nNEW = \"1\"\n";
+    let talker = manifest("cdg = { min = 1, max = 2 }") + "\n[service.web.env]\nNEW = \"1\"\n";
     platform.deploy(&platform.manifest("talk", &talker));
     // Old ones may still be listed while they drain.
     let new = ids().find(|id| !before.contains(id)).unwrap();
@@ -316,7 +316,7 @@ fn following_goes_on_over_a_deploy(platform: &Platform) {
 }
 
 fn top_shows_what_was_measured(platform: &Platform) {
-    let shop = platform.manifest("shop", &shop_manifest("shop", &[("fra", 2)]));
+    let shop = platform.manifest("shop", &shop_manifest("shop", &[("cdg", 2)]));
     platform.deploy(&shop);
     let load = Load::start(platform.load_targets("shop", "/json"), 50);
     let service = |app: &str| {
@@ -336,9 +336,11 @@ fn top_shows_what_was_measured(platform: &Platform) {
     let talk = service("talk");
     assert_eq!((&talk["requests_per_s"], &talk["p50_ms"]), (&0.0.into(), &Value::Null), "no request: {talk}");
     let text = platform.atoll().run(&["top", "--once"]).expect_code(0).stdout;
-    for word in ["REQ/S", "shop", "talk", "fra1-gateway"] {
+    for word in ["REQ/S", "shop", "talk"] {
         assert!(text.contains(word), "{word}: {text}");
     }
+    assert!(!text.contains("cdg1-gateway"), "only operators see nodes: {text}");
+    assert!(platform.operator().run(&["top", "--once"]).expect_code(0).stdout.contains("cdg1-gateway"));
     let _report = load.stop();
 }
 

@@ -17,7 +17,7 @@ const SHOP: &str = r#"manifest = 1
 app = "shop"
 
 [regions]
-fra = { min = 1 }
+cdg = { min = 1 }
 
 [service.web]
 run             = ["python3", "-m", "http.server", "-b", "127.0.0.1", "$PORT"]
@@ -37,7 +37,7 @@ const WIKI: &str = r#"manifest = 1
 app = "wiki"
 
 [regions]
-fra = { min = 1 }
+cdg = { min = 1 }
 
 [service.web]
 run           = ["python3", "-m", "http.server", "-b", "127.0.0.1", "-d", "$VOLUME_DATA", "$PORT"]
@@ -70,7 +70,7 @@ fn status(platform: &Platform, label: &str) -> u16 {
 }
 
 fn backups_folder(platform: &Platform) -> PathBuf {
-    platform.setting("fra1-control", "control.backups", "folder").into()
+    platform.setting("cdg1-control", "control.backups", "folder").into()
 }
 
 /// The files below a folder, with their sizes and times.
@@ -84,7 +84,7 @@ fn token(platform: &Platform, role: &str, apps: &[&str]) -> Atoll {
     let name = format!("{role}-{}", apps.len());
     let mut words = vec!["tokens", "api", "create", &name, "--role", role, "-o", "json"];
     words.extend(apps.iter().flat_map(|app| ["--app", app]));
-    let created = platform.atoll().run(&words).expect_code(0).json();
+    let created = platform.admin().run(&words).expect_code(0).json();
     platform
         .atoll()
         .with_api(platform.dev_json()["api"].as_str().unwrap(), created["token"].as_str().unwrap())
@@ -99,15 +99,15 @@ fn wait_until_gone(platform: &Platform, app: &str) {
 #[test]
 fn a_preview_is_served_only_with_scrubbed_data() {
     require!("basics", "postgresql", "redis", "root", "namespaces");
-    scrub_databases(Options::regions(&["fra"]), "host");
+    scrub_databases(Options::regions(&["cdg"]), "host");
 }
 
 #[test]
-#[ignore = "needs the stock images: tests/images/run"]
+#[ignore = "builds the stock images: tests/schedule has its tier"]
 fn a_preview_s_containers_get_the_data_of_other_users() {
-    require!("basics", "postgresql", "redis", "namespaces");
+    require!("basics", "postgresql", "redis", "namespaces", "root", "containers", "busybox");
     let Some(engine) = Engine::with_stock_images() else { return };
-    scrub_databases(engine.options(&["fra"]), "image");
+    scrub_databases(engine.options(&["cdg"]), "image");
 }
 
 fn scrub_databases(options: Options, runtime: &str) {
@@ -134,7 +134,7 @@ fn scrub_databases(options: Options, runtime: &str) {
 
     let _made = atoll.run(&["backups", "create", "shop/db"]).expect_code(0);
     let refused = atoll.run_in(&folder, &RESTORE);
-    assert!(refused.code != 0 && refused.stderr.contains("shop/cache has no backup in fra"), "{refused:?}");
+    assert!(refused.code != 0 && refused.stderr.contains("shop/cache has no backup in cdg"), "{refused:?}");
     let _made = atoll.run(&["backups", "create", "shop/cache"]).expect_code(0);
     query(&atoll, "shop", "DATABASE_URL", "insert into users values ('bob')");
     let _latest = atoll.run(&["backups", "create", "shop/db"]).expect_code(0);
@@ -198,7 +198,7 @@ fn scrub_databases(options: Options, runtime: &str) {
 #[test]
 fn a_preview_s_files_are_scrubbed_and_its_egress_stays_closed() {
     require!("basics", "root", "namespaces");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let (outside, atoll) = (TcpListener::bind("127.0.0.1:0").unwrap(), platform.atoll());
     let port = outside.local_addr().unwrap().port();
     std::thread::spawn(move || {
@@ -237,7 +237,7 @@ fn a_preview_s_files_are_scrubbed_and_its_egress_stays_closed() {
     wait_until("its egress is open", PATIENCE, || reaches("wiki-pr-1") == [true, true]);
 
     // A backup that can't be read must not give an empty preview.
-    fs::remove_dir_all(backups_folder(&platform).join("default/wiki")).unwrap();
+    fs::remove_dir_all(backups_folder(&platform).join("globex/wiki")).unwrap();
     let failed = atoll.run_in(&folder, &["deploy", "--preview", "pr-2", "--from-backup"]).expect_code(3);
     assert!(failed.stderr.contains("its backup was not restored"), "{failed:?}");
     wait_until_gone(&platform, "wiki-pr-2");
@@ -246,7 +246,7 @@ fn a_preview_s_files_are_scrubbed_and_its_egress_stays_closed() {
 #[test]
 fn egress_that_hosts_cannot_close_is_refused() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]).arguments(&["--no-isolate"]));
+    let platform = Platform::start(Options::regions(&["cdg"]).arguments(&["--no-isolate"]));
     let refused = platform.atoll().run_in(&platform.manifest("wiki", WIKI), &RESTORE).expect_code(1);
     assert!(refused.stderr.contains("--allow-egress"), "{refused:?}");
 }

@@ -9,7 +9,7 @@ const SOON: Duration = Duration::from_secs(30);
 #[test]
 fn a_preview_runs_beside_the_app_and_goes_by_itself() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let atoll = platform.atoll();
     let script = "d=$$(mktemp -d); echo \"$$DB\" > $$d/index.html; cp $$d/index.html $$d/old; \
                   exec python3 -m http.server --bind 127.0.0.1 -d $$d $$PORT";
@@ -19,9 +19,9 @@ fn a_preview_runs_beside_the_app_and_goes_by_itself() {
                 [[host.route]]\nmatch = { path = \"/moved\" }\nredirect = { to = \"/old\" }\n";
     let _taken = platform.deploy(&platform.manifest(
         "other",
-        &program_manifest("site-admin", "fra", &["sleep", "1000"]).replace("public = true", "port = false"),
+        &program_manifest("site-admin", "cdg", &["sleep", "1000"]).replace("public = true", "port = false"),
     ));
-    let folder = platform.manifest("site", &(program_manifest("site", "fra", &["sh", "-c", script]) + rest));
+    let folder = platform.manifest("site", &(program_manifest("site", "cdg", &["sh", "-c", script]) + rest));
     let _set = atoll.run_with(&["secrets", "set", "db"], b"real data").expect_code(0);
     let _deployed = platform.deploy(&folder);
 

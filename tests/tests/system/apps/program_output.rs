@@ -13,7 +13,7 @@ const SOON: Duration = Duration::from_secs(60);
 #[test]
 fn output_is_kept_and_a_wrong_port_is_named() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     opening_the_output_by_name_keeps_earlier_lines(&platform);
     a_wrong_port_is_named_while_the_deploy_waits(&platform);
 }
@@ -21,7 +21,7 @@ fn output_is_kept_and_a_wrong_port_is_named() {
 fn opening_the_output_by_name_keeps_earlier_lines(platform: &Platform) {
     let folder = platform.manifest(
         "talk",
-        &(program_manifest("talk", "fra", &["sh", "start.sh"]) + "port = false\n")
+        &(program_manifest("talk", "cdg", &["sh", "start.sh"]) + "port = false\n")
             .replace("public = true\n", ""),
     );
     let (go, done) = (folder.join("go"), folder.join("done"));
@@ -41,7 +41,7 @@ fn opening_the_output_by_name_keeps_earlier_lines(platform: &Platform) {
     assert_eq!(ran.stdout.split_whitespace().collect::<Vec<_>>(), ["one", "two", "two", "three"]);
 
     // More than a pipe holds, while no host reads anything.
-    let host = platform.node("fra1", "host");
+    let host = platform.node("cdg1", "host");
     let before = platform.instance_processes("talk");
     let down = platform.hold_down(&host.name, Signal::KILL);
     fs::write(go, "").unwrap();
@@ -58,7 +58,7 @@ fn opening_the_output_by_name_keeps_earlier_lines(platform: &Platform) {
 
 fn a_wrong_port_is_named_while_the_deploy_waits(platform: &Platform) {
     let run = ["python3", "-m", "http.server", "--bind", "127.0.0.1", "0"];
-    let folder = platform.manifest("fixed", &program_manifest("fixed", "fra", &run));
+    let folder = platform.manifest("fixed", &program_manifest("fixed", "cdg", &run));
     let mut command = platform.atoll().command();
     let mut deploy = command.arg("deploy").current_dir(folder).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(deploy.stderr.take().unwrap()).lines().map_while(Result::ok);

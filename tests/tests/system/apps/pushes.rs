@@ -10,7 +10,7 @@ const MANIFEST: &str = r#"manifest = 1
 app = "pushed"
 
 [regions]
-fra = { min = 1 }
+cdg = { min = 1 }
 
 [service.web]
 run    = ["busybox", "httpd", "-f", "-p", "127.0.0.1:$PORT", "-h", "."]
@@ -56,16 +56,16 @@ impl Repository<'_> {
 }
 
 fn allow_pushes(platform: &Platform) {
-    let config = platform.data().join("nodes/fra1-control.toml");
+    let config = platform.data().join("nodes/cdg1-control.toml");
     let text = fs::read_to_string(&config).unwrap();
     fs::write(&config, text.replacen("\ngit = false\n", "\ngit = true\n", 1)).unwrap();
-    platform.restart("fra1-control", Signal::TERM);
+    platform.restart("cdg1-control", Signal::TERM);
 }
 
 #[test]
 fn a_push_deploys_and_shows_how_it_went() {
     require!("basics", "busybox");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let edge = platform.edges().remove(0);
     let folder = platform.manifest("pushed", MANIFEST);
     fs::write(folder.join("page"), "one").unwrap();
@@ -119,7 +119,7 @@ fn a_push_deploys_and_shows_how_it_went() {
 #[test]
 fn a_push_is_built_on_a_host() {
     require!("basics", "busybox");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     allow_pushes(&platform);
     let manifest = |build: &str| MANIFEST.replace(r#"files  = ["./"]"#, &format!("build = {{ {build} }}"));
     let folder = platform.manifest("pushed", &manifest(r#"command = "tr a-z A-Z < text > page""#));

@@ -14,7 +14,7 @@ const PER_SECOND: u32 = 60;
 #[test]
 fn what_ran_before_runs_again_and_more_or_fewer_of_it() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     let folder = deploy(&platform, "1");
     let load = Load::start(platform.load_targets("shop", "/json"), PER_SECOND);
     deploy(&platform, "2");
@@ -32,7 +32,7 @@ fn what_ran_before_runs_again_and_more_or_fewer_of_it() {
 }
 
 fn manifest(version: &str) -> String {
-    shop_manifest("shop", &[("fra", 1), ("was", 1)])
+    shop_manifest("shop", &[("cdg", 1), ("was", 1)])
         + &format!("\n[service.web.env]\nVERSION = \"{version}\"\n")
 }
 
@@ -73,7 +73,7 @@ fn count(platform: &Platform, region: &str) -> usize {
 fn revisions_say_what_changed_and_who(platform: &Platform) {
     let all = revisions(platform, "shop");
     assert_eq!((&all[0]["state"], &all[1]["state"]), (&json!("previous"), &json!("running")));
-    assert_eq!((&all[1]["changed"], &all[1]["by"]), (&json!(["env"]), &json!("admin")));
+    assert_eq!((&all[1]["changed"], &all[1]["by"]), (&json!(["env"]), &json!("developer")));
     let table = atoll(platform, &["revisions", "shop"]).expect_code(0);
     assert!(table.stdout.contains("CHANGED") && !table.stdout.contains('\u{1b}'), "{}", table.stdout);
 }
@@ -98,22 +98,22 @@ fn the_previous_one_by_the_manifests_folder(platform: &Platform, folder: &Path) 
 
 fn more_and_fewer_without_a_restart(platform: &Platform) {
     let before: BTreeSet<_> = instances(platform).into_iter().collect();
-    let scaled = atoll(platform, &["scale", "shop/web", "fra=3"]).expect_code(0);
+    let scaled = atoll(platform, &["scale", "shop/web", "cdg=3"]).expect_code(0);
     assert!(scaled.stderr.contains("3/3 healthy"), "{}", scaled.stderr);
-    assert_eq!((count(platform, "fra"), count(platform, "was")), (3, 1));
+    assert_eq!((count(platform, "cdg"), count(platform, "was")), (3, 1));
     let after: BTreeSet<_> = instances(platform).into_iter().collect();
     assert!(before.is_subset(&after), "what ran goes on: {before:?} {after:?}");
     let shown = atoll(platform, &["scale", "shop/web", "-o", "json"]).expect_code(0).json();
-    assert_eq!((&shown["fra"]["wanted"], &shown["fra"]["min"]), (&json!(3), &json!(1)));
+    assert_eq!((&shown["cdg"]["wanted"], &shown["cdg"]["min"]), (&json!(3), &json!(1)));
     let status = atoll(platform, &["status", "shop"]).expect_code(0);
-    assert!(status.stdout.contains("fra 3/3"), "{}", status.stdout);
-    let _done = atoll(platform, &["scale", "shop/web", "fra=2", "was=2"]).expect_code(0);
-    assert_eq!((count(platform, "fra"), count(platform, "was")), (2, 2));
+    assert!(status.stdout.contains("cdg 3/3"), "{}", status.stdout);
+    let _done = atoll(platform, &["scale", "shop/web", "cdg=2", "was=2"]).expect_code(0);
+    assert_eq!((count(platform, "cdg"), count(platform, "was")), (2, 2));
 }
 
 fn it_holds_over_deploys_and_plan_says_so(platform: &Platform, folder: &Path) {
     deploy(platform, "3");
-    assert_eq!((count(platform, "fra"), count(platform, "was")), (2, 2));
+    assert_eq!((count(platform, "cdg"), count(platform, "was")), (2, 2));
     let plan = platform.atoll().run_in(folder, &["plan", "-o", "json"]).expect_code(0).json();
     let changes: Vec<(&str, &str)> = plan["changes"]
         .as_array()
@@ -121,20 +121,20 @@ fn it_holds_over_deploys_and_plan_says_so(platform: &Platform, folder: &Path) {
         .iter()
         .map(|change| (change["action"].as_str().unwrap(), change["name"].as_str().unwrap()))
         .collect();
-    assert_eq!(changes, [("keep", "web"), ("keep", "web fra"), ("keep", "web was")]);
+    assert_eq!(changes, [("keep", "web"), ("keep", "web cdg"), ("keep", "web was")]);
     let _same = platform.atoll().run_in(folder, &["plan", "--exit-code"]).expect_code(0);
-    let _done = atoll(platform, &["scale", "shop/web", "fra=min", "was=min"]).expect_code(0);
-    assert_eq!((count(platform, "fra"), count(platform, "was")), (1, 1));
+    let _done = atoll(platform, &["scale", "shop/web", "cdg=min", "was=min"]).expect_code(0);
+    assert_eq!((count(platform, "cdg"), count(platform, "was")), (1, 1));
 }
 
 fn what_cannot_be_is_refused_with_a_reason(platform: &Platform) {
     let before = (running(platform), instances(platform));
     for (arguments, code, says) in [
-        (&["scale", "shop/web", "fra=9"][..], 2, "between 1 and 5 instances in fra"),
-        (&["scale", "shop/web", "sin=1"], 2, "only in fra, was"),
-        (&["scale", "shop/none", "fra=1"], 1, "it has web"),
-        (&["scale", "shop/web", "fra"], 2, "REGION=N"),
-        (&["scale", "shop", "fra=1"], 2, "APP/SERVICE"),
+        (&["scale", "shop/web", "cdg=9"][..], 2, "between 1 and 5 instances in cdg"),
+        (&["scale", "shop/web", "sin=1"], 2, "only in cdg, was"),
+        (&["scale", "shop/none", "cdg=1"], 1, "it has web"),
+        (&["scale", "shop/web", "cdg"], 2, "REGION=N"),
+        (&["scale", "shop", "cdg=1"], 2, "APP/SERVICE"),
         (&["deploy", "--revision", "99", "shop/web"], 1, "1, 2, 3"),
         (&["deploy", "--revision", "x", "shop/web"], 2, "atoll revisions"),
         (&["deploy", "--revision", "1", "none/web"], 1, "no app `none`"),
@@ -158,7 +158,7 @@ fn one_that_fails_now_is_rolled_back(platform: &Platform) {
     fs::write(&gate, "").unwrap();
     let write = |mood: &str| {
         let text = format!(
-            "manifest = 1\napp = \"moody\"\n[regions]\nfra = {{ min = 1, max = 3 }}\n[service.web]\n\
+            "manifest = 1\napp = \"moody\"\n[regions]\ncdg = {{ min = 1, max = 3 }}\n[service.web]\n\
              run = [\"./moody\", \"web\", \"--listen\", \"127.0.0.1:$PORT\"]\npublic = true\ndrain = \"1s\"\n\
              [service.web.env]\nMOOD = \"{mood}\"\n"
         );

@@ -47,7 +47,7 @@ fn earlier_revisions_stay_while_they_are_needed() {
 }
 
 fn running_version(version: u32) -> Platform {
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     deploy(&platform, version, "", "");
     platform
 }
@@ -58,7 +58,7 @@ fn manifest(version: u32, env: &str, more: &str) -> String {
 app = "shop"
 
 [regions]
-fra = {{ min = 3 }}
+cdg = {{ min = 3 }}
 
 [service.web]
 run = ["python3", "app.py"]
@@ -135,11 +135,11 @@ fn one_that_fails_is_undone(platform: &Platform, load: &Load) {
 fn a_good_one_takes_over_while_control_restarts(platform: &Platform) {
     let steps = "[service.web.release]\nstrategy = \"canary\"\nsteps = [\"20% 3s\", \"60% 3s\"]\n";
     deploy(platform, 3, "", steps);
-    let held = platform.hold_down("fra1-control", Signal::KILL);
+    let held = platform.hold_down("cdg1-control", Signal::KILL);
     let seen = versions(platform, 60);
     assert!(seen.len() == 2 && seen["3"] < 45, "the shares hold without control: {seen:?}");
     drop(held);
-    wait_until("control is back", SOON, || platform.atoll().run(&["nodes"]).code == 0);
+    wait_until("control is back", SOON, || platform.operator().run(&["nodes"]).code == 0);
     wait_for(platform, "promoted");
     wait_until("only one revision runs", SOON, || running(platform).len() == 1);
     only(platform, "3");

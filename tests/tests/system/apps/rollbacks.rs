@@ -10,7 +10,7 @@ const CANARY: &str =
 
 fn deploy(platform: &Platform, version: &str, more: &str) {
     let manifest = format!(
-        "manifest = 1\napp = \"shop\"\n[regions]\nfra = {{ min = 1 }}\n[service.web]\nrun = [\"python3\", \"app.py\"]\n\
+        "manifest = 1\napp = \"shop\"\n[regions]\ncdg = {{ min = 1 }}\n[service.web]\nrun = [\"python3\", \"app.py\"]\n\
          files = [\"app.py\"]\npublic = true\ndrain = \"1s\"\nmin_healthy_time = \"0s\"\nenv = {{ VERSION = \"{version}\" }}\n{more}"
     );
     let folder = platform.manifest("shop", &manifest);
@@ -32,7 +32,7 @@ fn ask(platform: &Platform, path: &str) -> (String, bool) {
 #[test]
 fn an_incident_ends_with_the_good_version_also_in_the_cache() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     deploy(&platform, "good", "");
     assert_eq!(ask(&platform, "/cached/early").0, "good");
     deploy(&platform, "bad", "");
@@ -56,7 +56,7 @@ fn an_incident_ends_with_the_good_version_also_in_the_cache() {
 #[test]
 fn a_canary_s_cached_responses_reach_its_share_alone() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let of_canary = |version: &str| (0..60).filter(|_| ask(&platform, "/cached/a").0 == version).count();
     let order = |action: &str| platform.atoll().run(&["release", action, "shop/web"]).expect_code(0);
     deploy(&platform, "1", CANARY);
@@ -85,7 +85,7 @@ fn a_canary_s_cached_responses_reach_its_share_alone() {
 #[test]
 fn the_manifest_of_init_deploys_edits_rolls_back_and_publishes_no_secret() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let folder = platform.scratch("site");
     let write = |name: &str, text: &str| {
         std::fs::create_dir_all(folder.join(name).parent().unwrap()).unwrap();

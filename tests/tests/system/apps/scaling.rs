@@ -38,7 +38,7 @@ const MANIFEST: &str = r#"manifest = 1
 app = "naps"
 
 [regions]
-fra = { min = 0, max = 4 }
+cdg = { min = 0, max = 4 }
 
 [service.web]
 run = ["$PYTHON", "app.py"]
@@ -51,14 +51,14 @@ sleep = { after = "2s" }
 run = ["sleep", "100000"]
 port = false
 min_healthy_time = "1s"
-regions = { fra = { min = 1, max = 3 } }
+regions = { cdg = { min = 1, max = 3 } }
 scale = { queue = { length = ["cat", "$QUEUE"], each = 10 } }
 "#;
 
 #[test]
 fn services_sleep_and_grow_by_themselves() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let python = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output().unwrap();
     let python = String::from_utf8(python.stdout).unwrap();
     let queue = platform.scratch("queue").join("length");
@@ -128,11 +128,11 @@ impl Napping<'_> {
 
     fn sleeps_on_while_the_host_restarts(&self) {
         self.wait_for_sleep();
-        let host = self.platform.node("fra1", "host");
+        let host = self.platform.node("cdg1", "host");
         let before = self.instances("web").len();
         let status = Command::new("kill").args(["-KILL", &host.pid.to_string()]).status().unwrap();
         assert!(status.success());
-        wait_until("the host is back", PATIENCE, || self.platform.node("fra1", "host").pid != host.pid);
+        wait_until("the host is back", PATIENCE, || self.platform.node("cdg1", "host").pid != host.pid);
         self.wait_for_sleep();
         assert_eq!(self.instances("web").len(), before);
         assert_eq!(self.platform.curl(&self.edge, "naps", "/0").run().status, 200);

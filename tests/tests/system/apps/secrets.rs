@@ -15,7 +15,7 @@ const KEY: &[u8] = b"\x00\xffbinary-tls-key\n\n";
 #[test]
 fn secrets_reach_who_uses_them_and_nobody_else() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let folder = platform.manifest("vault", &manifest());
     a_missing_secret_fails_the_deploy_at_once(&platform, &folder);
     keep(&platform, &["DB_URL"], format!("{FIRST}\n").as_bytes());
@@ -33,7 +33,7 @@ fn secrets_reach_who_uses_them_and_nobody_else() {
 fn manifest() -> String {
     let script = "[ \"$$DB_URL\" != wrong ] || exit 3; d=$$(mktemp -d); printf %s \"$$DB_URL\" > $$d/url; \
                   cat \"$$TLS_KEY\" > $$d/key; exec python3 -m http.server --bind 127.0.0.1 -d $$d $$PORT";
-    program_manifest("vault", "fra", &["/bin/sh", "-c", script])
+    program_manifest("vault", "cdg", &["/bin/sh", "-c", script])
         + "\n[service.web.env]\nDB_URL = { secret = \"DB_URL\" }\nTLS_KEY = { secret = \"tls.key\", as = \"file\" }\n"
 }
 
@@ -97,7 +97,7 @@ fn values_are_nowhere_else(platform: &Platform) {
     {
         assert!(!has_one(platform.api(path).to_string().as_bytes()), "{path}");
     }
-    let audit = platform.atoll().run(&["audit"]).expect_code(0).stdout;
+    let audit = platform.admin().run(&["audit"]).expect_code(0).stdout;
     assert!(audit.contains("DB_URL") && !has_one(audit.as_bytes()), "{audit}");
     let mut found = Vec::new();
     let mut folders = vec![platform.data()];

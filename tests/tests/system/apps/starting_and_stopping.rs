@@ -19,7 +19,7 @@ open(os.environ["VOLUME_DATA"] + "/finished", "w")
 /// The shell ends at SIGTERM, and does not wait for the worker. The slow program needs longer than its check's grace.
 const MANIFEST: &str = r#"manifest = 1
 app = "jobs"
-regions = { fra = { min = 1 } }
+regions = { cdg = { min = 1 } }
 
 [service.patient]
 run = ["sh", "-c", "python3 worker.py 6; true"]
@@ -37,7 +37,7 @@ stop_timeout = "500ms"
 [service.slow]
 run = ["sh", "-c", "sleep 2; exec python3 -m http.server --bind 127.0.0.1 $PORT"]
 public = true
-regions = { fra = { min = 0, max = 1 } }
+regions = { cdg = { min = 0, max = 1 } }
 sleep = { after = "3s", hold = "50s" }
 check = [{ kind = "tcp", grace = "200ms" }]
 "#;
@@ -45,7 +45,7 @@ check = [{ kind = "tcp", grace = "200ms" }]
 #[test]
 fn programs_get_their_time_and_a_kill_is_reported() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let folder = platform.manifest("jobs", MANIFEST);
     fs::write(folder.join("worker.py"), WORKER).unwrap();
     platform.deploy(&folder);

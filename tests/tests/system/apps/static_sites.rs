@@ -12,7 +12,7 @@ const SITE: &str = "manifest = 1\napp = \"site\"\n[service.web]\nstatic = \"dist
 const MIXED: &str = r#"spa = true
 [service.api]
 run = ["python3", "-m", "http.server", "$PORT", "-b", "127.0.0.1"]
-regions = { fra = { min = 1 } }
+regions = { cdg = { min = 1 } }
 min_healthy_time = "0s"
 [[host]]
 [[host.route]]
@@ -63,7 +63,7 @@ fn video() -> Vec<u8> {
 #[test]
 fn edges_serve_a_site_without_instances() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     let site = Site { folder: platform.manifest("site", SITE), platform };
     let unbuilt = site.platform.atoll().run_in(&site.folder, &["deploy"]).expect_code(2);
     assert!(unbuilt.stderr.contains("there is no folder `dist`"), "{unbuilt:?}");
@@ -156,7 +156,7 @@ fn a_deploy_keeps_the_assets_of_open_pages(site: &Site) {
 }
 
 fn control_is_not_needed(site: &Site) {
-    let down = site.platform.hold_down("fra1-control", Signal::TERM);
+    let down = site.platform.hold_down("cdg1-control", Signal::TERM);
     site.platform.restart("was1-edge", Signal::KILL);
     wait_until("the edge is back", SOON, || site.ask(1, "/", &[]).status == 200);
     assert_eq!((site.get("/cold/a.txt"), site.get("/assets/one.js").0), (ok("cold"), 200));

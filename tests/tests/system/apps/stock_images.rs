@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
-const HEAD: &str = "manifest = 1\nregions = { fra = { min = 1 } }\n";
+const HEAD: &str = "manifest = 1\nregions = { cdg = { min = 1 } }\n";
 const STOCK: &str = r#"app = "stock"
 [service.web]
 image = "nginx"
@@ -51,11 +51,11 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
 "#;
 
 #[test]
-#[ignore = "needs the stock images: tests/images/run"]
+#[ignore = "builds the stock images: tests/schedule has its tier"]
 fn stock_images_run_as_under_docker_run() {
-    require!("basics");
+    require!("basics", "root", "containers", "busybox");
     let Some(engine) = Engine::with_stock_images() else { return };
-    let platform = Platform::start(engine.options(&["fra"]));
+    let platform = Platform::start(engine.options(&["cdg"]));
     let folder = platform.manifest("stock", &format!("{HEAD}{STOCK}"));
     fs::create_dir(folder.join("site")).unwrap();
     fs::write(folder.join("site/index.html"), "mounted").unwrap();

@@ -18,7 +18,7 @@ TEXT = "${HOME} $$ $${secret:db-password}"
 #[test]
 fn every_command_of_a_service_gets_the_same_values() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let (atoll, text) = (platform.atoll(), manifest());
     let folder = platform.manifest("vault", &text);
     let refused = atoll.run_in(&folder, &["deploy"]).expect_code(2).stderr;
@@ -51,7 +51,7 @@ fn manifest() -> String {
                   exec python3 -m http.server --bind 127.0.0.1 -d $$d $LISTEN";
     let release =
         format!("[ $ATOLL_APP != vault ] || [ \"$$(printenv DATABASE_URL | cksum)\" = '{}' ]", checksum());
-    let program = program_manifest("vault", "fra", &["/bin/sh", "-c", script]);
+    let program = program_manifest("vault", "cdg", &["/bin/sh", "-c", script]);
     format!("{program}release_command = [\"/bin/sh\", \"-c\", {release:?}]\n{VARIABLES}")
 }
 

@@ -4,7 +4,7 @@ use atoll_testkit::{Load, LoadReport, Options, Platform, processes, require, wai
 use atoll_tests::shop_manifest;
 use std::time::Duration;
 
-const REGIONS: [&str; 2] = ["fra", "was"];
+const REGIONS: [&str; 2] = ["cdg", "was"];
 const PER_SECOND: u32 = 60;
 const WHOLE_AGAIN: Duration = Duration::from_secs(60);
 
@@ -12,7 +12,7 @@ const WHOLE_AGAIN: Duration = Duration::from_secs(60);
 fn requests_do_not_notice() {
     require!("basics");
     let platform = Platform::start(Options::regions(&REGIONS));
-    let folder = platform.manifest("shop", &shop_manifest("shop", &[("fra", 2), ("was", 2)]));
+    let folder = platform.manifest("shop", &shop_manifest("shop", &[("cdg", 2), ("was", 2)]));
     platform.deploy(&folder);
 
     let report = under_load(&platform, || redeploy(&platform));
@@ -51,7 +51,7 @@ fn under_load(platform: &Platform, work: impl FnOnce()) -> LoadReport {
 
 fn redeploy(platform: &Platform) {
     let before: Vec<u64> = instance_pids(platform);
-    let text = shop_manifest("shop", &[("fra", 2), ("was", 2)]) + "\n[service.web.env]\nCHANGED = \"1\"\n";
+    let text = shop_manifest("shop", &[("cdg", 2), ("was", 2)]) + "\n[service.web.env]\nCHANGED = \"1\"\n";
     platform.deploy(&platform.manifest("shop", &text));
     wait_until("the old instances are gone", WHOLE_AGAIN, || {
         let now = instance_pids(platform);
@@ -100,10 +100,10 @@ fn kill_a_sidecar(platform: &Platform) {
 }
 
 fn kill_a_node(platform: &Platform, role: &str) {
-    let killed = platform.node("fra1", role);
+    let killed = platform.node("cdg1", role);
     processes::kill(killed.pid);
     wait_until(&format!("the {role} is started again"), WHOLE_AGAIN, || {
-        let now = platform.node("fra1", role).pid;
+        let now = platform.node("cdg1", role).pid;
         now != killed.pid && now != 0
     });
     let (_, said) = platform.said();

@@ -31,8 +31,8 @@ impl Drop for Store {
 
 #[test]
 fn backups_bring_data_back_after_mistakes_and_losses() {
-    require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    require!("basics", "node-clients");
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let (manifest, folder) = deploy_diary(&platform);
     let edge = platform.edges().remove(0);
     let run = |words: &[&str], code: i32| platform.atoll().run(words).expect_code(code);
@@ -100,9 +100,9 @@ fn in_an_object_store(platform: &Platform, visit: &dyn Fn() -> String) {
     let with_key = |id: &str| {
         let text = format!("[default]\naws_access_key_id = {id}\naws_secret_access_key = S3RVER\n");
         fs::write(&credentials, text).unwrap();
-        platform.restart("fra1-control", Signal::TERM);
+        platform.restart("cdg1-control", Signal::TERM);
     };
-    use_bucket(&platform.data().join("nodes/fra1-control.toml"), &port, &credentials);
+    use_bucket(&platform.data().join("nodes/cdg1-control.toml"), &port, &credentials);
     with_key("UNKNOWN");
     let refused = run(&["backups", "create", "diary/web"], 1);
     assert!(refused.stderr.contains("403"), "{refused:?}");

@@ -9,7 +9,7 @@ use std::time::Duration;
 const SOON: Duration = Duration::from_secs(60);
 const APP: &str = r#"manifest = 1
 app = "data"
-regions.fra.min = 1
+regions.cdg.min = 1
 [service.web]
 run = ["sleep", "3600"]
 port = false
@@ -85,7 +85,7 @@ const EXPECTED: [(&str, [u64; 2]); 15] = [
 #[test]
 fn commands_are_counted_and_postgresql_is_routed_by_name() {
     require!("basics", "root", "namespaces", "postgresql", "redis");
-    let platform = Platform::start(Options::regions(&["fra"]).arguments(&["--sandbox"]));
+    let platform = Platform::start(Options::regions(&["cdg"]).arguments(&["--sandbox"]));
     let [redis, shared] = [free_port(), free_port()].map(|port| port.to_string());
     let text = APP.to_owned() + &["one", "two"].map(|name| DATABASE.replace("NAME", name)).concat();
     let folder =
@@ -113,9 +113,9 @@ fn commands_of_services(platform: &Platform) {
         println!("{counted:?}");
         EXPECTED.iter().all(|(command, counts)| counted.get(*command).unwrap_or(&[0, 0]) == counts)
     });
-    let metrics = Curl::new(format!("http://{}/metrics", platform.node("fra1", "host").admin)).run().text();
+    let metrics = Curl::new(format!("http://{}/metrics", platform.node("cdg1", "host").admin)).run().text();
     assert!(
-        metrics.contains(r#"service="one",region="fra",route="UPDATE",caller="data/web",class="2xx"} 150"#),
+        metrics.contains(r#"service="one",region="cdg",route="UPDATE",caller="data/web",class="2xx"} 150"#),
         "{metrics}"
     );
     assert!(!(metrics + &atoll(&["endpoints", "data"]).stdout).to_lowercase().contains("hunter2"));

@@ -150,22 +150,22 @@ fn sandboxed_databases_are_restored_with_every_committed_row() {
 }
 
 #[test]
-#[ignore = "needs the stock images: tests/images/run"]
+#[ignore = "builds the stock images: tests/schedule has its tier"]
 fn databases_in_containers_are_restored_with_every_committed_row() {
-    require!("basics", "postgresql", "redis", "namespaces");
+    require!("basics", "postgresql", "redis", "namespaces", "root", "containers", "busybox");
     let Some(engine) = containers::Engine::with_stock_images() else { return };
-    restore_under_load(engine.options(&["fra", "was"]), &DATABASES[..2], true);
+    restore_under_load(engine.options(&["cdg", "was"]), &DATABASES[..2], true);
 }
 
 fn without_engine() -> Options {
-    Options::regions(&["fra", "was"]).arguments(&["--engine", "unix:///nonexistent/podman.sock"])
+    Options::regions(&["cdg", "was"]).arguments(&["--engine", "unix:///nonexistent/podman.sock"])
 }
 
 fn restore_under_load(options: Options, databases: &[Database], has_images: bool) {
     let platform = Platform::start(options);
     let (atoll, folder) = (platform.atoll(), shop(&platform));
     for Database { kind, variable, .. } in databases {
-        let add = ["add", kind, "--name", kind, "--variable", variable, "--region", "fra", "-o", "json"];
+        let add = ["add", kind, "--name", kind, "--variable", variable, "--region", "cdg", "-o", "json"];
         let added = atoll.run_in(&folder, &add).expect_code(0).json();
         assert!(
             added["image"].is_string() == has_images && added["clients"] == serde_json::json!(["web"]),

@@ -45,7 +45,7 @@ impl Ledger {
     fn start(regions: &[&'static str], volume_keys: &str) -> Self {
         let platform = Platform::start(Options::regions(regions));
         let ledger = Self { marks: platform.scratch("marks"), platform, count: 0 };
-        let _deployed = ledger.deploy("fra", volume_keys).expect_code(0);
+        let _deployed = ledger.deploy("cdg", volume_keys).expect_code(0);
         ledger
     }
 
@@ -115,28 +115,28 @@ impl Ledger {
 #[test]
 fn a_drain_takes_volumes_along_and_no_request_fails() {
     require!("basics");
-    let mut ledger = Ledger::start(&["fra"], "");
-    let (id, old) = (ledger.id(), ledger.folder_on("fra1-host"));
-    let alone = ledger.run(&["drain", "fra1-host", "--move-volumes"]).expect_code(1);
+    let mut ledger = Ledger::start(&["cdg"], "");
+    let (id, old) = (ledger.id(), ledger.folder_on("cdg1-host"));
+    let alone = ledger.platform.operator().run(&["drain", "cdg1-host", "--move-volumes"]).expect_code(1);
     assert!(alone.stderr.contains("no other host") && !alone.stderr.contains("can be stopped"), "{alone:?}");
-    let _host = ExtraHost::join(&ledger.platform, "fra1-other");
-    let drained = ledger.run(&["drain", "fra1-host", "--move-volumes"]).expect_code(0);
+    let _host = ExtraHost::join(&ledger.platform, "cdg1-other");
+    let drained = ledger.platform.operator().run(&["drain", "cdg1-host", "--move-volumes"]).expect_code(0);
     assert!(drained.stderr.contains("with a pause of") && !drained.stderr.contains("WARNING"), "{drained:?}");
-    assert_eq!((ledger.id(), &ledger.volumes()["host"]), (id.clone(), &"fra1-other".into()));
+    assert_eq!((ledger.id(), &ledger.volumes()["host"]), (id.clone(), &"cdg1-other".into()));
     wait_until("the old copy is removed", PATIENCE, || !old.exists());
     assert!(ledger.run(&["volumes", "move", &id]).expect_code(1).stderr.contains("is drained"));
-    let _over = ledger.run(&["drain", "fra1-host", "--off"]).expect_code(0);
+    let _over = ledger.platform.operator().run(&["drain", "cdg1-host", "--off"]).expect_code(0);
     let back = wait_for("the host takes instances", PATIENCE, || {
         Some(ledger.run(&["volumes", "move", &id, "-o", "json"]))
             .filter(|moved| !moved.stderr.contains("is drained"))
     });
-    assert_eq!(back.expect_code(0).json()["to"], "fra1-host");
+    assert_eq!(back.expect_code(0).json()["to"], "cdg1-host");
 }
 
 #[test]
 fn an_instance_follows_its_volumes_to_another_region() {
     require!("basics");
-    let mut ledger = Ledger::start(&["fra", "was"], "");
+    let mut ledger = Ledger::start(&["cdg", "was"], "");
     let id = ledger.id();
     let _backed_up = ledger.platform.atoll().run(&["backups", "create", "ledger/web"]).expect_code(0);
     ledger.mark("broken-in-was", true);
@@ -145,13 +145,13 @@ fn an_instance_follows_its_volumes_to_another_region() {
         failed.stderr.contains("no such library") && failed.stderr.contains("is kept as volumes"),
         "{failed:?}"
     );
-    assert_eq!(wait_for("the old copy serves", PATIENCE, || ledger.try_write()), "fra");
+    assert_eq!(wait_for("the old copy serves", PATIENCE, || ledger.try_write()), "cdg");
     ledger.mark("broken-in-was", false);
 
     let moved = ledger.run(&["volumes", "move", &id, "--to", "was"]).expect_code(0);
-    assert!(moved.stderr.contains("runs in was in place of fra"), "{moved:?}");
+    assert!(moved.stderr.contains("runs in was in place of cdg"), "{moved:?}");
     // Neither manifest starts an instance without the data.
-    for (region, keys) in [("fra", "size = '1GiB'"), ("was", "")] {
+    for (region, keys) in [("cdg", "size = '1GiB'"), ("was", "")] {
         let _deployed = ledger.deploy(region, keys).expect_code(0);
         assert_eq!((ledger.write(), ledger.id()), ("was".to_owned(), id.clone()));
     }
@@ -163,12 +163,12 @@ fn an_instance_follows_its_volumes_to_another_region() {
 #[test]
 fn after_any_fault_the_old_copy_serves() {
     require!("basics");
-    let mut ledger = Ledger::start(&["fra", "was"], "");
+    let mut ledger = Ledger::start(&["cdg", "was"], "");
     let (id, copy) = (ledger.id(), ledger.folder_on("was1-host"));
     // As `atoll drain --move-volumes` leaves it: the reconciler places nothing there.
-    let _drained = ledger.run(&["drain", "fra1-host"]).expect_code(0);
+    let _drained = ledger.platform.operator().run(&["drain", "cdg1-host"]).expect_code(0);
     for is_stopping in [false, true] {
-        for victim in ["fra1-control", "fra1-host", "was1-host", "nobody"] {
+        for victim in ["cdg1-control", "cdg1-host", "was1-host", "nobody"] {
             ledger.mark("slow-stop", true);
             ledger.mark("stopping", false);
             wait_until("the move is accepted", PATIENCE, || {
@@ -188,7 +188,7 @@ fn after_any_fault_the_old_copy_serves() {
                 ledger.volumes()["latest_move"]["state"] == "failed"
             });
             ledger.mark("slow-stop", false);
-            assert_eq!(wait_for("the old copy serves", PATIENCE, || ledger.try_write()), "fra", "{victim}");
+            assert_eq!(wait_for("the old copy serves", PATIENCE, || ledger.try_write()), "cdg", "{victim}");
             wait_until("the new copy is removed", PATIENCE, || !copy.exists());
         }
     }
@@ -199,17 +199,17 @@ fn after_any_fault_the_old_copy_serves() {
 #[test]
 fn a_full_volume_stops_its_program_until_it_gets_more_room() {
     require!("basics");
-    let mut ledger = Ledger::start(&["fra"], "size = '20MiB'");
+    let mut ledger = Ledger::start(&["cdg"], "size = '20MiB'");
     ledger.write();
-    let too_small = ledger.deploy("fra", "size = '2MiB'").expect_code(3);
+    let too_small = ledger.deploy("cdg", "size = '2MiB'").expect_code(3);
     assert!(too_small.stderr.contains("volume `data` is full"), "{too_small:?}");
     ledger.write();
     let _cut_off = ledger.platform.curl(&ledger.platform.edges()[0], "ledger", "/fill").run();
     wait_until("the status says why", PATIENCE, || {
         ledger.platform.instances("ledger").iter().any(|instance| instance.to_string().contains("is full"))
     });
-    let written = fs::metadata(ledger.folder_on("fra1-host").join("data/log")).unwrap().len();
+    let written = fs::metadata(ledger.folder_on("cdg1-host").join("data/log")).unwrap().len();
     assert!(written < 300 << 20, "{written}");
-    let _deployed = ledger.deploy("fra", "size = '1GiB'").expect_code(0);
+    let _deployed = ledger.deploy("cdg", "size = '1GiB'").expect_code(0);
     ledger.write();
 }

@@ -35,7 +35,7 @@ fn counters(port: u16, web_env: &str) -> String {
         )
     };
     format!(
-        "manifest = 1\napp = \"count\"\n[regions]\nfra = {{ min = 1 }}\n{}{}[[tcp]]\nlisten = {port}\nto = \"db\"\n",
+        "manifest = 1\napp = \"count\"\n[regions]\ncdg = {{ min = 1 }}\n{}{}[[tcp]]\nlisten = {port}\nto = \"db\"\n",
         service("web", &format!("public = true\nenv = {{ {web_env} }}")),
         service("db", "protocol = \"tcp\""),
     )
@@ -57,7 +57,7 @@ fn meanwhile(platform: &Platform, folder: &Path, words: &[&str], mut each: impl 
 #[test]
 fn requests_and_connections_wait_while_volumes_change_hands() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let (edge, port) = (platform.edges().remove(0), free_port());
     let folder = platform.manifest("count", &counters(port, ""));
     fs::write(folder.join("counter.py"), COUNTER).unwrap();
@@ -99,7 +99,7 @@ fn volumes_in(platform: &Platform, state: &str) -> Vec<Value> {
 
 /// Stops the host with its instances, changes its data folder, and starts it again.
 fn with_stopped_host(platform: &Platform, change: impl FnOnce(&Path)) {
-    let name = platform.node("fra1", "host").name;
+    let name = platform.node("cdg1", "host").name;
     let held = platform.hold_down(&name, Signal::TERM);
     change(&platform.data().join("nodes").join(&name));
     drop(held);
@@ -108,7 +108,7 @@ fn with_stopped_host(platform: &Platform, change: impl FnOnce(&Path)) {
 #[test]
 fn a_host_that_has_lost_the_data_does_not_start_empty() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     deploy_diary(&platform);
     let edge = platform.edges().remove(0);
     let run = |words: &[&str], code: i32| platform.atoll().run(words).expect_code(code);
@@ -146,7 +146,7 @@ fn a_host_that_has_lost_the_data_does_not_start_empty() {
 
     // Only its owner's word lets it begin anew.
     let id = volumes_in(&platform, "used")[0]["id"].as_str().unwrap().to_owned();
-    let host = platform.node("fra1", "host").name;
+    let host = platform.node("cdg1", "host").name;
     fs::remove_dir_all(platform.data().join("nodes").join(&host).join("volumes").join(&id)).unwrap();
     atoll_testkit::processes::kill(
         u32::try_from(platform.instances("diary")[0]["pid"].as_u64().unwrap()).unwrap(),
@@ -156,18 +156,18 @@ fn a_host_that_has_lost_the_data_does_not_start_empty() {
     assert_eq!(wait_for("it begins without data", PATIENCE, serves).text(), "1");
 
     let id = volumes_in(&platform, "used")[0]["id"].as_str().unwrap().to_owned();
-    let removed = run(&["nodes", "remove", &host, "--yes"], 0);
-    assert!(removed.stderr.contains(&format!("volumes {id} of default/diary/web")), "{removed:?}");
+    let removed = platform.operator().run(&["nodes", "remove", &host, "--yes"]).expect_code(0);
+    assert!(removed.stderr.contains(&format!("volumes {id} of globex/diary/web")), "{removed:?}");
     assert_eq!(volumes_in(&platform, "missing")[0]["id"], id);
 }
 
 #[test]
 fn a_restore_of_control_rolls_instances_and_finds_younger_volumes() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let edge = platform.edges().remove(0);
     let deploy_shop = |page: &str| {
-        let manifest = "manifest = 1\napp = \"shop\"\n[regions]\nfra = { min = 1 }\n[service.web]\npublic = true\n\
+        let manifest = "manifest = 1\napp = \"shop\"\n[regions]\ncdg = { min = 1 }\n[service.web]\npublic = true\n\
              files = [\"page\"]\nrun = [\"sh\", \"-c\", \"sleep 1; exec python3 -m http.server --bind 127.0.0.1 $PORT\"]\n";
         let folder = platform.manifest("shop", manifest);
         fs::write(folder.join("page"), page).unwrap();
@@ -180,7 +180,7 @@ fn a_restore_of_control_rolls_instances_and_finds_younger_volumes() {
         platform.atoll().run_in(&scratch, &[&["control"], words, &same].concat()).expect_code(0)
     };
     deploy_shop("first");
-    control(&["backup"], &platform.data().join("nodes/fra1-control.toml"));
+    control(&["backup"], &platform.data().join("nodes/cdg1-control.toml"));
     deploy_shop("second");
     // Nothing runs on its volumes, so only their host knows of them.
     let (_, diary) = deploy_diary(&platform);
@@ -188,8 +188,8 @@ fn a_restore_of_control_rolls_instances_and_finds_younger_volumes() {
     let _deleted = platform.atoll().run(&["delete", "diary", "--yes"]).expect_code(0);
 
     // Control's disk is lost, but for the node's identity.
-    let held = platform.hold_down("fra1-control", Signal::KILL);
-    let folder = platform.data().join("nodes/fra1-control");
+    let held = platform.hold_down("cdg1-control", Signal::KILL);
+    let folder = platform.data().join("nodes/cdg1-control");
     fs::remove_file(folder.join("control.redb")).unwrap();
     fs::remove_dir_all(folder.join("gossip")).unwrap();
     control(&["restore", "--yes"], held.config_aside());

@@ -33,7 +33,7 @@ const MANIFEST: &str = r#"manifest = 1
 app = "diary"
 
 [regions]
-fra = { min = 1 }
+cdg = { min = 1 }
 
 [service.web]
 run = ["$PYTHON", "app.py"]
@@ -60,7 +60,7 @@ pub(crate) fn deploy_diary(platform: &Platform) -> (String, PathBuf) {
 #[test]
 fn data_outlives_instances_deploys_and_the_app() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let (manifest, folder) = deploy_diary(&platform);
     let edge = platform.edges().remove(0);
     let write = |text: &str| drop(platform.manifest("diary", text));

@@ -87,10 +87,10 @@ fn etcd_says_where_a_service_is() {
     let etcd = Etcd { folder: folder.path(), client: free_port(), peer: free_port() };
     let server = etcd.start();
     let root = etcd.close();
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let _set = platform.atoll().run_with(&["secrets", "set", "etcd"], b"open").expect_code(0);
     let manifest = format!(
-        "manifest = 1\napp = \"shop\"\n[regions]\nfra = {{ min = 1 }}\n[service.old]\npublic = true\n\
+        "manifest = 1\napp = \"shop\"\n[regions]\ncdg = {{ min = 1 }}\n[service.old]\npublic = true\n\
          discover = {{ etcd = {{ url = \"http://127.0.0.1:{}\", prefix = \"/shop/\", user = \"atoll\", \
          password = {{ secret = \"etcd\" }} }} }}\n",
         etcd.client
@@ -99,7 +99,7 @@ fn etcd_says_where_a_service_is() {
     assert!(deployed.stderr.contains("authentication failed"), "{}", deployed.stderr);
     let edge = &platform.edges()[0];
     let status = || platform.curl(edge, "shop", "/").run().status;
-    let explained = || explain(&platform, "default/shop/old");
+    let explained = || explain(&platform, "globex/shop/old");
     let _set = platform.atoll().run_with(&["secrets", "set", "etcd"], b"sesame").expect_code(0);
     wait_until("nothing is listed", SOON, || explained().contains("no key with this prefix"));
     etcd.put("/other/1", &format!("127.0.0.1:{second}"), Some(&root));
@@ -120,18 +120,18 @@ fn etcd_says_where_a_service_is() {
 #[test]
 fn an_owner_sees_why_discovery_fails_in_each_region_and_others_do_not() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     let (atoll, server) = (platform.atoll(), TcpListener::bind("127.0.0.1:0").unwrap());
     let file = platform.data().join("endpoints/ledger");
     fs::create_dir_all(file.parent().unwrap()).unwrap();
     fs::write(&file, "\u{feff}# the database\r\ninternal-host\r\n").unwrap();
-    let manifest = "manifest = 1\napp = \"shop\"\n[regions]\nfra = { min = 1 }\nwas = { min = 1 }\n\
+    let manifest = "manifest = 1\napp = \"shop\"\n[regions]\ncdg = { min = 1 }\nwas = { min = 1 }\n\
          [service.db]\ndiscover = { file = \"ledger\" }\nprotocol = \"tcp\"\n";
     let app = platform.manifest("shop", manifest);
     let cause = "ledger:2: the port is missing";
     let deployed = atoll.run_in(&app, &["deploy"]).expect_code(1).stderr;
     assert!(
-        ["fra", "was"].iter().all(|region| deployed.contains(&format!("{region}: @ledger: {cause}"))),
+        ["cdg", "was"].iter().all(|region| deployed.contains(&format!("{region}: @ledger: {cause}"))),
         "{deployed}"
     );
     for (command, code) in
@@ -141,8 +141,9 @@ fn an_owner_sees_why_discovery_fails_in_each_region_and_others_do_not() {
         assert!(shown.contains(cause) && !shown.contains("internal-host"), "{shown}");
     }
 
-    let _created = atoll.run(&["orgs", "create", "other"]).expect_code(0);
-    let token = atoll
+    let _created = platform.operator().run(&["orgs", "create", "other"]).expect_code(0);
+    let token = platform
+        .operator()
         .run(&["tokens", "api", "create", "them", "--org", "other", "--role", "admin"])
         .expect_code(0)
         .stdout;
@@ -163,7 +164,7 @@ fn an_owner_sees_why_discovery_fails_in_each_region_and_others_do_not() {
     let _repaired = atoll.run_in(&app, &["deploy"]).expect_code(0);
     let are_both = |state: &str| {
         let regions = platform.api("/v1/status/shop")["services"][0]["regions"].take();
-        ["fra", "was"].iter().all(|region| regions[region]["external"]["state"] == state)
+        ["cdg", "was"].iter().all(|region| regions[region]["external"]["state"] == state)
     };
     wait_until("both regions reach it", SOON, || are_both("healthy"));
     fs::write(&file, "# scaled to zero").unwrap();

@@ -47,7 +47,7 @@ fn serve() -> Arc<Server> {
 #[test]
 fn settings_for_instances_apply_to_endpoints() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let (first, second) = (serve(), serve());
     let service = |name: &str, keys: &str| {
         let (a, b) = (first.port, second.port);
@@ -56,7 +56,7 @@ fn settings_for_instances_apply_to_endpoints() {
         )
     };
     let manifest = [
-        "manifest = 1\napp = \"old\"\n[regions]\nfra = { min = 1 }\n",
+        "manifest = 1\napp = \"old\"\n[regions]\ncdg = { min = 1 }\n",
         &service("web", "balance = \"round-robin\"\noutlier = { consecutive_errors = 2 }"),
         &service("paths", "balance = \"ring-hash\""),
         &service("narrow", "concurrency = { hard = 1 }"),
@@ -100,7 +100,7 @@ retry = { on = ["503"], backoff = "1ms" }
 
     first.status.store(503, Ordering::Relaxed);
     (0..10).for_each(|_| assert_eq!(curl("old", "/retried").run().status, 200));
-    let gateway = platform.node("fra1", "gateway");
+    let gateway = platform.node("cdg1", "gateway");
     wait_until("the endpoint is ejected for this client", SOON, || {
         let _any = curl("old", "/").run();
         platform.metric(&gateway, "atoll_gateway_client_ejections_total") > 0.0

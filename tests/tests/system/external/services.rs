@@ -25,7 +25,7 @@ impl Drop for Server {
 fn postgres_programs() -> PathBuf {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let found = versions.map(|version| version.path().join("bin")).find(|bin| bin.join("initdb").exists());
-    found.expect("PostgreSQL is not installed: apt-get install postgresql")
+    found.expect("PostgreSQL is not installed")
 }
 
 /// Runs a program of PostgreSQL, which refuses to run as root.
@@ -34,14 +34,14 @@ fn postgres(program: &Path) -> Command {
         return Command::new(program);
     }
     let mut command = Command::new("setpriv");
-    command.args(["--reuid=postgres", "--regid=postgres", "--clear-groups", "--"]).arg(program);
+    command.args(["--reuid=65534", "--regid=65534", "--clear-groups", "--"]).arg(program);
     command
 }
 
 fn start_postgres(folder: &Path, port: u16) -> Server {
     let (bin, data) = (postgres_programs(), folder.join("data"));
     if rustix::process::geteuid().is_root() {
-        let made = Command::new("install").args(["-d", "-o", "postgres", "-m", "700"]).arg(&data).status();
+        let made = Command::new("install").args(["-d", "-o", "65534", "-m", "700"]).arg(&data).status();
         assert!(made.unwrap().success());
     }
     let made = postgres(&bin.join("initdb"))
@@ -85,11 +85,11 @@ fn ask(platform: &Platform, sql: &str) -> Ran {
     platform.run_in(&platform.edges()[0], "shop", &line)
 }
 
-/// What the gateway in `fra` knows of a cluster.
+/// What the gateway in `cdg` knows of a cluster.
 pub(crate) fn explain(platform: &Platform, cluster: &str) -> String {
     let explained = Command::new("curl")
         .args(["--silent", "--unix-socket"])
-        .arg(platform.data().join("nodes/fra1-gateway/admin.sock"))
+        .arg(platform.data().join("nodes/cdg1-gateway/admin.sock"))
         .arg(format!("http://localhost/explain?cluster={cluster}"))
         .output()
         .unwrap();
@@ -99,7 +99,7 @@ pub(crate) fn explain(platform: &Platform, cluster: &str) -> String {
 #[test]
 fn what_runs_elsewhere_is_called_and_made_public() {
     require!("basics", "postgresql");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     // Another user must get there.
     let folder = tempfile::Builder::new().prefix("atoll-outside-").tempdir_in("/var/tmp").unwrap();
     fs::set_permissions(folder.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
@@ -108,7 +108,7 @@ fn what_runs_elsewhere_is_called_and_made_public() {
     let web = start_web(folder.path(), web_port);
     let api = platform.dev_json()["api"].as_str().unwrap().trim_start_matches("http://").to_owned();
     let manifest = format!(
-        "manifest = 1\napp = \"shop\"\n[regions]\nfra = {{ min = 1 }}\nwas = {{ min = 1 }}\n\
+        "manifest = 1\napp = \"shop\"\n[regions]\ncdg = {{ min = 1 }}\nwas = {{ min = 1 }}\n\
          [service.web]\nrun = {}\npublic = true\ncalls = [\"db\"]\nregions = {{ was = {{ min = 0, max = 0 }} }}\n\
          [service.db]\nendpoints = [\"localhost:{db_port}\"]\nwhere = \"region = was\"\nprotocol = \"tcp\"\n\
          [service.old]\nendpoints = [\"127.0.0.1:{dead_port}\", \"127.0.0.1:{web_port}\"]\npublic = true\n\
@@ -145,7 +145,7 @@ fn what_runs_elsewhere_is_called_and_made_public() {
     assert!((0..20).all(|_| old("/").status == 200), "the endpoint that is down gets nothing");
     let own = platform.curl(edge, "own--shop", "/v1/apps").run();
     assert_eq!(own.status, 503, "the platform itself is no endpoint: {own:?}");
-    let explain = || explain(&platform, "default/shop/old");
+    let explain = || explain(&platform, "globex/shop/old");
     let explained = explain();
     assert!(explained.contains(&dead_port.to_string()) && explained.contains("refused"), "{explained}");
     drop(web);
@@ -182,7 +182,7 @@ fn dns_says_where_a_service_is() {
     let web = start_web(folder.path(), first);
     let records = format!("_web._tcp SRV 10 1 {first} ns\n_web._tcp SRV 20 1 {second} ns\n");
     let (platform, bind) = with_bind(&[], &Bind::open_zone("example.test"), &records);
-    let manifest = "manifest = 1\napp = \"shop\"\n[regions]\nfra = { min = 1 }\n\
+    let manifest = "manifest = 1\napp = \"shop\"\n[regions]\ncdg = { min = 1 }\n\
          [service.old]\ndiscover = { dns = \"_web._tcp.example.test\" }\npublic = true\n";
     platform.deploy(&platform.manifest("shop", manifest));
     let edge = &platform.edges()[0];
@@ -241,13 +241,13 @@ fn a_service_outside_speaks_tls() {
         .stderr(fs::File::create(folder.path().join("log")).unwrap())
         .spawn();
     let _nginx = Server(nginx.unwrap());
-    let mut platform = Platform::prepare(Options::regions(&["fra"]));
+    let mut platform = Platform::prepare(Options::regions(&["cdg"]));
     platform.environment("SSL_CERT_FILE", folder.path().join("known.pem").to_str().unwrap());
     platform.start_dev();
     platform.wait_until_ready();
     let manifest = |protocol: &str| {
         format!(
-            "manifest = 1\napp = \"shop\"\n[regions]\nfra = {{ min = 1 }}\n\
+            "manifest = 1\napp = \"shop\"\n[regions]\ncdg = {{ min = 1 }}\n\
              [service.old]\nendpoints = [\"https://localhost:{port}\"]\npublic = true\nprotocol = \"{protocol}\"\n\
              [service.strange]\nendpoints = [\"https://localhost:{strange_port}\"]\npublic = true\n"
         )
@@ -272,7 +272,7 @@ fn a_service_outside_speaks_tls() {
     let refused = platform.curl(edge, "strange--shop", "/protocol").run();
     let why = refused.header("proxy-status").unwrap_or_default();
     assert!(refused.status == 502 && why.contains("tls_certificate_error"), "{refused:?}");
-    let log = fs::read_to_string(platform.data().join("logs/fra1-gateway.log")).unwrap();
+    let log = fs::read_to_string(platform.data().join("logs/cdg1-gateway.log")).unwrap();
     assert!(log.contains("UnknownIssuer"), "the log names the cause");
     with_secrets(&platform, folder.path(), port, closed_port);
 }
@@ -291,7 +291,7 @@ fn with_secrets(platform: &Platform, folder: &Path, port: u16, closed_port: u16)
         "[{{ to = \"https://localhost:{port}\", bearer = {{ secret = \"key\" }}, headers = {{ X-Key = {{ secret = \"key\" }} }} }}]"
     );
     let manifest = format!(
-        "manifest = 1\napp = \"safe\"\n[regions]\nfra = {{ min = 1 }}\n\
+        "manifest = 1\napp = \"safe\"\n[regions]\ncdg = {{ min = 1 }}\n\
          [service.closed]\nendpoints = [\"127.0.0.1:{closed_port}\"]\npublic = true\n\
          [service.closed.tls]\nca = {{ secret = \"ca\" }}\ncert = {{ secret = \"client\" }}\nname = \"localhost\"\n\
          [service.near]\nrun = {0}\npublic = true\negress = {ways}\n\
@@ -353,14 +353,14 @@ fn start_tls(folder: &Path, port: u16) -> Server {
 #[test]
 fn a_service_gets_out_to_where_it_may() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let folder = tempfile::tempdir().unwrap();
     let (web, tls, other) = (free_port(), free_port(), free_port());
     let _servers =
         [start_web(folder.path(), web), start_tls(folder.path(), tls), start_web(folder.path(), other)];
     let api = platform.dev_json()["api"].as_str().unwrap().trim_start_matches("http://").to_owned();
     let manifest = format!(
-        "manifest = 1\napp = \"out\"\n[regions]\nfra = {{ min = 1 }}\n[service.web]\nrun = {}\npublic = true\n\
+        "manifest = 1\napp = \"out\"\n[regions]\ncdg = {{ min = 1 }}\n[service.web]\nrun = {}\npublic = true\n\
          egress = [\"localhost:{web}\", \"localhost:{tls}\", \"{api}\"]\n",
         probe_words()
     );

@@ -35,9 +35,9 @@ const NOT_WELL: [&str; 12] = [
 
 #[test]
 fn every_answer_is_described() {
-    require!("basics");
+    require!("basics", "schemathesis");
     let Some(schemathesis) = atoll_tests::schemathesis() else { return };
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["fra", "was"]).as_operator());
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
     let folder = platform.scratch("contract");
     let (known, seen) = (folder.join("known.json"), folder.join("seen.json"));

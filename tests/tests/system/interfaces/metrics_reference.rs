@@ -41,11 +41,11 @@ fn the_metrics_reference_is_current() {
     // It never answers; having a collector is enough for the exporter's metrics.
     let collector = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", collector.local_addr().unwrap());
-    let mut platform = Platform::prepare(Options::regions(&["fra"]).arguments(&["--otlp", &url]));
+    let mut platform = Platform::prepare(Options::regions(&["cdg"]).arguments(&["--otlp", &url]));
     platform.environment("ATOLL_LOG", "info,atoll_process::metrics=trace");
     platform.start_dev();
     platform.wait_until_ready();
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
     let nodes = platform.nodes();
     let with_role = |role: &str| nodes.iter().find(|node| node.roles == [role]).unwrap();
     wait_until("the edge has counted a request", Duration::from_secs(30), || {

@@ -16,8 +16,8 @@ const SOON: Duration = Duration::from_secs(20);
 
 #[test]
 fn the_cli_as_it_is_typed() {
-    require!("basics", "script");
-    let platform = Platform::start(Options::regions(&["fra", "was"]).arguments(&["--demo"]));
+    require!("basics", "script", "clients");
+    let platform = Platform::start(Options::regions(&["fra", "was"]).as_operator().arguments(&["--demo"]));
     continuous_integration_has_no_home(&platform);
     tables_fit_a_terminal(&platform);
     ids_are_known_by_how_they_begin(&platform);
@@ -36,7 +36,7 @@ fn the_cli_as_it_is_typed() {
 #[test]
 fn a_port_that_another_program_takes_meanwhile_is_no_obstacle() {
     require!("basics", "script");
-    let mut platform = Platform::prepare(Options::regions(&["fra"]));
+    let mut platform = Platform::prepare(Options::regions(&["fra"]).as_operator());
     platform.start_dev();
     // Written before control starts; the gateway comes after that.
     let file = platform.data().join("nodes/fra1-gateway.toml");

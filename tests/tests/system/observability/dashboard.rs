@@ -6,28 +6,28 @@ use std::process::Command;
 
 #[test]
 fn the_dashboard_works_in_a_browser() {
-    require!("basics", "chromium");
-    run_script("checks.js", Options::regions(&["fra", "sin"]));
+    require!("basics", "chromium", "node-clients");
+    run_script("checks.js", Options::regions(&["fra", "sin"]).as_operator());
 }
 
 #[test]
 fn the_dashboard_manages_an_app() {
-    require!("basics", "chromium");
-    run_script("smoke.js", Options::regions(&["fra"]));
+    require!("basics", "chromium", "node-clients");
+    run_script("smoke.js", Options::regions(&["fra"]).as_operator());
 }
 
 #[test]
 #[ignore = "takes minutes: most actions wait for a deploy"]
 fn every_action_works_at_both_widths() {
-    require!("basics", "chromium", "pebble");
-    run_script("actions.js", Options::regions(&["fra", "sin", "was"]).arguments(&["--acme"]));
+    require!("basics", "chromium", "pebble", "node-clients");
+    run_script("actions.js", Options::regions(&["fra", "sin", "was"]).as_operator().arguments(&["--acme"]));
 }
 
 #[test]
 #[ignore = "takes minutes: history is kept by the minute"]
 fn an_incident_is_explained_after_control_restarts() {
-    require!("basics", "chromium", "root", "namespaces");
-    run_script("incident.js", Options::regions(&["fra", "sin"]).arguments(&["--sandbox"]));
+    require!("basics", "chromium", "root", "namespaces", "node-clients");
+    run_script("incident.js", Options::regions(&["fra", "sin"]).as_operator().arguments(&["--sandbox"]));
 }
 
 fn run_script(name: &str, options: Options) {

@@ -22,7 +22,7 @@ use std::time::Duration;
 use webhook::Webhook;
 
 const SOON: Duration = Duration::from_secs(60);
-const CONTROL: &str = "fra1-control";
+const CONTROL: &str = "cdg1-control";
 const DOMAIN: &str = "www.shop.example";
 
 /// `severity check subject`
@@ -46,7 +46,7 @@ struct Watched {
 
 #[test]
 fn faults_are_found_and_told_once() {
-    require!("basics", "faketime");
+    require!("basics", "bind", "dig", "prometheus", "faketime");
     let watched = Watched::start();
     watched.deliveries_can_be_tried();
     watched.a_certificate_ends_while_the_webhook_is_down();
@@ -69,7 +69,7 @@ fn faults_are_found_and_told_once() {
 impl Watched {
     fn start() -> Self {
         let dns = SocketAddr::from(([127, 0, 0, 1], free_port()));
-        let mut platform = Platform::prepare(Options::regions(&["fra"]));
+        let mut platform = Platform::prepare(Options::regions(&["cdg"]).as_operator());
         Disks::under(&mut platform);
         platform.start_dev();
         platform.wait_until_ready();
@@ -87,7 +87,7 @@ impl Watched {
         let config = platform.data().join(format!("nodes/{CONTROL}.toml"));
         fs::write(&config, fs::read_to_string(&config).unwrap() + &section).unwrap();
         platform.restart(CONTROL, Signal::TERM);
-        let manifest = shop_manifest_with_api("shop", &[("fra", 1)])
+        let manifest = shop_manifest_with_api("shop", &[("cdg", 1)])
             .replace("public = true", "public = true\ncalls = ['api']");
         platform.deploy(&platform.manifest("shop", &manifest));
         Self { platform, webhook, resolver }
@@ -188,7 +188,7 @@ impl Watched {
             for start in ["ok certificate", "ok instances", "ok dns", "error error-rate"] {
                 assert_eq!(find(&report, start).is_some(), sees_shop, "{start}: {report}");
             }
-            assert!(!report.to_string().contains("fra1"), "{report}");
+            assert!(!report.to_string().contains("cdg1"), "{report}");
         }
         let refused = with_token("wrong").run(&["doctor", "-o", "json"]).expect_code(7);
         assert!(find(&refused.json(), "error token").is_some());
@@ -197,7 +197,7 @@ impl Watched {
     fn an_edge_has_trouble(&self) {
         let platform = &self.platform;
         // Control writes no such record, so the test signs one with control's key.
-        let control = RogueNode::with_keys_of(&platform.data().join("nodes/fra1-control/identity")).unwrap();
+        let control = RogueNode::with_keys_of(&platform.data().join("nodes/cdg1-control/identity")).unwrap();
         let bad = Claim {
             owner: "control",
             kind: Kind::CLUSTER,
@@ -205,44 +205,44 @@ impl Watched {
             key: "default/shop/web",
             body: vec![0xff],
         };
-        control.tell(platform.setting("fra1-edge", "gossip", "listen").parse().unwrap(), &bad).unwrap();
-        self.fires("error records fra1-edge", "cluster/default/shop/web");
+        control.tell(platform.setting("cdg1-edge", "gossip", "listen").parse().unwrap(), &bad).unwrap();
+        self.fires("error records cdg1-edge", "cluster/default/shop/web");
 
-        let pid = platform.node_named("fra1-edge").pid;
+        let pid = platform.node_named("cdg1-edge").pid;
         let (process, usual) = (Pid::from_raw(pid.cast_signed()), getrlimit(Resource::Nofile));
         prlimit(process, Resource::Nofile, Rlimit { current: Some(3), ..usual }).unwrap();
-        self.fires("error open-files fra1-edge", "3 of 3");
-        self.finds("warning file-limit fra1-edge");
+        self.fires("error open-files cdg1-edge", "3 of 3");
+        self.finds("warning file-limit cdg1-edge");
         prlimit(process, Resource::Nofile, usual).unwrap();
     }
 
     /// Control's too: it can't store that alert, and sends it anyway.
     fn disks_fill_up(&self) {
-        for node in [CONTROL, "fra1-host"] {
+        for node in [CONTROL, "cdg1-host"] {
             self.platform.disk(node, Disk::Full);
             self.fires(&format!("error disk {node}"), "No space left");
         }
-        self.fires("error room fra", "fra1-host has a full");
-        for node in [CONTROL, "fra1-host"] {
+        self.fires("error room cdg", "cdg1-host has a full");
+        for node in [CONTROL, "cdg1-host"] {
             self.platform.disk(node, Disk::Good);
         }
-        self.tells("resolved error room fra");
-        assert_eq!(self.mails().matches("ERROR [disk] fra1-control").count(), 1);
+        self.tells("resolved error room cdg");
+        assert_eq!(self.mails().matches("ERROR [disk] cdg1-control").count(), 1);
     }
 
     fn a_gateway_is_misconfigured_and_then_gone(&self) {
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = silent.local_addr().unwrap();
-        self.platform.set("fra1-gateway", "gateway", "advertise", &format!("'{address}'"));
+        self.platform.set("cdg1-gateway", "gateway", "advertise", &format!("'{address}'"));
         let library = faketime();
         let environment = at_time(&library, "+3h");
-        let gateway = self.platform.run_in_place_of("fra1-gateway", &environment);
-        self.fires("error tunnel fra1-gateway", &format!("fra1-edge can't reach this gateway at {address}"));
-        self.fires("error clock fra1-gateway", "3 hours ahead");
+        let gateway = self.platform.run_in_place_of("cdg1-gateway", &environment);
+        self.fires("error tunnel cdg1-gateway", &format!("cdg1-edge can't reach this gateway at {address}"));
+        self.fires("error clock cdg1-gateway", "3 hours ahead");
         atoll_testkit::processes::kill(gateway.pid());
-        self.fires("error node fra1-gateway", "is gone");
+        self.fires("error node cdg1-gateway", "is gone");
         let _removed =
-            self.platform.atoll().run(&["nodes", "remove", "fra1-gateway", "--yes"]).expect_code(0);
-        self.tells("resolved error node fra1-gateway");
+            self.platform.atoll().run(&["nodes", "remove", "cdg1-gateway", "--yes"]).expect_code(0);
+        self.tells("resolved error node cdg1-gateway");
     }
 }

@@ -28,7 +28,7 @@ http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_fo
 
 fn manifest(version: &str) -> String {
     format!(
-        "manifest = 1\napp = \"night\"\n[regions]\nfra = {{ min = 1 }}\nwas = {{ min = 1 }}\n\
+        "manifest = 1\napp = \"night\"\n[regions]\ncdg = {{ min = 1 }}\nwas = {{ min = 1 }}\n\
          [service.web]\nrun = [\"/usr/bin/python3\", \"-c\", {WEB:?}]\npublic = true\nenv.VERSION = \"{version}\"\n"
     )
 }
@@ -59,7 +59,7 @@ fn wait_for_event(platform: &Platform, kind: &str, words: &str) -> Value {
 fn history(platform: &Platform, field: &str) -> Vec<u64> {
     let history = platform
         .atoll()
-        .run(&["history", "night/web", "--region", "fra", "-o", "json"])
+        .run(&["history", "night/web", "--region", "cdg", "-o", "json"])
         .expect_code(0)
         .json();
     history["series"][0]["points"]
@@ -73,14 +73,14 @@ fn history(platform: &Platform, field: &str) -> Vec<u64> {
 #[test]
 fn an_incident_can_be_read_afterwards() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     let (atoll, edge) = (platform.atoll(), &platform.edges()[0]);
     let folder = platform.manifest("night", &manifest("one"));
     commit(&folder);
     platform.deploy(&folder);
     wait_until("the edge's own region serves", SOON, || {
         atoll.run(&["explain", "https://night.localhost/", "-o", "json"]).json()["edges"][0]["explanation"]["chosen"]
-            == "fra"
+            == "cdg"
     });
     for path in ["/", "/fail", "/cached", "/cached", "/cached"] {
         assert_eq!(platform.curl(edge, "night", path).run().status, if path == "/fail" { 500 } else { 200 });
@@ -98,7 +98,7 @@ fn an_incident_can_be_read_afterwards() {
     wait_until("the crash is counted", SOON, || sums() == [6, 2, 2]);
     let region = ["was1-gateway", "was1-host"].map(|node| platform.hold_down(node, Signal::KILL));
     wait_for_event(&platform, "failover", "region was is unreachable");
-    platform.restart("fra1-control", Signal::TERM);
+    platform.restart("cdg1-control", Signal::TERM);
     drop(region);
     wait_for_event(&platform, "failover", "region was is back");
 
@@ -128,8 +128,11 @@ fn an_incident_can_be_read_afterwards() {
         [[false, true], [true, false], [true, true]]
     );
 
-    let _created = atoll.run(&["orgs", "create", "acme"]).expect_code(0);
-    let token = atoll.run(&["tokens", "api", "create", "ci", "--role", "deploy", "--org", "acme"]).stdout;
+    let _created = platform.operator().run(&["orgs", "create", "acme"]).expect_code(0);
+    let token = platform
+        .operator()
+        .run(&["tokens", "api", "create", "ci", "--role", "deploy", "--org", "acme"])
+        .stdout;
     let tenant = atoll.with_api(platform.dev_json()["api"].as_str().unwrap(), token.trim());
     for words in [["events", "night"], ["history", "night"], ["logs", failure["instance"].as_str().unwrap()]]
     {

@@ -14,7 +14,7 @@ const SHOP: &str = r#"manifest = 1
 app = "shop"
 
 [regions]
-fra = { min = 1 }
+cdg = { min = 1 }
 
 [service.api]
 run   = ["python3", "-m", "http.server", "$PORT"]
@@ -41,7 +41,7 @@ const PING: &str = "import socket, sys; s = socket.socket(type=2); s.settimeout(
 
 fn worker(app: &str, command: &str) -> String {
     format!(
-        "manifest = 1\napp = \"{app}\"\n[regions]\nfra = {{ min = 1 }}\n[service.web]\nrun = [{command}]\nport = false\n"
+        "manifest = 1\napp = \"{app}\"\n[regions]\ncdg = {{ min = 1 }}\n[service.web]\nrun = [{command}]\nport = false\n"
     )
 }
 
@@ -69,7 +69,7 @@ fn expect_link(atoll: &Atoll, link: &str, figures: &Value) -> Value {
 #[test]
 fn the_graph_has_the_bytes_of_open_connections_and_flows() {
     require!("basics", "root", "namespaces");
-    let platform = Platform::start(Options::regions(&["fra"]).arguments(&["--isolate"]));
+    let platform = Platform::start(Options::regions(&["cdg"]).arguments(&["--isolate"]));
     let (atoll, server) = (platform.atoll(), TcpListener::bind("127.0.0.1:0").unwrap());
     let port = server.local_addr().unwrap().port();
     let script = format!(
@@ -113,9 +113,11 @@ fn the_graph_has_the_bytes_of_open_connections_and_flows() {
         assert!(atoll.run(command).expect_code(1).stderr.contains("no app"));
     }
 
-    let _made = atoll.run(&["orgs", "create", "beta"]).expect_code(0);
-    let token =
-        atoll.run(&["tokens", "api", "create", "ci", "--role", "admin", "--org", "beta"]).expect_code(0);
+    let _made = platform.operator().run(&["orgs", "create", "beta"]).expect_code(0);
+    let token = platform
+        .operator()
+        .run(&["tokens", "api", "create", "ci", "--role", "admin", "--org", "beta"])
+        .expect_code(0);
     let beta =
         platform.anonymous().with_api(platform.dev_json()["api"].as_str().unwrap(), token.stdout.trim());
     assert_eq!(json_of(&beta, &["graph"])["connections"], json!([]));
@@ -135,7 +137,7 @@ fn the_graph_has_the_bytes_of_open_connections_and_flows() {
 fn the_forward_proxy_is_counted_without_isolation() {
     require!("basics");
     let (platform, origin) =
-        (Platform::start(Options::regions(&["fra"]).arguments(&["--no-isolate"])), Origin::start());
+        (Platform::start(Options::regions(&["cdg"]).arguments(&["--no-isolate"])), Origin::start());
     let (atoll, address) = (platform.atoll(), format!("host.internal:{}", origin.address().port()));
     let manifest = format!("{}egress = [\"{address}\"]\n", worker("plain", "\"sleep\", \"3600\""));
     platform.deploy(&platform.manifest("plain", &manifest));
@@ -154,7 +156,7 @@ fn the_forward_proxy_is_counted_without_isolation() {
 #[test]
 fn suggested_rules_deploy_and_a_plan_names_what_other_rules_refuse() {
     require!("basics", "root", "namespaces", "redis", "dig");
-    let platform = Platform::start(Options::regions(&["fra"]).arguments(&["--isolate"]));
+    let platform = Platform::start(Options::regions(&["cdg"]).arguments(&["--isolate"]));
     let (atoll, origins) = (platform.atoll(), [Origin::start(), Origin::start()]);
     let [listed, unlisted] =
         origins.each_ref().map(|origin| format!("host.internal:{}", origin.address().port()));

@@ -25,7 +25,7 @@ slow = "2s"
 
 [service.web]
 run = ["$SHOP", "web", "--listen", "127.0.0.1:$PORT"]
-regions = { fra = { min = 1 } }
+regions = { cdg = { min = 1 } }
 public = true
 calls = ["api"]
 
@@ -49,7 +49,7 @@ struct Observed {
 
 #[test]
 fn requests_can_be_followed_counted_and_explained() {
-    require!("basics");
+    require!("basics", "grpc");
     let Some(python) = python_with_grpc() else { return };
     let folder = tempfile::tempdir().unwrap();
     let (file, script) =
@@ -63,7 +63,7 @@ fn requests_can_be_followed_counted_and_explained() {
         .unwrap();
     let ports = BufReader::new(collector.stdout.take().unwrap()).lines().next().unwrap().unwrap();
     let (grpc, http) = ports.split_once(' ').unwrap();
-    let platform = Platform::start(Options::regions(&["fra", "was"]).arguments(&[
+    let platform = Platform::start(Options::regions(&["cdg", "was"]).arguments(&[
         "--otlp",
         &format!("http://127.0.0.1:{grpc}"),
         "--otlp-grpc",

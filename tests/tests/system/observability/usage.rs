@@ -43,7 +43,7 @@ while True:
 const JOB: &str = "import time\nwhile time.process_time() < 0.5: pass";
 
 fn used(platform: &Platform, amount: &str) -> u64 {
-    let rows = platform.atoll().run(&["usage", "--org", "acme", "--from", "2020-01-01", "-o", "json"]);
+    let rows = platform.operator().run(&["usage", "--org", "acme", "--from", "2020-01-01", "-o", "json"]);
     rows.expect_code(0).json()[0][amount].as_u64().unwrap_or(0)
 }
 
@@ -59,18 +59,18 @@ fn request(platform: &Platform, count: usize) -> u64 {
 #[test]
 fn restarts_neither_lose_nor_double_usage() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
-    let config = platform.data().join("nodes/fra1-control.toml");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let config = platform.data().join("nodes/cdg1-control.toml");
     fs::write(&config, fs::read_to_string(&config).unwrap() + "\n[control.usage]\ninterval_ms = 300\n")
         .unwrap();
-    platform.restart("fra1-control", Signal::TERM);
-    let operator = platform.atoll();
+    platform.restart("cdg1-control", Signal::TERM);
+    let operator = platform.operator();
     let _created = operator.run(&["orgs", "create", "acme"]).expect_code(0);
     let token = operator.run(&["tokens", "api", "create", "ci", "--role", "deploy", "--org", "acme"]).stdout;
     let tenant = operator.with_api(platform.dev_json()["api"].as_str().unwrap(), token.trim());
     let port = free_port();
     let manifest = format!(
-        "manifest = 1\napp = \"meter\"\n[regions]\nfra = {{ min = 1 }}\n\
+        "manifest = 1\napp = \"meter\"\n[regions]\ncdg = {{ min = 1 }}\n\
          [service.web]\nrun = [\"/usr/bin/python3\", \"-c\", {WEB:?}]\npublic = true\n[[service.web.volume]]\nname = \"data\"\n\
          [service.twice]\nrun = [\"/usr/bin/python3\", \"-c\", {TWICE:?}]\nprotocol = \"tcp\"\n\
          [[tcp]]\nlisten = {port}\nto = \"twice\"\n"
@@ -81,15 +81,15 @@ fn restarts_neither_lose_nor_double_usage() {
     wait_until("the first requests are counted", SOON, || used(&platform, "requests") == 10);
 
     // The edge ends before it could report, and the host is killed while its program works.
-    let control = platform.hold_down("fra1-control", Signal::KILL);
+    let control = platform.hold_down("cdg1-control", Signal::KILL);
     let mut stream = TcpStream::connect((platform.edges()[0].https.ip(), port)).unwrap();
     stream.write_all(&[0; 7_000]).and_then(|()| stream.shutdown(Shutdown::Write)).unwrap();
     assert_eq!(stream.read_to_end(&mut Vec::new()).unwrap(), 14_000);
     request(&platform, 20);
-    platform.restart("fra1-edge", Signal::TERM);
-    platform.restart("fra1-host", Signal::KILL);
+    platform.restart("cdg1-edge", Signal::TERM);
+    platform.restart("cdg1-host", Signal::KILL);
     drop(control);
-    platform.wait_until_ready_node("fra1-control");
+    platform.wait_until_ready_node("cdg1-control");
     let web_ms = request(&platform, 10);
     let job = ["run", "meter/twice", "--", "/usr/bin/python3", "-c", JOB];
     let _ran = tenant.run(&job).expect_code(0);
@@ -98,7 +98,7 @@ fn restarts_neither_lose_nor_double_usage() {
     wait_until("all is counted", SOON, || {
         used(&platform, "cpu_ms") >= least_ms && used(&platform, "requests") >= 40
     });
-    for node in ["fra1-edge", "fra1-host"] {
+    for node in ["cdg1-edge", "cdg1-host"] {
         platform.restart(node, Signal::KILL);
     }
     let (stored, storage_s) = (used(&platform, "storage_byte_seconds"), 2 * 8 * MIB);

@@ -9,17 +9,17 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 const SOON: Duration = Duration::from_secs(30);
 const PER_SECOND: u32 = 40;
-const WHOLE: [(&str, usize); 2] = [("fra", 1), ("was", 1)];
+const WHOLE: [(&str, usize); 2] = [("cdg", 1), ("was", 1)];
 const DAY_MS: i64 = 86_400_000;
 
 #[test]
 fn a_wrong_clock_is_named_and_harms_nobody() {
     require!("basics", "faketime");
     let library = faketime();
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     platform.deploy(&platform.manifest("shop", &manifest("0")));
-    platform.set("fra1-host", "host", "stop_instances_on_exit", "false");
-    platform.restart("fra1-host", Signal::KILL);
+    platform.set("cdg1-host", "host", "stop_instances_on_exit", "false");
+    platform.restart("cdg1-host", Signal::KILL);
     platform.wait_until_whole("shop", &WHOLE);
 
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
@@ -31,7 +31,7 @@ fn a_wrong_clock_is_named_and_harms_nobody() {
     ];
     // Each runs on with a right clock, until all were tried.
     let mut nodes = Vec::new();
-    for name in ["fra1-gateway", "fra1-edge", "fra1-host", "fra1-control"] {
+    for name in ["cdg1-gateway", "cdg1-edge", "cdg1-host", "cdg1-control"] {
         let mut node = platform.run_in_place_of(name, &[]);
         for (what, time, ahead_ms) in clocks {
             let began = Instant::now();
@@ -61,7 +61,7 @@ fn a_wrong_clock_is_named_and_harms_nobody() {
 }
 
 fn manifest(value: &str) -> String {
-    shop_manifest("shop", &[("fra", 1), ("was", 1)]) + &format!("\n[service.web.env]\nVALUE = \"{value}\"\n")
+    shop_manifest("shop", &[("cdg", 1), ("was", 1)]) + &format!("\n[service.web.env]\nVALUE = \"{value}\"\n")
 }
 
 /// In its log, and where operators look.
@@ -72,7 +72,7 @@ fn it_says_so(platform: &Platform, node: &OwnNode, what: &str, ahead_ms: i64) {
     });
     let mut shown = 0;
     wait_until(&format!("`atoll nodes` shows that the clock of {name} is {what}"), SOON, || {
-        let listed = platform.atoll().run(&["nodes", "-o", "json"]);
+        let listed = platform.operator().run(&["nodes", "-o", "json"]);
         if listed.code == 0 {
             let listed = listed.json();
             let row = listed.as_array().unwrap().iter().find(|row| row["name"] == name.as_str()).unwrap();
@@ -87,7 +87,7 @@ fn it_takes_part(platform: &Platform, node: &mut OwnNode) {
     let name = node.node().name.clone();
     platform.wait_until_ready_node(&name);
     wait_until(&format!("the others have {name} alive"), SOON, || {
-        let listed = platform.atoll().run(&["nodes", "-o", "json"]);
+        let listed = platform.operator().run(&["nodes", "-o", "json"]);
         listed.code == 0 && listed.json().as_array().unwrap().iter().all(|row| row["alive"] == true)
     });
     assert!(node.runs(), "{}", node.log());

@@ -8,7 +8,7 @@ const SOON: Duration = Duration::from_secs(60);
 
 fn deploy(platform: &Platform, app: &str) {
     let manifest = format!(
-        "manifest = 1\napp = \"{app}\"\n[regions]\nfra = {{ min = 1 }}\n[service.web]\npublic = true\n\
+        "manifest = 1\napp = \"{app}\"\n[regions]\ncdg = {{ min = 1 }}\n[service.web]\npublic = true\n\
          run = [\"python3\", \"-m\", \"http.server\", \"--bind\", \"127.0.0.1\", \"$PORT\"]\n"
     );
     platform.deploy(&platform.manifest(app, &manifest));
@@ -22,12 +22,12 @@ fn apps(platform: &Platform) -> Vec<String> {
 #[test]
 fn an_older_state_comes_back_and_says_first_what_it_changes() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let folder = platform.scratch("backup");
     let path = |name: &str| folder.join(name).to_str().unwrap().to_owned();
     std::fs::write(path("passphrase"), "correct horse\n").unwrap();
     std::fs::write(path("wrong"), "staple\n").unwrap();
-    let config = platform.data().join("nodes/fra1-control.toml").to_str().unwrap().to_owned();
+    let config = platform.data().join("nodes/cdg1-control.toml").to_str().unwrap().to_owned();
     let run = |words: &[&str], passphrase: &str| {
         let own = path(passphrase);
         let all = [&["control"], words, &["--config", &config, "--passphrase-file", &own]].concat();
@@ -45,7 +45,7 @@ fn an_older_state_comes_back_and_says_first_what_it_changes() {
     platform.atoll().run(&["delete", "early", "--yes"]);
     assert_eq!(apps(&platform), ["late"]);
 
-    let held = platform.hold_down("fra1-control", Signal::KILL);
+    let held = platform.hold_down("cdg1-control", Signal::KILL);
     let aside = held.config_aside().to_str().unwrap().to_owned();
     let restore = |words: &[&str], passphrase: &str| {
         let own = path(passphrase);
@@ -61,8 +61,7 @@ fn an_older_state_comes_back_and_says_first_what_it_changes() {
     assert!(code != 0 && said.contains("damaged"), "{said}");
     let (code, said) = restore(&[&file, "--dry-run"], "passphrase");
     assert_eq!(code, 0, "{said}");
-    for line in ["comes back app                default/early", "GOES       app                default/late"]
-    {
+    for line in ["comes back app                globex/early", "GOES       app                globex/late"] {
         assert!(said.contains(line), "{said}");
     }
     let (code, said) = restore(&[&file, "--yes"], "passphrase");

@@ -14,16 +14,16 @@ const LIFE: Duration = Duration::from_secs(30);
 /// What a certificate has at least when control goes: it is renewed at half of its life at the latest.
 const AWAY: Duration = Duration::from_secs(13);
 const PER_SECOND: u32 = 40;
-const WHOLE: [(&str, usize); 2] = [("fra", 1), ("was", 1)];
+const WHOLE: [(&str, usize); 2] = [("cdg", 1), ("was", 1)];
 
 #[test]
 fn nothing_waits_for_control() {
     require!("basics");
     let life = format!("{}s", LIFE.as_secs());
     let arguments = ["--node-certificate-life", &life, "--workload-certificate-life", &life];
-    let platform = Platform::start(Options::regions(&["fra", "was"]).arguments(&arguments));
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1), ("was", 1)])));
-    for host in ["fra1-host", "was1-host"] {
+    let platform = Platform::start(Options::regions(&["cdg", "was"]).arguments(&arguments));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1), ("was", 1)])));
+    for host in ["cdg1-host", "was1-host"] {
         platform.set(host, "host", "stop_instances_on_exit", "false");
         platform.restart(host, Signal::KILL);
     }
@@ -32,9 +32,9 @@ fn nothing_waits_for_control() {
 
     let load = Load::start(platform.roaming_load_targets("shop", "/json"), PER_SECOND);
     let went = Instant::now();
-    let held = platform.hold_down("fra1-control", Signal::KILL);
+    let held = platform.hold_down("cdg1-control", Signal::KILL);
     let others: Vec<String> =
-        platform.nodes().into_iter().map(|node| node.name).filter(|name| name != "fra1-control").collect();
+        platform.nodes().into_iter().map(|node| node.name).filter(|name| name != "cdg1-control").collect();
     for (n, node) in others.iter().enumerate() {
         // In turn, as an operator restarts one, and as one crashes.
         platform.restart(node, if n % 2 == 0 { Signal::TERM } else { Signal::KILL });
@@ -59,7 +59,7 @@ fn nothing_waits_for_control() {
         report.by_region
     );
     report.expect_no_failure_without_head("control away, and every other node restarted meanwhile");
-    let text = shop_manifest("shop", &[("fra", 1), ("was", 1)]) + "\n[service.web.env]\nAFTER = \"1\"\n";
+    let text = shop_manifest("shop", &[("cdg", 1), ("was", 1)]) + "\n[service.web.env]\nAFTER = \"1\"\n";
     platform.deploy(&platform.manifest("shop", &text));
 }
 
@@ -82,7 +82,7 @@ fn certificates(platform: &Platform, nodes: &[String]) -> BTreeMap<String, Strin
 
 /// Each node has a new certificate before its old one ended; how far apart they came is told.
 fn all_is_well_again(platform: &Platform, nodes: &[String], before: &BTreeMap<String, String>) {
-    wait_until("control answers", LIFE, || platform.atoll().run(&["nodes"]).code == 0);
+    wait_until("control answers", LIFE, || platform.operator().run(&["nodes"]).code == 0);
     let back = Instant::now();
     let mut renewed: BTreeMap<String, Duration> = BTreeMap::new();
     wait_until("every node has renewed its certificate", LIFE, || {

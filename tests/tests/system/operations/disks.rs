@@ -13,20 +13,20 @@ const SOON: Duration = Duration::from_secs(30);
 /// Of certificates, so that each node renews while its disk is full.
 const LIFE: Duration = Duration::from_secs(12);
 const PER_SECOND: u32 = 40;
-const NODES: [&str; 4] = ["fra1-edge", "fra1-gateway", "fra1-host", "fra1-control"];
-const WHOLE: [(&str, usize); 1] = [("fra", 2)];
+const NODES: [&str; 4] = ["cdg1-edge", "cdg1-gateway", "cdg1-host", "cdg1-control"];
+const WHOLE: [(&str, usize); 1] = [("cdg", 2)];
 
 #[test]
 fn a_bad_disk_harms_no_request_and_no_file() {
     require!("basics");
     let life = format!("{}s", LIFE.as_secs());
     let arguments = ["--node-certificate-life", &life, "--workload-certificate-life", &life];
-    let mut platform = Platform::prepare(Options::regions(&["fra"]).arguments(&arguments));
+    let mut platform = Platform::prepare(Options::regions(&["cdg"]).arguments(&arguments));
     Disks::under(&mut platform);
     platform.start_again();
     deploy(&platform, "0");
-    platform.set("fra1-host", "host", "stop_instances_on_exit", "false");
-    platform.restart("fra1-host", Signal::KILL);
+    platform.set("cdg1-host", "host", "stop_instances_on_exit", "false");
+    platform.restart("cdg1-host", Signal::KILL);
     platform.wait_until_whole("shop", &WHOLE);
     let running: Vec<u32> = platform.nodes().iter().map(|node| node.pid).collect();
 
@@ -51,7 +51,7 @@ fn a_bad_disk_harms_no_request_and_no_file() {
 }
 
 fn manifest(platform: &Platform, app: &str, value: &str) -> std::path::PathBuf {
-    let text = shop_manifest(app, &[("fra", if app == "shop" { 2 } else { 1 })]);
+    let text = shop_manifest(app, &[("cdg", if app == "shop" { 2 } else { 1 })]);
     platform.manifest(app, &format!("{text}\n[service.web.env]\nVALUE = \"{value}\"\n"))
 }
 
@@ -96,14 +96,14 @@ fn certificate_on_disk(platform: &Platform, node: &str) -> String {
 }
 
 fn full_at_control(platform: &Platform) {
-    disks(platform, &["fra1-control"], Disk::Full);
+    disks(platform, &["cdg1-control"], Disk::Full);
     let refused = platform.atoll().run_in(&manifest(platform, "shop", "2"), &["deploy"]);
     assert_eq!(refused.code, 1, "{refused:?}");
     assert!(refused.stderr.contains("disk is full"), "{refused:?}");
     println!("full: {}", refused.stderr.trim());
     let listed = platform.atoll().run(&["apps"]).expect_code(0);
     assert!(listed.stdout.contains("shop"), "what is known is shown: {listed:?}");
-    disks(platform, &["fra1-control"], Disk::Good);
+    disks(platform, &["cdg1-control"], Disk::Good);
     deploy(platform, "3");
 }
 

@@ -12,7 +12,7 @@ const SOON: Duration = Duration::from_secs(30);
 const PER_SECOND: u32 = 60;
 
 fn atoll(platform: &Platform, arguments: &[&str]) -> CliOutput {
-    platform.atoll().run(arguments)
+    platform.operator().run(arguments)
 }
 
 /// A node's state in the list; empty where there is no answer or no such node.
@@ -65,16 +65,16 @@ fn addresses(platform: &Platform) -> Vec<String> {
 #[test]
 fn a_drain_costs_no_request_and_holds() {
     require!("basics", "dig");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 2), ("was", 1)])));
-    let extra = ExtraHost::join(&platform, "fra1-extra");
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 2), ("was", 1)])));
+    let extra = ExtraHost::join(&platform, "cdg1-extra");
     instances_move_to_the_other_host(&platform);
     it_holds_over_restarts_of_the_node_and_of_control(&platform);
     a_deploy_places_nothing_there(&platform);
     it_serves_again(&platform);
     drop(extra);
-    wait_until("the other host is gone", SOON, || state(&platform, "fra1-extra") != "alive");
-    let _removed = atoll(&platform, &["nodes", "remove", "fra1-extra", "--yes"]).expect_code(0);
+    wait_until("the other host is gone", SOON, || state(&platform, "cdg1-extra") != "alive");
+    let _removed = atoll(&platform, &["nodes", "remove", "cdg1-extra", "--yes"]).expect_code(0);
     edges_leave_a_drained_gateway(&platform);
     a_region_is_left_and_can_be_stopped(&platform);
     what_cannot_be_drained_is_said(&platform);
@@ -82,67 +82,67 @@ fn a_drain_costs_no_request_and_holds() {
 
 fn instances_move_to_the_other_host(platform: &Platform) {
     // Its instances are the first host's: the other one came later.
-    assert_eq!(instances_on(platform, "fra1-host"), 2);
+    assert_eq!(instances_on(platform, "cdg1-host"), 2);
     let report = under_load(platform, || {
-        let drained = atoll(platform, &["drain", "fra1-host"]).expect_code(0);
+        let drained = atoll(platform, &["drain", "cdg1-host"]).expect_code(0);
         assert!(
             drained.stderr.contains("move to another host") || drained.stderr.contains("move to other hosts"),
             "{}",
             drained.stderr
         );
-        assert!(drained.stderr.contains("fra1-host  can be stopped"), "{}", drained.stderr);
-        assert_eq!((instances_on(platform, "fra1-host"), instances_on(platform, "fra1-extra")), (0, 2));
+        assert!(drained.stderr.contains("cdg1-host  can be stopped"), "{}", drained.stderr);
+        assert_eq!((instances_on(platform, "cdg1-host"), instances_on(platform, "cdg1-extra")), (0, 2));
     });
     report.expect_no_failure("the drain of a host");
-    assert_eq!(state(platform, "fra1-host"), "drained");
-    let admin = platform.node("fra1", "host").admin;
+    assert_eq!(state(platform, "cdg1-host"), "drained");
+    let admin = platform.node("cdg1", "host").admin;
     let ready = Curl::new(format!("http://{admin}/readyz")).run();
     assert_eq!(ready.status, 503, "{ready:?}");
     let sites = atoll(platform, &["sites", "-o", "json"]).expect_code(0).json();
-    assert_eq!((&sites[0]["site"], &sites[0]["health"]), (&"fra1".into(), &"degraded".into()));
+    assert_eq!((&sites[0]["site"], &sites[0]["health"]), (&"cdg1".into(), &"degraded".into()));
 }
 
 fn it_holds_over_restarts_of_the_node_and_of_control(platform: &Platform) {
-    let before = platform.node("fra1", "host");
-    let held = platform.hold_down("fra1-control", Signal::KILL);
+    let before = platform.node("cdg1", "host");
+    let held = platform.hold_down("cdg1-control", Signal::KILL);
     processes::signal(before.pid, Signal::TERM);
     wait_until("the host is started again", SOON, || {
-        let now = platform.node("fra1", "host");
+        let now = platform.node("cdg1", "host");
         now.pid != 0 && now.pid != before.pid
     });
     wait_until("it knows that it is drained, without control", SOON, || {
-        let admin = platform.node("fra1", "host").admin;
+        let admin = platform.node("cdg1", "host").admin;
         Curl::new(format!("http://{admin}/readyz")).run().text().contains("operator has drained")
     });
     drop(held);
-    wait_until("control knows it, too", SOON, || state(platform, "fra1-host") == "drained");
+    wait_until("control knows it, too", SOON, || state(platform, "cdg1-host") == "drained");
 }
 
 fn a_deploy_places_nothing_there(platform: &Platform) {
-    let text = shop_manifest("shop", &[("fra", 3), ("was", 1)]);
+    let text = shop_manifest("shop", &[("cdg", 3), ("was", 1)]);
     platform.deploy(&platform.manifest("shop", &text));
-    assert_eq!((instances_on(platform, "fra1-host"), instances_on(platform, "fra1-extra")), (0, 3));
+    assert_eq!((instances_on(platform, "cdg1-host"), instances_on(platform, "cdg1-extra")), (0, 3));
 }
 
 fn it_serves_again(platform: &Platform) {
     let report = under_load(platform, || {
-        let _off = atoll(platform, &["drain", "fra1-host", "--off"]).expect_code(0);
-        wait_until("it takes instances again", SOON, || state(platform, "fra1-host") == "alive");
+        let _off = atoll(platform, &["drain", "cdg1-host", "--off"]).expect_code(0);
+        wait_until("it takes instances again", SOON, || state(platform, "cdg1-host") == "alive");
         // Now the other way round: the extra host is to go.
-        let _drained = atoll(platform, &["drain", "fra1-extra"]).expect_code(0);
-        assert_eq!((instances_on(platform, "fra1-host"), instances_on(platform, "fra1-extra")), (3, 0));
+        let _drained = atoll(platform, &["drain", "cdg1-extra"]).expect_code(0);
+        assert_eq!((instances_on(platform, "cdg1-host"), instances_on(platform, "cdg1-extra")), (3, 0));
     });
     report.expect_no_failure("a drain that ends, and another one");
 }
 
 fn edges_leave_a_drained_gateway(platform: &Platform) {
     let report = under_load(platform, || {
-        let _drained = atoll(platform, &["drain", "fra1-gateway"]).expect_code(0);
+        let _drained = atoll(platform, &["drain", "cdg1-gateway"]).expect_code(0);
         answered_from(platform, 0, "was");
         // It is safe now: stopping it is not noticed.
-        platform_stop_node(platform, "fra1-gateway");
-        let _off = atoll(platform, &["drain", "fra1-gateway", "--off"]).expect_code(0);
-        answered_from(platform, 0, "fra");
+        platform_stop_node(platform, "cdg1-gateway");
+        let _off = atoll(platform, &["drain", "cdg1-gateway", "--off"]).expect_code(0);
+        answered_from(platform, 0, "cdg");
     });
     report.expect_no_failure("the drain and the restart of a gateway");
 }
@@ -163,13 +163,13 @@ fn a_region_is_left_and_can_be_stopped(platform: &Platform) {
     let report = under_load(platform, || {
         let drained = atoll(platform, &["drain", "was", "-o", "json"]).expect_code(0);
         assert!(drained.stderr.contains("1 instance stays"), "{}", drained.stderr);
-        assert!(!drained.stderr.contains("WARNING"), "it runs in fra, too: {}", drained.stderr);
+        assert!(!drained.stderr.contains("WARNING"), "it runs in cdg, too: {}", drained.stderr);
         let nodes = drained.json()["nodes"].as_array().unwrap().clone();
         assert_eq!(nodes.len(), 3, "{nodes:?}");
         assert!(nodes.iter().all(|node| node["safe"] == true), "{nodes:?}");
-        answered_from(platform, 1, "fra");
-        let fra = platform.edges()[0].https.ip().to_string();
-        wait_until("DNS names the drained edge no more", SOON, || addresses(platform) == [fra.clone()]);
+        answered_from(platform, 1, "cdg");
+        let cdg = platform.edges()[0].https.ip().to_string();
+        wait_until("DNS names the drained edge no more", SOON, || addresses(platform) == [cdg.clone()]);
         platform_stop_node(platform, "was1-gateway");
         platform_stop_node(platform, "was1-host");
         let sites = atoll(platform, &["sites", "-o", "json"]).expect_code(0).json();
@@ -187,7 +187,7 @@ fn a_region_is_left_and_can_be_stopped(platform: &Platform) {
 fn what_cannot_be_drained_is_said(platform: &Platform) {
     for (arguments, code, says) in [
         (&["drain", "mars"][..], 1, "no node or region `mars`"),
-        (&["drain", "fra1-control"], 1, "the control node"),
+        (&["drain", "cdg1-control"], 1, "the control node"),
         (&["drain", "--off"], 2, "NODE|REGION"),
         (&["nodes", "remove", "was1-host"], 2, "--yes"),
         (&["nodes", "remove", "mars", "--yes"], 1, "no node `mars`"),
@@ -196,9 +196,9 @@ fn what_cannot_be_drained_is_said(platform: &Platform) {
         assert!(refused.stderr.contains(says), "{arguments:?}: {}", refused.stderr);
     }
     // Where an app runs nowhere else, that is said before anything is stopped.
-    let text = shop_manifest("alone", &[("fra", 1)]);
+    let text = shop_manifest("alone", &[("cdg", 1)]);
     platform.deploy(&platform.manifest("alone", &text));
-    let drained = atoll(platform, &["drain", "fra1-host"]).expect_code(0);
-    assert!(drained.stderr.contains("default/alone/web runs nowhere else"), "{}", drained.stderr);
-    let _off = atoll(platform, &["drain", "fra1-host", "--off"]).expect_code(0);
+    let drained = atoll(platform, &["drain", "cdg1-host"]).expect_code(0);
+    assert!(drained.stderr.contains("globex/alone/web runs nowhere else"), "{}", drained.stderr);
+    let _off = atoll(platform, &["drain", "cdg1-host", "--off"]).expect_code(0);
 }

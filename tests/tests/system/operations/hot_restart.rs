@@ -34,22 +34,22 @@ fn wait_for_ready(notified: &UnixDatagram) {
 
 #[test]
 fn a_unit_restarts_without_a_refused_connection() {
-    require!("basics", "dig");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    require!("basics", "bind", "dig");
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let port = free_port();
-    let folder = platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)]));
+    let folder = platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)]));
     let manifest = fs::read_to_string(folder.join("atoll.toml")).unwrap() + &name_server(&folder, port);
     fs::write(folder.join("atoll.toml"), manifest).unwrap();
     platform.deploy(&folder);
     let dns = SocketAddr::new(platform.edges()[0].https.ip(), port);
-    let held = platform.hold_down("fra1-edge", Signal::TERM);
+    let held = platform.hold_down("cdg1-edge", Signal::TERM);
     let config = held.config_aside();
     let socket = platform.scratch("unit").join("notify.sock");
     let notified = UnixDatagram::bind(&socket).unwrap();
     notified.set_read_timeout(Some(WITHIN)).unwrap();
     let begin = || start(platform.anonymous().command(), config, &notified, &socket);
     let mut main = begin();
-    platform.wait_until_whole("shop", &[("fra", 1)]);
+    platform.wait_until_whole("shop", &[("cdg", 1)]);
 
     let answers = move |how: &str| dig(dns, &[how, "www.example.org"]) == "192.0.2.7";
     wait_until("the name server answers", WITHIN, || answers("+notcp"));

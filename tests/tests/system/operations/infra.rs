@@ -122,7 +122,7 @@ impl Drop for Lab {
 
 #[test]
 fn the_lab_comes_up_loses_a_region_and_goes_down() {
-    require!("basics", "namespaces", "ip", "tun", "bird");
+    require!("basics", "dig", "namespaces", "ip", "tun", "bird", "nft");
     if !network::inside_own() {
         return;
     }

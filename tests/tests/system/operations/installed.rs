@@ -48,7 +48,7 @@ fn the_tarball_runs_where_it_is_unpacked(folder: &Path, tarball: &Path) {
         assert!(before.iter().any(|name| name == file), "{file} is in it: {before:?}");
     }
     let program = place.join("bin/atoll");
-    let options = Options::regions(&["fra"]).program(&program).arguments(&["--demo"]);
+    let options = Options::regions(&["fra"]).as_operator().program(&program).arguments(&["--demo"]);
     let platform = Platform::start(options);
     let answer = platform.answer(&platform.edges()[0], "shop");
     assert_eq!(answer.json()["region"], "fra", "{answer:?}");

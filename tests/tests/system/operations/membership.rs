@@ -48,15 +48,15 @@ impl Drop for Copy {
 }
 
 fn listed(platform: &Platform, name: &str) -> Value {
-    let nodes = platform.atoll().run(&["nodes", "-o", "json"]).expect_code(0).json();
+    let nodes = platform.operator().run(&["nodes", "-o", "json"]).expect_code(0).json();
     nodes.as_array().unwrap().iter().find(|node| node["name"] == name).unwrap().clone()
 }
 
 #[test]
 fn a_cloned_machine_is_named_and_takes_nobodys_place_for_long() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
-    let name = "fra1-gateway";
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let name = "cdg1-gateway";
     let genuine = platform.node_named(name);
     let is_genuine = |node: &Value| node["alive"] == true && node["pid"] == genuine.pid;
     assert!(is_genuine(&listed(&platform, name)));
@@ -66,8 +66,8 @@ fn a_cloned_machine_is_named_and_takes_nobodys_place_for_long() {
         let node = listed(&platform, name);
         node["state"] == "conflict" && node["identity_conflict"].as_array().unwrap().len() == 2
     });
-    let shown = platform.atoll().run(&["nodes"]).expect_code(0);
-    assert!(shown.stderr.contains("fra1-gateway: two machines run with"), "{}", shown.stderr);
+    let shown = platform.operator().run(&["nodes"]).expect_code(0);
+    assert!(shown.stderr.contains("cdg1-gateway: two machines run with"), "{}", shown.stderr);
     drop(copy);
     wait_until("the genuine node is used again, without a restart", SOON, || {
         is_genuine(&listed(&platform, name))

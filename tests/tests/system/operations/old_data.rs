@@ -24,7 +24,7 @@ fn fixtures() -> PathBuf {
 }
 
 fn options() -> Options {
-    Options::regions(&["fra"])
+    Options::regions(&["fra"]).as_operator()
 }
 
 fn manifest(value: &str) -> String {

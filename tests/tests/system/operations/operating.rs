@@ -15,8 +15,8 @@ const SOON: Duration = Duration::from_secs(30);
 #[test]
 fn operators_can_rely_on_it() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
+    let platform = Platform::start(Options::regions(&["cdg"]).as_operator());
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
     the_api_describes_itself(&platform);
     a_change_with_a_key_happens_once(&platform);
     what_was_answered_outlives_a_crash(&platform);
@@ -40,7 +40,7 @@ fn the_api_describes_itself(platform: &Platform) {
 }
 
 fn create_token(platform: &Platform, key: &str, site: &str) -> CurlAnswer {
-    let body = format!(r#"{{"roles":["edge"],"site":"{site}","region":"fra","ttl_ms":60000}}"#);
+    let body = format!(r#"{{"roles":["edge"],"site":"{site}","region":"cdg","ttl_ms":60000}}"#);
     ask(platform, "/v1/tokens/join")
         .method("POST")
         .header("content-type: application/json")
@@ -50,25 +50,25 @@ fn create_token(platform: &Platform, key: &str, site: &str) -> CurlAnswer {
 }
 
 fn a_change_with_a_key_happens_once(platform: &Platform) {
-    let first = create_token(platform, "once", "fra1");
+    let first = create_token(platform, "once", "cdg1");
     assert!((200..300).contains(&first.status), "{first:?}");
     let count = || platform.api("/v1/tokens/join").as_array().unwrap().len();
     let tokens = count();
-    let again = create_token(platform, "once", "fra1");
+    let again = create_token(platform, "once", "cdg1");
     assert_eq!((again.status, again.text()), (first.status, first.text()), "the same answer again");
     assert_eq!(count(), tokens, "and no second token");
-    let other = create_token(platform, "once", "fra2");
+    let other = create_token(platform, "once", "cdg2");
     assert!((400..500).contains(&other.status), "{other:?}");
     assert_eq!(other.json()["code"], "idempotency-key-reused", "{other:?}");
 }
 
 fn what_was_answered_outlives_a_crash(platform: &Platform) {
-    let control = platform.node("fra1", "control").pid;
-    let made = create_token(platform, "before-the-crash", "fra1");
+    let control = platform.node("cdg1", "control").pid;
+    let made = create_token(platform, "before-the-crash", "cdg1");
     processes::kill(control);
     let id = made.json()["id"].as_str().unwrap().to_owned();
     wait_until("control is back", SOON, || {
-        let now = platform.node("fra1", "control").pid;
+        let now = platform.node("cdg1", "control").pid;
         now != control && now != 0 && ask(platform, "/v1/apps").run().status == 200
     });
     let tokens = platform.api("/v1/tokens/join");
@@ -77,14 +77,14 @@ fn what_was_answered_outlives_a_crash(platform: &Platform) {
 
 /// A counter of the edge, as its admin address shows it.
 fn counted(platform: &Platform, metric: &str) -> u64 {
-    let admin = platform.node("fra1", "edge").admin;
+    let admin = platform.node("cdg1", "edge").admin;
     let text = Curl::new(format!("http://{admin}/metrics")).run().text();
     let line = text.lines().find(|line| line.starts_with(metric));
     line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).unwrap_or(0)
 }
 
 fn a_configuration_is_read_again(platform: &Platform) {
-    let edge = platform.node("fra1", "edge");
+    let edge = platform.node("cdg1", "edge");
     let file = platform.data().join("nodes").join(format!("{}.toml", edge.name));
     let good = fs::read_to_string(&file).unwrap();
     fs::write(&file, good.replace("drain_ms", "drian_ms")).unwrap();
@@ -109,7 +109,7 @@ fn a_deploy_goes_on_without_its_client(platform: &Platform) {
         "import os,time,http.server as h\nwhile not os.path.exists({gate:?}): time.sleep(0.05)\n\
          h.HTTPServer(('127.0.0.1', int(os.environ['PORT'])), h.SimpleHTTPRequestHandler).serve_forever()"
     );
-    let folder = platform.manifest("slow", &program_manifest("slow", "fra", &["python3", "-c", &program]));
+    let folder = platform.manifest("slow", &program_manifest("slow", "cdg", &["python3", "-c", &program]));
     let mut deploy = platform
         .atoll()
         .command()
@@ -121,7 +121,7 @@ fn a_deploy_goes_on_without_its_client(platform: &Platform) {
         .unwrap();
     let mut said = BufReader::new(deploy.stderr.take().unwrap()).lines();
     let mut seen = Vec::new();
-    while !seen.iter().any(|line: &String| line.contains("fra")) {
+    while !seen.iter().any(|line: &String| line.contains("cdg")) {
         seen.push(said.next().expect("the deploy shows its progress").unwrap());
     }
     processes::signal(deploy.id(), Signal::INT);

@@ -6,14 +6,14 @@ use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use std::time::Instant;
 
-const WHOLE: [(&str, usize); 2] = [("fra", 2), ("was", 2)];
+const WHOLE: [(&str, usize); 2] = [("cdg", 2), ("was", 2)];
 const PER_SECOND: u32 = 60;
 
 #[test]
 fn every_node_is_restarted_and_no_request_fails() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 2), ("was", 2)])));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 2), ("was", 2)])));
     instances_outlive_their_hosts(&platform);
     let running = platform.instance_processes("shop");
     assert_eq!(running.len(), 8, "four programs, each with a sidecar: {running:?}");
@@ -36,7 +36,7 @@ fn every_node_is_restarted_and_no_request_fails() {
 
 /// As on machines of their own. `atoll dev` has hosts end their instances, so that Ctrl-C leaves nothing.
 fn instances_outlive_their_hosts(platform: &Platform) {
-    for host in ["fra1-host", "was1-host"] {
+    for host in ["cdg1-host", "was1-host"] {
         platform.set(host, "host", "stop_instances_on_exit", "false");
         platform.restart(host, Signal::KILL);
     }

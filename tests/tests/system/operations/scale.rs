@@ -22,7 +22,7 @@ const LONG: Duration = Duration::from_secs(600);
 #[ignore = "it measures; minutes long"]
 fn figures() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["fra"]).as_operator());
     println!("empty platform: {}", memory(&platform));
     let services = number("ATOLL_SCALE_SERVICES", 10_000);
     seed(&platform, "private", services, false);

@@ -11,13 +11,13 @@ const SOON: Duration = Duration::from_secs(30);
 #[test]
 fn traffic_does_not_wait_for_control() {
     require!("basics");
-    let mut platform = Platform::start(Options::regions(&["fra", "was"]));
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1), ("was", 1)])));
-    for (edge, region) in platform.edges().iter().zip(["fra", "was"]) {
+    let mut platform = Platform::start(Options::regions(&["cdg", "was"]));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1), ("was", 1)])));
+    for (edge, region) in platform.edges().iter().zip(["cdg", "was"]) {
         is_answered_from(&platform, edge, region);
     }
 
-    let control = platform.node("fra1", "control").pid;
+    let control = platform.node("cdg1", "control").pid;
     processes::signal(control, Signal::STOP);
     let load = Load::start(platform.load_targets("shop", "/json"), 40);
     load.wait_for_more(40);
@@ -41,27 +41,27 @@ fn is_answered_from(platform: &Platform, edge: &Edge, region: &str) {
 }
 
 fn health_changes_move_requests(platform: &Platform) {
-    let fra = &platform.edges()[0];
-    let told = platform.curl(fra, "shop", "/control/unhealthy?for=12s").method("POST").run();
+    let cdg = &platform.edges()[0];
+    let told = platform.curl(cdg, "shop", "/control/unhealthy?for=12s").method("POST").run();
     assert_eq!(told.status, 200, "{told:?}");
-    is_answered_from(platform, fra, "was");
-    is_answered_from(platform, fra, "fra");
+    is_answered_from(platform, cdg, "was");
+    is_answered_from(platform, cdg, "cdg");
 }
 
 fn a_dead_gateway_moves_requests(platform: &Platform) {
-    let fra = &platform.edges()[0];
-    let gateway = platform.node("fra1", "gateway");
+    let cdg = &platform.edges()[0];
+    let gateway = platform.node("cdg1", "gateway");
     // Stopped and not killed first: nobody tells the edge that it is gone.
     processes::signal(gateway.pid, Signal::STOP);
-    is_answered_from(platform, fra, "was");
+    is_answered_from(platform, cdg, "was");
     processes::signal(gateway.pid, Signal::CONT);
-    is_answered_from(platform, fra, "fra");
+    is_answered_from(platform, cdg, "cdg");
     processes::kill(gateway.pid);
     wait_until("the gateway is started again", SOON, || {
-        let now = platform.node("fra1", "gateway").pid;
+        let now = platform.node("cdg1", "gateway").pid;
         now != gateway.pid && now != 0
     });
-    is_answered_from(platform, fra, "fra");
+    is_answered_from(platform, cdg, "cdg");
 }
 
 fn a_restarted_edge_serves(platform: &Platform) {
@@ -71,12 +71,12 @@ fn a_restarted_edge_serves(platform: &Platform) {
         let now = platform.edges()[0].pid;
         now != edge.pid && now != 0
     });
-    is_answered_from(platform, &edge, "fra");
+    is_answered_from(platform, &edge, "cdg");
 }
 
 fn control_goes_on(platform: &Platform) {
     wait_until("control answers", SOON, || platform.atoll().run(&["apps"]).code == 0);
-    let text = shop_manifest("shop", &[("fra", 1), ("was", 1)]) + "\n[service.web.env]\nAFTER = \"1\"\n";
+    let text = shop_manifest("shop", &[("cdg", 1), ("was", 1)]) + "\n[service.web.env]\nAFTER = \"1\"\n";
     platform.deploy(&platform.manifest("shop", &text));
 }
 
@@ -85,7 +85,7 @@ fn a_restart_of_everything_brings_apps_back(platform: &mut Platform) {
     let left: Vec<String> = platform.processes().into_iter().map(processes::command_line).collect();
     assert!(left.is_empty(), "{left:?}");
     platform.start_again();
-    for (edge, region) in platform.edges().iter().zip(["fra", "was"]) {
+    for (edge, region) in platform.edges().iter().zip(["cdg", "was"]) {
         is_answered_from(platform, edge, region);
     }
 }
@@ -103,5 +103,5 @@ fn a_killed_platform_is_cleared_away(platform: &mut Platform) {
             processes::command_line(pid)
         );
     }
-    is_answered_from(platform, &platform.edges()[0], "fra");
+    is_answered_from(platform, &platform.edges()[0], "cdg");
 }

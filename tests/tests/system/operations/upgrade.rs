@@ -35,7 +35,7 @@ fn upgrade(roles: [&str; 4]) {
     let installed = tempfile::tempdir().unwrap();
     let program = installed.path().join("atoll");
     install(&earlier, &program);
-    let platform = Platform::start(Options::regions(&["fra", "was"]).earlier_program(&program));
+    let platform = Platform::start(Options::regions(&["fra", "was"]).as_operator().earlier_program(&program));
     instances_outlive_their_hosts(&platform);
     deploy(&platform, "before");
 
@@ -43,11 +43,18 @@ fn upgrade(roles: [&str; 4]) {
     let has_volumes = Command::new(&earlier).args(["volumes", "--help"]).output().unwrap().status.success();
     let mut diary = has_volumes.then(|| Diary::deploy(&platform));
 
+    // Named ports came in the same release.
+    let has_private_networks = platform.instances("shop")[0]["isolated"].is_boolean();
+    let is_isolated = platform.instances("shop")[0]["isolated"] == true;
+
     install(atoll_binary(), &program);
-    let recent = "public = true\nport = 8080\nports = { ssh = 2222 }\n";
-    let recent = shop_manifest_with_api("recent", &REGIONS).replace("public = true\n", recent);
-    let refused = platform.atoll().run_in(&platform.manifest("recent", &recent), &["deploy"]).expect_code(1);
-    assert!(refused.stderr.contains("control's version does not support"), "{refused:?}");
+    if !has_private_networks {
+        let recent = "public = true\nport = 8080\nports = { ssh = 2222 }\n";
+        let recent = shop_manifest_with_api("recent", &REGIONS).replace("public = true\n", recent);
+        let refused =
+            platform.atoll().run_in(&platform.manifest("recent", &recent), &["deploy"]).expect_code(1);
+        assert!(refused.stderr.contains("control's version does not support"), "{refused:?}");
+    }
     for role in roles {
         if let Some(diary) = &mut diary {
             diary.restart(&platform);
@@ -64,8 +71,11 @@ fn upgrade(roles: [&str; 4]) {
             report.expect_no_failure(&format!("the upgrade of {}", node.name));
         }
     }
-    assert!(platform.instances("shop").iter().all(|instance| instance["isolated"] == false));
-    assert!(platform.atoll().run(&["doctor"]).stdout.contains("older than private networks"));
+    assert!(platform.instances("shop").iter().all(|instance| instance["isolated"] == is_isolated));
+    assert_eq!(
+        platform.atoll().run(&["doctor"]).stdout.contains("older than private networks"),
+        !has_private_networks
+    );
     if let Some(diary) = diary {
         diary.lose_data(&platform);
     }

@@ -10,10 +10,10 @@ use std::time::Duration;
 #[test]
 fn idle_connections_make_room_for_new_clients() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
-    platform.set("fra1-edge", "edge", "connections_max", "40");
-    platform.restart("fra1-edge", Signal::TERM);
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    platform.set("cdg1-edge", "edge", "connections_max", "40");
+    platform.restart("cdg1-edge", Signal::TERM);
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
     let edge = platform.edges().remove(0);
     let mut idle = Command::new("python3")
         .arg(client_script("idle_connections.py"))

@@ -11,8 +11,8 @@ use std::time::Duration;
 #[test]
 fn mistakes_are_named_and_change_nothing() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
     let before = platform.api("/v1/revisions?app=shop");
 
     wrong_manifests(&platform);
@@ -34,7 +34,7 @@ fn deploy(platform: &Platform, text: &str) -> CliOutput {
 }
 
 fn wrong_manifests(platform: &Platform) {
-    let good = shop_manifest("wrong", &[("fra", 1)]);
+    let good = shop_manifest("wrong", &[("cdg", 1)]);
     let program = atoll_testkit::shop_binary().display().to_string();
     let cases: [(&str, String, &[&str]); 12] = [
         ("an unknown key", good.replace("public =", "pubic ="), &["atoll.toml:", "pubic", "public"]),
@@ -44,8 +44,8 @@ fn wrong_manifests(platform: &Platform) {
             &["atoll.toml:", "sevice", "service"],
         ),
         ("no TOML", good.replace("manifest = 1", "manifest = "), &["atoll.toml:1:"]),
-        ("an unknown region", good.replace("fra =", "xyz ="), &["atoll.toml:5:", "xyz", "fra"]),
-        ("no regions", good.replace("fra = { min = 1, max = 5 }", ""), &["region"]),
+        ("an unknown region", good.replace("cdg =", "xyz ="), &["atoll.toml:5:", "xyz", "cdg"]),
+        ("no regions", good.replace("cdg = { min = 1, max = 5 }", ""), &["region"]),
         (
             "min over max",
             good.replace("min = 1, max = 5", "min = 3, max = 2"),
@@ -118,7 +118,7 @@ fn a_port_that_is_taken(platform: &Platform) {
     let port = holder.local_addr().unwrap().port().to_string();
     let data = platform.scratch("other-data");
     let output = platform.anonymous().run(
-        &["dev", "--regions", "fra", "--no-context", "--https-port", &port, "--http-port", "0", "--data"]
+        &["dev", "--regions", "cdg", "--no-context", "--https-port", &port, "--http-port", "0", "--data"]
             .into_iter()
             .map(str::to_owned)
             .chain([data.display().to_string()])
@@ -131,7 +131,7 @@ fn a_port_that_is_taken(platform: &Platform) {
 }
 
 fn dry_run_and_plan_change_nothing(platform: &Platform) {
-    let text = shop_manifest("planned", &[("fra", 1)]);
+    let text = shop_manifest("planned", &[("cdg", 1)]);
     let folder = platform.manifest("planned", &text);
     let atoll = platform.atoll();
     let shown = atoll.run_in(&folder, &["deploy", "--dry-run"]).expect_code(0);
@@ -143,7 +143,7 @@ fn dry_run_and_plan_change_nothing(platform: &Platform) {
 
 fn two_deploys_at_once(platform: &Platform) {
     let with = |value: &str| {
-        shop_manifest("shop", &[("fra", 1)]) + &format!("\n[service.web.env]\nV = \"{value}\"\n")
+        shop_manifest("shop", &[("cdg", 1)]) + &format!("\n[service.web.env]\nV = \"{value}\"\n")
     };
     let (one, two) = (platform.manifest("one", &with("1")), platform.manifest("two", &with("2")));
     let atoll = platform.atoll();
@@ -167,8 +167,8 @@ fn two_deploys_at_once(platform: &Platform) {
 #[test]
 fn a_full_disk_at_control_loses_nothing() {
     require!("basics", "namespaces");
-    let mut platform = Platform::prepare(Options::regions(&["fra"]));
-    let control = platform.data().join("nodes/fra1-control");
+    let mut platform = Platform::prepare(Options::regions(&["cdg"]));
+    let control = platform.data().join("nodes/cdg1-control");
     fs::create_dir_all(&control).unwrap();
     for folder in [platform.data(), platform.data().join("nodes"), control.clone()] {
         use std::os::unix::fs::PermissionsExt;
@@ -176,14 +176,14 @@ fn a_full_disk_at_control_loses_nothing() {
     }
     let _mounted = Mounted::tmpfs(&control, "24m").expect("root can mount a tmpfs");
     platform.start_again();
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
 
     fill(&control.join("ballast"));
     let mut refused = None;
     for n in 0..400 {
         let app = format!("more-{n}");
         let folder = platform
-            .manifest("more", &program_manifest(&app, "fra", &["/bin/sh", "-c", &"x".repeat(30_000)]));
+            .manifest("more", &program_manifest(&app, "cdg", &["/bin/sh", "-c", &"x".repeat(30_000)]));
         let output = platform.atoll().run_in(&folder, &["deploy", "--no-wait"]);
         if output.code != 0 {
             refused = Some(output);
@@ -196,7 +196,7 @@ fn a_full_disk_at_control_loses_nothing() {
     assert_eq!(answer.status, 200, "what runs goes on");
 
     fs::remove_file(control.join("ballast")).unwrap();
-    let text = shop_manifest("shop", &[("fra", 1)]) + "\n[service.web.env]\nAFTER = \"1\"\n";
+    let text = shop_manifest("shop", &[("cdg", 1)]) + "\n[service.web.env]\nAFTER = \"1\"\n";
     let folder = platform.manifest("shop", &text);
     wait_until("control takes deploys again", Duration::from_secs(60), || {
         platform.atoll().run_in(&folder, &["deploy", "--no-wait"]).code == 0

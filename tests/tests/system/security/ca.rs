@@ -20,10 +20,10 @@ const PAUSED: &str = "was1-host";
 #[test]
 fn keys_are_replaced_and_no_request_fails() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     deploy(&platform, "shop");
     let first = all_pass(&platform);
-    assert_eq!(node(&first, "fra1-host")["handshakes"], 3, "its own, and two sidecars");
+    assert_eq!(node(&first, "cdg1-host")["handshakes"], 3, "its own, and two sidecars");
     let edges = platform.edges();
     let late_edge = edges.iter().find(|edge| edge.name == LATE).unwrap();
     let mut targets = platform.load_targets("shop", "/products");
@@ -47,14 +47,14 @@ fn keys_are_replaced_and_no_request_fails() {
 
     a_certificate_that_a_restart_would_not_find_is_named(&platform);
     certificates_are_revoked(&platform);
-    let audit = platform.atoll().run(&["audit", "-o", "json"]).expect_code(0).stdout;
+    let audit = platform.operator().run(&["audit", "-o", "json"]).expect_code(0).stdout;
     for entry in [
         "intermediate: root",
         "abort: root",
         "finish: root",
         "without was1-edge",
         "recover",
-        "node fra1-host",
+        "node cdg1-host",
     ] {
         assert!(audit.contains(entry), "{entry}: {audit}");
     }
@@ -69,20 +69,20 @@ fn a_rotation_is_taken_back(platform: &Platform, first: &Value) {
 }
 
 fn the_root_is_replaced(platform: &Platform, first: &Value) {
-    let old_gateway = MeshClient::from_file(&file_of(platform, "fra1-gateway", "identity/identity.pem"));
+    let old_gateway = MeshClient::from_file(&file_of(platform, "cdg1-gateway", "identity/identity.pem"));
     let (off, paused) = (platform.hold_down(LATE, Signal::KILL), process_of(platform, PAUSED));
     wait_until("control misses the node", SOON, || listed(platform, LATE)["attached"] == false);
     processes::signal(paused, Signal::STOP);
     step(platform, &format!("rotate-root start --without {LATE},{PAUSED}"));
     refused(platform, "rotate-root switch", "was1-edge (it is not connected");
     refused(platform, "rotate-root switch --without nobody", "no node `nobody`");
-    refused(platform, "rotate-root switch --without fra1-control", "can't be left behind");
+    refused(platform, "rotate-root switch --without cdg1-control", "can't be left behind");
     step(platform, &format!("rotate-root switch --without {LATE},{PAUSED}"));
     let finish = format!("rotate-root finish --yes --without {LATE}");
     refused(platform, &finish, PAUSED);
     processes::signal(paused, Signal::CONT);
 
-    platform.restart("fra1-control", Signal::KILL);
+    platform.restart("cdg1-control", Signal::KILL);
     let shown = ca(platform, "status").expect_code(0).stdout;
     assert!(shown.contains("issuing") && shown.contains("unreachable"), "{shown}");
     assert!(is_let_in(platform, &old_gateway));
@@ -108,38 +108,37 @@ fn a_certificate_that_a_restart_would_not_find_is_named(platform: &Platform) {
     std::fs::create_dir(&file).unwrap();
     let said = ca(platform, "check -o json").expect_code(1).json();
     assert!(node(&said, "was1-gateway")["reason"].as_str().unwrap().contains("can't be saved"), "{said}");
-    let control = platform.node_named("fra1-control");
+    let control = platform.node_named("cdg1-control");
     wait_until("the metric", SOON, || platform.metric(&control, "atoll_control_ca_nodes_failing") > 0.0);
     std::fs::remove_dir(&file).unwrap();
     all_pass(platform);
 }
 
 fn certificates_are_revoked(platform: &Platform) {
-    let web =
-        || MeshClient::from_workload(&file_of(platform, "fra1-host", "workloads/default_shop_web.json"));
+    let web = || MeshClient::from_workload(&file_of(platform, "cdg1-host", "workloads/globex_shop_web.json"));
     let before = web();
     assert!(is_let_in(platform, &before));
     refused(platform, "revoke --service shop/nothing --yes", "no service");
-    refused(platform, "revoke --node fra1-control --yes", "leads");
+    refused(platform, "revoke --node cdg1-control --yes", "leads");
     step(platform, "revoke --service shop/web --yes");
     wait_until("the revoked certificate is refused", SOON, || !is_let_in(platform, &before));
     wait_until("the new one is not", SOON, || is_let_in(platform, &web()));
     let edge = &platform.edges()[0];
     wait_until("the service serves", SOON, || platform.curl(edge, "shop", "/products").run().status == 200);
 
-    let revoked = step(platform, "revoke --node fra1-host --yes");
+    let revoked = step(platform, "revoke --node cdg1-host --yes");
     assert_eq!(revoked["services"].as_array().unwrap().len(), 4, "{revoked}");
-    assert_eq!(listed(platform, "fra1-host")["state"], "removed");
+    assert_eq!(listed(platform, "cdg1-host")["state"], "removed");
 }
 
 fn deploy(platform: &Platform, app: &str) {
-    let manifest = shop_manifest_with_api(app, &[("fra", 1)])
+    let manifest = shop_manifest_with_api(app, &[("cdg", 1)])
         .replace("public = true", "public = true\ncalls = [\"api\"]");
     platform.deploy(&platform.manifest(app, &manifest));
 }
 
 fn ca(platform: &Platform, words: &str) -> CliOutput {
-    platform.atoll().run(&["ca"].into_iter().chain(words.split(' ')).collect::<Vec<_>>())
+    platform.operator().run(&["ca"].into_iter().chain(words.split(' ')).collect::<Vec<_>>())
 }
 
 #[track_caller]
@@ -159,7 +158,7 @@ fn refused(platform: &Platform, words: &str, why: &str) {
 
 fn all_pass(platform: &Platform) -> Value {
     wait_until("all nodes are up to date", SOON, || {
-        platform.api("/v1/ca")["nodes"].as_array().unwrap().iter().all(|node| node["state"] == "ok")
+        platform.operator_api("/v1/ca")["nodes"].as_array().unwrap().iter().all(|node| node["state"] == "ok")
     });
     wait_for("all certificates pass", SOON, || {
         Some(ca(platform, "check -o json")).filter(|said| said.code == 0)
@@ -172,7 +171,14 @@ fn node<'a>(state: &'a Value, name: &str) -> &'a Value {
 }
 
 fn listed(platform: &Platform, name: &str) -> Value {
-    platform.api("/v1/nodes").as_array().unwrap().iter().find(|node| node["name"] == name).unwrap().clone()
+    platform
+        .operator_api("/v1/nodes")
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|node| node["name"] == name)
+        .unwrap()
+        .clone()
 }
 
 /// The process that serves, and not the one that supervises it.
@@ -186,7 +192,7 @@ fn file_of(platform: &Platform, node: &str, path: &str) -> PathBuf {
 
 /// Whether a sidecar shakes hands with the client.
 fn is_let_in(platform: &Platform, client: &MeshClient) -> bool {
-    let instance = file_of(platform, "fra1-host", "instances").read_dir().unwrap().next().unwrap().unwrap();
+    let instance = file_of(platform, "cdg1-host", "instances").read_dir().unwrap().next().unwrap().unwrap();
     let state: Value =
         serde_json::from_slice(&std::fs::read(instance.path().join("state.json")).unwrap()).unwrap();
     let sidecar: SocketAddr = state["sidecar_address"].as_str().unwrap().parse().unwrap();

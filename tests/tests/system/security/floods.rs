@@ -10,10 +10,10 @@ const MEMORY_MAX: u64 = 64 * 1024 * 1024;
 
 #[test]
 fn a_flood_ends_its_own_connection() {
-    require!("basics");
+    require!("basics", "clients");
     let Some(python) = python_with_clients() else { return };
-    let platform = Platform::start(Options::regions(&["fra"]));
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
     let edge = platform.edges().remove(0);
     let node = platform.node_named(&edge.name);
     let load = Load::start(platform.load_targets("shop", "/json"), PER_SECOND);

@@ -27,8 +27,8 @@ fn only_the_mesh_s_own_are_let_in() {
     require!("basics");
     let life = format!("{}s", LIFE.as_secs());
     let arguments = ["--node-certificate-life", &life, "--workload-certificate-life", &life];
-    let mut platform = Platform::start(Options::regions(&["fra", "was"]).arguments(&arguments));
-    platform.deploy(&platform.manifest("shop", &shop_manifest_with_api("shop", &[("fra", 1), ("was", 1)])));
+    let mut platform = Platform::start(Options::regions(&["cdg", "was"]).arguments(&arguments));
+    platform.deploy(&platform.manifest("shop", &shop_manifest_with_api("shop", &[("cdg", 1), ("was", 1)])));
 
     certificates_are_renewed_under_load(&platform);
     certificates_from_elsewhere_get_nowhere(&platform);
@@ -80,16 +80,16 @@ fn sidecar(platform: &Platform, service: &str, region: &str) -> SocketAddr {
 }
 
 fn certificates_from_elsewhere_get_nowhere(platform: &Platform) {
-    let gateway = address(platform, "fra1-gateway", "gateway", "listen");
-    let node_plane = address(platform, "fra1-control", "control", "node_plane_listen");
+    let gateway = address(platform, "cdg1-gateway", "gateway", "listen");
+    let node_plane = address(platform, "cdg1-control", "control", "node_plane_listen");
     let ca = ForeignCa::new();
     let node =
-        |name: &str, role: &str| ca.client(&format!("spiffe://{TRUST_DOMAIN}/node/fra1/{name}"), role, "fra");
-    let fields = [("atoll-cluster", "default/shop/web"), ("atoll-tries", "3")];
+        |name: &str, role: &str| ca.client(&format!("spiffe://{TRUST_DOMAIN}/node/cdg1/{name}"), role, "cdg");
+    let fields = [("atoll-cluster", "globex/shop/web"), ("atoll-tries", "3")];
     for (to, client) in [
-        (gateway, node("fra1-edge", "edge")),
-        (sidecar(platform, "web", "fra"), node("fra1-gateway", "gateway")),
-        (node_plane, node("fra1-control", "control")),
+        (gateway, node("cdg1-edge", "edge")),
+        (sidecar(platform, "web", "cdg"), node("cdg1-gateway", "gateway")),
+        (node_plane, node("cdg1-control", "control")),
     ] {
         let answer = client.get(to, "/json", &fields);
         assert!(matches!(answer, Err(MeshFailure::Refused(_))), "{to}: {answer:?}");
@@ -97,26 +97,26 @@ fn certificates_from_elsewhere_get_nowhere(platform: &Platform) {
 }
 
 fn an_edge_gets_only_public_services(platform: &Platform) {
-    let gateway = address(platform, "fra1-gateway", "gateway", "listen");
-    let edge = || MeshClient::from_file(&identity_file(platform, "fra1-edge"));
+    let gateway = address(platform, "cdg1-gateway", "gateway", "listen");
+    let edge = || MeshClient::from_file(&identity_file(platform, "cdg1-edge"));
     let ask = |cluster: &str| {
-        let fields = [("atoll-cluster", cluster), ("atoll-tries", "3"), ("atoll-edge", "fra1")];
+        let fields = [("atoll-cluster", cluster), ("atoll-tries", "3"), ("atoll-edge", "cdg1")];
         edge().get(gateway, "/json", &fields).unwrap()
     };
-    let public = ask("default/shop/web");
+    let public = ask("globex/shop/web");
     assert_eq!(public.status, 200, "an edge's own certificate is let in: {public:?}");
-    for cluster in ["default/shop/api", "default/shop/none", "other/shop/web", "nonsense"] {
+    for cluster in ["globex/shop/api", "globex/shop/none", "other/shop/web", "nonsense"] {
         let refused = ask(cluster);
         assert_ne!(refused.status, 200, "{cluster}: {refused:?}");
         assert!(!String::from_utf8_lossy(&refused.body).contains("instance"), "{cluster}: {refused:?}");
     }
-    let refused = ask("default/shop/api");
+    let refused = ask("globex/shop/api");
     assert_eq!(refused.header("atoll-reason"), Some("gateway;not-public"), "{refused:?}");
     // Only gateways may speak to a sidecar.
-    for (service, node) in [("web", "fra1-edge"), ("api", "fra1-edge"), ("web", "fra1-host")] {
+    for (service, node) in [("web", "cdg1-edge"), ("api", "cdg1-edge"), ("web", "cdg1-host")] {
         let client = MeshClient::from_file(&identity_file(platform, node));
         let answer =
-            client.get(sidecar(platform, service, "fra"), "/json", &[("atoll-cluster", "default/shop/web")]);
+            client.get(sidecar(platform, service, "cdg"), "/json", &[("atoll-cluster", "globex/shop/web")]);
         let refused = answer.as_ref().map_or(true, |answer| answer.status != 200);
         assert!(refused, "{node} asks {service}'s sidecar: {answer:?}");
     }
@@ -130,12 +130,12 @@ fn no_node_speaks_for_another(platform: &Platform) {
     };
     let region = |name: &str| Scope::Region(name.parse().unwrap());
     let instances = platform.instances("shop");
-    let of_fra = instances.iter().find(|i| i["region"] == "fra").unwrap();
+    let of_fra = instances.iter().find(|i| i["region"] == "cdg").unwrap();
     let id = of_fra["id"].as_str().or_else(|| of_fra["instance"].as_str()).unwrap();
-    let key = format!("fra1-host/{id}");
+    let key = format!("cdg1-host/{id}");
     let body = Instance {
         instance: id.to_owned(),
-        cluster: "default/shop/web".to_owned(),
+        cluster: "globex/shop/web".to_owned(),
         state: instance::State::Unhealthy.into(),
         ..Instance::default()
     }
@@ -144,17 +144,17 @@ fn no_node_speaks_for_another(platform: &Platform) {
     for (who, to, claim) in [
         // A host about another host's instance, in its own region and in the other's.
         ("was1-host", "was1-gateway", claim("was1-host", Kind::INSTANCE, region("was"), key.as_str())),
-        ("was1-host", "fra1-gateway", claim("was1-host", Kind::INSTANCE, region("fra"), key.as_str())),
+        ("was1-host", "cdg1-gateway", claim("was1-host", Kind::INSTANCE, region("cdg"), key.as_str())),
         // In the other's name.
-        ("was1-host", "was1-gateway", claim("fra1-host", Kind::INSTANCE, region("was"), key.as_str())),
+        ("was1-host", "was1-gateway", claim("cdg1-host", Kind::INSTANCE, region("was"), key.as_str())),
         // A gateway about an instance, and an edge about what is desired.
-        ("fra1-gateway", "fra1-control", claim("fra1-gateway", Kind::INSTANCE, region("fra"), key.as_str())),
-        ("fra1-edge", "fra1-gateway", claim("control", Kind::CLUSTER, Scope::Global, "default/shop/web")),
-        ("fra1-edge", "was1-edge", claim("fra1-edge", Kind::VIRTUAL_HOST, Scope::Global, "shop")),
+        ("cdg1-gateway", "cdg1-control", claim("cdg1-gateway", Kind::INSTANCE, region("cdg"), key.as_str())),
+        ("cdg1-edge", "cdg1-gateway", claim("control", Kind::CLUSTER, Scope::Global, "globex/shop/web")),
+        ("cdg1-edge", "was1-edge", claim("cdg1-edge", Kind::VIRTUAL_HOST, Scope::Global, "shop")),
     ] {
         let before = refused_records(platform, to);
         rogue(who).tell(gossip(to), &claim).unwrap();
-        if claim.scope.as_str() == "fra" && who == "was1-host" {
+        if claim.scope.as_str() == "cdg" && who == "was1-host" {
             // It is not in that scope at all, so there is no record to be refused.
             continue;
         }
@@ -218,8 +218,8 @@ impl Joining {
     fn start(platform: &Platform, name: &str, site: &str, role: &str, token: &str) -> Self {
         let folder = platform.scratch(&format!("join-{name}-{site}-{role}"));
         let data = folder.join("data");
-        let control = platform.setting("fra1-control", "control", "node_plane_listen");
-        let seed = platform.setting("fra1-control", "gossip", "listen");
+        let control = platform.setting("cdg1-control", "control", "node_plane_listen");
+        let seed = platform.setting("cdg1-control", "gossip", "listen");
         let region = site.trim_end_matches(|c: char| c.is_ascii_digit());
         fs::write(folder.join("token"), token).unwrap();
         let text = format!(
@@ -261,45 +261,45 @@ impl Drop for Joining {
 }
 
 fn token(platform: &Platform, arguments: &[&str]) -> String {
-    let arguments = ["tokens", "create", "--role", "edge", "--site", "fra1"].iter().chain(arguments);
+    let arguments = ["tokens", "create", "--role", "edge", "--site", "cdg1"].iter().chain(arguments);
     let arguments: Vec<&str> = arguments.copied().collect();
-    platform.atoll().run(&arguments).expect_code(0).stdout.trim().to_owned()
+    platform.operator().run(&arguments).expect_code(0).stdout.trim().to_owned()
 }
 
 fn tokens_are_for_one_node_at_one_site(platform: &Platform) {
     let used = token(platform, &[]);
-    let mut first = Joining::start(platform, "late-one", "fra1", "edge", &used);
+    let mut first = Joining::start(platform, "late-one", "cdg1", "edge", &used);
     assert!(first.outcome(), "{}", first.log());
     let refused = |name: &str, site: &str, role: &str, token: &str| {
         let mut joining = Joining::start(platform, name, site, role, token);
         assert!(!joining.outcome(), "{name} at {site} as {role}: {}", joining.log());
         assert!(!joining.log().trim().is_empty(), "it says why");
     };
-    refused("late-two", "fra1", "edge", &used);
+    refused("late-two", "cdg1", "edge", &used);
 
     let short = token(platform, &["--ttl", "1s"]);
     wait_until("the token has expired", SOON, || {
-        let listed = platform.atoll().run(&["tokens", "list", "-o", "json"]).expect_code(0).json();
+        let listed = platform.operator().run(&["tokens", "list", "-o", "json"]).expect_code(0).json();
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis();
         let id = short.split('.').nth(1).unwrap();
         let mine = listed.as_array().unwrap().iter().find(|token| token["id"] == id).cloned();
         mine.is_none_or(|token| u128::from(token["expires_ms"].as_u64().unwrap_or(0)) < now)
     });
-    refused("late-three", "fra1", "edge", &short);
+    refused("late-three", "cdg1", "edge", &short);
     refused("late-four", "was1", "edge", &token(platform, &[]));
-    refused("late-five", "fra1", "gateway", &token(platform, &[]));
-    refused("late-six", "fra1", "edge", &token(platform, &["--node", "another"]));
+    refused("late-five", "cdg1", "gateway", &token(platform, &[]));
+    refused("late-six", "cdg1", "edge", &token(platform, &["--node", "another"]));
     let mut guessed = token(platform, &[]);
     // A character of the secret, which is the third part.
     let at = guessed.match_indices('.').nth(1).unwrap().0 + 3;
     let other = if guessed.as_bytes()[at] == b'A' { "B" } else { "A" };
     guessed.replace_range(at..=at, other);
-    refused("late-seven", "fra1", "edge", &guessed);
-    refused("late-eight", "fra1", "edge", "not a token");
+    refused("late-seven", "cdg1", "edge", &guessed);
+    refused("late-eight", "cdg1", "edge", "not a token");
 
     let shared = token(platform, &[]);
     let mut both =
-        ["race-one", "race-two"].map(|name| Joining::start(platform, name, "fra1", "edge", &shared));
+        ["race-one", "race-two"].map(|name| Joining::start(platform, name, "cdg1", "edge", &shared));
     let won = both.iter_mut().filter_map(|joining| joining.outcome().then_some(())).count();
     assert_eq!(won, 1, "exactly one of two uses at once wins");
 }

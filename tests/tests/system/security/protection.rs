@@ -1,5 +1,5 @@
 //! What edges keep away from apps, at two edges and with clients that nobody here wrote. Clients differ by their
-//! addresses on the loopback network. Rate limits are in `quiet::rate_limits`.
+//! addresses on the loopback network. Rate limits are in `rate_limits`.
 
 mod addresses;
 mod auth;
@@ -24,7 +24,7 @@ impl Shop {
         let run = ["node", script.to_str().unwrap()];
         self.0.manifest(
             "shop",
-            &(program_manifest("shop", "fra", &run) + &more.replace("$RUN", &format!("{run:?}"))),
+            &(program_manifest("shop", "cdg", &run) + &more.replace("$RUN", &format!("{run:?}"))),
         )
     }
 
@@ -122,7 +122,7 @@ impl Shop {
 
     /// The first edge's access log, once it has this text.
     fn logged(&self, text: &str) -> String {
-        let read = || std::fs::read_to_string(self.0.data().join("logs/fra1-access.log")).unwrap();
+        let read = || std::fs::read_to_string(self.0.data().join("logs/cdg1-access.log")).unwrap();
         wait_until(&format!("the access log has {text}"), SOON, || read().contains(text));
         read()
     }
@@ -155,7 +155,7 @@ impl Drop for Running {
 #[test]
 fn a_limit_counts_no_preflight_that_the_edge_answers() {
     require!("basics");
-    let shop = Shop(Platform::start(Options::regions(&["fra", "was"])));
+    let shop = Shop(Platform::start(Options::regions(&["cdg", "was"])));
     shop.deploy(
         "[[host]]\n[[host.limit]]\nmatch = { methods = [\"OPTIONS\", \"PUT\"] }\nrate = \"2/1h\"\n\
          [[host.route]]\nmatch = { path = \"/api\" }\nrespond = 200\ncors = [\"https://app.example.com\"]\n",

@@ -19,7 +19,7 @@ limit = [
 #[test]
 fn limits_hold_at_an_edge_in_a_region_and_everywhere() {
     require!("basics", "h2load");
-    let shop = Shop(Platform::start(Options::regions(&["fra", "was"]).arguments(&["--edges", "2"])));
+    let shop = Shop(Platform::start(Options::regions(&["cdg", "was"]).arguments(&["--edges", "2"])));
     shop.deploy(LIMITS);
     let first = shop.ask("/login", &[]);
     let told = ["ratelimit-policy", "ratelimit"].map(|name| first.header(name).unwrap());
@@ -54,7 +54,7 @@ fn limits_hold_at_an_edge_in_a_region_and_everywhere() {
     }
     let of_site = |site: &str| shop.0.edges().iter().rposition(|edge| edge.site == site).unwrap();
     assert_eq!(
-        ["fra1", "was1"].map(|site| shop.curl(of_site(site), "/region", &[]).run().status),
+        ["cdg1", "was1"].map(|site| shop.curl(of_site(site), "/region", &[]).run().status),
         [429, 200]
     );
     the_printed_bound_holds(&shop);

@@ -11,7 +11,7 @@ const MANIFEST: &str = r#"manifest = 1
 app = "apart"
 
 [regions]
-fra = { min = 1 }
+cdg = { min = 1 }
 
 [service.web]
 run    = ["busybox", "httpd", "-f", "-p", "127.0.0.1:$PORT", "-h", "."]
@@ -43,7 +43,7 @@ env   = { LD_PRELOAD = "./absent.so" }
 #[test]
 fn programs_are_separated_from_each_other_and_from_the_host() {
     require!("basics", "namespaces", "busybox");
-    let platform = Platform::start(Options::regions(&["fra"]).arguments(&["--sandbox"]));
+    let platform = Platform::start(Options::regions(&["cdg"]).arguments(&["--sandbox"]));
     let run = |words: &[&str], code: i32| platform.atoll().run(words).expect_code(code);
     let key = platform.scratch("apart").join("key");
     fs::write(&key, "hidden").unwrap();
@@ -56,6 +56,7 @@ fn programs_are_separated_from_each_other_and_from_the_host() {
     platform.deploy(&folder);
     let edge = platform.edges().remove(0);
     assert_eq!(platform.curl(&edge, "apart", "/page").run().text(), "hello");
+    errors_do_not_reveal_the_host_s_files(&platform);
 
     let beside = |service: &str, script: &str| {
         let output = run(&["exec", &format!("apart/{service}"), "--", "sh", "-c", script], 0);
@@ -82,7 +83,7 @@ fn programs_are_separated_from_each_other_and_from_the_host() {
     let nodes = platform.data().join("nodes");
     let seen =
         web(&format!("cd {}; find . -name '*.log' -o -name '*.pem' -o -name '*.redb'; ls", nodes.display()));
-    assert_eq!(seen, "fra1-host");
+    assert_eq!(seen, "cdg1-host");
     assert_eq!(web("ps ax -o comm= | grep -c -e atoll -e sleep || true"), "0");
     assert_eq!(
         web("unshare -U true 2>/dev/null && echo may; grep CapEff /proc/self/status | cut -f2"),
@@ -94,7 +95,7 @@ fn programs_are_separated_from_each_other_and_from_the_host() {
     // A deploy names a folder, and does not get into it where other users of the host don't.
     let private = platform.scratch("private");
     fs::set_permissions(&private, fs::Permissions::from_mode(0o700)).unwrap();
-    let named = "manifest = 1\napp = \"named\"\n[regions]\nfra = { min = 1 }\n[service.web]\n\
+    let named = "manifest = 1\napp = \"named\"\n[regions]\ncdg = { min = 1 }\n[service.web]\n\
                  run = [\"busybox\", \"httpd\", \"-f\", \"-p\", \"127.0.0.1:$PORT\"]\n";
     let inside = platform.manifest("private/page", named);
     let deploy =
@@ -105,7 +106,7 @@ fn programs_are_separated_from_each_other_and_from_the_host() {
     let _deployed = deploy(&inside, 0);
 
     // The next host finds the program, and knows where it is.
-    platform.restart("fra1-host", Signal::TERM);
+    platform.restart("cdg1-host", Signal::TERM);
     wait_until("the host answers", Duration::from_secs(20), || {
         platform.atoll().run(&["exec", "apart/web", "--", "id", "-u"]).stdout.trim() == user
     });
@@ -129,14 +130,24 @@ fn programs_are_separated_from_each_other_and_from_the_host() {
 
     // A program that waits for its data has not started, and is no less separated.
     let processes = platform.instance_processes("apart");
-    let held = platform.hold_down("fra1-host", Signal::KILL);
+    let held = platform.hold_down("cdg1-host", Signal::KILL);
     processes.into_iter().for_each(atoll_testkit::processes::kill);
     for name in ["volumes", "instances"] {
-        fs::rename(nodes.join("fra1-host").join(name), private.join(name)).unwrap();
+        fs::rename(nodes.join("cdg1-host").join(name), private.join(name)).unwrap();
     }
     drop(held);
     wait_until("the data is missed", Duration::from_secs(60), || {
         let said = run(&["status", "apart"], 0).stderr;
         said.contains("waits for its data") && said.contains("a user and files of its own")
     });
+}
+
+fn errors_do_not_reveal_the_host_s_files(platform: &Platform) {
+    fs::write(platform.data().join("marker"), "").unwrap();
+    for (command, name) in [("exec", "marker"), ("exec", "absent"), ("run", "marker")] {
+        let path = platform.data().join(name);
+        let output = platform.atoll().run(&[command, "apart/web", "--", path.to_str().unwrap()]);
+        let text = format!("{}{}", output.stdout, output.stderr);
+        assert!(output.code != 0 && text.contains(&format!("{name} does not exist")), "{output:?}");
+    }
 }

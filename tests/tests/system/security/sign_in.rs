@@ -14,7 +14,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
-const CONTROL: &str = "fra1-control";
+const CONTROL: &str = "cdg1-control";
 const SHORT_TOKENS: &str = "\n[control.sessions]\ntoken_ms = 3000\n";
 
 struct KillOnDrop(Child);
@@ -134,7 +134,7 @@ fn many_at_once(platform: &Platform, atoll: &Atoll, session: &Path) {
 #[test]
 fn an_invited_person_works_until_they_are_removed() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]).as_operator());
     // A stream ends if a refresh is late by a third of this.
     configure(&platform, "\n[control.sessions]\ntoken_ms = 6000\n");
     let (operator, (ann, session)) = (platform.atoll(), laptop(&platform, "ann"));
@@ -147,7 +147,7 @@ fn an_invited_person_works_until_they_are_removed() {
     assert!(laptop(&platform, "eve").0.run(&["login", &link]).expect_code(7).stderr.contains("used already"));
 
     // A deploy takes longer than a token lasts.
-    let shop = platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)]));
+    let shop = platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)]));
     let _deployed = ann.run_in(&shop, &["deploy"]).expect_code(0);
     let audit = operator.run(&["audit", "--app", "shop", "-o", "json"]).expect_code(0).json();
     assert!(audit[0]["by"] == "ann@example.com" && audit[0]["member"].is_string(), "{audit}");
@@ -175,9 +175,9 @@ fn an_invited_person_works_until_they_are_removed() {
 
 #[test]
 fn the_provider_decides_who_has_which_role() {
-    require!("basics", "chromium");
+    require!("basics", "chromium", "node-clients");
     let Some(packages) = node_with_packages() else { return };
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]).as_operator());
     let provider = Provider::start(&platform, packages, &[]);
     provider.set(&json!({ "groups": { "ann": ["dev", "ops"], "bob": ["dev"], "eve": ["sales"] } }));
     configure(&platform, &format!("{SHORT_TOKENS}{}", provider.config));

@@ -11,8 +11,8 @@ use std::time::Duration;
 #[test]
 fn organizations_share_a_platform_and_nothing_else() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
+    let platform = Platform::start(Options::regions(&["cdg"]).as_operator());
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
     let _made = platform.atoll().run(&["orgs", "create", "acme"]).expect_code(0);
     let tokens = ["admin", "deploy", "read"].map(|role| token(&platform, role));
     let [admin, deploy, read] = tokens.each_ref().map(|text| with_token(&platform, text));
@@ -42,13 +42,13 @@ fn with_token(platform: &Platform, token: &str) -> Atoll {
 fn the_second_one_deploys_and_serves(platform: &Platform, deploy: &Atoll) {
     let who = deploy.run(&["whoami", "-o", "json"]).expect_code(0).json();
     assert_eq!((who["org"].as_str(), who["role"].as_str()), (Some("acme"), Some("deploy")));
-    let folder = platform.manifest("store", &shop_manifest("store", &[("fra", 1)]));
+    let folder = platform.manifest("store", &shop_manifest("store", &[("cdg", 1)]));
     let _done = deploy.run_in(&folder, &["deploy"]).expect_code(0);
     let answer = platform.answer(&platform.edges()[0], "store");
     assert_eq!(answer.status, 200);
     assert_eq!(platform.answer(&platform.edges()[0], "shop").status, 200);
     // Its identity in the mesh is its own organization's.
-    let log = fs::read_to_string(platform.data().join("logs/fra1-host.log")).unwrap();
+    let log = fs::read_to_string(platform.data().join("logs/cdg1-host.log")).unwrap();
     let issued = log.lines().filter(|line| line.contains("workload certificate"));
     assert!(issued.clone().any(|line| line.contains("acme/store/web")), "{log}");
     assert!(!issued.into_iter().any(|line| line.contains("default/store/")), "{log}");
@@ -81,7 +81,7 @@ fn nothing_of_the_first_is_seen(platform: &Platform, admin: &Atoll) {
 }
 
 fn names_are_taken_without_saying_by_whom(platform: &Platform, deploy: &Atoll) {
-    let folder = platform.manifest("stolen", &shop_manifest("shop", &[("fra", 1)]));
+    let folder = platform.manifest("stolen", &shop_manifest("shop", &[("cdg", 1)]));
     for command in [vec!["deploy"], vec!["plan"]] {
         let refused = deploy.run_in(&folder, &command).expect_code(1);
         assert!(refused.stderr.contains("taken"), "{refused:?}");
@@ -113,7 +113,7 @@ fn names_are_taken_without_saying_by_whom(platform: &Platform, deploy: &Atoll) {
 
 fn a_role_is_what_it_says(platform: &Platform, read: &Atoll, deploy: &Atoll, admin: &Atoll) {
     let _seen = read.run(&["status", "store"]).expect_code(0);
-    let folder = platform.manifest("store", &shop_manifest("store", &[("fra", 1)]));
+    let folder = platform.manifest("store", &shop_manifest("store", &[("cdg", 1)]));
     let refused = read.run_in(&folder, &["deploy", "--no-wait"]).expect_code(7);
     assert!(refused.stderr.contains("`deploy`"), "{refused:?}");
     let refused = deploy.run(&["tokens", "api", "list"]).expect_code(7);
@@ -122,19 +122,19 @@ fn a_role_is_what_it_says(platform: &Platform, read: &Atoll, deploy: &Atoll, adm
         vec!["nodes"],
         vec!["orgs", "list"],
         vec!["ca", "status"],
-        vec!["tokens", "create", "--role", "edge", "--site", "fra1"],
-        vec!["drain", "fra", "--no-wait"],
+        vec!["tokens", "create", "--role", "edge", "--site", "cdg1"],
+        vec!["drain", "cdg", "--no-wait"],
         vec!["tokens", "api", "create", "mighty", "--role", "operator"],
         vec!["tokens", "api", "list", "--org", "default"],
     ] {
         let refused = admin.run(&command).expect_code(7);
         assert!(refused.stderr.contains("`operator`"), "{command:?}: {refused:?}");
     }
-    let control = platform.data().join("logs/fra1-control.log");
+    let control = platform.data().join("logs/cdg1-control.log");
     wait_until("refused attempts are logged", Duration::from_secs(10), || {
         fs::read_to_string(&control).is_ok_and(|log| log.contains("the token's role may not do it"))
     });
-    let admin_address = platform.node("fra1", "control").admin;
+    let admin_address = platform.node("cdg1", "control").admin;
     let metrics = Curl::new(format!("http://{admin_address}/metrics")).run().text();
     let counted = metrics.lines().find(|line| line.starts_with("atoll_control_api_forbidden_total"));
     let count: u64 = counted.and_then(|line| line.rsplit(' ').next()).unwrap().parse().unwrap();
@@ -159,7 +159,7 @@ fn every_change_has_its_entry(platform: &Platform, admin: &Atoll) {
     assert!(!of_store.is_empty() && of_store.iter().all(|entry| entry["app"] == "store"), "{of_store:?}");
     let of_first = entries(&platform.atoll(), &[]);
     for (method, object) in
-        [("join", "fra1-edge"), ("PUT", "shop"), ("POST", "acme"), ("PUT", "www.example.com")]
+        [("join", "cdg1-edge"), ("PUT", "shop"), ("POST", "acme"), ("PUT", "www.example.com")]
     {
         let is_it = |entry: &&Value| entry["method"] == method && entry["object"] == object;
         assert!(of_first.iter().any(|entry| is_it(&entry)), "{method} {object}: {of_first:?}");

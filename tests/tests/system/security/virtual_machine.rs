@@ -11,7 +11,7 @@ const MANIFEST: &str = r#"manifest = 1
 app = "boxed"
 
 [regions]
-fra = { min = 1 }
+cdg = { min = 1 }
 
 [service.web]
 run    = ["busybox", "httpd", "-f", "-p", "127.0.0.1:$PORT", "-h", "."]
@@ -38,14 +38,14 @@ fn a_program_runs_in_a_virtual_machine() {
         .output()
         .unwrap();
     assert!(made.status.success(), "{made:?}");
-    let platform = Platform::start(Options::regions(&["fra"]));
-    let config = platform.data().join("nodes/fra1-host.toml");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let config = platform.data().join("nodes/cdg1-host.toml");
     let text = fs::read_to_string(&config).unwrap();
     assert!(text.contains("sandbox = \"off\"\n"), "{text}");
     // Emulated, since not every machine has KVM.
     let vm = format!("\n[host.vm]\nimages = {:?}\naccelerator = \"tcg\"\n", images.canonicalize().unwrap());
     fs::write(&config, text.replace("sandbox = \"off\"\n", "sandbox = \"vm\"\n") + &vm).unwrap();
-    platform.restart("fra1-host", Signal::TERM);
+    platform.restart("cdg1-host", Signal::TERM);
     let folder = platform.manifest("boxed", &MANIFEST.replace("$EXIT", "sleep 1000"));
     fs::write(folder.join("page"), "hello").unwrap();
     fs::write(

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 #[test]
 fn live_connections_work_from_node_and_from_a_browser() {
-    require!("basics");
+    require!("basics", "chromium", "node-clients");
     let Some(packages) = node_with_packages() else { return };
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let manifest = format!(
         r#"manifest = 1
 app = "live"
 [regions]
-fra = {{ min = 1 }}
+cdg = {{ min = 1 }}
 [service.web]
 run = ["node", {:?}]
 env = {{ NODE_PATH = {packages:?} }}
@@ -38,7 +38,6 @@ public = true
         String::from_utf8_lossy(&output.stderr)
     );
 
-    require!("chromium");
     let folder = platform.scratch("chromium");
     let trusted = key_hash(&edge.https.to_string());
     let mut browser = Command::new("chromium");

@@ -1,4 +1,4 @@
-//! A second host in the region `fra`.
+//! A second host in the region `cdg`.
 
 use atoll_testkit::{Platform, processes, wait_until};
 use rustix::process::Signal;
@@ -18,14 +18,14 @@ pub(crate) struct ExtraHost {
 
 impl ExtraHost {
     pub(crate) fn join(platform: &Platform, name: &str) -> Self {
-        let create = ["tokens", "create", "--role", "host", "--site", "fra1", "--node", name];
-        let token = platform.atoll().run(&create).expect_code(0).stdout;
+        let create = ["tokens", "create", "--role", "host", "--site", "cdg1", "--node", name];
+        let token = platform.operator().run(&create).expect_code(0).stdout;
         let folder = platform.scratch(name);
         fs::write(folder.join("token"), token.trim()).unwrap();
-        let control = platform.setting("fra1-control", "control", "node_plane_listen");
-        let seed = platform.setting("fra1-control", "gossip", "listen");
+        let control = platform.setting("cdg1-control", "control", "node_plane_listen");
+        let seed = platform.setting("cdg1-control", "gossip", "listen");
         let text = format!(
-            "name = {name:?}\nsite = \"fra1\"\nregion = \"fra\"\nroles = [\"host\"]\ndata_dir = {:?}\n\
+            "name = {name:?}\nsite = \"cdg1\"\nregion = \"cdg\"\nroles = [\"host\"]\ndata_dir = {:?}\n\
              [join]\ncontrol = [{control:?}]\ntoken_file = {:?}\n[gossip]\nseeds = [{seed:?}]\n\
              [host]\nsandbox = \"off\"\nstop_instances_on_exit = true\n",
             folder.join("data"),
@@ -40,7 +40,7 @@ impl ExtraHost {
         let host = Self { child: command.spawn().unwrap(), log };
         wait_until(&format!("{name} has joined"), SOON, || {
             let is_it = |node: &Value| node["name"] == name && node["state"] == "alive";
-            platform.api("/v1/nodes").as_array().unwrap().iter().any(is_it)
+            platform.operator_api("/v1/nodes").as_array().unwrap().iter().any(is_it)
         });
         host
     }

@@ -43,7 +43,7 @@ const MANIFEST: &str = r#"manifest = 1
 app = "spread"
 
 [regions]
-fra = { min = 4 }
+cdg = { min = 4 }
 
 [env]
 STATE = "$STATE"
@@ -68,7 +68,7 @@ balance = "maglev"
 [service.narrow]
 run = ["python3", "app.py"]
 public = true
-regions = { fra = { min = 1 } }
+regions = { cdg = { min = 1 } }
 breaker = { requests = 1 }
 "#;
 
@@ -109,7 +109,7 @@ impl Spread<'_> {
 #[test]
 fn requests_go_where_they_are_served_best() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let state = platform.scratch("state");
     let folder = platform.manifest("spread", &MANIFEST.replace("$STATE", &state.display().to_string()));
     fs::write(folder.join("app.py"), APP).unwrap();
@@ -149,7 +149,7 @@ const TWO_REGIONS: &str = r#"manifest = 1
 app = "far"
 
 [regions]
-fra = { min = 1 }
+cdg = { min = 1 }
 was = { min = 1 }
 
 [env]
@@ -163,7 +163,7 @@ public = true
 #[test]
 fn regions_get_what_the_policy_says() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     let state = platform.scratch("state");
     let deploy = |traffic: &str| {
         let manifest = TWO_REGIONS.replace("$STATE", &state.display().to_string()) + traffic;
@@ -183,7 +183,7 @@ fn regions_get_what_the_policy_says() {
         failed == 0 && !all.contains_key(&near)
     });
     spread.tell(&near, "200 0");
-    deploy("\n[traffic]\npolicy = \"fixed\"\nfixed = { fra = 50, was = 50 }\n");
+    deploy("\n[traffic]\npolicy = \"fixed\"\nfixed = { cdg = 50, was = 50 }\n");
     wait_until("both get their parts", Duration::from_secs(90), || {
         let (all, failed) = spread.ask("far", "/", 200);
         failed == 0 && all.len() == 2 && all.values().all(|count| (60..=140).contains(count))

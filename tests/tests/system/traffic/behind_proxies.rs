@@ -21,8 +21,8 @@ while piece := tls.recv(65536):
 #[test]
 fn trusted_proxies_name_the_client() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
     let edge = platform.edges().remove(0);
     let client_of = |curl: Curl| {
         let answer = curl.run();

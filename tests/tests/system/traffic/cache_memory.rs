@@ -12,7 +12,7 @@ const MIB: u64 = 1 << 20;
 #[test]
 fn memory_is_bounded_and_given_back() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     platform.deploy(&manifest(&platform, ""));
     what_is_counted_is_what_it_takes(&platform);
     near_its_limit_it_gives_back_and_serves(&platform);
@@ -22,9 +22,9 @@ fn memory_is_bounded_and_given_back() {
 /// The edge, started again with these settings and warm.
 fn edge_with(platform: &Platform, settings: &[(&str, u64)]) -> Edge {
     for (key, value) in settings {
-        platform.set("fra1-edge", "edge", key, &value.to_string());
+        platform.set("cdg1-edge", "edge", key, &value.to_string());
     }
-    platform.restart("fra1-edge", Signal::TERM);
+    platform.restart("cdg1-edge", Signal::TERM);
     let edge = || platform.edges().remove(0);
     wait_until("it answers", SOON, || by_name(platform, &edge(), "/ready", &[]).status == 200);
     // Connections, stacks and code that every fill needs.
@@ -52,7 +52,7 @@ fn ask_for(platform: &Platform, edge: &Edge, path: &str, count: u64, size: u64) 
 }
 
 fn figure(platform: &Platform, name: &str) -> u64 {
-    platform.metric(&platform.node_named("fra1-edge"), &format!("atoll_edge_cache_{name}")) as u64
+    platform.metric(&platform.node_named("cdg1-edge"), &format!("atoll_edge_cache_{name}")) as u64
 }
 
 fn what_is_counted_is_what_it_takes(platform: &Platform) {
@@ -90,7 +90,7 @@ fn near_its_limit_it_gives_back_and_serves(platform: &Platform) {
     let peak = peak.into_inner();
     println!("limit {limit}, most in use {peak}, the cache has {} of {most}", figure(platform, "bytes_max"));
     assert!(peak < limit, "{peak} of {limit}");
-    let node = platform.node_named("fra1-edge");
+    let node = platform.node_named("cdg1-edge");
     assert_eq!(node.pid, edge.pid, "it lives");
     // And caches.
     let path = format!("/after?{FRESH}");
@@ -106,7 +106,7 @@ fn a_process_that_was_replaced_gives_up_its_cache(platform: &Platform) {
     thread::scope(|scope| {
         let downloaded = scope.spawn(|| by_name(platform, &edge, "/slow?drip=100", &[]));
         wait_until("it has begun", SOON, || asked(platform, "/slow") == 1);
-        platform.restart("fra1-edge", Signal::TERM);
+        platform.restart("cdg1-edge", Signal::TERM);
         wait_until("its memory is free", SOON, || processes::memory(edge.pid).unwrap() < before - 64 * MIB);
         assert_eq!(downloaded.join().unwrap().text().matches("line").count(), 100);
     });

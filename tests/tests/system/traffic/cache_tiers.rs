@@ -23,7 +23,7 @@ tags = \"Surrogate-Key\"
 fn instances_see_one_fetch_whichever_edge_is_asked() {
     require!("basics", "h2load");
     let platform =
-        Platform::start(Options::regions(&["fra", "sin"]).arguments(&["--edges", "2", "--workers", "2"]));
+        Platform::start(Options::regions(&["cdg", "sin"]).arguments(&["--edges", "2", "--workers", "2"]));
     platform.deploy(&manifest(&platform, RULES));
     for edge in platform.edges() {
         wait_until("it answers", SOON, || at(&platform, &edge, "/ready", &[]).status == 200);
@@ -73,30 +73,30 @@ fn the_edges_of_a_location_share(platform: &Platform) {
     assert_eq!(counts, [1, 2], "tier = none");
     let path = format!("/local/0?{FRESH}");
     let other_site: Vec<u64> =
-        of_site(platform, "fra1").iter().map(|edge| count(&at(platform, edge, &path, &[]))).collect();
+        of_site(platform, "cdg1").iter().map(|edge| count(&at(platform, edge, &path, &[]))).collect();
     assert_eq!(other_site, [2, 2], "each location has its own");
 }
 
 /// Whichever edge keeps it for the other.
 fn a_change_is_seen_where_it_was_made(platform: &Platform) {
-    let fra = of_site(platform, "fra1");
+    let cdg = of_site(platform, "cdg1");
     for n in 0..12 {
         let path = format!("/changes/{n}?{FRESH}");
-        let before = fra.iter().map(|edge| count(&at(platform, edge, &path, &[]))).max();
-        let change = at(platform, &fra[0], &path, &["-X", "PUT", "-d", "x"]);
+        let before = cdg.iter().map(|edge| count(&at(platform, edge, &path, &[]))).max();
+        let change = at(platform, &cdg[0], &path, &["-X", "PUT", "-d", "x"]);
         assert_eq!(Some(count(&change)), before.map(|before| before + 1));
-        let after = at(platform, &fra[0], &path, &[]);
+        let after = at(platform, &cdg[0], &path, &[]);
         assert_eq!(count(&after), count(&change) + 1, "{n}: {}", status(&after));
         // Once, and from then on out of memory again.
-        assert!(is_hit(&at(platform, &fra[0], &path, &[])));
-        assert!(count(&at(platform, &fra[1], &path, &[])) <= count(&after));
+        assert!(is_hit(&at(platform, &cdg[0], &path, &[])));
+        assert!(count(&at(platform, &cdg[1], &path, &[])) <= count(&after));
     }
 }
 
 /// Group E once more: the attacker at one edge of a location, whom it could harm at the other.
 fn attacks_hold_from_one_edge_to_the_other(platform: &Platform) {
-    let fra = of_site(platform, "fra1");
-    crate::traffic::caching::attacks::hold(&Rig::new(platform, &fra[0], &fra[1]));
+    let cdg = of_site(platform, "cdg1");
+    crate::traffic::caching::attacks::hold(&Rig::new(platform, &cdg[0], &cdg[1]));
 }
 
 fn a_shield_stands_before_the_region(platform: &Platform) {
@@ -139,10 +139,10 @@ fn a_purge_holds_on_every_way(platform: &Platform) {
 
 /// Whichever edge keeps it for the other, both know it by its tags.
 fn tags_of_a_named_field_reach_the_other_edge(platform: &Platform) {
-    let fra = of_site(platform, "fra1");
+    let cdg = of_site(platform, "cdg1");
     let all = || -> Vec<u64> {
         let paths = (0..6).map(|n| format!("/named/{n}?cc=max-age%3D600&key=named+other"));
-        paths.flat_map(|path| [0, 1].map(|edge| count(&at(platform, &fra[edge], &path, &[])))).collect()
+        paths.flat_map(|path| [0, 1].map(|edge| count(&at(platform, &cdg[edge], &path, &[])))).collect()
     };
     assert_eq!((all(), all()), (vec![1; 12], vec![1; 12]));
     let purge = ["cache", "purge", "--app", "counts", "--tag", "named"];
@@ -189,11 +189,11 @@ fn what_is_for_one_client_goes_no_detour(platform: &Platform) {
 }
 
 fn no_stranger_is_let_in(platform: &Platform) {
-    let address = platform.setting("fra1-edge", "edge", "peer_listen");
+    let address = platform.setting("cdg1-edge", "edge", "peer_listen");
     let answer = atoll_testkit::Curl::new(format!("https://{address}/")).arguments(["--insecure"]).run();
     assert!(answer.status == 0 && answer.exit != 0, "no certificate, no answer: {answer:?}");
     // What edges say to each other means nothing in a client's request.
-    let forged = ["-H", "Atoll-Tier: far", "-H", "Atoll-Purged: 0", "-H", "Atoll-Cluster: default/other/web"];
+    let forged = ["-H", "Atoll-Tier: far", "-H", "Atoll-Purged: 0", "-H", "Atoll-Cluster: globex/other/web"];
     let answer = get(platform, "/forged?echo=1&cc=no-store", &forged);
     assert!(answer.status == 200 && !answer.text().contains("atoll-tier"), "{answer:?}");
 }

@@ -12,7 +12,7 @@ use std::thread;
 #[test]
 fn edges_answer_from_memory_and_forget_when_told() {
     require!("basics", "h2load");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     let folder = manifest(&platform, rules::RULES);
     platform.deploy(&folder);
     wait_until("it answers", SOON, || get(&platform, "/ready", &[]).status == 200);
@@ -286,9 +286,9 @@ fn a_restart_begins_empty(platform: &Platform) {
 fn purges_of_others(platform: &Platform) {
     let path = format!("/theirs?{FRESH}&tag=shared");
     get(platform, &path, &[]);
-    let _created = platform.atoll().run(&["orgs", "create", "acme"]).expect_code(0);
+    let _created = platform.operator().run(&["orgs", "create", "acme"]).expect_code(0);
     let made = platform
-        .atoll()
+        .operator()
         .run(&["-o", "json", "tokens", "api", "create", "purger", "--org", "acme", "--role", "deploy"])
         .expect_code(0)
         .json();

@@ -52,10 +52,10 @@ while True:
 #[test]
 fn clients_and_apps_as_they_are() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let python = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output().unwrap();
     let python = String::from_utf8(python.stdout).unwrap();
-    let folder = platform.manifest("odd", &program_manifest("odd", "fra", &[python.trim(), "app.py"]));
+    let folder = platform.manifest("odd", &program_manifest("odd", "cdg", &[python.trim(), "app.py"]));
     fs::write(folder.join("app.py"), APP).unwrap();
     platform.deploy(&folder);
     let odd = &Odd { edge: platform.edges().remove(0), platform: &platform };
@@ -90,7 +90,7 @@ impl Odd<'_> {
 
     /// The line of the access log with that path, and in it the reason and the instance.
     fn logged(&self, path: &str) -> (String, String) {
-        let file = self.platform.data().join("logs/fra1-access.log");
+        let file = self.platform.data().join("logs/cdg1-access.log");
         let line = wait_for("the access log has it", Duration::from_secs(20), || {
             let text = fs::read_to_string(&file).ok()?;
             text.lines().find(|line| line.contains(path)).map(str::to_owned)

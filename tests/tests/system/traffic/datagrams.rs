@@ -69,14 +69,14 @@ fn client(to: SocketAddr) -> UdpSocket {
 
 #[test]
 fn datagrams_reach_services_and_their_flows_stay_together() {
-    require!("basics", "dig");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    require!("basics", "bind", "dig", "clients");
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     let (dns, syslog, quic) = (free_port(), free_port(), free_port());
     let folder = platform.scratch("udp");
-    let mut manifest = "manifest = 1\napp = \"udp\"\n[regions]\nfra = { min = 1 }\n".to_owned()
+    let mut manifest = "manifest = 1\napp = \"udp\"\n[regions]\ncdg = { min = 1 }\n".to_owned()
         + &name_server(&folder, dns)
         + &format!(
-            "[service.syslog]\nrun = {}\nprotocol = \"udp\"\nregions = {{ fra = {{ min = 2 }} }}\n\
+            "[service.syslog]\nrun = {}\nprotocol = \"udp\"\nregions = {{ cdg = {{ min = 2 }} }}\n\
              [[udp]]\nlisten = {syslog}\nto = \"syslog\"\n",
             probe_words().replace("probe.py", "syslog.py")
         );
@@ -135,7 +135,7 @@ fn datagrams_reach_services_and_their_flows_stay_together() {
         }
         wait_until("a flow finds room", SOON, || ask(&client(at(0, syslog)), "x").is_some());
     }
-    let ended = platform.metric(&platform.node("fra1", "edge"), "atoll_edge_flows_ended_early_total");
+    let ended = platform.metric(&platform.node("cdg1", "edge"), "atoll_edge_flows_ended_early_total");
     assert!(ended >= 1250.0, "{ended} flows ended to make room");
 
     if let Some(python) = python {

@@ -46,7 +46,7 @@ fn assert_has(output: &str, part: &str) {
 
 #[test]
 fn a_rule_limits_methods_and_paths_and_adds_a_secret() {
-    require!("basics", "root");
+    require!("basics", "root", "namespaces", "ip", "nft");
     if !network::inside_own() {
         return;
     }
@@ -76,7 +76,7 @@ fn a_rule_limits_methods_and_paths_and_adds_a_secret() {
     nothing_gets_around_the_limits(&shop);
     let requests = internet.requests();
     assert!(!requests.contains("admin") && !requests.contains("DELETE"), "{requests}");
-    let host = internet.platform.node("fra1", "host");
+    let host = internet.platform.node("cdg1", "host");
     wait_until("one certificate has served all connections", SOON, || {
         internet.platform.metric(&host, "atoll_host_egress_certificates_total") == 1.0
     });
@@ -138,7 +138,7 @@ fn the_ca_is_private_and_outlives_restarts(shop: &App<'_>) {
     assert_eq!(other.curl("https://api.test/v1/a"), "GET /v1/a Bearer sesame 0");
 
     let before = platform.instances("shop").remove(0);
-    platform.restart("fra1-host", Signal::KILL);
+    platform.restart("cdg1-host", Signal::KILL);
     wait_until("the same CA signs", SOON, || with_ca(shop) == "GET /v1/a Bearer sesame 0");
     processes::kill(u32::try_from(before["sidecar_pid"].as_u64().unwrap()).unwrap());
     wait_until("a new sidecar serves", SOON, || {
@@ -152,7 +152,7 @@ fn the_ca_is_private_and_outlives_restarts(shop: &App<'_>) {
 
 #[test]
 fn servers_are_verified_and_reached_from_hosts_and_gateways() {
-    require!("basics", "root", "node");
+    require!("basics", "root", "node", "grpc", "namespaces", "ip", "nft");
     let Some(python) = python_with_grpc() else { return };
     if !network::inside_own() {
         return;
@@ -207,7 +207,7 @@ fn servers_are_verified_and_reached_from_hosts_and_gateways() {
 
 #[test]
 fn the_operator_allows_networks_and_denies_destinations() {
-    require!("basics", "root");
+    require!("basics", "root", "namespaces", "ip", "nft");
     if !network::inside_own() {
         return;
     }
@@ -280,13 +280,13 @@ fn a_shared_network_can_inspect_but_not_limit() {
         assert_ne!(output.code, 0, "{output:?}");
         output.stderr
     };
-    assert_has(&refusal(&rule("http = ['GET /**']")), "`http` can't be enforced on fra1-host");
+    assert_has(&refusal(&rule("http = ['GET /**']")), "`http` can't be enforced on cdg1-host");
     assert_has(&refusal("egress = [\n'a.example:443',\n'224.0.0.1:80']"), "atoll.toml:10:");
 }
 
 #[test]
 fn a_container_trusts_its_ca() {
-    require!("basics");
+    require!("basics", "root", "containers", "busybox");
     let Some(engine) = Engine::start() else { return };
     let folder = tempfile::tempdir().unwrap();
     make_certificates(folder.path(), &["host.internal"]);

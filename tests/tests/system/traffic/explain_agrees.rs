@@ -114,7 +114,7 @@ fn explained(platform: &Platform, edge: &Edge, (method, target, header): (&str, 
     let said = &of_edge.unwrap()["explanation"];
     let text = |value: &Value| value.as_str().unwrap_or_else(|| panic!("{said}")).to_owned();
     let reached = (said["answer"] == "forwarded")
-        .then(|| (text(&said["cluster"]).replace("default/shop/", ""), text(&said["chosen"])));
+        .then(|| (text(&said["cluster"]).replace("globex/shop/", ""), text(&said["chosen"])));
     (
         said["route"]["name"].as_str().unwrap_or("all").to_owned(),
         said["status"].as_u64().unwrap_or(200),

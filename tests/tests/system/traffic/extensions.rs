@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(90);
-const SHOP: &str = r#"regions.fra.min = 1
+const SHOP: &str = r#"regions.cdg.min = 1
 [service.web]
 SERVER
 public = true
@@ -17,18 +17,18 @@ release = { strategy = "canary", steps = ["50% 1h"], promote = "manual" }
 [service.lazy]
 SERVER
 public = true
-regions = { fra = { min = 0, max = 1 } }
+regions = { cdg = { min = 0, max = 1 } }
 sleep = { after = "2s" }
 [service.site]
 static = "site"
 [[host]]
 route = [
     { match = { path = "/site.html" }, to = "site" },
-    { match = { path = "/lazy" }, to = "lazy", region = "fra" },
+    { match = { path = "/lazy" }, to = "lazy", region = "cdg" },
 ]
 filter = [{ wasm = "scripted.wasm", config = "ours", response_body = "64KiB", response_types = ["text/html"] }]
 "#;
-const RIVAL: &str = r#"regions.fra.min = 1
+const RIVAL: &str = r#"regions.cdg.min = 1
 [service.web]
 SERVER
 public = true
@@ -39,7 +39,7 @@ filter = [{ wasm = "scripted.wasm", config = "theirs" }]
 #[test]
 fn filters_and_replays_work_with_other_features() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]).arguments(&["--edges", "2"]));
+    let platform = Platform::start(Options::regions(&["cdg"]).arguments(&["--edges", "2"]));
     platform.deploy(&folder(&platform, "shop", SHOP));
     a_static_page_is_rewritten(&platform);
     a_purge_reaches_the_variants_of_a_filter(&platform);
@@ -109,7 +109,7 @@ fn a_sleeping_target_wakes(platform: &Platform) {
     wait_until("it sleeps", SOON, || !asleep().is_empty());
     let by_id = format!("service=lazy;instance={}", asleep()[0]);
     let [to_instance, to_region] =
-        [&by_id, "service=lazy;region=fra"].map(|to| replayed(get(platform, "/"), to));
+        [&by_id, "service=lazy;region=cdg"].map(|to| replayed(get(platform, "/"), to));
     for request in [to_instance, to_region, get(platform, "/lazy")] {
         wait_until("it sleeps", SOON, || !asleep().is_empty());
         let answer = request.run();
@@ -119,7 +119,7 @@ fn a_sleeping_target_wakes(platform: &Platform) {
 }
 
 fn organizations_stay_apart(platform: &Platform) {
-    let operator = platform.atoll();
+    let operator = platform.operator();
     let _created = operator.run(&["orgs", "create", "acme"]).expect_code(0);
     let token = operator.run(&["tokens", "api", "create", "ci", "--role", "deploy", "--org", "acme"]).stdout;
     let tenant = operator.with_api(platform.dev_json()["api"].as_str().unwrap(), token.trim());
@@ -144,7 +144,7 @@ fn a_replay_reaches_any_instance_during_a_canary(platform: &Platform) {
         assert_eq!(answer.status, 200, "{directive}: {answer:?}");
         answer.json()["instance"].as_str().unwrap().to_owned()
     };
-    wait_until("the canary gets replays", SOON, || served_by("region=fra") != stable);
+    wait_until("the canary gets replays", SOON, || served_by("region=cdg") != stable);
     let both = instance_ids(platform, "web", false);
     assert_eq!(both.len(), 2);
     for id in both.iter().cycle().take(20) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
 const PLUGIN: &str = include_str!("../../../../edge/wasm/tests/scripted.wat");
-const SHOP: &str = r#"regions.fra.min = 1
+const SHOP: &str = r#"regions.cdg.min = 1
 [service.web]
 SERVER
 public = true
@@ -36,7 +36,7 @@ fail_open = true
 #[test]
 fn filters_run_within_their_limits_and_deploy_like_routes() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     set_secret(&platform, "signing", "first");
     platform.deploy(&shop(&platform, "v1", &module("x-did")));
     headers_and_cache(&platform);
@@ -134,7 +134,7 @@ fn failures(platform: &Platform) {
     for expected in ["GET /f/a: it has run out of fuel", "`proxy_grpc_cancel`", "requests = ", "info: v1"] {
         assert!(said.contains(expected), "{expected}: {said}");
     }
-    let metrics = Curl::new(format!("http://{}/metrics", platform.node("fra1", "edge").admin)).run().text();
+    let metrics = Curl::new(format!("http://{}/metrics", platform.node("cdg1", "edge").admin)).run().text();
     assert!(metrics.contains(r#"app="shop",filter="scripted",name="requests"}"#), "{metrics}");
     let explained = platform.atoll().run(&["explain", "https://shop.localhost/f/a"]);
     assert!(explained.stdout.contains("filter scripted"), "{explained:?}");

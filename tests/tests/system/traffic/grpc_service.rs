@@ -8,9 +8,9 @@ use std::time::Duration;
 
 #[test]
 fn grpc_of_all_four_kinds_passes() {
-    require!("basics");
+    require!("basics", "grpc");
     let Some(python) = python_with_grpc() else { return };
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     deploy(&platform, &python, "");
     for variable in ["NEAR_URL", "FAR_URL"] {
         assert_eq!(run(&platform, &python, variable), "all four; else: UNIMPLEMENTED", "{variable}");
@@ -39,10 +39,10 @@ fn deploy(platform: &Platform, python: &Path, rules: &str) {
     };
     let text = format!(
         "manifest = 1\napp = \"kinds\"\n[service.web]\nrun = {}\npublic = true\ncalls = [\"near\", \"far\"]\n\
-         regions = {{ fra = {{ min = 1 }}, was = {{ min = 0, max = 0 }} }}\n{}{}{rules}",
+         regions = {{ cdg = {{ min = 1 }}, was = {{ min = 0, max = 0 }} }}\n{}{}{rules}",
         probe_words(),
-        server("near", "fra", "was"),
-        server("far", "was", "fra"),
+        server("near", "cdg", "was"),
+        server("far", "was", "cdg"),
     );
     let folder = platform.manifest("kinds", &text);
     write_probe(&folder);

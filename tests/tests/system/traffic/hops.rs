@@ -10,8 +10,8 @@ const PER_SECOND: u32 = 60;
 #[test]
 fn what_is_not_ready_costs_no_request() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
 
     a_sidecar_stands_still_while_its_gateway_is_new(&platform);
     an_edge_finds_its_kept_files_damaged(&platform);
@@ -20,7 +20,7 @@ fn what_is_not_ready_costs_no_request() {
 
 /// No connection to the sidecar is open, and the first one takes longer than a try.
 fn a_sidecar_stands_still_while_its_gateway_is_new(platform: &Platform) {
-    platform.restart("fra1-gateway", Signal::KILL);
+    platform.restart("cdg1-gateway", Signal::KILL);
     let sidecar = sidecars(platform)[0];
     processes::signal(sidecar, Signal::STOP);
     let load = Load::start(platform.load_targets("shop", "/json"), PER_SECOND);
@@ -33,13 +33,13 @@ fn a_sidecar_stands_still_while_its_gateway_is_new(platform: &Platform) {
 
 /// What it can't read, it fetches again.
 fn an_edge_finds_its_kept_files_damaged(platform: &Platform) {
-    let folder = platform.data().join("nodes/fra1-edge");
+    let folder = platform.data().join("nodes/cdg1-edge");
     for (file, content) in [("key", ""), ("key", "short"), ("sealed", ""), ("sealed", "not what was written")]
     {
         let path = folder.join(format!("edge-certificates.{file}"));
         assert!(path.exists(), "{}", path.display());
         std::fs::write(&path, content).unwrap();
-        platform.restart("fra1-edge", Signal::KILL);
+        platform.restart("cdg1-edge", Signal::KILL);
         wait_until(&format!("served with {file} = {content:?}"), Duration::from_secs(10), || {
             platform.curl(&platform.edges()[0], "shop", "/json").run().status == 200
         });
@@ -50,7 +50,7 @@ fn new_instances_take_over_under_load(platform: &Platform) {
     let load = Load::start(platform.load_targets("shop", "/json"), PER_SECOND);
     for round in 0..3 {
         let text =
-            shop_manifest("shop", &[("fra", 1)]) + &format!("\n[service.web.env]\nROUND = \"{round}\"\n");
+            shop_manifest("shop", &[("cdg", 1)]) + &format!("\n[service.web.env]\nROUND = \"{round}\"\n");
         platform.deploy(&platform.manifest("shop", &text));
     }
     load.wait_for_more(u64::from(PER_SECOND));

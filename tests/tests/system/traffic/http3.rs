@@ -9,15 +9,15 @@ use std::time::Duration;
 
 #[test]
 fn http3_is_announced_and_served() {
-    require!("basics");
+    require!("basics", "clients");
     let Some(python) = python_with_clients() else { return };
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let [parts, chat] = ["http3_server.py", "websocket_server.py"].map(client_script);
     let manifest = format!(
         r#"manifest = 1
 app = "parts"
 [regions]
-fra = {{ min = 1 }}
+cdg = {{ min = 1 }}
 [service.web]
 run = [{python:?}, {parts:?}, "$PORT"]
 public = true

@@ -18,7 +18,7 @@ const SHOP: &str = r#"manifest = 1
 app = "shop"
 
 [regions]
-fra = { min = 1 }
+cdg = { min = 1 }
 
 [service.web]
 run    = ["python3", "-m", "http.server", "-b", "127.0.0.1", "$PORT"]
@@ -37,13 +37,13 @@ check = [{ kind = "http", path = "/page" }]
 [service.far]
 run     = ["python3", "-m", "http.server", "$PORT"]
 files   = ["page"]
-regions = { fra = { min = 0, max = 0 }, was = { min = 1 } }
+regions = { cdg = { min = 0, max = 0 }, was = { min = 1 } }
 
 [service.cache]
 run      = ["redis-server", "--save", ""]
 port     = 6379
 protocol = "tcp"
-regions  = { fra = { min = 0, max = 0 }, was = { min = 1 } }
+regions  = { cdg = { min = 0, max = 0 }, was = { min = 1 } }
 
 [service.echo]
 run      = ["python3", "-c", "import socket; s = socket.socket(type=2); s.bind(('', 8125))\nwhile True: s.sendto(*s.recvfrom(99))"]
@@ -70,7 +70,7 @@ pub(crate) const NO_SUCH_NAME: &str = "gaierror";
 
 fn worker(app: &str, settings: &str) -> String {
     format!(
-        "manifest = 1\napp = \"{app}\"\n[regions]\nfra = {{ min = 1 }}\n[service.web]\nrun = [\"sleep\", \"3600\"]\n\
+        "manifest = 1\napp = \"{app}\"\n[regions]\ncdg = {{ min = 1 }}\n[service.web]\nrun = [\"sleep\", \"3600\"]\n\
          port = false\n{settings}\n"
     )
 }
@@ -96,7 +96,7 @@ fn number<T: TryFrom<u64>>(value: &Value) -> T {
 #[test]
 fn services_have_names_that_only_their_organization_knows() {
     require!("basics", "root", "namespaces", "redis", "dig");
-    let platform = Platform::start(Options::regions(&["fra", "was"]).arguments(&["--sandbox"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]).arguments(&["--sandbox"]));
     let folder = platform.manifest("shop", SHOP);
     fs::write(folder.join("page"), "hello").unwrap();
     let key = fs::File::open(folder.join("page")).unwrap();
@@ -142,8 +142,9 @@ fn services_have_names_that_only_their_organization_knows() {
 }
 
 fn another_organization_reaches_nothing(platform: &Platform, address_of_api: &str) {
-    let _made = platform.atoll().run(&["orgs", "create", "beta"]).expect_code(0);
-    let token = platform.atoll().run(&["tokens", "api", "create", "ci", "--role", "admin", "--org", "beta"]);
+    let _made = platform.operator().run(&["orgs", "create", "beta"]).expect_code(0);
+    let token =
+        platform.operator().run(&["tokens", "api", "create", "ci", "--role", "admin", "--org", "beta"]);
     let api = platform.dev_json()["api"].as_str().unwrap().to_owned();
     let beta = platform.anonymous().with_api(&api, token.expect_code(0).stdout.trim());
     // With a list, its queries stay on this machine.
@@ -153,7 +154,7 @@ fn another_organization_reaches_nothing(platform: &Platform, address_of_api: &st
     assert_eq!(reach("api.shop.internal", 8000), NO_SUCH_NAME);
     assert_eq!(reach(address_of_api, 8000), REFUSED);
     let web = instance(platform, "shop", "web");
-    let admin = platform.setting("fra1-host", "admin", "listen").rsplit(':').next().unwrap().parse().unwrap();
+    let admin = platform.setting("cdg1-host", "admin", "listen").rsplit(':').next().unwrap().parse().unwrap();
     let of_sidecar = processes::listening_ports(number(&web["sidecar_pid"]));
     let of_shop =
         exec(&platform.atoll(), "shop", &["sh", "-c", "echo ${API_URL##*:} $PWD/page $KEY $VOLUME_DATA"]);
@@ -168,7 +169,7 @@ fn another_organization_reaches_nothing(platform: &Platform, address_of_api: &st
         .args(["-name", "*key*", "-o", "-name", "*token*", "-o", "-path", "*/identity/*"])
         .output();
     private.extend(String::from_utf8(found.unwrap().stdout).unwrap().lines().map(str::to_owned));
-    for part in ["fra1-host/", "fra1-control/", "token"] {
+    for part in ["cdg1-host/", "cdg1-control/", "token"] {
         assert!(
             private.iter().any(|path| path.contains(part) && !files.contains(path)),
             "{part}: {private:?}"
@@ -187,7 +188,7 @@ fn another_organization_reaches_nothing(platform: &Platform, address_of_api: &st
 #[test]
 fn egress_is_enforced_and_outlives_the_node() {
     require!("basics", "root", "namespaces");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let (origin, other) = (Origin::start(), TcpListener::bind("127.0.0.1:0").unwrap());
     let (listed, unlisted) = (origin.address().port(), other.local_addr().unwrap().port());
     let strict = worker("strict", &format!("egress = [\"host.internal:{listed}\"]"));
@@ -208,7 +209,7 @@ fn egress_is_enforced_and_outlives_the_node() {
         assert!(logs.contains(&format!("egress refused: {destination}: it is not in")), "{logs}");
     }
 
-    let admin = platform.setting("fra1-host", "admin", "listen").rsplit(':').next().unwrap().parse().unwrap();
+    let admin = platform.setting("cdg1-host", "admin", "listen").rsplit(':').next().unwrap().parse().unwrap();
     assert_eq!(probe(&atoll, "open", "tcp", "host.internal", admin), REFUSED);
     let datagrams = UdpSocket::bind("127.0.0.1:0").unwrap();
     datagrams.set_read_timeout(Some(SOON)).unwrap();
@@ -227,7 +228,7 @@ fn egress_is_enforced_and_outlives_the_node() {
     other.set_nonblocking(true).unwrap();
     let (mut connection, _) = wait_for("the program connects", SOON, || other.accept().ok());
     connection.set_read_timeout(Some(SOON)).unwrap();
-    platform.restart("fra1-host", Signal::KILL);
+    platform.restart("cdg1-host", Signal::KILL);
     connection.write_all(b"x").unwrap();
     connection.read_exact(&mut [0]).unwrap();
     wait_until("commands still enter its network", SOON, || {
@@ -237,10 +238,10 @@ fn egress_is_enforced_and_outlives_the_node() {
 
 #[test]
 fn a_container_calls_a_program_by_name() {
-    require!("basics");
+    require!("basics", "root", "containers", "busybox");
     let Some(engine) = Engine::start() else { return };
-    let platform = Platform::start(Options::regions(&["fra"]).arguments(&["--engine", &engine.url()]));
-    let manifest = "manifest = 1\napp = \"boxed\"\n[regions]\nfra = { min = 1 }\n\
+    let platform = Platform::start(Options::regions(&["cdg"]).arguments(&["--engine", &engine.url()]));
+    let manifest = "manifest = 1\napp = \"boxed\"\n[regions]\ncdg = { min = 1 }\n\
                     [service.web]\nbuild = \"app\"\npublic = true\nstop_timeout = \"200ms\"\n\
                     [service.api]\nrun = [\"python3\", \"-m\", \"http.server\", \"80\"]\nport = 80\nfiles = [\"page\"]\n";
     let folder = platform.manifest("boxed", manifest);
@@ -259,7 +260,7 @@ fn a_container_calls_a_program_by_name() {
 #[test]
 fn a_fixed_port_needs_isolation() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]).arguments(&["--no-isolate"]));
+    let platform = Platform::start(Options::regions(&["cdg"]).arguments(&["--no-isolate"]));
     let folder = platform.manifest("fixed", &worker("fixed", "").replace("port = false", "port = 5432"));
     let refused = platform.atoll().run_in(&folder, &["deploy"]).expect_code(3);
     assert!(refused.stderr.contains("host.network"), "{refused:?}");

@@ -78,7 +78,7 @@ const MANIFEST: &str = r#"manifest = 1
 app = "limits"
 
 [regions]
-fra = { min = 1 }
+cdg = { min = 1 }
 
 [service.web]
 run = ["$PYTHON", "app.py"]
@@ -107,13 +107,13 @@ timeout = { event_ping = "1s" }
 #[test]
 fn an_app_limits_its_requests() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     let python = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output().unwrap();
     let python = String::from_utf8(python.stdout).unwrap();
     let folder = platform.manifest("limits", &MANIFEST.replace("$PYTHON", python.trim()));
     fs::write(folder.join("app.py"), APP).unwrap();
     platform.deploy(&folder);
-    let edge = platform.edges().into_iter().find(|edge| edge.name.starts_with("fra")).unwrap();
+    let edge = platform.edges().into_iter().find(|edge| edge.name.starts_with("cdg")).unwrap();
     let limited = Limited { edge, platform: &platform };
     limited.times();
     limited.sizes();
@@ -151,7 +151,7 @@ impl Limited<'_> {
                 let path = format!("{path}/{version}");
                 let answer = self.curl(service, &path).arguments([version]).run();
                 assert!(answer.text().starts_with(begun) && answer.exit != 0, "{path}: {}", answer.exit);
-                let file = self.platform.data().join("logs/fra1-access.log");
+                let file = self.platform.data().join("logs/cdg1-access.log");
                 let line = wait_for("the access log has it", Duration::from_secs(10), || {
                     let log = fs::read_to_string(&file).ok()?;
                     log.lines().find(|line| line.contains(&path)).map(str::to_owned)
@@ -208,15 +208,15 @@ impl Limited<'_> {
 
     fn the_excess_goes_to_another_region(&self) {
         let region = |answer: &CurlAnswer| answer.header("atoll-region").unwrap_or_default().to_owned();
-        assert_eq!(region(&self.curl("wide", "/").run()), "fra");
+        assert_eq!(region(&self.curl("wide", "/").run()), "cdg");
         let mut regions: Vec<_> = self.at_once("wide", 2).iter().map(region).collect();
         regions.sort_unstable();
-        assert_eq!(regions, ["fra", "was"]);
+        assert_eq!(regions, ["cdg", "was"]);
         // Above the soft limit of both, nothing is refused.
         assert!(self.at_once("wide", 6).iter().all(|answer| answer.text() == "done"));
         // They come back little by little, so that regions don't swing.
         wait_until("requests come back", Duration::from_secs(30), || {
-            region(&self.curl("wide", "/").run()) == "fra"
+            region(&self.curl("wide", "/").run()) == "cdg"
         });
     }
 

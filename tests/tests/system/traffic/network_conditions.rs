@@ -7,7 +7,7 @@ use std::process::Command;
 
 #[test]
 fn real_clients_complete_their_transfers_on_a_mobile_link() {
-    require!("basics", "namespaces", "tun", "ip", "nginx", "chromium", "go");
+    require!("basics", "namespaces", "tun", "ip", "nginx", "chromium", "go", "grpc", "node-clients");
     let Some(_installed) = node_with_packages().zip(python_with_grpc()) else { return };
     let (atoll, _turn) = (atoll_binary(), Turn::wait());
     let mut suite = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("conditions/run"));

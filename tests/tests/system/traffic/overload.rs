@@ -21,7 +21,7 @@ class Handler(BaseHTTPRequestHandler):
     def log_message(self, *_): pass
     def stay(self):
         time.sleep(0.2)
-        if os.environ["ATOLL_REGION"] == "fra":
+        if os.environ["ATOLL_REGION"] == "cdg":
             open(os.path.join(os.environ["OPENED"], str(id(self))), "w").close()
         self.rfile.read()
     do_PUT = stay
@@ -46,7 +46,7 @@ ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forev
 const MANIFEST: &str = r#"manifest = 1
 app = "busy"
 [regions]
-fra = { min = 1 }
+cdg = { min = 1 }
 was = { min = 1 }
 [service.web]
 run = ["python3", "app.py"]
@@ -58,12 +58,12 @@ env = { OPENED = "$OPENED" }
 #[test]
 fn the_excess_goes_to_another_region_and_then_is_shed() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     let opened = platform.scratch("opened");
     let folder = platform.manifest("busy", &MANIFEST.replace("$OPENED", &opened.display().to_string()));
     std::fs::write(folder.join("app.py"), APP).unwrap();
     platform.deploy(&folder);
-    let (edge, host) = (&platform.edges()[0], platform.node("fra1", "host"));
+    let (edge, host) = (&platform.edges()[0], platform.node("cdg1", "host"));
     let ask = || platform.curl(edge, "busy", "/").header("Cache-Control: no-store").run();
 
     // Streams and paused uploads, many more than the limit, take no room from requests.
@@ -76,7 +76,7 @@ fn the_excess_goes_to_another_region_and_then_is_shed() {
         held.push(crate::external::services::Server(curl.spawn().unwrap()));
         wait_until("the nearest region has it", SOON, || opened.read_dir().unwrap().count() == count);
     }
-    assert_eq!(ask().header("atoll-region"), Some("fra"));
+    assert_eq!(ask().header("atoll-region"), Some("cdg"));
 
     let (is_over, [far, shed, most]) = (AtomicBool::new(false), [(); 3].map(|()| AtomicU32::new(0)));
     let client = || {

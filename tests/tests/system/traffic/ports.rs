@@ -32,7 +32,7 @@ fn service(name: &str, run: &str, more: &str) -> String {
 fn manifest(ports: &str) -> String {
     let redis = r#"["redis-server", "--port", "$PORT", "--bind", "127.0.0.1", "--save", "", "--protected-mode", "no"]"#;
     let tls = r#"["openssl", "s_server", "-accept", "127.0.0.1:$PORT", "-cert", "own.pem", "-key", "own.key", "-www", "-quiet"]"#;
-    "manifest = 1\napp = \"data\"\n[regions]\nfra = { min = 1 }\n".to_owned()
+    "manifest = 1\napp = \"data\"\n[regions]\ncdg = { min = 1 }\n".to_owned()
         + &format!("[service.web]\nrun = {}\npublic = true\n", probe_words())
         + &service("cache", redis, "")
         + &service("halves", &probe_words().replace("probe.py", "halves.py"), "")
@@ -79,13 +79,13 @@ fn subject(address: SocketAddr, name: &str) -> String {
 #[test]
 fn services_have_ports_at_the_edges() {
     require!("basics", "redis", "dig");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     let (cache, halves, only_fra, by_name) = (free_port(), free_port(), free_port(), free_port());
     let cache_port = format!("[[tcp]]\nlisten = {cache}\nto = \"cache\"\n");
     let others = format!(
         "[[tcp]]\nlisten = {halves}\nto = \"halves\"\nproxy_protocol = \"v1\"\n\
-         [[tcp]]\nlisten = {only_fra}\nto = \"cache\"\nadvertise = {{ region = \"fra\" }}\n\
-         [[host]]\nadvertise = {{ site = \"fra1\" }}\n\
+         [[tcp]]\nlisten = {only_fra}\nto = \"cache\"\nadvertise = {{ region = \"cdg\" }}\n\
+         [[host]]\nadvertise = {{ site = \"cdg1\" }}\n\
          [[tcp]]\nlisten = 443\nto = \"secure\"\nsni = [\"secure--data.localhost\"]\n\
          [[tcp]]\nlisten = {by_name}\nto = \"secure\"\nsni = [\"secure--data.localhost\"]\n"
     );
@@ -158,10 +158,10 @@ fn services_have_ports_at_the_edges() {
     make_certificate(&other);
     let refused = platform.atoll().run_in(&other, &["plan"]);
     let said = format!("{} {}", refused.stdout, refused.stderr);
-    assert!(said.contains(&format!("port {cache} of the edges belongs to default/data/cache")), "{said}");
+    assert!(said.contains(&format!("port {cache} of the edges belongs to globex/data/cache")), "{said}");
     fs::write(other.join("atoll.toml"), redis_of(taken)).unwrap();
     platform.deploy(&other);
-    let shown = || platform.atoll().run(&["nodes", "-o", "json"]).stdout;
+    let shown = || platform.operator().run(&["nodes", "-o", "json"]).stdout;
     wait_until("the edge says so", SOON, || shown().contains(&format!("port/{taken}")));
     drop(blocked);
     wait_until("the edge has it", SOON, || redis(at(0, taken), &["PING"]) == "PONG");

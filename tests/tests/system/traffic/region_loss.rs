@@ -15,7 +15,7 @@ const SOON: Duration = Duration::from_secs(30);
 
 #[test]
 fn a_region_that_vanishes_is_left_and_taken_back() {
-    require!("basics");
+    require!("basics", "namespaces", "ip", "nft");
     if !network::inside_own() {
         return;
     }

@@ -6,11 +6,11 @@ use std::fs;
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
-const SHOP: &str = r#"regions = { fra = { min = 1 }, was = { min = 1 } }
+const SHOP: &str = r#"regions = { cdg = { min = 1 }, was = { min = 1 } }
 [service.web]
 SERVER
 public = true
-regions = { fra = { min = 2 } }
+regions = { cdg = { min = 2 } }
 [service.admin]
 SERVER
 public = true
@@ -22,15 +22,15 @@ regions = { was = { min = 0, max = 0 } }
 [[host.route]]
 match = { path = "/write" }
 to = "web"
-region = "fra"
+region = "cdg"
 read_your_writes = "10m"
 "#;
-const OTHER: &str = r#"regions.fra.min = 1
+const OTHER: &str = r#"regions.cdg.min = 1
 [service.web]
 SERVER
 public = true
 [[allow]]
-from = ["default/shop/web"]
+from = ["globex/shop/web"]
 to = "web"
 http = ["GET /allowed"]
 "#;
@@ -38,7 +38,7 @@ http = ["GET /allowed"]
 #[test]
 fn requests_are_replayed_once_and_writes_go_to_their_region() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     platform.deploy(&app(&platform, "shop", SHOP));
     platform.deploy(&app(&platform, "other", OTHER));
     wait_until("the edge uses its own region", SOON, || {
@@ -59,12 +59,12 @@ fn replayed(platform: &Platform, path: &str, directive: &str) -> Curl {
 }
 
 fn targets(platform: &Platform) {
-    let said = replayed(platform, "/", "region=fra;state=7").header("atoll-replay-src: forged").run().json();
+    let said = replayed(platform, "/", "region=cdg;state=7").header("atoll-replay-src: forged").run().json();
     let source = said["headers"]["atoll-replay-src"].as_str().unwrap();
-    assert_eq!(said["region"], "fra");
+    assert_eq!(said["region"], "cdg");
     assert!(source.starts_with("app=shop;service=web;instance=") && source.ends_with(";state=7"), "{source}");
-    let said = at_was(platform, "/").header("x-reply: fly-replay: region=\"sin,fra\"").run().json();
-    assert!(said["region"] == "fra" && said["headers"]["fly-replay-src"].is_string(), "{said}");
+    let said = at_was(platform, "/").header("x-reply: fly-replay: region=\"sin,cdg\"").run().json();
+    assert!(said["region"] == "cdg" && said["headers"]["fly-replay-src"].is_string(), "{said}");
     let forged =
         at_was(platform, "/").header("atoll-replay-src: forged").header("fly_replay_src: forged").run();
     assert!(forged.status == 200 && !forged.text().contains("forged"), "{}", forged.text());
@@ -93,8 +93,8 @@ fn bodies(platform: &Platform) {
     for bytes in [10_u32, 1 << 20, (1 << 20) + 1] {
         fs::write(&file, Vec::from_iter((0..bytes).map(|at| (at % 251) as u8))).unwrap();
         let direct = at_was(platform, "/write").post_file(&file).run().json();
-        assert_eq!(direct["region"], "fra");
-        let post = || replayed(platform, "/", "region=fra").post_file(&file);
+        assert_eq!(direct["region"], "cdg");
+        let post = || replayed(platform, "/", "region=cdg").post_file(&file);
         let read = || post().header("x-read: 1");
         for request in [post(), post().http1(), read(), read().http1().header("transfer-encoding: chunked")] {
             match request.run() {
@@ -107,7 +107,7 @@ fn bodies(platform: &Platform) {
 
 fn refusals(platform: &Platform) {
     for (directive, reason) in [
-        ("fra", "replay-invalid"),
+        ("cdg", "replay-invalid"),
         ("region=mars", "replay-unknown-target"),
         ("instance=nobody", "replay-unknown-target"),
         ("service=nothing", "replay-unknown-target"),
@@ -116,7 +116,7 @@ fn refusals(platform: &Platform) {
     ] {
         assert_reason(&replayed(platform, "/", directive).run(), reason);
     }
-    assert_reason(&at_was(platform, "/").header("x-always: atoll-replay: region=fra").run(), "replay-loop");
+    assert_reason(&at_was(platform, "/").header("x-always: atoll-replay: region=cdg").run(), "replay-loop");
 }
 
 fn routes(platform: &Platform) {
@@ -124,10 +124,10 @@ fn routes(platform: &Platform) {
     let written = at_was(platform, "/write").method("POST").run();
     let cookie = written.header("set-cookie").unwrap().split(';').next().unwrap();
     let own = at_was(platform, "/cached/page").header(&format!("cookie: {cookie}")).run();
-    assert!(own.json()["region"] == "fra" && !is_hit(&own), "{own:?}");
-    assert!(is_hit(&at_was(platform, "/cached/page").header("cookie: atoll-region=fra.forged").run()));
+    assert!(own.json()["region"] == "cdg" && !is_hit(&own), "{own:?}");
+    assert!(is_hit(&at_was(platform, "/cached/page").header("cookie: atoll-region=cdg.forged").run()));
 
-    let folder = app(platform, "shop", &SHOP.replace("region = \"fra\"", "region = \"sin\""));
+    let folder = app(platform, "shop", &SHOP.replace("region = \"cdg\"", "region = \"sin\""));
     let refused = platform.atoll().run_in(&folder, &["deploy"]).expect_code(2);
     assert!(refused.stderr.contains("`web` does not run in `sin`"), "{refused:?}");
 }

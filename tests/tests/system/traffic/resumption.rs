@@ -25,8 +25,8 @@ for edge in edges:
 #[test]
 fn a_session_is_resumed_at_every_edge() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
     let edges: Vec<String> = platform.edges().iter().map(|edge| edge.https.to_string()).collect();
     let resumed = |edges: &[&String]| {
         let mut client = Command::new("python3");

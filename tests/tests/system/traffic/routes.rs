@@ -118,7 +118,8 @@ fn curl(platform: &Platform, path: &str) -> Curl {
 #[test]
 fn recipes_do_what_they_say() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    // A tenant would have to prove by DNS that it owns the domains.
+    let platform = Platform::start(Options::regions(&["fra"]).as_operator());
     deploy(&platform, "");
     let ca = Ca::new(platform.scratch("ca"));
     let made = ca.make("shop", &[WWW, "shop.example.com"], "rsa:2048", "20");
@@ -188,7 +189,8 @@ fn goes(answer: &CurlAnswer) -> String {
 #[test]
 fn routes_change_requests_and_responses() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    // A tenant would have to prove by DNS that it owns the domains.
+    let platform = Platform::start(Options::regions(&["fra"]).as_operator());
     fields_pages_and_limits(&platform);
     other_origins(&platform);
     prefixes_come_back(&platform);

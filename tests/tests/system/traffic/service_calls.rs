@@ -12,13 +12,13 @@ use std::process::Command;
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(30);
-const WEB_ID: &str = "spiffe://atoll.internal/org/default/app/shop/service/web";
-const API_ID: &str = "spiffe://atoll.internal/org/default/app/shop/service/api";
+const WEB_ID: &str = "spiffe://atoll.internal/org/globex/app/shop/service/web";
+const API_ID: &str = "spiffe://atoll.internal/org/globex/app/shop/service/api";
 
 #[test]
 fn services_call_services() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     deploy_shop(&platform);
     deploy_other(&platform);
 
@@ -43,19 +43,19 @@ fn api(name: &str, regions: &str, more: &str) -> String {
 
 fn probe(name: &str, calls: &str, more: &str) -> String {
     format!(
-        "\n[service.{name}]\nrun = {}\npublic = true\nregions = {{ fra = {{ min = 1 }}, was = {{ min = 0, max = 0 }} }}\ncalls = [{calls}]\n{more}\n",
+        "\n[service.{name}]\nrun = {}\npublic = true\nregions = {{ cdg = {{ min = 1 }}, was = {{ min = 0, max = 0 }} }}\ncalls = [{calls}]\n{more}\n",
         probe_words()
     )
 }
 
 fn shop(rules: &str) -> String {
-    let both = "fra = { min = 2, max = 4 }, was = { min = 1, max = 4 }";
-    let web = shop_manifest("shop", &[("fra", 1), ("was", 1)])
+    let both = "cdg = { min = 2, max = 4 }, was = { min = 1, max = 4 }";
+    let web = shop_manifest("shop", &[("cdg", 1), ("was", 1)])
         .replace("public = true\n", "public = true\ncalls = [\"api\"]\n");
     let calls = "\"api\", \"guarded\", \"faraway\"";
     web + &api("api", both, "")
-        + &api("guarded", "fra = { min = 1 }, was = { min = 0, max = 0 }", "")
-        + &api("faraway", "was = { min = 1 }, fra = { min = 0, max = 0 }", "")
+        + &api("guarded", "cdg = { min = 1 }, was = { min = 0, max = 0 }", "")
+        + &api("faraway", "was = { min = 1 }, cdg = { min = 0, max = 0 }", "")
         + &probe("probe", calls, "proxy_env = true")
         + rules
 }
@@ -101,7 +101,7 @@ const NEAR: &str = "atoll_host_calls_total{how=\"near\"}";
 const BY_GATEWAY: &str = "atoll_host_calls_total{how=\"gateway\"}";
 
 fn in_the_region_sidecar_calls_sidecar(platform: &Platform) {
-    for (edge, region) in platform.edges().iter().zip(["fra", "was"]) {
+    for (edge, region) in platform.edges().iter().zip(["cdg", "was"]) {
         let answer = platform.curl(edge, "shop", "/products").run();
         assert_eq!(answer.status, 200, "{answer:?}");
         let body = answer.json();
@@ -114,7 +114,7 @@ fn in_the_region_sidecar_calls_sidecar(platform: &Platform) {
         let page = platform.curl(edge, "shop", "/").run().text();
         assert!(page.contains("Coral lamp"), "{page}");
     }
-    for host in ["fra1-host", "was1-host"] {
+    for host in ["cdg1-host", "was1-host"] {
         wait_until("the host has counted the calls", SOON, || counted(platform, host, NEAR) >= 2);
         assert_eq!(counted(platform, host, BY_GATEWAY), 0, "{host}: no gateway has part in it");
     }
@@ -123,7 +123,7 @@ fn in_the_region_sidecar_calls_sidecar(platform: &Platform) {
         "curl -sS -i -H 'Atoll-Client-Ip: 6.6.6.6' -H 'X-Forwarded-For: 1.2.3.4' -H 'x-request-id: mine-2' $API_URL/headers",
     );
     assert_eq!(seen.status(), 200, "{seen:?}");
-    assert_eq!(seen.header("atoll-region").as_deref(), Some("fra"));
+    assert_eq!(seen.header("atoll-region").as_deref(), Some("cdg"));
     assert!(seen.header("atoll-instance").is_some());
     let body: serde_json::Value = serde_json::from_str(seen.out.split_once("\r\n\r\n").unwrap().1).unwrap();
     assert_eq!(body["host"], "api.shop.internal");
@@ -142,10 +142,10 @@ fn in_the_region_sidecar_calls_sidecar(platform: &Platform) {
 }
 
 fn without_an_instance_in_the_region_another_one_answers(platform: &Platform) {
-    let before = counted(platform, "fra1-host", BY_GATEWAY);
+    let before = counted(platform, "cdg1-host", BY_GATEWAY);
     let far = in_shop(platform, "curl -sS -i $FARAWAY_URL/json");
     assert_eq!((far.status(), far.header("atoll-region").as_deref()), (200, Some("was")), "{far:?}");
-    wait_until("the call is counted", SOON, || counted(platform, "fra1-host", BY_GATEWAY) == before + 1);
+    wait_until("the call is counted", SOON, || counted(platform, "cdg1-host", BY_GATEWAY) == before + 1);
     let posted = in_shop(platform, "curl -sS -i --data-binary hello $FARAWAY_URL/echo");
     assert!(posted.status() == 200 && posted.out.ends_with("hello"), "{posted:?}");
 }
@@ -153,7 +153,7 @@ fn without_an_instance_in_the_region_another_one_answers(platform: &Platform) {
 /// The folder of the one instance of a service, and its id.
 fn folder_of(platform: &Platform, service: &str) -> (PathBuf, String) {
     let instances = platform.instances("shop");
-    let found = instances.iter().find(|i| i["service"] == service && i["region"] == "fra");
+    let found = instances.iter().find(|i| i["service"] == service && i["region"] == "cdg");
     let found = found.unwrap_or_else(|| panic!("{instances:?}"));
     let id = found["id"].as_str().or_else(|| found["instance"].as_str()).unwrap().to_owned();
     let out =
@@ -168,7 +168,7 @@ fn is_logged(platform: &Platform, service: &str, caller: &str, why: &str) {
     let ids = instances.iter().filter(|i| i["service"] == service);
     let ids: Vec<String> =
         ids.filter_map(|i| i["id"].as_str().or_else(|| i["instance"].as_str()).map(str::to_owned)).collect();
-    let own = format!("spiffe://atoll.internal/org/default/app/shop/service/{service}");
+    let own = format!("spiffe://atoll.internal/org/globex/app/shop/service/{service}");
     wait_until(&format!("{service} logs that {caller} was refused: {why}"), SOON, || {
         let find =
             Command::new("find").arg(platform.data().join("nodes")).args(["-name", "sidecar.log"]).output();
@@ -203,21 +203,21 @@ fn rules_decide_by_caller_method_and_path(platform: &Platform) {
     }
     let ambiguous = ask("-X POST $GUARDED_URL/echo/..%2fcontrol/unhealthy");
     assert_eq!(ambiguous.status(), 400, "{ambiguous:?}");
-    let caller = "spiffe://atoll.internal/org/default/app/shop/service/probe";
+    let caller = "spiffe://atoll.internal/org/globex/app/shop/service/probe";
     is_logged(platform, "guarded", caller, "no [[allow]] rule");
     wait_until("refusals are counted", SOON, || {
-        counted(platform, "fra1-host", "atoll_host_calls_refused_total") >= 6
+        counted(platform, "cdg1-host", "atoll_host_calls_refused_total") >= 6
     });
 }
 
 fn another_app_is_refused_whatever_it_says(platform: &Platform) {
-    let caller = "spiffe://atoll.internal/org/default/app/other/service/web";
+    let caller = "spiffe://atoll.internal/org/globex/app/other/service/web";
     let ask = |arguments: &str| in_other(platform, &format!("curl -sS -i {arguments}"));
     refused(&ask("$SHOP_API_URL/v1/products"), "not-authorized");
     is_logged(platform, "api", caller, "another app");
     for forged in [
         format!("-H 'atoll-caller: {WEB_ID}'"),
-        "-H 'atoll-cluster: default/other/web'".to_owned(),
+        "-H 'atoll-cluster: globex/other/web'".to_owned(),
         "-H 'host: web.shop.internal'".to_owned(),
     ] {
         refused(&ask(&format!("{forged} $SHOP_API_URL/v1/products")), "not-authorized");
@@ -247,18 +247,18 @@ fn workload(platform: &Platform, host: &str, name: &str) -> MeshClient {
 
 fn stolen_identities_get_nowhere(platform: &Platform) {
     let api = sidecar_of(platform, "api");
-    let fields = [("atoll-cluster", "default/shop/api"), ("atoll-caller", WEB_ID)];
+    let fields = [("atoll-cluster", "globex/shop/api"), ("atoll-caller", WEB_ID)];
     // A node that may not be here is refused in the handshake, whatever it says.
     let node = |name: &str| MeshClient::from_file(&identity_file(platform, name));
     let foreign = ForeignCa::new();
     for (who, client) in [
-        ("an edge", node("fra1-edge")),
+        ("an edge", node("cdg1-edge")),
         ("another region's gateway", node("was1-gateway")),
-        ("a host", node("fra1-host")),
-        ("control", node("fra1-control")),
+        ("a host", node("cdg1-host")),
+        ("control", node("cdg1-control")),
         (
             "another CA's gateway",
-            foreign.client("spiffe://atoll.internal/node/fra1/fra1-gateway", "gateway", "fra"),
+            foreign.client("spiffe://atoll.internal/node/cdg1/cdg1-gateway", "gateway", "cdg"),
         ),
     ] {
         let answer = client.get(api, "/v1/products", &fields);
@@ -270,22 +270,22 @@ fn stolen_identities_get_nowhere(platform: &Platform) {
         (answer.status, answer.header("atoll-reason").unwrap_or_default().to_owned())
     };
     let no = (403, "sidecar;not-authorized".to_owned());
-    let other = workload(platform, "fra1-host", "default_other_web.json");
+    let other = workload(platform, "cdg1-host", "globex_other_web.json");
     assert_eq!(ask(&other, &fields), no, "its word about a caller counts for nothing");
-    let web = workload(platform, "fra1-host", "default_shop_web.json");
+    let web = workload(platform, "cdg1-host", "globex_shop_web.json");
     assert_eq!(ask(&web, &fields[..1]).0, 200);
     assert_eq!(
-        ask(&web, &[("atoll-cluster", "default/shop/guarded")]),
+        ask(&web, &[("atoll-cluster", "globex/shop/guarded")]),
         no,
         "this is not that service's sidecar"
     );
     // The region's own gateway speaks for callers, but a private service has no public requests.
-    let gateway = node("fra1-gateway");
+    let gateway = node("cdg1-gateway");
     assert_eq!(ask(&gateway, &fields[..1]), (403, "sidecar;not-public".to_owned()));
     assert_eq!(ask(&gateway, &fields).0, 200);
     for caller in [
         "",
-        "spiffe://evil/org/default/app/shop/service/web",
+        "spiffe://evil/org/globex/app/shop/service/web",
         "spiffe://atoll.internal/org/acme/app/shop/service/web",
     ] {
         assert_eq!(ask(&gateway, &[fields[0], ("atoll-caller", caller)]), no, "{caller}");
@@ -315,7 +315,7 @@ fn names_of_the_mesh_go_through_the_proxy_and_nothing_else(platform: &Platform) 
 fn rules_change_without_a_new_instance_having_to_be_there_first(platform: &Platform) {
     let (_, id) = folder_of(platform, "guarded");
     let folder = platform
-        .manifest("shop", &shop("[[allow]]\nfrom = [\"probe\", \"default/other/web\"]\nto = \"guarded\"\n"));
+        .manifest("shop", &shop("[[allow]]\nfrom = [\"probe\", \"globex/other/web\"]\nto = \"guarded\"\n"));
     write_probe(&folder);
     platform.deploy(&folder);
     let ask = |line: &str| in_other(platform, line);
@@ -352,17 +352,17 @@ fn the_api_is_replaced_under_load_without_a_failed_call(platform: &Platform) {
 fn the_api_s_instances_fail_under_load_without_a_failed_call(platform: &Platform) {
     let load = load(platform);
     load.wait_for_more(40);
-    let before = counted(platform, "fra1-host", BY_GATEWAY);
-    // Each of the two in fra is told by whoever answers, until both fail their checks.
-    wait_until("the calls of fra go to was", SOON, || {
+    let before = counted(platform, "cdg1-host", BY_GATEWAY);
+    // Each of the two in cdg is told by whoever answers, until both fail their checks.
+    wait_until("the calls of cdg go to was", SOON, || {
         let _told = in_shop(platform, "curl -sS -X POST --max-time 2 \"$API_URL/control/unhealthy?for=8s\"");
         let here = in_shop(platform, "curl -sS -i $API_URL/json");
         here.header("atoll-region").as_deref() == Some("was")
     });
     load.wait_for_more(80);
-    assert!(counted(platform, "fra1-host", BY_GATEWAY) > before, "calls go by way of gateways");
+    assert!(counted(platform, "cdg1-host", BY_GATEWAY) > before, "calls go by way of gateways");
     wait_until("they come back", SOON, || {
-        in_shop(platform, "curl -sS -i $API_URL/json").header("atoll-region").as_deref() == Some("fra")
+        in_shop(platform, "curl -sS -i $API_URL/json").header("atoll-region").as_deref() == Some("cdg")
     });
     // Killed: at once, and without a word.
     for pid in processes_of(platform, "api") {
@@ -370,13 +370,13 @@ fn the_api_s_instances_fail_under_load_without_a_failed_call(platform: &Platform
     }
     load.wait_for_more(80);
     let report = load.stop();
-    println!("{} calls while the api's instances of fra failed and were killed", report.sent);
+    println!("{} calls while the api's instances of cdg failed and were killed", report.sent);
     report.expect_no_failure("failing instances of the called service");
 }
 
-/// The programs of a service's instances in fra.
+/// The programs of a service's instances in cdg.
 fn processes_of(platform: &Platform, service: &str) -> Vec<u32> {
     let instances = platform.instances("shop");
-    let of_service = instances.iter().filter(|i| i["service"] == service && i["region"] == "fra");
+    let of_service = instances.iter().filter(|i| i["service"] == service && i["region"] == "cdg");
     of_service.filter_map(|i| u32::try_from(i["pid"].as_u64()?).ok()).filter(|pid| *pid != 0).collect()
 }

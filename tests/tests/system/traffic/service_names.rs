@@ -35,7 +35,7 @@ const FORGE: &str = r#"manifest = 1
 app = "forge"
 
 [regions]
-fra = { min = 1 }
+cdg = { min = 1 }
 
 [service.web]
 run  = ["sleep", "3600"]
@@ -48,7 +48,7 @@ public  = true
 port    = 3000
 ports   = { ssh = 2222, admin = { port = 9000, protocol = "http" }, stats = { port = 8125, protocol = "udp" } }
 check   = [{ kind = "http", path = "/", port = "admin" }]
-regions = { fra = { min = 2 }, was = { min = 2 } }
+regions = { cdg = { min = 2 }, was = { min = 2 } }
 
 [[host]]
 [[host.route]]
@@ -60,7 +60,7 @@ port  = "admin"
 #[test]
 fn ports_regions_and_instances_have_names() {
     require!("basics", "root", "namespaces", "dig");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     let (edge, public) = (platform.edges().remove(0), free_port());
     let listeners = format!(
         "[[tcp]]\nlisten = {public}\nto = \"git\"\nport = \"ssh\"\n[[udp]]\nlisten = {public}\nto = \"git\"\nport = \"stats\"\n"
@@ -106,14 +106,14 @@ fn ports_regions_and_instances_have_names() {
         assert_eq!(run(&["curl", "-fsS", &urls[0], &urls[1]]), expected);
         assert_eq!(probe(&atoll, "forge", "udp", &name, 8125), "stats");
     }
-    for region in ["fra", "was"] {
+    for region in ["cdg", "was"] {
         let name = format!("{region}.git.forge.internal");
         assert_eq!(run(&["curl", "-fsS", &format!("{name}/[1-8]")]).matches(&name).count(), 8);
         assert_eq!(listed(&name).len(), 2);
         assert_eq!(probe(&atoll, "forge", "tcp", &name, 2222), "open");
     }
     assert_eq!(probe(&atoll, "forge", "tcp", "git", 2223), REFUSED);
-    for name in ["sin.git.forge.internal", "nobody.fra.git.forge.internal", "nobody.was.git.forge.internal"] {
+    for name in ["sin.git.forge.internal", "nobody.cdg.git.forge.internal", "nobody.was.git.forge.internal"] {
         assert_eq!(probe(&atoll, "forge", "tcp", name, 80), NO_SUCH_NAME, "{name}");
     }
 
@@ -121,13 +121,13 @@ fn ports_regions_and_instances_have_names() {
     let address = run(&["dig", "+short", "was.git.forge.internal"]);
     let _down = platform.hold_down("was1-gateway", rustix::process::Signal::KILL);
     assert_eq!(probe(&atoll, "forge", "tcp", &address, 2222), REFUSED);
-    assert_eq!(listed("git.forge.internal"), listed("fra.git.forge.internal"));
+    assert_eq!(listed("git.forge.internal"), listed("cdg.git.forge.internal"));
 }
 
 #[test]
 fn ports_that_do_not_fit_are_refused_with_their_line() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     for (old, new, said) in [
         ("ssh = 2222", "ssh = 3000", "atoll.toml:16:"),
         ("port = 8125", "port = 2222", "atoll.toml:16:"),
@@ -141,13 +141,13 @@ fn ports_that_do_not_fit_are_refused_with_their_line() {
     }
 }
 
-/// The primary is in `fra`. Any other instance copies it, and follows it.
+/// The primary is in `cdg`. Any other instance copies it, and follows it.
 const POSTGRES: &str = r#"
 export PATH="$(echo /usr/lib/postgresql/*/bin):$PATH" PGDATA="$VOLUME_DATA/pg"
-if [ ! -e "$PGDATA/PG_VERSION" ] && [ "$ATOLL_REGION" = fra ]; then
+if [ ! -e "$PGDATA/PG_VERSION" ] && [ "$ATOLL_REGION" = cdg ]; then
     initdb --no-sync -U app
 elif [ ! -e "$PGDATA/PG_VERSION" ]; then
-    for _ in $(seq 200); do pg_basebackup -h fra.db.data.internal -U app -D "$PGDATA" -R -N -c fast && break; sleep 0.2; done
+    for _ in $(seq 200); do pg_basebackup -h cdg.db.data.internal -U app -D "$PGDATA" -R -N -c fast && break; sleep 0.2; done
 fi
 exec postgres -k ''
 "#;
@@ -170,7 +170,7 @@ const DATA: &str = r#"manifest = 1
 app = "data"
 
 [regions]
-fra = { min = 1 }
+cdg = { min = 1 }
 
 [service.web]
 run    = ["sleep", "3600"]
@@ -185,14 +185,14 @@ port         = 5432
 protocol     = "tcp"
 volume       = [{ name = "data" }]
 stop_timeout = "1s"
-regions      = { fra = { min = 1 }, was = { min = 1 } }
+regions      = { cdg = { min = 1 }, was = { min = 1 } }
 
 [service.echo]
 run      = ["/usr/bin/python3", "echo.py"]
 files    = ["echo.py"]
 port     = 50051
 protocol = "grpc"
-regions  = { fra = { min = 0, max = 0 }, was = { min = 1 } }
+regions  = { cdg = { min = 0, max = 0 }, was = { min = 1 } }
 
 [service.api]
 run   = ["python3", "-m", "http.server", "8000"]
@@ -202,8 +202,8 @@ port  = 8000
 
 #[test]
 fn postgresql_replicates_by_name_and_proxy_variables_hide_no_service() {
-    require!("basics", "root", "namespaces", "postgresql", "grpcio", "node");
-    let platform = Platform::start(Options::regions(&["fra", "was"]).arguments(&["--sandbox"]));
+    require!("basics", "root", "namespaces", "postgresql", "grpcio", "node", "dig");
+    let platform = Platform::start(Options::regions(&["cdg", "was"]).arguments(&["--sandbox"]));
     let folder = platform.manifest("data", DATA);
     for (name, text) in [("db.sh", POSTGRES), ("echo.py", GRPC), ("page", "hello")] {
         fs::write(folder.join(name), text).unwrap();
@@ -221,7 +221,7 @@ fn postgresql_replicates_by_name_and_proxy_variables_hide_no_service() {
 
     let run = |command: &[&str]| exec(&atoll, "data", command);
     assert_eq!(run(&["/usr/bin/python3", "echo.py", "echo:50051"]), "grpc");
-    for url in ["http://api/page", "http://api:8000/page", "http://fra.api.data.internal/page"] {
+    for url in ["http://api/page", "http://api:8000/page", "http://cdg.api.data.internal/page"] {
         assert_eq!(run(&["curl", "-fsS", url]), "hello", "{url}");
         assert_eq!(run(&["curl", "-fsS", "--proxytunnel", url]), "hello", "{url}");
     }
@@ -231,7 +231,7 @@ fn postgresql_replicates_by_name_and_proxy_variables_hide_no_service() {
     );
 
     // The name of an instance follows its volumes.
-    let names = || run(&["dig", "+short", "SRV", "fra.db.data.internal"]);
+    let names = || run(&["dig", "+short", "SRV", "cdg.db.data.internal"]);
     let before = names();
     let _restarted = atoll.run(&["restart", "data/db"]).expect_code(0);
     assert_eq!(names(), before);

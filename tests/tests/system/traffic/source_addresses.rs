@@ -51,7 +51,7 @@ fn answer(address: SocketAddr) -> String {
 #[test]
 fn only_http_and_services_come_from_localhost() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let (edge, port, port_of_six) = (platform.edges().remove(0), free_port(), free_port());
     let service = |name: &str, ip: &str, more: &str| {
         format!(
@@ -59,7 +59,7 @@ fn only_http_and_services_come_from_localhost() {
         )
     };
     let manifest = [
-        "manifest = 1\napp = \"mirror\"\n[regions]\nfra = { min = 1 }\n".to_owned(),
+        "manifest = 1\napp = \"mirror\"\n[regions]\ncdg = { min = 1 }\n".to_owned(),
         service("web", "127.0.0.1", "public = true\ncalls = [\"db\"]"),
         service("db", "127.0.0.1", "protocol = \"tcp\""),
         service("six", "::1", "protocol = \"tcp\""),
@@ -89,13 +89,13 @@ const WHO: &str = "#!/bin/busybox sh\nprintf 'content-type: text/plain\\r\\n\\r\
 
 #[test]
 fn a_container_sees_the_same_and_is_warned_of_a_volume_that_it_lacks() {
-    require!("basics");
+    require!("basics", "root", "containers", "busybox");
     let Some(engine) = Engine::start() else { return };
     let options =
-        Options::regions(&["fra"]).arguments(&["--engine", &engine.url(), "--container-network", "none"]);
+        Options::regions(&["cdg"]).arguments(&["--engine", &engine.url(), "--container-network", "none"]);
     let (platform, port) = (Platform::start(options), free_port());
     let manifest = format!(
-        "manifest = 1\napp = \"boxed\"\n[regions]\nfra = {{ min = 1 }}\n[service.db]\nbuild = \"app\"\nprotocol = \"tcp\"\n\
+        "manifest = 1\napp = \"boxed\"\n[regions]\ncdg = {{ min = 1 }}\n[service.db]\nbuild = \"app\"\nprotocol = \"tcp\"\n\
          stop_timeout = \"200ms\"\nvolume = [{{ name = \"data\", path = \"/data\" }}]\n[[tcp]]\nlisten = {port}\nto = \"db\"\n"
     );
     let folder = platform.manifest("boxed", &manifest);

@@ -95,14 +95,14 @@ fn clients_at(platform: &Platform, instances: usize) -> Vec<Client> {
 #[test]
 fn clients_stay_when_instances_come_and_at_any_edge() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
-    deploy(&platform, "fra = { min = 1, max = 3 }\nwas = { min = 1 }", 1, "[traffic]\npolicy = \"spread\"");
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
+    deploy(&platform, "cdg = { min = 1, max = 3 }\nwas = { min = 1 }", 1, "[traffic]\npolicy = \"spread\"");
     let first = clients_at(&platform, 2);
-    let _done = platform.atoll().run(&["scale", "shop/web", "fra=3"]).expect_code(0);
+    let _done = platform.atoll().run(&["scale", "shop/web", "cdg=3"]).expect_code(0);
     let later = clients_at(&platform, 4);
     first.iter().chain(&later).for_each(|client| client.expect_at_home(&platform));
 
-    let _done = platform.atoll().run(&["scale", "shop/web", "fra=1"]).expect_code(0);
+    let _done = platform.atoll().run(&["scale", "shop/web", "cdg=1"]).expect_code(0);
     wait_until("two instances are left", SOON, || platform.instances("shop").len() == 2);
     let left = platform.instances("shop");
     let orphan = later.iter().find(|client| left.iter().all(|one| one["id"] != client.home["instance"]));
@@ -112,11 +112,11 @@ fn clients_stay_when_instances_come_and_at_any_edge() {
 #[test]
 fn clients_stay_during_a_canary_and_cannot_end_it() {
     require!("basics");
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let release = "[service.web.release]\nstrategy = \"canary\"\nsteps = [\"50% 1h\"]";
-    deploy(&platform, "fra = { min = 2 }", 1, release);
+    deploy(&platform, "cdg = { min = 2 }", 1, release);
     let before = clients_at(&platform, 2);
-    deploy(&platform, "fra = { min = 2 }", 2, release);
+    deploy(&platform, "cdg = { min = 2 }", 2, release);
     let during = clients_at(&platform, 3);
     before.iter().chain(&during).for_each(|client| client.expect_at_home(&platform));
 
@@ -129,5 +129,5 @@ fn clients_stay_during_a_canary_and_cannot_end_it() {
         assert_ne!(release["state"], "aborted", "{release}");
         release["note"].as_str().is_some_and(|note| note.contains("a few clients"))
     });
-    assert_eq!(platform.metric(&platform.node("fra1", "gateway"), "atoll_gateway_ejections_total"), 0.0);
+    assert_eq!(platform.metric(&platform.node("cdg1", "gateway"), "atoll_gateway_ejections_total"), 0.0);
 }

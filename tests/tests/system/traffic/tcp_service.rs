@@ -78,7 +78,7 @@ open("ended", "w").write(end)
 #[test]
 fn a_real_redis_is_called() {
     require!("basics", "redis");
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     deploy(&platform);
     commands_are_answered(&platform);
     a_long_pipeline_passes_whole(&platform);
@@ -88,7 +88,7 @@ fn a_real_redis_is_called() {
 }
 
 fn service(name: &str, run: &str, region: &str, more: &str) -> String {
-    let other = if region == "fra" { "was" } else { "fra" };
+    let other = if region == "cdg" { "was" } else { "cdg" };
     format!(
         "\n[service.{name}]\nrun = {run}\ndrain = \"1s\"\n{more}\n\
          regions = {{ {region} = {{ min = 1, max = 3 }}, {other} = {{ min = 0, max = 0 }} }}\n"
@@ -103,12 +103,12 @@ fn manifest(rules: &str) -> String {
         + &service(
             "web",
             &probe_words(),
-            "fra",
+            "cdg",
             "public = true\ncalls = [\"cache\", \"distant\", \"halves\"]",
         )
-        + &service("cache", redis, "fra", "protocol = \"tcp\"")
+        + &service("cache", redis, "cdg", "protocol = \"tcp\"")
         + &service("distant", redis, "was", "protocol = \"tcp\"")
-        + &service("halves", &python, "fra", "protocol = \"tcp\"")
+        + &service("halves", &python, "cdg", "protocol = \"tcp\"")
         + rules
 }
 

@@ -6,13 +6,13 @@ use std::path::Path;
 use std::process::Command;
 
 fn start(python: &Path) -> Platform {
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     let server = client_script("verbatim_server.py");
     let manifest = format!(
         r#"manifest = 1
 app = "same"
 [regions]
-fra = {{ min = 1 }}
+cdg = {{ min = 1 }}
 [service.web]
 run = [{python:?}, {server:?}, "$PORT", "http"]
 public = true
@@ -29,7 +29,7 @@ public = true
 /// `ATOLL_TRANSPARENCY_SEED` chooses other requests.
 #[test]
 fn any_request_arrives_as_it_was_sent_or_is_refused_by_the_edge() {
-    require!("basics");
+    require!("basics", "clients");
     let Some(python) = python_with_clients() else { return };
     let platform = start(&python);
     let seed = std::env::var("ATOLL_TRANSPARENCY_SEED").unwrap_or_else(|_| "1".to_owned());
@@ -44,7 +44,7 @@ fn any_request_arrives_as_it_was_sent_or_is_refused_by_the_edge() {
 
 #[test]
 fn a_response_arrives_as_it_was_meant() {
-    require!("basics");
+    require!("basics", "clients");
     let Some(python) = python_with_clients() else { return };
     let platform = start(&python);
     let edge = platform.edges().remove(0);

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 #[test]
 fn websockets_pass_and_outlive_other_deploys() {
-    require!("basics");
+    require!("basics", "clients");
     let Some(python) = python_with_clients() else { return };
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     deploy(&platform, &python, "1", "1");
     for edge in platform.edges() {
         let output = client(&platform, &python, &edge).output().unwrap();
@@ -37,9 +37,9 @@ fn websockets_pass_and_outlive_other_deploys() {
 
 #[test]
 fn a_denied_client_loses_its_open_websocket() {
-    require!("basics");
+    require!("basics", "clients");
     let Some(python) = python_with_clients() else { return };
-    let platform = Platform::start(Options::regions(&["fra"]));
+    let platform = Platform::start(Options::regions(&["cdg"]));
     deploy(&platform, &python, "1", "1");
     let (mut held, _) = hold(&platform, &python);
     let _denied = platform.atoll().run(&["addresses", "deny", "127.0.0.0/8"]).expect_code(0);
@@ -49,14 +49,14 @@ fn a_denied_client_loses_its_open_websocket() {
 /// Each process that passes its bytes on is replaced, the next one while those before still do so.
 #[test]
 fn a_websocket_outlives_the_restart_of_every_node() {
-    require!("basics");
+    require!("basics", "clients");
     let Some(python) = python_with_clients() else { return };
-    let platform = Platform::start(Options::regions(&["fra"]));
-    platform.set("fra1-host", "host", "stop_instances_on_exit", "false");
-    platform.restart("fra1-host", Signal::KILL);
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    platform.set("cdg1-host", "host", "stop_instances_on_exit", "false");
+    platform.restart("cdg1-host", Signal::KILL);
     deploy(&platform, &python, "1", "1");
     let (mut held, said) = hold(&platform, &python);
-    for node in ["fra1-edge", "fra1-gateway", "fra1-edge", "fra1-host", "fra1-control", "fra1-gateway"] {
+    for node in ["cdg1-edge", "cdg1-gateway", "cdg1-edge", "cdg1-host", "cdg1-control", "cdg1-gateway"] {
         platform.restart(node, Signal::TERM);
         assert_eq!(held.try_wait().unwrap(), None, "{node}: {}", said());
     }
@@ -73,7 +73,7 @@ fn deploy(platform: &Platform, python: &Path, web: &str, echo: &str) {
         r#"manifest = 1
 app = "chat"
 [regions]
-fra = {{ min = 1 }}
+cdg = {{ min = 1 }}
 [service.web]
 run = [{python:?}, {server:?}, "$PORT", "$ECHO_URL"]
 public = true

@@ -8,7 +8,7 @@ use std::time::Duration;
 const SOON: Duration = Duration::from_secs(60);
 const APP: &str = r#"manifest = 1
 app = "mesh"
-regions.fra.min = 1
+regions.cdg.min = 1
 [service.web]
 run = [PYTHON, "xds_app.py"]
 files = ["xds_app.py", "envoy.yaml", "start-envoy"]
@@ -25,7 +25,7 @@ check = [{ kind = "exec", run = ["test", "!", "-e", "sick"], every = "1s", timeo
 run = [PYTHON, "server.py"]
 files = ["server.py"]
 protocol = "grpc"
-regions = { fra = { min = 0, max = 0 }, was = { min = 1 } }
+regions = { cdg = { min = 0, max = 0 }, was = { min = 1 } }
 [[allow]]
 from = ["web"]
 to = "api"
@@ -34,9 +34,9 @@ grpc = ["test.v1.Kinds/Unary"]
 
 #[test]
 fn clients_follow_health_and_outlast_a_deploy_and_the_server() {
-    require!("basics");
+    require!("basics", "grpc");
     let Some(python) = python_with_grpc() else { return };
-    let platform = Platform::start(Options::regions(&["fra", "was"]));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
     let folder = platform.manifest("mesh", &APP.replace("PYTHON", &format!("{python:?}")));
     for file in
         ["grpc/xds_app.py", "grpc/server.py", "../examples/xds/envoy.yaml", "../examples/xds/start-envoy"]

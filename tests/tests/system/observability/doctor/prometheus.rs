@@ -27,7 +27,7 @@ fn read(file: &str) -> String {
 
 #[test]
 fn every_rule_passes_its_test() {
-    require!("basics");
+    require!("basics", "prometheus");
     for rule in read(RULES).lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         assert!(read(RULE_TESTS).contains(&format!("- alertname: {rule}\n")), "{rule} has no test");
         assert!(
@@ -35,7 +35,6 @@ fn every_rule_passes_its_test() {
             "{rule} is not in the manual"
         );
     }
-    require!("prometheus");
     for (verb, what, file) in
         [("check", "rules", RULES), ("check", "config", CONFIG), ("test", "rules", RULE_TESTS)]
     {
@@ -46,7 +45,6 @@ fn every_rule_passes_its_test() {
 
 /// The platform has the app `shop`, and an alert about its error rate.
 pub(super) fn sees(platform: &Platform) {
-    require!("prometheus");
     let prometheus = Prometheus::start(platform);
     let unknown_host =
         Curl::new(format!("http://{}/", platform.edges()[0].http)).header("Host: nobody.localhost");

@@ -39,7 +39,7 @@ pub(super) fn each_fault_is_found_at_its_place(seen: &Observed) {
         said.starts_with("GET shop.localhost/sleep: 200") && said.contains("Problem: instance."),
         "{said}"
     );
-    for of in ["--app shop", "--region fra"] {
+    for of in ["--app shop", "--region cdg"] {
         let said = seen.atoll(&format!("explain {of}"));
         assert!(said.contains("requests failed at the instance. The app answered with 500."), "{said}");
     }
@@ -56,7 +56,7 @@ pub(super) fn others_see_nothing(seen: &Observed) {
     let other =
         seen.platform.atoll().with_api(seen.platform.dev_json()["api"].as_str().unwrap(), token.trim());
     assert!(other.run(&["explain", "fails"]).expect_code(1).stderr.contains("no edge knows"));
-    assert_eq!(other.run(&["explain", "--region", "fra", "-o", "json"]).json()["requests"], 0);
+    assert_eq!(other.run(&["explain", "--region", "cdg", "-o", "json"]).json()["requests"], 0);
     assert_eq!(other.run(&["endpoints", "shop"]).code, 1);
 }
 
@@ -95,12 +95,12 @@ pub(super) fn endpoints_and_the_graph_come_from_requests(seen: &Observed) {
         busy.map(|edge| json!([edge["caller"], edge["service"]])).collect::<Value>()
             == json!([["shop/web", "api"], [null, "web"]])
     });
-    seen.platform.restart(&seen.platform.node("fra1", "control").name, Signal::TERM);
+    seen.platform.restart(&seen.platform.node("cdg1", "control").name, Signal::TERM);
     wait_until("a restart of control keeps the hours", SOON, is_counted);
 }
 
 pub(super) fn a_lost_gateway_is_the_tunnel_s_fault(seen: &Observed) {
-    let _down = seen.platform.hold_down("fra1-gateway", Signal::KILL);
+    let _down = seen.platform.hold_down("cdg1-gateway", Signal::KILL);
     assert!(seen.ask("cut-off", "/json", &[]).status >= 500);
     let request = seen.explained("cut-off");
     assert_eq!(request["verdict"]["hop"], "tunnel", "{request:#}");

@@ -47,11 +47,11 @@ pub(super) fn a_trace_passes_all_hops(seen: &Observed) {
     assert_eq!(seen.ask("whole", "/products?token=hidden", &["-H", &sampled()]).status, 200);
     for via in ["grpc", "http"] {
         let expected = [
-            "atoll-edge fra SERVER",
-            "atoll-gateway fra SERVER",
-            "web fra SERVER",
-            "web fra CLIENT",
-            "atoll-gateway fra SERVER",
+            "atoll-edge cdg SERVER",
+            "atoll-gateway cdg SERVER",
+            "web cdg SERVER",
+            "web cdg CLIENT",
+            "atoll-gateway cdg SERVER",
             "atoll-gateway was SERVER",
             "api was SERVER",
         ];
@@ -81,7 +81,7 @@ pub(super) fn failed_and_slow_requests_are_traced_without_being_sampled(seen: &O
         let spans = seen.at_least(3, &spans_of("grpc", id));
         assert_eq!(
             chain(&spans, &Value::Null),
-            ["atoll-edge fra SERVER", "atoll-gateway fra SERVER", "web fra SERVER"]
+            ["atoll-edge cdg SERVER", "atoll-gateway cdg SERVER", "web cdg SERVER"]
         );
         assert!(spans.iter().all(|span| span["status"]["code"] == status), "{spans:#?}");
     }
@@ -95,7 +95,7 @@ pub(super) fn output_arrives_although_the_collector_was_down(seen: &Observed) {
     std::fs::write(&down, "").unwrap();
     seen.atoll("run shop/web -- printf last-words");
     let line =
-        |via| [("via", via), ("body/string_value", "last-words"), ("service.namespace", "default/shop")];
+        |via| [("via", via), ("body/string_value", "last-words"), ("service.namespace", "globex/shop")];
     seen.at_least(1, &line("grpc"));
     wait_until("the status shows it", SOON, || seen.atoll("status shop").contains("it answers 503"));
     std::fs::remove_file(down).unwrap();
@@ -106,7 +106,7 @@ pub(super) fn metrics_come_from_every_node_and_an_app_gets_its_own(seen: &Observ
     for node in seen.platform.nodes() {
         seen.at_least(1, &[("via", "grpc"), ("name", "atoll_node_started_ms"), ("host.name", &node.name)]);
     }
-    for node in ["fra1-edge", "fra1-host"] {
+    for node in ["cdg1-edge", "cdg1-host"] {
         seen.at_least(
             1,
             &[
@@ -119,23 +119,23 @@ pub(super) fn metrics_come_from_every_node_and_an_app_gets_its_own(seen: &Observ
     }
     let of_app = seen.items(&[("via", "http"), ("signal", "metrics")]);
     assert!(of_app.iter().all(|metric| metric["name"].as_str().unwrap().starts_with("atoll_app_")));
-    let series = r#"atoll_app_requests_total{org="default",app="shop",service="web",region="fra",route="late",caller="",class="2xx"}"#;
-    assert_eq!(seen.platform.metric(&seen.platform.node_named("fra1-edge"), series), 1.0);
+    let series = r#"atoll_app_requests_total{org="globex",app="shop",service="web",region="cdg",route="late",caller="",class="2xx"}"#;
+    assert_eq!(seen.platform.metric(&seen.platform.node_named("cdg1-edge"), series), 1.0);
 }
 
 pub(super) fn the_operator_chooses_what_edges_tell(seen: &Observed) {
-    seen.platform.set("fra1-edge", "edge", "access_log_fields", r#"["status", "request_id"]"#);
-    seen.platform.set("fra1-edge", "edge", "access_log_sample", r#""0%""#);
-    seen.platform.set("fra1-edge", "telemetry", "parent_based", "false");
+    seen.platform.set("cdg1-edge", "edge", "access_log_fields", r#"["status", "request_id"]"#);
+    seen.platform.set("cdg1-edge", "edge", "access_log_sample", r#""0%""#);
+    seen.platform.set("cdg1-edge", "telemetry", "parent_based", "false");
     // What is queued when a node stops still leaves.
     seen.ask("last", "/json", &[]);
-    seen.platform.restart("fra1-edge", Signal::TERM);
+    seen.platform.restart("cdg1-edge", Signal::TERM);
     seen.at_least(1, &[("via", "grpc"), ("atoll.request_id", "last")]);
 
     let got = seen.ask("left-out", "/json", &["-H", &sampled()]).text();
     assert_eq!(&got.split_once(TRACE).unwrap().1[17..20], "-00");
     seen.ask("kept", "/status/500", &[]);
-    let read = || std::fs::read_to_string(seen.platform.data().join("logs/fra1-access.log")).unwrap();
+    let read = || std::fs::read_to_string(seen.platform.data().join("logs/cdg1-access.log")).unwrap();
     let log = wait_for("the failure is logged", SOON, || {
         Some(read()).filter(|log| log.ends_with("{\"request_id\":\"kept\",\"status\":500}\n"))
     });

@@ -34,9 +34,9 @@ respond = 202
 
 #[test]
 fn clients_are_told_apart_by_their_addresses() {
-    require!("basics");
+    require!("basics", "clients");
     let Some(python) = python_with_clients() else { return };
-    let shop = Shop(Platform::start(Options::regions(&["fra", "was"])));
+    let shop = Shop(Platform::start(Options::regions(&["cdg", "was"])));
     let file = shop.manifest(RULES).join("geo.mmdb");
     let write = |country| {
         assert!(
@@ -105,7 +105,7 @@ fn a_long_list_outlives_control(shop: &Shop) {
     shop.says("addresses deny --from list.txt", 0, "deny: 25000");
     assert_eq!(shop.atoll("addresses list deny", 0).matches("/32").count(), 25_000);
     shop.expect_soon("/", &["--interface", "127.16.195.78"], "address-denied");
-    let _down = shop.0.hold_down("fra1-control", Signal::KILL);
+    let _down = shop.0.hold_down("cdg1-control", Signal::KILL);
     shop.0.restart("was1-edge", Signal::KILL);
     shop.expect_soon("/", &["--interface", "127.16.100.3"], "200");
     shop.expect("/", &["--interface", "127.16.100.2"], "address-denied");

@@ -47,7 +47,7 @@ fn passwords_keys_certificates_and_a_service_let_clients_in() {
     let htpasswd =
         |flags| Command::new("htpasswd").args([flags, "ann", "pä:ss"]).output().map(|done| done.stdout);
     let users = htpasswd("-nbB").unwrap();
-    let shop = Shop(Platform::start(Options::regions(&["fra", "was"])));
+    let shop = Shop(Platform::start(Options::regions(&["cdg", "was"])));
     shop.deploy("");
     shop.expect("/admin/a", &[], "200");
     shop.manifest(OWN_WAYS);
@@ -118,7 +118,7 @@ fn passwords_keys_certificates_and_a_service_let_clients_in() {
     shop.expect_soon("/admin/a", &["-H", &key], "unauthenticated");
     certificates_decide(&shop);
 
-    let _down = shop.0.hold_down("fra1-control", Signal::KILL);
+    let _down = shop.0.hold_down("cdg1-control", Signal::KILL);
     shop.0.restart("was1-edge", Signal::KILL);
     shop.expect_soon("/admin/a", &ann, "200");
     let found = Command::new("grep")
@@ -191,9 +191,9 @@ rate = "1/h"
 
 #[test]
 fn a_provider_lets_clients_in_by_tokens_and_by_sign_in() {
-    require!("basics");
+    require!("basics", "node-clients", "chromium");
     let Some(mut provider) = node("provider.js") else { return };
-    let shop = Shop(Platform::start(Options::regions(&["fra", "was"])));
+    let shop = Shop(Platform::start(Options::regions(&["cdg", "was"])));
     let ca = Ca::new(shop.0.scratch("ca"));
     let made = ca.make("provider", &["localhost"], CURVE, "1");
     provider.args([made.chain, made.key]).arg(shop.origin() + "/.atoll/callback");

@@ -21,7 +21,7 @@ firewall = [
 #[test]
 fn the_firewall_blocks_attacks_and_passes_bodies_on_whole() {
     require!("basics", "crs");
-    let shop = Shop(Platform::start(Options::regions(&["fra", "was"])));
+    let shop = Shop(Platform::start(Options::regions(&["cdg", "was"])));
     shop.deploy(FIREWALL);
     for (path, expected) in [
         ("/", "firewall-blocked"),
@@ -79,8 +79,8 @@ fn the_firewall_blocks_attacks_and_passes_bodies_on_whole() {
 
 #[test]
 fn a_flood_is_shed_and_a_browser_works_its_way_in() {
-    require!("basics", "h2load");
-    let shop = Shop(Platform::start(Options::regions(&["fra"])));
+    require!("basics", "h2load", "node-clients", "chromium");
+    let shop = Shop(Platform::start(Options::regions(&["cdg"])));
     shop.deploy("[[host]]\nadaptive = { learn = '8s', factor = 2, floor = '10/s', challenge = true }\n");
     let phase = || shop.0.api("/v1/apps/shop/protection")[0]["protection"]["adaptive"]["phase"].clone();
     // Four requests a second; returns how many were served.
@@ -100,12 +100,12 @@ fn a_flood_is_shed_and_a_browser_works_its_way_in() {
         outcome(&shop.ask("/flood", &["-A", "flood"])) == "unusual-traffic"
     });
     assert!(regular(20) >= 18);
-    shop.says("protection", 0, "fra1-edge is shedding");
+    shop.says("protection", 0, "cdg1-edge is shedding");
     if let Some(seen) = shop.visit("challenge") {
         assert_eq!(seen, serde_json::json!({ "cookies": ["__Host-atoll-pass"], "statuses": [200] }));
     }
     drop(flood);
-    shop.0.restart("fra1-edge", Signal::TERM);
+    shop.0.restart("cdg1-edge", Signal::TERM);
     wait_until("the edge answers control", SOON, || !phase().is_null());
     assert_ne!(phase(), "learning");
 }

@@ -39,9 +39,9 @@ fn proxy_to(edge: SocketAddr) -> String {
 
 #[test]
 fn people_need_only_the_public_name() {
-    require!("basics", "chromium", "pebble");
+    require!("basics", "chromium", "pebble", "node-clients");
     let Some(packages) = node_with_packages() else { return };
-    let platform = Platform::start(Options::regions(&["fra"]).arguments(&["--acme"]));
+    let platform = Platform::start(Options::regions(&["cdg"]).as_operator().arguments(&["--acme"]));
     let (edge, operator) = (platform.edges().remove(0), platform.atoll());
     let [origin, app_origin] =
         [NAME, "www.example.test"].map(|name| format!("https://{name}:{}", edge.https.port()));
@@ -60,7 +60,7 @@ fn people_need_only_the_public_name() {
 
     // Uploads, events and WebSockets pass, for a CLI that knows only the machine's CAs.
     let (eve, proxy) = (laptop(&platform, "eve").0, proxy_to(edge.https));
-    let shop = platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)]));
+    let shop = platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)]));
     let run = |words: &[&str]| {
         let mut command = eve.command();
         command.args(words).current_dir(&shop).env("SSL_CERT_FILE", platform.public_ca());

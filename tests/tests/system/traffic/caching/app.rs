@@ -13,7 +13,7 @@ pub(crate) const SOON: Duration = Duration::from_secs(30);
 
 const PROGRAM: &str = include_str!("instance.py");
 
-/// A folder with the app, in region `fra`, and with more in its manifest.
+/// A folder with the app, in region `cdg`, and with more in its manifest.
 pub(crate) fn manifest(platform: &Platform, more: &str) -> PathBuf {
     manifest_of(platform, "counts", more)
 }
@@ -23,7 +23,7 @@ pub(crate) fn manifest_of(platform: &Platform, name: &str, more: &str) -> PathBu
     let output = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output().unwrap();
     let python = String::from_utf8(output.stdout).unwrap();
     let text = format!(
-        "manifest = 1\napp = {name:?}\n[regions]\nfra = {{ min = 1 }}\n[service.web]\nrun = [{:?}, \"instance.py\", \"$PORT\"]\npublic = true\n{more}",
+        "manifest = 1\napp = {name:?}\n[regions]\ncdg = {{ min = 1 }}\n[service.web]\nrun = [{:?}, \"instance.py\", \"$PORT\"]\npublic = true\n{more}",
         python.trim()
     );
     let folder = platform.manifest(name, &text);

@@ -87,11 +87,11 @@ impl Internet {
 
     /// Replaces settings of a node's role, and restarts the node.
     pub(super) fn configure(&self, role: &str, settings: &str) {
-        let path = self.platform.data().join(format!("nodes/fra1-{role}.toml"));
+        let path = self.platform.data().join(format!("nodes/cdg1-{role}.toml"));
         let mut config: toml::Table = fs::read_to_string(&path).unwrap().parse().unwrap();
         config[role].as_table_mut().unwrap().extend(settings.parse::<toml::Table>().unwrap());
         fs::write(&path, config.to_string()).unwrap();
-        self.platform.restart(&format!("fra1-{role}"), Signal::KILL);
+        self.platform.restart(&format!("cdg1-{role}"), Signal::KILL);
     }
 
     /// The requests that the servers have got, one a line.
@@ -122,7 +122,7 @@ pub(super) fn start_server(command: &mut Command) -> (Server, u16) {
 
 /// Starts a platform whose machine trusts the root in `folder`, and which has the secret `key`.
 pub(super) fn start_platform(folder: &Path, arguments: &[&str]) -> Platform {
-    let mut platform = Platform::prepare(Options::regions(&["fra"]).arguments(arguments));
+    let mut platform = Platform::prepare(Options::regions(&["cdg"]).arguments(arguments));
     platform.environment("SSL_CERT_FILE", folder.join("root.pem").to_str().unwrap());
     platform.start_dev();
     platform.wait_until_ready();
@@ -132,7 +132,7 @@ pub(super) fn start_platform(folder: &Path, arguments: &[&str]) -> Platform {
 
 pub(super) fn manifest(app: &str, settings: &str) -> String {
     format!(
-        "manifest = 1\napp = \"{app}\"\n[regions]\nfra = {{ min = 1 }}\n[service.web]\nrun = [\"sleep\", \"3600\"]\n\
+        "manifest = 1\napp = \"{app}\"\n[regions]\ncdg = {{ min = 1 }}\n[service.web]\nrun = [\"sleep\", \"3600\"]\n\
          port = false\n{settings}\n"
     )
 }
