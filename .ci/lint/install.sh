@@ -1,1 +1,0 @@
-../../tests/grpc/install.sh

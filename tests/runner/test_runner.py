@@ -1,0 +1,60 @@
+"""The runner's own tests, with real processes."""
+
+import contextlib
+import io
+import tempfile
+import unittest
+from pathlib import Path
+
+from . import executor, schedule
+from .report import Report
+from .schedule import ROOT, Job, Rule, RunError
+
+
+class RunnerTest(unittest.TestCase):
+    def setUp(self):
+        folder = tempfile.TemporaryDirectory()
+        self.addCleanup(folder.cleanup)
+        self.folder = Path(folder.name)
+
+    def job(self, script, name="suite::a", timeout_s=60, tests=()):
+        return Job(name, Rule(name, "main", 60, timeout_s), ("sh", "-ec", script), self.folder, tests=tests)
+
+    def run_jobs(self, *jobs):
+        report = Report(self.folder, list(jobs), "commit")
+        with contextlib.redirect_stdout(io.StringIO()):
+            executor.run(report.resume(), report)
+            return report.summarize(), [report.results[job].status for job in jobs]
+
+    def test_a_job_that_did_not_run_does_not_pass(self):
+        for job, status in [
+            (self.job("echo 'skipped: needs root'; exit 77"), "skipped"),
+            (self.job("echo 'skipped: a::b needs root'"), "skipped"),
+            (self.job("echo 'skipped: a::b needs root'; exit 1"), "failed"),
+            (self.job("exit 77"), "failed"),
+            (self.job("echo 'test result: ok. 0 passed'", tests=("a",)), "failed"),
+            (self.job("trap 'exit 0' TERM; sleep 600 & wait", timeout_s=0.2), "failed"),
+        ]:
+            self.assertEqual(self.run_jobs(job), (False, [status]), job)
+
+    def test_a_resumed_run_repeats_failed_and_changed_jobs(self):
+        first, second = self.job("mkdir once"), self.job("test -e fixed", "suite::b")
+        self.assertEqual(self.run_jobs(first, second), (False, ["passed", "failed"]))
+        (self.folder / "fixed").touch()
+        self.assertEqual(self.run_jobs(first, second), (True, ["earlier", "passed"]))
+        self.assertEqual(self.run_jobs(self.job("false")), (False, ["failed"]))
+
+    def test_a_heavy_job_starts_after_the_daemons_of_the_one_before_have_ended(self):
+        first = self.job("setsid sleep 600 & echo $! >pid")
+        second = self.job('test ! -e "/proc/$(cat pid)"', "suite::b")
+        self.assertEqual(self.run_jobs(first, second), (True, ["passed", "passed"]))
+
+    def test_a_wrong_row_is_named(self):
+        for row in "a | main | 1", "a | nightly | 1 | 1", "a | main | 101 | 1":
+            with self.assertRaisesRegex(RunError, "tests/schedule:2"):
+                schedule.parse(f"# comment\n{row}")
+
+    def test_every_suite_is_in_the_schedule(self):
+        commands = " ".join(rule.command for rule in schedule.parse((ROOT / "tests/schedule").read_text()))
+        for suite in ROOT.glob("tests/*/run"):
+            self.assertIn(str(suite.relative_to(ROOT)), commands)
