@@ -227,7 +227,8 @@ fn a_service_outside_speaks_tls() {
     };
     let config = format!(
         "user root; daemon off; master_process off; pid nginx.pid; error_log stderr; events {{ }}
-         http {{ access_log off; client_body_temp_path held; {} {} {} }}",
+         http {{ access_log off; client_body_temp_path held; proxy_temp_path held; fastcgi_temp_path held;
+         uwsgi_temp_path held; scgi_temp_path held; {} {} {} }}",
         server("known", port, ""),
         server("strange", strange_port, ""),
         server("strange", closed_port, "ssl_verify_client on; ssl_client_certificate client.pem;")

@@ -23,11 +23,11 @@ fn failing(platform: &Platform) -> Vec<Value> {
 fn a_bad_record_stops_at_the_first_site() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg", "was"]));
-    let atoll = |line: &str| platform.atoll().run(&line.split(' ').collect::<Vec<_>>());
+    let operator = |line: &str| platform.operator().run(&line.split(' ').collect::<Vec<_>>());
     let deploy = |app: &str| platform.deploy(&platform.manifest(app, &shop_manifest(app, &[("cdg", 1)])));
     wait_until("changes are staged by default", SOON, || gossip(&platform)["first_sites"] == json!(["cdg1"]));
-    assert!(atoll("gossip stage --first ams1").expect_code(1).stderr.contains("ams1"));
-    let _said = atoll("gossip stage --first was1").expect_code(0);
+    assert!(operator("gossip stage --first ams1").expect_code(1).stderr.contains("ams1"));
+    let _said = operator("gossip stage --first was1").expect_code(0);
     deploy("shop");
 
     // Control writes no such record, so the test signs one with control's key.
@@ -41,7 +41,7 @@ fn a_bad_record_stops_at_the_first_site() {
     };
     control.tell(platform.setting("cdg1-edge", "gossip", "listen").parse().unwrap(), &bad).unwrap();
     wait_until("the first site names it", SOON, || failing(&platform) == ["was1-edge", "was1-gateway"]);
-    let shown = atoll("gossip").expect_code(0).stdout;
+    let shown = operator("gossip").expect_code(0).stdout;
     assert!(shown.contains("was1-edge can't apply cluster/globex/shop/web"), "{shown}");
 
     deploy("blog");
@@ -54,9 +54,9 @@ fn a_bad_record_stops_at_the_first_site() {
     assert_eq!(platform.metric(&platform.node_named("cdg1-edge"), "atoll_gossip_withheld"), 1.0);
     assert_eq!(failing(&platform).len(), 2);
 
-    let _said = atoll("gossip confirm").expect_code(1);
-    let _said = atoll("gossip confirm --yes").expect_code(0);
+    let _said = operator("gossip confirm").expect_code(1);
+    let _said = operator("gossip confirm --yes").expect_code(0);
     wait_until("the other site tries it, too", SOON, || failing(&platform).len() == 4);
-    let _said = atoll("delete shop").expect_code(0);
+    let _said = platform.atoll().run(&["delete", "shop"]).expect_code(0);
     wait_until("nothing fails any more", SOON, || failing(&platform).is_empty());
 }

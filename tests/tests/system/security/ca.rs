@@ -120,7 +120,7 @@ fn certificates_are_revoked(platform: &Platform) {
     assert!(is_let_in(platform, &before));
     refused(platform, "revoke --service shop/nothing --yes", "no service");
     refused(platform, "revoke --node cdg1-control --yes", "leads");
-    step(platform, "revoke --service shop/web --yes");
+    step(platform, "revoke --service globex/shop/web --yes");
     wait_until("the revoked certificate is refused", SOON, || !is_let_in(platform, &before));
     wait_until("the new one is not", SOON, || is_let_in(platform, &web()));
     let edge = &platform.edges()[0];

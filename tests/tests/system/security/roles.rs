@@ -1,6 +1,6 @@
 //! A developer's commands work with a developer's token, also with one that is limited to the app.
 
-use atoll_testkit::{Atoll, Options, Platform, require, wait_until};
+use atoll_testkit::{Atoll, CliOutput, Options, Platform, require, wait_until};
 use atoll_tests::shop_manifest;
 use rustix::process::Signal;
 use serde_json::json;
@@ -33,7 +33,10 @@ fn a_new_app_gets_a_region_with_a_host_while_another_region_is_down() {
         .unwrap();
     fs::write(folder.join("Dockerfile"), "FROM scratch\nCMD [\"/web\"]\n").unwrap();
     for atoll in [platform.atoll(), limited_to(&platform, "stack")] {
-        let plan = atoll.run_in(&folder, &["plan", "-f", "compose.yaml"]).expect_code(0);
+        // Without a PATH it stops before the build, and so leaves this machine's container engine alone.
+        let mut command = atoll.command();
+        command.args(["plan", "-f", "compose.yaml"]).current_dir(&folder).env("PATH", "/nonexistent");
+        let plan = CliOutput::from(command.output().unwrap());
         assert!(plan.stderr.contains("app stack in yyz"), "{plan:?}");
     }
 }

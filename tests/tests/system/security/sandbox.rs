@@ -144,10 +144,14 @@ fn programs_are_separated_from_each_other_and_from_the_host() {
 
 fn errors_do_not_reveal_the_host_s_files(platform: &Platform) {
     fs::write(platform.data().join("marker"), "").unwrap();
-    for (command, name) in [("exec", "marker"), ("exec", "absent"), ("run", "marker")] {
-        let path = platform.data().join(name);
-        let output = platform.atoll().run(&[command, "apart/web", "--", path.to_str().unwrap()]);
-        let text = format!("{}{}", output.stdout, output.stderr);
-        assert!(output.code != 0 && text.contains(&format!("{name} does not exist")), "{output:?}");
+    for command in ["exec", "run"] {
+        let [present, absent] = ["marker", "absent"].map(|name| {
+            let path = platform.data().join(name);
+            let output =
+                platform.atoll().run(&[command, "apart/web", "--", path.to_str().unwrap()]).expect_code(1);
+            let error = output.stdout.lines().chain(output.stderr.lines()).find(|line| line.contains(name));
+            error.unwrap_or_else(|| panic!("{output:?}")).replace(name, "FILE")
+        });
+        assert_eq!(present, absent);
     }
 }

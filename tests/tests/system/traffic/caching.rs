@@ -78,6 +78,8 @@ fn each_edge_says_what_it_would_do(platform: &Platform) {
     assert!(shown.stdout.contains("answers from memory"), "{shown:?}");
     let stats =
         platform.atoll().run(&["-o", "json", "cache", "stats", "--app", "counts"]).expect_code(0).json();
+    assert!(stats["edges"][1]["stats"]["bytes_max"].is_null(), "only operators see the edge's size: {stats}");
+    let stats = platform.operator().run(&["-o", "json", "cache", "stats"]).expect_code(0).json();
     assert!(stats["edges"][1]["stats"]["bytes_max"].as_u64() > Some(0), "{stats}");
 }
 

@@ -51,10 +51,13 @@ pub(super) fn each_fault_is_found_at_its_place(seen: &Observed) {
 }
 
 pub(super) fn others_see_nothing(seen: &Observed) {
-    seen.atoll("orgs create other");
-    let token = seen.atoll("tokens api create them --org other --role admin");
-    let other =
-        seen.platform.atoll().with_api(seen.platform.dev_json()["api"].as_str().unwrap(), token.trim());
+    let operator = seen.platform.operator();
+    let _org = operator.run(&["orgs", "create", "other"]).expect_code(0);
+    let token = operator
+        .run(&["tokens", "api", "create", "them", "--org", "other", "--role", "admin"])
+        .expect_code(0)
+        .stdout;
+    let other = seen.platform.cli(token.trim());
     assert!(other.run(&["explain", "fails"]).expect_code(1).stderr.contains("no edge knows"));
     assert_eq!(other.run(&["explain", "--region", "cdg", "-o", "json"]).json()["requests"], 0);
     assert_eq!(other.run(&["endpoints", "shop"]).code, 1);

@@ -89,7 +89,9 @@ fn lists_hold_for_all_paths(shop: &Shop) {
         ("remove deny 127.5.0.0/16", "127.5.0.2", "200"),
         ("deny as:64497 --for 1s", "127.2.0.1", "200"),
     ] {
-        shop.atoll(&format!("addresses {command}"), 0);
+        let atoll = if command.ends_with("--platform") { shop.0.operator() } else { shop.0.atoll() };
+        let argv = Vec::from_iter(["addresses"].into_iter().chain(command.split(' ')));
+        let _output = atoll.run_in(&shop.0.scratch("shop"), &argv).expect_code(0);
         shop.expect_soon("/", &["--interface", client], expected);
     }
     shop.logged("the platform's list `deny` has 127.5.0.1/32");
