@@ -65,17 +65,17 @@ fn the_names_are_published_at_another_name_server() {
     // As the operator has set it by hand; control replaces it.
     let records = "* A 127.0.0.1\n";
     let (platform, bind) = with_bind(&["--zone", "apps.example"], &format!("{key}{zone}"), records);
-    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("fra", 1)])));
+    platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
     let file = platform.scratch("key").join("tsig.key");
     std::fs::write(&file, &key).unwrap();
     let update = format!("{{ server = \"{}\", key_file = \"{}\" }}", bind.address, file.display());
-    platform.set("fra1-control", "control", "dns_update", &update);
-    platform.restart("fra1-control", Signal::TERM);
+    platform.set("cdg1-control", "control", "dns_update", &update);
+    platform.restart("cdg1-control", Signal::TERM);
     let edges: BTreeSet<IpAddr> = platform.edges().iter().map(|edge| edge.https.ip()).collect();
     let published =
         || dig(bind.address, "shop.apps.example A").addresses().into_iter().collect::<BTreeSet<_>>();
     wait_until("every edge is published", SOON, || published() == edges);
-    let log = platform.data().join("logs/fra1-control.log");
+    let log = platform.data().join("logs/cdg1-control.log");
     wait_until("the zone has a certificate", SOON, || {
         let log = std::fs::read_to_string(&log).unwrap_or_default();
         log.lines().any(|line| line.contains("has issued") && line.contains("*.apps.example"))

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-const REGIONS: [(&str, u32); 2] = [("fra", 1), ("was", 1)];
+const REGIONS: [(&str, u32); 2] = [("cdg", 1), ("was", 1)];
 /// An instance of `web` and one of `api`.
-const WHOLE: [(&str, usize); 2] = [("fra", 2), ("was", 2)];
+const WHOLE: [(&str, usize); 2] = [("cdg", 2), ("was", 2)];
 const PER_SECOND: u32 = 60;
 
 #[test]
@@ -35,7 +35,7 @@ fn upgrade(roles: [&str; 4]) {
     let installed = tempfile::tempdir().unwrap();
     let program = installed.path().join("atoll");
     install(&earlier, &program);
-    let platform = Platform::start(Options::regions(&["fra", "was"]).as_operator().earlier_program(&program));
+    let platform = Platform::start(Options::regions(&["cdg", "was"]).as_operator().earlier_program(&program));
     instances_outlive_their_hosts(&platform);
     deploy(&platform, "before");
 
@@ -111,7 +111,7 @@ impl Diary {
         });
         assert_eq!(answer.text(), (self.0 + 1).to_string());
 
-        let (host, program) = (platform.node("fra1", "host").name, pid());
+        let (host, program) = (platform.node("cdg1", "host").name, pid());
         let instance = platform.instances("diary")[0]["id"].as_str().unwrap().to_owned();
         let held = platform.hold_down(&host, Signal::KILL);
         processes::kill(program);
@@ -135,7 +135,7 @@ fn install(from: &Path, to: &Path) {
 
 /// As on machines of their own. `Platform::restart` needs a metric that the first release lacks.
 fn instances_outlive_their_hosts(platform: &Platform) {
-    for site in ["fra1", "was1"] {
+    for site in ["cdg1", "was1"] {
         let host = platform.node(site, "host");
         platform.set(&host.name, "host", "stop_instances_on_exit", "false");
         processes::signal(host.pid, Signal::KILL);

@@ -113,7 +113,7 @@ impl Prometheus {
         let folder = platform.scratch("prometheus");
         let with_address = |line: &str| match line.split_once("instance: ") {
             Some((target, name)) => {
-                let node = platform.node_named(name.trim_end_matches([' ', '}']));
+                let node = platform.node_named(&name.trim_end_matches([' ', '}']).replace("fra", "cdg"));
                 line.replace(target.split('"').nth(1).unwrap(), &node.admin.to_string())
             }
             None => line.replace("15s", "1s"),
