@@ -21,6 +21,14 @@ POLL_INTERVAL_S = 0.05
 PROGRESS_INTERVAL_S = 120
 # Suites unmount their disks after SIGTERM.
 GRACE_PERIOD_S = 20
+# The kernel may schedule each session as a group, and then `nice` only counts within it. An ordinary user may set the
+# priority of such a group once in 100 ms.
+LOWEST_PRIORITY = (
+    "sh",
+    "-c",
+    'for _ in 1 2 3 4 5; do echo 19 2>/dev/null >/proc/self/autogroup && break; sleep 0.2; done; exec nice -n 19 "$@"',
+    "sh",
+)
 
 
 @dataclass
@@ -77,6 +85,8 @@ def run(jobs: list[Job], report: Report) -> None:
 
 def start(job: Job, report: Report) -> Execution:
     argv = (TOOLS, *job.needs, "--", *job.argv) if job.needs else job.argv
+    if job.rule.weight == 0:
+        argv = (*LOWEST_PRIORITY, *argv)
     report.forget(job)
     with report.log_of(job).open("wb") as log:
         process = subprocess.Popen(

@@ -67,8 +67,8 @@ def parse(text: str) -> list[Rule]:
             rule = Rule(prefix, tier, int(weight), float(minutes) * 60, *command)
         except ValueError:
             raise RunError(f"tests/schedule:{number}: write `prefix | tier | weight | minutes`") from None
-        if tier not in TIERS or not 0 < rule.weight <= CAPACITY:
-            raise RunError(f"tests/schedule:{number}: tiers are {', '.join(TIERS)}, and weights 1 to {CAPACITY}")
+        if tier not in TIERS or not 0 <= rule.weight <= CAPACITY:
+            raise RunError(f"tests/schedule:{number}: tiers are {', '.join(TIERS)}, and weights 0 to {CAPACITY}")
         rules.append(rule)
     return rules
 

@@ -2,6 +2,7 @@
 
 import contextlib
 import io
+import os
 import tempfile
 import unittest
 from pathlib import Path
@@ -17,8 +18,8 @@ class RunnerTest(unittest.TestCase):
         self.addCleanup(folder.cleanup)
         self.folder = Path(folder.name)
 
-    def job(self, script, name="suite::a", timeout_s=60, tests=()):
-        return Job(name, Rule(name, "main", 60, timeout_s), ("sh", "-ec", script), self.folder, tests=tests)
+    def job(self, script, name="suite::a", timeout_s=60, tests=(), weight=60):
+        return Job(name, Rule(name, "main", weight, timeout_s), ("sh", "-ec", script), self.folder, tests=tests)
 
     def run_jobs(self, *jobs):
         report = Report(self.folder, list(jobs), "commit")
@@ -47,6 +48,11 @@ class RunnerTest(unittest.TestCase):
     def test_a_heavy_job_starts_after_the_daemons_of_the_one_before_have_ended(self):
         first = self.job("setsid sleep 600 & echo $! >pid")
         second = self.job('test ! -e "/proc/$(cat pid)"', "suite::b")
+        self.assertEqual(self.run_jobs(first, second), (True, ["passed", "passed"]))
+
+    def test_a_job_without_weight_runs_beside_the_heaviest_at_the_lowest_priority(self):
+        os.mkfifo(self.folder / "pipe")
+        first, second = self.job("nice >pipe", weight=0), self.job('test "$(cat pipe)" = 19', "suite::b", weight=100)
         self.assertEqual(self.run_jobs(first, second), (True, ["passed", "passed"]))
 
     def test_a_wrong_row_is_named(self):
