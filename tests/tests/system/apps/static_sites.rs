@@ -168,7 +168,11 @@ fn a_damaged_file_is_fetched_again(site: &Site) {
     let copies = files_with(&site.platform.data(), b"damaged").into_iter();
     let copies: Vec<PathBuf> = copies.filter(|path| path.to_string_lossy().contains("/sites/")).collect();
     assert_eq!(copies.len(), 2);
-    copies.iter().for_each(|copy| fs::write(copy, "garbage").unwrap());
+    for copy in &copies {
+        // Stored files are read-only.
+        fs::remove_file(copy).unwrap();
+        fs::write(copy, "garbage").unwrap();
+    }
     wait_until("the edge has it again", SOON, || {
         let answer = site.ask(0, "/cold/b.txt", &[]);
         assert!(answer.status == 503 || answer.text() == "damaged", "{answer:?}");
