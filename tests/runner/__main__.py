@@ -7,13 +7,13 @@ import contextlib
 import fcntl
 import os
 import signal
-import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 from types import FrameType
 
 from . import cargo, executor, schedule
-from .report import Report
+from .report import Report, describe_sources
 from .schedule import ROOT, Job, RunError, Selection
 
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -37,7 +37,13 @@ def select(selection: Selection) -> list[Job]:
     names = [job.name for job in jobs] + [name for job in jobs for name in job.tests]
     for pattern in selection.patterns or [""]:
         if not any(pattern in name for name in names):
-            raise RunError(f"no test up to the tier {selection.tier} matches `{pattern}`; see `tests/run --full --list`")
+            hints = ["add --full"] * (selection.tier != "full") + ["check --skip"] * bool(selection.exclusions)
+            hints.append("see `tests/run --full --list`")
+            raise RunError(f"no test up to the tier {selection.tier} matches `{pattern}`: {', or '.join(hints)}")
+    if selection.patterns and selection.tier != "full":
+        for rule in rules:
+            if rule.tier == "full" and replace(selection, tier="full").includes(rule.prefix, rule):
+                print(f"left out without --full: {rule.prefix}", file=sys.stderr)
     return schedule.in_start_order(jobs)
 
 
@@ -48,7 +54,7 @@ def interrupt(_number: int, _frame: FrameType | None) -> None:
     raise KeyboardInterrupt
 
 
-def run(jobs: list[Job], resume: bool) -> bool:
+def run(selection: Selection, resume: bool) -> bool:
     folder = Path("target/tests")
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / "lock").open("w") as lock:
@@ -56,14 +62,15 @@ def run(jobs: list[Job], resume: bool) -> bool:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise RunError("another tests/run uses this checkout: wait for it, or stop it") from None
+        sources = describe_sources()
+        report = Report(folder, select(selection), sources)
+        jobs = report.begin(resume)
         if not all(job.name.startswith("lint::") for job in jobs):
             programs = Path(os.environ.get("ATOLL_TEST_PROGRAMS") or cargo.build_programs())
             os.environ["ATOLL_TEST_PROGRAMS"] = str(programs.resolve())
         os.environ["ATOLL_TEST_STRICT"] = "1"
-        commit = subprocess.run(["git", "describe", "--always", "--dirty"], capture_output=True, text=True).stdout
-        report = Report(folder, jobs, commit.strip() or "an unknown commit")
         with contextlib.suppress(KeyboardInterrupt):
-            executor.run(executor.provide_tools(report.resume() if resume else jobs, report), report)
+            executor.run(executor.provide_tools(jobs, report), report)
         return report.summarize()
 
 
@@ -72,9 +79,10 @@ def main() -> int:
     for number in STOP_SIGNALS:
         signal.signal(number, interrupt)
     tier = args.tier or ("ci" if args.patterns else "main")
-    jobs = select(Selection(tier, tuple(args.patterns), tuple(args.skip)))
+    selection = Selection(tier, tuple(args.patterns), tuple(args.skip))
     if not args.list:
-        return 0 if run(jobs, args.resume) else 1
+        return 0 if run(selection, args.resume) else 1
+    jobs = select(selection)
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     for job in jobs:
         print(f"{job.rule.tier:4} {job.rule.weight:3} % {job.rule.timeout_s / 60:3g} min  {job.name} ", *job.needs)

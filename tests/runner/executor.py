@@ -87,7 +87,6 @@ def start(job: Job, report: Report) -> Execution:
     argv = (TOOLS, *job.needs, "--", *job.argv) if job.needs else job.argv
     if job.rule.weight == 0:
         argv = (*LOWEST_PRIORITY, *argv)
-    report.forget(job)
     with report.log_of(job).open("wb") as log:
         process = subprocess.Popen(
             argv, cwd=job.cwd, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True

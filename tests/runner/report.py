@@ -5,8 +5,8 @@ from __future__ import annotations
 import hashlib
 import json
 import re
+import subprocess
 import time
-from collections import Counter
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
@@ -44,6 +44,18 @@ def fingerprint(job: Job) -> str:
     return hashlib.sha256(repr(job.argv[1:]).encode()).hexdigest()[:16]
 
 
+def describe_sources() -> str:
+    """The commit, and a digest of the uncommitted changes."""
+
+    def git(*arguments: str, stdin: bytes = b"") -> bytes:
+        return subprocess.run(["git", *arguments], input=stdin, capture_output=True).stdout
+
+    commit = git("rev-parse", "--short", "HEAD").decode().strip() or f"no commit, {time.ctime()}"
+    untracked = git("ls-files", "--others", "--exclude-standard")
+    changes = git("diff", "--binary", "HEAD") + untracked + git("hash-object", "--stdin-paths", stdin=untracked)
+    return f"{commit}+{hashlib.sha256(changes).hexdigest()[:8]}" if changes else commit
+
+
 class Report:
     def __init__(self, folder: Path, jobs: list[Job], commit: str) -> None:
         self.folder, self.jobs, self.commit = folder, jobs, commit
@@ -58,18 +70,19 @@ class Report:
     def log_of(self, job: Job) -> Path:
         return self.folder / (re.sub(r"::|/", ".", job.name) + ".log")
 
-    def resume(self) -> list[Job]:
-        """Takes over the passes of earlier runs, and returns the other jobs."""
+    def begin(self, resume: bool) -> list[Job]:
+        """Returns the jobs to run. Their earlier results go at once, so that none counts after an interruption."""
         for job in self.jobs:
             entry = self.history.get(job.name, {})
-            if entry.get("status") == "passed" and entry.get("fingerprint") == fingerprint(job):
+            is_same = entry.get("commit") == self.commit and entry.get("fingerprint") == fingerprint(job)
+            if resume and is_same and entry.get("status") == "passed":
                 self.results[job] = Result("earlier", entry["commit"])
-        return [job for job in self.jobs if job not in self.results]
-
-    def forget(self, job: Job) -> None:
-        """Drops a starting job's earlier result, so that a resumed run repeats it after an interruption."""
-        self.history.pop(job.name, None)
+            else:
+                self.history.pop(job.name, None)
         self.save()
+        if resume:
+            print(f"resuming: {len(self.results)} of {len(self.jobs)} jobs have passed with exactly these sources")
+        return [job for job in self.jobs if job not in self.results]
 
     def add(self, job: Job, result: Result) -> None:
         self.results[job] = result
@@ -102,8 +115,8 @@ class Report:
             if jobs:
                 print(f"\n== {title}", *(f"{job.name}: {self.results[job].reason}" for job in jobs), sep="\n")
         print()
-        for commit, count in Counter(self.results[job].reason for job in earlier).items():
-            print(f"{count} passed earlier, at {commit}, and were not run again")
+        if earlier:
+            print(f"{len(earlier)} passed earlier with the same sources, and were not run again")
         if unfinished := len(self.jobs) - len(self.results):
             print(f"interrupted with {unfinished} left; add --resume to continue")
         print(f"the jobs that passed have {sum(len(job.tests) for job in passed)} Rust tests")

@@ -21,10 +21,10 @@ class RunnerTest(unittest.TestCase):
     def job(self, script, name="suite::a", timeout_s=60, tests=(), weight=60):
         return Job(name, Rule(name, "main", weight, timeout_s), ("sh", "-ec", script), self.folder, tests=tests)
 
-    def run_jobs(self, *jobs):
-        report = Report(self.folder, list(jobs), "commit")
+    def run_jobs(self, *jobs, sources="commit"):
+        report = Report(self.folder, list(jobs), sources)
         with contextlib.redirect_stdout(io.StringIO()):
-            executor.run(report.resume(), report)
+            executor.run(report.begin(resume=True), report)
             return report.summarize(), [report.results[job].status for job in jobs]
 
     def test_a_job_that_did_not_run_does_not_pass(self):
@@ -44,6 +44,17 @@ class RunnerTest(unittest.TestCase):
         (self.folder / "fixed").touch()
         self.assertEqual(self.run_jobs(first, second), (True, ["earlier", "passed"]))
         self.assertEqual(self.run_jobs(self.job("false")), (False, ["failed"]))
+
+    def test_a_pass_with_other_sources_does_not_count(self):
+        job = self.job("mkdir once")
+        self.assertEqual(self.run_jobs(job), (True, ["passed"]))
+        self.assertEqual(self.run_jobs(job, sources="edited"), (False, ["failed"]))
+
+    def test_a_pass_before_the_interrupted_run_does_not_count(self):
+        job = self.job("mkdir once")
+        self.assertEqual(self.run_jobs(job), (True, ["passed"]))
+        Report(self.folder, [job], "commit").begin(resume=False)
+        self.assertEqual(self.run_jobs(job), (False, ["failed"]))
 
     def test_a_heavy_job_starts_after_the_daemons_of_the_one_before_have_ended(self):
         first = self.job("setsid sleep 600 & echo $! >pid")
