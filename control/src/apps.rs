@@ -20,7 +20,7 @@ pub(crate) mod gateway_selection;
 mod generated_secrets;
 mod history;
 pub(crate) mod jobs;
-mod pending;
+pub(crate) mod pending;
 pub(crate) mod plan;
 pub(crate) mod preview;
 pub(crate) mod purges;

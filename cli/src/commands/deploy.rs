@@ -101,7 +101,8 @@ fn one_service(manifest: &Manifest, of: Option<&str>, service: Option<&str>) -> 
     if let Some(app) = app.filter(|app| *app != manifest.app.as_str()) {
         let what =
             format!("{} is the manifest of {}, not of {}", manifest.file, manifest.app, out::harmless(app));
-        return Err(Failure::usage(what).fix("choose the manifest with -f FILE"));
+        return Err(Failure::usage(what)
+            .fix("choose the manifest with -f FILE, or change its `app` to deploy it as a new app"));
     }
     let Some(name) = service.or(named) else { return Ok(None) };
     let known = || manifest.services.keys().map(ServiceName::as_str).collect::<Vec<_>>().join(", ");

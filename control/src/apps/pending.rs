@@ -8,7 +8,7 @@ use crate::state::store::objects::{App, Deploy, Org, PublicName};
 use atoll_model::{AppName, ObjectId, OrgName};
 
 /// Rejects a new app's name if another organization or the API uses it. The error does not reveal which one.
-pub(super) fn free(change: &Change<'_>, org: &OrgName, app: &AppName) -> Result<(), DeployRejection> {
+pub(crate) fn free(change: &Change<'_>, org: &OrgName, app: &AppName) -> Result<(), DeployRejection> {
     let has = |other: OrgName| other != *org && change.get::<App>(AppKey(&other, app)).is_some();
     let is_of_api =
         change.get::<PublicName>(PublicName::TAIL).is_some_and(|public| public.app.as_ref() == Some(app));

@@ -27,7 +27,9 @@ pub(crate) enum DeployRejection {
     #[error("no deploy of {0} is under way")]
     NotDeploying(AppName),
     /// Another organization has an app of this name.
-    #[error("the name `{0}` is taken on this platform: choose another one for the app")]
+    #[error(
+        "the name `{0}` is taken on this platform: choose another one for the app, as `app` in its manifest"
+    )]
     NameTaken(AppName),
     #[error("there is no app `{0}`")]
     NoApp(AppName),

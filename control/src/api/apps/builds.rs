@@ -5,7 +5,9 @@ use crate::api::app_filter::app_name;
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
 use crate::apps::builds::{self, BuildRefusal};
-use crate::state::store::objects::Job;
+use crate::apps::pending;
+use crate::state::store::keys::AppKey;
+use crate::state::store::objects::{App, Job};
 use atoll_api_types::builds::{BuildRequest, BuildView};
 use atoll_model::RegionName;
 use atoll_process::clock::unix_ms;
@@ -58,6 +60,10 @@ pub(in crate::api) async fn create(
         return Err(Problem::invalid("source", why));
     }
     change(&api, request, move |change| {
+        // The deploy would be refused, after minutes of building.
+        if change.get::<App>(AppKey(&cluster.org, &cluster.app)).is_none() {
+            pending::free(change, &cluster.org, &cluster.app)?;
+        }
         let job = match builds::succeeded_since(change, &cluster, &build.key, known.as_ref()) {
             Some(job) if !asked.rebuild => job,
             _ => builds::start(change, (&caller.name, unix_ms()), cluster, build, regions)?,

@@ -87,6 +87,9 @@ fn names_are_taken_without_saying_by_whom(platform: &Platform, deploy: &Atoll) {
         assert!(refused.stderr.contains("taken"), "{refused:?}");
         assert!(!refused.stderr.contains("default"), "{refused:?}");
     }
+    let manifest = "manifest = 1\napp = 'shop'\nregions.cdg.min = 1\n[service.web]\nrun = ['true']\nbuild.command = 'true'";
+    let refused = deploy.run_in(&platform.manifest("built", manifest), &["deploy"]).expect_code(1);
+    assert!(refused.stderr.contains("taken") && !refused.stderr.contains("built in"), "{refused:?}");
     let files = platform.scratch("certificate");
     let made = rcgen::generate_simple_self_signed(vec!["www.example.com".to_owned()]).unwrap();
     let (cert, key) = (files.join("cert.pem"), files.join("key.pem"));
