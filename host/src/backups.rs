@@ -122,5 +122,5 @@ async fn run_before(instance: ExecContext, words: Vec<String>) -> Result<(), Che
     let command =
         program::command(&spec, &instance.folder, &instance.environment, instance.enclosure.lookup());
     let command = command.map_err(|error| CheckError::Exec(error.to_string()))?;
-    check::exec(instance.enclosure.around(command).map_err(CheckError::Exec)?, timeout_ms).await
+    check::exec(instance.enclosure.around(command).map_err(CheckError::Exec)?, &spec.run, timeout_ms).await
 }

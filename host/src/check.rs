@@ -250,8 +250,13 @@ impl Target {
 }
 
 /// Runs a command whose exit status reports the health. Kills the processes that it leaves behind.
-pub(crate) async fn exec(command: std::process::Command, timeout_ms: u64) -> Result<(), CheckError> {
-    let name = command.get_program().to_string_lossy().into_owned();
+/// `words` are those of the manifest: `command` may begin with a launcher, which means nothing to the user.
+pub(crate) async fn exec(
+    command: std::process::Command,
+    words: &[String],
+    timeout_ms: u64,
+) -> Result<(), CheckError> {
+    let name = words.first().cloned().unwrap_or_default();
     let mut command = tokio::process::Command::from(command);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).process_group(0);
     let child = command.spawn().map_err(|cause| CheckError::Exec(format!("cannot run `{name}`: {cause}")))?;
@@ -303,11 +308,14 @@ mod tests {
         let ask = async |script: &str| {
             let mut command = std::process::Command::new("sh");
             command.args(["-c", script]);
-            exec(command, 300).await.map_err(|error| error.to_string())
+            exec(command, &["check".to_owned()], 300).await.map_err(|error| error.to_string())
         };
         assert_eq!(ask("exit 0").await, Ok(()));
         let refused = ask("echo the queue is stuck >&2; exit 4").await.unwrap_err();
-        assert!(refused.contains("4") && refused.ends_with("the queue is stuck"), "{refused}");
+        assert!(
+            refused.contains("`check` says exit status: 4") && refused.ends_with("the queue is stuck"),
+            "{refused}"
+        );
         assert!(ask("sleep 60").await.unwrap_err().contains("300 ms"));
     }
 

@@ -69,10 +69,12 @@ impl Instance {
             return;
         }
         if let CheckKind::Exec { run: words } = &check.kind {
-            let command = self.beside(words);
+            let (command, words) = (self.beside(words), words.clone());
             self.tasks.spawn(async move {
                 let outcome = match command {
-                    Ok(command) => exec(command, check.timeout_ms).await.map_err(|cause| cause.to_string()),
+                    Ok(command) => {
+                        exec(command, &words, check.timeout_ms).await.map_err(|cause| cause.to_string())
+                    }
                     Err(cause) => Err(cause.to_string()),
                 };
                 Event::Checked { check: index, run, outcome }
