@@ -28,7 +28,8 @@ pub(super) async fn whoami(global: &Global) -> Outcome {
         ("token", out::cell(&who.token)),
         ("expires", out::cell(&who.expires_ms.map(out::date))),
     ];
-    for (label, value) in lines {
+    let apps = (!who.apps.is_empty()).then(|| ("apps", out::harmless(&who.apps.join(", "))));
+    for (label, value) in lines.into_iter().chain(apps) {
         out::data(&format!("{label:8}  {value}"));
     }
     Ok(())

@@ -113,6 +113,11 @@ impl DoctorReport {
             self.of_control.extend(answer["findings"].as_array().into_iter().flatten().cloned());
         }
         self.own.push(version(of_control.as_deref()));
+        let has_build = self.of_control.iter().any(|finding| finding["check"] == json!(Check::Build));
+        if cfg!(feature = "node") && !atoll_os::IS_OPTIMIZED && !has_build {
+            let summary = "this program is not optimized, which matters on servers; an operator's `atoll doctor` checks those";
+            self.own.push(Check::Build.ok(HERE, summary));
+        }
         self.own.extend(edges::examine(api, apps.first()).await?);
         Ok(())
     }
