@@ -5,6 +5,7 @@
 
 mod commands;
 mod image;
+mod rootfs;
 mod step;
 
 pub(crate) use image::makes_images;
@@ -37,6 +38,8 @@ pub(crate) struct BuilderTask {
     /// The folder with a file for each secret variable.
     pub(crate) secrets: PathBuf,
     pub(crate) cache: PathBuf,
+    /// The node's data folder, which podman must not see. A host of an earlier version does not name it.
+    pub(crate) data_dir: Option<PathBuf>,
     /// The operator's variables.
     pub(crate) environment: BTreeMap<String, String>,
     /// The limits for the steps of an image. Commands have those of their sandbox.

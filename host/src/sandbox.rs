@@ -145,6 +145,11 @@ pub(crate) struct Sandboxes {
 }
 
 impl Sandboxes {
+    /// The folder that workloads must not see.
+    pub(crate) fn data_dir(&self) -> &Path {
+        &self.data_dir
+    }
+
     /// Finds out what the host may do. Blocks for a moment.
     pub(crate) fn open(config: &Config, data_dir: &Path, launcher: &Path) -> io::Result<Self> {
         let tried = match config.sandbox {

@@ -4,20 +4,24 @@
 //! or private image of another app can be named, and pulls, `ADD` and the steps all go through the job's sidecar.
 
 use super::step::{self, StepError, announce};
-use super::{BuilderTask, TASK_VARIABLE};
+use super::{BuilderTask, TASK_VARIABLE, rootfs};
 use atoll_bundle::{PackedBundle, pack_filtered, remove_tree};
 use atoll_model::Check;
 use atoll_model::build::{DOCKERFILE, SOURCE_FOLDER};
 use atoll_model::container::ImageHealthcheck;
-use nix::sched::{CloneFlags, unshare};
-use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_change};
-use rustix::process::{Resource, getrlimit};
+use rustix::fs::Mode;
+use rustix::process::{Resource, getrlimit, umask};
+use serde_json::{Value, json};
 use std::fs;
 use std::io;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Podman's temporary state. It has its own, which also hides the operator's logins.
+/// The options of `unshare` that make a program the first process of a namespace, so that all its children end with it.
+const PID_NAMESPACE: [&str; 4] = ["--pid", "--fork", "--kill-child", "--mount-proc"];
+/// Where the operator says which registries and signatures are trusted: containers-policy.json(5).
+const HOST_POLICY: &str = "/etc/containers/policy.json";
+/// Podman's temporary state and its home folder, in the [root of its own](rootfs).
 const RUN_FOLDER: &str = "/run/containers";
 /// What package managers need as root.
 const CAPABILITIES: &str =
@@ -28,11 +32,21 @@ const CA_FILE: &str = "/run/atoll-ca.pem";
 const CA_VARIABLES: [&str; 5] =
     ["SSL_CERT_FILE", "PIP_CERT", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "NODE_EXTRA_CA_CERTS"];
 
-/// Whether this process can build images.
+/// Whether this process can build images. Blocks for a moment.
 pub(crate) fn makes_images() -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let is_installed = |program| std::env::split_paths(&path).any(|folder| folder.join(program).is_file());
-    rustix::process::geteuid().is_root() && ["podman", "unshare"].into_iter().all(is_installed)
+    let has_podman = std::env::split_paths(&path).any(|folder| rootfs::has_program(&folder.join("podman")));
+    if !rustix::process::geteuid().is_root() || !has_podman {
+        return false;
+    }
+    // A systemd unit or a container may forbid the namespace.
+    let error = match Command::new("unshare").args(PID_NAMESPACE).arg("true").stdin(Stdio::null()).output() {
+        Ok(output) if output.status.success() => return true,
+        Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+        Err(error) => format!("unshare: {error}"),
+    };
+    tracing::warn!(error, "this host builds no images, because it can't create a PID namespace");
+    false
 }
 
 /// Writes the layout into `work`, which does not exist yet. Also returns the image's health check, which a layout loses.
@@ -49,7 +63,7 @@ pub(super) fn build(task: &BuilderTask, work: &Path) -> Result<(PackedBundle, Op
     step::run("the Dockerfile's last step", build.arg(task.source.join(SOURCE_FOLDER)))?;
     let id = fs::read_to_string(id_file)?;
     let facts = podman(task).args(["image", "inspect", id.trim()]).stderr(Stdio::inherit()).output()?;
-    let facts: serde_json::Value = serde_json::from_slice(&facts.stdout).map_err(io::Error::from)?;
+    let facts: Value = serde_json::from_slice(&facts.stdout).map_err(io::Error::from)?;
     let places = [&facts[0]["Config"]["Healthcheck"], &facts[0]["Healthcheck"]];
     let healthcheck = places
         .into_iter()
@@ -62,17 +76,34 @@ pub(super) fn build(task: &BuilderTask, work: &Path) -> Result<(PackedBundle, Op
     Ok((pack_filtered(work, &mut |_, _| Ok(true))?, healthcheck))
 }
 
-/// Gives this process mounts of its own, which end with it, and writes podman's settings.
+/// Gives this process a root of its own, which ends with it, and writes podman's settings.
 fn prepare(task: &BuilderTask) -> io::Result<()> {
+    // The node's own umask would reach the image. The cache folder is private anyway.
+    umask(Mode::WGRP | Mode::WOTH);
     fs::create_dir_all(task.cache.join("tmp"))?;
-    fs::create_dir_all(RUN_FOLDER)?;
-    unshare(CloneFlags::CLONE_NEWNS)?;
-    mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
-    mount("tmpfs", RUN_FOLDER, "tmpfs", MountFlags::NOSUID, c"mode=0700")?;
+    let host_policy = match fs::read(HOST_POLICY) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Value::Null,
+        bytes => serde_json::from_slice(&bytes?)
+            .map_err(|error| io::Error::other(format!("{HOST_POLICY}: {error}")))?,
+    };
+    rootfs::enter(task)?;
+    fs::create_dir_all(format!("{RUN_FOLDER}/.config/containers"))?;
     let folder = Path::new(RUN_FOLDER);
     fs::write(folder.join("auth.json"), r#"{"auths":{}}"#)?;
+    fs::write(folder.join(".config/containers/policy.json"), policy(&host_policy).to_string())?;
     fs::write(folder.join("ignore"), "")?;
     fs::write(folder.join("registries.conf"), registries(task.order.docker_hub_mirror.as_deref()))
+}
+
+/// Allows images from registries, as far as the host's policy does, and those in the app's own store.
+fn policy(host_policy: &Value) -> Value {
+    let any = json!([{ "type": "insecureAcceptAnything" }]);
+    let mut registries = host_policy["transports"]["docker"].as_object().cloned().unwrap_or_default();
+    registries.entry("").or_insert_with(|| host_policy.get("default").unwrap_or(&any).clone());
+    json!({
+        "default": [{ "type": "reject" }],
+        "transports": { "docker": registries, "containers-storage": { "": any } },
+    })
 }
 
 fn registries(mirror: Option<&str>) -> String {
@@ -89,10 +120,9 @@ fn registries(mirror: Option<&str>) -> String {
     text
 }
 
-/// Podman as the first process of a namespace, so that all steps end with it.
 fn podman(task: &BuilderTask) -> Command {
     let (mut command, folder) = (Command::new("unshare"), Path::new(RUN_FOLDER));
-    command.args(["--pid", "--fork", "--kill-child", "--mount-proc", "podman"]);
+    command.args(PID_NAMESPACE).arg("podman");
     command.args(["--cgroup-manager=cgroupfs", "--events-backend=none"]);
     command.arg("--root").arg(task.cache.join("storage"));
     command.arg("--runroot").arg(folder.join("storage")).arg("--tmpdir").arg(folder.join("libpod"));
@@ -162,4 +192,23 @@ fn recipe_arguments(task: &BuilderTask) -> Vec<String> {
     );
     all.extend(recipe.target.iter().map(|stage| format!("--target={stage}")));
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_host_s_policy_applies_to_registries_only() {
+        let [accept, reject] = ["insecureAcceptAnything", "reject"].map(|kind| json!([{ "type": kind }]));
+        let transports = json!({ "docker": { "quay.io": accept }, "docker-daemon": { "": accept } });
+        assert_eq!(
+            policy(&json!({ "default": reject, "transports": transports }))["transports"],
+            json!({ "docker": { "": reject, "quay.io": accept }, "containers-storage": { "": accept } })
+        );
+        for host_policy in [Value::Null, json!({ "default": accept })] {
+            let policy = policy(&host_policy);
+            assert_eq!((&policy["default"], &policy["transports"]["docker"][""]), (&reject, &accept));
+        }
+    }
 }

@@ -41,6 +41,7 @@ impl Instance {
             source: self.working_dir(),
             secrets: self.folder.join(secrets::VARIABLES),
             cache: cache.map_err(|cause| format!("the host can't make the folder of its cache: {cause}"))?,
+            data_dir: Some(context.runtime.sandboxes.data_dir().to_owned()),
             environment: context.storage.builds.environment(self.saved.is_isolated, has_sandbox),
             resources: context.config.builds.resources(),
         };

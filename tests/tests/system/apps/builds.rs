@@ -309,3 +309,39 @@ fn a_dockerfile_is_built_on_a_host() {
     assert!(!other.stderr.contains("Using cache"), "apps share no layers: {other:?}");
     assert_eq!(app.platform.curl(&app.platform.edges()[0], "other", "/page").run().body, b"5\n");
 }
+
+#[test]
+fn a_dockerfile_takes_images_only_from_registries() {
+    require!("basics", "namespaces", "root", "containers", "busybox");
+    let Some(engine) = Engine::start() else { return };
+    let app = App::start(engine.options(&["cdg"]));
+    let build = |name: &str, dockerfile: &str| {
+        let service = "[service.web]\nbuild = '.'\nrun = ['/none']";
+        app.write("atoll.toml", &format!("manifest = 1\napp = '{name}'\nregions.cdg.min = 1\n{service}"));
+        app.write("Dockerfile", dockerfile);
+        app.run(&["deploy", "--no-wait"])
+    };
+    let _built = build("payroll", "FROM scratch\nCOPY atoll.toml /marker\n").expect_code(0);
+    let mut caches = fs::read_dir(app.platform.data().join("nodes/cdg1-host/builds")).unwrap();
+    let layout = caches.next().unwrap().unwrap().path().join("images/work");
+    assert!(layout.join("index.json").is_file());
+    let image = format!("oci:{}", layout.display());
+    for dockerfile in
+        [format!("FROM {image}\nLABEL a=b"), format!("FROM scratch\nCOPY --from={image} /marker /")]
+    {
+        let refused = build("other", &dockerfile).expect_code(3);
+        let causes = ["no such file or directory", "no stage or image found"];
+        assert!(causes.iter().any(|cause| refused.stderr.contains(cause)), "{refused:?}");
+    }
+    // Podman creates a store wherever it is told to look for one.
+    let store = app.platform.data().join("store");
+    let _refused =
+        build("other", &format!("FROM containers-storage:[vfs@{}]base", store.display())).expect_code(3);
+    assert!(!store.exists());
+
+    // Podman sees the source, so here the policy has to refuse.
+    let copy = std::process::Command::new("cp").arg("-r").arg(&layout).arg(app.folder.join("base")).status();
+    assert!(copy.unwrap().success());
+    let refused = build("other", "FROM oci:source/base\nLABEL a=b").expect_code(3);
+    assert!(refused.stderr.contains("rejected by policy"), "{refused:?}");
+}

@@ -1,0 +1,141 @@
+//! The files that podman sees while it builds an image.
+//!
+//! A Dockerfile can make podman open any path, as in `FROM oci:/path`, and podman is root. So it gets a root folder with
+//! only the system's programs and the build's own files: no other app's, no keys, and no socket of an engine.
+
+use super::BuilderTask;
+use nix::sched::{CloneFlags, unshare};
+use rustix::mount::{
+    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive, mount_change,
+    mount_remount, unmount,
+};
+use rustix::process::pivot_root;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+
+const PROGRAM_FOLDERS: [&str; 6] = ["/usr", "/bin", "/sbin", "/lib", "/lib64", "/nix/store"];
+/// Below `/etc`, which also has the node's credentials.
+const CONFIGURATION: [&str; 18] = [
+    "alternatives",
+    "apparmor",
+    "apparmor.d",
+    "ca-certificates",
+    "containers",
+    "docker/certs.d",
+    "group",
+    "hosts",
+    "ld.so.cache",
+    "nsswitch.conf",
+    "os-release",
+    "passwd",
+    "pki/ca-trust",
+    "pki/tls/certs",
+    "resolv.conf",
+    "selinux",
+    "ssl/cert.pem",
+    "ssl/certs",
+];
+/// Below `/dev`.
+const DEVICES: [&str; 7] = ["full", "fuse", "null", "random", "tty", "urandom", "zero"];
+const EMPTY_FOLDERS: [&str; 4] = ["/dev/shm", "/run", "/tmp", "/var/tmp"];
+
+/// Moves this process into the new root. Every path stays what it was, because podman's store records its own.
+pub(super) fn enter(task: &BuilderTask) -> io::Result<()> {
+    unshare(CloneFlags::CLONE_NEWNS)?;
+    mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
+    let root = Root(task.cache.join("rootfs"));
+    mount_empty(&root.0)?;
+    for folder in EMPTY_FOLDERS {
+        fs::create_dir_all(root.inner(Path::new(folder)))?;
+    }
+    for path in system_paths(task).filter(|path| path.exists()) {
+        root.bind(&path, Access::ReadOnly)?;
+    }
+    for device in DEVICES.map(|name| Path::new("/dev").join(name)).iter().filter(|path| path.exists()) {
+        root.bind(device, Access::ReadWrite)?;
+    }
+    symlink("/proc/self/fd", root.0.join("dev/fd"))?;
+    symlink("/run", root.0.join("var/run"))?;
+    for folder in ["/proc", "/sys"] {
+        root.bind(Path::new(folder), Access::ReadWrite)?;
+    }
+    // The data folder may be below a program folder, as in /usr/local/var.
+    if let Some(data_dir) = &task.data_dir {
+        mount_empty(&root.inner(&data_dir.canonicalize()?))?;
+    }
+    for folder in [&task.source, &task.secrets, &task.cache].into_iter().filter(|folder| folder.exists()) {
+        // Not recursive: the cache holds the new root.
+        mount_bind(folder, root.mount_point(folder)?)?;
+    }
+    // The old root ends up on top of the new one, from where it is detached: see pivot_root(2).
+    std::env::set_current_dir(&root.0)?;
+    pivot_root(".", ".")?;
+    unmount(".", UnmountFlags::DETACH)?;
+    std::env::set_current_dir(&task.source)
+}
+
+/// What podman needs of the system, and the files that the operator names for it.
+fn system_paths(task: &BuilderTask) -> impl Iterator<Item = PathBuf> {
+    let certificates =
+        ["SSL_CERT_FILE", "SSL_CERT_DIR"].into_iter().filter_map(|name| task.environment.get(name));
+    let configured = certificates
+        .flat_map(std::env::split_paths)
+        .chain(std::env::var_os("CONTAINERS_CONF").map(PathBuf::from))
+        .filter(|path| path.is_absolute());
+    let configuration = CONFIGURATION.map(|name| Path::new("/etc").join(name));
+    PROGRAM_FOLDERS.map(PathBuf::from).into_iter().chain(configuration).chain(configured)
+}
+
+/// Whether a program of the host is also in the new root.
+pub(super) fn has_program(path: &Path) -> bool {
+    let is_inside = |path: &Path| PROGRAM_FOLDERS.iter().any(|folder| path.starts_with(folder));
+    is_inside(path) && path.canonicalize().is_ok_and(|file| file.is_file() && is_inside(&file))
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Access {
+    ReadOnly,
+    ReadWrite,
+}
+
+/// The folder that becomes the root.
+struct Root(PathBuf);
+
+impl Root {
+    fn inner(&self, path: &Path) -> PathBuf {
+        self.0.join(path.strip_prefix("/").unwrap_or(path))
+    }
+
+    fn mount_point(&self, path: &Path) -> io::Result<PathBuf> {
+        let target = self.inner(path);
+        if path.is_dir() {
+            fs::create_dir_all(&target)?;
+        } else if !target.exists() {
+            fs::create_dir_all(target.parent().unwrap_or(&self.0))?;
+            File::create(&target)?;
+        }
+        Ok(target)
+    }
+
+    fn bind(&self, path: &Path, access: Access) -> io::Result<()> {
+        let bind = || -> io::Result<()> {
+            let target = self.mount_point(path)?;
+            mount_bind_recursive(path, &target)?;
+            if access == Access::ReadOnly {
+                let flags = MountFlags::BIND | MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV;
+                mount_remount(&target, flags, "")?;
+            }
+            Ok(())
+        };
+        bind().map_err(|error| {
+            io::Error::new(error.kind(), format!("cannot mount {}: {error}", path.display()))
+        })
+    }
+}
+
+fn mount_empty(folder: &Path) -> io::Result<()> {
+    fs::create_dir_all(folder)?;
+    Ok(mount("tmpfs", folder, "tmpfs", MountFlags::NOSUID, c"mode=0755,size=256m")?)
+}
