@@ -84,7 +84,7 @@ fn fill(list: &List, store: &Store, root: BorrowedFd<'_>) -> Result<(), UnpackEr
                     return Err(UnpackError::Content(entry.path().to_owned()));
                 }
             }
-            Entry::Folder { .. } => make_folder(folders.current(), name).map_err(at)?,
+            Entry::Folder { .. } => drop(make_folder(folders.current(), name).map_err(at)?),
             Entry::Link { .. } => {}
         }
     }
@@ -122,16 +122,19 @@ impl<'r> Folders<'r> {
         let same = self.open.iter().zip(&names).take_while(|((open, _), name)| open == *name).count();
         self.open.truncate(same);
         for name in &names[same..] {
-            make_folder(self.current(), name)?;
-            let folder = openat(self.current(), *name, FOLDER, Mode::empty())?;
+            let folder = make_folder(self.current(), name)?;
             self.open.push(((*name).to_owned(), folder));
         }
         Ok(last)
     }
 }
 
-fn make_folder(above: BorrowedFd<'_>, name: &str) -> io::Result<()> {
-    Ok(mkdirat(above, name, Mode::RWXU | Mode::RGRP | Mode::XGRP | Mode::ROTH | Mode::XOTH)?)
+fn make_folder(above: BorrowedFd<'_>, name: &str) -> io::Result<OwnedFd> {
+    mkdirat(above, name, Mode::RWXU)?;
+    let folder = openat(above, name, FOLDER, Mode::empty())?;
+    // The mode must not depend on the node's umask: `COPY` keeps it, and an image's user must get in.
+    fchmod(&folder, Mode::from_raw_mode(0o755))?;
+    Ok(folder)
 }
 
 /// Opens a regular file below a folder in which others can write. No link is followed.
@@ -247,7 +250,7 @@ mod tests {
         let files = fixture.above().join("files");
         for _ in 0..2 {
             fixture.unpack().unwrap();
-            assert_eq!(mode(&files.join("bin/web")), 0o755);
+            assert_eq!(["bin/web", "static/a", "data/empty"].map(|path| mode(&files.join(path))), [0o755; 3]);
             assert_eq!(mode(&files.join("static/a/x")), 0o644);
             assert_eq!(fs::read(files.join("static/y")).unwrap(), b"body");
             assert!(files.join("data/empty").is_dir());
