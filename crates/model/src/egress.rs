@@ -7,8 +7,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// Networks that sidecars and gateways refuse, whatever private networks the operator allows.
-pub const UNREACHABLE_NETWORKS: [&str; 10] = [
+pub const UNREACHABLE_NETWORKS: [&str; 14] = [
     "0.0.0.0/8",
+    "100.100.100.200/32",
+    "168.63.129.16/32",
     "169.254.0.0/16",
     "192.0.0.0/24",
     "192.0.2.0/24",
@@ -16,6 +18,8 @@ pub const UNREACHABLE_NETWORKS: [&str; 10] = [
     "203.0.113.0/24",
     "224.0.0.0/3",
     "2001:db8::/32",
+    "fd00:ec2::254/128",
+    "fd20:ce::254/128",
     "fe80::/10",
     "ff00::/8",
 ];

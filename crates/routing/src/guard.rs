@@ -5,6 +5,14 @@ use ipnet::IpNet;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+/// Metadata services of clouds that are not at a link-local address: those of Azure, Alibaba Cloud, AWS and Google Cloud.
+const METADATA_SERVICES: [IpAddr; 4] = [
+    IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
+    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
+    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
+];
+
 /// What the operator allows besides the internet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SsrfGuard {
@@ -39,7 +47,7 @@ impl fmt::Display for SsrfDenial {
             Self::Private => {
                 "it is in a private network: the operator can allow that with `gateway.outside_networks`"
             }
-            Self::LinkLocal => "link-local addresses are never allowed",
+            Self::LinkLocal => "link-local addresses and metadata services are never allowed",
             Self::Unusable => "nothing can be reached there",
             Self::Platform => "it belongs to the platform",
         })
@@ -102,6 +110,7 @@ fn plain(ip: IpAddr) -> IpAddr {
 /// Why an address is not one of the internet; `None` if it is (RFC 6890).
 fn kind(ip: IpAddr) -> Option<SsrfDenial> {
     match ip {
+        _ if METADATA_SERVICES.contains(&ip) => Some(SsrfDenial::LinkLocal),
         IpAddr::V4(ip) => {
             let [a, b, c, _] = ip.octets();
             Some(match (a, b, c) {
@@ -142,7 +151,10 @@ mod tests {
     fn what_manifests_refuse_is_never_allowed() {
         let networks = ["0.0.0.0/0", "::/0"].map(|network| network.parse().unwrap()).into();
         let guard = SsrfGuard { networks, loopback: true, own: Vec::new() };
-        for network in atoll_model::egress::UNREACHABLE_NETWORKS.map(|text| text.parse::<IpNet>().unwrap()) {
+        let unreachable =
+            atoll_model::egress::UNREACHABLE_NETWORKS.map(|text| text.parse::<IpNet>().unwrap());
+        assert!(METADATA_SERVICES.iter().all(|ip| unreachable.contains(&IpNet::from(*ip))));
+        for network in unreachable {
             for ip in [network.network(), network.broadcast()] {
                 assert!(guard.check(SocketAddr::new(ip, 80)).is_err(), "{ip}");
             }
@@ -189,6 +201,10 @@ mod tests {
             ("100.64.0.1:80", Err(SsrfDenial::Private), Err(SsrfDenial::Private)),
             ("[fd12::1]:80", Err(SsrfDenial::Private), Ok(())),
             ("169.254.169.254:80", Err(SsrfDenial::LinkLocal), Err(SsrfDenial::LinkLocal)),
+            ("168.63.129.16:80", Err(SsrfDenial::LinkLocal), Err(SsrfDenial::LinkLocal)),
+            ("100.100.100.200:80", Err(SsrfDenial::LinkLocal), Err(SsrfDenial::LinkLocal)),
+            ("[fd00:ec2::254]:80", Err(SsrfDenial::LinkLocal), Err(SsrfDenial::LinkLocal)),
+            ("[fd20:ce::254]:80", Err(SsrfDenial::LinkLocal), Err(SsrfDenial::LinkLocal)),
             ("[64:ff9b::a9fe:a9fe]:80", Err(SsrfDenial::LinkLocal), Err(SsrfDenial::LinkLocal)),
             ("[2002:a9fe:a9fe::1]:80", Err(SsrfDenial::LinkLocal), Err(SsrfDenial::LinkLocal)),
             ("[64:ff9b::101:101]:443", Ok(()), Ok(())),
