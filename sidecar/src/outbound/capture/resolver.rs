@@ -42,7 +42,8 @@ enum Resolution {
     /// With an SRV record for each instance, and their port.
     Instances(Vec<MeshName>, u16),
     Empty(ResponseCode),
-    Forward,
+    /// With the response of one of the host's name servers.
+    Forwarded(Vec<u8>),
 }
 
 pub(super) async fn serve_stream(network: &CapturedNetwork, mut stream: TcpStream) {
@@ -68,7 +69,11 @@ pub(super) async fn answer(network: &CapturedNetwork, bytes: &[u8], transport: T
     response.add_query(question.clone());
     let name = question.name().to_ascii().trim_end_matches('.').to_ascii_lowercase();
     let record = |ttl, data| Record::from_rdata(question.name().clone(), ttl, data);
-    response.metadata.response_code = match resolution(network, &name, question.query_type()).await {
+    let resolution = match local_resolution(network, &name, question.query_type()).await {
+        Some(resolution) => resolution,
+        None => upstream_resolution(&name, bytes, transport).await,
+    };
+    response.metadata.response_code = match resolution {
         Resolution::Instances(names, port) => {
             let names = names.iter().filter_map(|name| Name::from_ascii(format!("{name}.")).ok());
             response.add_answers(names.map(|name| record(SRV_TTL_S, RData::SRV(SRV::new(0, 1, port, name)))));
@@ -89,13 +94,10 @@ pub(super) async fn answer(network: &CapturedNetwork, bytes: &[u8], transport: T
             None => ResponseCode::ServFail,
         },
         Resolution::Empty(code) => code,
-        Resolution::Forward => match forward(bytes, transport).await {
-            Some(response) => {
-                network.caller.telemetry.names.note(&name, &response);
-                return Some(response);
-            }
-            None => ResponseCode::ServFail,
-        },
+        Resolution::Forwarded(response) => {
+            network.caller.telemetry.names.note(&name, &response);
+            return Some(response);
+        }
     };
     let bytes = response.to_vec().ok()?;
     if matches!(transport, Transport::Tcp) || bytes.len() <= UDP_BYTES_MAX {
@@ -107,7 +109,8 @@ pub(super) async fn answer(network: &CapturedNetwork, bytes: &[u8], transport: T
     response.to_vec().ok()
 }
 
-async fn resolution(network: &CapturedNetwork, name: &str, kind: RecordType) -> Resolution {
+/// Returns `None` if the host's name servers are to be asked.
+async fn local_resolution(network: &CapturedNetwork, name: &str, kind: RecordType) -> Option<Resolution> {
     let (caller, missing) = (&network.caller, Resolution::Empty(ResponseCode::NXDomain));
     let own = &caller.own;
     let policy = caller.egress.borrow().name_policy(name);
@@ -118,28 +121,28 @@ async fn resolution(network: &CapturedNetwork, name: &str, kind: RecordType) -> 
                 let found = caller.mesh.instances(&name).await;
                 found.map(|found| found.map(|(names, port)| Resolution::Instances(names, port)))
             }
-            _ if Some(&name) == network.own_name.as_ref() => return Resolution::Loopback,
+            _ if Some(&name) == network.own_name.as_ref() => return Some(Resolution::Loopback),
             _ => {
                 let found = caller.mesh.lookup(&name).await;
                 found.map(|found| found.map(|_| Resolution::Virtual(Target::Service(name.clone()))))
             }
         };
         match found {
-            Ok(Some(resolution)) => return resolution,
-            Ok(None) if name.cluster.app == own.app => return missing,
+            Ok(Some(resolution)) => return Some(resolution),
+            Ok(None) if name.cluster.app == own.app => return Some(missing),
             // Clouds have names of this form too.
             Ok(None) => {}
             Err(_no_gateway)
                 if policy == NamePolicy::Open
                     && name.cluster.app != own.app
                     && resolve(host, 0).await.is_some() => {}
-            Err(_no_gateway) => return Resolution::Empty(ResponseCode::ServFail),
+            Err(_no_gateway) => return Some(Resolution::Empty(ResponseCode::ServFail)),
         }
     }
     if name.ends_with(&format!(".{}.internal", own.app)) {
-        return missing;
+        return Some(missing);
     }
-    match (policy, kind) {
+    Some(match (policy, kind) {
         (NamePolicy::Refused, _) => {
             caller.refusals.note(name, "it is not in the service's `egress`");
             // Clients ask for AAAA as well, and other types lead to no connection.
@@ -154,8 +157,30 @@ async fn resolution(network: &CapturedNetwork, name: &str, kind: RecordType) -> 
         (NamePolicy::Listed, RecordType::A) if resolve(name, 0).await.is_some() => {
             Resolution::Virtual(Target::Host(name.to_owned()))
         }
-        _ => Resolution::Forward,
+        _ => return None,
+    })
+}
+
+/// The instance's network has only IPv4. So a name with only IPv6 addresses gets a virtual one, and the sidecar connects.
+async fn upstream_resolution(name: &str, query: &[u8], transport: Transport) -> Resolution {
+    let Some(response) = forward(query, transport).await else {
+        return Resolution::Empty(ResponseCode::ServFail);
+    };
+    // With the final dot, the host's search domains are not tried.
+    if lacks_ipv4(&response) && resolve(&format!("{name}."), 0).await.is_some() {
+        return Resolution::Virtual(Target::Host(name.to_owned()));
     }
+    Resolution::Forwarded(response)
+}
+
+/// Whether a response says that the name exists, but has no A record (NODATA, RFC 2308).
+fn lacks_ipv4(response: &[u8]) -> bool {
+    Message::from_vec(response).is_ok_and(|response| {
+        response.metadata.response_code == ResponseCode::NoError
+            && !response.metadata.truncation
+            && response.queries.iter().any(|question| question.query_type() == RecordType::A)
+            && response.answers.iter().all(|record| record.record_type() != RecordType::A)
+    })
 }
 
 /// Asks the host's name servers in turn.
@@ -210,6 +235,27 @@ async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use hickory_proto::op::Query;
+    use hickory_proto::rr::rdata::CNAME;
+
+    #[test]
+    fn only_an_existing_name_without_an_a_record_lacks_ipv4() {
+        let name = Name::from_ascii("db.example.").unwrap();
+        let (alias, address) = (RData::CNAME(CNAME(name.clone())), RData::A(Ipv4Addr::LOCALHOST.into()));
+        for (kind, code, answers, expected) in [
+            (RecordType::A, ResponseCode::NoError, vec![], true),
+            (RecordType::A, ResponseCode::NoError, vec![alias.clone()], true),
+            (RecordType::A, ResponseCode::NoError, vec![alias, address], false),
+            (RecordType::A, ResponseCode::NXDomain, vec![], false),
+            (RecordType::MX, ResponseCode::NoError, vec![], false),
+        ] {
+            let mut response = Message::response(1, OpCode::Query);
+            response.metadata.response_code = code;
+            response.add_query(Query::query(name.clone(), kind));
+            response.add_answers(answers.into_iter().map(|data| Record::from_rdata(name.clone(), 1, data)));
+            assert_eq!(lacks_ipv4(&response.to_vec().unwrap()), expected, "{response:?}");
+        }
+    }
 
     #[test]
     fn name_servers_are_those_of_the_c_library() {
