@@ -249,6 +249,12 @@ impl NodeConfig {
 
     fn check(&self) -> Result<(), String> {
         self.telemetry.check()?;
+        if atoll_gossip::authority::is_reserved(self.name.as_str()) {
+            return Err(format!(
+                "`name` can't be `{0}`, which is reserved: choose one such as `{0}-1`",
+                self.name
+            ));
+        }
         if self.roles.is_empty() {
             return Err("`roles` is empty: name at least one of edge, gateway, host, control".to_owned());
         }
@@ -408,6 +414,12 @@ mod tests {
         let config: NodeConfig = toml::from_str(LEAST).unwrap();
         config.check().unwrap();
         assert_eq!(config.gossip.interval_ms, 200);
+    }
+
+    #[test]
+    fn a_reserved_name_is_refused() {
+        let config: NodeConfig = toml::from_str(&LEAST.replace("fra1-edge", "control")).unwrap();
+        assert!(config.check().unwrap_err().contains("`name` can't be `control`"));
     }
 
     #[test]
