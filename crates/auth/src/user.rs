@@ -67,7 +67,12 @@ impl User {
     #[must_use]
     pub fn lacks<'c>(&self, wanted: &'c Claims) -> Option<&'c str> {
         let has = |name: &str, patterns: &[String]| {
-            let is_wanted = |value: &str| patterns.iter().any(|pattern| fits(pattern, value));
+            let matches = |pattern: &str, value: &str| match name {
+                // Providers keep an address as it was typed. Unicode's rules would make different domains equal.
+                "email" => fits(&pattern.to_ascii_lowercase(), &value.to_ascii_lowercase()),
+                _ => fits(pattern, value),
+            };
+            let is_wanted = |value: &str| patterns.iter().any(|pattern| matches(pattern, value));
             match self.claim(name) {
                 Some(Value::Array(values)) => {
                     values.iter().filter_map(text_of).any(|value| is_wanted(&value))
@@ -117,6 +122,9 @@ mod tests {
             (json!({ "realm": { "roles": ["a"] } }), "realm.roles", "a", true),
             (json!({ "https://a.b/level": 3 }), "https://a.b/level", "3", true),
             (json!({ "email": "a@b.c", "email_verified": true }), "email", "*@b.c", true),
+            (json!({ "email": "Ann@Example.com" }), "email", "*@example.COM", true),
+            (json!({ "email": "a@\u{212a}.c" }), "email", "*@k.c", false),
+            (json!({ "groups": ["OPS"] }), "groups", "ops", false),
             (json!({ "email": "a@b.c.evil" }), "email", "*@b.c", false),
             (json!({ "email": "a@b.c", "email_verified": false }), "email", "*@b.c", false),
             (json!({ "email": "a@b.c", "email_verified": "false" }), "email", "*", false),
