@@ -6,7 +6,7 @@ pub(crate) use digest::program_digest;
 
 use atoll_manifest::variables_of;
 use atoll_model::ServiceSpec;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// Bytes at a file's start that show its type.
 const HEAD_BYTES: u64 = 512;
@@ -25,24 +25,19 @@ pub(crate) fn program_fault(spec: &ServiceSpec) -> Option<String> {
         return None;
     }
     let program = program.replace("$$", "$");
-    if program.contains('/') {
-        // `join` with an absolute path replaces the folder.
-        return file_fault(&Path::new(&spec.working_dir).join(&program), &program);
+    // `join` with an absolute path replaces the folder.
+    let file = Path::new(&spec.working_dir).join(&program);
+    let is_of_hosts = !program.contains('/') || program.starts_with('/') && !file.exists();
+    if !is_of_hosts {
+        return file_fault(&file, &program);
     }
-    // The host searches the PATH of the instance's environment.
+    // Only the hosts know their programs, and a deploy fails with their message. But a file of this name beside the
+    // manifest is most likely what was meant.
     let path = spec.env.get("PATH").cloned().or_else(|| std::env::var("PATH").ok()).unwrap_or_default();
-    let found =
-        std::env::split_paths(&path).map(|folder| folder.join(&program)).any(|file| is_executable(&file));
-    if found {
-        return None;
-    }
-    let here: PathBuf = Path::new(&spec.working_dir).join(&program);
-    let hint = if here.exists() {
-        format!("; to run the file in the manifest's folder, write `./{program}`")
-    } else {
-        String::new()
-    };
-    Some(format!("program `{program}` not found in PATH{hint}"))
+    let is_in_path = std::env::split_paths(&path).any(|folder| is_executable(&folder.join(&program)));
+    (file.is_file() && !is_in_path).then(|| {
+        format!("program `{program}` not found in PATH; to run the file in the manifest's folder, write `./{program}`")
+    })
 }
 
 fn file_fault(file: &Path, shown: &str) -> Option<String> {
@@ -115,6 +110,8 @@ mod tests {
         std::fs::write(folder.path().join("web"), "").unwrap();
         assert_eq!(fault("sh", folder.path()), None);
         assert_eq!(fault("/bin/sh", folder.path()), None);
+        assert_eq!(fault("only-on-hosts", folder.path()), None);
+        assert_eq!(fault("/opt/only-on-hosts", folder.path()), None);
         assert_eq!(fault("${BIN}/web", folder.path()), None);
         assert!(fault("./web", folder.path()).unwrap().contains("chmod"));
         assert!(fault("web", folder.path()).unwrap().contains("write `./web`"));
