@@ -252,7 +252,8 @@ Examples:
   atoll drain                   show what is drained, and the progress
 
 A drained gateway gets no requests from edges while another gateway serves. A drained edge is removed from
-DNS. A drained host gets no instances; those it has stay if the region has no other host, and those with
+DNS if the platform manages the records; otherwise the command names the addresses to remove.
+A drained host gets no instances; those it has stay if the region has no other host, and those with
 volumes unless you add --move-volumes. A drain survives restarts of the node and of control.
 Exit code 5 means that the command timed out; the drain continues.";
 

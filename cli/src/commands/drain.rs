@@ -179,7 +179,13 @@ fn conclude(drain: &DrainView) {
 
 fn consequences(node: &DrainedNode) -> Vec<String> {
     let mut lines = Vec::new();
-    if node.roles.iter().any(|role| role == "edge") {
+    if !node.unmanaged_addresses.is_empty() {
+        lines.push(format!(
+            "WARNING: clients still come to this edge: remove the DNS records with {} at your DNS provider, and wait \
+             for their TTL",
+            out::harmless(&node.unmanaged_addresses.join(" and "))
+        ));
+    } else if node.roles.iter().any(|role| role == "edge") {
         lines.push(
             "removed from DNS; clients that still have its address may connect for another 30 s".to_owned(),
         );
@@ -252,6 +258,13 @@ async fn list(api: &Api, global: &Global) -> Outcome {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn records_that_the_platform_does_not_manage_are_named() {
+        let lines =
+            consequences(&decode(&json!({ "roles": ["edge"], "unmanaged_addresses": ["192.0.2.1"] })));
+        assert!(matches!(&lines[..], [line] if line.starts_with("WARNING") && line.contains("192.0.2.1")));
+    }
 
     #[test]
     fn what_stays_is_said() {

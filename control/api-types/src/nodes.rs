@@ -149,6 +149,8 @@ pub struct DrainedNode {
     pub stay: Vec<RemainingInstance>,
     /// The latest move of each set of volumes, if that began on this node.
     pub volume_moves: Vec<crate::volumes::VolumeMoveView>,
+    /// The edge's addresses if control does not manage the zone's DNS records, which then still lead to them.
+    pub unmanaged_addresses: Vec<String>,
     /// Whether the node can be stopped: others serve what it served, except for what stays.
     pub safe: bool,
 }

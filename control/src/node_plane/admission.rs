@@ -87,7 +87,7 @@ impl Admission {
             node: record.node.as_ref().map(ToString::to_string).unwrap_or_default(),
             free_name: name.to_string(),
             zone: self.config.zone.clone(),
-            serves_dns: world.nodes.values().any(|seen| !seen.facts.dns_addresses.is_empty()),
+            serves_dns: world.serves_dns(),
             trust_domain: self.keys.ca.trust_domain().to_string(),
             seeds: world
                 .alive_with(Role::Control)

@@ -24,6 +24,11 @@ pub(crate) struct World {
 }
 
 impl World {
+    /// Whether any node answers DNS queries for the platform's zone.
+    pub(crate) fn serves_dns(&self) -> bool {
+        self.nodes.values().any(|seen| !seen.facts.dns_addresses.is_empty())
+    }
+
     /// The addresses at which clients reach the live edges that take new ones, in order.
     #[must_use]
     pub(crate) fn edge_addresses(&self) -> Vec<IpAddr> {

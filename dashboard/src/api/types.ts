@@ -1056,6 +1056,8 @@ export type DrainedNode = {
   safe: boolean;
   /** Instances that can't move, because they have volumes or their region has no other host. */
   stay: Staying[];
+  /** The edge's addresses if control does not manage the zone's DNS records, which then still lead to them. */
+  unmanaged_addresses: string[];
   /** The latest move of each set of volumes, if that began on this node. */
   volume_moves: VolumeMoveView[];
 };

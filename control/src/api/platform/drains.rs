@@ -55,6 +55,8 @@ struct DrainSnapshot {
     /// Clusters with healthy instances on hosts that are not drained.
     elsewhere: BTreeSet<String>,
     volumes: Vec<VolumeSet>,
+    /// Whether the platform serves the zone's DNS records, or updates them elsewhere.
+    manages_dns: bool,
 }
 
 impl DrainSnapshot {
@@ -80,6 +82,7 @@ impl DrainSnapshot {
             }
         }
         Self {
+            manages_dns: api.config.dns_update.is_some() || world.serves_dns(),
             world,
             nodes: api.store.list::<Node>(""),
             drained,
@@ -109,7 +112,12 @@ impl DrainSnapshot {
         let leaves =
             |set: &&VolumeSet| set.latest_move.as_ref().is_some_and(|now| now.from.host == node.name);
         let volume_moves: Vec<_> = self.volumes.iter().filter(leaves).filter_map(move_view).collect();
+        // An anycast address is withdrawn, and its records stay right.
+        let unmanaged = seen.filter(|seen| !self.manages_dns && seen.facts.anycast.is_empty());
         DrainedNode {
+            unmanaged_addresses: unmanaged
+                .map(|seen| seen.facts.public_addresses.clone())
+                .unwrap_or_default(),
             name: node.name.to_string(),
             region: node.region.to_string(),
             roles: node.roles.iter().map(|role| role.to_string()).collect(),
