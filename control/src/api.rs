@@ -29,7 +29,6 @@ mod router;
 mod server;
 mod token_usage;
 
-pub(crate) use auth::admin_token;
 pub(crate) use problem::Problem;
 pub(crate) use public::serve_public;
 pub(crate) use server::{ServerTls, serve};
@@ -118,6 +117,7 @@ pub(crate) struct Parts {
     pub metrics: ControlMetrics,
     /// Verifies the tokens of CI jobs.
     pub ci: Arc<Providers>,
+    pub admin_token: crate::state::admin_token::AdminTokenFile,
     /// Signs people in.
     pub people: People,
     /// Takes pushes, if the operator wants that.

@@ -4,7 +4,7 @@ mod election;
 mod upkeep;
 mod wiring;
 
-use crate::api::{self, Api, ServerTls};
+use crate::api::{Api, ServerTls};
 use crate::apps::{Context, records};
 use crate::artifacts::bundles::Bundles;
 use crate::artifacts::git;
@@ -14,6 +14,7 @@ use crate::domains::certificates::Certificates;
 use crate::etcd::{self, EtcdNode};
 use crate::history::Archive;
 use crate::people::IdentityProvider;
+use crate::state::admin_token::AdminTokenFile;
 use crate::state::store::objects::{Node, PlatformDefaults, SealedCa};
 use crate::state::store::seal::Sealer;
 use crate::state::store::{CaReader, DesiredFeed, Store, StoreError};
@@ -231,7 +232,10 @@ impl Control {
         let certificates =
             Certificates::open(&config, dir, sealer.clone(), now_ms).map_err(prepare("the public CA"))?;
         PlatformDefaults::initialize(&store).await?;
-        let admin_token = api::admin_token(&store, dir, now_ms).await.map_err(prepare("the admin token"))?;
+        let admin_token = AdminTokenFile::new(dir, sealer.clone())
+            .reconcile(&store, handles.name.as_str(), now_ms)
+            .await
+            .map_err(prepare("the admin token"))?;
         register_self(&store, &handles, now_ms).await?;
         let tls = match api_addr.ip().is_loopback() {
             true => None,

@@ -1,5 +1,6 @@
 //! What control knows: the store has the desired state, and the world what nodes report.
 
+pub(crate) mod admin_token;
 pub(crate) mod attach;
 pub(crate) mod audit;
 pub(crate) mod caller;

@@ -1,6 +1,6 @@
 //! What several tests of this crate need: a store with an API over it, without gossip.
 
-use crate::api::{Api, Parts, admin_token};
+use crate::api::{Api, Parts};
 use crate::apps::Context;
 use crate::artifacts::bundles::Bundles;
 use crate::artifacts::images::Images;
@@ -10,6 +10,7 @@ use crate::domains::certificates::Certificates;
 use crate::domains::domain_dns::DomainDns;
 use crate::history::{Archive, History};
 use crate::metrics::ControlMetrics;
+use crate::state::admin_token::AdminTokenFile;
 use crate::state::attach::AttachedNodes;
 use crate::state::cluster_status::ClusterStatus;
 use crate::state::store::Store;
@@ -84,7 +85,8 @@ impl Platform {
         };
         change(&mut config);
         let certificates = Certificates::open(&config, folder.path(), sealer.clone(), unix_ms()).unwrap();
-        let token = admin_token(&store, folder.path(), unix_ms()).await.unwrap();
+        let admin_token = AdminTokenFile::new(folder.path(), sealer.clone());
+        let token = admin_token.reconcile(&store, "fra1-control", unix_ms()).await.unwrap();
         let context = Context {
             zone: config.zone.as_str().into(),
             regions: crate::apps::regions::Regions::new(&config.regions, &store),
@@ -104,6 +106,7 @@ impl Platform {
             store: store.clone(),
             world: world_out,
             leading_ca: LeadingCa::new(keys, own, clock, store.clone(), attached.clone()),
+            admin_token,
             attached,
             context,
             dns,

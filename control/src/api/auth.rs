@@ -7,12 +7,10 @@ pub(super) use scope::{check_invitation, has_app};
 
 use super::operation::Operation;
 use super::{Api, Problem};
-use crate::config::ADMIN_TOKEN_FILE;
 use crate::state::caller::{AuditedRequest, Caller};
 use crate::state::store::objects::{ApiToken, ClientKind};
-use crate::state::store::{Change, Store, StoreError};
+use crate::state::store::{Change, Store};
 use atoll_api_types::browser::websocket_bearer;
-use atoll_api_types::tokens::TokenRole;
 use atoll_model::OrgName;
 use atoll_process::clock::unix_ms;
 use axum::extract::{Request, State};
@@ -20,8 +18,6 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use data_encoding::HEXLOWER;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
-use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -236,47 +232,3 @@ pub(super) fn still_valid(change: &Change<'_>, caller: &Caller) -> Result<(), Pr
         None => Err(Problem::unauthorized()),
     }
 }
-
-/// Ensures that the admin token exists, in the file and in the store.
-pub(crate) async fn admin_token(store: &Store, data_dir: &Path, now_ms: u64) -> io::Result<String> {
-    let path = data_dir.join(ADMIN_TOKEN_FILE);
-    let token = match std::fs::read_to_string(&path) {
-        Ok(token) if !token.trim().is_empty() => token.trim().to_owned(),
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        Ok(_) | Err(_) => {
-            let token = new_token(&OrgName::default_org())?;
-            atoll_process::files::write_atomic(&path, format!("{token}\n").as_bytes(), 0o600)?;
-            tracing::info!(path = %path.display(), "made the admin token");
-            token
-        }
-    };
-    let stored = ApiToken {
-        org: OrgName::default_org(),
-        hash: hash(token.as_bytes()),
-        name: ADMIN_NAME.to_owned(),
-        role: TokenRole::Operator,
-        created_ms: now_ms,
-        by: String::new(),
-        expires_ms: None,
-        used_ms: None,
-        apps: Vec::new(),
-        is_of_job: false,
-        session: None,
-        client: ClientKind::Program,
-    };
-    if store.get::<ApiToken>(&format!("{}/{}", stored.org, stored.hash)).is_none() {
-        let kept = store.change(move |change| {
-            // A new file revokes the previous admin token.
-            let prefix = format!("{}/", stored.org);
-            for old in change.list::<ApiToken>(&prefix).into_iter().filter(|old| old.name == ADMIN_NAME) {
-                change.remove::<ApiToken>(&format!("{}/{}", old.org, old.hash));
-            }
-            change.put(&stored)
-        });
-        kept.await.map_err(|error: StoreError| io::Error::other(error))?;
-    }
-    Ok(token)
-}
-
-/// The name reserved for the token in [`ADMIN_TOKEN_FILE`].
-pub(super) const ADMIN_NAME: &str = "admin";

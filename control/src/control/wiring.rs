@@ -22,6 +22,7 @@ use crate::metrics::{
 };
 use crate::node_plane::{self, Admission, NodePlaneService};
 use crate::people::{IdentityProvider, People};
+use crate::state::admin_token::AdminTokenFile;
 use crate::state::attach::AttachedNodes;
 use crate::state::cluster_status::ClusterStatus;
 use crate::state::observer;
@@ -81,6 +82,7 @@ impl Resources {
             ci: Providers::new(&config, &handles.metrics),
             accounts: Accounts::new(config.usage, &handles.metrics),
             people: People::new(&config, store.clone(), sealer.clone(), provider, &handles.metrics),
+            admin_token: AdminTokenFile::new(&handles.data_dir, sealer.clone()),
             dns: DomainDns::new(&config, world.clone()),
             ca: Arc::clone(&handles.mesh_ca),
             leading_ca: LeadingCa::new(

@@ -22,7 +22,7 @@ const SWEPT_AT_ONCE: u64 = 1_000;
 #[derive(Debug)]
 pub(crate) struct NodeAuditEvent<'a> {
     pub(crate) node: &'a str,
-    /// The call: `join` or `recover`.
+    /// The call: `join` or `recover`; `admin-token` if a leader replaces that token.
     pub(crate) call: &'static str,
     /// The join token that the node used.
     pub(crate) token: &'a str,

@@ -2,9 +2,10 @@
 
 use super::orgs;
 use super::orgs::tokens_of;
-use crate::api::auth::{ADMIN_NAME, hash, new_token};
+use crate::api::auth::{hash, new_token};
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
+use crate::state::admin_token::is_admin;
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::objects::{ApiToken, ClientKind};
@@ -130,7 +131,11 @@ pub(in crate::api) async fn remove(
     let org = orgs::meant(&api.store, &caller, of.org)?;
     let (asked, by, name, role) =
         (caller.asked.clone(), caller.name.clone(), caller.name.clone(), caller.role);
-    change(&api, request, move |change| {
+    let is_of_admin = tokens_of(&api.store, &org).iter().any(|token| token.id() == id && is_admin(token));
+    let replacement = is_of_admin.then(|| api.admin_token.replacement()).transpose();
+    let replacement = replacement.map_err(|error| Problem::internal(error.to_string()))?;
+    let is_own = caller.hash.starts_with(&id);
+    let response = change(&api, request, move |change| {
         let of_org = change.list::<ApiToken>(&format!("{org}/"));
         let token = of_org.into_iter().find(|token| token.id() == id);
         let token = token
@@ -138,9 +143,12 @@ pub(in crate::api) async fn remove(
         if token.role > role {
             return Err(Problem::role_needed(token.role, &name, role));
         }
-        if token.org == OrgName::default_org() && token.name == ADMIN_NAME {
-            let detail = "it is in the file `admin-token` of control's data folder: remove the file and restart control";
-            return Err(Problem::conflict("admin-token", "Not revocable", detail));
+        if let Some(replacement) = replacement {
+            if is_own {
+                let detail = "the admin token can't revoke itself: create another one with `atoll tokens api create NAME --role operator`, and use that";
+                return Err(Problem::conflict("admin-token", "Not revocable", detail));
+            }
+            replacement.apply(change, unix_ms())?;
         }
         change.remove::<ApiToken>(&format!("{}/{}", token.org, token.hash));
         asked.concern(&token.org);
@@ -148,7 +156,11 @@ pub(in crate::api) async fn remove(
         tracing::info!(token = token.id(), name = token.name, org = %token.org, by, "API token revoked");
         Ok((StatusCode::OK, ApiTokenRevoked { id: token.id().to_owned(), name: token.name, revoked: true }))
     })
-    .await
+    .await?;
+    if is_of_admin && let Err(error) = api.admin_token.refresh(&api.store) {
+        tracing::error!(%error, "the new admin token can't be written; control tries again when it starts");
+    }
+    Ok(response)
 }
 
 /// Whether the caller may give this role in the organization.

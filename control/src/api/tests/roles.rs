@@ -174,6 +174,11 @@ async fn nobody_makes_a_token_that_may_more_than_its_maker() {
     let path = format!("/v1/tokens/api/{}", first["id"].as_str().unwrap());
     assert_eq!(ask(&platform, &below, Method::DELETE, &path, Value::Null).await.0, 403);
     assert_eq!(platform.call(Method::DELETE, &path, None, Value::Null).await.1["code"], "admin-token");
+    let operator = token(&platform, "default", TokenRole::Operator).await;
+    assert_eq!(ask(&platform, &operator, Method::DELETE, &path, Value::Null).await.0, 200);
+    assert_eq!(platform.get("/v1/nodes").await.0, 401);
+    let replacement = std::fs::read_to_string(platform.folder.path().join("admin-token")).unwrap();
+    assert_eq!(ask(&platform, replacement.trim(), Method::GET, "/v1/nodes", Value::Null).await.0, 200);
 }
 
 #[tokio::test]

@@ -237,6 +237,21 @@ pub(crate) struct ApiToken {
     pub client: ClientKind,
 }
 
+/// What a new leader needs to bring its file of the admin token up to date.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct AdminTokenHistory {
+    /// The current token's text, sealed; empty until a token is replaced.
+    pub sealed: String,
+    /// The hashes of earlier tokens, oldest first.
+    pub revoked: Vec<String>,
+}
+
+impl AdminTokenHistory {
+    /// The tail of its key: there is only one.
+    pub(crate) const TAIL: &'static str = "platform";
+}
+
 /// A branch of a repository whose CI jobs get tokens.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CiTrust {
@@ -620,6 +635,7 @@ stored!(JobOutput, "job-output", |o| o.job);
 stored!(Backups, "backups", |o| Self::tail(&o.cluster, &o.set));
 stored!(VolumeSet, "volume-set", |o| Self::tail(&o.cluster, &o.id));
 stored!(PlatformDefaults, "defaults", |_o| Self::TAIL);
+stored!(AdminTokenHistory, "admin-token", |_o| Self::TAIL);
 stored!(RestoreMarker, "restored", |_o| Self::TAIL);
 stored!(Secret, "secret", |o| Self::tail(&o.org, o.app.as_ref(), &o.name));
 stored!(DailyUsage, "usage", |o| o.tail());
