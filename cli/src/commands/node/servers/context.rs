@@ -2,24 +2,48 @@
 
 use crate::api::Api;
 use crate::contexts::{Context, ContextsFile, SelectedContext};
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::out;
+use http::Method;
+use serde_json::json;
 
 const NAME_BYTES_MAX: usize = 36;
 
-/// Adds a context that is named after the zone, and makes it the current one.
-pub(super) fn add(zone: &str, api: String, token: &str, ca: String) -> Outcome<Api> {
-    let context = Context { api, token: Some(token.trim().to_owned()), ca: Some(ca) };
+/// Adds a context that is named after the zone, and makes it the current one. It gets a token of its own, which can be
+/// revoked if this machine is lost.
+pub(super) async fn add(zone: &str, api: String, admin_token: &str, ca: String) -> Outcome<Api> {
+    let admin = Context { api, token: Some(admin_token.trim().to_owned()), ca: Some(ca) };
+    let file = ContextsFile::of_user()?;
+    let mut known = file.read()?.contexts;
     let base: String = zone.chars().take(NAME_BYTES_MAX).collect();
-    let selected = ContextsFile::of_user()?.change(|contexts| {
-        let mut names = [base.clone()].into_iter().chain((2..).map(|number| format!("{base}-{number}")));
-        // Another platform's token is not overwritten.
-        let is_free = |name: &String| contexts.contexts.get(name).is_none_or(|known| known.ca == context.ca);
-        let name = names.find(is_free).unwrap_or_default();
-        let context = contexts.contexts.entry(name.clone()).or_insert(context).clone();
-        contexts.current = Some(name.clone());
-        Ok(SelectedContext { name, context })
+    let mut names = [base.clone()].into_iter().chain((2..).map(|number| format!("{base}-{number}")));
+    // Another platform's token is not overwritten.
+    let name =
+        names.find(|name| known.get(name).is_none_or(|known| known.ca == admin.ca)).unwrap_or_default();
+    let mut selected =
+        SelectedContext { context: known.remove(&name).unwrap_or_else(|| admin.clone()), name };
+    // A context without a token has a person's session.
+    let is_kept = selected.context.token.is_none()
+        || selected.context.token != admin.token && Api::new(&selected)?.get("/v1/whoami").await.is_ok();
+    if !is_kept {
+        selected.context.token = admin.token;
+        selected.context.token = Some(create_token(&Api::new(&selected)?).await?);
+    }
+    file.change(|contexts| {
+        contexts.contexts.insert(selected.name.clone(), selected.context.clone());
+        contexts.current = Some(selected.name.clone());
+        Ok(())
     })?;
     out::note(&format!("the current context is {}", selected.name));
     Api::new(&selected)
+}
+
+async fn create_token(api: &Api) -> Outcome<String> {
+    let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let hostname: String =
+        hostname.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '-').take(NAME_BYTES_MAX).collect();
+    let request =
+        json!({ "name": format!("setup@{hostname}-{:04x}", rand::random::<u16>()), "role": "operator" });
+    let response = api.change(Method::POST, "/v1/tokens/api", Some(&request)).await?;
+    response["token"].as_str().map(str::to_owned).ok_or_else(|| Failure::failed("control has sent no token"))
 }

@@ -8,7 +8,7 @@ use super::step::{Journal, Step};
 use super::{add, context, verify};
 use crate::args::{Global, SetupArgs};
 use crate::commands::support::agreed;
-use crate::failure::{self, Failure, Outcome};
+use crate::failure::{self, Exit, Failure, Outcome};
 use crate::out;
 use atoll_model::{Role, Roles};
 use atoll_node::config::{NodeConfig, PublicAddress};
@@ -70,17 +70,16 @@ async fn over_ssh(server: &str, args: &SetupArgs) -> Outcome<Summary> {
         let read = |file: &str| {
             shell.run(&format!("cat {}", super::shell::quoted(&format!("{data_dir}/{file}"))), Input::Nothing)
         };
-        let client = context::add(
-            &args.zone,
-            api.clone(),
-            &read(atoll_control::ADMIN_TOKEN_FILE)?,
-            read("identity/roots.pem")?,
-        )?;
-        if let Err(failure) = client.get("/v1/whoami").await {
+        let (token, ca) = (read(atoll_control::ADMIN_TOKEN_FILE)?, read("identity/roots.pem")?);
+        if let Err(failure) = context::add(&args.zone, api.clone(), &token, ca).await {
             summary.print_to_stderr();
-            return Err(failure.fix(format!(
-                "the platform runs; open the API's port ({api}) for this machine in the provider's firewall"
-            )));
+            return Err(match failure.exit {
+                Exit::Unreachable => failure.fix(format!(
+                    "the platform runs; open the API's port ({api}) for this machine in the server's firewall and the \
+                     provider's, and run this command again"
+                )),
+                _ => failure,
+            });
         }
     }
     Ok(summary)
@@ -140,7 +139,7 @@ async fn finish(config: &NodeConfig, zone: &str) -> Outcome<String> {
         ip if ip.is_unspecified() => format!("https://localhost:{}", listen.port()),
         ip => format!("{}://{listen}", if ip.is_loopback() { "http" } else { "https" }),
     };
-    let api = context::add(zone, address, &token?, ca?)?;
+    let api = context::add(zone, address, &token?, ca?).await?;
     verify::platform(&api, config.name.as_str(), false).await?;
     let roles = [Role::Edge, Role::Gateway, Role::Host];
     Ok(format!("atoll join {}", add::create_token(&api, &roles, &config.site, &config.region).await?.1))
