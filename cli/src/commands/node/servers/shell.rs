@@ -40,7 +40,7 @@ impl Shell {
     pub(super) fn open(target: Option<&str>) -> Outcome<Self> {
         let mut shell =
             Self { target: target.map(str::to_owned), needs_sudo: false, platform: String::new() };
-        let answer = shell.run("id -u; uname -sm", Input::Nothing)?;
+        let answer = shell.greeting(&shell.finish("id -u; uname -sm", Input::Nothing, Stdio::piped())?)?;
         // A login script may have written something first.
         let mut lines = answer.lines().rev();
         shell.platform = lines.next().unwrap_or_default().to_owned();
@@ -51,6 +51,46 @@ impl Shell {
             })?;
         }
         Ok(shell)
+    }
+
+    /// The output of the first command. Cloud images that forbid root name the right user there.
+    fn greeting(&self, ended: &Output) -> Outcome<String> {
+        let text = String::from_utf8_lossy(&ended.stdout).into_owned();
+        if ended.status.success() {
+            return Ok(text);
+        }
+        let server = out::harmless(self.name());
+        let user =
+            text.split_once("Please login as the user \"").and_then(|(_, rest)| rest.split('"').next());
+        let fix = match user {
+            Some(user) => {
+                let host = server.rsplit('@').next().unwrap_or_default();
+                format!("name the server as {}@{host}; Atoll then uses sudo", out::harmless(user))
+            }
+            None => format!("make `ssh {server} id` work, and run this command again"),
+        };
+        Err(Failure::failed(format!("{server} does not run commands ({})", ended.status))
+            .details(last_lines(&[&ended.stdout[..], &ended.stderr].concat()))
+            .fix(fix))
+    }
+
+    /// Refuses a program that the server's loader can't start. Its status would pass for a failure of Atoll's own.
+    fn check_program(&self, path: &str) -> Outcome {
+        let ended = self.finish(&format!("{} --version", quoted(path)), Input::Nothing, Stdio::piped())?;
+        if ended.status.success() {
+            return Ok(());
+        }
+        let system = self.run("getconf GNU_LIBC_VERSION || echo 'no glibc'", Input::Nothing)?;
+        let system =
+            out::harmless(&format!("{} with {}", self.platform, system.lines().last().unwrap_or_default()));
+        Err(Failure::failed(format!(
+            "this build does not run on {}; nothing was changed",
+            out::harmless(self.name())
+        ))
+        .details(last_lines(&ended.stderr))
+        .fix(format!(
+            "the server is {system}: build Atoll on such a system, and name that program with --program"
+        )))
     }
 
     pub(super) fn name(&self) -> &str {
@@ -201,6 +241,7 @@ impl Shell {
             return Ok(PROGRAMS[0].to_owned());
         }
         self.upload(program, &sha256, &format!("{folder}/atoll"))?;
+        self.check_program(&format!("{folder}/atoll"))?;
         let sidecar = program.with_file_name("atoll-sidecar");
         if sidecar.exists() {
             self.upload(&sidecar, &sha256_of(&sidecar)?, &format!("{folder}/atoll-sidecar"))?;
@@ -246,6 +287,25 @@ pub(super) fn sha256_of(path: &Path) -> Outcome<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cloud_image_that_forbids_root_names_its_user() {
+        let forced = r#"echo 'Please login as the user "admin" rather than the user "root".'; exit 142"#;
+        let ended = Command::new("sh").args(["-c", forced]).output().unwrap();
+        let shell =
+            Shell { target: Some("root@192.0.2.1".to_owned()), needs_sudo: false, platform: String::new() };
+        assert!(format!("{:?}", shell.greeting(&ended).unwrap_err()).contains("admin@192.0.2.1"));
+    }
+
+    #[test]
+    fn a_program_that_does_not_start_is_refused_with_the_server_s_system() {
+        let shell = Shell { target: None, needs_sudo: false, platform: "Linux aarch64".to_owned() };
+        shell.check_program("true").unwrap();
+        assert!(
+            format!("{:?}", shell.check_program("false").unwrap_err())
+                .contains("the server is Linux aarch64 with ")
+        );
+    }
 
     #[test]
     fn a_word_stays_a_word_through_both_shells() {
