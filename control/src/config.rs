@@ -399,6 +399,3 @@ impl Default for BundlesConfig {
         }
     }
 }
-
-/// The file with the first token, in the data folder; mode 0600.
-pub const ADMIN_TOKEN_FILE: &str = "admin-token";

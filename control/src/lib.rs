@@ -27,7 +27,6 @@ mod state;
 mod tasks;
 mod usage;
 
-pub use config::ADMIN_TOKEN_FILE;
 pub use config::BundlesConfig;
 pub use config::shared::{SETTINGS_FILE, SharedSettings};
 pub use config::{
@@ -40,6 +39,7 @@ pub use domains::certificates::PUBLIC_CA_FILE;
 pub use etcd::{ProgramError as EtcdProgramError, check_program as check_etcd, has_store as has_own_etcd};
 pub use health::alerts::AlertsConfig;
 pub use local::{LocalError, issue_record_locally, renew_locally};
+pub use state::admin_token::ADMIN_TOKEN_FILE;
 pub use state::store::EtcdConfig;
 pub use state::store::snapshot::Difference;
 pub use tasks::ca::{KeysError, has_ca, open_ca, stale_signers, take_over_keys};

@@ -8,13 +8,14 @@ use super::store::objects::{AdminTokenHistory, ApiToken, ClientKind, TokenRole};
 use super::store::seal::Sealer;
 use super::store::{Change, Store, StoreError};
 use super::tokens::{hash, new_token};
-use crate::config::ADMIN_TOKEN_FILE;
 use atoll_model::OrgName;
 use atoll_process::files::write_atomic;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
+/// The file with the first token, in the data folder; mode 0600.
+pub const ADMIN_TOKEN_FILE: &str = "admin-token";
 const NAME: &str = "admin";
 const SEAL_PURPOSE: &str = "admin token";
 /// Files with still earlier tokens are recognized by their age.
