@@ -12,8 +12,8 @@ from dataclasses import replace
 from pathlib import Path
 from types import FrameType
 
-from . import cargo, executor, schedule
-from .report import Report, describe_sources
+from . import cargo, executor, inputs, schedule
+from .report import Report
 from .schedule import ROOT, Job, RunError, Selection
 
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -62,8 +62,8 @@ def run(selection: Selection, resume: bool) -> bool:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise RunError("another tests/run uses this checkout: wait for it, or stop it") from None
-        sources = describe_sources()
-        report = Report(folder, select(selection), sources)
+        digest = inputs.digest(ROOT, os.environ)
+        report = Report(folder, select(selection), digest)
         jobs = report.begin(resume)
         if not all(job.name.startswith("lint::") for job in jobs):
             programs = Path(os.environ.get("ATOLL_TEST_PROGRAMS") or cargo.build_programs())
@@ -77,7 +77,9 @@ def run(selection: Selection, resume: bool) -> bool:
 def main() -> int:
     args = parse_arguments()
     for number in STOP_SIGNALS:
-        signal.signal(number, interrupt)
+        # `nohup` ignores SIGHUP.
+        if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:
+            signal.signal(number, interrupt)
     tier = args.tier or ("ci" if args.patterns else "main")
     selection = Selection(tier, tuple(args.patterns), tuple(args.skip))
     if not args.list:

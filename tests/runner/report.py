@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-import subprocess
 import time
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -44,27 +43,17 @@ def fingerprint(job: Job) -> str:
     return hashlib.sha256(repr(job.argv[1:]).encode()).hexdigest()[:16]
 
 
-def describe_sources() -> str:
-    """The commit, and a digest of the uncommitted changes."""
-
-    def git(*arguments: str, stdin: bytes = b"") -> bytes:
-        return subprocess.run(["git", *arguments], input=stdin, capture_output=True).stdout
-
-    commit = git("rev-parse", "--short", "HEAD").decode().strip() or f"no commit, {time.ctime()}"
-    untracked = git("ls-files", "--others", "--exclude-standard")
-    changes = git("diff", "--binary", "HEAD") + untracked + git("hash-object", "--stdin-paths", stdin=untracked)
-    return f"{commit}+{hashlib.sha256(changes).hexdigest()[:8]}" if changes else commit
-
-
 class Report:
-    def __init__(self, folder: Path, jobs: list[Job], commit: str) -> None:
-        self.folder, self.jobs, self.commit = folder, jobs, commit
+    def __init__(self, folder: Path, jobs: list[Job], inputs: str) -> None:
+        self.folder, self.jobs, self.inputs = folder, jobs, inputs
         self.results: dict[Job, Result] = {}
         self.start = time.monotonic()
         self.file = folder / "results.json"
         try:
-            self.history: dict[str, dict[str, Any]] = json.loads(self.file.read_text())
-        except (FileNotFoundError, ValueError):
+            self.history: dict[str, dict[str, Any]] = {
+                name: dict(entry) for name, entry in json.loads(self.file.read_text()).items()
+            }
+        except (FileNotFoundError, ValueError, TypeError, AttributeError):
             self.history = {}
 
     def log_of(self, job: Job) -> Path:
@@ -74,19 +63,19 @@ class Report:
         """Returns the jobs to run. Their earlier results go at once, so that none counts after an interruption."""
         for job in self.jobs:
             entry = self.history.get(job.name, {})
-            is_same = entry.get("commit") == self.commit and entry.get("fingerprint") == fingerprint(job)
+            is_same = entry.get("inputs") == self.inputs and entry.get("fingerprint") == fingerprint(job)
             if resume and is_same and entry.get("status") == "passed":
-                self.results[job] = Result("earlier", entry["commit"])
+                self.results[job] = Result("earlier", entry["inputs"])
             else:
                 self.history.pop(job.name, None)
         self.save()
         if resume:
-            print(f"resuming: {len(self.results)} of {len(self.jobs)} jobs have passed with exactly these sources")
+            print(f"resuming: {len(self.results)} of {len(self.jobs)} jobs have passed with the same files and settings")
         return [job for job in self.jobs if job not in self.results]
 
     def add(self, job: Job, result: Result) -> None:
         self.results[job] = result
-        self.history[job.name] = {**asdict(result), "commit": self.commit, "fingerprint": fingerprint(job)}
+        self.history[job.name] = {**asdict(result), "inputs": self.inputs, "fingerprint": fingerprint(job)}
         self.save()
         print(f"{len(self.results):4}/{len(self.jobs)} {result.status:7} {result.seconds:6.1f} s  {job.name}")
 
@@ -116,7 +105,7 @@ class Report:
                 print(f"\n== {title}", *(f"{job.name}: {self.results[job].reason}" for job in jobs), sep="\n")
         print()
         if earlier:
-            print(f"{len(earlier)} passed earlier with the same sources, and were not run again")
+            print(f"{len(earlier)} passed earlier, and were not run again")
         if unfinished := len(self.jobs) - len(self.results):
             print(f"interrupted with {unfinished} left; add --resume to continue")
         print(f"the jobs that passed have {sum(len(job.tests) for job in passed)} Rust tests")

@@ -7,7 +7,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from . import executor, schedule
+from . import executor, inputs, schedule
 from .report import Report
 from .schedule import ROOT, Job, Rule, RunError
 
@@ -55,6 +55,17 @@ class RunnerTest(unittest.TestCase):
         self.assertEqual(self.run_jobs(job), (True, ["passed"]))
         Report(self.folder, [job], "commit").begin(resume=False)
         self.assertEqual(self.run_jobs(job), (False, ["failed"]))
+
+    def test_sources_and_programs_are_inputs_and_outputs_are_not(self):
+        (self.folder / "target").mkdir()
+        (self.folder / ".#lock").symlink_to("nowhere")
+        programs = {"ATOLL_TEST_PROGRAMS": str(self.folder / "target")}
+        digests = [inputs.digest(self.folder, {}), inputs.digest(self.folder, programs)]
+        for name, text in ("script", "a"), ("script", "ab"), ("target/atoll", "a"), ("target/log", "a"):
+            (self.folder / name).write_text(text)
+            digests.append(inputs.digest(self.folder, programs))
+        self.assertEqual(digests.pop(), digests[-1])
+        self.assertEqual(len(set(digests)), len(digests))
 
     def test_a_heavy_job_starts_after_the_daemons_of_the_one_before_have_ended(self):
         first = self.job("setsid sleep 600 & echo $! >pid")
