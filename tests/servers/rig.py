@@ -28,6 +28,9 @@ from lab.processes import PidFile, Process, attempt, checked, until
 
 PREFIX = os.environ.get("RIG_PREFIX", "atoll-rig")
 WORK = Path(os.environ.get("RIG", f"/var/tmp/{PREFIX}"))
+# `down` deletes the folder, so it must be the rig's own.
+if WORK.name != "atoll-rig":
+    WORK /= "atoll-rig"
 SHARE = WORK / "share"
 INET = "198.18.1.10"
 BEHIND_NAT = "10.0.0.10"
