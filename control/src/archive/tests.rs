@@ -1,6 +1,8 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::*;
+use crate::state::admin_token::AdminTokenFile;
+use crate::state::store::objects::ApiToken;
 use crate::state::store::seal::Sealer;
 use crate::tasks::ca::{CaKeys, open_ca};
 use atoll_mesh_ca::{Lifetimes, MeshCa, Step};
@@ -84,4 +86,25 @@ async fn restored_files_belong_to_the_owner_of_the_data_folder() {
     for path in ["control.redb", SEAL_KEY_FILE, "mesh-ca/root.pem"].map(|name| folder.path().join(name)) {
         assert_eq!((owner(&path), owner(&before)), (owner(folder.path()), owner(folder.path())), "{path:?}");
     }
+}
+
+#[tokio::test]
+async fn a_restore_does_not_bring_a_replaced_admin_token_back() {
+    let folder = tempfile::tempdir().unwrap();
+    let start = async || {
+        let sealer = Sealer::open_or_create(&folder.path().join(SEAL_KEY_FILE)).unwrap();
+        let (store, _feed) = Store::open(folder.path(), unix_ms()).unwrap();
+        let token =
+            AdminTokenFile::new(folder.path(), sealer).reconcile(&store, "a", unix_ms()).await.unwrap();
+        let valid: Vec<String> = store.list::<ApiToken>("").into_iter().map(|token| token.hash).collect();
+        store.close().await;
+        (token, valid)
+    };
+    let first = start().await;
+    let backup = backup_after(folder.path(), &[]).await;
+    std::fs::remove_file(folder.path().join(crate::ADMIN_TOKEN_FILE)).unwrap();
+    let second = start().await;
+    assert_ne!(first, second);
+    read(&Config::default(), folder.path(), &backup[..], false).await.unwrap().apply().await.unwrap();
+    assert_eq!(start().await, second);
 }

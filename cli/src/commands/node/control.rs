@@ -187,6 +187,17 @@ async fn restore(args: ControlRestoreArgs, global: &Global) -> Outcome {
 fn show(restoration: &archive::Restoration, global: &Global) {
     let about = &restoration.about;
     let differences = restoration.differences.as_deref();
+    let restores_access = |one: &Difference| match one.kind.as_str() {
+        "api-token" => !one.comes.is_empty(),
+        "member" => !one.comes.is_empty() || !one.changes.is_empty(),
+        _ => false,
+    };
+    if differences.is_none_or(|all| all.iter().any(restores_access)) {
+        out::note(
+            "warning: tokens that were revoked and members who were removed since the backup get their access back; \
+             afterwards, check `atoll tokens api list` and `atoll members` of each organization",
+        );
+    }
     if global.output == Format::Json {
         let of = |one: &Difference| json!({ "kind": one.kind, "comes": one.comes, "goes": one.goes, "changes": one.changes });
         let all = differences.map(|all| all.iter().map(of).collect::<Vec<_>>());

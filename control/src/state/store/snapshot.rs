@@ -3,7 +3,9 @@
 use super::disk::{Disk, FileBacking};
 use super::engine::Engine;
 use super::image::Writes;
-use super::objects::{Backups, Node, NodeKeys, RestoreMarker, SealedCa, SigningMarker, VolumeSet};
+use super::objects::{
+    AdminTokenHistory, Backups, Node, NodeKeys, RestoreMarker, SealedCa, SigningMarker, VolumeSet,
+};
 use super::{SCHEMA_VERSION, Store, StoreError, StoredObject, Value};
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
@@ -153,7 +155,9 @@ impl Snapshot {
         let is_later = present.is_some_and(|present| present.revision >= self.revision);
         for (key, value) in present.iter().flat_map(|present| &present.objects) {
             let is_physical = key.split_once('/').is_some_and(|(kind, _)| PHYSICAL.contains(&kind));
-            if is_physical && (is_later || !self.objects.contains_key(key)) {
+            // With the history, control revokes the backup's admin token again when it starts.
+            let is_kept = is_physical || *key == AdminTokenHistory::default().key();
+            if is_kept && (is_later || !self.objects.contains_key(key)) {
                 self.objects.insert(key.clone(), Arc::clone(value));
             }
         }
