@@ -6,6 +6,7 @@ use crate::failure::{self, Failure, Outcome};
 use crate::out;
 use atoll_bundle::{PackedBundle, pack};
 use atoll_manifest::{Build, Manifest, ManifestError};
+use atoll_model::build::has_bind_mount;
 use atoll_model::container::ImageHealthcheck;
 use atoll_model::files::Files;
 use atoll_model::{Check, ServiceName};
@@ -67,7 +68,12 @@ pub(super) fn build(manifest: &Manifest, service: &ServiceName, build: &Build) -
         ))
         .fix("install podman, or build the image elsewhere and name it with `image`")
     })?;
-    let arguments = arguments(build, &id_file, &file, &context);
+    let mut arguments = arguments(build, &id_file, &file, &context);
+    if engine == "podman"
+        && std::fs::read(&file).is_ok_and(|bytes| has_bind_mount(&String::from_utf8_lossy(&bytes)))
+    {
+        arguments.insert(1, "--no-cache".into());
+    }
     run(engine, service, &arguments.iter().map(OsString::as_os_str).collect::<Vec<_>>())?;
     let id = std::fs::read_to_string(&id_file)
         .map_err(|error| failure::io(format!("{engine} has not said which image it built"), &error))?;

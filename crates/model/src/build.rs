@@ -110,10 +110,33 @@ pub struct BuildResult {
     pub healthcheck: Option<Check>,
 }
 
+/// Whether a Dockerfile has a `RUN --mount` of the type `bind`, which is the default.
+///
+/// Podman leaves the mounted files out of a layer's cache key, so with its cache such a step would keep old sources.
+#[must_use]
+pub fn has_bind_mount(dockerfile: &str) -> bool {
+    let instructions = dockerfile.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let mut mounts =
+        instructions.flat_map(str::split_whitespace).filter_map(|word| word.strip_prefix("--mount="));
+    mounts.any(|mount| {
+        let kind = mount.split([',', '"', '\'']).find_map(|option| option.strip_prefix("type="));
+        !matches!(kind, Some("cache" | "secret" | "ssh" | "tmpfs"))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+
+    #[test]
+    fn a_mount_without_a_type_is_a_bind_mount() {
+        assert!(has_bind_mount("RUN --mount=target=. make"));
+        assert!(has_bind_mount(
+            "RUN --mount=type=cache,target=/c \\\r\n  --mount=source=a,type=bind,target=/a make"
+        ));
+        assert!(!has_bind_mount("# RUN --mount=target=. make\nRUN --mount=id=A,type=secret make"));
+    }
 
     #[test]
     fn a_recipe_names_nothing_outside_its_folders() {

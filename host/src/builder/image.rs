@@ -7,7 +7,7 @@ use super::step::{self, StepError, announce};
 use super::{BuilderTask, TASK_VARIABLE, rootfs};
 use atoll_bundle::{PackedBundle, pack_filtered, remove_tree};
 use atoll_model::Check;
-use atoll_model::build::{DOCKERFILE, SOURCE_FOLDER};
+use atoll_model::build::{DOCKERFILE, SOURCE_FOLDER, has_bind_mount};
 use atoll_model::container::ImageHealthcheck;
 use rustix::fs::Mode;
 use rustix::process::{Resource, getrlimit, umask};
@@ -59,6 +59,12 @@ pub(super) fn build(task: &BuilderTask, work: &Path) -> Result<(PackedBundle, Op
     announce(format_args!("building the image"));
     let mut build = podman(task);
     build.arg("build").args(isolation(task)).args(operator_settings(task)).args(recipe_arguments(task));
+    if has_bind_mount(&String::from_utf8_lossy(&fs::read(task.source.join(DOCKERFILE))?)) {
+        announce(format_args!(
+            "cached layers are not used: podman would miss changes in `RUN --mount=type=bind`"
+        ));
+        build.arg("--no-cache");
+    }
     build.arg("--iidfile").arg(&id_file).arg("--file").arg(task.source.join(DOCKERFILE));
     step::run("the Dockerfile's last step", build.arg(task.source.join(SOURCE_FOLDER)))?;
     let id = fs::read_to_string(id_file)?;

@@ -308,6 +308,17 @@ fn a_dockerfile_is_built_on_a_host() {
     let other = deploy("other", "run = ['python3', '-m', 'http.server', '8080']", commands).expect_code(0);
     assert!(!other.stderr.contains("Using cache"), "apps share no layers: {other:?}");
     assert_eq!(app.platform.curl(&app.platform.edges()[0], "other", "/page").run().body, b"5\n");
+
+    let server = r#"CMD ["python3", "-m", "http.server", "8080"]"#;
+    app.write(
+        "Dockerfile",
+        &format!("FROM python:3.13-slim\nRUN --mount=type=bind,target=/in cp /in/text /page\n{server}"),
+    );
+    for text in ["old", "new"] {
+        app.write("text", text);
+        let _deployed = deploy("shop", "", "context = '.'").expect_code(0);
+        assert_eq!(app.get("/page"), text);
+    }
 }
 
 #[test]
