@@ -14,7 +14,7 @@ use rustix::process::{Resource, getrlimit, umask};
 use serde_json::{Value, json};
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// The options of `unshare` that make a program the first process of a namespace, so that all its children end with it.
@@ -92,11 +92,12 @@ fn prepare(task: &BuilderTask) -> io::Result<()> {
         bytes => serde_json::from_slice(&bytes?)
             .map_err(|error| io::Error::other(format!("{HOST_POLICY}: {error}")))?,
     };
-    rootfs::enter(task)?;
+    let policy = policy(&host_policy);
+    rootfs::enter(task, &public_keys(&policy))?;
     fs::create_dir_all(format!("{RUN_FOLDER}/.config/containers"))?;
     let folder = Path::new(RUN_FOLDER);
     fs::write(folder.join("auth.json"), r#"{"auths":{}}"#)?;
-    fs::write(folder.join(".config/containers/policy.json"), policy(&host_policy).to_string())?;
+    fs::write(folder.join(".config/containers/policy.json"), policy.to_string())?;
     fs::write(folder.join("ignore"), "")?;
     fs::write(folder.join("registries.conf"), registries(task.order.docker_hub_mirror.as_deref()))
 }
@@ -110,6 +111,16 @@ fn policy(host_policy: &Value) -> Value {
         "default": [{ "type": "reject" }],
         "transports": { "docker": registries, "containers-storage": { "": any } },
     })
+}
+
+/// The files with which a policy checks signatures. They are its only values that are absolute paths.
+fn public_keys(policy: &Value) -> Vec<PathBuf> {
+    match policy {
+        Value::String(path) if path.starts_with('/') => vec![path.into()],
+        Value::Array(values) => values.iter().flat_map(public_keys).collect(),
+        Value::Object(fields) => fields.values().flat_map(public_keys).collect(),
+        _ => Vec::new(),
+    }
 }
 
 fn registries(mirror: Option<&str>) -> String {

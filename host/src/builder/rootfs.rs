@@ -16,14 +16,18 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 const PROGRAM_FOLDERS: [&str; 6] = ["/usr", "/bin", "/sbin", "/lib", "/lib64", "/nix/store"];
-/// Below `/etc`, which also has the node's credentials.
-const CONFIGURATION: [&str; 18] = [
+/// Below `/etc`, which also has credentials. Treat these as public: podman follows a Dockerfile's links to them.
+const CONFIGURATION: [&str; 22] = [
     "alternatives",
     "apparmor",
     "apparmor.d",
     "ca-certificates",
-    "containers",
-    "docker/certs.d",
+    "containers/containers.conf",
+    "containers/containers.conf.d",
+    "containers/registries.conf.d",
+    "containers/registries.d",
+    "containers/seccomp.json",
+    "containers/storage.conf",
     "group",
     "hosts",
     "ld.so.cache",
@@ -37,12 +41,14 @@ const CONFIGURATION: [&str; 18] = [
     "ssl/cert.pem",
     "ssl/certs",
 ];
+/// Each has a folder for each registry, with its CAs, and with the client keys that builds must not get.
+const REGISTRY_FOLDERS: [&str; 2] = ["/etc/containers/certs.d", "/etc/docker/certs.d"];
 /// Below `/dev`.
 const DEVICES: [&str; 7] = ["full", "fuse", "null", "random", "tty", "urandom", "zero"];
 const EMPTY_FOLDERS: [&str; 4] = ["/dev/shm", "/run", "/tmp", "/var/tmp"];
 
 /// Moves this process into the new root. Every path stays what it was, because podman's store records its own.
-pub(super) fn enter(task: &BuilderTask) -> io::Result<()> {
+pub(super) fn enter(task: &BuilderTask, public_keys: &[PathBuf]) -> io::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS)?;
     mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
     let root = Root(task.cache.join("rootfs"));
@@ -50,7 +56,11 @@ pub(super) fn enter(task: &BuilderTask) -> io::Result<()> {
     for folder in EMPTY_FOLDERS {
         fs::create_dir_all(root.inner(Path::new(folder)))?;
     }
-    for path in system_paths(task).filter(|path| path.exists()) {
+    for path in system_paths(task)
+        .chain(registry_cas())
+        .chain(public_keys.iter().cloned())
+        .filter(|path| path.exists())
+    {
         root.bind(&path, Access::ReadOnly)?;
     }
     for device in DEVICES.map(|name| Path::new("/dev").join(name)).iter().filter(|path| path.exists()) {
@@ -86,6 +96,13 @@ fn system_paths(task: &BuilderTask) -> impl Iterator<Item = PathBuf> {
         .filter(|path| path.is_absolute());
     let configuration = CONFIGURATION.map(|name| Path::new("/etc").join(name));
     PROGRAM_FOLDERS.map(PathBuf::from).into_iter().chain(configuration).chain(configured)
+}
+
+fn registry_cas() -> impl Iterator<Item = PathBuf> {
+    let children =
+        |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let files = REGISTRY_FOLDERS.map(PathBuf::from).into_iter().flat_map(children).flat_map(children);
+    files.filter(|file| file.extension().is_some_and(|extension| extension == "crt"))
 }
 
 /// Whether a program of the host is also in the new root.
