@@ -178,12 +178,13 @@ mod tests {
         let (mut unacked, mut queued, mut cap) = (VecDeque::new(), 0_u64, None);
         let (mut delayed, mut limited, mut delivered) = (0, 0, 0);
         for now in 0..RUN_MS {
+            // Between a tick's ACKs and its sending, a millisecond of data would be missing that a real link has in flight.
+            if now % limiter.interval().as_millis() as u64 == 0 {
+                cap = limiter.on_sample(sample, start + ms(now));
+            }
             while let Some((sent, _, bytes)) = unacked.pop_front_if(|(_, acked, _)| *acked <= now) {
                 (sample.rtt, sample.in_flight_bytes) = (ms(now - sent), sample.in_flight_bytes - bytes);
                 delivered += bytes;
-            }
-            if now % limiter.interval().as_millis() as u64 == 0 {
-                cap = limiter.on_sample(sample, start + ms(now));
             }
             let bytes = cap
                 .map_or(2 * estimate, |cap| cap / 1000)
@@ -226,6 +227,12 @@ mod tests {
             let shares = transfer(link, |_| 0, true);
             prop_assert!(shares.limited == 0.0 && shares.delayed > 0.9, "{shares:?}");
         }
+    }
+
+    #[test]
+    fn a_short_link_with_an_overestimated_bandwidth_keeps_a_short_queue() {
+        let shares = transfer(Link { rtt_ms: 34, bytes_per_ms: 5_000, error: 4 }, |_| 0, false);
+        assert!(shares.delayed < 0.015 && shares.delivered > 0.97, "{shares:?}");
     }
 
     #[test]
