@@ -79,7 +79,8 @@ mod tests {
     #[test]
     fn a_port_is_kept_while_it_is_free() {
         let folder = tempfile::tempdir().unwrap();
-        let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
+        // On 127.0.0.1, any connection of another test could take the port meanwhile.
+        let any: SocketAddr = "127.77.0.1:0".parse().unwrap();
         let got = TcpListener::bind(any).unwrap().local_addr().unwrap();
         Ports::load(folder.path(), Sockets::default()).remember("gateway", got);
         let ports = Ports::load(folder.path(), Sockets::default());
