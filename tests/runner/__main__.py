@@ -62,8 +62,9 @@ def run(selection: Selection, resume: bool) -> bool:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise RunError("another tests/run uses this checkout: wait for it, or stop it") from None
-        digest = inputs.digest(ROOT, os.environ)
-        report = Report(folder, select(selection), digest)
+        environment = dict(os.environ)
+        tested = inputs.versions(ROOT, environment)
+        report = Report(folder, select(selection), inputs.digest(tested))
         jobs = report.begin(resume)
         if not all(job.name.startswith("lint::") for job in jobs):
             programs = Path(os.environ.get("ATOLL_TEST_PROGRAMS") or cargo.build_programs())
@@ -71,6 +72,10 @@ def run(selection: Selection, resume: bool) -> bool:
         os.environ["ATOLL_TEST_STRICT"] = "1"
         with contextlib.suppress(KeyboardInterrupt):
             executor.run(executor.provide_tools(jobs, report), report)
+        for name in filter(environment.get, ("ATOLL_TEST_PROGRAMS", "ATOLL_BIN")):
+            report.notes.append(f"note: {name}={environment[name]} was tested in place of this checkout's build")
+        if changed := inputs.changed(tested, inputs.versions(ROOT, environment)):
+            report.invalidate(changed)
         return report.summarize()
 
 

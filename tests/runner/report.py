@@ -47,6 +47,7 @@ class Report:
     def __init__(self, folder: Path, jobs: list[Job], inputs: str) -> None:
         self.folder, self.jobs, self.inputs = folder, jobs, inputs
         self.results: dict[Job, Result] = {}
+        self.notes: list[str] = []
         self.start = time.monotonic()
         self.file = folder / "results.json"
         try:
@@ -60,13 +61,13 @@ class Report:
         return self.folder / (re.sub(r"::|/", ".", job.name) + ".log")
 
     def begin(self, resume: bool) -> list[Job]:
-        """Returns the jobs to run. Their earlier results go at once, so that none counts after an interruption."""
+        """Returns the jobs to run. A new run drops their results at once, so none counts after an interruption."""
         for job in self.jobs:
             entry = self.history.get(job.name, {})
             is_same = entry.get("inputs") == self.inputs and entry.get("fingerprint") == fingerprint(job)
             if resume and is_same and entry.get("status") == "passed":
                 self.results[job] = Result("earlier", entry["inputs"])
-            else:
+            elif not resume:
                 self.history.pop(job.name, None)
         self.save()
         if resume:
@@ -78,6 +79,14 @@ class Report:
         self.history[job.name] = {**asdict(result), "inputs": self.inputs, "fingerprint": fingerprint(job)}
         self.save()
         print(f"{len(self.results):4}/{len(self.jobs)} {result.status:7} {result.seconds:6.1f} s  {job.name}")
+
+    def invalidate(self, changed: list[str]) -> None:
+        """Keeps `--resume` from taking over the results of a run during which files have changed."""
+        names = ", ".join(changed[:3]) + (", ..." if changed[3:] else "")
+        self.notes.append(f"warning: the results may not hold for files that changed during the run: {names}")
+        for job in self.with_status("passed"):
+            self.history[job.name]["inputs"] = "changed"
+        self.save()
 
     def save(self) -> None:
         draft = self.file.with_suffix(".new")
@@ -103,7 +112,7 @@ class Report:
         for title, jobs in ("skipped", skipped), ("failed", failed):
             if jobs:
                 print(f"\n== {title}", *(f"{job.name}: {self.results[job].reason}" for job in jobs), sep="\n")
-        print()
+        print("", *self.notes, sep="\n")
         if earlier:
             print(f"{len(earlier)} passed earlier, and were not run again")
         if unfinished := len(self.jobs) - len(self.results):

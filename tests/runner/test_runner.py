@@ -58,12 +58,13 @@ class RunnerTest(unittest.TestCase):
 
     def test_sources_and_programs_are_inputs_and_outputs_are_not(self):
         (self.folder / "target").mkdir()
-        (self.folder / ".#lock").symlink_to("nowhere")
+        (self.folder / "link").symlink_to("nowhere")
         programs = {"ATOLL_TEST_PROGRAMS": str(self.folder / "target")}
-        digests = [inputs.digest(self.folder, {}), inputs.digest(self.folder, programs)]
+        digests = [inputs.digest(inputs.versions(self.folder, environment)) for environment in ({}, programs)]
         for name, text in ("script", "a"), ("script", "ab"), ("target/atoll", "a"), ("target/log", "a"):
             (self.folder / name).write_text(text)
-            digests.append(inputs.digest(self.folder, programs))
+            (self.folder / "nohup.out").write_text(name)
+            digests.append(inputs.digest(inputs.versions(self.folder, programs)))
         self.assertEqual(digests.pop(), digests[-1])
         self.assertEqual(len(set(digests)), len(digests))
 
