@@ -86,7 +86,7 @@ pub(super) fn enter(task: &BuilderTask, public_keys: &[PathBuf]) -> io::Result<(
     std::env::set_current_dir(&task.source)
 }
 
-/// What podman needs of the system, and the files that the operator names for it.
+/// The read-only mounts: program folders, configuration, and the files that the operator names.
 fn system_paths(task: &BuilderTask) -> impl Iterator<Item = PathBuf> {
     let certificates =
         ["SSL_CERT_FILE", "SSL_CERT_DIR"].into_iter().filter_map(|name| task.environment.get(name));

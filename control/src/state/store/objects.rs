@@ -237,7 +237,7 @@ pub(crate) struct ApiToken {
     pub client: ClientKind,
 }
 
-/// What a new leader needs to bring its file of the admin token up to date.
+/// The current and the revoked admin tokens, by which a new leader updates its file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct AdminTokenHistory {
