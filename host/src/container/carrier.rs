@@ -5,7 +5,7 @@
 
 use super::diagnosis::diagnose;
 use super::disk;
-use super::engine::{Engine, EngineError, whole};
+use super::engine::{Engine, EngineError};
 use super::frames::Frames;
 use atoll_http_client::Body;
 use atoll_model::size::format_size;
@@ -181,16 +181,7 @@ impl ContainerShim<'_> {
     }
 
     async fn wait(&self) -> Result<u8, EngineError> {
-        let path = format!("/containers/{}/wait", self.config.container);
-        let answer = self.engine.open(Method::POST, &path, None).await?;
-        let answer = whole(answer).await.map_err(|cause| self.engine.broken(&cause))?;
-        let answer: Value = serde_json::from_slice(&answer).unwrap_or_default();
-        let error = answer["Error"]["Message"].as_str().unwrap_or_default();
-        // An engine that shuts down may answer without a status, and the container goes on.
-        match answer["StatusCode"].as_i64() {
-            Some(0..) if error.is_empty() => Ok(status(&answer["StatusCode"])),
-            _ => Err(self.engine.broken(if error.is_empty() { "it gave no status" } else { error })),
-        }
+        self.engine.wait(&self.config.container).await.map(|code| status(&code.into()))
     }
 
     /// Says why the program was killed, as far as that is known.

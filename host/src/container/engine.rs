@@ -141,6 +141,21 @@ impl Engine {
         }
     }
 
+    /// Waits until a container has ended, and returns its exit status.
+    pub(super) async fn wait(&self, container: &str) -> Result<u64, EngineError> {
+        let path = format!("/containers/{container}/wait");
+        let response = match self.is_podman().await? {
+            // Through Docker's API, podman 4.3 polls without a pause, which keeps a core busy while any container runs.
+            true => self.send(request(Method::POST, &format!("{LIBPOD}{path}?interval=250ms"), None)).await?,
+            false => self.open(Method::POST, &path, None).await?,
+        };
+        let answer = self.json(response).await?;
+        let error = answer["Error"]["Message"].as_str().filter(|error| !error.is_empty());
+        // An engine that shuts down may answer without a status, and the container goes on.
+        let status = answer.as_u64().or_else(|| answer["StatusCode"].as_u64()).filter(|_| error.is_none());
+        status.ok_or_else(|| self.broken(error.unwrap_or("it gave no status")))
+    }
+
     /// Whether the engine is podman, which has an API of its own too.
     pub(super) async fn is_podman(&self) -> Result<bool, EngineError> {
         match tokio::time::timeout(ANSWER_WAIT, self.send(request(Method::GET, "/_ping", None))).await {
