@@ -1,15 +1,24 @@
 //! `atoll builder`, the program of a build job. It runs the steps, and leaves the result in the app's cache folder, from
 //! where [the host](crate::builds) uploads it.
 //!
-//! For commands it runs in the sandbox, as the tenant. For an image it is root, and only podman runs the tenant's code.
+//! For commands it runs in the sandbox, as the tenant. For an image it starts as root, and [isolates](isolation) itself
+//! before it reads anything of the tenant.
 
 mod commands;
+mod dockerfile;
 mod image;
+mod isolation;
+mod lowering;
+mod program;
+mod registries;
 mod rootfs;
 mod step;
+mod system_tools;
 
-pub(crate) use image::makes_images;
+pub use program::BUILDAH_FOLDER;
+pub(crate) use program::BuildProgram;
 
+use crate::sandbox::Cgroups;
 use atoll_bundle::{Entry, remove_tree};
 use atoll_model::build::BuildOrder;
 use atoll_model::size::format_size;
@@ -17,12 +26,15 @@ use atoll_model::{Check, Resources};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io;
-use std::path::PathBuf;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use step::{StepError, announce};
 
 /// The variable with the builder's [`BuilderTask`], as JSON.
-pub(crate) const TASK_VARIABLE: &str = "ATOLL_BUILD";
+const TASK_VARIABLE: &str = "ATOLL_BUILD";
+/// The value of that variable for the isolated builder, which reads its task from standard input.
+const TASK_ON_STDIN: &str = "-";
 /// Within the cache folder: the result's files, their list, and the [`BuilderOutcome`].
 pub(crate) const WORK_FOLDER: &str = "work";
 pub(crate) const LIST_FILE: &str = "result.list";
@@ -38,12 +50,32 @@ pub(crate) struct BuilderTask {
     /// The folder with a file for each secret variable.
     pub(crate) secrets: PathBuf,
     pub(crate) cache: PathBuf,
-    /// The node's data folder, which podman must not see. A host of an earlier version does not name it.
+    /// The node's data folder, which an image's build must not see. A host of an earlier version does not name it.
     pub(crate) data_dir: Option<PathBuf>,
+    /// The first of the host's user ids that an image's build gets. `None`: the spare range.
+    pub(crate) first_user_id: Option<u32>,
     /// The operator's variables.
     pub(crate) environment: BTreeMap<String, String>,
     /// The limits for the steps of an image. Commands have those of their sandbox.
     pub(crate) resources: Resources,
+}
+
+impl BuilderTask {
+    /// The command that runs this task. `launcher` is the program `atoll`.
+    pub(crate) fn command(
+        &self,
+        launcher: &Path,
+        environment: &BTreeMap<String, String>,
+    ) -> io::Result<Command> {
+        let mut command = Command::new(launcher);
+        command.arg("builder").current_dir(&self.source).env_clear().envs(environment);
+        command.env(TASK_VARIABLE, serde_json::to_string(self)?);
+        if self.order.recipe.makes_image {
+            let inherited = ["CONTAINERS_CONF", isolation::UNIT_VARIABLE];
+            command.envs(inherited.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
+        }
+        Ok(command)
+    }
 }
 
 /// What the builder tells the host.
@@ -53,6 +85,9 @@ pub(crate) struct BuilderOutcome {
     /// Why there is no result.
     pub(crate) error: Option<String>,
     pub(crate) healthcheck: Option<Check>,
+    /// Whether a step of an image has exceeded the memory limit.
+    #[serde(default)]
+    pub(crate) is_out_of_memory: bool,
 }
 
 /// Runs the build that the environment describes. Returns whether it has a result. The process must have a single thread.
@@ -61,8 +96,15 @@ pub(crate) struct BuilderOutcome {
 /// It was not started by a host, or can't write into the cache folder.
 pub fn run() -> io::Result<bool> {
     let task = std::env::var(TASK_VARIABLE).map_err(|_| io::Error::other("only hosts start the builder"))?;
+    if task == TASK_ON_STDIN {
+        return run_task(isolation::enter()?);
+    }
     let mut task: BuilderTask = serde_json::from_str(&task)?;
     task.cache = task.cache.canonicalize()?;
+    if task.order.recipe.makes_image { isolation::run(&task) } else { run_task(task) }
+}
+
+fn run_task(task: BuilderTask) -> io::Result<bool> {
     // A build that was cancelled may still be ending.
     let lock = File::create(task.cache.join("lock"))?;
     lock.lock()?;
@@ -70,7 +112,15 @@ pub fn run() -> io::Result<bool> {
         Ok(healthcheck) => (None, healthcheck),
         Err(error) => (Some(error.to_string()), None),
     };
-    let outcome = BuilderOutcome { job: task.job, error, healthcheck };
+    if let Some(error) =
+        error.as_ref().filter(|_| task.order.recipe.makes_image && task.first_user_id.is_none())
+    {
+        // The host's probe has no job whose outcome is read.
+        writeln!(io::stderr(), "{error}")?;
+    }
+    let is_limited = task.order.recipe.makes_image && task.resources.memory_bytes.is_some();
+    let is_out_of_memory = error.is_some() && is_limited && Cgroups::find().own_ran_out_of_memory();
+    let outcome = BuilderOutcome { job: task.job, error, healthcheck, is_out_of_memory };
     fs::write(task.cache.join(OUTCOME_FILE), serde_json::to_vec(&outcome)?)?;
     Ok(outcome.error.is_none())
 }

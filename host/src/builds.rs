@@ -169,14 +169,19 @@ impl Builds {
     async fn deliver(&self, job: &BuildJob) -> Result<(), BuildError> {
         let (folder, id) = (self.caches.folder(&job.order), job.id.clone());
         let work = folder.join(WORK_FOLDER);
-        let read = tokio::task::spawn_blocking(move || read_result(&folder, &id)).await;
+        let memory_bytes = self.config.memory_bytes;
+        let read = tokio::task::spawn_blocking(move || read_result(&folder, &id, memory_bytes)).await;
         let (outcome, list) = read.map_err(io::Error::other)??;
         let healthcheck = outcome.healthcheck.filter(|_| job.order.recipe.makes_image);
         BuildUpload::new(self.node_plane.clone(), job, healthcheck.as_ref()).run(&list, &work).await
     }
 }
 
-fn read_result(folder: &Path, job: &InstanceId) -> Result<(BuilderOutcome, List), BuildError> {
+fn read_result(
+    folder: &Path,
+    job: &InstanceId,
+    memory_bytes: u64,
+) -> Result<(BuilderOutcome, List), BuildError> {
     let read = |name, bytes_max: usize| {
         let mut text = String::new();
         open_below(folder, name)?.take(bytes_max as u64).read_to_string(&mut text).map(|_| text)
@@ -185,6 +190,9 @@ fn read_result(folder: &Path, job: &InstanceId) -> Result<(BuilderOutcome, List)
         read(OUTCOME_FILE, OUTCOME_BYTES_MAX).ok().and_then(|text| serde_json::from_str(&text).ok());
     let outcome = outcome.filter(|outcome: &BuilderOutcome| outcome.job == job.as_str());
     let outcome = outcome.ok_or(BuildError::NoOutcome)?;
+    if outcome.is_out_of_memory {
+        return Err(BuildError::Memory(memory_bytes));
+    }
     if let Some(why) = &outcome.error {
         return Err(BuildError::Step(why.chars().take(CAUSE_CHARS_MAX).collect()));
     }

@@ -18,11 +18,12 @@ mod layout;
 mod libpod;
 mod oci_index;
 mod owners;
+mod probe;
 mod pull;
 mod seed;
 mod session;
 mod spec;
-mod user_ranges;
+pub(crate) mod user_ranges;
 mod version;
 
 pub use carrier::{CarrierConfig, carry_container};
@@ -191,19 +192,31 @@ impl Containers {
         (cluster, spec, image): (&ClusterName, &ServiceSpec, &LocalImage),
         running: BTreeSet<String>,
     ) -> Result<Option<u32>, ContainerError> {
+        if !self.maps_users(spec, image).await? {
+            return Ok(None);
+        }
+        self.user_range(cluster, running).await.map(Some)
+    }
+
+    async fn maps_users(&self, spec: &ServiceSpec, image: &LocalImage) -> Result<bool, ContainerError> {
         let engine = self.engine()?;
         let is_rootful = std::fs::metadata(engine.socket()).is_ok_and(|socket| socket.uid() == 0);
         // That driver gives the folder of all containers to the root of the newest one, and locks the others out.
-        if image.config.is_on_vfs
-            || !(spec.container.is_writable()
-                && is_rootful
-                && user_ranges::is_available()
-                && engine.is_podman().await?)
-        {
-            return Ok(None);
-        }
+        Ok(!image.config.is_on_vfs
+            && spec.container.is_writable()
+            && is_rootful
+            && user_ranges::is_available()
+            && engine.is_podman().await?)
+    }
+
+    /// The first id of the range that belongs to a service, or to an app's builds.
+    pub(crate) async fn user_range(
+        &self,
+        cluster: &ClusterName,
+        running: BTreeSet<String>,
+    ) -> Result<u32, ContainerError> {
         let (ranges, cluster) = (Arc::clone(&self.user_ranges), cluster.clone());
-        blocking(move || ranges.first_id(&cluster, &running)).await.map(Some)
+        blocking(move || ranges.first_id(&cluster, &running)).await
     }
 
     /// Makes the container of an instance, and its network if the engine can do so before the program starts.

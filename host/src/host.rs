@@ -5,8 +5,11 @@ mod certificates;
 mod denials;
 mod node_plane;
 mod placements;
+mod probe;
 mod streams;
 mod usage;
+
+pub use probe::{ImageSupport, ProbeResult};
 
 use crate::backups::Backups;
 use crate::builds::Builds;
@@ -173,10 +176,6 @@ impl Host {
         let streams = Streams::new(handles.node_plane.clone(), handles.launcher.clone(), metrics.clone());
         let backups = Backups::new(handles.node_plane.clone());
         let builds = Builds::new(&config, &handles.data_dir, handles.node_plane.clone(), &handles.metrics);
-        let build_support = BuildSupport {
-            commands: config.builds.enabled,
-            images: config.builds.enabled && network.isolates(true) && crate::builder::makes_images(),
-        };
         let issue = node_plane::issue(handles.node_plane, handles.identity);
         let volumes = Arc::new(Volumes::new(&handles.data_dir));
         let volume_streams =
@@ -246,7 +245,7 @@ impl Host {
             sandboxes,
             network,
             workloads,
-            build_support,
+            image_support: watch::Sender::new(probe::before_probe(&context)),
         };
         Ok(BoundHost {
             context: Arc::new(context),
@@ -318,6 +317,7 @@ impl BoundHost {
                 () = following => {}
                 () = denials => {}
                 () = sweeping => {}
+                () = Box::pin(probe::run(&self.context, &self.view.image_support)) => {}
                 () = neighbourhood.keep(of_region) => {}
             }
             stop_counting.force();
@@ -399,23 +399,14 @@ pub struct HostView {
     sandboxes: Arc<Sandboxes>,
     network: network::NetworkSupport,
     workloads: Arc<Workloads>,
-    build_support: BuildSupport,
-}
-
-/// The kinds of builds that a host runs.
-#[derive(Debug, Clone, Copy)]
-pub struct BuildSupport {
-    /// Those whose commands are in the manifest.
-    pub commands: bool,
-    /// Those of a Dockerfile.
-    pub images: bool,
+    image_support: watch::Sender<ImageSupport>,
 }
 
 impl HostView {
-    /// The kinds of builds that the host runs.
+    /// The results of the host's latest probe.
     #[must_use]
-    pub const fn build_support(&self) -> BuildSupport {
-        self.build_support
+    pub fn image_support(&self) -> ImageSupport {
+        self.image_support.borrow().clone()
     }
 
     /// Removes an instance's volumes, with their data. The error says why that can't be.
@@ -445,7 +436,7 @@ impl HostView {
         let board = self.board.lock().unwrap_or_else(PoisonError::into_inner);
         let instances: Vec<Value> = board.values().map(shown).collect();
         let isolation = Some(self.sandboxes.kind()).filter(|kind| !kind.is_empty()).unwrap_or("none");
-        json!({ "isolation": isolation, "sidecar_socket": self.socket, "instances": instances })
+        json!({ "isolation": isolation, "sidecar_socket": self.socket, "images": self.image_support(), "instances": instances })
     }
 
     /// Streams the requested lines of an instance's output. With `follow`, new lines follow until the instance is

@@ -41,11 +41,11 @@ mod templates;
 mod volumes;
 mod workload;
 
-pub use builder::run as run_builder;
+pub use builder::{BUILDAH_FOLDER, run as run_builder};
 pub use config::{BuildsConfig, Config, NetworkMode, SandboxMode, VmConfig};
 pub use container::{CarrierConfig, carry_container};
 pub use fleet::kill_leftovers;
-pub use host::{BindError, BoundHost, BuildSupport, Handles, Host, HostView};
+pub use host::{BindError, BoundHost, Handles, Host, HostView, ImageSupport, ProbeResult};
 pub use network::NetworkError;
 pub use network::obstacle as isolation_obstacle;
 pub use sandbox::enter as enter_sandbox;

@@ -11,13 +11,13 @@ mod ownership;
 mod syscalls;
 mod vm;
 
+pub(crate) use cgroups::Cgroups;
 pub use enter::enter;
-pub(crate) use ownership::is_shared;
+pub(crate) use ownership::{give, is_shared};
 
 use crate::config::{Config, SandboxMode, VmConfig};
 use atoll_model::{ClusterName, InstanceId, Resources};
 use atoll_process::files::{private_dir, write_atomic};
-use cgroups::Cgroups;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::Permissions;
@@ -37,6 +37,9 @@ const TRIAL: &str = "sandbox-trial";
 /// Folders within the instance's folder.
 const TEMPORARY: &str = "tmp";
 const SECRETS: &str = "secrets";
+
+const SANDBOX_ADVICE: &str = "Run the node as root with the shipped unit, check its drop-ins and the disk's free space, \
+                              and restart it. Only if all apps may read the node's keys, set `host.sandbox = \"off\"`";
 
 /// Folders for temporary files, of which each instance has its own.
 const PRIVATE: [&str; 2] = ["/tmp", "/var/tmp"];
@@ -177,9 +180,8 @@ impl Sandboxes {
             (Ok(()), _) => true,
             // Programs that were separated must not become root because a disk is full.
             (Err(why), Some(_)) if config.sandbox == SandboxMode::Auto => {
-                let text = format!(
-                    "programs here had sandboxes, and none can be made now: {why}. `host.sandbox = \"off\"` does without"
-                );
+                let text =
+                    format!("programs here had sandboxes, and none can be made now: {why}. {SANDBOX_ADVICE}");
                 return Err(io::Error::other(text));
             }
             (Err(why), _) => {
@@ -259,7 +261,7 @@ impl Sandboxes {
         let names = names(folder, cluster, user, working_dir).map_err(failed)?;
         // Without a bundle, the program is somewhere on the host, and finds there what its user may read.
         for tree in volumes.iter().chain(occupant.has_bundle().then_some(working_dir)) {
-            ownership::give(tree, user).map_err(failed)?;
+            give(tree, user).map_err(failed)?;
         }
         let secrets = Some(folder.join(SECRETS)).filter(|secrets| secrets.is_dir());
         secrets.iter().try_for_each(|secrets| ownership::let_read(secrets, user)).map_err(failed)?;
@@ -355,9 +357,7 @@ fn check_root() -> Result<(), String> {
 }
 
 fn cannot_sandbox(why: String) -> io::Error {
-    io::Error::other(format!(
-        "programs must have sandboxes here, but {why}. `host.sandbox = \"off\"` does without"
-    ))
+    io::Error::other(format!("programs must have sandboxes here, but {why}. {SANDBOX_ADVICE}"))
 }
 
 fn cannot_run_vms(why: String) -> io::Error {
@@ -400,7 +400,7 @@ fn try_one(data_dir: &Path, launcher: &Path) -> Result<(), String> {
     let temporary = data_dir.join(TRIAL);
     let failed = |cause: io::Error| format!("a sandbox can't be made: {cause}");
     private_dir(&temporary).map_err(failed)?;
-    let given = ownership::give(&temporary, USERS_FROM).and_then(|()| std::fs::remove_dir(&temporary));
+    let given = give(&temporary, USERS_FROM).and_then(|()| std::fs::remove_dir(&temporary));
     given.and_then(|()| private_dir(&temporary)).map_err(failed)?;
     let sandbox = Sandbox {
         user: USERS_FROM,

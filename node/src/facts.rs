@@ -6,6 +6,7 @@ use crate::reload::LiveConfig;
 use crate::roles::{Component, Roles, Status};
 use atoll_anycast::Announcement;
 use atoll_gossip::{Gossip, IdentityConflict, Scope};
+use atoll_host::ProbeResult;
 use atoll_identity::Identity;
 use atoll_model::{Kind, Role};
 use atoll_process::Drain;
@@ -86,11 +87,13 @@ pub(crate) async fn run(
             facts.identity_conflicts =
                 gossip.identity_conflicts().iter().take(CONFLICTS_MAX).map(conflict_fact).collect();
             facts.host_egress = roles.host().map(|host| host_egress(&host.network()));
-            facts.host_features = roles.host().map(|host| HostFeatures {
-                container_engine: started_with.host.has_engine(),
+            facts.host_features = roles.host().map(|host| host.image_support()).map(|images| HostFeatures {
+                container_engine: images.containers == ProbeResult::Passed,
                 volume_moves: true,
-                builds: host.build_support().commands,
-                image_builds: host.build_support().images,
+                builds: started_with.host.builds.enabled,
+                image_builds: images.builds == ProbeResult::Passed,
+                probes_builder: images.builds == ProbeResult::Pending,
+                probes_engine: images.containers == ProbeResult::Pending,
             });
             facts.held_removals = gossip.held_removals() as u64;
             if config.roles.has(Role::Control) {

@@ -41,7 +41,10 @@ impl HealthReader {
         let mut unreachable = BTreeSet::new();
         unreachable.extend(self.roles.edge().iter().flat_map(|edge| edge.unreachable_gateways()));
         unreachable.extend(self.roles.gateway().iter().flat_map(|gateway| gateway.unreachable_gateways()));
+        let images = self.roles.host().map(|host| host.image_support()).unwrap_or_default();
         Health {
+            image_build_error: images.builds.error().unwrap_or_default().to_owned(),
+            container_error: images.containers.error().unwrap_or_default().to_owned(),
             clock_ms: unix_ms(),
             machine,
             unreachable_gateways: unreachable.into_iter().take(GATEWAYS_MAX).collect(),

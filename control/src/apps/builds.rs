@@ -149,14 +149,25 @@ fn hosts_in<'a>(
 
 fn can_run(host: &NodeSeen, build: &JobBuild) -> bool {
     let features = host.facts.host_features.unwrap_or_default();
-    if build.order.recipe.makes_image { features.image_builds } else { features.builds }
+    if build.order.recipe.makes_image {
+        features.image_builds || features.probes_builder
+    } else {
+        features.builds
+    }
+}
+
+/// Whether the build has to wait for the result of the host's probe.
+fn awaits_probe(host: &NodeSeen, build: &JobBuild) -> bool {
+    build.order.recipe.makes_image && host.facts.host_features.is_some_and(|features| features.probes_builder)
 }
 
 /// Why none of the regions' hosts can run the build. `None` also if there are no hosts now.
 pub(crate) fn obstacle(world: &World, regions: &[RegionName], build: &JobBuild) -> Option<&'static str> {
     hosts_in(world, regions).next()?;
     let why = match build.order.recipe.makes_image {
-        true => "no host builds images: that takes this version, root, podman and isolated networks",
+        true => {
+            "no host builds images: `atoll setup` installs what that takes, and an operator's `atoll doctor` says what fails"
+        }
         false => "no host runs builds: they are of an earlier version, or `host.builds.enabled` is off",
     };
     (!hosts_in(world, regions).any(|(_, host)| can_run(host, build))).then_some(why)
@@ -185,7 +196,10 @@ pub(crate) fn choose_host(
     }
     let has_room = |name: &NodeName| running.iter().filter(|(_, host)| host == name).count() < OF_HOST_MAX;
     let rank = |name: &NodeName| Digest::of(format!("{}/{name}", job.cluster).as_bytes());
-    let free = capable.into_iter().filter(|(name, _)| has_room(name)).max_by_key(|(name, _)| rank(name));
+    let free = capable
+        .into_iter()
+        .filter(|(name, host)| has_room(name) && !awaits_probe(host, build))
+        .max_by_key(|(name, _)| rank(name));
     match free.filter(|_| running.iter().all(|(cluster, _)| *cluster != job.cluster)) {
         Some((name, host)) => HostChoice::Host(host.region.clone(), name.clone()),
         None => HostChoice::Busy,

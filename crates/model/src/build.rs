@@ -13,6 +13,10 @@ pub const SERVICE: &str = "atoll-build";
 pub const SOURCE_FOLDER: &str = "source";
 /// The file of a source bundle that describes the build of an image.
 pub const DOCKERFILE: &str = "Dockerfile";
+/// The named build context with the host's `sh` and `busybox`, from which self-tests make their images.
+pub const SYSTEM_TOOLS: &str = "atoll-system-tools";
+/// The app whose previews are the platform's self-tests.
+pub const SELF_TEST_APP: &str = "atoll-self-test";
 
 /// How a source is built. A host refuses fields that it does not know.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

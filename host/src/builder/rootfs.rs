@@ -1,22 +1,22 @@
-//! The files that podman sees while it builds an image.
+//! The files that the build of an image sees.
 //!
-//! A Dockerfile can make podman open any path, as in `FROM oci:/path`, and podman is root. So it gets a root folder with
-//! only the system's programs and the build's own files: no other app's, no keys, and no socket of an engine.
+//! A Dockerfile can make the builder open any path, as in `FROM oci:/path`. So it gets a root folder with only the
+//! system's programs and the build's own files: no other app's, no keys, and no socket of an engine.
 
-use super::BuilderTask;
+use super::{BuilderTask, registries};
 use nix::sched::{CloneFlags, unshare};
 use rustix::mount::{
-    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive, mount_change,
+    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind_recursive, mount_change,
     mount_remount, unmount,
 };
 use rustix::process::pivot_root;
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{lchown, symlink};
 use std::path::{Path, PathBuf};
 
 const PROGRAM_FOLDERS: [&str; 6] = ["/usr", "/bin", "/sbin", "/lib", "/lib64", "/nix/store"];
-/// Below `/etc`, which also has credentials. Treat these as public: podman follows a Dockerfile's links to them.
+/// Below `/etc`, which also has credentials. Treat these as public: the builder follows a Dockerfile's links to them.
 const CONFIGURATION: [&str; 22] = [
     "alternatives",
     "apparmor",
@@ -24,10 +24,10 @@ const CONFIGURATION: [&str; 22] = [
     "ca-certificates",
     "containers/containers.conf",
     "containers/containers.conf.d",
+    "containers/policy.json",
     "containers/registries.conf.d",
     "containers/registries.d",
     "containers/seccomp.json",
-    "containers/storage.conf",
     "group",
     "hosts",
     "ld.so.cache",
@@ -45,20 +45,22 @@ const CONFIGURATION: [&str; 22] = [
 const REGISTRY_FOLDERS: [&str; 2] = ["/etc/containers/certs.d", "/etc/docker/certs.d"];
 /// Below `/dev`.
 const DEVICES: [&str; 7] = ["full", "fuse", "null", "random", "tty", "urandom", "zero"];
-const EMPTY_FOLDERS: [&str; 4] = ["/dev/shm", "/run", "/tmp", "/var/tmp"];
+const WRITABLE_FOLDERS: [&str; 8] =
+    ["/dev/shm", "/etc", "/etc/containers", "/run", "/tmp", "/var", "/var/lib", "/var/tmp"];
 
-/// Moves this process into the new root. Every path stays what it was, because podman's store records its own.
-pub(super) fn enter(task: &BuilderTask, public_keys: &[PathBuf]) -> io::Result<()> {
+/// Moves this process into the new root. Every path stays what it was, because the store of images records its own.
+pub(super) fn enter(task: &BuilderTask, owner: u32) -> io::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS)?;
     mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
-    let root = Root(task.cache.join("rootfs"));
+    let root = Root(task.source.with_file_name("rootfs"));
     mount_empty(&root.0)?;
-    for folder in EMPTY_FOLDERS {
-        fs::create_dir_all(root.inner(Path::new(folder)))?;
+    for folder in WRITABLE_FOLDERS.map(|folder| root.inner(Path::new(folder))) {
+        fs::create_dir_all(&folder)?;
+        lchown(folder, Some(owner), Some(owner))?;
     }
     for path in system_paths(task)
         .chain(registry_cas())
-        .chain(public_keys.iter().cloned())
+        .chain(registries::public_keys(&registries::read_policy()?))
         .filter(|path| path.exists())
     {
         root.bind(&path, Access::ReadOnly)?;
@@ -68,16 +70,15 @@ pub(super) fn enter(task: &BuilderTask, public_keys: &[PathBuf]) -> io::Result<(
     }
     symlink("/proc/self/fd", root.0.join("dev/fd"))?;
     symlink("/run", root.0.join("var/run"))?;
-    for folder in ["/proc", "/sys"] {
-        root.bind(Path::new(folder), Access::ReadWrite)?;
-    }
+    root.bind(Path::new("/sys"), Access::ReadOnly)?;
+    let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+    mount("proc", root.mount_point(Path::new("/proc"))?, "proc", flags, None)?;
     // The data folder may be below a program folder, as in /usr/local/var.
     if let Some(data_dir) = &task.data_dir {
         mount_empty(&root.inner(&data_dir.canonicalize()?))?;
     }
     for folder in [&task.source, &task.secrets, &task.cache].into_iter().filter(|folder| folder.exists()) {
-        // Not recursive: the cache holds the new root.
-        mount_bind(folder, root.mount_point(folder)?)?;
+        root.bind(folder, Access::ReadWrite)?;
     }
     // The old root ends up on top of the new one, from where it is detached: see pivot_root(2).
     std::env::set_current_dir(&root.0)?;
@@ -140,11 +141,10 @@ impl Root {
         let bind = || -> io::Result<()> {
             let target = self.mount_point(path)?;
             mount_bind_recursive(path, &target)?;
-            if access == Access::ReadOnly {
-                let flags = MountFlags::BIND | MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV;
-                mount_remount(&target, flags, "")?;
-            }
-            Ok(())
+            // The user namespace locks flags such as `nosuid`, and runc 1.1 then can't mount these files read-only. It
+            // needs none of them: it ignores the setuid bits of the host's users, and can't create devices.
+            let flags = if access == Access::ReadOnly { MountFlags::RDONLY } else { MountFlags::empty() };
+            Ok(mount_remount(&target, MountFlags::BIND | flags, "")?)
         };
         bind().map_err(|error| {
             io::Error::new(error.kind(), format!("cannot mount {}: {error}", path.display()))
@@ -154,5 +154,5 @@ impl Root {
 
 fn mount_empty(folder: &Path) -> io::Result<()> {
     fs::create_dir_all(folder)?;
-    Ok(mount("tmpfs", folder, "tmpfs", MountFlags::NOSUID, c"mode=0755,size=256m")?)
+    Ok(mount("tmpfs", folder, "tmpfs", MountFlags::empty(), c"mode=0755,size=256m")?)
 }

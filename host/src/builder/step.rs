@@ -21,6 +21,8 @@ pub(super) enum StepError {
     InstallFile(String),
     #[error("it has made no folder `{0}`, which `static` names")]
     NoSite(String),
+    #[error(transparent)]
+    Syntax(#[from] super::lowering::UnsupportedSyntax),
     #[error("its result can't be packed: {0}")]
     Pack(#[from] PackError),
     #[error("the builder has failed: {0}")]

@@ -10,9 +10,11 @@ use std::sync::{Mutex, PoisonError};
 
 /// The number of ids in a range. Ranges start at multiples of it, so that an id says who it is in the container, on
 /// whichever host a backup of its files is restored.
-pub(super) const RANGE_SIZE: u32 = 1 << 16;
+pub(crate) const RANGE_SIZE: u32 = 1 << 16;
 /// The ids of all ranges: above those that `useradd` hands out as subordinate ids, and below those of sandboxes.
 pub(super) const POOL: Range<u32> = 0x4000_0000..0x6fff_0000;
+/// The first id of a range that no service gets, for the host's own probe.
+pub(crate) const SPARE_RANGE: u32 = POOL.end;
 
 /// The first id of each service's range, in a file of the data folder.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! The job of a build: starts the builder as its program, keeps it within its limits, and uploads its result.
 
 use super::{INSTANCE_VARIABLE, Instance};
-use crate::builder::{BuilderTask, TASK_VARIABLE};
+use crate::builder::BuilderTask;
 use crate::builds::{BuildError, BuildJob};
 use crate::process::Process;
 use crate::secrets;
@@ -35,6 +35,15 @@ impl Instance {
         let (builds, order) = (Arc::clone(&context.storage.builds), job.order.clone());
         let cache = tokio::task::spawn_blocking(move || builds.caches.open(&order)).await;
         let cache = cache.map_err(|cause| cause.to_string())?;
+        let first_user_id = match job.order.recipe.makes_image {
+            true => context
+                .runtime
+                .containers
+                .user_range(&job.cluster, context.running_services())
+                .await
+                .map(Some),
+            false => Ok(None),
+        };
         let task = BuilderTask {
             job: job.id.to_string(),
             order: job.order,
@@ -42,18 +51,15 @@ impl Instance {
             secrets: self.folder.join(secrets::VARIABLES),
             cache: cache.map_err(|cause| format!("the host can't make the folder of its cache: {cause}"))?,
             data_dir: Some(context.runtime.sandboxes.data_dir().to_owned()),
+            first_user_id: first_user_id.map_err(|cause| cause.to_string())?,
             environment: context.storage.builds.environment(self.saved.is_isolated, has_sandbox),
             resources: context.config.builds.resources(),
         };
-        let mut command = Command::new(&context.runtime.launcher);
-        command.arg("builder").current_dir(&task.source).env_clear().envs(&context.runtime.base_environment);
+        let command = task.command(&context.runtime.launcher, &context.runtime.base_environment);
+        let mut command = command.map_err(|cause| cause.to_string())?;
         command.env(INSTANCE_VARIABLE, job.id.as_str());
-        command.env(TASK_VARIABLE, serde_json::to_string(&task).map_err(|cause| cause.to_string())?);
         if has_sandbox {
             command.env("TMPDIR", "/tmp");
-        }
-        if task.order.recipe.makes_image {
-            command.envs(std::env::var_os("CONTAINERS_CONF").map(|file| ("CONTAINERS_CONF", file)));
         }
         Ok(Some(command))
     }

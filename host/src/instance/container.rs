@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -187,10 +187,7 @@ impl Plan {
         self.own.entry("PORT".to_owned()).and_modify(|value| *value = port.to_string());
         let around = self.surroundings().await?;
         let (containers, name) = (&self.context.runtime.containers, container::name(&self.instance));
-        let running = {
-            let board = self.context.reporting.board.lock().unwrap_or_else(PoisonError::into_inner);
-            board.values().map(|shown| shown.saved.cluster.to_string()).collect()
-        };
+        let running = self.context.running_services();
         let first_id = containers.first_user_id((&self.cluster, &self.spec, &image), running).await;
         let first_id = first_id.map_err(|error| error.to_string())?;
         // Podman enters the working directory when it makes the container, and that may be a volume. Volumes that are

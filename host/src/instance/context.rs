@@ -123,3 +123,11 @@ impl EndedPrograms {
         std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
+
+impl HostContext {
+    /// The names of the services that have an instance or a job here.
+    pub(crate) fn running_services(&self) -> std::collections::BTreeSet<String> {
+        let board = self.reporting.board.lock().unwrap_or_else(PoisonError::into_inner);
+        board.values().map(|shown| shown.saved.cluster.to_string()).collect()
+    }
+}

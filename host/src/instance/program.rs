@@ -165,7 +165,7 @@ impl Instance {
     /// Makes the program's sandbox, if the host may. Blocks.
     fn sandbox_maker(&self) -> impl FnOnce() -> Result<Option<Launcher>, String> + Send + use<> {
         let (sandboxes, occupant) = (Arc::clone(&self.context.runtime.sandboxes), self.occupant());
-        // Podman needs root, and separates the steps itself.
+        // The builder of an image needs a range of users, and isolates itself.
         let makes_image = self.saved.build.as_ref().is_some_and(|order| order.recipe.makes_image);
         move || if makes_image { Ok(None) } else { sandboxes.prepare(&occupant) }
     }

@@ -19,7 +19,7 @@ const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
 /// Where the kernel has the groups.
 #[derive(Debug, Clone)]
-pub(super) enum Cgroups {
+pub(crate) enum Cgroups {
     /// One tree with all controllers (version 2).
     Unified(PathBuf),
     /// A tree for each controller (version 1).
@@ -27,7 +27,7 @@ pub(super) enum Cgroups {
 }
 
 impl Cgroups {
-    pub(super) fn find() -> Self {
+    pub(crate) fn find() -> Self {
         Self::below(Path::new(ROOT))
     }
 
@@ -48,7 +48,7 @@ impl Cgroups {
     }
 
     /// Makes the groups of an instance, with its limits. Returns those that its processes have to join.
-    pub(super) fn make(&self, instance: &InstanceId, limits: &Resources) -> Result<Vec<PathBuf>, String> {
+    pub(crate) fn make(&self, instance: &InstanceId, limits: &Resources) -> Result<Vec<PathBuf>, String> {
         let groups = self.groups(instance);
         let failed = |what: &Path, cause: io::Error| {
             format!(
@@ -118,10 +118,25 @@ impl Cgroups {
     /// Whether the kernel has killed a process of the instance because of its limit.
     pub(super) fn ran_out_of_memory(&self, instance: &InstanceId) -> bool {
         let groups = self.groups(instance);
-        let file = match self {
-            Self::Unified(_) => groups[0].join("memory.events"),
-            Self::Separate(_) => groups[1].join("memory.oom_control"),
+        self.has_oom_kill(&groups[usize::from(matches!(self, Self::Separate(_)))])
+    }
+
+    /// The same for the group of this process.
+    pub(crate) fn own_ran_out_of_memory(&self) -> bool {
+        let (tree, marker) = match self {
+            Self::Unified(root) => (root.clone(), "0::/"),
+            Self::Separate(root) => (root.join("memory"), ":memory:/"),
         };
+        let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        groups
+            .lines()
+            .find_map(|line| line.split_once(marker))
+            .is_some_and(|(_, path)| self.has_oom_kill(&tree.join(path)))
+    }
+
+    fn has_oom_kill(&self, group: &Path) -> bool {
+        let file =
+            group.join(if matches!(self, Self::Unified(_)) { "memory.events" } else { "memory.oom_control" });
         let text = fs::read_to_string(file).unwrap_or_default();
         let killed = text.lines().filter_map(|line| line.strip_prefix("oom_kill "));
         killed.filter_map(|count| count.trim().parse::<u64>().ok()).any(|count| count > 0)

@@ -18,7 +18,7 @@ fn note_of(folder: &Path) -> PathBuf {
 }
 
 /// Gives a folder and all below it to `user`, unless all of it is theirs already. Links are not followed.
-pub(super) fn give(folder: &Path, user: u32) -> io::Result<()> {
+pub(crate) fn give(folder: &Path, user: u32) -> io::Result<()> {
     let note = note_of(folder);
     let noted = fs::read_to_string(&note).ok().and_then(|text| text.trim().parse::<u32>().ok());
     if noted == Some(user) && fs::symlink_metadata(folder)?.uid() == user {

@@ -39,6 +39,7 @@ impl Node {
         let network = self.health().and_then(|health| health.host_network.as_ref());
         findings
             .extend(network.map(|network| isolation::examine(name, network, platform.isolates_by_default)));
+        findings.extend(self.images());
         if let Some(measured) = self.health().and_then(|health| health.machine.as_ref()) {
             let judges = [machine::disk, machine::memory, machine::open_files];
             findings.extend(judges.into_iter().filter_map(|judge| judge(name, measured)));
@@ -47,6 +48,21 @@ impl Node {
             }
         }
         findings
+    }
+
+    /// The results of the host's probe. A host without an engine or a builder has none.
+    fn images(&self) -> Vec<Finding> {
+        let Some((features, health)) = self.facts.host_features.zip(self.health()) else { return Vec::new() };
+        let advice = "repeat `atoll setup` or `atoll nodes add` for this server, or remove the cause and restart its node";
+        let judge = |(check, works, error): (Check, bool, &String)| match error.is_empty() {
+            true => works.then(|| check.pass(&self.name)),
+            false => Some(check.warning(&self.name, &format!("its test image has failed: {error}"), advice)),
+        };
+        let abilities = [
+            (Check::Containers, features.container_engine, &health.container_error),
+            (Check::ImageBuilds, features.image_builds, &health.image_build_error),
+        ];
+        abilities.into_iter().filter_map(judge).collect()
     }
 
     fn started_roles(&self) -> Finding {

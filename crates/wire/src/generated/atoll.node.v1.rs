@@ -379,6 +379,12 @@ pub struct Health {
     /// Absent without the role host.
     #[prost(message, optional, tag = "5")]
     pub host_network: ::core::option::Option<HostNetwork>,
+    /// Why the role host could not build its test image.
+    #[prost(string, tag = "6")]
+    pub image_build_error: ::prost::alloc::string::String,
+    /// Why the role host could not run its test image.
+    #[prost(string, tag = "7")]
+    pub container_error: ::prost::alloc::string::String,
 }
 /// Asks the node to try ports of other nodes. The answer is a PathResults.
 #[derive(Clone, PartialEq, ::prost::Message)]

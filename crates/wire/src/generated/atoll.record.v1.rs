@@ -230,6 +230,12 @@ pub struct HostFeatures {
     /// Whether it builds Dockerfiles.
     #[prost(bool, tag = "101")]
     pub image_builds: bool,
+    /// Whether it is still trying its builder.
+    #[prost(bool, tag = "102")]
+    pub probes_builder: bool,
+    /// Whether it is still trying its container engine.
+    #[prost(bool, tag = "103")]
+    pub probes_engine: bool,
 }
 /// What a host can enforce of egress rules.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -30,6 +30,12 @@ path = [".venv/bin"]
 args = { MODE = "fast" }
 secrets = { TOKEN = "token" }
 "#;
+/// BuildKit's syntax, which Debian's podman lacks. The step's root is not the host's.
+const STEP: &str = "RUN --mount=type=bind,target=in <<END
+set -e; test -x Dockerfile
+awk '$2 == 0 { exit 1 }' /proc/self/uid_map
+cp in/text page
+END";
 
 struct App {
     platform: Platform,
@@ -312,7 +318,9 @@ fn a_dockerfile_is_built_on_a_host() {
     let server = r#"CMD ["python3", "-m", "http.server", "8080"]"#;
     app.write(
         "Dockerfile",
-        &format!("FROM python:3.13-slim\nRUN --mount=type=bind,target=/in cp /in/text /page\n{server}"),
+        &format!(
+            "FROM python:3.13-slim\nWORKDIR /app\nCOPY --link --chmod=+x Dockerfile .\n{STEP}\n{server}"
+        ),
     );
     for text in ["old", "new"] {
         app.write("text", text);

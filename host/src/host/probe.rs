@@ -1,0 +1,171 @@
+//! Builds and runs a tiny image, so that the host announces only what it has seen work.
+
+use crate::builder::{BuildProgram, BuilderTask, WORK_FOLDER};
+use crate::instance::HostContext;
+use atoll_bundle::{Digest, remove_tree};
+use atoll_model::InstanceId;
+use atoll_model::build::{BuildOrder, BuildRecipe, DOCKERFILE, SOURCE_FOLDER, SYSTEM_TOOLS};
+use atoll_process::clock::unix_ms;
+use atoll_process::files::private_dir;
+use serde::{Deserialize, Serialize};
+use std::path::Path;
+use std::time::Duration;
+use std::{fs, io};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The probe's files, in the data folder.
+const FOLDER: &str = "probe";
+const TIMEOUT: Duration = Duration::from_secs(180);
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+const RETRY_MIN: Duration = Duration::from_secs(5);
+const RETRY_MAX: Duration = Duration::from_secs(300);
+const ERROR_LINES_MAX: usize = 3;
+
+/// The state of one ability of the host.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ProbeResult {
+    /// The probe has not ended yet.
+    #[default]
+    Pending,
+    /// It is not installed, or turned off.
+    Absent,
+    Passed,
+    /// With the cause.
+    Failed(String),
+}
+
+impl ProbeResult {
+    /// The cause of a failure.
+    #[must_use]
+    pub fn error(&self) -> Option<&str> {
+        if let Self::Failed(error) = self { Some(error) } else { None }
+    }
+
+    async fn of(is_installed: bool, probe: impl Future<Output = Result<(), String>>) -> Self {
+        if !is_installed {
+            return Self::Absent;
+        }
+        let result = timeout(TIMEOUT, probe)
+            .await
+            .unwrap_or_else(|_| Err(format!("no result within {} s", TIMEOUT.as_secs())));
+        result.map_or_else(Self::Failed, |()| Self::Passed)
+    }
+}
+
+/// The host's abilities that depend on other programs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageSupport {
+    /// Whether it builds Dockerfiles.
+    pub builds: ProbeResult,
+    /// Whether it runs containers.
+    pub containers: ProbeResult,
+}
+
+impl ImageSupport {
+    /// Whether a result is still missing.
+    #[must_use]
+    pub fn is_pending(&self) -> bool {
+        [&self.builds, &self.containers].contains(&&ProbeResult::Pending)
+    }
+}
+
+/// The builder that the host may use, and whether it has an engine.
+fn installed(context: &HostContext) -> (Option<BuildProgram>, bool) {
+    let may_build = context.config.builds.enabled
+        && context.runtime.network.isolates(true)
+        && rustix::process::geteuid().is_root();
+    (may_build.then(BuildProgram::find).flatten(), context.config.has_engine())
+}
+
+/// The state in which only the abilities that are not installed are known.
+pub(super) fn before_probe(context: &HostContext) -> ImageSupport {
+    let (builder, has_engine) = installed(context);
+    let state = |is_installed| if is_installed { ProbeResult::Pending } else { ProbeResult::Absent };
+    ImageSupport { builds: state(builder.is_some()), containers: state(has_engine) }
+}
+
+/// Probes at the start, after a failure, and when the builder or the engine comes or goes. Never returns.
+pub(super) async fn run(context: &HostContext, support: &watch::Sender<ImageSupport>) {
+    let mut backoff = RETRY_MIN;
+    loop {
+        let (builder, has_engine) = installed(context);
+        let result = probe(context, builder.is_some(), has_engine).await;
+        let error = result.builds.error().or_else(|| result.containers.error());
+        if error.is_some() && *support.borrow() != result {
+            tracing::warn!(error, "this host could not build and run a test image");
+        }
+        let retry_at = error.map(|_| Instant::now() + backoff);
+        backoff = RETRY_MAX.min(backoff * 2);
+        support.send_replace(result);
+        while retry_at.is_none_or(|time| Instant::now() < time) {
+            sleep(LOOK_EVERY).await;
+            if installed(context) != (builder, has_engine) {
+                support.send_replace(before_probe(context));
+                break;
+            }
+        }
+    }
+}
+
+async fn probe(context: &HostContext, has_builder: bool, has_engine: bool) -> ImageSupport {
+    let (folder, job) =
+        (context.storage.data_dir.join(FOLDER), InstanceId::from_parts(unix_ms(), rand::random()));
+    let building = async { build(context, &folder, &job).await.map_err(|error| error.to_string()) };
+    let builds = ProbeResult::of(has_builder, building).await;
+    let running = async {
+        // Several hosts may share an engine. A fixed name replaces the container of an interrupted probe.
+        let name =
+            format!("atoll-probe-{:.12}", Digest::of(folder.as_os_str().as_encoded_bytes()).to_string());
+        let (engine, layout) = (&context.runtime.containers, folder.join("cache").join(WORK_FOLDER));
+        match builds {
+            ProbeResult::Passed => engine.probe(&name, &layout, &folder.join("volume")).await,
+            _ => engine.ping().await,
+        }
+    };
+    let containers = ProbeResult::of(has_engine, running).await;
+    let sandboxes = std::sync::Arc::clone(&context.runtime.sandboxes);
+    let clean_up = move || {
+        sandboxes.remove(&job);
+        remove_tree(&folder)
+    };
+    let _next_probe_reports_it = tokio::task::spawn_blocking(clean_up).await;
+    ImageSupport { builds, containers }
+}
+
+async fn build(context: &HostContext, folder: &Path, job: &InstanceId) -> io::Result<()> {
+    let recipe = BuildRecipe { makes_image: true, ..BuildRecipe::default() };
+    let task = BuilderTask {
+        job: job.to_string(),
+        order: BuildOrder { recipe, ..BuildOrder::default() },
+        source: folder.join("files"),
+        secrets: folder.join("secrets"),
+        cache: folder.join("cache"),
+        data_dir: Some(context.storage.data_dir.clone()),
+        first_user_id: None,
+        environment: Default::default(),
+        resources: context.config.builds.resources(),
+    };
+    let command = task.command(&context.runtime.launcher, &context.runtime.base_environment)?;
+    let folder = folder.to_owned();
+    let write_source = move || {
+        remove_tree(&folder)?;
+        [&folder, &task.cache, &task.source, &task.source.join(SOURCE_FOLDER)]
+            .into_iter()
+            .try_for_each(|folder| private_dir(folder))?;
+        fs::write(
+            task.source.join(DOCKERFILE),
+            format!("FROM scratch\nCOPY --from={SYSTEM_TOOLS} / /\nWORKDIR /tmp\nRUN echo >built\n"),
+        )
+    };
+    tokio::task::spawn_blocking(write_source).await??;
+    let output = tokio::process::Command::from(command).kill_on_drop(true).output().await?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let text = String::from_utf8_lossy(&output.stderr);
+    let lines: Vec<&str> =
+        text.lines().filter(|line| !line.contains("level=warning")).take(ERROR_LINES_MAX).collect();
+    Err(io::Error::other(format!("{} ({})", lines.join("; "), output.status)))
+}
