@@ -181,7 +181,7 @@ impl Control {
             let checked = Repositories::check(backups, data_dir).map_err(io::Error::other);
             checked.map_err(prepare("the place for backups"))?;
         }
-        config.oidc.as_ref().map(IdentityProvider::open).transpose().map_err(prepare("`control.oidc`"))?;
+        open_provider(config, &PlatformDefaults::default())?;
         config.git.then(git::check_version).transpose().map_err(prepare("what `git push` needs"))?;
         Ok(())
     }
@@ -193,8 +193,6 @@ impl Control {
         let prepare = |what| move |source| BindError::Prepare { what, source };
         let dir = &handles.data_dir;
         atoll_process::files::private_dir(dir).map_err(prepare("its data folder"))?;
-        let provider = config.oidc.as_ref().map(IdentityProvider::open).transpose();
-        let provider = provider.map_err(prepare("`control.oidc`"))?;
         let is_in_file = config.store.is_empty() && !etcd::has_store(dir);
         let here = is_in_file.then(|| Store::open(dir, now_ms)).transpose()?;
         let api_socket = listen(&handles.sockets, "the API", config.api_listen)?;
@@ -232,6 +230,7 @@ impl Control {
         let certificates =
             Certificates::open(&config, dir, sealer.clone(), now_ms).map_err(prepare("the public CA"))?;
         PlatformDefaults::initialize(&store).await?;
+        let provider = open_provider(&config, &store.get(PlatformDefaults::TAIL).unwrap_or_default())?;
         let admin_token = AdminTokenFile::new(dir, sealer.clone())
             .reconcile(&store, handles.name.as_str(), now_ms)
             .await
@@ -355,6 +354,14 @@ impl BoundControl {
         store.close().await;
         Ending::Stopped
     }
+}
+
+fn open_provider(
+    config: &Config,
+    defaults: &PlatformDefaults,
+) -> Result<Option<IdentityProvider>, BindError> {
+    let provider = config.oidc.as_ref().map(|oidc| IdentityProvider::open(oidc, !defaults.optional_consent));
+    provider.transpose().map_err(|source| BindError::Prepare { what: "`control.oidc`", source })
 }
 
 /// Resolves once another control node has the store.

@@ -17,6 +17,15 @@ pub struct OidcConfig {
     /// The file with the client's secret. A public client has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_secret_file: Option<PathBuf>,
+    /// A second client for the device flow, where the provider needs one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub device_client_id: Option<String>,
+    /// The file with that client's secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub device_client_secret_file: Option<PathBuf>,
+    /// Whether each sign-in has `prompt=consent`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prompt_consent: Option<bool>,
     /// PEM file with the CA of its server's certificate; the machine's by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<PathBuf>,
@@ -58,12 +67,25 @@ pub struct RoleMapping {
 }
 
 impl OidcConfig {
+    /// Whether sign-ins ask for consent. Google gives no refresh token without, and Entra ID may admit only
+    /// administrators with it.
+    pub(crate) fn prompts_consent(&self, platform_default: bool) -> bool {
+        self.prompt_consent.unwrap_or_else(|| match self.issuer.split('/').nth(2) {
+            Some("accounts.google.com") => true,
+            Some("login.microsoftonline.com" | "sts.windows.net") => false,
+            _ => platform_default,
+        })
+    }
+
     pub(super) fn check(&self) -> Result<(), String> {
         if !self.issuer.starts_with("https://") {
             return Err("`control.oidc.issuer` must begin with `https://`".to_owned());
         }
         if self.client_id.is_empty() {
             return Err("`control.oidc.client_id` is empty: register a client at the provider".to_owned());
+        }
+        if self.device_client_secret_file.is_some() && self.device_client_id.is_none() {
+            return Err("`control.oidc.device_client_secret_file` needs `device_client_id`".to_owned());
         }
         if self.roles.is_empty() {
             return Err("`control.oidc` lets nobody in: add `[[control.oidc.roles]]`".to_owned());

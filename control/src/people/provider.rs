@@ -21,11 +21,16 @@ pub(crate) struct IdentityProvider {
 
 impl IdentityProvider {
     /// Reads the files of the configuration. Does not contact the provider, without which control must start too.
-    pub(crate) fn open(config: &OidcConfig) -> io::Result<Self> {
+    pub(crate) fn open(config: &OidcConfig, consent_by_default: bool) -> io::Result<Self> {
         config.ca.as_deref().map(read).transpose()?;
         let secret = config.client_secret_file.as_deref().map(read).transpose()?;
         let provider = Providers::new(Client::of_operator(config.ca.clone())).of(&config.issuer, None);
         let client = OAuthClient::new(provider, config.client_id.clone(), secret, config.scopes.clone());
+        let mut client = client.with_consent_prompt(config.prompts_consent(consent_by_default));
+        if let Some(id) = config.device_client_id.clone() {
+            client = client
+                .with_device_client(id, config.device_client_secret_file.as_deref().map(read).transpose()?);
+        }
         Ok(Self { config: config.clone(), client, sign_ins: Semaphore::new(SIGN_INS_MAX) })
     }
 

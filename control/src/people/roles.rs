@@ -25,8 +25,9 @@ pub(super) struct Person {
 impl Person {
     pub(super) fn of(user: &User, config: &OidcConfig) -> Self {
         let groups = user.texts(&config.groups_claim);
-        // At some providers anybody can enter any address.
-        let email = user.text("email").filter(|_| user.text("email_verified").is_some_and(|is| is == "true"));
+        // At some providers anybody can enter any address. Entra ID has a claim of its own for that.
+        let verified = user.text("email_verified").or_else(|| user.text("xms_edov"));
+        let email = user.text("email").filter(|_| verified.is_some_and(|is| is == "true" || is == "1"));
         let applies = |mapping: &&RoleMapping| {
             mapping.group.as_ref().is_none_or(|wanted| groups.iter().any(|group| group == wanted))
                 && mapping

@@ -16,6 +16,10 @@ use std::sync::Arc;
 use url::{Url, form_urlencoded};
 
 const DEVICE_GRANT: &str = "urn:ietf:params:oauth:grant-type:device_code";
+/// The prefix of the device client's refresh tokens. A provider's own have no control characters (RFC 6749, appendix A.17).
+const DEVICE_CLIENT_TAG: &str = "device\n";
+/// The prefix of a device code that carries its PKCE verifier, so that no state is kept here.
+const PKCE_TAG: &str = "pkce:";
 const OFFLINE_ACCESS: &str = "offline_access";
 
 /// Why a provider has given no tokens.
@@ -41,6 +45,7 @@ use OAuthError::{Denied, Unavailable};
 pub struct ProviderTokens {
     id_token: Option<String>,
     access_token: Option<String>,
+    is_of_device_client: bool,
     /// Absent if the provider gives none, or if the previous one stays valid.
     pub refresh_token: Option<String>,
 }
@@ -70,6 +75,10 @@ pub struct OAuthClient {
     secret: Option<String>,
     /// Empty: the usual ones that the provider supports.
     scopes: Vec<String>,
+    prompts_consent: bool,
+    /// Some providers allow the device flow only for a client of another type.
+    device_client: Option<Box<Self>>,
+    is_device_client: bool,
 }
 
 impl fmt::Debug for OAuthClient {
@@ -82,6 +91,13 @@ impl fmt::Debug for OAuthClient {
 #[must_use]
 pub fn code_challenge(verifier: &str) -> String {
     BASE64URL_NOPAD.encode(&hash(&[verifier.as_bytes()]))
+}
+
+fn random_verifier() -> Result<[u8; 32], OAuthError> {
+    let mut bytes = [0; 32];
+    aws_lc_rs::rand::fill(&mut bytes)
+        .map_err(|_| Unavailable("the system gives no random numbers".to_owned()))?;
+    Ok(bytes)
 }
 
 /// Binds an ID token to the holder of the verifier, also at a provider that ignores PKCE.
@@ -98,7 +114,32 @@ impl OAuthClient {
         secret: Option<String>,
         scopes: Vec<String>,
     ) -> Self {
-        Self { provider, id, secret, scopes }
+        Self {
+            provider,
+            id,
+            secret,
+            scopes,
+            prompts_consent: false,
+            device_client: None,
+            is_device_client: false,
+        }
+    }
+
+    /// Sets whether sign-ins have `prompt=consent`, without which some providers give no refresh token.
+    #[must_use]
+    pub fn with_consent_prompt(self, prompts_consent: bool) -> Self {
+        Self { prompts_consent, ..self }
+    }
+
+    /// Uses a second client for the device flow, and for the sessions that begin with it.
+    #[must_use]
+    pub fn with_device_client(self, id: String, secret: Option<String>) -> Self {
+        let client = Self::new(Arc::clone(&self.provider), id, secret, self.scopes.clone());
+        Self { device_client: Some(Box::new(Self { is_device_client: true, ..client })), ..self }
+    }
+
+    fn for_devices(&self) -> &Self {
+        self.device_client.as_deref().unwrap_or(self)
     }
 
     /// The page at which a browser signs in.
@@ -117,12 +158,12 @@ impl OAuthClient {
         let scopes = scopes(&self.scopes, metadata);
         // OpenID Connect Core, section 11. Google has a parameter in place of the scope, which others ignore.
         let offline = (!scopes.contains(&OFFLINE_ACCESS)).then_some(("access_type", "offline"));
-        url.query_pairs_mut().extend_pairs(offline).extend_pairs([
+        let prompt = self.prompts_consent.then_some(("prompt", "consent"));
+        url.query_pairs_mut().extend_pairs(offline).extend_pairs(prompt).extend_pairs([
             ("response_type", "code"),
             ("client_id", &self.id),
             ("redirect_uri", redirect_uri),
             ("scope", &scopes.join(" ")),
-            ("prompt", "consent"),
             ("state", state),
             ("nonce", &nonce(challenge)),
             ("code_challenge", challenge),
@@ -164,13 +205,26 @@ impl OAuthClient {
         let url = metadata.device_authorization_endpoint.as_deref();
         let url =
             url.ok_or_else(|| Denied("the provider has no device flow; sign in with a browser".to_owned()))?;
-        let answer =
-            self.post(metadata, url, &[("scope", &scopes(&self.scopes, metadata).join(" "))]).await?;
+        let (client, scope) = (self.for_devices(), scopes(&self.scopes, metadata).join(" "));
+        let verifier = BASE64URL_NOPAD.encode(&random_verifier()?);
+        let challenge = code_challenge(&verifier);
+        let form = [
+            ("scope", scope.as_str()),
+            ("client_id", &client.id),
+            ("code_challenge", &challenge),
+            ("code_challenge_method", "S256"),
+        ];
+        // Dex needs the id in the form, and Keycloak may require PKCE. A provider that refuses more than RFC 8628 has is
+        // asked again without them.
+        let (answer, tag) = match client.post(metadata, url, &form).await {
+            Ok(answer) => (answer, format!("{PKCE_TAG}{verifier}:")),
+            Err(error) => (client.post(metadata, url, &form[..1]).await.map_err(|_| error)?, String::new()),
+        };
         // Google calls it `verification_url`.
         let pages = ["verification_uri_complete", "verification_uri", "verification_url"];
         let authorization = || {
             Some(DeviceAuthorization {
-                device_code: text(&answer, "device_code")?,
+                device_code: format!("{tag}{}", text(&answer, "device_code")?),
                 user_code: text(&answer, "user_code")?,
                 url: pages.iter().find_map(|name| page(answer[name].as_str()))?.into(),
                 expires_in_s: answer["expires_in"].as_u64().unwrap_or(600),
@@ -185,8 +239,13 @@ impl OAuthClient {
     /// # Errors
     /// [`OAuthError::Pending`] until then.
     pub async fn redeem_device(&self, code: &str, now_ms: u64) -> Result<(User, ProviderTokens), OAuthError> {
-        let tokens = self.tokens(&[("grant_type", DEVICE_GRANT), ("device_code", code)]).await?;
-        Ok((self.signed_in(&tokens, None, now_ms).await?, tokens))
+        let mut form = vec![("grant_type", DEVICE_GRANT)];
+        match code.strip_prefix(PKCE_TAG).and_then(|rest| rest.split_once(':')) {
+            Some((verifier, code)) => form.extend([("device_code", code), ("code_verifier", verifier)]),
+            None => form.push(("device_code", code)),
+        }
+        let tokens = self.for_devices().tokens(&form).await?;
+        Ok((self.for_devices().signed_in(&tokens, None, now_ms).await?, tokens))
     }
 
     /// Uses a refresh token, which may be void afterwards: keep the new one before you call [`Self::user`].
@@ -194,7 +253,10 @@ impl OAuthClient {
     /// # Errors
     /// [`OAuthError::Denied`] if the provider has ended the grant.
     pub async fn refresh(&self, refresh_token: &str) -> Result<ProviderTokens, OAuthError> {
-        self.tokens(&[("grant_type", "refresh_token"), ("refresh_token", refresh_token)]).await
+        let (client, token) = refresh_token
+            .strip_prefix(DEVICE_CLIENT_TAG)
+            .map_or((self, refresh_token), |token| (self.for_devices(), token));
+        client.tokens(&[("grant_type", "refresh_token"), ("refresh_token", token)]).await
     }
 
     /// What the provider says about a person after a refresh; `None` if it gives neither an ID token nor user info.
@@ -207,10 +269,11 @@ impl OAuthClient {
         subject: &str,
         now_ms: u64,
     ) -> Result<Option<User>, OAuthError> {
+        let client = if tokens.is_of_device_client { self.for_devices() } else { self };
         let signed = match &tokens.id_token {
             // The provider has just vouched for the person, so a wrong clock or key must not end the session.
             Some(id_token) => {
-                Some(self.verify(id_token, now_ms).await.map_err(|why| Unavailable(why.to_string()))?)
+                Some(client.verify(id_token, now_ms).await.map_err(|why| Unavailable(why.to_string()))?)
             }
             None => None,
         };
@@ -268,6 +331,7 @@ impl OAuthClient {
                 // The ID token's verdict is about its own address.
                 if more.get("email").is_some_and(|email| claims.get("email") != Some(email)) {
                     claims.remove("email_verified");
+                    claims.remove("xms_edov");
                 }
                 claims.extend(more);
             }
@@ -291,7 +355,14 @@ impl OAuthClient {
         if id_token.is_none() && access_token.is_none() {
             return Err(Unavailable(format!("{} answers without a token", shown(url))));
         }
-        Ok(ProviderTokens { id_token, access_token, refresh_token })
+        let tag = if self.is_device_client { DEVICE_CLIENT_TAG } else { "" };
+        let refresh_token = refresh_token.map(|token| format!("{tag}{token}"));
+        Ok(ProviderTokens {
+            id_token,
+            access_token,
+            is_of_device_client: self.is_device_client,
+            refresh_token,
+        })
     }
 
     async fn post(&self, metadata: &Metadata, url: &str, form: &[(&str, &str)]) -> Result<Value, OAuthError> {
@@ -328,7 +399,8 @@ pub(crate) fn client_request(
         request =
             request.header(AUTHORIZATION, format!("Basic {}", BASE64.encode(pair.join(":").as_bytes())));
     } else {
-        form.append_pair("client_id", id).extend_pairs(secret.map(|secret| ("client_secret", secret)));
+        let id = fields.iter().all(|(name, _)| *name != "client_id").then_some(("client_id", id));
+        form.extend_pairs(id).extend_pairs(secret.map(|secret| ("client_secret", secret)));
     }
     request.body(form.finish().into()).map_err(|error| error.to_string())
 }

@@ -49,6 +49,8 @@ impl Provider {
         let config = format!(
             r#"
             [control.oidc]
+            prompt_consent = true
+            device_client_id = 'atoll-device'
             issuer = "{issuer}"
             client_id = "atoll"
             client_secret_file = {secret:?}

@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct PlatformDefaults {
     /// Whether instances get networks of their own.
     pub isolate_networks: bool,
+    /// Whether a sign-in leaves it to the provider to ask for consent.
+    pub optional_consent: bool,
 }
 
 impl PlatformDefaults {
@@ -19,7 +21,9 @@ impl PlatformDefaults {
     /// Stores today's defaults if the store has never been used.
     pub(crate) async fn initialize(store: &Store) -> Result<(), StoreError> {
         if store.tails::<Node>("").is_empty() && store.tails::<ApiToken>("").is_empty() {
-            store.change(|change| change.put(&Self { isolate_networks: true })).await?;
+            store
+                .change(|change| change.put(&Self { isolate_networks: true, optional_consent: true }))
+                .await?;
         }
         Ok(())
     }
