@@ -95,6 +95,8 @@ pub(crate) struct Parts {
     pub context: Context,
     /// The zone and ports for URLs, and the regions.
     pub config: Arc<Config>,
+    /// The sources of that configuration.
+    pub settings: Arc<crate::settings::Settings>,
     /// Looks at custom domains.
     pub dns: DomainDns,
     /// Asks for certificates before their time.
@@ -164,6 +166,7 @@ impl Api {
             attached: self.attached.clone(),
             traffic: self.traffic.clone(),
             config: Arc::clone(&self.config),
+            settings: Arc::clone(&self.settings),
             dns: self.dns.clone(),
             ca: Arc::clone(&self.ca),
             leading_ca: self.leading_ca.clone(),

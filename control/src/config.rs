@@ -96,6 +96,8 @@ pub struct Config {
     pub bundles: BundlesConfig,
 }
 
+/// The folder for backups that `atoll setup` configures.
+pub const SETUP_BACKUP_FOLDER: &str = "/var/backups/atoll";
 const HISTORY_BYTES_MAX: u64 = 4 << 30;
 
 /// Files that are written without the key can still be read by earlier versions.
@@ -116,6 +118,16 @@ pub struct BackupsConfig {
     /// The file with the key; `backups.key` in the data folder by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_file: Option<PathBuf>,
+}
+
+impl BackupsConfig {
+    /// The folder, or the URL of the prefix in the bucket.
+    pub(crate) fn location(&self) -> String {
+        match &self.s3 {
+            Some(s3) => [&s3.endpoint, &s3.bucket, &s3.prefix].map(|part| part.trim_matches('/')).join("/"),
+            None => self.folder.clone().unwrap_or_default().display().to_string(),
+        }
+    }
 }
 
 /// `[control.backups.s3]`

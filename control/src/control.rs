@@ -14,6 +14,7 @@ use crate::domains::certificates::Certificates;
 use crate::etcd::{self, EtcdNode};
 use crate::history::Archive;
 use crate::people::IdentityProvider;
+use crate::settings::{self, Settings};
 use crate::state::admin_token::AdminTokenFile;
 use crate::state::store::objects::{Node, PlatformDefaults, SealedCa};
 use crate::state::store::seal::Sealer;
@@ -227,6 +228,9 @@ impl Control {
         if let Some(stored) = store.get(SealedCa::TAIL) {
             keys.follow(stored).await;
         }
+        let (mut settings, config) = Settings::load(config, dir, store.clone(), sealer.clone())
+            .map_err(prepare("the stored settings"))?;
+        settings.restarts = handles.sockets.may_have_successor();
         let certificates =
             Certificates::open(&config, dir, sealer.clone(), now_ms).map_err(prepare("the public CA"))?;
         PlatformDefaults::initialize(&store).await?;
@@ -262,6 +266,7 @@ impl Control {
         let git = git.map_err(prepare("what `git push` needs"))?;
         let shared = Resources {
             config: Arc::new(config),
+            settings: Arc::new(settings),
             store,
             bundles,
             history,
@@ -293,6 +298,12 @@ impl BoundControl {
         move || crate::archive::text_of(&store)
     }
 
+    /// Resolves once the node should restart, because the platform's settings have changed.
+    pub fn restart_needed(&self) -> impl Future<Output = ()> + Send + use<> {
+        let settings = Arc::clone(&self.parts.shared.settings);
+        async move { settings.restart_needed().await }
+    }
+
     /// Serves until `drain` starts, then ends open connections.
     pub async fn run(self, drain: Drain) -> Ending {
         let Self { api_addr, listeners, parts, _regions, .. } = self;
@@ -320,6 +331,9 @@ impl BoundControl {
             }
         }
         bring_up_to_date(&store, &api.context).await;
+        if let Err(error) = settings::follow_backup_location(&store, &api.config, unix_ms()).await {
+            tracing::error!(%error, "backups for the new storage could not be requested");
+        }
         let own = listeners.advertised(&handles);
         let role = Wiring { api, handles, tasks: Tasks::new(Handle::current()), drain };
         role.spawn_gossip(world_in, feed, tls.as_ref().map(|_| api_addr));

@@ -22,16 +22,17 @@ mod metrics;
 mod node_plane;
 mod people;
 mod policy;
+mod settings;
 mod standby;
 mod state;
 mod tasks;
 mod usage;
 
-pub use config::BundlesConfig;
 pub use config::shared::{SETTINGS_FILE, SharedSettings};
 pub use config::{
     AcmeConfig, BackupsConfig, CiIssuer, CiKind, Config, DnsUpdateConfig, PublicCa, S3Config, Timing,
 };
+pub use config::{BundlesConfig, SETUP_BACKUP_FOLDER};
 pub use config::{OidcConfig, RoleMapping, SessionsConfig, UsageConfig};
 pub use control::{BindError, BoundControl, Control, Ending, Handles};
 pub use direct::{Reflection, closed_ports, reflect};

@@ -99,7 +99,14 @@ impl Platform {
         let (ca, attached) = (mesh_ca(folder.path()), AttachedNodes::default());
         let keys = CaKeys::new(Arc::clone(&ca), sealer.clone(), folder.path());
         let (own, clock) = ("fra1-control".parse().unwrap(), atoll_identity::Clock::default());
+        let settings = crate::settings::Settings::load(
+            Config::clone(&config),
+            folder.path(),
+            store.clone(),
+            sealer.clone(),
+        );
         let parts = Api::new(Parts {
+            settings: Arc::new(settings.unwrap().0),
             accounts: crate::usage::Accounts::default(),
             traffic: crate::health::traffic::Traffic::default(),
             history: History::new(Archive::new(folder.path(), &config, &Metrics::new()), &Metrics::new()),

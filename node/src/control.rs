@@ -93,7 +93,15 @@ impl ControlRole {
         match bound {
             Ok(bound) => {
                 let _set_once = self.text.set(Box::new(bound.store_text()));
-                if bound.run(drain.clone()).await == Ending::Replaced {
+                let restart = bound.restart_needed().then(|()| {
+                    self.restart.request("the platform's settings have changed");
+                    std::future::pending()
+                });
+                let ending = tokio::select! {
+                    ending = bound.run(drain.clone()) => ending,
+                    never = restart => never,
+                };
+                if ending == Ending::Replaced {
                     self.restart.request("another control node has taken over the store");
                     drain.draining().await;
                 }

@@ -25,6 +25,7 @@ pub mod people;
 pub mod policy;
 pub mod protection;
 pub mod secrets;
+pub mod settings;
 pub mod tokens;
 pub mod traffic;
 pub mod usage;

@@ -6,8 +6,7 @@ use http::Uri;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-pub(crate) const HOW_TO_SET: &str =
-    "set `webhook` or `mail_command` in `[control.alerts]`, and restart control";
+pub(crate) const HOW_TO_SET: &str = "run `atoll platform set alerts.webhook=URL`, or set `mail_command` in `[control.alerts]` and restart control";
 
 /// Who is told of problems, and when.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -1,6 +1,7 @@
 //! The part of `[control]` that all control nodes must have alike, as it is handed to one that joins.
 
 use super::Config;
+use atoll_api_types::settings::{FILE_BYTES_MAX, for_each_path};
 use atoll_identity::fingerprint_hex;
 use atoll_process::text;
 use serde::{Deserialize, Serialize};
@@ -13,7 +14,6 @@ use std::path::Path;
 pub const SETTINGS_FILE: &str = "shared-settings.json";
 /// Keys that differ between control nodes.
 const OWN_KEYS: [&str; 3] = ["api_listen", "api_names", "node_plane_listen"];
-const FILE_BYTES_MAX: u64 = 256 * 1024;
 
 /// The keys that differ from their defaults, and the files that they name.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -32,6 +32,12 @@ impl SharedSettings {
             Err(error) => Err(io::Error::other(format!("cannot read {path}: {error}"))),
         };
         Ok(Self { keys, files: paths.into_iter().map(read).collect::<io::Result<_>>()? })
+    }
+
+    /// Whether a key of `[control]` is one that all control nodes must have alike.
+    #[must_use]
+    pub fn covers(key: &str) -> bool {
+        !OWN_KEYS.contains(&key)
     }
 
     /// Returns the keys, with their files in `folder`, and the text of these files by their names.
@@ -62,7 +68,7 @@ impl Config {
     }
 }
 
-fn shared_keys(config: &Config) -> Map<String, Value> {
+pub(crate) fn shared_keys(config: &Config) -> Map<String, Value> {
     let table = |config: &Config| match serde_json::to_value(config) {
         Ok(Value::Object(keys)) => keys,
         _ => Map::new(),
@@ -73,30 +79,12 @@ fn shared_keys(config: &Config) -> Map<String, Value> {
     keys
 }
 
-fn remove_defaults(keys: &mut Map<String, Value>, defaults: &Map<String, Value>) {
+pub(crate) fn remove_defaults(keys: &mut Map<String, Value>, defaults: &Map<String, Value>) {
     keys.retain(|key, value| !value.is_null() && defaults.get(key) != Some(value));
     let none = Map::new();
     for (key, value) in keys {
         if let Value::Object(below) = value {
             remove_defaults(below, defaults.get(key).and_then(Value::as_object).unwrap_or(&none));
-        }
-    }
-}
-
-fn for_each_path(keys: &mut Map<String, Value>, visit: &mut impl FnMut(&mut String)) {
-    for (key, value) in keys {
-        let is_path = key.ends_with("_file") || key.ends_with("_ca") && key != "public_ca";
-        match value {
-            Value::String(path)
-                if is_path || ["ca", "root", "certificate", "key"].contains(&key.as_str()) =>
-            {
-                visit(path)
-            }
-            Value::Object(below) => for_each_path(below, visit),
-            Value::Array(items) => {
-                items.iter_mut().filter_map(Value::as_object_mut).for_each(|item| for_each_path(item, visit));
-            }
-            _ => {}
         }
     }
 }

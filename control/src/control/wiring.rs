@@ -22,6 +22,7 @@ use crate::metrics::{
 };
 use crate::node_plane::{self, Admission, NodePlaneService};
 use crate::people::{IdentityProvider, People};
+use crate::settings::Settings;
 use crate::state::admin_token::AdminTokenFile;
 use crate::state::attach::AttachedNodes;
 use crate::state::cluster_status::ClusterStatus;
@@ -52,6 +53,7 @@ use tokio::sync::{mpsc, watch};
 #[derive(Debug)]
 pub(super) struct Resources {
     pub config: Arc<Config>,
+    pub settings: Arc<Settings>,
     pub store: Store,
     pub bundles: Bundles,
     pub history: Archive,
@@ -69,7 +71,7 @@ impl Resources {
         keys: &CaKeys,
         world: watch::Receiver<Arc<World>>,
     ) -> Parts {
-        let Self { config, store, bundles, history, sealer, certificates, git, provider } = self;
+        let Self { config, settings, store, bundles, history, sealer, certificates, git, provider } = self;
         let (attached, clock) = (AttachedNodes::default(), handles.identity.clock().clone());
         let (zone, regions) = (config.zone.as_str().into(), Regions::new(&config.regions, &store));
         Parts {
@@ -100,6 +102,7 @@ impl Resources {
             world,
             attached,
             config,
+            settings,
             sealer,
             bundles,
             git,
@@ -278,7 +281,11 @@ impl Wiring {
         .with_repositories(repositories)
         .counting(api.traffic.clone(), api.accounts.clone(), api.history.clone())
         .forwarding(self.spawn_public_api())
-        .admitting(Admission { keys, config: Arc::clone(&api.config), world: api.world.clone() });
+        .admitting(Admission {
+            keys,
+            config: Arc::clone(&api.settings.file),
+            world: api.world.clone(),
+        });
         tasks.spawn_vital(
             "node plane",
             node_plane::serve(listener, handles.identity.clone(), service, drain.clone()),

@@ -30,11 +30,11 @@ pub enum ProgramError {
     Outdated(String),
 }
 
-/// Checks that this machine has an etcd that control can use.
+/// Checks that this machine has an etcd that control can use. Returns its major and minor version, such as `3.5`.
 ///
 /// # Errors
 /// What to install.
-pub async fn check_program() -> Result<(), ProgramError> {
+pub async fn check_program() -> Result<String, ProgramError> {
     let mut command = tokio::process::Command::from(program());
     let output = timeout(Duration::from_secs(10), command.arg("--version").kill_on_drop(true).output()).await;
     let output = output.map_err(io::Error::from).flatten().map_err(ProgramError::Missing)?;
@@ -45,10 +45,10 @@ pub async fn check_program() -> Result<(), ProgramError> {
     }
     let text = String::from_utf8_lossy(&output.stdout);
     let line = text.lines().next().unwrap_or_default();
-    match version(line).is_some_and(|version| version >= VERSION_MIN) {
-        true => Ok(()),
-        false => Err(ProgramError::Outdated(line.to_owned())),
-    }
+    let version = version(line).filter(|version| *version >= VERSION_MIN);
+    version
+        .map(|(major, minor)| format!("{major}.{minor}"))
+        .ok_or_else(|| ProgramError::Outdated(line.to_owned()))
 }
 
 fn version(line: &str) -> Option<(u32, u32)> {

@@ -38,6 +38,7 @@ pub(crate) struct Sources {
     pub attached: AttachedNodes,
     pub traffic: Traffic,
     pub config: Arc<Config>,
+    pub settings: Arc<crate::settings::Settings>,
     pub dns: DomainDns,
     pub ca: Arc<MeshCa>,
     pub leading_ca: LeadingCa,
@@ -88,6 +89,10 @@ pub(crate) async fn examine(sources: &Sources) -> (Report, Vec<dns::Name>) {
     };
     let mut report = platform.examine();
     report.findings.extend(apps.findings);
+    let (settings, own) = (Arc::clone(&sources.settings), sources.leading_ca.own.clone());
+    report.findings.extend(
+        tokio::task::spawn_blocking(move || settings.findings(own.as_str())).await.unwrap_or_default(),
+    );
     (report, apps.names)
 }
 

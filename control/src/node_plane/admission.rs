@@ -51,7 +51,7 @@ impl Admission {
     }
 
     /// Describes a token to whoever has its secret.
-    pub(super) fn inspect(
+    pub(super) async fn inspect(
         &self,
         store: &Store,
         request: &InspectTokenRequest,
@@ -78,9 +78,12 @@ impl Admission {
             Err(TokenRefusal::Used(node)) if is_member && node.as_str() == request.node => {}
             checked => checked?,
         }
+        let runs_etcd = record.roles.has(Role::Control) && self.config.store.is_empty();
+        let etcd_version = if runs_etcd { etcd::check_program().await.ok() } else { None };
         let world = Arc::clone(&self.world.borrow());
         Ok(InspectTokenReply {
             is_member,
+            etcd_version: etcd_version.unwrap_or_default(),
             roles: record.roles.iter().map(|role| role.to_string()).collect(),
             site: record.site.to_string(),
             region: record.region.to_string(),

@@ -339,7 +339,7 @@ impl NodePlane for NodePlaneService {
         self.limit()?;
         let admission =
             self.admission.as_ref().ok_or_else(|| Status::unimplemented("no tokens are described"))?;
-        let inspected = admission.inspect(&self.store, request.get_ref(), unix_ms());
+        let inspected = admission.inspect(&self.store, request.get_ref(), unix_ms()).await;
         inspected.map(Response::new).map_err(|refusal| {
             self.metrics.refused.inc();
             tracing::warn!(peer = address(&request), %refusal, "a join token was refused");

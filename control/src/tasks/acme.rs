@@ -253,7 +253,7 @@ impl Orders {
 
     /// When a domain's certificate is due; `None` if it does not come from the ACME CA.
     fn due_ms(&self, domain: &Domain, zone: Option<&ZoneCertificate>) -> Option<u64> {
-        if domain.is_uploaded() {
+        if domain.is_uploaded() || domain.is_of_self_test() {
             return None;
         }
         let wanted_ms = self.wanted_ms(domain, zone).min(self.rsa_wanted_ms(domain));

@@ -11,11 +11,14 @@ pub enum Feature {
     AppProtocols,
     /// The sidecar's xDS server.
     Xds,
+    /// Settings of control that are in the store.
+    PlatformSettings,
 }
 
 impl Feature {
     /// The features of this version.
-    pub const ALL: [Self; 4] = [Self::RouteRegion, Self::Filters, Self::AppProtocols, Self::Xds];
+    pub const ALL: [Self; 5] =
+        [Self::RouteRegion, Self::Filters, Self::AppProtocols, Self::Xds, Self::PlatformSettings];
 
     /// The name in a node's facts.
     #[must_use]
@@ -25,6 +28,7 @@ impl Feature {
             Self::Filters => "filters",
             Self::AppProtocols => "app-protocols",
             Self::Xds => "xds",
+            Self::PlatformSettings => "platform-settings",
         }
     }
 }

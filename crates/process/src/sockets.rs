@@ -50,6 +50,12 @@ impl Sockets {
         Self { state: Arc::new(Mutex::new(State { inherited, own, owners: HashMap::new() })), owner: "" }
     }
 
+    /// Whether a supervisor starts another process when this one asks for a restart.
+    #[must_use]
+    pub fn may_have_successor(&self) -> bool {
+        self.state().own.is_some()
+    }
+
     /// A handle whose copies [`Self::forget_owned`] closes.
     #[must_use]
     pub fn owned_by(&self, owner: &'static str) -> Self {

@@ -2835,6 +2835,47 @@ export type SessionTokens = {
   role: TokenRole;
 };
 
+/** One setting. */
+export type SettingView = {
+  /** A key of `[control]`, such as `backups.s3.bucket`. */
+  key: string;
+  /** `store`, or `file` for the leader's configuration. */
+  source: string;
+  /** Secrets and the contents of files are `(hidden)`. */
+  value: unknown;
+};
+
+/** The result of a change. */
+export type SettingsChange = {
+  /** False if they had these values already. */
+  changed: boolean;
+  /** The settings are in effect once `applied_version` has reached this. */
+  version: number;
+};
+
+/** A change of the platform's settings. All of it is made, or nothing. */
+export type SettingsPatch = {
+  /** Whether the storage of backups may change although backups exist. */
+  confirm?: boolean;
+  /** Sections, such as `alerts`, that come from each node's file again. */
+  reset?: string[];
+  /** A JSON Merge Patch (RFC 7396) of `[control]`. A key that names a file takes the file's contents. */
+  set?: Record<string, unknown>;
+};
+
+/** The platform's settings that differ from their defaults. */
+export type SettingsView = {
+  /** The version with which the leading control node has started. */
+  applied_version: number;
+  /** Why stored settings are not in effect. */
+  errors: string[];
+  /** Whether that node restarts by itself to apply a change. */
+  restarts: boolean;
+  settings: SettingView[];
+  /** The number of changes so far. */
+  version: number;
+};
+
 /** `warning`: something will break, or works less well. `error`: something is broken, or about to be. */
 export type Severity = "ok" | "warning" | "error";
 

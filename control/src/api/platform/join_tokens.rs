@@ -98,11 +98,11 @@ async fn check_store_can_move(api: &Api) -> Result<(), Problem> {
     let own = world.control_nodes().find(|(name, _)| **name == api.leading_ca.own).map(|(_, found)| found);
     let why = match crate::etcd::check_program().await {
         Err(error) => error.to_string(),
-        Ok(()) if own.is_some_and(|own| own.api.ip().is_loopback() && !own.node_plane.ip().is_loopback()) => {
+        Ok(_) if own.is_some_and(|own| own.api.ip().is_loopback() && !own.node_plane.ip().is_loopback()) => {
             "others can't reach its `control.api_listen`: let it listen on another address than loopback"
                 .to_owned()
         }
-        Ok(()) => return Ok(()),
+        Ok(_) => return Ok(()),
     };
     let detail = format!("the leader can't share its store with another control node: {why}");
     Err(Problem::conflict("control-node", "No further control node", detail))

@@ -15,6 +15,7 @@ mod purges;
 mod release;
 mod secret;
 mod seeding;
+mod settings;
 mod usage;
 mod volume;
 mod volume_move;
@@ -41,6 +42,7 @@ pub(crate) use purges::{AppPurges, Purged};
 pub(crate) use release::{EndedRelease, OpenPages, Release};
 pub(crate) use secret::Secret;
 pub(crate) use seeding::{PreviewData, Scrub, SeededVolumes, Seeding, SeedingPhase};
+pub(crate) use settings::StoredSettings;
 pub(crate) use usage::{DailyUsage, UsageCursor};
 pub(crate) use volume::{RestoreInProgress, VolumeSet};
 pub(crate) use volume_move::{MovePhase, MovedInstance, StaleCopy, VolumeLocation, VolumeMove};
@@ -350,6 +352,11 @@ pub(crate) struct Domain {
 }
 
 impl Domain {
+    /// Whether it is the name of a self-test, which must not use up the ACME CA's weekly limit.
+    pub(crate) fn is_of_self_test(&self) -> bool {
+        !self.own && self.cluster.app.as_str().starts_with(atoll_model::build::SELF_TEST_APP)
+    }
+
     /// A name in the platform's zone.
     #[must_use]
     pub(crate) fn of_platform(cluster: &ClusterName, domain: &str, certificate: StoredCertificate) -> Self {
@@ -634,6 +641,7 @@ stored!(Job, "job", |o| o.tail());
 stored!(JobOutput, "job-output", |o| o.job);
 stored!(Backups, "backups", |o| Self::tail(&o.cluster, &o.set));
 stored!(VolumeSet, "volume-set", |o| Self::tail(&o.cluster, &o.id));
+stored!(StoredSettings, "settings", |_o| Self::TAIL);
 stored!(PlatformDefaults, "defaults", |_o| Self::TAIL);
 stored!(AdminTokenHistory, "admin-token", |_o| Self::TAIL);
 stored!(RestoreMarker, "restored", |_o| Self::TAIL);

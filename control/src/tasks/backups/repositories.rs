@@ -1,7 +1,7 @@
 //! Where the repositories with backups are, and which host may use which one now.
 
 use crate::config::{BackupsConfig, S3Config};
-use atoll_backup::{Bucket, BucketAddress, Folder, StorageClient};
+use atoll_backup::{Bucket, BucketAddress, FileName, Folder, RepositoryFileKind, StorageClient};
 use atoll_model::{ClusterName, NodeName, ObjectId};
 use aws_lc_rs::hmac;
 use data_encoding::HEXLOWER;
@@ -99,6 +99,25 @@ impl Repositories {
             path => atoll_process::files::check_writable_file(&path).map_err(|error| (path, error)),
         };
         checked.map_err(|(path, error)| format!("{}: {error}", path.display()))
+    }
+
+    /// Checks as [`Self::check`] does, and that the bucket lets control list and write.
+    pub(crate) async fn probe(config: &BackupsConfig, data_dir: &Path) -> Result<(), String> {
+        /// The MD5 of an empty file, which buckets with Object Lock ask for.
+        const EMPTY_MD5: &str = "1B2M2Y8AsgTpgAmY7PhCfg==";
+        Self::check(config, data_dir)?;
+        let RepositoryLocation::Bucket(place) = Self::place(config)? else { return Ok(()) };
+        let (InBucket { bucket, http, .. }, prefix) = (&*place, place.prefix(".probe"));
+        let file = FileName::new(RepositoryFileKind::Config, "").ok_or("the probe has no name")?;
+        let tried = async {
+            let request = bucket.write(&prefix, &file, Some(EMPTY_MD5.to_owned()))?;
+            let fields = [("content-md5", EMPTY_MD5.to_owned()), ("content-length", "0".to_owned())];
+            http.send(request.method, &request.url, &fields, bytes::Bytes::new()).await?;
+            bucket.remove_all(http, &prefix).await
+        };
+        tried.await.map_err(|error| {
+            format!("control can't write, list and delete in {}: {error}", config.location())
+        })
     }
 
     fn place(config: &BackupsConfig) -> Result<RepositoryLocation, String> {

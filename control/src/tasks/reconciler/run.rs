@@ -361,7 +361,10 @@ impl Reconciler {
             // The test CA's certificate serves only until the ACME CA has issued one. That takes seconds, and a deploy does
             // not fail for want of it.
             let is_late = unix_ms() > deploy.state_ms.saturating_add(CERTIFICATE_WAIT_MS);
-            let waits = self.config.acme.is_some() && domain.certificate.issuer.is_none() && !is_late;
+            let waits = self.config.acme.is_some()
+                && domain.certificate.issuer.is_none()
+                && !is_late
+                && !domain.is_of_self_test();
             let fingerprint = if waits { "of the ACME CA".to_owned() } else { String::new() };
             CanServe { domain: domain.domain, version: deploy.version, placed_nowhere, fingerprint }
         };

@@ -66,6 +66,9 @@ pub struct InspectTokenReply {
     /// Whether the identity in the request counts.
     #[prost(bool, tag = "11")]
     pub is_member: bool,
+    /// The leader's etcd, such as `3.5`; empty if it is not known or not needed.
+    #[prost(string, tag = "12")]
+    pub etcd_version: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct IdentityReply {

@@ -1,0 +1,166 @@
+//! Reads and changes the settings that all control nodes share.
+
+use crate::api::apps::bundles::blocking;
+use crate::api::changes::{ChangeRequest, change, decode};
+use crate::api::{Api, Problem};
+use crate::config::{BackupsConfig, Config};
+use crate::people::IdentityProvider;
+use crate::settings::sections::redacted;
+use crate::state::store::objects::{Backups, Domain, Node, StoredSettings};
+use crate::tasks::backups::Repositories;
+use crate::tasks::catalog_export::Publication;
+use crate::tasks::dns_updates;
+use atoll_api_types::settings::{SettingsChange, SettingsPatch, SettingsView};
+use atoll_model::{Feature, Role};
+use axum::Json;
+use axum::extract::State;
+use axum::response::Response;
+use http::StatusCode;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Shorter than the CLI waits for a response.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// The platform's settings, without their secrets
+#[utoipa::path(get, path = "/v1/platform/settings", responses((status = 200, body = SettingsView)))]
+pub(in crate::api) async fn show(State(api): State<Api>) -> Result<Json<SettingsView>, Problem> {
+    blocking(move || api.settings.view().map(Json).map_err(|error| Problem::internal(error.to_string())))
+        .await
+}
+
+/// Changes settings for all control nodes. The leader then restarts to apply them
+#[utoipa::path(post, path = "/v1/platform/settings", request_body = SettingsPatch,
+    params(("Idempotency-Key" = Option<String>, Header,)),
+    responses((status = 200, body = SettingsChange), (status = 409, body = Problem), (status = 422, body = Problem)))]
+pub(in crate::api) async fn update(
+    State(api): State<Api>,
+    request: ChangeRequest,
+) -> Result<Response, Problem> {
+    let patch: SettingsPatch = decode(&request.body)?;
+    let (settings, copy) = (Arc::clone(&api.settings), patch.clone());
+    let mut candidate =
+        blocking(move || settings.candidate(&copy).map_err(|why| Problem::invalid("set", why))).await?;
+    let (base_version, sealed_sections) = (candidate.base_version, candidate.sealed_sections.take());
+    check_control_nodes(&api)?;
+    for name in patch.set.keys().chain(&patch.reset) {
+        let checked = tokio::time::timeout(CHECK_TIMEOUT, check_section(&api, name, &candidate.config)).await;
+        let checked = checked.unwrap_or_else(|_| Err("its server does not answer control".to_owned()));
+        checked.map_err(|why| Problem::invalid(name, why))?;
+    }
+    if !patch.confirm && sealed_sections.is_some() {
+        check_backups_stay(&api, &candidate.config)?;
+    }
+    let set = redacted(patch.set).into_iter().map(|(key, value)| format!("{key} = {value}"));
+    request
+        .caller
+        .asked
+        .note(&Vec::from_iter(set.chain(patch.reset.iter().map(|name| format!("reset {name}")))).join(", "));
+    change(&api, request.with_secret(), move |change| {
+        let stored: StoredSettings = change.get(StoredSettings::TAIL).unwrap_or_default();
+        if stored.version != base_version {
+            return Err(conflict("somebody has changed the settings meanwhile: try again".to_owned()));
+        }
+        let changed = sealed_sections.is_some();
+        let version = base_version + u64::from(changed);
+        if changed {
+            change.put(&StoredSettings { version, sealed_sections, ..stored })?;
+        }
+        Ok((StatusCode::OK, SettingsChange { version, changed }))
+    })
+    .await
+}
+
+fn conflict(detail: String) -> Problem {
+    Problem::conflict("settings-conflict", "The settings were not changed", detail)
+}
+
+/// Refuses while a control node of an earlier version could become the leader, which would ignore the store's settings.
+fn check_control_nodes(api: &Api) -> Result<(), Problem> {
+    let (world, feature) = (api.world(), Feature::PlatformSettings.as_str().to_owned());
+    let is_old =
+        |node: &Node| world.nodes.get(&node.name).is_some_and(|seen| !seen.facts.features.contains(&feature));
+    match api
+        .store
+        .list::<Node>("")
+        .iter()
+        .find(|node| !node.removed && node.roles.has(Role::Control) && is_old(node))
+    {
+        Some(node) => {
+            Err(conflict(format!("{} is too old for stored settings: upgrade it first", node.name)))
+        }
+        None => Ok(()),
+    }
+}
+
+fn check_backups_stay(api: &Api, config: &Config) -> Result<(), Problem> {
+    let [before, after] =
+        [&*api.config, config].map(|config| config.backups.as_ref().map(BackupsConfig::location));
+    let count: usize = api.store.list::<Backups>("").iter().map(|backups| backups.kept.len()).sum();
+    let Some(before) = before.filter(|before| count > 0 && Some(before) != after.as_ref()) else {
+        return Ok(());
+    };
+    Err(conflict(format!(
+        "the existing backups ({count}) stay in {before}, from where Atoll can't restore them after this change: copy them to the \
+         new storage if you need them, and confirm with --yes"
+    )))
+}
+
+/// Opens what a section names as the next start will, and tries the servers without which data or access would be lost.
+async fn check_section(api: &Api, name: &str, config: &Config) -> Result<(), String> {
+    let text = |error: std::io::Error| error.to_string();
+    match (name, config) {
+        ("backups", Config { backups: Some(backups), .. }) => {
+            Repositories::probe(backups, &api.settings.data_dir).await
+        }
+        ("oidc", Config { oidc: Some(oidc), .. }) => {
+            let provider = IdentityProvider::open(oidc, false).map_err(text)?;
+            provider
+                .ask(|client| client.authorization_url("", "", ""))
+                .await
+                .map(drop)
+                .map_err(|error| error.to_string())
+        }
+        ("dns_update", Config { dns_update: Some(update), zone, .. }) => {
+            dns_updates::server(update, zone).map(drop).map_err(text)
+        }
+        ("publish", Config { publish: Some(publish), .. }) => {
+            Publication::open(publish).map(drop).map_err(text)
+        }
+        ("public_name", Config { public_name: Some(name), .. }) => {
+            let is_taken =
+                api.store.tails::<Domain>("").iter().any(|tail| tail.rsplit('/').next() == Some(name));
+            if is_taken { Err("an app has this domain: choose another name".to_owned()) } else { Ok(()) }
+        }
+        ("alerts", Config { alerts, .. }) => {
+            if let Some(file) = &alerts.webhook_file {
+                crate::config::alerts::parse_webhook(&std::fs::read_to_string(file).map_err(text)?)?;
+            }
+            check_ca(alerts.webhook_ca.as_deref())
+        }
+        ("acme", Config { acme: Some(acme), .. }) => check_ca(acme.root.as_deref()),
+        ("ci_issuers", _) => config.ci_issuers.iter().try_for_each(|issuer| check_ca(issuer.ca.as_deref())),
+        ("registry_ca", _) => check_ca(config.registry_ca.as_deref()),
+        ("registries", _) => config.registries.iter().try_for_each(|registry| check_registry(registry)),
+        ("docker_hub_mirror", _) => config.docker_hub_mirror.as_deref().map_or(Ok(()), check_registry),
+        _ => Ok(()),
+    }
+}
+
+fn check_ca(file: Option<&Path>) -> Result<(), String> {
+    let Some(file) = file else { return Ok(()) };
+    let pem = std::fs::read(file).map_err(|error| error.to_string())?;
+    atoll_identity::pem::certificates(&pem).map(drop).map_err(|error| error.to_string())
+}
+
+fn check_registry(name: &str) -> Result<(), String> {
+    let is_valid = !name.contains("://")
+        && !name.contains('@')
+        && format!("https://{name}").parse::<http::Uri>().is_ok();
+    if is_valid {
+        Ok(())
+    } else {
+        Err("write a registry as HOST or HOST:PORT, without https:// and a login".to_owned())
+    }
+}
