@@ -16,6 +16,7 @@ mod people;
 mod platform;
 mod protection;
 mod servers;
+mod settings;
 mod usage;
 
 pub(crate) use access::*;
@@ -33,6 +34,7 @@ pub(crate) use people::*;
 pub(crate) use platform::*;
 pub(crate) use protection::*;
 pub(crate) use servers::*;
+pub(crate) use settings::*;
 pub(crate) use usage::*;
 
 use crate::out::{Color, Format, OutputArgument};
@@ -213,6 +215,9 @@ pub(crate) enum Command {
     /// List the problems that need an operator, or test their delivery
     #[command(after_help = examples::ALERTS)]
     Alerts(AlertsArgs),
+    /// Show and change the platform's settings: backup storage, alerts, sign-in
+    #[command(after_help = examples::PLATFORM)]
+    Platform(PlatformArgs),
     /// Inspect and purge cached responses
     #[command(subcommand, after_help = examples::CACHE)]
     Cache(CacheCommand),

@@ -50,6 +50,7 @@ mod nodes;
 mod open;
 mod past;
 mod plan;
+mod platform;
 mod policy;
 mod protection;
 mod quotas;
@@ -161,6 +162,7 @@ fn dispatch(command: Command, global: &Global) -> Outcome<ExitCode> {
         Command::Protection(args) => block_on(protection::run(args, global)).map(done),
         Command::Gossip(args) => block_on(gossip::run(args, global)).map(done),
         Command::Doctor(args) => block_on(doctor::run(args, global)).map(done),
+        Command::Platform(args) => block_on(platform::run(args, global)).map(done),
         Command::Alerts(args) => block_on(alerts::run(args, global)).map(done),
         Command::Held(args) => block_on(nodes::held(args, global)).map(done),
         Command::Logs(args) => block_on(logs::run(args, global)).map(done),

@@ -24,7 +24,7 @@ pub(crate) async fn follow(context: NodeContext, control: ControlAddresses) {
     let watching = async {
         let mut before = config.public_ip;
         loop {
-            let is_behind_nat = address::of_default_route().is_some_and(is_private);
+            let is_behind_nat = config.public_ip.and_then(address::of_same_family).is_some_and(is_private);
             tokio::time::sleep(if is_behind_nat && before == config.public_ip {
                 ASK_EVERY
             } else {

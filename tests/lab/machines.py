@@ -69,8 +69,9 @@ class Machine:
         cgroups = "".join(f"mkdir -p {c}/{self.name}; echo $$ >{c}/{self.name}/cgroup.procs; " for c in CGROUPS)
         # nspawn keeps its state there, and would leave it behind if it were killed.
         state = "mkdir -p /run/systemd/nspawn; mount -n -t tmpfs tmpfs /run/systemd/nspawn; "
-        nspawn = f"""systemd-nspawn --quiet --register=no --keep-unit --resolv-conf=off --timezone=off --link-journal=no
-            --console=pipe --machine={self.name} --directory=mount --capability=CAP_NET_ADMIN
+        nspawn = f"""env SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1
+            systemd-nspawn --quiet --register=no --keep-unit --resolv-conf=off --timezone=off --link-journal=no
+            --console=pipe --machine={self.name} --directory=mount --capability=CAP_NET_ADMIN --system-call-filter=bpf
             --rlimit=RLIMIT_NOFILE=1024:{resource.getrlimit(resource.RLIMIT_NOFILE)[1]}""".split()
         nspawn += [f"--bind-ro={debian.repositories(self.base.resolve())}:/mirror", *options]
         nspawn += ["--boot", "systemd.unit=multi-user.target"] if self.has_systemd() else ["--as-pid2", "sleep", "inf"]

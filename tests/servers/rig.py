@@ -21,6 +21,7 @@ import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+import downloads
 from lab import debian, machines, suite
 from lab.machines import PATH, Machine
 from lab.network import add_namespace, inside, start_link
@@ -33,6 +34,13 @@ if WORK.name != "atoll-rig":
     WORK /= "atoll-rig"
 SHARE = WORK / "share"
 INET = "198.18.1.10"
+# Builds may reach only addresses that count as public. This one exists only within the rig's networks.
+DOWNLOADS = "93.184.215.14"
+DOWNLOAD_HOSTS = ("conda.anaconda.org", "registry-1.docker.io", "wheels.test")
+# The packages that `atoll setup` and `atoll join` install.
+SETUP_PACKAGES = ("etcd-server", "podman", "runc", "catatonit", "busybox", "libsqlite3-0")
+# A machine that is itself a container has no controllers, and can't raise its limits.
+NESTED_ENGINE = '[containers]\npids_limit = 0\nkeyring = false\ndefault_ulimits = ["nofile=1024:1024", "nproc=4096:4096"]\n'
 BEHIND_NAT = "10.0.0.10"
 NEEDS = (*machines.NEEDS, "basics", "ip", "nft", "conntrack", "bind", "pebble", "ssh-keygen")
 CLONE_NEWNS = 0x20000
@@ -113,6 +121,13 @@ def assign(name, port, address):
         ip -n {ns(name)} addr add {address}/24 dev eth0; ip -n {ns(name)} route replace default via {gateway}""")
 
 
+def assign_ipv6(name, address):
+    """Makes a machine dual-stack. The firewall does not filter this family."""
+    sh(f"""ip -n {ns("router")} addr replace fe80::1/64 dev to-{name} nodad
+        ip -n {ns("router")} route replace {address}/128 dev to-{name}
+        ip -n {ns(name)} addr add {address}/128 dev eth0 nodad; ip -n {ns(name)} route add default via fe80::1 dev eth0""")
+
+
 def background(name, where, command, **env):
     variables = [f"{key}={value}" for key, value in {"PATH": PATH, **env}.items()]
     process = Process(name, inside(ns(where), "env", "-i", *variables, *command), WORK)
@@ -127,9 +142,11 @@ def internet(release=12):
     SHARE.mkdir(parents=True)
     write(WORK / "release", str(release))
     hold_mounts()
-    add_namespace(ns("router"), "net.ipv4.ip_forward=1")
+    add_namespace(ns("router"), "net.ipv4.ip_forward=1", "net.ipv6.conf.all.forwarding=1")
     plug("inet", "inet")
     assign("inet", "inet", INET)
+    assign_ipv6("inet", "2001:db8::10")
+    sh(f"ip -n {ns('inet')} addr add {DOWNLOADS}/32 dev eth0; ip -n {ns('router')} route add {DOWNLOADS} dev to-inet")
     folder = WORK / "inet"
     write(
         folder / "named.conf",
@@ -139,12 +156,13 @@ def internet(release=12):
         zone "." {{ type primary; file "root.zone"; }}; zone "example.com" {{ type primary; file "example.zone"; }};\n""",
     )
     servers = f". NS ns.example.com.\nns.example.com. A {INET}\nexample.com. NS ns.example.com.\n"
+    servers += "".join(f"{host}. A {DOWNLOADS}\n" for host in DOWNLOAD_HOSTS)
     write(folder / "root.zone", f"$TTL 5\n. SOA ns.example.com. x. 1 5 5 5 5\n{servers}")
     zone([])
     new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 9"
     sh(f"""cd {folder}; exec 2>/dev/null; {new} -keyout ca.key -out {SHARE}/acme-api.pem -subj /CN=acme-api
         {new} -CA {SHARE}/acme-api.pem -CAkey ca.key -keyout api.key -out api.pem -subj /CN=acme \
-            -addext subjectAltName=DNS:acme.example.com,IP:{INET} -addext basicConstraints=CA:FALSE
+            -addext subjectAltName=DNS:acme.example.com,DNS:{",DNS:".join(DOWNLOAD_HOSTS)},IP:{INET} -addext basicConstraints=CA:FALSE
         ssh-keygen -q -t ed25519 -N '' -f {WORK}/ssh-key""")
     pebble = {
         "listenAddress": f"{INET}:14000",
@@ -159,6 +177,8 @@ def internet(release=12):
     command = ["pebble", "-config", folder / "pebble.json", "-dnsserver", f"{INET}:53"]
     ca = background("pebble", "inet", command, PEBBLE_VA_NOSLEEP="1")
     curl = f"curl -sf --cacert {SHARE}/acme-api.pem -o {SHARE}/acme-root.pem https://{INET}:15000/roots/0"
+    server = [sys.executable, "-B", downloads.__file__, DOWNLOADS, folder, downloads.builder_packages(), downloads.images()]
+    background("downloads", "inet", server)
     ca.wait_until("the CA answers", lambda: run("inet", curl).returncode == 0)
     named.wait_until("the name server runs", lambda: " running\n" in named.output())
 
@@ -215,18 +235,25 @@ def rent(name, address, nat=False, delay_ms=0, image=debian.SERVER):
             ip -n {ns(name)} route add default via 10.0.0.1
             ip netns exec {box} sysctl -qw net.ipv4.ip_forward=1""")
     set_address(name, address)
-    files = {
+    base = debian.root(int((WORK / "release").read_text()), image)
+    machine(name).create(base, {**first_files(base), "etc/containers/containers.conf.d/10-nested.conf": NESTED_ENGINE})
+    boot(name)
+    if image == debian.SERVER:
+        machine(name).offer(*SETUP_PACKAGES)
+
+
+def first_files(base):
+    """The files that a provider puts on a new machine, and the CA of the rig's internet."""
+    bundle, ca = "etc/ssl/certs/ca-certificates.crt", (SHARE / "acme-api.pem").read_text()
+    return {
+        bundle: (base / bundle).read_text() + ca,
+        "usr/local/share/ca-certificates/rig.crt": ca,
         "etc/resolv.conf": f"nameserver {INET}\n",
         "root/.ssh/authorized_keys": (WORK / "ssh-key.pub").read_text(),
         "root/.ssh/id_ed25519": (WORK / "ssh-key").read_text(),
         # An address may come back with another server.
         "root/.ssh/config": "StrictHostKeyChecking no\nUserKnownHostsFile /dev/null\nLogLevel error\n",
     }
-    machine(name).create(debian.root(int((WORK / "release").read_text()), image), files)
-    boot(name)
-    if image == debian.SERVER:
-        # What `atoll setup` and `atoll join` install.
-        machine(name).offer("etcd-server")
 
 
 def install(name, *packages):
@@ -249,7 +276,7 @@ def command(name, script):
 
 
 def run(name, script):
-    return attempt(*command(name, script))
+    return attempt(*command(name, script), timeout_s=2400)
 
 
 def on(name, script):

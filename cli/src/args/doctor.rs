@@ -8,6 +8,9 @@ pub(crate) struct DoctorArgs {
     /// Only check whether `atoll dev` can run on this machine
     #[arg(long)]
     pub dev: bool,
+    /// Also build, deploy, request and delete a tiny app in each region; for operators
+    #[arg(long, conflicts_with = "dev")]
+    pub self_test: bool,
     /// As for `atoll dev` [default: atoll/dev in the user's state directory]
     #[arg(long, value_name = "DIR", requires = "dev")]
     pub data: Option<PathBuf>,

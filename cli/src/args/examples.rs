@@ -596,19 +596,30 @@ Examples:
   atoll doctor                          the selected platform; without one, this machine
   atoll doctor --dev                    can `atoll dev` run here?
   atoll doctor --dev --https-port 9443
+  atoll doctor --self-test              also deploy a tiny app in each region
   atoll doctor -o json
 
 An operator's token checks all nodes and apps; other tokens check their own apps. Warnings exit
 with 0, errors with 1, an unreachable control with 6, and a refused token with 7.";
+
+pub(super) const PLATFORM: &str = "\
+Examples:
+  atoll platform get
+  atoll platform set alerts.webhook=https://chat.example.com/hooks/abc
+  atoll platform set backups.s3.bucket=atoll backups.s3.credentials_file=keys.ini
+  atoll platform set -f oidc.toml
+  atoll platform unset alerts.webhook
+
+Control checks a change, stores it, and applies it by a hot restart of the leader. A stored section
+replaces that section of each node's file.";
 
 pub(super) const ALERTS: &str = "\
 Examples:
   atoll alerts
   atoll alerts test
 
-Receivers are in control's configuration:
+`atoll platform set alerts.webhook=URL` names a receiver. Mail is set in each control node's file:
   [control.alerts]
-  webhook      = \"https://chat.example.com/hooks/…\"
   mail_command = [\"msmtp\", \"ops@example.com\"]";
 
 pub(super) const JOBS: &str = "\

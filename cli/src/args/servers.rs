@@ -17,6 +17,9 @@ pub(crate) struct MachineArgs {
     /// A label that `advertise` can select; can be repeated
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
     pub labels: Vec<(String, String)>,
+    /// Don't install podman and the image builder, and skip the self-test
+    #[arg(long)]
+    pub no_containers: bool,
     /// Only show what would be done
     #[arg(long)]
     pub dry_run: bool,

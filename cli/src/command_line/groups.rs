@@ -13,7 +13,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Access", "whoami logout context invite members orgs tokens audit"),
     ("Automation", "ci remote mcp schema completions"),
     ("Servers", "setup join nodes regions sites drain upgrade uninstall"),
-    ("Platform", "node control ca gossip held anycast"),
+    ("Platform", "platform node control ca gossip held anycast"),
     ("About", "help version"),
 ];
 

@@ -69,7 +69,7 @@ async fn test(global: &Global) -> Outcome {
     }
     Err(Failure::failed("the test message was not delivered")
         .details(failures)
-        .fix("repair the receiver, or correct `[control.alerts]` and restart control"))
+        .fix("repair the receiver, or correct its settings: `atoll help alerts` shows how"))
 }
 
 fn items(list: &Value) -> &[Value] {

@@ -2,6 +2,7 @@
 
 mod edges;
 pub(super) mod findings;
+pub(super) mod self_test;
 
 use super::chosen;
 use crate::api::doctor::HERE;
@@ -42,6 +43,13 @@ pub(super) async fn run(args: DoctorArgs, global: &Global) -> Outcome {
     tokio::select! {
         () = examination.run(&args, global) => {}
         () = progress => {}
+    }
+    if args.self_test && examination.exit.is_none() {
+        let context = chosen(global)?;
+        let regions = Api::new(&context)?.readiness().await?.regions;
+        for region in regions.keys() {
+            examination.own.push(self_test::run(&context, region, None).await?);
+        }
     }
     let mut all: Vec<Value> =
         examination.own.iter().map(|finding| json!(finding)).chain(examination.of_control).collect();

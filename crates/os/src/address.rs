@@ -9,13 +9,31 @@ static TRANSLATED: OnceLock<(IpAddr, IpAddr)> = OnceLock::new();
 /// The source address of the default route, IPv4 first. Sends no packet.
 #[must_use]
 pub fn of_default_route() -> Option<IpAddr> {
+    source_address(false).or_else(|| source_address(true))
+}
+
+/// The source address of the default route in the family of `ip`.
+#[must_use]
+pub fn of_same_family(ip: IpAddr) -> Option<IpAddr> {
+    source_address(ip.is_ipv6())
+}
+
+/// The second public address of a dual-stack machine whose first one is `public`.
+#[must_use]
+pub fn of_other_family(public: IpAddr) -> Option<IpAddr> {
+    source_address(public.is_ipv4()).filter(|other| !is_private(public) && !is_private(*other))
+}
+
+fn source_address(is_ipv6: bool) -> Option<IpAddr> {
     // Reserved for documentation, so no network has a route of its own to them.
-    let far = [IpAddr::from([203, 0, 113, 254]), IpAddr::from([0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1])];
-    far.into_iter().find_map(|ip| {
-        let socket = UdpSocket::bind((unspecified_like(ip), 0)).ok()?;
-        socket.connect((ip, 9)).ok()?;
-        Some(socket.local_addr().ok()?.ip())
-    })
+    let far = if is_ipv6 {
+        IpAddr::from([0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1])
+    } else {
+        IpAddr::from([203, 0, 113, 254])
+    };
+    let socket = UdpSocket::bind((unspecified_like(far), 0)).ok()?;
+    socket.connect((far, 9)).ok()?;
+    Some(socket.local_addr().ok()?.ip())
 }
 
 /// `0.0.0.0` or `::`, whichever is of the same family.

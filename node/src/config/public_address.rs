@@ -51,7 +51,8 @@ impl PublicAddress {
     pub(crate) fn detect(data_dir: &Path) -> Option<IpAddr> {
         let saved =
             std::fs::read_to_string(Self::file(data_dir)).ok().and_then(|text| text.trim().parse().ok());
-        choose(address::of_default_route(), saved)
+        // The other nodes may have only the family with which this one has joined.
+        choose(saved.map_or_else(address::of_default_route, address::of_same_family), saved)
     }
 
     /// The file that keeps what control has seen, for [`Self::Auto`].
@@ -79,6 +80,7 @@ pub(super) fn apply(config: &mut NodeConfig) -> Result<(), String> {
             .ok_or("`public_address` is \"auto\", but this machine has no default route: name its address")?,
     };
     config.public_ip = Some(public);
+    let addresses = config.client_addresses(public);
     let any = unspecified_like(public);
     let open = |key: &str, listen: &mut SocketAddr, usual_port| {
         if *listen == super::loopback() {
@@ -109,12 +111,24 @@ pub(super) fn apply(config: &mut NodeConfig) -> Result<(), String> {
         control.node_plane_listen = SocketAddr::new(any, NODE_PLANE_PORT);
     }
     if dns.advertise.is_empty() && anycast.addresses.is_empty() {
-        dns.advertise.push(public);
+        dns.advertise = addresses;
     }
     Ok(())
 }
 
 impl NodeConfig {
+    /// The addresses for DNS records: `public`, and that of the other family if the edge listens there too.
+    #[must_use]
+    pub fn client_addresses(&self, public: IpAddr) -> Vec<IpAddr> {
+        let serves = |ip: &IpAddr| {
+            let has = |listeners: &[SocketAddr]| {
+                listeners.iter().any(|listen| [*ip, unspecified_like(*ip)].contains(&listen.ip()))
+            };
+            has(&self.edge.https) && (self.dns.listen.is_empty() || has(&self.dns.listen))
+        };
+        [public].into_iter().chain(address::of_other_family(public).filter(serves)).collect()
+    }
+
     /// Where this machine reaches its own listeners of the mesh, if one address fits them all.
     pub(crate) fn local_ip(&self) -> Option<IpAddr> {
         let all = [self.gateway.listen.ip(), self.host.sidecar_listen].into_iter();

@@ -17,6 +17,7 @@ pub(crate) mod operating;
 mod rolling_restart;
 mod scale;
 pub(crate) mod second_machine;
-pub(crate) mod staging;
+pub(crate) mod settings;
+mod staging;
 mod static_stability;
 mod upgrade;

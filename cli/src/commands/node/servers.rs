@@ -2,7 +2,11 @@
 
 mod add;
 mod advice;
+mod apt;
+mod buildah;
 mod context;
+mod engine;
+mod etcd;
 mod install;
 mod join;
 mod node_file;

@@ -5,7 +5,7 @@ use super::shell::{Input, Shell};
 use super::verify;
 use crate::api::{Api, encode};
 use crate::args::{AddNodeArgs, Global};
-use crate::commands::api_to_change;
+use crate::commands::{api_to_change, chosen};
 use crate::failure::{Failure, Outcome};
 use crate::out::{self, Format};
 use atoll_api_types::decode;
@@ -52,7 +52,11 @@ pub(in crate::commands) async fn run(mut args: AddNodeArgs, global: &Global) -> 
         false => verify::platform(&api, &summary.node, summary.runs_etcd).await,
     };
     summary.print(global.output);
-    verified
+    verified?;
+    if summary.builds_images {
+        verify::self_test(&chosen(global)?, region.as_str(), None).await?;
+    }
+    Ok(())
 }
 
 fn place(args: &AddNodeArgs, nodes: &[NodeView]) -> Outcome<(SiteName, RegionName)> {

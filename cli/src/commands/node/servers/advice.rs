@@ -29,6 +29,10 @@ pub(super) struct Summary {
     pub data_dir: Option<String>,
     /// Whether it is a control node that takes part in the control nodes' own etcd, after `join`.
     pub runs_etcd: bool,
+    /// Whether its host has built and run a test image.
+    pub builds_images: bool,
+    /// The commands that open the ports in the server's own firewall, if that is ufw.
+    pub ufw_commands: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,18 +43,26 @@ pub(super) struct FirewallRule {
 
 impl Summary {
     pub(super) fn of(config: &NodeConfig, public: IpAddr, zone: &str) -> Self {
-        let (name, kind) = (&config.name, if public.is_ipv4() { "A" } else { "AAAA" });
+        let (name, addresses) = (&config.name, config.client_addresses(public));
+        let records = |owner: &str| {
+            Vec::from_iter(
+                addresses
+                    .iter()
+                    .map(|ip| format!("{owner}. {} {ip}", if ip.is_ipv4() { "A" } else { "AAAA" })),
+            )
+        };
         let mut dns_records = match () {
             () if config.dns.is_on() => {
-                vec![format!("{zone}. NS {name}.ns.{zone}."), format!("{name}.ns.{zone}. {kind} {public}")]
+                [vec![format!("{zone}. NS {name}.ns.{zone}.")], records(&format!("{name}.ns.{zone}"))]
+                    .concat()
             }
-            () if config.roles.has(Role::Edge) => vec![format!("*.{zone}. {kind} {public}")],
+            () if config.roles.has(Role::Edge) => records(&format!("*.{zone}")),
             () => Vec::new(),
         };
         let has_edge = config.roles.has(Role::Edge);
         let public_name =
             config.control.public_name.iter().filter(|name| has_edge && !name.ends_with(&format!(".{zone}")));
-        dns_records.extend(public_name.map(|name| format!("{name}. {kind} {public}")));
+        dns_records.extend(public_name.flat_map(|name| records(name)));
         let firewall = firewall(config);
         Self {
             node: name.to_string(),
@@ -73,6 +85,12 @@ impl Summary {
         if !atoll_os::IS_OPTIMIZED {
             self.warnings.push(format!("this build is not optimized: {}", atoll_doctor::UNOPTIMIZED_ADVICE));
         }
+    }
+
+    /// Names the commands for the ports that an active ufw has no rule for.
+    pub(super) fn check_ufw(&mut self) {
+        self.ufw_commands =
+            ufw_commands(&super::step::output(&["ufw", "status"]).unwrap_or_default(), &self.firewall);
     }
 
     /// Warns if the zone's wildcard does not lead to this edge yet.
@@ -116,6 +134,7 @@ impl Summary {
         section("DNS records:", self.dns_records.clone());
         let rule = |rule: &FirewallRule| format!("{} from {}", rule.ports.join(", "), rule.from);
         section("Firewall rules:", self.firewall.iter().map(rule).collect());
+        section("ufw is active on the server. Open these ports there:", self.ufw_commands.clone());
         section(
             "To add a server, run this on it within an hour (`atoll nodes add` has more options):",
             Vec::from_iter(self.join_command.clone()),
@@ -149,6 +168,8 @@ fn firewall(config: &NodeConfig) -> Vec<FirewallRule> {
             .map(|address| tcp(address.port())),
     );
     nodes.sort();
+    let mut seen = std::collections::BTreeSet::new();
+    clients.retain(|port| seen.insert(port.clone()));
     let rules = [
         ("anywhere".to_owned(), clients),
         ("users of the CLI, and other control nodes".to_owned(), users),
@@ -159,4 +180,38 @@ fn firewall(config: &NodeConfig) -> Vec<FirewallRule> {
         .filter(|(_, ports)| !ports.is_empty())
         .map(|(from, ports)| FirewallRule { from, ports })
         .collect()
+}
+
+fn ufw_commands(status: &str, rules: &[FirewallRule]) -> Vec<String> {
+    let allowed: Vec<&str> = status
+        .lines()
+        .filter(|line| line.contains(" ALLOW "))
+        .filter_map(|line| line.split(' ').next())
+        .collect();
+    let is_open = |port: &str| {
+        allowed
+            .iter()
+            .any(|rule| port.strip_prefix(rule).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')))
+    };
+    let ports = rules
+        .iter()
+        .flat_map(|rule| &rule.ports)
+        .filter(|port| status.starts_with("Status: active") && !is_open(port));
+    ports.map(|port| format!("ufw allow {port}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_ports_that_ufw_blocks_are_named() {
+        let rules = [FirewallRule {
+            from: String::new(),
+            ports: ["80/tcp", "443/udp", "7400/tcp"].map(String::from).into(),
+        }];
+        let status = "Status: active\n\nTo  Action  From\n80/tcp  ALLOW  Anywhere\n443  ALLOW  Anywhere\n740  ALLOW  Anywhere\n";
+        assert_eq!(ufw_commands(status, &rules), ["ufw allow 7400/tcp"]);
+        assert!(ufw_commands("Status: inactive\n", &rules).is_empty());
+    }
 }

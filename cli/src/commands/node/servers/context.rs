@@ -11,7 +11,7 @@ const NAME_BYTES_MAX: usize = 36;
 
 /// Adds a context that is named after the zone, and makes it the current one. It gets a token of its own, which can be
 /// revoked if this machine is lost.
-pub(super) async fn add(zone: &str, api: String, admin_token: &str, ca: String) -> Outcome<Api> {
+pub(super) async fn add(zone: &str, api: String, admin_token: &str, ca: String) -> Outcome<SelectedContext> {
     let admin = Context { api, token: Some(admin_token.trim().to_owned()), ca: Some(ca) };
     let file = ContextsFile::of_user()?;
     let mut known = file.read()?.contexts;
@@ -35,7 +35,7 @@ pub(super) async fn add(zone: &str, api: String, admin_token: &str, ca: String) 
         Ok(())
     })?;
     out::note(&format!("the current context is {}", selected.name));
-    Api::new(&selected)
+    Ok(selected)
 }
 
 async fn create_token(api: &Api) -> Outcome<String> {

@@ -13,10 +13,8 @@ const STOPPED_WITHIN: Duration = Duration::from_secs(120);
 pub(super) const UNIT: &str = "atoll-node";
 pub(super) const CONFIG_FOLDER: &str = "/etc/atoll";
 pub(super) const DATA_DIR: &str = "/var/lib/atoll/node";
-pub(super) const BACKUP_FOLDER: &str = "/var/backups/atoll";
+pub(super) const BACKUP_FOLDER: &str = atoll_control::SETUP_BACKUP_FOLDER;
 pub(super) const PROGRAMS: [&str; 2] = ["/usr/bin/atoll", "/usr/bin/atoll-sidecar"];
-/// Says that etcd's own unit was masked for Atoll.
-pub(super) const ETCD_MASKED: &str = "/etc/atoll/etcd-unit-masked";
 /// The unit comes first.
 pub(super) const FILES: [(&str, &str); 4] = [
     (
@@ -39,6 +37,8 @@ pub(super) fn check_machine(command: &str, is_dry_run: bool) -> Outcome {
     if !rustix::process::geteuid().is_root() && !is_dry_run {
         return Err(Failure::usage(format!("`atoll {command}` needs root")).fix("run it with sudo"));
     }
+    // Builds and apps run as other users, who must be able to enter the folders of programs.
+    rustix::process::umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
     Ok(())
 }
 
@@ -93,32 +93,15 @@ pub(super) fn install(config: &NodeConfig, is_set_up: bool, journal: &mut Journa
     Ok(())
 }
 
-/// Installs etcd, unless there is one. Returns why control can't use it.
-pub(super) async fn install_etcd(journal: &mut Journal) -> Outcome<Option<String>> {
-    let is_missing =
-        matches!(atoll_control::check_etcd().await, Err(atoll_control::EtcdProgramError::Missing(_)));
-    if is_missing && Path::new("/usr/bin/apt-get").exists() {
-        journal.take([
-            // The package would start an etcd of its own, which anybody on the machine could use.
-            Step::write(ETCD_MASKED, "", 0o644),
-            Step::run("systemctl mask etcd.service"),
-            Step::attempt("apt-get -qq -o Acquire::Retries=0 -o Acquire::http::Timeout=20 update"),
-            Step::attempt(
-                "apt-get -qq -o DPkg::Lock::Timeout=120 install -y --no-install-recommends etcd-server",
-            ),
-        ])?;
-        if journal.is_dry_run {
-            return Ok(None);
-        }
-    }
-    Ok(atoll_control::check_etcd().await.err().map(|error| error.to_string()))
-}
-
 /// Starts the node, or restarts it if its configuration `has_changed`.
 pub(super) fn start(has_changed: bool, journal: &mut Journal) -> Outcome {
     if output(&["systemctl", "is-enabled", UNIT]).is_err() {
         journal
             .take([Step::run("systemctl daemon-reload"), Step::run(&format!("systemctl enable {UNIT}"))])?;
+    }
+    // Packages and their links are not synced, and would be missing after a power cut.
+    if !journal.is_dry_run && !journal.steps.is_empty() {
+        output(&["sync", "--file-system", "/etc", "/usr", "/var"])?;
     }
     if is_active() && !has_changed {
         return Ok(());

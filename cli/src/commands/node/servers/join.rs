@@ -4,7 +4,7 @@ use super::advice::Summary;
 use super::install::{self, CONFIG_FOLDER, UNIT};
 use super::node_file::{NodeFile, NodeIdentity};
 use super::step::{Journal, Step};
-use super::verify;
+use super::{engine, etcd, verify};
 use crate::args::{Global, JoinArgs, MachineArgs};
 use crate::failure::{self, Failure, Outcome};
 use crate::out;
@@ -12,7 +12,7 @@ use atoll_control::{Reflection, SETTINGS_FILE, SharedSettings};
 use atoll_model::{NameError, Role};
 use atoll_node::config::{NodeConfig, PublicAddress};
 use atoll_node::enroll::{self, AddressedToken, EnrollError, Grant, JoinToken, Standing};
-use atoll_process::address::{is_private, of_default_route};
+use atoll_process::address::{is_private, of_same_family};
 use atoll_process::clock::unix_ms;
 use atoll_process::text;
 use std::net::IpAddr;
@@ -44,7 +44,7 @@ pub(in crate::commands) async fn run(args: JoinArgs, global: &Global) -> Outcome
         .await
         .map_err(refused)?;
     let node = identity(&grant, &args.machine, existing.as_ref(), standing)?;
-    let public = args.machine.public_address.unwrap_or_else(|| public_address(&reflection));
+    let public = public_address(args.machine.public_address, reflection.address.to_canonical())?;
     file.set_node(&node, &args.machine, public);
     if standing != Standing::Member {
         set_platform(&mut file, &token, &grant, &node, public);
@@ -52,14 +52,22 @@ pub(in crate::commands) async fn run(args: JoinArgs, global: &Global) -> Outcome
     let mut config = file.config()?;
     file.confirm(&args.machine)?;
     install::check_ports(&config)?;
+    let runs_etcd = node.roles.has(Role::Control) && !grant.external_etcd;
+    if runs_etcd && standing != Standing::Member {
+        etcd::check_version(&grant.etcd_version, &journal).await?;
+    }
+    let has_containers = engine::is_wanted(&config, &args.machine);
+    if has_containers {
+        engine::check(&journal)?;
+    }
 
     out::note(&format!("joining as {node} at {public}"));
     install::install(&config, existing.is_some(), &mut journal)?;
-    let runs_etcd = node.roles.has(Role::Control) && !grant.external_etcd;
-    if runs_etcd && let Some(why) = install::install_etcd(&mut journal).await? {
+    if runs_etcd && let Some(why) = etcd::install(&mut journal).await? {
         return Err(Failure::failed(format!("this server can't be a control node yet: {why}"))
             .fix("install the etcd that is named above and join again, or join without the role control"));
     }
+    let engine_warning = if has_containers { engine::install(&config, &mut journal).await? } else { None };
     journal.take([Step::write(PublicAddress::file(&config.data_dir), format!("{public}\n"), 0o600)])?;
     let mut has_changed = file.save(&mut journal)?;
     if standing != Standing::Member {
@@ -68,14 +76,21 @@ pub(in crate::commands) async fn run(args: JoinArgs, global: &Global) -> Outcome
     has_changed |= take_settings(&mut file, &config, &mut journal)?;
     config = file.config()?;
     journal.take([Step::Remove(TOKEN_FILE.into())])?;
+    has_changed |= has_containers && verify::needs_new_probe(&config).await;
     install::start(has_changed, &mut journal)?;
 
     let mut summary = Summary::of(&config, public, &grant.zone);
     summary.check_dns(&config, &grant.zone).await;
     summary.check_build();
+    summary.check_ufw();
+    summary.warnings.extend(engine_warning);
     (summary.dry_run, summary.steps, summary.runs_etcd) = (journal.is_dry_run, journal.steps, runs_etcd);
     if !summary.dry_run {
         check(&config, &token).await.inspect_err(|_| summary.print_to_stderr())?;
+        if has_containers {
+            summary.builds_images =
+                verify::images(&config).await.inspect_err(|_| summary.print_to_stderr())?;
+        }
         out::note(&format!("{} has joined", node.name));
     }
     summary.print(global.output);
@@ -101,6 +116,10 @@ fn token(argument: &str) -> Outcome<AddressedToken> {
 
 fn refused(error: EnrollError) -> Failure {
     let fix = match &error {
+        EnrollError::Unreachable(_, cause) if cause.kind() == std::io::ErrorKind::NetworkUnreachable => {
+            "this server has no route there: all nodes need an address of control's family, IPv4 or IPv6"
+                .to_owned()
+        }
         EnrollError::Unreachable(..) => {
             "allow that TCP port for this server, in control's firewall and the provider's".to_owned()
         }
@@ -136,10 +155,18 @@ fn check_clock(reflection: &Reflection) -> Outcome {
     }
 }
 
-/// Behind NAT, the address that control sees.
-fn public_address(reflection: &Reflection) -> IpAddr {
-    let routed = of_default_route().filter(|ip| !is_private(*ip) || is_private(reflection.address));
-    routed.unwrap_or(reflection.address)
+/// The address in the family that has reached control; behind NAT, the one that control has `seen`.
+fn public_address(named: Option<IpAddr>, seen: IpAddr) -> Outcome<IpAddr> {
+    if let Some(named) = named.filter(|named| named.is_ipv4() != seen.is_ipv4()) {
+        let family = if seen.is_ipv4() { "IPv4" } else { "IPv6" };
+        return Err(Failure::usage(format!(
+            "the nodes of this platform reach each other by {family}, so not at {named}"
+        ))
+        .fix("leave --public-address out; a dual-stack server serves clients on both families anyway"));
+    }
+    Ok(named
+        .or_else(|| of_same_family(seen).filter(|ip| !is_private(*ip) || is_private(seen)))
+        .unwrap_or(seen))
 }
 
 fn identity(
@@ -212,6 +239,8 @@ fn take_settings(file: &mut NodeFile, config: &NodeConfig, journal: &mut Journal
         .map_err(|error| Failure::failed(format!("{} is damaged: {error}", path.display())))?;
     let folder = Path::new(CONFIG_FOLDER).join("control");
     let (keys, files) = settings.placed_in(&folder);
+    // Merged with those of an earlier membership, they could contradict each other.
+    file.remove_keys("control", SharedSettings::covers);
     file.set_all("control", &keys);
     file.config().map_err(|failure| failure.fix("join with the version of Atoll that the leader runs"))?;
     journal.take(files.into_iter().map(|(name, text)| Step::write(folder.join(name), text, 0o600)))?;

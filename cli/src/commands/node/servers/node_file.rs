@@ -8,7 +8,7 @@ use crate::failure::{self, Failure, Outcome};
 use crate::out;
 use atoll_model::{NodeName, RegionName, Role, Roles, SiteName};
 use atoll_node::config::NodeConfig;
-use atoll_process::address::{of_default_route, unspecified_like};
+use atoll_process::address::{of_other_family, of_same_family, unspecified_like};
 use atoll_process::text::{self, chain};
 use serde_json::Value as Json;
 use std::io::{ErrorKind, IsTerminal};
@@ -169,27 +169,71 @@ impl NodeFile {
         }
         let any = |port| SocketAddr::new(unspecified_like(public), port).to_string();
         let is_new = |role| node.roles.has(role) && !known.has(role);
-        if is_new(Role::Edge) {
-            self.update("edge.http", Value::from_iter([any(80)]));
-            self.update("edge.https", Value::from_iter([any(443)]));
+        for (key, port) in [("edge.http", 80), ("edge.https", 443)] {
+            if is_new(Role::Edge) {
+                self.update(key, Value::from_iter([any(port)]));
+            }
+            self.listen_on_both_families(key, port, public);
         }
         if is_new(Role::Host) {
             self.update("host.network", "isolated");
         }
-        if is_new(Role::Control) {
+        let api = self.get("control.api_listen").and_then(Item::as_str);
+        if is_new(Role::Control) || public.is_ipv6() && api == Some(&format!("0.0.0.0:{API_PORT}")) {
             self.update("control.api_listen", any(API_PORT));
+        }
+    }
+
+    /// Adds the missing family to a list that has only the wildcard that this command writes.
+    fn listen_on_both_families(&mut self, key: &str, port: u16, public: IpAddr) {
+        let only = self.get(key).and_then(Item::as_array).filter(|list| list.len() == 1);
+        let only = only.and_then(|list| list.get(0)?.as_str()?.parse::<SocketAddr>().ok());
+        let Some(only) = only.filter(|listen| listen.ip().is_unspecified() && listen.port() == port) else {
+            return;
+        };
+        if let Some(ip) =
+            [public].into_iter().chain(of_other_family(public)).find(|ip| ip.is_ipv4() != only.is_ipv4())
+        {
+            self.update(
+                key,
+                Value::from_iter(
+                    [only, SocketAddr::new(unspecified_like(ip), port)].map(|listen| listen.to_string()),
+                ),
+            );
+        }
+    }
+
+    /// Removes the keys of a table for which `is_removed` holds.
+    pub(super) fn remove_keys(&mut self, table: &str, is_removed: impl Fn(&str) -> bool) {
+        if let Some(table) = self.document.get_mut(table).and_then(Item::as_table_like_mut) {
+            for key in Vec::from_iter(table.iter().map(|(key, _)| key.to_owned()))
+                .iter()
+                .filter(|key| is_removed(key))
+            {
+                table.remove(key);
+            }
         }
     }
 
     /// Makes the node a name server of the zone.
     pub(super) fn set_dns(&mut self, zone: &str, public: IpAddr) {
         if self.get("dns.listen").is_none() {
-            // systemd-resolved has the port on loopback.
-            let any = unspecified_like(public);
-            let ip =
-                if TcpListener::bind((any, 53)).is_ok() { any } else { of_default_route().unwrap_or(any) };
-            self.set("dns.listen", Value::from_iter([SocketAddr::new(ip, 53).to_string()]));
+            let listen = |ip| {
+                // systemd-resolved has the port on loopback.
+                let any = unspecified_like(ip);
+                let ip = if TcpListener::bind((any, 53)).is_ok() {
+                    any
+                } else {
+                    of_same_family(ip).unwrap_or(any)
+                };
+                SocketAddr::new(ip, 53).to_string()
+            };
+            self.set(
+                "dns.listen",
+                Value::from_iter([public].into_iter().chain(of_other_family(public)).map(listen)),
+            );
         }
+        self.listen_on_both_families("dns.listen", 53, public);
         self.set("dns.zone", zone);
     }
 
@@ -261,6 +305,7 @@ mod tests {
             name: None,
             public_address: "192.0.2.1".parse().ok(),
             labels: vec![],
+            no_containers: false,
             dry_run: false,
             overwrite: false,
         }

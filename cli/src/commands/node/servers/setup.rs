@@ -5,7 +5,7 @@ use super::install::{self, BACKUP_FOLDER, CONFIG_FOLDER};
 use super::node_file::{NodeFile, NodeIdentity};
 use super::shell::{Input, Shell};
 use super::step::{Journal, Step};
-use super::{add, context, verify};
+use super::{add, context, engine, etcd, verify};
 use crate::args::{Global, SetupArgs};
 use crate::commands::support::agreed;
 use crate::failure::{self, Exit, Failure, Outcome};
@@ -99,25 +99,33 @@ async fn here(args: &SetupArgs) -> Outcome<Summary> {
     let config = file.config()?;
     file.confirm(&args.machine)?;
     install::check_ports(&config)?;
+    let has_containers = engine::is_wanted(&config, &args.machine);
+    if has_containers {
+        engine::check(&journal)?;
+    }
 
     out::note(&format!("setting up {node} at {public}"));
     install::install(&config, existing.is_some(), &mut journal)?;
-    let no_etcd = install::install_etcd(&mut journal).await?;
+    let no_etcd = etcd::install(&mut journal).await?;
+    let engine_warning = if has_containers { engine::install(&config, &mut journal).await? } else { None };
     journal.take(files.into_iter().chain([Step::write(
         PublicAddress::file(&config.data_dir),
         format!("{public}\n"),
         0o600,
     )]))?;
-    let has_changed = file.save(&mut journal)?;
+    let has_changed = file.save(&mut journal)? || has_containers && verify::needs_new_probe(&config).await;
     install::start(has_changed, &mut journal)?;
 
     let mut summary = Summary::of(&config, public, &args.zone);
     summary.warnings.extend(no_etcd.map(|why| format!("a second control node can't join yet: {why}")));
     summary.check_dns(&config, &args.zone).await;
     summary.check_build();
+    summary.check_ufw();
+    summary.warnings.extend(engine_warning);
     (summary.dry_run, summary.steps) = (journal.is_dry_run, journal.steps);
     if !summary.dry_run {
-        summary.join_command = Some(finish(&config, &args.zone).await?);
+        let finished = finish(&config, &args.zone, has_containers, &mut summary).await;
+        finished.inspect_err(|_| summary.print_to_stderr())?;
         out::note(&format!(
             "the platform runs; `atoll launch` in an app's folder serves it at https://APP.{}",
             args.zone
@@ -128,9 +136,11 @@ async fn here(args: &SetupArgs) -> Outcome<Summary> {
     Ok(summary)
 }
 
-/// Checks the running platform, and returns the command for the next server.
-async fn finish(config: &NodeConfig, zone: &str) -> Outcome<String> {
+/// Checks the running platform, and adds the command for the next server to the summary.
+async fn finish(config: &NodeConfig, zone: &str, has_containers: bool, summary: &mut Summary) -> Outcome {
     verify::ready(config).await?;
+    // A failure is reported once the context exists, with which `atoll doctor` works.
+    let images = if has_containers { verify::images(config).await } else { Ok(false) };
     let [token, ca] =
         [atoll_control::ADMIN_TOKEN_FILE, "identity/roots.pem"].map(|file| read(&config.data_dir.join(file)));
     let listen = config.control.api_listen;
@@ -139,10 +149,18 @@ async fn finish(config: &NodeConfig, zone: &str) -> Outcome<String> {
         ip if ip.is_unspecified() => format!("https://localhost:{}", listen.port()),
         ip => format!("{}://{listen}", if ip.is_loopback() { "http" } else { "https" }),
     };
-    let api = context::add(zone, address, &token?, ca?).await?;
+    let context = context::add(zone, address, &token?, ca?).await?;
+    let api = crate::api::Api::new(&context)?;
+    summary.builds_images = images?;
     verify::platform(&api, config.name.as_str(), false).await?;
+    if summary.builds_images {
+        let own_edge = config.edge.http.first().copied().filter(|_| config.roles.has(Role::Edge));
+        verify::self_test(&context, config.region.as_str(), own_edge).await?;
+    }
     let roles = [Role::Edge, Role::Gateway, Role::Host];
-    Ok(format!("atoll join {}", add::create_token(&api, &roles, &config.site, &config.region).await?.1))
+    let (_, token) = add::create_token(&api, &roles, &config.site, &config.region).await?;
+    summary.join_command = Some(format!("atoll join {token}"));
+    Ok(())
 }
 
 fn read(path: &Path) -> Outcome<String> {

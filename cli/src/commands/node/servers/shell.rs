@@ -204,7 +204,7 @@ impl Shell {
             )?;
             match ended.status.code() {
                 Some(0) => Ok(String::from_utf8_lossy(&ended.stdout).into_owned()),
-                Some(1) => Err(Failure::silent(Exit::Failed)),
+                Some(1 | 3..=7) => Err(Failure::silent(Exit::Failed)),
                 Some(2) => Err(Failure::silent(Exit::Usage)),
                 _ => Err(Failure::failed(format!(
                     "atoll does not run on {} ({})",
@@ -257,10 +257,14 @@ impl MachineArgs {
         words.extend(self.public_address.map(|ip| format!("--public-address={ip}")));
         words.extend(self.labels.iter().map(|(name, value)| format!("--label={name}={value}")));
         words.extend(
-            [(self.dry_run, "--dry-run"), (self.overwrite, "--overwrite")]
-                .iter()
-                .filter(|(is_set, _)| *is_set)
-                .map(|(_, word)| (*word).to_owned()),
+            [
+                (self.dry_run, "--dry-run"),
+                (self.overwrite, "--overwrite"),
+                (self.no_containers, "--no-containers"),
+            ]
+            .iter()
+            .filter(|(is_set, _)| *is_set)
+            .map(|(_, word)| (*word).to_owned()),
         );
         words
     }

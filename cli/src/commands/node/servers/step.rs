@@ -119,7 +119,11 @@ impl Journal {
 pub(super) fn output(command: &[impl AsRef<str>]) -> Outcome<String> {
     let words: Vec<&str> = command.iter().map(AsRef::as_ref).collect();
     let mut program = Command::new(words[0]);
-    program.args(&words[1..]).env("DEBIAN_FRONTEND", "noninteractive").stdin(Stdio::null());
+    program
+        .args(&words[1..])
+        .env("DEBIAN_FRONTEND", "noninteractive")
+        .env("LC_ALL", "C")
+        .stdin(Stdio::null());
     let ended = program.output().map_err(|error| failure::io(format!("cannot run {}", words[0]), &error))?;
     if ended.status.success() {
         return Ok(String::from_utf8_lossy(&ended.stdout).into_owned());

@@ -1,6 +1,6 @@
 //! `atoll uninstall`
 
-use super::install::{self, CONFIG_FOLDER, ETCD_MASKED, FILES, PROGRAMS, UNIT};
+use super::install::{self, CONFIG_FOLDER, FILES, PROGRAMS, UNIT};
 use super::node_file::{self, KEPT_FOLDER, NodeFile};
 use super::step::{Journal, Step, output};
 use crate::args::{Global, UninstallArgs};
@@ -26,7 +26,7 @@ pub(in crate::commands) fn run(args: &UninstallArgs, global: &Global) -> Outcome
         confirm(args, &config)?;
         stop(&mut file, &config, &mut journal)?;
     }
-    if Path::new(ETCD_MASKED).exists() {
+    if Path::new(super::etcd::MASKED).exists() {
         out::note(
             "note: the package etcd-server stays, with its unit masked; `apt-get purge etcd-server` removes it",
         );
@@ -37,7 +37,15 @@ pub(in crate::commands) fn run(args: &UninstallArgs, global: &Global) -> Outcome
             Step::run(&format!("cp -aT {CONFIG_FOLDER} {KEPT_FOLDER}")),
         ])?;
     }
-    journal.take([CONFIG_FOLDER, "/var/lib/atoll-upgrade"].map(|path| Step::Remove(path.into())))?;
+    if Path::new(super::engine::CONFIG_FILE).exists() {
+        out::note(
+            "note: podman stays, with its images; `podman system reset` and `apt-get purge podman` remove them",
+        );
+    }
+    journal.take(
+        [CONFIG_FOLDER, "/var/lib/atoll-upgrade", "/usr/lib/atoll", super::engine::CONFIG_FILE]
+            .map(|path| Step::Remove(path.into())),
+    )?;
     if install::is_packaged() {
         journal.take([Step::run("dpkg --purge atoll")])?;
     }

@@ -2,14 +2,17 @@
 
 use super::install::not_running;
 use crate::api::Api;
-use crate::commands::doctor::findings;
+use crate::commands::doctor::{findings, self_test};
+use crate::contexts::SelectedContext;
 use crate::failure::{Failure, Outcome};
 use crate::out;
 use atoll_api_types::nodes::NodeView;
+use atoll_host::{ImageSupport, ProbeResult};
 use atoll_http_client::{Client, Limits};
 use atoll_node::config::NodeConfig;
 use bytes::Bytes;
 use serde_json::Value;
+use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -19,6 +22,8 @@ const GOSSIP_WITHIN: Duration = Duration::from_secs(20);
 const MEMBER_WITHIN: Duration = Duration::from_secs(90);
 /// Tunnels to a new node take a moment.
 const DOCTOR_WITHIN: Duration = Duration::from_secs(15);
+/// Longer than the host gives its probe.
+const PROBE_WITHIN: Duration = Duration::from_secs(400);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 const PAGE_LIMITS: Limits = Limits { timeout: Duration::from_secs(5), body_bytes_max: 4 * 1024 * 1024 };
 
@@ -83,6 +88,59 @@ pub(super) async fn gossip(config: &NodeConfig) -> Outcome {
         Failure::failed(format!("the node has joined, but gets no answer to gossip from {seeds}"))
             .fix(format!("allow UDP port {} between all nodes, in their firewalls and the providers'; then run this command again", config.gossip.listen.port()))
     })
+}
+
+/// The results of the host's probe; `None` if the node is of an earlier version.
+async fn image_support(config: &NodeConfig) -> Result<Option<ImageSupport>, String> {
+    let page: Value = serde_json::from_str(&admin_page(config, "/state").await?).unwrap_or_default();
+    Ok(serde_json::from_value(page["host"]["images"].clone()).ok())
+}
+
+/// Whether a running host has not passed its probe. A restart repeats that at once.
+pub(super) async fn needs_new_probe(config: &NodeConfig) -> bool {
+    let support = image_support(config).await.ok().flatten();
+    support
+        .is_some_and(|support| support.builds.error().is_some() || support.containers != ProbeResult::Passed)
+}
+
+/// Waits until this machine's host has built and run its test image. Returns whether it builds images.
+pub(super) async fn images(config: &NodeConfig) -> Outcome<bool> {
+    out::note("trying the builder and the container engine…");
+    let ended = async || match image_support(config).await? {
+        Some(support) if support.is_pending() => Err("the host's probe does not end".to_owned()),
+        support => Ok(support),
+    };
+    let support = until(PROBE_WITHIN, ended).await.map_err(|why| not_running(&why))?.ok_or_else(|| {
+        Failure::failed("the node runs an earlier version, which can't build images in its unit")
+            .fix("run `atoll upgrade`, and then this command again")
+    })?;
+    let (what, cause) = match (support.builds, support.containers) {
+        (ProbeResult::Failed(cause), _) => ("build images", cause),
+        (_, ProbeResult::Failed(cause)) => ("run containers", cause),
+        (_, ProbeResult::Absent) => {
+            ("run containers", "the engine's socket does not exist: check `host.engine`".to_owned())
+        }
+        (ProbeResult::Passed, _) => return Ok(true),
+        _ => {
+            out::note(
+                "note: no self-test, because this host builds no images; that takes podman, `host.builds.enabled` and private networks",
+            );
+            return Ok(false);
+        }
+    };
+    Err(Failure::failed(format!("the node runs, but can't {what}"))
+        .details([out::harmless(&cause)])
+        .fix(format!("remove the cause, and run this command again; {}", super::engine::DECLINE)))
+}
+
+/// Runs the self-test in a region, and prints its result.
+pub(super) async fn self_test(context: &SelectedContext, region: &str, edge: Option<SocketAddr>) -> Outcome {
+    let finding = self_test::run(context, region, edge).await?;
+    findings::note(&serde_json::json!(finding));
+    match finding.severity {
+        atoll_doctor::Severity::Error => Err(Failure::failed("the node runs, but the self-test has failed")),
+        _ => Ok(()),
+    }
 }
 
 /// Why a node does not count as healthy.

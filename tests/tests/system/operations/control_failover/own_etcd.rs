@@ -91,8 +91,24 @@ fn the_store_moves_to_etcd_and_outlives_its_first_node() {
     platform.start_node("spare");
     platform.wait_for_node(one, "spare");
 
+    // These nodes have no supervisor, so it is the next leader that applies a setting.
+    let stored = platform.try_atoll(one, &["platform", "set", "alerts.webhook=http://127.0.0.1:9/"]);
+    assert!(
+        !stored.status.success() && String::from_utf8_lossy(&stored.stderr).contains("stored, but"),
+        "{stored:?}"
+    );
+    let revoked = std::fs::read_to_string(platform.path("one/admin-token")).unwrap();
+    let tokens: Value =
+        serde_json::from_str(&platform.atoll(one, &["tokens", "api", "list", "-o", "json"])).unwrap();
+    platform.atoll(one, &["tokens", "api", "revoke", tokens[0]["id"].as_str().unwrap()]);
+
     processes::kill(first);
     platform.next_change(two, "after-loss");
+    assert!(platform.atoll(two, &["alerts", "-o", "json"]).contains("\"webhook\""));
+    let current = std::fs::read_to_string(platform.path("one/admin-token")).unwrap();
+    std::fs::write(platform.path("one/admin-token"), revoked).unwrap();
+    assert_eq!(platform.try_atoll(two, &["nodes"]).status.code(), Some(7));
+    std::fs::write(platform.path("one/admin-token"), current).unwrap();
     orgs.push("after-loss".to_owned());
     platform.has_orgs(three, &orgs);
     platform.wait_for_node(two, "spare");

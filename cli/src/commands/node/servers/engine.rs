@@ -1,0 +1,98 @@
+//! Gives a host a container engine and an image builder.
+
+use super::step::{Journal, Step, output};
+use super::{apt, buildah};
+use crate::args::MachineArgs;
+use crate::failure::{Failure, Outcome};
+use atoll_model::Role;
+use atoll_node::config::NodeConfig;
+use std::path::Path;
+
+pub(super) const CONFIG_FILE: &str = "/etc/containers/containers.conf.d/50-atoll.conf";
+const CONFIG: &str = "# With crun and AppArmor, the processes of a container can't signal each other.\n[engine]\nruntime = \"runc\"\n";
+const PODMAN_MAJOR_MIN: u32 = 4;
+pub(super) const DECLINE: &str = "for a server without containers and image builds, add --no-containers";
+/// Each program with its package. One that exists is kept, since Docker and the initramfs bring their own.
+const PROGRAMS: [(&str, &str); 5] = [
+    ("podman", "podman"),
+    ("runc", "runc"),
+    ("catatonit", "catatonit"),
+    // For the self-test, and for the units of builds.
+    ("busybox", "busybox"),
+    ("dbus-send", "dbus"),
+];
+
+pub(super) fn is_wanted(config: &NodeConfig, args: &MachineArgs) -> bool {
+    config.roles.has(Role::Host) && !args.no_containers
+}
+
+/// Refuses a system without a podman that is recent enough.
+pub(super) fn check(journal: &Journal) -> Outcome {
+    let installed = output(&["podman", "--version"])
+        .ok()
+        .and_then(|text| text.split([' ', '.']).find_map(|word| word.parse().ok()));
+    let (what, remedy) = match installed.or_else(|| Some(apt::candidate("podman", journal)?.0)) {
+        Some(PODMAN_MAJOR_MIN..) => return Ok(()),
+        // A dry run has not fetched apt's lists.
+        None if journal.is_dry_run && apt::exists() => return Ok(()),
+        Some(major) => (
+            format!("this system has podman {major}, and Atoll needs {PODMAN_MAJOR_MIN} or later"),
+            "use Debian 12, Ubuntu 24.04, or a later one",
+        ),
+        None if apt::exists() => {
+            ("apt finds no package podman".to_owned(), "check this server's network and apt's sources")
+        }
+        None => (
+            "this system has neither podman nor apt".to_owned(),
+            "install podman, runc, catatonit and busybox",
+        ),
+    };
+    Err(Failure::failed(format!("{what}; nothing was changed"))
+        .fix(format!("{remedy}, and run this command again; {DECLINE}")))
+}
+
+/// Installs what is missing. Returns a warning if builds have to do with podman's own builder.
+pub(super) async fn install(config: &NodeConfig, journal: &mut Journal) -> Outcome<Option<String>> {
+    // Podman's socket would take precedence, and the node would lose sight of its containers in Docker.
+    let has_instances =
+        config.data_dir.join("instances").read_dir().is_ok_and(|mut found| found.next().is_some());
+    let keeps_engine = config.host.has_engine()
+        && has_instances
+        && output(&["systemctl", "is-active", "podman.socket"]).is_err();
+    if keeps_engine {
+        return Ok(Some("this host keeps the container engine that its instances use, so podman and the builder were not installed".to_owned()));
+    }
+    if apt::exists() {
+        let missing =
+            PROGRAMS.iter().filter(|(program, _)| !has_program(program)).map(|(_, package)| *package);
+        let mut packages: Vec<&str> = missing.collect();
+        // Buildah needs it.
+        packages
+            .extend(output(&["dpkg-query", "--status", "libsqlite3-0"]).is_err().then_some("libsqlite3-0"));
+        apt::install(&packages, journal).map_err(|failure| {
+            failure.fix(format!("remove the cause, and run this command again; {DECLINE}"))
+        })?;
+    }
+    if !Path::new(CONFIG_FILE).exists() && (journal.is_dry_run || has_program("runc")) {
+        journal.take([Step::write(CONFIG_FILE, CONFIG, 0o644)])?;
+    }
+    let builder = buildah::install(journal).await;
+    if ["is-enabled", "is-active"]
+        .iter()
+        .any(|question| output(&["systemctl", question, "podman.socket"]).is_err())
+    {
+        journal.take([Step::run("systemctl enable --now podman.socket")])?;
+    }
+    Ok(builder.err().map(|failure| {
+        format!(
+            "some Dockerfiles won't build here, because no current builder was installed: {}",
+            failure.what
+        )
+    }))
+}
+
+fn has_program(name: &str) -> bool {
+    ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/usr/libexec/podman"]
+        .iter()
+        .any(|folder| Path::new(folder).join(name).exists())
+}

@@ -1,0 +1,46 @@
+"""A server with its own kernel: Debian 13 in QEMU, with cgroup v2 and AppArmor."""
+
+import shlex
+import signal
+
+import rig
+from lab import debian, processes
+from lab.machines import Machine
+
+PACKAGES = (*debian.SERVER, "apparmor", "udev", "linux-image-cloud-amd64")
+
+
+class Guest:
+    def __init__(self, address):
+        self.address, self.base = address, debian.root(13, PACKAGES)
+        self.machine = Machine(rig.ns("guest"), rig.WORK / "qemu/guest")
+        gateway = address.rsplit(".", 1)[0] + ".1"
+        files = {
+            "etc/systemd/network/all.network": f"[Match]\nName=en*\n[Network]\nAddress={address}/24\nGateway={gateway}\n",
+            "etc/systemd/system/multi-user.target.d/network.conf": "[Unit]\nWants=systemd-networkd.service\n",
+            "etc/apt/sources.list": "deb [trusted=yes] file:/mirror ./\n",
+        }
+        self.machine.create(self.base, {**rig.first_files(self.base), **files})
+        mirror = debian.repository(self.base, rig.SETUP_PACKAGES)
+        processes.run(*self.machine.with_disk('cp -r "$1" mount/mirror', str(mirror)), cwd=self.machine.folder)
+        self.machine.wait_for_release()
+        rig.on("router", f"ip tuntap add to-guest mode tap && ip addr add {gateway}/24 dev to-guest && ip link set to-guest up")
+
+    def boot(self):
+        # Emulated, because nested KVM may hang. The kernel then panics with two processors.
+        command = """qemu-system-x86_64 -accel tcg,tb-size=2048 -smp 1 -m 3072 -nodefaults -display none -serial stdio
+            -device nvme,drive=disk,serial=1 -device virtio-rng-pci
+            -netdev tap,id=net,ifname=to-guest,script=no,downscript=no -device virtio-net-pci,netdev=net,romfile=""".split()
+        command += ["-drive", f"id=disk,if=none,format=raw,file={self.machine.disk}", "-kernel", str(self.base / "vmlinuz")]
+        command += ["-append", "root=/dev/nvme0n1 rootwait rw rootflags=noinit_itable console=ttyS0 quiet mitigations=off"]
+        process = rig.background("guest", "router", command)
+        probe = f"ssh -o ConnectTimeout=20 {self.address} true"
+        process.wait_until("the guest boots", lambda: rig.run("laptop", probe).returncode == 0, 600, 2)
+
+    def run(self, script):
+        return rig.on("laptop", f"ssh {self.address} {shlex.quote(script)}")
+
+    def cut_power(self):
+        rig.pid_file("guest").signal(signal.SIGKILL)
+        rig.wait_until("QEMU has released its link", 60, lambda: "NO-CARRIER" in rig.on("router", "ip link show to-guest"))
+        self.boot()
