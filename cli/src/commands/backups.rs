@@ -121,13 +121,17 @@ async fn restore(id: &str, global: &Global) -> Outcome {
     let restored = wait(&api, &app, &set, async |volumes| match volumes.state.as_str() {
         "restoring" if volumes.backup_failure.is_empty() => None,
         "restoring" => Some(Err(volumes.backup_failure.clone())),
+        "replaced" => {
+            Some(Err("an attempt has failed, so the restored volumes were not attached".to_owned()))
+        }
         // The service's next instance gets them.
         "free" if runs => None,
         _ => Some(Ok(())),
     });
     restored.await.map_err(|failure| {
         let set = out::harmless(&set);
-        failure.fix(format!("control tries again; `atoll volumes remove {set}` gives it up"))
+        failure.fix(format!("the service keeps its present data. Control tries again, and once `atoll volumes` shows `replaced`, \
+             `atoll volumes use {set}` attaches the restored data; `atoll volumes remove {set}` gives it up"))
     })?;
     if runs {
         healthy(&api, &app, &set).await?;

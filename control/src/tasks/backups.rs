@@ -274,6 +274,13 @@ impl BackupLoop {
                 (Some(now), result) if restoring.source.is_some() => {
                     seeding::note_restore(change, now, result.map_err(|why| format!("{why}{hint}")))
                 }
+                // Its user was told that it had failed, and the service may have newer data by now.
+                (Some(now), Ok(())) if !restoring.failure.is_empty() => change.put(&VolumeSet {
+                    restoring: None,
+                    replaced: true,
+                    restored_of: Some(restoring.of),
+                    ..now
+                }),
                 (Some(now), Ok(())) => take_over(change, now, Some(&restoring.of), unix_ms()),
                 (Some(now), Err(why)) => {
                     let restoring = RestoreInProgress { failure: format!("{why}{hint}"), ..restoring };
