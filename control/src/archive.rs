@@ -64,7 +64,10 @@ pub enum ArchiveError {
     )]
     Newer(String),
     /// It belongs to other nodes.
-    #[error("this is a backup of another platform: its mesh CA is not the one in {0}")]
+    #[error(
+        "this is a backup of another platform: its mesh CA is not the one in {0}. If `atoll setup` has just made that \
+         folder, move its contents away, and restore again"
+    )]
     OtherPlatform(PathBuf),
 }
 

@@ -324,7 +324,7 @@ impl BoundControl {
         let api = Api::new(shared.into_parts(&handles, &keys, world));
         api.context.regions.all().iter().for_each(|region| gossip.join_region(region.clone()));
         tokio::select! {
-            () = restore::reconcile(&store, &gossip, &api.context) => {}
+            () = restore::reconcile(&store, &gossip, &api.context, &handles.name) => {}
             () = drain.draining() => {
                 store.close().await;
                 return Ending::Stopped;

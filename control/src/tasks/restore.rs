@@ -34,14 +34,16 @@ pub(crate) struct ObservedState {
 }
 
 /// Adopts what runs, if the store was just restored.
-pub(crate) async fn reconcile(store: &Store, gossip: &Gossip, context: &Context) {
+pub(crate) async fn reconcile(store: &Store, gossip: &Gossip, context: &Context, own: &NodeName) {
     if store.get::<RestoreMarker>(RestoreMarker::TAIL).is_none() {
         return;
     }
     keep_regions(store, gossip, context).await;
     wait_for_records(store, gossip).await;
     let context = Context { now_ms: unix_ms(), ..context.clone() };
-    let remains = ObservedState::of(gossip, context.now_ms);
+    let mut remains = ObservedState::of(gossip, context.now_ms);
+    // This node has registered itself. Its records may have a later epoch than its TLS certificate, which would be refused.
+    remains.nodes.retain(|node| node.name != *own);
     if let Err(error) = store.change(move |change| adopt(change, &context, remains)).await {
         tracing::error!(%error, "the restored store could not adopt what runs; those instances stop at once");
     }
