@@ -202,6 +202,8 @@ impl Settings {
         while !self.restarts || version() == self.applied_version {
             tokio::time::sleep(LOOK_EVERY).await;
         }
+        // The change was checked on this machine, and backups in a folder are only here.
+        self.store.reserve_leadership().await;
         // The response to the change is sent meanwhile.
         tokio::time::sleep(LOOK_EVERY).await;
     }

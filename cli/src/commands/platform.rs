@@ -56,7 +56,14 @@ pub(super) async fn run(args: PlatformArgs, global: &Global) -> Outcome {
     });
     show(wait_until_applied(&api, change.version).await?, None, global.output);
     if change.changed && patch.set.get("backups").is_some_and(Value::is_object) {
-        out::note("note: a new storage gets a backup of each volume now; `atoll backups` shows them");
+        out::note(
+            "note: a new storage now gets a backup of each volume that had one; `atoll backups` shows them",
+        );
+        if patch.set["backups"]["folder"].is_string() {
+            out::note(
+                "note: only the leader has checked the folder; other control nodes need the same share there, and `ReadWritePaths=` for it",
+            );
+        }
     }
     Ok(())
 }

@@ -105,7 +105,7 @@ async fn ask(sources: &Sources, node: &NodeName, is_alive: bool) -> NodeQueryRes
     match sources.attached.read_health(node, ANSWER_TIMEOUT).await {
         Ok(health) => NodeQueryResult::Answered {
             ahead_ms: machine::ahead_ms(health.clock_ms, asked_ms, clock.now_ms()),
-            health,
+            health: health.into(),
         },
         Err(AskError::TooOld(_)) => NodeQueryResult::Outdated,
         Err(error) => NodeQueryResult::Silent(error.to_string()),

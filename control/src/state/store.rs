@@ -145,6 +145,8 @@ struct Shared {
     gap: AtomicBool,
     /// Set when the writer must end although others still hold the store.
     closing: AtomicBool,
+    /// Asks the writer to reserve the store for this node's next process.
+    reserving: AtomicBool,
     migration: Mutex<Option<writer::Migration>>,
 }
 
@@ -230,6 +232,7 @@ impl Store {
             revision: watch::Sender::new(counters.revision),
             gap: AtomicBool::new(false),
             closing: AtomicBool::new(false),
+            reserving: AtomicBool::new(false),
             migration: Mutex::default(),
         });
         let (sender, receiver) = mpsc::channel(QUEUE_MAX);
@@ -461,6 +464,15 @@ impl Store {
         let _woken = self.change(|_| Ok::<_, StoreError>(())).await;
         let jobs = Arc::clone(&self.jobs);
         let _joined = tokio::task::spawn_blocking(move || jobs.join()).await;
+    }
+
+    /// Lets this node lead again after its restart, if that is quick.
+    pub(crate) async fn reserve_leadership(&self) {
+        self.shared.reserving.store(true, Ordering::Release);
+        // The writer looks at the flag between two groups of changes.
+        for _ in 0..2 {
+            let _woken = self.change(|_| Ok::<_, StoreError>(())).await;
+        }
     }
 }
 

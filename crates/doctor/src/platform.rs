@@ -70,7 +70,7 @@ pub enum NodeQueryResult {
     /// Its version does not know the question.
     Outdated,
     /// Its answer, and how far its clock is ahead of control's.
-    Answered { health: Health, ahead_ms: i64 },
+    Answered { health: Box<Health>, ahead_ms: i64 },
 }
 
 impl Node {
@@ -78,7 +78,7 @@ impl Node {
         self.contact != NodeQueryResult::Gone
     }
 
-    const fn health(&self) -> Option<&Health> {
+    fn health(&self) -> Option<&Health> {
         match &self.contact {
             NodeQueryResult::Answered { health, .. } => Some(health),
             _ => None,

@@ -3,7 +3,7 @@
 use crate::api::apps::bundles::blocking;
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
-use crate::config::{BackupsConfig, Config};
+use crate::config::{AcmeConfig, BackupsConfig, Config};
 use crate::people::IdentityProvider;
 use crate::settings::sections::redacted;
 use crate::state::store::objects::{Backups, Domain, Node, StoredSettings};
@@ -11,6 +11,7 @@ use crate::tasks::backups::Repositories;
 use crate::tasks::catalog_export::Publication;
 use crate::tasks::dns_updates;
 use atoll_api_types::settings::{SettingsChange, SettingsPatch, SettingsView};
+use atoll_http_client::{Client, Limits};
 use atoll_model::{Feature, Role};
 use axum::Json;
 use axum::extract::State;
@@ -139,7 +140,7 @@ async fn check_section(api: &Api, name: &str, config: &Config) -> Result<(), Str
             }
             check_ca(alerts.webhook_ca.as_deref())
         }
-        ("acme", Config { acme: Some(acme), .. }) => check_ca(acme.root.as_deref()),
+        ("acme", Config { acme: Some(acme), .. }) => check_acme(acme).await,
         ("ci_issuers", _) => config.ci_issuers.iter().try_for_each(|issuer| check_ca(issuer.ca.as_deref())),
         ("registry_ca", _) => check_ca(config.registry_ca.as_deref()),
         ("registries", _) => config.registries.iter().try_for_each(|registry| check_registry(registry)),
@@ -148,10 +149,24 @@ async fn check_section(api: &Api, name: &str, config: &Config) -> Result<(), Str
     }
 }
 
+/// Fetches the CA's directory. A wrong one would show only when certificates expire.
+async fn check_acme(acme: &AcmeConfig) -> Result<(), String> {
+    check_ca(acme.root.as_deref())?;
+    let root = acme.root.as_ref().map(std::fs::read).transpose().map_err(|error| error.to_string())?;
+    let (url, tls) = (acme.directory.url(), atoll_identity::external_client_config(root.as_deref())?);
+    let request = http::Request::get(url).body(bytes::Bytes::new()).map_err(|error| error.to_string())?;
+    let limits = Limits { timeout: CHECK_TIMEOUT, body_bytes_max: 64 * 1024 };
+    let response =
+        Client::builder().tls(tls).build().fetch(request, limits).await.map_err(|error| error.to_string())?;
+    let directory: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();
+    directory.get("newOrder").map(drop).ok_or_else(|| format!("{url} is no ACME directory"))
+}
+
 fn check_ca(file: Option<&Path>) -> Result<(), String> {
     let Some(file) = file else { return Ok(()) };
     let pem = std::fs::read(file).map_err(|error| error.to_string())?;
-    atoll_identity::pem::certificates(&pem).map(drop).map_err(|error| error.to_string())
+    let certificates = atoll_identity::pem::certificates(&pem).map_err(|error| error.to_string())?;
+    if certificates.is_empty() { Err("the CA's file has no certificate in PEM".to_owned()) } else { Ok(()) }
 }
 
 fn check_registry(name: &str) -> Result<(), String> {

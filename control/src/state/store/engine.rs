@@ -20,6 +20,8 @@ pub(super) trait Engine: Debug + Send {
     fn reopen(&mut self) -> Result<(Image, u64), StoreError>;
     /// Writes a group of changes, all or none, and waits until they are kept.
     fn commit(&mut self, writes: &Writes, revision: u64) -> Result<(), StoreError>;
+    /// Keeps other nodes from taking the store while this one restarts.
+    fn reserve(&mut self) {}
     /// Gives the store up, so that another node can take it at once.
     fn close(&mut self) {}
 }

@@ -44,6 +44,9 @@ pub(super) fn run(mut disk: Box<dyn Engine>, shared: &Shared, mut jobs: mpsc::Re
     let mut waiting = Vec::with_capacity(GROUP_MAX);
     while jobs.blocking_recv_many(&mut waiting, GROUP_MAX) > 0 {
         group(&mut *disk, shared, &feed, std::mem::take(&mut waiting));
+        if shared.reserving.swap(false, Ordering::AcqRel) {
+            disk.reserve();
+        }
         if shared.closing.load(Ordering::Acquire) {
             return disk.close();
         }

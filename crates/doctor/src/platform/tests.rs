@@ -10,7 +10,7 @@ const HOST: usize = 3;
 fn answered(ahead_ms: i64, unreachable: &[&str]) -> NodeQueryResult {
     let unreachable_gateways = unreachable.iter().map(ToString::to_string).collect();
     NodeQueryResult::Answered {
-        health: Health { instances_max: 100, unreachable_gateways, ..Health::default() },
+        health: Health { instances_max: 100, unreachable_gateways, ..Health::default() }.into(),
         ahead_ms,
     }
 }

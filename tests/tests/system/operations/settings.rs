@@ -21,6 +21,8 @@ fn a_setting_is_checked_applied_and_audited_without_its_secret() {
         ("zone=example.com", "node's file"),
         ("alerts.mail_command=['sh']", "runs a program"),
         ("ci_issuers=[['a','gitlab','https://a.example','/etc/hostname']]", "expected a table"),
+        (&format!("registry_ca={}", keys.display()), "no certificate"),
+        (&format!("acme.terms_agreed=true acme.directory=https://{closed}/"), "acme"),
         (&bucket, "backups"),
     ] {
         let refused = run(&format!("platform set {setting}")).expect_code(2);

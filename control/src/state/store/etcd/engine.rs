@@ -24,6 +24,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// etcd gives the leader's place to another node when it has not heard of it for this long.
 const LEASE_S: i64 = 3;
+/// How long other nodes wait for a leader that has announced its restart.
+const RESERVATION_S: i64 = 30;
 const KEEP_EVERY: Duration = Duration::from_millis(750);
 const REVOKE_WITHIN: Duration = Duration::from_secs(1);
 /// How often a node that waits looks for the leader.
@@ -348,6 +350,22 @@ impl Engine for EtcdEngine {
         Ok(())
     }
 
+    fn reserve(&mut self) {
+        let (leader, runtime) = (format!("{}/leader", self.prefix), self.runtime.clone());
+        let reserved = runtime.block_on(async {
+            let value = get(&mut self.etcd, leader.clone().into_bytes()).await?.unwrap_or_default().value;
+            let request = PutRequest {
+                key: reservation_key(&leader),
+                value,
+                lease: self.etcd.grant(RESERVATION_S).await?,
+            };
+            self.write(vec![RequestOp { request: Some(request_op::Request::RequestPut(request)) }]).await
+        });
+        if let Err(error) = reserved {
+            tracing::warn!(%error, "another control node may lead after this one's restart");
+        }
+    }
+
     fn close(&mut self) {
         let lease = self.place().lease;
         self.keeper.abort();
@@ -370,6 +388,11 @@ fn encode<'a>(writes: impl Iterator<Item = (&'a String, Option<&'a Value>)>) -> 
     let mut text = zstd::Encoder::new(Vec::new(), 0).map_err(damaged)?;
     write_lines(writes, &mut text).map_err(damaged)?;
     text.finish().map_err(damaged)
+}
+
+/// The key that names a leader which restarts.
+fn reservation_key(leader: &str) -> Vec<u8> {
+    format!("{leader}-reserved").into_bytes()
 }
 
 fn put(key: Vec<u8>, value: Vec<u8>) -> RequestOp {
@@ -465,7 +488,15 @@ async fn elect(
             if !etcd.keep_alive(lease).await? {
                 lease = etcd.grant(LEASE_S).await?;
             }
-            take(etcd, key, own, lease).await
+            let reservation = get(etcd, reservation_key(key)).await?;
+            if let Some(other) = reservation.as_ref().filter(|found| found.value != own.as_bytes()) {
+                return Ok(Err(String::from_utf8_lossy(&other.value).into_owned()));
+            }
+            let taken = take(etcd, key, own, lease).await?;
+            if let Some(used) = reservation.filter(|_| taken.is_ok()) {
+                let _expires_otherwise = etcd.revoke(used.lease).await;
+            }
+            Ok::<_, StoreError>(taken)
         };
         let other = match tried.await {
             Ok(Ok(elected)) => return Ok((elected, lease)),
