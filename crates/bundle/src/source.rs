@@ -80,11 +80,20 @@ impl<'a> SourceFilter<'a> {
     fn new(context: &'a Path, rules: &'a SourceRules) -> Result<Self, PackError> {
         let own = matcher(context, left_out::FILE, text::lines(&read(context, left_out::FILE)?))?;
         let mut docker = Vec::new();
-        for line in text::lines(&read(context, ".dockerignore")?).map(str::trim) {
+        // As with BuildKit, a Dockerfile's own list replaces that of the context.
+        let of_dockerfile = rules.dockerfile.as_ref().and_then(|file| std::path::absolute(file).ok());
+        let of_dockerfile = of_dockerfile.map(|file| format!("{}.dockerignore", file.display()));
+        let list =
+            of_dockerfile.as_deref().filter(|file| Path::new(file).exists()).unwrap_or(".dockerignore");
+        for line in text::lines(&read(context, list)?).map(str::trim) {
             let pattern = line.trim_start_matches('!').trim().trim_start_matches("./").trim_matches('/');
             if !pattern.is_empty() && !line.starts_with('#') {
                 // Docker's patterns begin at the top.
-                let rule = matcher(context, ".dockerignore", [format!("/{pattern}").as_str()])?;
+                let rule = matcher(
+                    context,
+                    list,
+                    [format!("/{pattern}").replace("/./", "/").replace("//", "/").as_str()],
+                )?;
                 docker.push((rule, line.starts_with('!').then(|| pattern.to_owned())));
             }
         }

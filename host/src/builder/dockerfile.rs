@@ -17,6 +17,8 @@ pub(super) struct Instruction {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Heredoc {
     pub delimiter: String,
+    /// Whether variables in its body stay as they are.
+    pub is_quoted: bool,
     /// Without the tabs that `<<-` removes.
     pub body: String,
 }
@@ -133,7 +135,7 @@ fn heredoc<'t>(word: &str, lines: &mut impl Iterator<Item = &'t str>) -> Option<
     let mut body = String::new();
     for line in lines.map(|line| if name.starts_with('-') { line.trim_start_matches('\t') } else { line }) {
         if line.trim_end_matches(['\r', '\n']) == delimiter {
-            return Some(Heredoc { delimiter, body });
+            return Some(Heredoc { delimiter, is_quoted: name.contains(['"', '\'']), body });
         }
         body.push_str(line);
     }

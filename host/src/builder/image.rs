@@ -118,6 +118,6 @@ fn recipe_arguments(task: &BuilderTask) -> Vec<String> {
             .keys()
             .map(|name| format!("--secret=id={name},src={}", task.secrets.join(name).display())),
     );
-    all.extend(recipe.target.iter().map(|stage| format!("--target={stage}")));
+    all.extend(recipe.target.iter().map(|stage| format!("--target={}", stage.to_lowercase())));
     all
 }

@@ -41,6 +41,7 @@ pub(super) fn lower(text: &str, dialect: Dialect, job: &str) -> Result<String, U
     for original in dockerfile::parse(text) {
         let mut instruction = original.clone();
         stages.follow(&instruction);
+        stages.lower_names(&mut instruction);
         let result = match original.keyword.as_str() {
             "COPY" | "ADD" => lower_copy(&mut instruction, dialect),
             "RUN" => lower_run(&mut instruction, dialect, stages.working_dir.as_deref()),
@@ -70,6 +71,24 @@ struct Stages {
 }
 
 impl Stages {
+    /// Puts the names of stages in lower case. BuildKit ignores their case, and buildah would pull an image of that name.
+    fn lower_names(&self, instruction: &mut Instruction) {
+        let lowered = |word: &str| {
+            let name = word.rsplit_once("from=").map_or(word, |(_, name)| name).to_lowercase();
+            if self.earlier.contains_key(&name) || name == self.name {
+                word.to_lowercase()
+            } else {
+                word.to_owned()
+            }
+        };
+        if instruction.keyword == "FROM" {
+            instruction.arguments = Vec::from_iter(words(&instruction.arguments).map(lowered)).join(" ");
+        }
+        for flag in &mut instruction.flags {
+            *flag = Vec::from_iter(flag.split(',').map(lowered)).join(",");
+        }
+    }
+
     fn follow(&mut self, instruction: &Instruction) {
         const PATH_BYTES_MAX: usize = 4_096;
         if instruction.keyword == "FROM" {
@@ -94,6 +113,11 @@ fn absolute(working_dir: Option<&str>, path: &str) -> Option<String> {
 fn lower_copy(copy: &mut Instruction, dialect: Dialect) -> Lowered<()> {
     if !copy.heredocs.is_empty() && dialect.is_before((4, 8)) {
         return Err(("a heredoc in `COPY`", NEWER_BUILDER));
+    }
+    // Buildah would keep the backslash of `\$`.
+    for heredoc in copy.heredocs.iter_mut().filter(|heredoc| !heredoc.is_quoted) {
+        let parts = heredoc.body.split(r"\\").map(|part| part.replace(r"\$", "${ATOLL_UNSET:-$}"));
+        heredoc.body = Vec::from_iter(parts).join(r"\\");
     }
     let has = |name: &str| copy.flags.iter().any(|flag| flag.starts_with(name));
     let mut flags = Vec::new();
@@ -267,6 +291,10 @@ mod tests {
             ("COPY --from=a --chmod=a=r,u+w b c", "COPY --from=a --chmod=0644 b c"),
             ("COPY --exclude=*.md ./docs/ . /", r#"COPY --exclude="docs/*.md" --exclude="*.md" ./docs/ . /"#),
             ("RUN --mount=from=a,target=/a make", "ARG ATOLL_NO_CACHE=1\nRUN --mount=from=a,target=/a make"),
+            (
+                "FROM a:B AS Base\nFROM BASE\nCOPY --from=Base A B",
+                "FROM a:B AS base\nFROM base\nCOPY --from=base A B",
+            ),
             ("RUN --network=host make", "RUN make"),
             ("RUN <<E\nCOPY --link a b\nE", "RUN <<E\nCOPY --link a b\nE"),
         ] {

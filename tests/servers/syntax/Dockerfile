@@ -1,6 +1,6 @@
 # syntax=docker/dockerfile:1
 # Each step fails unless the feature before it works as with BuildKit.
-FROM scratch AS base
+FROM scratch AS Base
 COPY --from=atoll-system-tools / /
 RUN ["/bin/busybox", "--install", "-s", "/bin"]
 WORKDIR /app
@@ -25,13 +25,13 @@ END
 FROM base AS features
 ARG TARGETARCH
 COPY <<END processor
-$TARGETARCH
+$TARGETARCH \$host
 END
 COPY --link --chmod=+x files/left-out.txt tool
 COPY --chmod=640 atoll.toml octal
 COPY --exclude=*.txt files some
 COPY --parents files/kept/text tree/
-RUN set -ex; grep 64 processor; [ "$(stat -c %a tool octal | xargs)" = "755 640" ]; [ "$(ls some)" = kept ]; ls tree/files/kept/text
+RUN set -ex; grep -F '64 $host' processor; [ "$(stat -c %a tool octal | xargs)" = "755 640" ]; [ "$(ls some)" = kept ]; ls tree/files/kept/text
 RUN --mount=type=cache,target=/cache,sharing=locked touch /cache/file
 RUN --mount=type=cache,target=/cache --mount=type=secret,id=TOKEN ls /cache/file && grep -q 12345 /run/secrets/TOKEN
 RUN nc -w 20 conda.anaconda.org 443 -e true

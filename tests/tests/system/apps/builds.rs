@@ -32,7 +32,7 @@ secrets = { TOKEN = "token" }
 "#;
 /// BuildKit's syntax, which Debian's podman lacks. The step's root is not the host's.
 const STEP: &str = "RUN --mount=type=bind,target=in <<END
-set -e; test -x Dockerfile
+set -e; test -x tool
 awk '$2 == 0 { exit 1 }' /proc/self/uid_map
 cp in/text page
 END";
@@ -288,7 +288,7 @@ fn a_dockerfile_is_built_on_a_host() {
         app.run(&["deploy"])
     };
     for (name, text) in
-        [("Dockerfile", DOCKERFILE), (".dockerignore", "Dockerfile\n*.toml\n.*"), ("text", "one")]
+        [("Dockerfile", DOCKERFILE), ("Dockerfile.dockerignore", "Dockerfile*\n*.toml\n.*"), ("text", "one")]
     {
         app.write(name, text);
     }
@@ -318,9 +318,7 @@ fn a_dockerfile_is_built_on_a_host() {
     let server = r#"CMD ["python3", "-m", "http.server", "8080"]"#;
     app.write(
         "Dockerfile",
-        &format!(
-            "FROM python:3.13-slim\nWORKDIR /app\nCOPY --link --chmod=+x Dockerfile .\n{STEP}\n{server}"
-        ),
+        &format!("FROM python:3.13-slim\nWORKDIR /app\nCOPY --link --chmod=+x text tool\n{STEP}\n{server}"),
     );
     for text in ["old", "new"] {
         app.write("text", text);
