@@ -23,6 +23,7 @@ use atoll_bundle::{Entry, remove_tree};
 use atoll_model::build::BuildOrder;
 use atoll_model::size::format_size;
 use atoll_model::{Check, Resources};
+use atoll_process::files::write_atomic;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -39,6 +40,8 @@ const TASK_ON_STDIN: &str = "-";
 pub(crate) const WORK_FOLDER: &str = "work";
 pub(crate) const LIST_FILE: &str = "result.list";
 pub(crate) const OUTCOME_FILE: &str = "outcome.json";
+/// Exists in the cache folder while that has writes which may not be on disk.
+const UNSYNCED_FILE: &str = "unsynced";
 
 /// What the host tells the builder.
 #[derive(Debug, Serialize, Deserialize)]
@@ -104,14 +107,27 @@ pub fn run() -> io::Result<bool> {
     if task.order.recipe.makes_image { isolation::run(&task) } else { run_task(task) }
 }
 
-fn run_task(task: BuilderTask) -> io::Result<bool> {
+fn run_task(mut task: BuilderTask) -> io::Result<bool> {
     // A build that was cancelled may still be ending.
     let lock = File::create(task.cache.join("lock"))?;
     lock.lock()?;
+    // After a power cut, cached layers and dependencies may have empty files.
+    let marker = task.cache.join(UNSYNCED_FILE);
+    task.order.is_fresh |= marker.exists();
+    if marker.exists() {
+        announce(format_args!("the cache is not used, because the previous build was interrupted"));
+        remove_tree(&task.cache.join(program::TEMPORARY_FOLDER))?;
+    }
+    write_atomic(&marker, b"", 0o600)?;
     let (error, healthcheck) = match build(&task) {
         Ok(healthcheck) => (None, healthcheck),
         Err(error) => (Some(error.to_string()), None),
     };
+    // The probe's cache is thrown away.
+    if !task.order.cache.is_empty() {
+        rustix::fs::syncfs(&lock)?;
+    }
+    fs::remove_file(marker)?;
     if let Some(error) =
         error.as_ref().filter(|_| task.order.recipe.makes_image && task.first_user_id.is_none())
     {

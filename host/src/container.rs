@@ -179,6 +179,9 @@ impl Containers {
             pulled.map_err(|cause| ContainerError::Pull { reference: image.reference.clone(), cause })?;
             true
         };
+        if is_new && spec.image.is_some() {
+            blocking(sync_image_stores).await?;
+        }
         let noted = if is_new { self.kept.note(&image.reference) } else { self.kept.renew(&image.reference) };
         noted.map_err(ContainerError::Disk)?;
         let config = ImageConfig::inspect(&engine, &image.reference).await?;
@@ -333,6 +336,13 @@ fn share_output(pid: u32) {
             warn!(path, %cause, "a container can't open its output by name");
         }
     }
+}
+
+/// Engines don't sync the files of a new image. After a power cut they would still list it, with empty files.
+fn sync_image_stores() -> std::io::Result<()> {
+    let mut stores =
+        ["/var/lib/containers/storage", "/var/lib/docker"].into_iter().flat_map(std::fs::File::open);
+    Ok(stores.try_for_each(rustix::fs::syncfs)?)
 }
 
 fn seed_name(container: &str) -> String {

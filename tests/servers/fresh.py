@@ -68,6 +68,9 @@ def syntax():
             wait_until("the app has its certificate", 90, lambda: get("syntax", "/processor"))
             pages = {name: get("syntax", f"/of-{name}?{number}") for name in ("stage", "context", "untyped", "heredoc")}
             assert set(pages.values()) == {text}, pages
+    with step("a power cut right after a deploy"):
+        cut_power()
+        wait_until("the image is whole", 120, lambda: get("syntax", "/of-stage?cut") == "one")
     with step("a cancelled build leaves no process"):
         rig.write(folder / "Dockerfile", "FROM scratch\nCOPY --from=atoll-system-tools / /\nRUN busybox sleep 567\n")
         with subprocess.Popen(rig.command("laptop", "cd /share/syntax; timeout 120 atoll deploy >/dev/null 2>&1")):
@@ -82,6 +85,17 @@ def settings():
     refused("laptop", move, "stay in /var/backups/atoll", "--yes")
     on("laptop", f"{move} --yes")
     wait_until("the new storage has a backup", 120, lambda: run("fra", "find /var/backups/atoll/new -path '*/snapshots/*'").stdout)
+
+
+def failed_restore():
+    backup = wait_until("a backup", 60, lambda: json.loads(on("laptop", "atoll backups create accounts/db && atoll backups -o json")))[-1]["id"]
+    on("fra", "cd /var/backups/atoll; mv new away")
+    refused("laptop", f"atoll backups restore {backup}", "keeps its present data")
+    assert get("accounts", "/sign-up/eve") == "1"
+    on("fra", "cd /var/backups/atoll; rm -rf new; mv away new")
+    wait_until("a later attempt succeeds", 120, lambda: "replaced" in on("laptop", "atoll volumes"))
+    assert [one["instance"] for one in json.loads(on("laptop", "atoll volumes -o json")) if one["state"] == "replaced"] == [None]
+    assert get("accounts", "/sign-in/eve") == "1"
 
 
 def other_release():
@@ -105,6 +119,8 @@ def apps():
     syntax()
     with step("atoll platform set"):
         settings()
+    with step("a restore that has failed changes nothing later"):
+        failed_restore()
     with step("a server with the other release of Debian"):
         other_release()
 

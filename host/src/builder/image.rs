@@ -3,7 +3,7 @@
 //! That program belongs to the job, with a store of the app's own, and is not the host's engine. So no layer, cache mount
 //! or private image of another app can be named, and pulls, `ADD` and the steps all go through the job's sidecar.
 
-use super::program::{BuildProgram, RUN_FOLDER};
+use super::program::{BuildProgram, RUN_FOLDER, TEMPORARY_FOLDER};
 use super::step::{self, StepError, announce};
 use super::{BuilderTask, lowering, registries, system_tools};
 use atoll_bundle::{PackedBundle, pack_filtered, remove_tree};
@@ -55,7 +55,7 @@ fn prepare(task: &BuilderTask, program: BuildProgram) -> io::Result<()> {
         }
     }
     let folder = Path::new(RUN_FOLDER);
-    fs::create_dir_all(task.cache.join("tmp"))?;
+    fs::create_dir_all(task.cache.join(TEMPORARY_FOLDER))?;
     fs::create_dir_all(folder.join(".config/containers"))?;
     fs::write(folder.join("auth.json"), r#"{"auths":{}}"#)?;
     fs::write(folder.join(".config/containers/policy.json"), registries::read_policy()?.to_string())?;

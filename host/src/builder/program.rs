@@ -13,6 +13,8 @@ use std::process::{Command, Stdio};
 pub const BUILDAH_FOLDER: &str = "/usr/lib/atoll/buildah";
 /// The program's temporary state and its home folder, in the build's [root folder](rootfs).
 pub(super) const RUN_FOLDER: &str = "/run/containers";
+/// The program's `TMPDIR` in the cache folder, where it keeps cache mounts.
+pub(super) const TEMPORARY_FOLDER: &str = "tmp";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BuildProgram {
@@ -58,8 +60,10 @@ impl BuildProgram {
         };
         command.arg("--cgroup-manager=cgroupfs").arg("--root").arg(self.store(task));
         command.arg("--runroot").arg(folder.join("storage"));
-        // Cache mounts are below TMPDIR.
-        command.env("TMPDIR", task.cache.join("tmp")).env("HOME", folder).env("XDG_RUNTIME_DIR", folder);
+        command
+            .env("TMPDIR", task.cache.join(TEMPORARY_FOLDER))
+            .env("HOME", folder)
+            .env("XDG_RUNTIME_DIR", folder);
         command.env("REGISTRY_AUTH_FILE", folder.join("auth.json"));
         command.env("CONTAINERS_REGISTRIES_CONF", folder.join("registries.conf"));
         // It would otherwise create a user namespace within the build's.
