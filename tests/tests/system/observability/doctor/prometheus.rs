@@ -51,6 +51,10 @@ pub(super) fn sees(platform: &Platform) {
     assert_eq!(unknown_host.run().status, 404);
     prometheus.has_data(&format!("sum(up{{job='atoll'}}) == {}", platform.nodes().len()));
     prometheus.has_data("ALERTS{alertname='AtollDoctorError', check='error-rate', alertstate='firing'}");
+    // The alert is resolved after a while, so its panels come first.
+    let (of_alerts, others): (Vec<_>, Vec<_>) =
+        DASHBOARDS.into_iter().flat_map(queries).partition(|query| query.contains("alerts_firing"));
+    of_alerts.iter().for_each(|query| prometheus.has_data(query));
     let load = Load::start(platform.load_targets("shop", "/products"), 10);
     let all = read(RULES) + &DASHBOARDS.map(read).concat();
     let mut words: BTreeSet<_> = all.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').collect();
@@ -58,7 +62,7 @@ pub(super) fn sees(platform: &Platform) {
     let of_acme = words.take("atoll_control_acme_overdue").unwrap();
     assert!(read("control/src/metrics.rs").contains(&format!("{of_acme:?}")));
     words.iter().filter(|word| word.starts_with("atoll_")).for_each(|metric| prometheus.has_data(metric));
-    DASHBOARDS.into_iter().flat_map(queries).for_each(|query| prometheus.has_data(&query));
+    others.iter().for_each(|query| prometheus.has_data(query));
     let groups = Curl::new(format!("{}/rules", prometheus.api)).run().json();
     for rule in groups["data"]["groups"][0]["rules"].as_array().unwrap() {
         assert_eq!(rule["health"], "ok", "{rule}");
