@@ -100,6 +100,8 @@ fn the_store_moves_to_etcd_and_outlives_its_first_node() {
     let revoked = std::fs::read_to_string(platform.path("one/admin-token")).unwrap();
     let tokens: Value =
         serde_json::from_str(&platform.atoll(one, &["tokens", "api", "list", "-o", "json"])).unwrap();
+    let other = platform.atoll(one, &["tokens", "api", "create", "other", "--role", "operator"]);
+    std::fs::write(platform.path("one/admin-token"), other).unwrap();
     platform.atoll(one, &["tokens", "api", "revoke", tokens[0]["id"].as_str().unwrap()]);
 
     processes::kill(first);
