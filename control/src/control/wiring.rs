@@ -243,6 +243,9 @@ impl Wiring {
             drain.clone(),
         );
         tasks.spawn_vital("control upkeep", objects);
+        let admin_token =
+            api.admin_token.clone().watch(api.store.clone(), self.handles.name.to_string(), drain.clone());
+        tasks.spawn_vital("admin token", admin_token);
         let files =
             upkeep::sweep_files(api.bundles.clone(), api.git.clone(), api.store.clone(), drain.clone());
         tasks.spawn_vital("control bundles", files);

@@ -83,6 +83,24 @@ impl AdminTokenFile {
         Ok(text)
     }
 
+    /// Replaces the token as soon as the operator removes the file, until the drain starts. After a restart, another node
+    /// may lead, whose file still has the old token.
+    pub(crate) async fn watch(self, store: Store, node: String, drain: atoll_process::Drain) {
+        let mut is_last = false;
+        while !is_last {
+            is_last = tokio::time::timeout(Duration::from_millis(250), drain.draining()).await.is_ok();
+            // Without the node's identity, it is the whole data folder that has gone.
+            let is_removed = self.path.try_exists().is_ok_and(|exists| !exists)
+                && self.path.with_file_name("identity").exists();
+            if is_removed
+                && let Err(error) = self.reconcile(&store, &node, atoll_process::clock::unix_ms()).await
+            {
+                tracing::error!(%error, "the admin token was not replaced: revoke it with `atoll tokens api revoke`");
+                return drain.draining().await;
+            }
+        }
+    }
+
     /// Creates a token. Once it is committed, [`Self::refresh`] puts it into the file.
     pub(crate) fn replacement(&self) -> io::Result<Replacement> {
         self.seal(&new_token(&OrgName::default_org())?)
