@@ -88,12 +88,7 @@ impl<'a> SourceFilter<'a> {
         for line in text::lines(&read(context, list)?).map(str::trim) {
             let pattern = line.trim_start_matches('!').trim().trim_start_matches("./").trim_matches('/');
             if !pattern.is_empty() && !line.starts_with('#') {
-                // Docker's patterns begin at the top.
-                let rule = matcher(
-                    context,
-                    list,
-                    [format!("/{pattern}").replace("/./", "/").replace("//", "/").as_str()],
-                )?;
+                let rule = matcher(context, list, [docker_glob(pattern).as_str()])?;
                 docker.push((rule, line.starts_with('!').then(|| pattern.to_owned())));
             }
         }
@@ -169,6 +164,18 @@ impl<'a> SourceFilter<'a> {
     }
 }
 
+/// A pattern of Docker's as one of git's: it begins at the top, is cleaned as a path, and has no alternatives in braces.
+fn docker_glob(pattern: &str) -> String {
+    let mut parts = Vec::new();
+    for part in pattern.split('/').filter(|part| !matches!(*part, "" | ".")) {
+        if part != ".." || parts.pop_if(|last| *last != "..").is_none() {
+            parts.push(part);
+        }
+    }
+    let path = if parts.is_empty() { ".".to_owned() } else { parts.join("/") };
+    format!("/{}", path.replace("\\{", "{").replace("\\}", "}").replace('{', "\\{").replace('}', "\\}"))
+}
+
 fn read(folder: &Path, name: &str) -> Result<String, PackError> {
     match text::read_file(&folder.join(name), FILE_BYTES_MAX) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
@@ -226,6 +233,7 @@ mod tests {
         );
         assert_eq!(packed(&[(".gitignore", "dist\nlib")], &["dist/x"]), "a.md dist/x");
         assert_eq!(packed(&[(".dockerignore", "# a\n*.md\n./dist/")], &[]), "lib/b.md lib/c");
+        assert_eq!(packed(&[(".dockerignore", "*.md\nlib/..//dist\nlib/{c,d}\n.")], &[]), "lib/b.md lib/c");
         assert_eq!(packed(&[(".dockerignore", "*\n!lib/c\n!dist")], &[]), "dist/x dist/y lib/c");
         assert_eq!(
             packed(&[(".gitignore", "dist/*"), (".atollignore", "!dist/\nlib\n!.env")], &[]),
