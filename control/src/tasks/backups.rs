@@ -261,7 +261,7 @@ impl BackupLoop {
         let hint = match unshared_folder(self.repositories.place.folder(), &self.store) {
             Some(folder) => format!(
                 " (the backup may be in {} of another control node, which led when it was made: the operator can copy \
-                 it to the one that leads now)",
+                 these volumes' folder to the one that leads now, after moving away any that is there: two can't be merged)",
                 folder.display()
             ),
             None => String::new(),
