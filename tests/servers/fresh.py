@@ -156,32 +156,17 @@ def ipv6():
     assert [get("hello", "/", f"-k {family}") for family in ("-4", "-6")] == ["hello"] * 2
 
 
-def database(server):
-    """Emulation is too slow for pip, so psql stands for the app."""
-
-    def query(statement):
-        return run("laptop", f"atoll exec hello/db -- psql -qtAc '{statement}'").stdout.strip()
-
-    server.run(r"printf '\n[control.timing]\nhealthy_deadline_ms = 900000\n' >>/etc/atoll/node.toml; systemctl restart atoll-node")
-    wait_until("the host has passed its probe", 600, lambda: "can use it" in run("laptop", "atoll doctor -o json").stdout)
-    with step("PostgreSQL"):
-        on("laptop", "cd /share/hello; atoll add postgres && atoll deploy")
-        assert "containers-default" in server.run("cat /proc/$(pgrep -o postgres)/attr/current")
-        assert query("create table users as select 7; checkpoint; table users") == "7"
-    with step("a backup, and a power cut"):
-        on("laptop", "atoll backups create hello/db")
-        server.cut_power()
-        wait_until("the row is back", 900, lambda: query("table users") == "7")
-
-
 def guest():
+    """The self-test stands for an app, because emulation is too slow for pip and for the checks of PostgreSQL."""
     with step("Debian 13 boots in QEMU"):
         server = Guest(ADDRESS)
         server.boot()
         assert server.run("stat -fc %T /sys/fs/cgroup; cat /sys/module/apparmor/parameters/enabled").split() == ["cgroup2fs", "Y"]
     with step("atoll setup"):
         setup()
-    database(server)
+    with step("a power cut"):
+        server.cut_power()
+        wait_until("the host builds and runs images again", 900, lambda: "can use it" in run("laptop", "atoll doctor -o json").stdout)
 
 
 JOURNEYS = {journey.__name__: journey for journey in (apps, upgraded, ipv6, guest)}

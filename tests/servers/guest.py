@@ -18,6 +18,8 @@ class Guest:
         files = {
             "etc/systemd/network/all.network": f"[Match]\nName=en*\n[Network]\nAddress={address}/24\nGateway={gateway}\n",
             "etc/systemd/system/multi-user.target.d/network.conf": "[Unit]\nWants=systemd-networkd.service\n",
+            # Emulation makes everything dozens of times slower.
+            "etc/systemd/system/atoll-node.service.d/emulated.conf": "[Service]\nWatchdogSec=0\n",
             "etc/apt/sources.list": "deb [trusted=yes] file:/mirror ./\n",
         }
         self.machine.create(self.base, {**rig.first_files(self.base), **files})
