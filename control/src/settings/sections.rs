@@ -110,8 +110,10 @@ pub(crate) fn redacted(mut sections: Sections) -> Vec<(String, Value)> {
 pub(super) fn conflicts(stored: &Sections, of_file: &Sections) -> Vec<String> {
     let (mut replaced, in_effect) = (of_file.clone(), leaves(stored));
     replaced.retain(|name, _| stored.contains_key(name));
-    // No operator has chosen that folder.
-    let is_conflict = |leaf: &(String, Value)| !in_effect.contains(leaf) && leaf.1 != SETUP_BACKUP_FOLDER;
+    // No operator has chosen that folder, or an empty list.
+    let is_conflict = |leaf: &(String, Value)| {
+        !in_effect.contains(leaf) && leaf.1 != SETUP_BACKUP_FOLDER && leaf.1 != Value::Array(Vec::new())
+    };
     leaves(&replaced).into_iter().filter(is_conflict).map(|(key, _)| key).collect()
 }
 

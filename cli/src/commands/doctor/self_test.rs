@@ -21,6 +21,7 @@ use std::{fs, io};
 const LIMITS: Limits = Limits { timeout: Duration::from_secs(20), body_bytes_max: 4_096 };
 const ADVICE: &str = "follow the findings of `atoll doctor`, and repeat this with `atoll doctor --self-test`";
 const SCRIPT: &str = "busybox sleep 60 & kill $! && busybox cp /page /data/index.html && exec busybox httpd -f -p 8080 -h /data";
+const TTL: &str = "15m";
 const LINES_SHOWN: usize = 20;
 
 /// Tests a region, through `edge` or else through the nearest one. The context must be an operator's.
@@ -45,16 +46,23 @@ pub(in crate::commands) async fn run(
             ADVICE,
         ));
     };
-    out::note(&format!("self-test: building and deploying a tiny app in {region}…"));
+    out::note(&format!(
+        "self-test: building and deploying a tiny app in {region}, which expires after {TTL} if you interrupt this…"
+    ));
     let id = format!("{:08x}", rand::random::<u32>());
     let app = format!("{SELF_TEST_APP}-{id}");
     let folder = std::env::temp_dir().join(&app);
     write_app(&folder, region, &app)
         .map_err(|error| failure::io(format!("cannot write {}", folder.display()), &error))?;
     let manifest = folder.join("atoll.toml").display().to_string();
-    let deployed = atoll(context, &["deploy", "--file", &manifest, "--preview", &id, "--ttl", "15m"]).await;
+    let deployed = atoll(context, &["deploy", "--file", &manifest, "--preview", &id, "--ttl", TTL]).await;
     let finding = match deployed {
         Ok(()) => request(&api, region, &app, edge).await,
+        Err(output) if output.contains("is built on this machine") => Ok(Check::SelfTest.error(
+            region,
+            "no host there builds images",
+            "repeat `atoll setup` or `atoll nodes add` without --no-containers",
+        )),
         Err(output) => {
             let lines: Vec<&str> = output.lines().collect();
             lines[lines.len().saturating_sub(LINES_SHOWN)..]

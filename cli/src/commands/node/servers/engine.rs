@@ -22,26 +22,32 @@ const PROGRAMS: [(&str, &str); 5] = [
     ("dbus-send", "dbus"),
 ];
 
-pub(super) fn is_wanted(config: &NodeConfig, args: &MachineArgs) -> bool {
-    config.roles.has(Role::Host) && !args.no_containers
+/// Whether this server gets an engine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum EnginePlan {
+    Skip,
+    /// Apt reaches no mirror. Such a server still runs programs and static sites.
+    Unavailable,
+    Install,
 }
 
-/// Refuses a system without a podman that is recent enough.
-pub(super) fn check(journal: &Journal) -> Outcome {
+/// Decides that before anything is changed, and refuses a system whose podman is too old.
+pub(super) fn plan(config: &NodeConfig, args: &MachineArgs, journal: &Journal) -> Outcome<EnginePlan> {
+    if !config.roles.has(Role::Host) || args.no_containers {
+        return Ok(EnginePlan::Skip);
+    }
     let installed = output(&["podman", "--version"])
         .ok()
         .and_then(|text| text.split([' ', '.']).find_map(|word| word.parse().ok()));
     let (what, remedy) = match installed.or_else(|| Some(apt::candidate("podman", journal)?.0)) {
-        Some(PODMAN_MAJOR_MIN..) => return Ok(()),
+        Some(PODMAN_MAJOR_MIN..) => return Ok(EnginePlan::Install),
         // A dry run has not fetched apt's lists.
-        None if journal.is_dry_run && apt::exists() => return Ok(()),
+        None if journal.is_dry_run && apt::exists() => return Ok(EnginePlan::Install),
         Some(major) => (
             format!("this system has podman {major}, and Atoll needs {PODMAN_MAJOR_MIN} or later"),
             "use Debian 12, Ubuntu 24.04, or a later one",
         ),
-        None if apt::exists() => {
-            ("apt finds no package podman".to_owned(), "check this server's network and apt's sources")
-        }
+        None if apt::exists() => return Ok(EnginePlan::Unavailable),
         None => (
             "this system has neither podman nor apt".to_owned(),
             "install podman, runc, catatonit and busybox",
@@ -51,8 +57,17 @@ pub(super) fn check(journal: &Journal) -> Outcome {
         .fix(format!("{remedy}, and run this command again; {DECLINE}")))
 }
 
-/// Installs what is missing. Returns a warning if builds have to do with podman's own builder.
-pub(super) async fn install(config: &NodeConfig, journal: &mut Journal) -> Outcome<Option<String>> {
+/// Installs what is missing. Returns a warning if the server lacks something.
+pub(super) async fn install(
+    plan: EnginePlan,
+    config: &NodeConfig,
+    journal: &mut Journal,
+) -> Outcome<Option<String>> {
+    if plan != EnginePlan::Install {
+        let warning = "this server can't build or run images, and had no self-test, because apt finds no podman: check its \
+                       network and apt's sources, and run this command again";
+        return Ok((plan == EnginePlan::Unavailable).then(|| warning.to_owned()));
+    }
     // Podman's socket would take precedence, and the node would lose sight of its containers in Docker.
     let has_instances =
         config.data_dir.join("instances").read_dir().is_ok_and(|mut found| found.next().is_some());

@@ -56,10 +56,8 @@ pub(in crate::commands) async fn run(args: JoinArgs, global: &Global) -> Outcome
     if runs_etcd && standing != Standing::Member {
         etcd::check_version(&grant.etcd_version, &journal).await?;
     }
-    let has_containers = engine::is_wanted(&config, &args.machine);
-    if has_containers {
-        engine::check(&journal)?;
-    }
+    let plan = engine::plan(&config, &args.machine, &journal)?;
+    let has_containers = plan == engine::EnginePlan::Install;
 
     out::note(&format!("joining as {node} at {public}"));
     install::install(&config, existing.is_some(), &mut journal)?;
@@ -67,7 +65,7 @@ pub(in crate::commands) async fn run(args: JoinArgs, global: &Global) -> Outcome
         return Err(Failure::failed(format!("this server can't be a control node yet: {why}"))
             .fix("install the etcd that is named above and join again, or join without the role control"));
     }
-    let engine_warning = if has_containers { engine::install(&config, &mut journal).await? } else { None };
+    let engine_warning = engine::install(plan, &config, &mut journal).await?;
     journal.take([Step::write(PublicAddress::file(&config.data_dir), format!("{public}\n"), 0o600)])?;
     let mut has_changed = file.save(&mut journal)?;
     if standing != Standing::Member {

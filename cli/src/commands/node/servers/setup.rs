@@ -10,6 +10,7 @@ use crate::args::{Global, SetupArgs};
 use crate::commands::support::agreed;
 use crate::failure::{self, Exit, Failure, Outcome};
 use crate::out;
+use atoll_api_types::settings::SettingsView;
 use atoll_model::{Role, Roles};
 use atoll_node::config::{NodeConfig, PublicAddress};
 use atoll_process::address::{is_private, of_default_route};
@@ -99,15 +100,13 @@ async fn here(args: &SetupArgs) -> Outcome<Summary> {
     let config = file.config()?;
     file.confirm(&args.machine)?;
     install::check_ports(&config)?;
-    let has_containers = engine::is_wanted(&config, &args.machine);
-    if has_containers {
-        engine::check(&journal)?;
-    }
+    let plan = engine::plan(&config, &args.machine, &journal)?;
+    let has_containers = plan == engine::EnginePlan::Install;
 
     out::note(&format!("setting up {node} at {public}"));
     install::install(&config, existing.is_some(), &mut journal)?;
     let no_etcd = etcd::install(&mut journal).await?;
-    let engine_warning = if has_containers { engine::install(&config, &mut journal).await? } else { None };
+    let engine_warning = engine::install(plan, &config, &mut journal).await?;
     journal.take(files.into_iter().chain([Step::write(
         PublicAddress::file(&config.data_dir),
         format!("{public}\n"),
@@ -124,7 +123,7 @@ async fn here(args: &SetupArgs) -> Outcome<Summary> {
     summary.warnings.extend(engine_warning);
     (summary.dry_run, summary.steps) = (journal.is_dry_run, journal.steps);
     if !summary.dry_run {
-        let finished = finish(&config, &args.zone, has_containers, &mut summary).await;
+        let finished = finish(&config, args, has_containers, &mut summary).await;
         finished.inspect_err(|_| summary.print_to_stderr())?;
         out::note(&format!(
             "the platform runs; `atoll launch` in an app's folder serves it at https://APP.{}",
@@ -137,7 +136,12 @@ async fn here(args: &SetupArgs) -> Outcome<Summary> {
 }
 
 /// Checks the running platform, and adds the command for the next server to the summary.
-async fn finish(config: &NodeConfig, zone: &str, has_containers: bool, summary: &mut Summary) -> Outcome {
+async fn finish(
+    config: &NodeConfig,
+    args: &SetupArgs,
+    has_containers: bool,
+    summary: &mut Summary,
+) -> Outcome {
     verify::ready(config).await?;
     // A failure is reported once the context exists, with which `atoll doctor` works.
     let images = if has_containers { verify::images(config).await } else { Ok(false) };
@@ -149,9 +153,10 @@ async fn finish(config: &NodeConfig, zone: &str, has_containers: bool, summary: 
         ip if ip.is_unspecified() => format!("https://localhost:{}", listen.port()),
         ip => format!("{}://{listen}", if ip.is_loopback() { "http" } else { "https" }),
     };
-    let context = context::add(zone, address, &token?, ca?).await?;
+    let context = context::add(&args.zone, address, &token?, ca?).await?;
     let api = crate::api::Api::new(&context)?;
     summary.builds_images = images?;
+    check_stored_settings(&api, config, args).await?;
     verify::platform(&api, config.name.as_str(), false).await?;
     if summary.builds_images {
         let own_edge = config.edge.http.first().copied().filter(|_| config.roles.has(Role::Edge));
@@ -160,6 +165,29 @@ async fn finish(config: &NodeConfig, zone: &str, has_containers: bool, summary: 
     let roles = [Role::Edge, Role::Gateway, Role::Host];
     let (_, token) = add::create_token(&api, &roles, &config.site, &config.region).await?;
     summary.join_command = Some(format!("atoll join {token}"));
+    Ok(())
+}
+
+/// Fails if an option has no effect, because the store has its section.
+async fn check_stored_settings(api: &crate::api::Api, config: &NodeConfig, args: &SetupArgs) -> Outcome {
+    let view: SettingsView =
+        atoll_api_types::decode(&api.get_if_known("/v1/platform/settings").await?.unwrap_or_default());
+    let (stored, of_file) = (
+        || view.settings.iter().filter(|setting| setting.source == "store"),
+        serde_json::json!(config.control),
+    );
+    let options =
+        [("acme.directory", &args.acme), ("acme.contact", &args.email), ("public_name", &args.public_name)];
+    for (key, _) in options.into_iter().filter(|(_, option)| option.is_some()) {
+        let in_store = stored().find(|setting| setting.key == key).map(|setting| &setting.value);
+        let has_section = stored().any(|setting| setting.key.split('.').next() == key.split('.').next());
+        if has_section && in_store != of_file.pointer(&format!("/{}", key.replace('.', "/"))) {
+            return Err(Failure::failed(format!(
+                "`{key}` was not changed: the platform's stored settings override this node's file"
+            ))
+            .fix(format!("run `atoll platform set {key}=…`, or leave that option out")));
+        }
+    }
     Ok(())
 }
 
@@ -235,7 +263,7 @@ fn set_control(
     let directory = args.acme.as_deref().or_else(|| existing.is_none().then_some(ACME));
     if directory == Some("off") && has_acme {
         return Err(Failure::usage("this platform gets its certificates by ACME")
-            .fix(format!("to turn that off, remove `[control.acme]` from {}", super::node_file::PATH)));
+            .fix("to turn that off, run `atoll platform unset acme`"));
     }
     let directory = directory.filter(|directory| *directory != "off");
     if let Some(directory) = directory {

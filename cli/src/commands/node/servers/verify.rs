@@ -178,7 +178,10 @@ pub(super) async fn platform(api: &Api, name: &str, joins_etcd: bool) -> Outcome
     let examine = async || {
         problems = doctor(api).await?;
         let is_its = |finding: &Value| {
-            finding["subject"] == name || finding["summary"].as_str().is_some_and(|text| text.contains(name))
+            // An app's problem may name its host, and is no fault of the node.
+            let is_of_app = finding["subject"].as_str().is_some_and(|subject| subject.contains('/'));
+            finding["subject"] == name
+                || !is_of_app && finding["summary"].as_str().is_some_and(|text| text.contains(name))
         };
         match problems.iter().any(|finding| finding["severity"] == "error" && is_its(finding)) {
             true => Err(Failure::failed(format!("{name} runs, but does not work yet"))),
