@@ -28,6 +28,7 @@ mod state;
 mod tasks;
 mod usage;
 
+pub use api::check_acme;
 pub use config::shared::{SETTINGS_FILE, SharedSettings};
 pub use config::{
     AcmeConfig, BackupsConfig, CiIssuer, CiKind, Config, DnsUpdateConfig, PublicCa, S3Config, Timing,

@@ -61,7 +61,7 @@ pub(in crate::commands) async fn run(
         Err(output) if output.contains("is built on this machine") => Ok(Check::SelfTest.error(
             region,
             "no host there builds images",
-            "repeat `atoll setup` or `atoll nodes add` without --no-containers",
+            "repeat `atoll setup` or `atoll nodes add`, which install podman unless they have --no-containers",
         )),
         Err(output) => {
             let lines: Vec<&str> = output.lines().collect();

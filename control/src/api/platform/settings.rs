@@ -150,7 +150,10 @@ async fn check_section(api: &Api, name: &str, config: &Config) -> Result<(), Str
 }
 
 /// Fetches the CA's directory. A wrong one would show only when certificates expire.
-async fn check_acme(acme: &AcmeConfig) -> Result<(), String> {
+///
+/// # Errors
+/// Why no certificate could be ordered there.
+pub async fn check_acme(acme: &AcmeConfig) -> Result<(), String> {
     check_ca(acme.root.as_deref())?;
     let root = acme.root.as_ref().map(std::fs::read).transpose().map_err(|error| error.to_string())?;
     let (url, tls) = (acme.directory.url(), atoll_identity::external_client_config(root.as_deref())?);

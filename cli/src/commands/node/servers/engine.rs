@@ -81,9 +81,9 @@ pub(super) async fn install(
         let missing =
             PROGRAMS.iter().filter(|(program, _)| !has_program(program)).map(|(_, package)| *package);
         let mut packages: Vec<&str> = missing.collect();
-        // Buildah needs it.
-        packages
-            .extend(output(&["dpkg-query", "--status", "libsqlite3-0"]).is_err().then_some("libsqlite3-0"));
+        // Buildah links against SQLite.
+        let sqlite = format!("/usr/lib/{}-linux-gnu/libsqlite3.so.0", std::env::consts::ARCH);
+        packages.extend((!Path::new(&sqlite).exists()).then_some("libsqlite3-0"));
         apt::install(&packages, journal).map_err(|failure| {
             failure.fix(format!("remove the cause, and run this command again; {DECLINE}"))
         })?;

@@ -8,6 +8,7 @@ use super::step::{Journal, Step};
 use super::{add, context, engine, etcd, verify};
 use crate::args::{Global, SetupArgs};
 use crate::commands::support::agreed;
+use crate::contexts::{Context, SelectedContext};
 use crate::failure::{self, Exit, Failure, Outcome};
 use crate::out;
 use atoll_api_types::settings::SettingsView;
@@ -98,6 +99,11 @@ async fn here(args: &SetupArgs) -> Outcome<Summary> {
         file.set_dns(&args.zone, public);
     }
     let config = file.config()?;
+    let changes_root = files.iter().any(|step| !step.is_done());
+    if let Some(running) = existing.as_ref().filter(|_| install::is_active()) {
+        check_stored_settings(running, &config, args, changes_root).await?;
+    }
+    let acme_warning = check_acme(existing.as_ref(), &config, args, changes_root).await?;
     file.confirm(&args.machine)?;
     install::check_ports(&config)?;
     let plan = engine::plan(&config, &args.machine, &journal)?;
@@ -120,7 +126,7 @@ async fn here(args: &SetupArgs) -> Outcome<Summary> {
     summary.check_dns(&config, &args.zone).await;
     summary.check_build();
     summary.check_ufw();
-    summary.warnings.extend(engine_warning);
+    summary.warnings.extend(engine_warning.into_iter().chain(acme_warning));
     (summary.dry_run, summary.steps) = (journal.is_dry_run, journal.steps);
     if !summary.dry_run {
         let finished = finish(&config, args, has_containers, &mut summary).await;
@@ -145,18 +151,11 @@ async fn finish(
     verify::ready(config).await?;
     // A failure is reported once the context exists, with which `atoll doctor` works.
     let images = if has_containers { verify::images(config).await } else { Ok(false) };
-    let [token, ca] =
-        [atoll_control::ADMIN_TOKEN_FILE, "identity/roots.pem"].map(|file| read(&config.data_dir.join(file)));
-    let listen = config.control.api_listen;
-    let address = match listen.ip() {
-        // Whatever address the machine gets later.
-        ip if ip.is_unspecified() => format!("https://localhost:{}", listen.port()),
-        ip => format!("{}://{listen}", if ip.is_loopback() { "http" } else { "https" }),
-    };
-    let context = context::add(&args.zone, address, &token?, ca?).await?;
+    let (address, token, ca) = admin_access(config)?;
+    let context = context::add(&args.zone, address, &token, ca).await?;
     let api = crate::api::Api::new(&context)?;
     summary.builds_images = images?;
-    check_stored_settings(&api, config, args).await?;
+    check_stored_settings(config, config, args, false).await?;
     verify::platform(&api, config.name.as_str(), false).await?;
     if summary.builds_images {
         let own_edge = config.edge.http.first().copied().filter(|_| config.roles.has(Role::Edge));
@@ -168,17 +167,71 @@ async fn finish(
     Ok(())
 }
 
-/// Fails if an option has no effect, because the store has its section.
-async fn check_stored_settings(api: &crate::api::Api, config: &NodeConfig, args: &SetupArgs) -> Outcome {
-    let view: SettingsView =
-        atoll_api_types::decode(&api.get_if_known("/v1/platform/settings").await?.unwrap_or_default());
+/// The address of this node's API, its admin token, and its CA.
+fn admin_access(config: &NodeConfig) -> Outcome<(String, String, String)> {
+    let [token, ca] =
+        [atoll_control::ADMIN_TOKEN_FILE, "identity/roots.pem"].map(|file| read(&config.data_dir.join(file)));
+    let listen = config.control.api_listen;
+    let address = match listen.ip() {
+        // Whatever address the machine gets later.
+        ip if ip.is_unspecified() => format!("https://localhost:{}", listen.port()),
+        ip => format!("{}://{listen}", if ip.is_loopback() { "http" } else { "https" }),
+    };
+    Ok((address, token?.trim().to_owned(), ca?))
+}
+
+/// Tries a CA that the options change. One that fails must not replace another; a new platform gets a warning.
+async fn check_acme(
+    existing: Option<&NodeConfig>,
+    config: &NodeConfig,
+    args: &SetupArgs,
+    changes_root: bool,
+) -> Outcome<Option<String>> {
+    let before = existing.and_then(|config| config.control.acme.as_ref());
+    let changed = config
+        .control
+        .acme
+        .clone()
+        .filter(|acme| args.acme.is_some() && (changes_root || Some(acme) != before));
+    let Some(mut acme) = changed else { return Ok(None) };
+    acme.root = args.acme_root.clone().or(acme.root);
+    let Err(why) = atoll_control::check_acme(&acme).await else { return Ok(None) };
+    let what = format!("this server gets no certificates from that CA: {}", out::harmless(&why));
+    match before {
+        Some(_) => {
+            Err(Failure::failed(format!("{what}; nothing was changed")).fix("correct --acme or --acme-root"))
+        }
+        None => Ok(Some(what)),
+    }
+}
+
+/// Fails if an option would have no effect, because the store has its section.
+async fn check_stored_settings(
+    running: &NodeConfig,
+    config: &NodeConfig,
+    args: &SetupArgs,
+    changes_root: bool,
+) -> Outcome {
+    let fetch = async {
+        let (api, token, ca) = admin_access(running)?;
+        let context = Context { api, token: Some(token), ca: Some(ca) };
+        crate::api::Api::new(&SelectedContext { name: args.zone.clone(), context })?
+            .get_if_known("/v1/platform/settings")
+            .await
+    };
+    // This command also repairs a control that does not answer, and asks again afterwards.
+    let view: SettingsView = atoll_api_types::decode(&fetch.await.ok().flatten().unwrap_or_default());
     let (stored, of_file) = (
         || view.settings.iter().filter(|setting| setting.source == "store"),
         serde_json::json!(config.control),
     );
-    let options =
-        [("acme.directory", &args.acme), ("acme.contact", &args.email), ("public_name", &args.public_name)];
-    for (key, _) in options.into_iter().filter(|(_, option)| option.is_some()) {
+    let options = [
+        ("acme.directory", args.acme.is_some()),
+        ("acme.contact", args.email.is_some()),
+        ("acme.root", changes_root),
+        ("public_name", args.public_name.is_some()),
+    ];
+    for (key, _) in options.into_iter().filter(|(_, is_given)| *is_given) {
         let in_store = stored().find(|setting| setting.key == key).map(|setting| &setting.value);
         let has_section = stored().any(|setting| setting.key.split('.').next() == key.split('.').next());
         if has_section && in_store != of_file.pointer(&format!("/{}", key.replace('.', "/"))) {

@@ -48,7 +48,7 @@ impl Step {
     }
 
     /// Whether the machine is already as the step would leave it.
-    fn is_done(&self) -> bool {
+    pub(super) fn is_done(&self) -> bool {
         match self {
             Self::Folder { path, .. } => path.is_dir(),
             Self::Write { path, bytes, .. } => std::fs::read(path).is_ok_and(|found| found == *bytes),
