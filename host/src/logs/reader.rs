@@ -100,7 +100,8 @@ impl Cursor {
     /// The position of the first line to return.
     fn start_of_tail(&mut self) -> io::Result<u64> {
         let wanted = usize::try_from(self.question.tail_lines).unwrap_or(usize::MAX).min(TAIL_LINES_MAX);
-        let (oldest, end) = self.file.reach();
+        let (oldest, _) = self.file.reach();
+        let end = self.asked_at.max(oldest);
         if wanted == 0 {
             return Ok(end);
         }
@@ -140,7 +141,11 @@ impl Cursor {
             let (times, question) = (&self.times, &self.question);
             let mut keep = |found: &SplitLine<'_>, headless: bool| {
                 let at_ms = times.of(found.end).unwrap_or(piece.written_ms);
-                if !headless && found.end > from && matches(question, &found.text(), at_ms) {
+                if !headless
+                    && found.end > from
+                    && found.start < end
+                    && matches(question, &found.text(), at_ms)
+                {
                     starts.push_back(found.start);
                 }
             };
@@ -171,14 +176,14 @@ impl Cursor {
             self.splitter.seek(piece.start, false);
         }
         let end = piece.start + piece.bytes.len() as u64;
-        if !piece.at_end && self.times.of(end).is_none() {
+        if !(piece.at_end && self.caught_up) && self.times.of(end).is_none() {
             self.times = self.file.times();
         }
         let (times, question, lines) = (&self.times, &self.question, &mut self.lines);
         let mut keep = |found: &SplitLine<'_>, _headless: bool| {
             let at_ms = times.of(found.end).unwrap_or(piece.written_ms);
             let text = found.text();
-            if matches(question, &text, at_ms) {
+            if (question.follow || found.start < self.asked_at) && matches(question, &text, at_ms) {
                 let (text, position, cut) = (text.into_owned(), found.end, found.cut);
                 answer.lines.push(LogLine { text, at_ms, position, cut });
             }

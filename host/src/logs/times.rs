@@ -88,7 +88,14 @@ impl TimesFile {
         self.last.map_or(0, |note| note.position)
     }
 
+    /// All notes. Without the pending one, its lines would be dated by a later write, and then move back in time.
     pub(super) fn read(&self) -> Times {
+        let mut times = self.stored();
+        times.0.extend(self.pending);
+        times
+    }
+
+    fn stored(&self) -> Times {
         load(&self.path).map(|(_, times)| times).unwrap_or_default()
     }
 
@@ -114,7 +121,7 @@ impl TimesFile {
 
     fn append(&mut self, base: u64, note: Note) -> io::Result<()> {
         if self.count == 0 || self.count >= NOTES_MAX {
-            let mut times = self.read();
+            let mut times = self.stored();
             times.0.push(note);
             times.thin();
             return self.replace(base, times);
@@ -128,7 +135,8 @@ impl TimesFile {
 
     /// Records that the file now begins at `base`.
     pub(super) fn begins_at(&mut self, base: u64) -> io::Result<()> {
-        let times = self.read();
+        self.pending.take_if(|note| note.position > base);
+        let times = self.stored();
         self.replace(base, times)
     }
 

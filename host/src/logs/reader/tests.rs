@@ -128,3 +128,16 @@ async fn what_a_slow_reader_misses_is_counted() {
     // Where a line is let go in its midst its rest is shown as a line.
     assert_eq!(seen + lost, 40 * 1_000, "{seen} seen, {lost} lost");
 }
+
+#[tokio::test]
+async fn since_finds_a_line_by_the_time_that_it_was_shown_with() {
+    let output = Output::new(1 << 20);
+    output.append_at("first\n", 1_000);
+    output.append_at("second\n", 1_100);
+    // The janitor has not seen this write yet.
+    let mut out = OpenOptions::new().append(true).open(output.file.path()).unwrap();
+    out.write_all(b"third\n").unwrap();
+    let since_ms = output.all(tail(2)).await[0].at_ms;
+    output.file.look().unwrap();
+    assert_eq!(texts(&output.all(ReadLogs { since_ms, ..tail(9) }).await), ["second", "third"]);
+}

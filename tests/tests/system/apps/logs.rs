@@ -97,10 +97,9 @@ fn lines_are_chosen_and_in_order(platform: &Platform) {
     assert_eq!(lines(&["talk/web", "--region", "was", "--grep", "needle"]).lines().count(), 1);
     let (first, id) = (&cdg[0], cdg[0]["id"].as_str().unwrap());
     assert_eq!(lines(&[id, "--grep", "needle"]), "needle 0\n", "one instance has no label");
-    assert!((3..=4).contains(&lines(&["--instance", id, "-n", "3"]).lines().count()));
-    // Two of each instance, and what one says just then.
-    let two = lines(&["talk", "-n", "2", "--region", "cdg"]).lines().count();
-    assert!((4..=6).contains(&two), "{two}");
+    wait_until("each has three lines", SOON, || lines(&["talk", "-n", "3"]).lines().count() == 9);
+    assert_eq!(lines(&["--instance", id, "-n", "3"]).lines().count(), 3);
+    assert_eq!(lines(&["talk", "-n", "2", "--region", "cdg"]).lines().count(), 4, "two of each instance");
     // Later than times are exact.
     wait_until("beats follow", SOON, || {
         lines(&[id, "-n", "1000"]).lines().skip_while(|line| *line != "needle 0").count() > 10
@@ -142,8 +141,7 @@ fn awkward_lines_are_shown_safely(platform: &Platform) {
 fn json_lines_are_for_programs(platform: &Platform) {
     let output = platform.atoll().run(&["logs", "talk", "-n", "3", "-o", "json"]).expect_code(0);
     let lines = objects(&output.stdout);
-    // Three of each instance, and what it says just then.
-    assert!((9..=12).contains(&lines.len()), "{}", lines.len());
+    assert_eq!(lines.len(), 9, "three of each instance");
     for line in &lines {
         assert_eq!((&line["app"], &line["service"]), (&"talk".into(), &"web".into()), "{line}");
         assert!(line["at_ms"].is_u64() && line["position"].is_u64() && line["region"].is_string(), "{line}");
