@@ -349,6 +349,16 @@ impl Platform {
         list.unwrap_or_else(|| panic!("no list: {answer}")).clone()
     }
 
+    /// The sorted ids of an app's instances. Those that drain are left out: they outlast a deploy by any time.
+    #[must_use]
+    pub fn instance_ids(&self, app: &str) -> Vec<String> {
+        let current = self.instances(app).into_iter().filter(|instance| instance["draining"] == false);
+        let mut ids: Vec<String> =
+            current.filter_map(|instance| Some(instance["id"].as_str()?.to_owned())).collect();
+        ids.sort_unstable();
+        ids
+    }
+
     /// Creates a request to an app at `<label>.localhost`, through an edge and over HTTPS.
     #[must_use]
     pub fn curl(&self, edge: &Edge, label: &str, path: &str) -> Curl {

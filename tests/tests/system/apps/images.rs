@@ -165,7 +165,7 @@ fn get(platform: &Platform, path: &str) -> String {
 
 /// The container goes on, and no line of its output is lost.
 fn it_survives_its_host(platform: &Platform) {
-    let ids = || platform.instances("boxed").iter().map(|one| one["id"].clone()).collect::<Vec<_>>();
+    let ids = || platform.instance_ids("boxed");
     let (before, host) = (ids(), platform.node("cdg1", "host").pid);
     processes::signal(host, Signal::KILL);
     wait_until("another host runs", SOON, || ![0, host].contains(&platform.node("cdg1", "host").pid));

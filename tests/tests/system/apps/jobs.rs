@@ -48,7 +48,7 @@ fn a_release_command_comes_first(platform: &Platform) {
     // The first instance would fail without it.
     let folder = platform.manifest("moved", &manifest("sleep 1; touch migrated", 1));
     let _deployed = platform.deploy(&folder);
-    let ids = || platform.instances("moved").iter().map(|one| one["id"].clone()).collect::<Vec<_>>();
+    let ids = || platform.instance_ids("moved");
     let before = ids();
     fs::write(folder.join("atoll.toml"), manifest("echo no such table; exit 4", 2)).unwrap();
     let failed = platform.atoll().run_in(&folder, &["deploy"]);

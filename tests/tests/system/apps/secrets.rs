@@ -59,7 +59,7 @@ fn a_missing_secret_fails_the_deploy_at_once(platform: &Platform, folder: &Path)
 }
 
 fn a_new_value_gives_new_instances(platform: &Platform) {
-    let ids = || platform.instances("vault").iter().map(|one| one["id"].clone()).collect::<Vec<_>>();
+    let ids = || platform.instance_ids("vault");
     let before = ids();
     let done = keep(platform, &["DB_URL"], SECOND.as_bytes());
     assert!(done.contains("vault runs with the new value"), "{done}");

@@ -221,7 +221,7 @@ impl Limited<'_> {
     }
 
     fn new_limits_replace_no_instance(&self, folder: &std::path::Path) {
-        let before = self.platform.instances("limits");
+        let before = self.platform.instance_ids("limits");
         let manifest = fs::read_to_string(folder.join("atoll.toml")).unwrap();
         fs::write(folder.join("atoll.toml"), manifest.replace("\"64KiB\"", "\"1KiB\"")).unwrap();
         self.platform.deploy(folder);
@@ -229,11 +229,6 @@ impl Limited<'_> {
         wait_until("the new limit holds", Duration::from_secs(10), || {
             self.curl("web", "/").post_file(&body).run().status == 413
         });
-        let ids = |instances: &[serde_json::Value]| {
-            let mut ids: Vec<_> = instances.iter().map(|one| one["instance"].to_string()).collect();
-            ids.sort_unstable();
-            ids
-        };
-        assert_eq!(ids(&before), ids(&self.platform.instances("limits")));
+        assert_eq!(self.platform.instance_ids("limits"), before);
     }
 }

@@ -102,14 +102,14 @@ const BY_GATEWAY: &str = "atoll_host_calls_total{how=\"gateway\"}";
 
 fn in_the_region_sidecar_calls_sidecar(platform: &Platform) {
     for (edge, region) in platform.edges().iter().zip(["cdg", "was"]) {
-        let answer = platform.curl(edge, "shop", "/products").run();
-        assert_eq!(answer.status, 200, "{answer:?}");
-        let body = answer.json();
-        assert_eq!(
-            (&body["web"]["region"], &body["api"]["region"]),
-            (&region.into(), &region.into()),
-            "{body}"
-        );
+        // No distance separates the regions, and a new tunnel's first round trips measure how busy the machine is.
+        let body = atoll_testkit::wait_for("the edge uses its own region", SOON, || {
+            let answer = platform.curl(edge, "shop", "/products").run();
+            assert_eq!(answer.status, 200, "{answer:?}");
+            let body = answer.json();
+            assert_eq!(body["api"]["region"], body["web"]["region"], "{body}");
+            (body["web"]["region"] == region).then_some(body)
+        });
         assert!(body["api"]["products"].as_array().is_some_and(|products| products.len() == 3), "{body}");
         let page = platform.curl(edge, "shop", "/").run().text();
         assert!(page.contains("Coral lamp"), "{page}");
