@@ -33,8 +33,6 @@ pub(crate) use problem::Problem;
 pub(crate) use public::serve_public;
 pub(crate) use server::{ServerTls, serve};
 
-pub use platform::settings::check_acme;
-
 use crate::apps::Context;
 use crate::apps::ci::Providers;
 use crate::artifacts::bundles::Bundles;

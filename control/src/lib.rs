@@ -28,7 +28,6 @@ mod state;
 mod tasks;
 mod usage;
 
-pub use api::check_acme;
 pub use config::shared::{SETTINGS_FILE, SharedSettings};
 pub use config::{
     AcmeConfig, BackupsConfig, CiIssuer, CiKind, Config, DnsUpdateConfig, PublicCa, S3Config, Timing,
@@ -41,6 +40,7 @@ pub use domains::certificates::PUBLIC_CA_FILE;
 pub use etcd::{ProgramError as EtcdProgramError, check_program as check_etcd, has_store as has_own_etcd};
 pub use health::alerts::AlertsConfig;
 pub use local::{LocalError, issue_record_locally, renew_locally};
+pub use settings::checks::check_acme;
 pub use state::admin_token::ADMIN_TOKEN_FILE;
 pub use state::store::EtcdConfig;
 pub use state::store::snapshot::Difference;

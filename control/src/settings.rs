@@ -2,6 +2,7 @@
 //!
 //! A leader reads them once, when it opens the store. A change takes effect by a hot restart of its node.
 
+pub(crate) mod checks;
 pub(crate) mod sections;
 
 use crate::config::Config;
@@ -147,7 +148,7 @@ impl Settings {
         Ok(candidate)
     }
 
-    /// Blocks.
+    /// The settings for the API: the stored sections, and the others from this node's file. Blocks.
     pub(crate) fn view(&self) -> io::Result<SettingsView> {
         let ((version, stored), mut of_file) = (self.stored()?, self.of_file());
         of_file.retain(|name, _| !stored.contains_key(name));

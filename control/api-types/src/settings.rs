@@ -21,7 +21,7 @@ pub struct SettingsView {
     pub settings: Vec<SettingView>,
 }
 
-/// One setting.
+/// A key of the platform's settings, its value, and where that comes from.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct SettingView {
     /// A key of `[control]`, such as `backups.s3.bucket`.

@@ -2835,7 +2835,7 @@ export type SessionTokens = {
   role: TokenRole;
 };
 
-/** One setting. */
+/** A key of the platform's settings, its value, and where that comes from. */
 export type SettingView = {
   /** A key of `[control]`, such as `backups.s3.bucket`. */
   key: string;

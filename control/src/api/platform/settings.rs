@@ -3,26 +3,21 @@
 use crate::api::apps::bundles::blocking;
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
-use crate::config::{AcmeConfig, BackupsConfig, Config};
+use crate::config::{BackupsConfig, Config};
 use crate::people::IdentityProvider;
+use crate::settings::checks::{CHECK_TIMEOUT, check_acme, check_ca, check_registry};
 use crate::settings::sections::redacted;
 use crate::state::store::objects::{Backups, Domain, Node, StoredSettings};
 use crate::tasks::backups::Repositories;
 use crate::tasks::catalog_export::Publication;
 use crate::tasks::dns_updates;
 use atoll_api_types::settings::{SettingsChange, SettingsPatch, SettingsView};
-use atoll_http_client::{Client, Limits};
 use atoll_model::{Feature, Role};
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
-use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// Shorter than the CLI waits for a response.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The platform's settings, without their secrets
 #[utoipa::path(get, path = "/v1/platform/settings", responses((status = 200, body = SettingsView)))]
@@ -146,39 +141,5 @@ async fn check_section(api: &Api, name: &str, config: &Config) -> Result<(), Str
         ("registries", _) => config.registries.iter().try_for_each(|registry| check_registry(registry)),
         ("docker_hub_mirror", _) => config.docker_hub_mirror.as_deref().map_or(Ok(()), check_registry),
         _ => Ok(()),
-    }
-}
-
-/// Fetches the CA's directory. A wrong one would show only when certificates expire.
-///
-/// # Errors
-/// Why no certificate could be ordered there.
-pub async fn check_acme(acme: &AcmeConfig) -> Result<(), String> {
-    check_ca(acme.root.as_deref())?;
-    let root = acme.root.as_ref().map(std::fs::read).transpose().map_err(|error| error.to_string())?;
-    let (url, tls) = (acme.directory.url(), atoll_identity::external_client_config(root.as_deref())?);
-    let request = http::Request::get(url).body(bytes::Bytes::new()).map_err(|error| error.to_string())?;
-    let limits = Limits { timeout: CHECK_TIMEOUT, body_bytes_max: 64 * 1024 };
-    let response =
-        Client::builder().tls(tls).build().fetch(request, limits).await.map_err(|error| error.to_string())?;
-    let directory: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();
-    directory.get("newOrder").map(drop).ok_or_else(|| format!("{url} is no ACME directory"))
-}
-
-fn check_ca(file: Option<&Path>) -> Result<(), String> {
-    let Some(file) = file else { return Ok(()) };
-    let pem = std::fs::read(file).map_err(|error| error.to_string())?;
-    let certificates = atoll_identity::pem::certificates(&pem).map_err(|error| error.to_string())?;
-    if certificates.is_empty() { Err("the CA's file has no certificate in PEM".to_owned()) } else { Ok(()) }
-}
-
-fn check_registry(name: &str) -> Result<(), String> {
-    let is_valid = !name.contains("://")
-        && !name.contains('@')
-        && format!("https://{name}").parse::<http::Uri>().is_ok();
-    if is_valid {
-        Ok(())
-    } else {
-        Err("write a registry as HOST or HOST:PORT, without https:// and a login".to_owned())
     }
 }
