@@ -15,8 +15,8 @@ mod rootfs;
 mod step;
 mod system_tools;
 
-pub use program::BUILDAH_FOLDER;
 pub(crate) use program::BuildProgram;
+pub use program::{BUILDAH_FOLDER, podman_version};
 
 use crate::sandbox::Cgroups;
 use atoll_bundle::{Entry, remove_tree};
@@ -61,6 +61,9 @@ pub(crate) struct BuilderTask {
     pub(crate) environment: BTreeMap<String, String>,
     /// The limits for the steps of an image. Commands have those of their sandbox.
     pub(crate) resources: Resources,
+    /// Whether it is the host's probe, which throws its cache away and reads errors from stderr.
+    #[serde(default)]
+    pub(crate) is_probe: bool,
 }
 
 impl BuilderTask {
@@ -123,15 +126,11 @@ fn run_task(mut task: BuilderTask) -> io::Result<bool> {
         Ok(healthcheck) => (None, healthcheck),
         Err(error) => (Some(error.to_string()), None),
     };
-    // The probe's cache is thrown away.
-    if !task.order.cache.is_empty() {
+    if !task.is_probe {
         rustix::fs::syncfs(&lock)?;
     }
     fs::remove_file(marker)?;
-    if let Some(error) =
-        error.as_ref().filter(|_| task.order.recipe.makes_image && task.first_user_id.is_none())
-    {
-        // The host's probe has no job whose outcome is read.
+    if let Some(error) = error.as_ref().filter(|_| task.is_probe) {
         writeln!(io::stderr(), "{error}")?;
     }
     let is_limited = task.order.recipe.makes_image && task.resources.memory_bytes.is_some();

@@ -41,7 +41,7 @@ mod templates;
 mod volumes;
 mod workload;
 
-pub use builder::{BUILDAH_FOLDER, run as run_builder};
+pub use builder::{BUILDAH_FOLDER, podman_version, run as run_builder};
 pub use config::{BuildsConfig, Config, NetworkMode, SandboxMode, VmConfig};
 pub use container::{CarrierConfig, carry_container};
 pub use fleet::kill_leftovers;

@@ -26,6 +26,9 @@ pub(crate) struct DeployArgs {
     /// Build images on this machine, with podman or Docker, instead of on a host
     #[arg(long, conflicts_with_all = ["revision", "cancel"])]
     pub local_build: bool,
+    /// Fail where the platform can't build, instead of building on this machine; the self-test uses it
+    #[arg(long, hide = true, conflicts_with = "local_build")]
+    pub no_local_build: bool,
     /// Build again although the source is unchanged, without installed dependencies, layers and base images of earlier builds
     #[arg(long, conflicts_with_all = ["revision", "cancel", "dry_run", "local_build"])]
     pub rebuild: bool,

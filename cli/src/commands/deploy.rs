@@ -47,8 +47,8 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
             format!("--local-build makes images, and the build of {} runs in a host's sandbox", name.0);
         return Err(Failure::usage(what).fix("add `image` to its `build`, or deploy without --local-build"));
     }
-    let DeployArgs { local_build: is_local, rebuild, is_pushed, dry_run, .. } = args;
-    let options = BuildOptions { is_local, rebuild, is_pushed, dry_run, no_local_build: false };
+    let DeployArgs { local_build: is_local, rebuild, is_pushed, dry_run, no_local_build, .. } = args;
+    let options = BuildOptions { is_local, rebuild, is_pushed, dry_run, no_local_build };
     let preview = preview::parameters(&mut manifest, &args)?;
     preparation.narrow(&manifest, service.as_ref(), args.preview.is_some());
     if args.dry_run {

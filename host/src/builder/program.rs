@@ -76,9 +76,7 @@ impl BuildProgram {
             return Ok(Dialect::Buildah);
         }
         let output = self.command(task).arg("--version").output()?;
-        let text = String::from_utf8_lossy(&output.stdout);
-        let mut numbers = text.split([' ', '.']).filter_map(|number| number.parse().ok());
-        let version = numbers.next().zip(numbers.next());
+        let version = podman_version(&String::from_utf8_lossy(&output.stdout));
         version.map(Dialect::Podman).ok_or_else(|| io::Error::other("`podman --version` prints no version"))
     }
 
@@ -109,4 +107,11 @@ impl BuildProgram {
         };
         command
     }
+}
+
+/// The major and minor version in the output of `podman --version`.
+#[must_use]
+pub fn podman_version(output: &str) -> Option<(u32, u32)> {
+    let mut numbers = output.split([' ', '.']).filter_map(|number| number.parse().ok());
+    numbers.next().zip(numbers.next())
 }

@@ -146,6 +146,7 @@ async fn build(context: &HostContext, folder: &Path, job: &InstanceId) -> io::Re
         first_user_id: None,
         environment: Default::default(),
         resources: context.config.builds.resources(),
+        is_probe: true,
     };
     let command = task.command(&context.runtime.launcher, &context.runtime.base_environment)?;
     let folder = folder.to_owned();

@@ -98,11 +98,11 @@ async fn build_one(
             Ok(Some(result))
         }
         (None, Some(job)) => follow(api, app, service, &out::harmless(&job)).await.map(Some),
-        (None, None) if build.makes_image() && options.no_local_build => {
+        (None, None) if build.makes_image() && options.no_local_build && options.dry_run => {
             Err(Failure::failed(format!("service {service} would be built on this machine, since {why}"))
                 .fix("run `atoll plan` in a terminal"))
         }
-        (None, None) if build.makes_image() && !options.is_pushed => {
+        (None, None) if build.makes_image() && !options.is_pushed && !options.no_local_build => {
             out::note(&format!("{service}  is built on this machine, since {why}"));
             Ok(None)
         }

@@ -55,14 +55,11 @@ pub(in crate::commands) async fn run(
     write_app(&folder, region, &app)
         .map_err(|error| failure::io(format!("cannot write {}", folder.display()), &error))?;
     let manifest = folder.join("atoll.toml").display().to_string();
-    let deployed = atoll(context, &["deploy", "--file", &manifest, "--preview", &id, "--ttl", TTL]).await;
+    let deployed =
+        atoll(context, &["deploy", "--no-local-build", "--file", &manifest, "--preview", &id, "--ttl", TTL])
+            .await;
     let finding = match deployed {
         Ok(()) => request(&api, region, &app, edge).await,
-        Err(output) if output.contains("is built on this machine") => Ok(Check::SelfTest.error(
-            region,
-            "no host there builds images",
-            "repeat `atoll setup` or `atoll nodes add`, which install podman unless they have --no-containers",
-        )),
         Err(output) => {
             let lines: Vec<&str> = output.lines().collect();
             lines[lines.len().saturating_sub(LINES_SHOWN)..]

@@ -143,6 +143,7 @@ async fn deploy_from(folder: &Path, app: &str, branch: &str, commit: &str, globa
     check_manifest(folder, app)?;
     let preview = if MAIN.contains(&branch) { None } else { Some(preview_of(branch, app)) };
     let args = DeployArgs {
+        no_local_build: false,
         of: None,
         revision: None,
         service: None,

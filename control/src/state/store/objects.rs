@@ -354,7 +354,9 @@ pub(crate) struct Domain {
 impl Domain {
     /// Whether it is the name of a self-test, which must not use up the ACME CA's weekly limit.
     pub(crate) fn is_of_self_test(&self) -> bool {
-        !self.own && self.cluster.app.as_str().starts_with(atoll_model::build::SELF_TEST_APP)
+        let suffix = self.cluster.app.as_str().strip_prefix(atoll_model::build::SELF_TEST_APP);
+        let id = suffix.and_then(|suffix| suffix.strip_prefix('-'));
+        !self.own && id.is_some_and(|id| id.len() == 8 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
     }
 
     /// A name in the platform's zone.

@@ -34,14 +34,17 @@ pub(super) async fn add(zone: &str, api: String, admin_token: &str, ca: String) 
         contexts.current = Some(selected.name.clone());
         Ok(())
     })?;
-    out::note(&format!("the current context is {}", selected.name));
+    out::note(&format!("the current context on {} is {}", hostname(), selected.name));
     Ok(selected)
 }
 
+fn hostname() -> String {
+    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    name.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '-').take(NAME_BYTES_MAX).collect()
+}
+
 async fn create_token(api: &Api) -> Outcome<String> {
-    let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let hostname: String =
-        hostname.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '-').take(NAME_BYTES_MAX).collect();
+    let hostname = hostname();
     let request =
         json!({ "name": format!("setup@{hostname}-{:04x}", rand::random::<u16>()), "role": "operator" });
     let response = api.change(Method::POST, "/v1/tokens/api", Some(&request)).await?;

@@ -36,9 +36,8 @@ pub(super) fn plan(config: &NodeConfig, args: &MachineArgs, journal: &Journal) -
     if !config.roles.has(Role::Host) || args.no_containers {
         return Ok(EnginePlan::Skip);
     }
-    let installed = output(&["podman", "--version"])
-        .ok()
-        .and_then(|text| text.split([' ', '.']).find_map(|word| word.parse().ok()));
+    let installed =
+        output(&["podman", "--version"]).ok().and_then(|text| Some(atoll_host::podman_version(&text)?.0));
     let (what, remedy) = match installed.or_else(|| Some(apt::candidate("podman", journal)?.0)) {
         Some(PODMAN_MAJOR_MIN..) => return Ok(EnginePlan::Install),
         // A dry run has not fetched apt's lists.
@@ -90,6 +89,10 @@ pub(super) async fn install(
     }
     if !Path::new(CONFIG_FILE).exists() && (journal.is_dry_run || has_program("runc")) {
         journal.take([Step::write(CONFIG_FILE, CONFIG, 0o644)])?;
+    }
+    // A minimal system has no running message bus, over which systemd starts the units of builds and containers.
+    if output(&["systemctl", "is-active", "dbus.service"]).is_err() {
+        journal.take([Step::run("systemctl start dbus.socket dbus.service")])?;
     }
     let builder = buildah::install(journal).await;
     if ["is-enabled", "is-active"]

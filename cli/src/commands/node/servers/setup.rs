@@ -11,7 +11,7 @@ use crate::commands::support::agreed;
 use crate::contexts::{Context, SelectedContext};
 use crate::failure::{self, Exit, Failure, Outcome};
 use crate::out;
-use atoll_api_types::settings::SettingsView;
+use atoll_api_types::settings::{SettingView, SettingsView};
 use atoll_model::{Role, Roles};
 use atoll_node::config::{NodeConfig, PublicAddress};
 use atoll_process::address::{is_private, of_default_route};
@@ -98,10 +98,15 @@ async fn here(args: &SetupArgs) -> Outcome<Summary> {
     if args.delegate {
         file.set_dns(&args.zone, public);
     }
-    let config = file.config()?;
+    let mut config = file.config()?;
     let changes_root = files.iter().any(|step| !step.is_done());
-    if let Some(running) = existing.as_ref().filter(|_| install::is_active()) {
-        check_stored_settings(running, &config, args, changes_root).await?;
+    let stored = match existing.as_ref().filter(|_| install::is_active()) {
+        Some(running) => stored_settings(running, args).await,
+        None => Vec::new(),
+    };
+    check_stored_settings(&stored, &config, args, changes_root)?;
+    if let Some(name) = stored.iter().find(|setting| setting.key == "public_name") {
+        config.control.public_name = name.value.as_str().map(str::to_owned);
     }
     let acme_warning = check_acme(existing.as_ref(), &config, args, changes_root).await?;
     file.confirm(&args.machine)?;
@@ -155,7 +160,7 @@ async fn finish(
     let context = context::add(&args.zone, address, &token, ca).await?;
     let api = crate::api::Api::new(&context)?;
     summary.builds_images = images?;
-    check_stored_settings(config, config, args, false).await?;
+    check_stored_settings(&stored_settings(config, args).await, config, args, false)?;
     verify::platform(&api, config.name.as_str(), false).await?;
     if summary.builds_images {
         let own_edge = config.edge.http.first().copied().filter(|_| config.roles.has(Role::Edge));
@@ -205,13 +210,8 @@ async fn check_acme(
     }
 }
 
-/// Fails if an option would have no effect, because the store has its section.
-async fn check_stored_settings(
-    running: &NodeConfig,
-    config: &NodeConfig,
-    args: &SetupArgs,
-    changes_root: bool,
-) -> Outcome {
+/// The settings in the running platform's store.
+async fn stored_settings(running: &NodeConfig, args: &SetupArgs) -> Vec<SettingView> {
     let fetch = async {
         let (api, token, ca) = admin_access(running)?;
         let context = Context { api, token: Some(token), ca: Some(ca) };
@@ -221,10 +221,17 @@ async fn check_stored_settings(
     };
     // This command also repairs a control that does not answer, and asks again afterwards.
     let view: SettingsView = atoll_api_types::decode(&fetch.await.ok().flatten().unwrap_or_default());
-    let (stored, of_file) = (
-        || view.settings.iter().filter(|setting| setting.source == "store"),
-        serde_json::json!(config.control),
-    );
+    view.settings.into_iter().filter(|setting| setting.source == "store").collect()
+}
+
+/// Fails if an option would have no effect, because the store has its section.
+fn check_stored_settings(
+    stored: &[SettingView],
+    config: &NodeConfig,
+    args: &SetupArgs,
+    changes_root: bool,
+) -> Outcome {
+    let of_file = serde_json::json!(config.control);
     let options = [
         ("acme.directory", args.acme.is_some()),
         ("acme.contact", args.email.is_some()),
@@ -232,8 +239,8 @@ async fn check_stored_settings(
         ("public_name", args.public_name.is_some()),
     ];
     for (key, _) in options.into_iter().filter(|(_, is_given)| *is_given) {
-        let in_store = stored().find(|setting| setting.key == key).map(|setting| &setting.value);
-        let has_section = stored().any(|setting| setting.key.split('.').next() == key.split('.').next());
+        let in_store = stored.iter().find(|setting| setting.key == key).map(|setting| &setting.value);
+        let has_section = stored.iter().any(|setting| setting.key.split('.').next() == key.split('.').next());
         if has_section && in_store != of_file.pointer(&format!("/{}", key.replace('.', "/"))) {
             return Err(Failure::failed(format!(
                 "`{key}` was not changed: the platform's stored settings override this node's file"
