@@ -2,17 +2,14 @@
 
 use crate::list::Entry;
 use crate::pack::system::with_slashes;
-use crate::pack::{PackError, PackedBundle, VENV_MARK, at, find, left_out};
+use crate::pack::{PackError, PackedBundle, VENV_MARK, find, left_out};
 use atoll_model::build::{DOCKERFILE, SOURCE_FOLDER};
 use atoll_os::text;
 use ignore::Match;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use std::collections::{HashMap, HashSet};
 use std::fs::Metadata;
-use std::io;
 use std::path::{Path, PathBuf};
-
-const FILE_BYTES_MAX: u64 = 256 * 1024;
 
 /// What belongs to a source besides its ignore files.
 #[derive(Debug, Clone, Default)]
@@ -78,14 +75,18 @@ struct SourceFilter<'a> {
 
 impl<'a> SourceFilter<'a> {
     fn new(context: &'a Path, rules: &'a SourceRules) -> Result<Self, PackError> {
-        let own = matcher(context, left_out::FILE, text::lines(&read(context, left_out::FILE)?))?;
+        let own = matcher(
+            context,
+            left_out::FILE,
+            text::lines(&left_out::read_patterns(context, left_out::FILE)?),
+        )?;
         let mut docker = Vec::new();
         // As with BuildKit, a Dockerfile's own list replaces that of the context.
         let of_dockerfile = rules.dockerfile.as_ref().and_then(|file| std::path::absolute(file).ok());
         let of_dockerfile = of_dockerfile.map(|file| format!("{}.dockerignore", file.display()));
         let list =
             of_dockerfile.as_deref().filter(|file| Path::new(file).exists()).unwrap_or(".dockerignore");
-        for line in text::lines(&read(context, list)?).map(str::trim) {
+        for line in text::lines(&left_out::read_patterns(context, list)?).map(str::trim) {
             let pattern = line.trim_start_matches('!').trim().trim_start_matches("./").trim_matches('/');
             if !pattern.is_empty() && !line.starts_with('#') {
                 let rule = matcher(context, list, [docker_glob(pattern).as_str()])?;
@@ -106,7 +107,7 @@ impl<'a> SourceFilter<'a> {
     }
 
     fn enter(&mut self, folder: &Path) -> Result<(), PackError> {
-        let lines = read(folder, ".gitignore")?;
+        let lines = left_out::read_patterns(folder, ".gitignore")?;
         let mut builder = GitignoreBuilder::new(folder);
         for line in text::lines(&lines) {
             // As in git, an invalid pattern matches nothing.
@@ -174,13 +175,6 @@ fn docker_glob(pattern: &str) -> String {
     }
     let path = if parts.is_empty() { ".".to_owned() } else { parts.join("/") };
     format!("/{}", path.replace("\\{", "{").replace("\\}", "}").replace('{', "\\{").replace('}', "\\}"))
-}
-
-fn read(folder: &Path, name: &str) -> Result<String, PackError> {
-    match text::read_file(&folder.join(name), FILE_BYTES_MAX) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
-        read => read.map_err(|source| at(name, source)),
-    }
 }
 
 fn matcher<'t>(

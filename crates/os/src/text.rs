@@ -21,6 +21,14 @@ pub enum NotText {
     /// Every other byte is zero, and no mark declares the byte order.
     #[error("line 1 looks like UTF-16 without a byte-order mark: save the file as UTF-8")]
     Unmarked,
+    /// A line has zero bytes, as one that PowerShell's `>>` has added to a file in UTF-8.
+    #[error(
+        "line {line} has a NUL character, as text in UTF-16 does: write it again, and save the file as UTF-8"
+    )]
+    Nul {
+        /// First such line, from 1.
+        line: usize,
+    },
     /// The file is UTF-32, which no program writes by default.
     #[error("line 1 begins with the byte-order mark of UTF-32: save the file as UTF-8")]
     Utf32,
@@ -31,7 +39,7 @@ impl NotText {
     #[must_use]
     pub const fn line(&self) -> usize {
         match self {
-            Self::Invalid { line, .. } => *line,
+            Self::Invalid { line, .. } | Self::Nul { line } => *line,
             Self::Unmarked | Self::Utf32 => 1,
         }
     }
@@ -84,7 +92,9 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
     for decoded in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
         text.push(decoded.map_err(|_| invalid(&text))?);
     }
-    if rest.is_empty() { Ok(text) } else { Err(invalid(&text)) }
+    // A line in UTF-8 that was added to the file decodes as other characters, the last of which has its line feed.
+    let has_foreign_end = pairs.last().is_some_and(|[before, last]| *last == b'\n' && *before != 0);
+    if rest.is_empty() && !has_foreign_end { Ok(text) } else { Err(invalid(&text)) }
 }
 
 /// Reads a text file of at most `bytes_max` bytes. For a longer file, or one that is not text, returns
@@ -102,7 +112,11 @@ pub fn read(reader: impl Read, bytes_max: u64) -> io::Result<String> {
         let what = format!("it is longer than {} KiB", bytes_max / 1024);
         return Err(io::Error::new(io::ErrorKind::InvalidData, what));
     }
-    decode(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+    let text = decode(bytes).and_then(|text| match text.lines().position(|line| line.contains('\0')) {
+        Some(index) => Err(NotText::Nul { line: index + 1 }),
+        None => Ok(text),
+    });
+    text.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
 #[cfg(test)]
@@ -114,6 +128,19 @@ mod tests {
 
     fn utf16_of(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
         std::iter::once(0xfeff).chain(text.encode_utf16()).flat_map(bytes).collect()
+    }
+
+    #[test]
+    fn a_line_that_was_added_in_another_encoding_is_named() {
+        let marked = utf16_of("a\r\n", u16::to_le_bytes);
+        for parts in
+            [[&b"a\r\n"[..], &marked[2..]], [&marked, b"key\n"], [&marked, b".env\n"], [&marked, b".env\r\n"]]
+        {
+            assert!(
+                read(&parts.concat()[..], 99).unwrap_err().to_string().starts_with("line 2 "),
+                "{parts:?}"
+            );
+        }
     }
 
     #[test]

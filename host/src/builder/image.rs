@@ -27,8 +27,9 @@ pub(super) fn build(task: &BuilderTask, work: &Path) -> Result<(PackedBundle, Op
     let program = BuildProgram::find().ok_or_else(|| io::Error::other("podman is no longer installed"))?;
     prepare(task, program)?;
     let [id_file, dockerfile] = ["image-id", DOCKERFILE].map(|name| Path::new(RUN_FOLDER).join(name));
-    let original = fs::read(task.source.join(DOCKERFILE))?;
-    let text = lowering::lower(&String::from_utf8_lossy(&original), program.dialect(task)?, &task.job)?;
+    let original = atoll_process::text::decode_lossy(fs::read(task.source.join(DOCKERFILE))?)
+        .map_err(|error| io::Error::other(format!("the Dockerfile's {error}")))?;
+    let text = lowering::lower(&original, program.dialect(task)?, &task.job)?;
     fs::write(&dockerfile, &text)?;
     announce(format_args!("building the image"));
     let mut build = program.command(task);
