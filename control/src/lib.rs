@@ -40,7 +40,7 @@ pub use domains::certificates::PUBLIC_CA_FILE;
 pub use etcd::{ProgramError as EtcdProgramError, check_program as check_etcd, has_store as has_own_etcd};
 pub use health::alerts::AlertsConfig;
 pub use local::{LocalError, issue_record_locally, renew_locally};
-pub use settings::checks::check_acme;
+pub use settings::checks::{check_acme, check_contact};
 pub use state::admin_token::ADMIN_TOKEN_FILE;
 pub use state::store::EtcdConfig;
 pub use state::store::snapshot::Difference;

@@ -55,6 +55,11 @@ pub(super) async fn run(args: PlatformArgs, global: &Global) -> Outcome {
         "nothing has changed"
     });
     show(wait_until_applied(&api, change.version).await?, None, global.output);
+    if let Some(name) = patch.set.get("public_name").and_then(Value::as_str).filter(|_| change.changed) {
+        out::note(&format!(
+            "note: {name} needs DNS records that lead to the edges; `atoll doctor` says if it gets no certificate"
+        ));
+    }
     if change.changed && patch.set.get("backups").is_some_and(Value::is_object) {
         out::note(
             "note: a new storage now gets a backup of each volume that had one; `atoll backups` shows them",
@@ -103,7 +108,7 @@ fn show(mut view: SettingsView, key: Option<&str>, format: Format) {
         return out::json(&json!(view));
     }
     let row = |SettingView { key, value, source }: &SettingView| {
-        let text = if value.is_null() { Some("(default)") } else { value.as_str() };
+        let text = if value.is_null() { Some("(not set)") } else { value.as_str() };
         json!({ "key": key, "source": source, "value": text.map_or_else(|| value.to_string(), str::to_owned) })
     };
     let columns = [Column("KEY", "key"), Column("SOURCE", "source"), Column("VALUE", "value")];

@@ -166,7 +166,7 @@ pub(crate) fn obstacle(world: &World, regions: &[RegionName], build: &JobBuild) 
     hosts_in(world, regions).next()?;
     let why = match build.order.recipe.makes_image {
         true => {
-            "no host builds images: `atoll setup` installs what that takes, and an operator's `atoll doctor` says what fails"
+            "no host builds images: `atoll setup` without --no-containers installs what that takes, and an operator's `atoll doctor` says what fails"
         }
         false => "no host runs builds: they are of an earlier version, or `host.builds.enabled` is off",
     };

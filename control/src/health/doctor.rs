@@ -8,16 +8,17 @@ use super::traffic::Traffic;
 use crate::apps::drains::drained_nodes;
 use crate::config::Config;
 use crate::domains::domain_dns::DomainDns;
+use crate::domains::public_name;
 use crate::state::attach::AskError;
 use crate::state::attach::AttachedNodes;
 use crate::state::store::Store;
-use crate::state::store::objects::PlatformDefaults;
+use crate::state::store::objects::{CertificateOrder, PlatformDefaults};
 use crate::state::world::World;
 use crate::tasks::ca::LeadingCa;
 use crate::tasks::ca::survey::CertificateStatus;
 use crate::tasks::publisher::HeldRemovals;
 use atoll_doctor::platform::{Node, NodeQueryResult, Platform};
-use atoll_doctor::{Report, machine};
+use atoll_doctor::{Check, Finding, Report, machine};
 use atoll_mesh_ca::MeshCa;
 use atoll_model::NodeName;
 use futures_util::future::join_all;
@@ -90,10 +91,27 @@ pub(crate) async fn examine(sources: &Sources) -> (Report, Vec<dns::Name>) {
     let mut report = platform.examine();
     report.findings.extend(apps.findings);
     let (settings, own) = (Arc::clone(&sources.settings), sources.leading_ca.own.clone());
+    report.findings.extend(public_name_finding(sources));
     report.findings.extend(
         tokio::task::spawn_blocking(move || settings.findings(own.as_str())).await.unwrap_or_default(),
     );
     (report, apps.names)
+}
+
+/// Why the API is not served at its public name, if it is not.
+fn public_name_finding(sources: &Sources) -> Option<Finding> {
+    let name = sources.config.public_name.as_ref()?;
+    if public_name::current(&sources.store).as_ref() != Some(name) {
+        let summary =
+            format!("the API is not served at {name}, because an app has that name; send no tokens there");
+        let advice = "choose another where you have set it: with `atoll setup --public-name NAME --overwrite`, or `atoll platform set`";
+        return Some(Check::ControlSettings.error(sources.leading_ca.own.as_str(), &summary, advice));
+    }
+    let order = sources
+        .store
+        .get::<CertificateOrder>(&public_name::order_tail(name))
+        .filter(|_| sources.config.acme.is_some())?;
+    Some(atoll_doctor::apps::failed_order(name, &order.error?, order.of_account))
 }
 
 async fn ask(sources: &Sources, node: &NodeName, is_alive: bool) -> NodeQueryResult {

@@ -69,6 +69,25 @@ pub fn without_certificate(domain: &str, order_error: Option<&str>) -> Finding {
     Check::CertificateOrder.warning(domain, &summary, &check_domain(domain))
 }
 
+/// A name of the platform whose last order has failed. Until its first one succeeds, it has a certificate that browsers
+/// refuse. `is_of_account`: the CA has refused the platform's account, so no name gets one.
+#[must_use]
+pub fn failed_order(domain: &str, why: &str, is_of_account: bool) -> Finding {
+    let summary = format!("the CA has not issued its certificate: {why}");
+    match is_of_account {
+        true => Check::CertificateOrder.error(
+            domain,
+            &summary,
+            "correct the section `acme` with `atoll platform set`",
+        ),
+        false => Check::CertificateOrder.warning(
+            domain,
+            &summary,
+            "its DNS must lead to the edges, with ports 80 and 443 open",
+        ),
+    }
+}
+
 /// A custom domain's DNS. It may lead elsewhere on purpose, such as to a CDN in front, so this is never an error.
 #[must_use]
 pub fn dns(domain: &str, problem: Option<&str>) -> Finding {

@@ -2,6 +2,7 @@
 
 use crate::builder::{BuildProgram, BuilderTask, WORK_FOLDER};
 use crate::instance::HostContext;
+use crate::sandbox::Cgroups;
 use atoll_bundle::{Digest, remove_tree};
 use atoll_model::InstanceId;
 use atoll_model::build::{BuildOrder, BuildRecipe, DOCKERFILE, SOURCE_FOLDER, SYSTEM_TOOLS};
@@ -88,6 +89,14 @@ pub(super) fn before_probe(context: &HostContext) -> ImageSupport {
 
 /// Probes at the start, after a failure, and when the builder or the engine comes or goes. Never returns.
 pub(super) async fn run(context: &HostContext, support: &watch::Sender<ImageSupport>) {
+    if installed(context).0.is_some()
+        && context.config.builds.resources().memory_bytes.is_some()
+        && !Cgroups::find().limits_memory()
+    {
+        tracing::warn!(
+            "`host.builds.memory_bytes` has no effect, because this machine has no memory controller for control groups"
+        );
+    }
     let mut backoff = RETRY_MIN;
     loop {
         let (builder, has_engine) = installed(context);

@@ -38,6 +38,15 @@ impl Cgroups {
         }
     }
 
+    /// Whether the kernel can limit memory. Systemd ignores a unit's limit otherwise.
+    pub(crate) fn limits_memory(&self) -> bool {
+        match self {
+            Self::Unified(root) => fs::read_to_string(root.join("cgroup.controllers"))
+                .is_ok_and(|names| names.contains("memory")),
+            Self::Separate(root) => root.join("memory").is_dir(),
+        }
+    }
+
     /// The instance's group in each tree.
     fn groups(&self, instance: &InstanceId) -> Vec<PathBuf> {
         let group = |tree: PathBuf| tree.join(OURS).join(instance.as_str());

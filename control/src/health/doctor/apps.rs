@@ -60,7 +60,16 @@ impl Apps {
         let (now_ms, mut has_zone) = (sources.leading_ca.clock.now_ms(), false);
         for tail in sources.store.filed_tails::<Domain>(prefix) {
             let Some(domain) = sources.store.get::<Domain>(&tail) else { continue };
-            let order_error = sources.store.get::<CertificateOrder>(&tail).and_then(|order| order.error);
+            let order = sources.store.get::<CertificateOrder>(&tail);
+            let is_refused =
+                sources.config.acme.is_some() && order.as_ref().is_some_and(|order| !order.before_ca);
+            let is_of_account = order.as_ref().is_some_and(|order| order.of_account);
+            let order_error = order.and_then(|order| order.error);
+            if let Some(why) =
+                order_error.as_ref().filter(|_| is_refused && !domain.own && domain.has_certificate())
+            {
+                self.findings.push(judge::failed_order(&domain.domain, why, is_of_account));
+            }
             self.findings.extend(certificates(&domain, order_error.as_deref(), now_ms));
             if domain.own || !has_zone {
                 has_zone |= !domain.own;

@@ -36,6 +36,14 @@ pub(super) fn plan(config: &NodeConfig, args: &MachineArgs, journal: &Journal) -
     if !config.roles.has(Role::Host) || args.no_containers {
         return Ok(EnginePlan::Skip);
     }
+    if output(&["systemctl", "show", "--value", "--property=LoadState", "dbus.service"])
+        .is_ok_and(|state| state.trim() == "masked")
+    {
+        return Err(Failure::failed(
+            "builds and containers need D-Bus, which is masked here; nothing was changed",
+        )
+        .fix(format!("run `systemctl unmask dbus.service dbus.socket`, and this command again; {DECLINE}")));
+    }
     let installed =
         output(&["podman", "--version"]).ok().and_then(|text| Some(atoll_host::podman_version(&text)?.0));
     let (what, remedy) = match installed.or_else(|| Some(apt::candidate("podman", journal)?.0)) {
@@ -89,6 +97,10 @@ pub(super) async fn install(
     }
     if !Path::new(CONFIG_FILE).exists() && (journal.is_dry_run || has_program("runc")) {
         journal.take([Step::write(CONFIG_FILE, CONFIG, 0o644)])?;
+        // A running service has read its settings already. Containers outlive it.
+        if output(&["systemctl", "is-active", "podman.service"]).is_ok() {
+            journal.take([Step::run("systemctl restart podman.service")])?;
+        }
     }
     // A minimal system has no running message bus, over which systemd starts the units of builds and containers.
     if output(&["systemctl", "is-active", "dbus.service"]).is_err() {

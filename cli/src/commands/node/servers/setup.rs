@@ -27,6 +27,13 @@ const FILE_BYTES_MAX: u64 = 256 * 1024;
 
 pub(in crate::commands) async fn run(mut args: SetupArgs, global: &Global) -> Outcome {
     args.zone = zone(&args.zone)?;
+    args.public_name = args
+        .public_name
+        .as_deref()
+        .map(zone)
+        .transpose()
+        .map_err(|failure| failure.place("--public-name").fix("name one such as atoll.example.com"))?;
+    args.email = args.email.as_deref().map(contact).transpose()?;
     let summary = match &args.server {
         Some(server) => over_ssh(server, &args).await?,
         None => here(&args).await?,
@@ -42,6 +49,15 @@ fn zone(text: &str) -> Outcome<String> {
         Failure::usage(format!("`{}` is not a domain", out::harmless(text)))
             .place("--zone")
             .fix("name one such as apps.example.com")
+    })
+}
+
+fn contact(email: &str) -> Outcome<String> {
+    let contact = format!("mailto:{}", email.trim().trim_start_matches("mailto:"));
+    atoll_control::check_contact(&contact).map(|()| contact).map_err(|_| {
+        Failure::usage(format!("`{}` is not an e-mail address", out::harmless(email)))
+            .place("--email")
+            .fix("name one such as ops@example.com")
     })
 }
 
@@ -322,8 +338,8 @@ fn set_control(
     let has_acme = existing.is_some_and(|config| config.control.acme.is_some());
     let directory = args.acme.as_deref().or_else(|| existing.is_none().then_some(ACME));
     if directory == Some("off") && has_acme {
-        return Err(Failure::usage("this platform gets its certificates by ACME")
-            .fix("to turn that off, run `atoll platform unset acme`"));
+        return Err(Failure::usage("`--acme off` is only for a platform that was set up without ACME")
+            .fix("leave that option out; `atoll platform unset acme` turns ACME off"));
     }
     let directory = directory.filter(|directory| *directory != "off");
     if let Some(directory) = directory {
@@ -337,10 +353,7 @@ fn set_control(
         Some(_) if directory.is_none() && !has_acme => {
             return Err(Failure::usage("--email is for the CA, and ACME is off"));
         }
-        Some(email) => file.set(
-            "control.acme.contact",
-            Value::from_iter([format!("mailto:{}", email.trim_start_matches("mailto:"))]),
-        ),
+        Some(email) => file.set("control.acme.contact", Value::from_iter([email.as_str()])),
         None => {}
     }
     let Some(root) = args.acme_root.as_ref().filter(|_| directory.is_some()) else { return Ok(Vec::new()) };

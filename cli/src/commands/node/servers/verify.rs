@@ -128,9 +128,16 @@ pub(super) async fn images(config: &NodeConfig) -> Outcome<bool> {
             return Ok(false);
         }
     };
+    let remedy = match cause.contains("crun") {
+        true => format!(
+            "install runc, set `runtime = \"runc\"` in {}, restart podman.service",
+            super::engine::CONFIG_FILE
+        ),
+        false => "remove the cause".to_owned(),
+    };
     Err(Failure::failed(format!("the node runs, but can't {what}"))
         .details([out::harmless(&cause)])
-        .fix(format!("remove the cause, and run this command again; {}", super::engine::DECLINE)))
+        .fix(format!("{remedy}, and run this command again; {}", super::engine::DECLINE)))
 }
 
 /// Runs the self-test in a region, and prints its result.
