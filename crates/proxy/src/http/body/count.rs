@@ -18,6 +18,8 @@ struct Counts {
     /// Since when the reader waits for the source.
     waits: Cell<Option<Instant>>,
     waited: Cell<Duration>,
+    /// When the last piece passed. `None` unless it was asked for: other bodies need not read the clock.
+    progress: Cell<Option<tokio::time::Instant>>,
     ended: Cell<bool>,
     failed: Cell<Option<Side>>,
     blame: Cell<Option<(Hop, Reason)>>,
@@ -28,6 +30,13 @@ impl ByteCount {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.0.bytes.get()
+    }
+
+    /// When the last piece passed, or else when this was first called.
+    pub(crate) fn last_progress(&self) -> tokio::time::Instant {
+        let time = self.0.progress.get().unwrap_or_else(tokio::time::Instant::now);
+        self.0.progress.set(Some(time));
+        time
     }
 
     /// Whether the source is silent: the reader has room, and no data arrives.
@@ -76,6 +85,9 @@ impl ByteCount {
     }
 
     pub(super) fn note(&self, frame: Option<&Result<Frame<Bytes>, BodyError>>) {
+        if self.0.progress.get().is_some() {
+            self.0.progress.set(Some(tokio::time::Instant::now()));
+        }
         match frame {
             None => self.0.ended.set(true),
             Some(Err(error)) => {

@@ -40,15 +40,36 @@ pub(crate) async fn within<F: Future>(
     upload: Option<&ByteCount>,
     mut answer: Pin<&mut F>,
 ) -> Option<F::Output> {
-    let mut seen = 0;
+    // The first call starts the upload's clock.
+    let mut left = upload.map_or(head, |upload| head.saturating_sub(upload.last_progress().elapsed()));
     loop {
-        if let Ok(output) = tokio::time::timeout(head, answer.as_mut()).await {
+        if let Ok(output) = tokio::time::timeout(left, answer.as_mut()).await {
             return Some(output);
         }
-        let moved = upload.map_or(0, ByteCount::bytes);
-        if moved == seen && !upload.is_some_and(ByteCount::is_starved) {
+        let upload = upload?;
+        left = if upload.is_starved() { head } else { head.saturating_sub(upload.last_progress().elapsed()) };
+        if left.is_zero() {
             return None;
         }
-        seen = moved;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::body::Body;
+    use http_body_util::BodyExt as _;
+    use std::pin::pin;
+    use tokio::time::sleep;
+
+    #[tokio::test]
+    async fn the_limit_counts_from_the_end_of_the_request() {
+        let (mut body, limit) = (Body::full("x"), Duration::from_secs(2));
+        let upload = body.counted();
+        let answer = pin!(async {
+            assert!(body.collect().await.is_ok());
+            sleep(limit * 19 / 10).await;
+        });
+        assert_eq!(within(limit, Some(&upload), answer).await, None);
     }
 }
