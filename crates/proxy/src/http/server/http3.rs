@@ -42,6 +42,9 @@ const UNI_STREAMS_MAX: u32 = 8;
 /// Time without a packet after which a client is gone. Pings keep a silent connection alive.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 const PING_INTERVAL: Duration = Duration::from_secs(20);
+/// Limits of the three round trips for which a connection stays open after its GOAWAY.
+const GOAWAY_WAIT_MIN: Duration = Duration::from_millis(100);
+const GOAWAY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The window of a request. quinn has one size for all streams, which does not grow.
 const STREAM_WINDOW: u32 = 256 * 1024;
 /// Most bytes of responses that the client has not acknowledged.
@@ -117,7 +120,7 @@ pub async fn serve_http3<H: Handler>(
     let _gone = control.write_all(&goaway).await;
     let finished = tokio::select! {
         biased;
-        () = server.finish() => end,
+        () = server.finish_after_goaway() => end,
         () = drain.forced() => {
             metrics.connections_cut.inc();
             ConnectionEnd::Forced
@@ -211,6 +214,25 @@ impl<H: Handler> Server<H> {
             () = seldom(control_streams) => self.closed(),
             () = requests => self.closed(),
             () = seldom(self.idle()) => ConnectionEnd::Closed,
+        }
+    }
+
+    /// Waits for the requests in progress, and rejects those that have crossed the GOAWAY (RFC 9114, section 5.2).
+    async fn finish_after_goaway(&self) {
+        let reject = async {
+            while let Ok((mut response, mut request)) = self.connection.accept_bi().await {
+                let code = VarInt::from_u32(code::REQUEST_REJECTED);
+                let _already_closed = (response.reset(code), request.stop(code));
+            }
+        };
+        let finish = async {
+            // A close discards what the client has not received, the GOAWAY too.
+            tokio::time::sleep((self.connection.rtt() * 3).clamp(GOAWAY_WAIT_MIN, GOAWAY_WAIT_MAX)).await;
+            self.finish().await;
+        };
+        tokio::select! {
+            () = reject => self.finish().await,
+            () = finish => {}
         }
     }
 

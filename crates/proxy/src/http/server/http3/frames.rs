@@ -15,6 +15,7 @@ pub(super) mod code {
     pub(in super::super) const ID_ERROR: u32 = 0x108;
     pub(in super::super) const SETTINGS_ERROR: u32 = 0x109;
     pub(in super::super) const MISSING_SETTINGS: u32 = 0x10a;
+    pub(in super::super) const REQUEST_REJECTED: u32 = 0x10b;
     pub(in super::super) const REQUEST_CANCELLED: u32 = 0x10c;
     pub(in super::super) const QPACK_DECOMPRESSION_FAILED: u32 = 0x200;
     pub(in super::super) const QPACK_ENCODER_STREAM_ERROR: u32 = 0x201;
