@@ -228,6 +228,9 @@ async fn ends(
     };
     // Fails only for a socket that is gone, which its first use will show.
     let _gone = stream.set_nodelay(true);
+    if !address.ip().is_loopback() {
+        crate::net::listen::set_keepalive(&stream);
+    }
     let Some(tls) = tls else {
         let (read, write) = stream.into_split();
         return Ok((read.into(), write.into()));

@@ -114,6 +114,11 @@ pub fn tune_for_wan<S: AsFd>(socket: &S) {
     let _gone = SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
 }
 
+/// Sends keepalive probes on a connection that may be idle for long, so that a NAT keeps it and a lost peer is noticed.
+pub fn set_keepalive<S: AsFd>(socket: &S) {
+    let _gone = SockRef::from(socket).set_tcp_keepalive(&KEEP_ALIVE);
+}
+
 /// Prepares the socket of an HTTP/2 client.
 pub fn prepare_for_priorities<S: AsFd>(socket: &S) {
     let _gone = SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX_WITH_PRIORITIES);

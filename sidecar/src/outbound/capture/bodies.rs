@@ -6,7 +6,10 @@ use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+
+/// A piece of a body, and its share of the memory for queues.
+pub(super) type QueuedPiece = (Bytes, OwnedSemaphorePermit);
 
 type NextFrame = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
 
@@ -17,7 +20,7 @@ pub(super) fn deferred() -> (oneshot::Sender<Body>, Body) {
 }
 
 /// A body of the pieces that are sent to it, which ends with its sender.
-pub(super) fn queued(capacity: usize) -> (mpsc::Sender<Bytes>, Body) {
+pub(super) fn queued(capacity: usize) -> (mpsc::Sender<QueuedPiece>, Body) {
     let (sender, receiver) = mpsc::channel(capacity);
     (sender, Body::boxed(QueuedBody(receiver)))
 }
@@ -48,13 +51,13 @@ impl HttpBody for DeferredBody {
     }
 }
 
-struct QueuedBody(mpsc::Receiver<Bytes>);
+struct QueuedBody(mpsc::Receiver<QueuedPiece>);
 
 impl HttpBody for QueuedBody {
     type Data = Bytes;
     type Error = BodyError;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> NextFrame {
-        self.0.poll_recv(context).map(|piece| piece.map(|piece| Ok(Frame::data(piece))))
+        self.0.poll_recv(context).map(|piece| piece.map(|(piece, _permit)| Ok(Frame::data(piece))))
     }
 }

@@ -10,27 +10,38 @@ use atoll_proxy::http::datagrams::{self, DATAGRAM_BYTES_MAX, Datagrams};
 use atoll_proxy::net::activity::Activity;
 use atoll_proxy::net::workers::spawn_task;
 use atoll_stats::connections::LinkProtocol;
-use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::AbortHandle;
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Datagrams of a flow that may wait. Further ones are dropped.
-const QUEUE: usize = 64;
-/// Most flows. Fewer than connections, since each may have a full queue.
+/// Most datagrams of a flow that wait, and most bytes of all flows. Further ones are dropped.
+const QUEUE: usize = 1024;
+const QUEUED_BYTES_MAX: usize = 4 << 20;
+/// What a datagram in a queue takes besides its content.
+const OVERHEAD_BYTES: u32 = 64;
+/// Most flows. A further one replaces the one that was idle for the longest time.
 const FLOWS_MAX: usize = 1024;
 
-type FlowTable = Rc<RefCell<HashMap<FlowKey, (mpsc::Sender<Bytes>, Activity)>>>;
+struct Flow {
+    queue: mpsc::Sender<bodies::QueuedPiece>,
+    activity: Activity,
+    task: AbortHandle,
+}
+
+type FlowTable = Rc<RefCell<HashMap<FlowKey, Flow>>>;
 
 pub(super) async fn serve(network: Rc<CapturedNetwork>, socket: UdpSocket) {
     let (flows, mut buffer) = (FlowTable::default(), vec![0; DATAGRAM_BYTES_MAX]);
+    let budget = Arc::new(Semaphore::new(QUEUED_BYTES_MAX));
     loop {
         let received = socket.async_io(Interest::READABLE, || receive_datagram(&socket, &mut buffer)).await;
         let Ok((length, source, destination)) = received else { continue };
@@ -41,9 +52,13 @@ pub(super) async fn serve(network: Rc<CapturedNetwork>, socket: UdpSocket) {
                 OriginalDestination::Target(target) => begin(&network, &flows, key, target),
             }
         }
-        if let Some((queue, activity)) = flows.borrow().get(&key) {
+        if let Some(Flow { queue, activity, .. }) = flows.borrow().get(&key) {
             activity.note();
-            let _dropped = queue.try_send(datagrams::frame(datagram));
+            let permit = Arc::clone(&budget).try_acquire_many_owned(length as u32 + OVERHEAD_BYTES);
+            match permit.ok().filter(|_| queue.capacity() > 0) {
+                Some(permit) => drop(queue.try_send((datagrams::frame(datagram), permit))),
+                None => network.caller.refusals.note("a datagram", "too many wait to be sent"),
+            }
         }
     }
 }
@@ -62,14 +77,16 @@ fn answer(network: &Rc<CapturedNetwork>, (client, server): FlowKey, query: Vec<u
 
 fn begin(network: &Rc<CapturedNetwork>, flows: &FlowTable, key: FlowKey, target: Target) {
     let ((source, destination), caller) = (key, &network.caller);
-    if flows.borrow().len() >= FLOWS_MAX {
-        caller.refusals.note("a datagram", "the instance has too many UDP flows");
-        return network.inject(&packet::port_unreachable(source, destination));
+    let mut table = flows.borrow_mut();
+    if table.len() >= FLOWS_MAX
+        && let Some(oldest) = table.iter().min_by_key(|(_, flow)| flow.activity.last()).map(|(key, _)| *key)
+        && let Some(flow) = table.remove(&oldest)
+    {
+        flow.task.abort();
     }
-    let ((queue, up), activity) = (bodies::queued(QUEUE), Activity::begin());
-    flows.borrow_mut().insert(key, (queue, activity.clone()));
-    let (network, flows) = (Rc::clone(network), Rc::clone(flows));
-    spawn_task("captured flow", &caller.metrics, async move {
+    let ((queue, up), shared_activity) = (bodies::queued(QUEUE), Activity::begin());
+    let (network, flows, activity) = (Rc::clone(network), Rc::clone(flows), shared_activity.clone());
+    let task = spawn_task("captured flow", &caller.metrics, async move {
         let replies = async {
             let Some(mut down) = open(&network, &target, destination.port(), up).await else {
                 return network.inject(&packet::port_unreachable(source, destination));
@@ -89,6 +106,7 @@ fn begin(network: &Rc<CapturedNetwork>, flows: &FlowTable, key: FlowKey, target:
         }
         flows.borrow_mut().remove(&key);
     });
+    table.insert(key, Flow { queue, activity: shared_activity, task: task.abort_handle() });
 }
 
 /// Sends the datagrams of `up`, and returns the replies.

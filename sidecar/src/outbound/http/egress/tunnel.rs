@@ -202,6 +202,8 @@ async fn connect(addresses: &[std::net::SocketAddr]) -> Option<TcpStream> {
             Ok(Ok(stream)) => {
                 // Fails only for a socket that is gone, which its first use will show.
                 let _gone = stream.set_nodelay(true);
+                // The program's own probes end at the sidecar.
+                atoll_proxy::net::listen::set_keepalive(&stream);
                 return Some(stream);
             }
             Ok(Err(error)) => debug!(%address, %error, "an egress connection failed"),
