@@ -4,6 +4,9 @@
 //! baseline is measured at a lower limit from time to time. Latencies are averaged as logarithms, so that a few slow
 //! endpoints weigh little, and a window stays open until its mean is precise enough to act on.
 
+mod slowdown;
+
+use slowdown::SlowdownDetector;
 use std::time::Duration;
 
 /// The latency that the limit aims at, as a multiple of the baseline. At twice the baseline, each of an instance's
@@ -14,6 +17,8 @@ const CONGESTED: f64 = 1.4;
 /// The lowest limit outside of probes: with one request at a time, an instance idles between two.
 const LIMIT_MIN: f64 = 2.0;
 const LIMIT_MAX: f64 = 10_000.0;
+/// The limit at which the baseline is measured anew after a slowdown that no queue explains.
+const LIMIT_AFTER_SLOWDOWN: f64 = 20.0;
 /// A probe divides the limit by more than [`TOLERANCE`], or it would confirm any baseline.
 const PROBE_DIVISOR: f64 = 3.0;
 /// Only an overload of this length is worth a probe, which would turn a burst into one.
@@ -46,6 +51,7 @@ pub(super) struct GradientController {
     window: Samples,
     window_start: Duration,
     noise: Noise,
+    slowdown: SlowdownDetector,
     /// When a request has last found no room.
     last_reached: Option<Duration>,
     /// Since when requests have found no room again and again.
@@ -87,6 +93,7 @@ impl Default for GradientController {
             window: Samples::default(),
             window_start: Duration::ZERO,
             noise: Noise::default(),
+            slowdown: SlowdownDetector::default(),
             last_reached: None,
             saturated_since: Duration::ZERO,
             cuts: 0,
@@ -193,7 +200,13 @@ impl GradientController {
         }
         let log = took.as_secs_f64().ln();
         self.noise.add(log);
-        if self.is_probing {
+        let is_limited = self.last_reached.is_some_and(|at| at >= ticket.admitted);
+        if self.slowdown.sample(now, took, self.limit().max(ticket.in_flight)) && is_limited {
+            // The instance now waits for something else, so the same load takes more requests at a time.
+            self.limit = self.limit.max(LIMIT_AFTER_SLOWDOWN * PROBE_DIVISOR);
+            (self.is_probing, self.slowdown) = (true, SlowdownDetector::default());
+            self.begin_window(now);
+        } else if self.is_probing {
             if ticket.admitted >= self.window_start {
                 self.window.add(log);
                 // The first probe is short, and the next one comes soon.

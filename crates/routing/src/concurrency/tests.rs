@@ -165,6 +165,11 @@ fn the_limit_follows_an_app_that_becomes_slower_or_faster() {
 }
 
 #[test]
+fn an_overloaded_app_whose_work_grows_tenfold_is_protected_again() {
+    expect_protected(App { work: |_, second| if second < 20 { 5.0 } else { 50.0 }, ..ONE_WORKER }, 90..120);
+}
+
+#[test]
 fn an_app_with_room_keeps_99_percent_of_its_requests() {
     let waits = App { name: "waits for a database", workers: 10_000, rate: |_| 300.0, ..MIXED };
     let slow = App { name: "takes ten seconds", work: |_, _| 10_000.0, rate: |_| 5.0, ..waits };
@@ -183,6 +188,20 @@ fn an_app_with_room_keeps_99_percent_of_its_requests() {
             );
         }
     }
+}
+
+#[test]
+fn an_idle_app_whose_requests_begin_to_wait_for_another_server_keeps_them() {
+    let half: Work = |share, second| if second >= 10 && share < 0.5 { 500.0 } else { 4.0 + share * 6.0 };
+    let all: Work = |share, second| if second >= 10 { 500.0 } else { 4.0 + share * 6.0 };
+    let both: Work = |share, second| if second >= 20 || (second >= 10 && share < 0.5) { 500.0 } else { 5.0 };
+    let shed_percent = [half, all, both].map(|work| {
+        let app =
+            App { workers: 10_000, work, rate: |second| if second < 10 { 10.0 } else { 30.0 }, ..MIXED };
+        let outcomes = SEEDS.map(|seed| run(app, 10..50, seed));
+        outcomes.map(|Outcome { served, shed, .. }| shed.len() * 100 / (shed.len() + served.len())).max()
+    });
+    assert!(shed_percent.iter().all(|percent| *percent < Some(5)), "{shed_percent:?}");
 }
 
 #[test]
