@@ -26,6 +26,8 @@ pub(crate) type CertificateIssuer =
 
 /// Maximum uninterrupted wait, since clocks can be set and machines can sleep.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+/// How long a new certificate waits for a stalled disk.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The certificates of the services with instances on this host.
 pub(crate) struct Workloads {
@@ -165,15 +167,17 @@ impl CertificateRenewer {
         let request =
             CertificateParams::default().serialize_request(&key).map_err(|cause| cause.to_string())?;
         let reply = (self.issue)(self.cluster.clone(), request.der().to_vec()).await?;
-        let workload = Workload::new(reply, key.serialize_der())?;
-        if let Err(cause) = store::save(&self.folder, &self.cluster, &workload) {
+        let workload = Arc::new(Workload::new(reply, key.serialize_der())?);
+        let (folder, cluster, copy) = (self.folder.clone(), self.cluster.clone(), Arc::clone(&workload));
+        let saving = tokio::task::spawn_blocking(move || store::save(&folder, &cluster, &copy));
+        if let Err(cause) = async { tokio::time::timeout(SAVE_TIMEOUT, saving).await?? }.await {
             // The certificate still works. It is only missing if the host restarts while the CA is unreachable.
             self.metrics.state_errors.inc();
             warn!(cluster = %self.cluster, %cause, "the workload certificate could not be kept on disk");
         }
         self.metrics.certificates.inc();
         info!(cluster = %self.cluster, not_after_ms = workload.validity.not_after_ms, "workload certificate");
-        self.sender.send_replace(Some(Arc::new(workload)));
+        self.sender.send_replace(Some(workload));
         Ok(())
     }
 }

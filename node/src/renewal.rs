@@ -166,7 +166,8 @@ impl Renewal {
         let (dir, own) = (self.dir(), self.own.current());
         let has_record = matches!(load_record(&dir), Ok(Some(kept)) if kept.chain == record.chain);
         let has_own = matches!(load_material(&dir), Ok(Some(kept)) if kept.chain == own.chain && kept.roots == own.roots);
-        let is_saved = has_record && has_own || identity::keep(&dir, &own, (!has_record).then_some(record));
+        let is_saved = has_record && has_own
+            || atoll_process::files::blocking(|| identity::keep(&dir, &own, (!has_record).then_some(record)));
         self.counters.unsaved.inc_by(u64::from(!is_saved));
         is_saved
     }

@@ -6,8 +6,21 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use tokio::net::UnixListener;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
-pub use atoll_os::files::{FileLock, LockError, lock, private_dir, write_atomic};
+pub use atoll_os::files::{FileLock, LockError, lock, private_dir};
+
+/// Runs file I/O from async code. The runtime's other tasks move to another thread, so a stalled disk holds up only this one.
+pub fn blocking<T>(work: impl FnOnce() -> T) -> T {
+    let has_threads =
+        Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
+    if has_threads { tokio::task::block_in_place(work) } else { work() }
+}
+
+/// [`atoll_os::files::write_atomic`] by way of [`blocking`].
+pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    blocking(|| atoll_os::files::write_atomic(path, bytes, mode))
+}
 
 /// Listens on a unix socket that only its owner may open. Replaces one that an earlier process has left.
 pub fn listen_private(path: &Path) -> io::Result<UnixListener> {

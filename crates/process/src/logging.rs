@@ -1,5 +1,7 @@
 //! Structured logs on stderr: for people on a terminal, JSON otherwise.
 
+mod writer;
+
 use std::io::IsTerminal;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt;
@@ -28,7 +30,7 @@ pub fn init(format: Format) {
         Format::Human => true,
         Format::Json => false,
     };
-    let builder = fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    let builder = fmt().with_env_filter(filter).with_writer(writer::LogWriter::start(std::io::stderr()));
     let done = if human {
         builder.with_target(false).try_init()
     } else {

@@ -83,6 +83,7 @@ where
                 Err(error) => return drop(tell.send(error)),
             };
             drop(tell);
+            atoll_process::service::watch(runtime.handle());
             let main = AssertUnwindSafe(body(Worker { index, count })).catch_unwind();
             let outcome = run_worker(&runtime, pin!(main));
             if let Err(panic) = &outcome {
