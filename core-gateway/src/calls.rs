@@ -189,6 +189,7 @@ async fn forward_selected(
     if from_gateway {
         return Err(LocalReply { hop: Hop::Gateway, reason: Reason::NoInstance, sent: false });
     }
+    outgoing.has_one_region.set(true);
     // The region's health says nothing about an instance that is still starting.
     worker.regions.forward_to(&selector.region, outgoing, tries).await.map(UpstreamResponse::OtherRegion)
 }

@@ -1,6 +1,7 @@
 //! Settings of the gateway role.
 
 use atoll_model::RegionName;
+use atoll_proxy::forward::tunnel::TunnelSettings;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -44,6 +45,8 @@ pub struct Config {
     pub discovery_stale_ms: u64,
     /// Simulated round-trip time to each region's gateways, in ms (`atoll dev --wan`).
     pub wan: BTreeMap<RegionName, u64>,
+    /// Timers and relays of the tunnels.
+    pub tunnels: TunnelSettings,
 }
 
 impl Default for Config {
@@ -64,6 +67,7 @@ impl Default for Config {
             outside_refused: Vec::new(),
             discovery_stale_ms: 3_600_000,
             wan: BTreeMap::new(),
+            tunnels: TunnelSettings::default(),
         }
     }
 }

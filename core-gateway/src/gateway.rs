@@ -119,6 +119,7 @@ fn bind(config: &Config, parts: Handles) -> Result<BoundGateway, BindError> {
         wan: Arc::new(wan.collect()),
         metrics: metrics.clone(),
         shares: RegionSplits::default(),
+        settings: config.tunnels,
     };
     let overload = Overload::default();
     let guard = SsrfGuard {

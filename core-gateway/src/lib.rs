@@ -17,6 +17,7 @@ mod lookup;
 mod metrics;
 mod peers;
 mod records;
+mod relay;
 mod request;
 mod shared;
 mod summaries;

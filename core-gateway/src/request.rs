@@ -10,7 +10,7 @@ use atoll_identity::PeerIdentity;
 use atoll_model::{Hop, NodeName, Reason};
 use atoll_proxy::forward::instances::{self, InstanceFilter, forward};
 use atoll_proxy::forward::regions;
-use atoll_proxy::forward::tunnel::{ControlStream, is_control_stream, serve_control_stream};
+use atoll_proxy::forward::tunnel::{ControlStream, is_control_stream, relay, serve_control_stream};
 use atoll_proxy::http::answer::{self, LocalReply};
 use atoll_proxy::http::exchange::Handler;
 use atoll_proxy::http::headers::{self, HopTimings, printable, set};
@@ -94,7 +94,8 @@ impl Connection {
         let started = exchange.started;
         let (downstream, cluster) = match self.authorize(exchange.request.headers()) {
             Ok(authorized) => authorized,
-            // A lookup names no cluster to call, so that other requests pay nothing for it.
+            // Relays and lookups name no cluster to call, so that other requests pay nothing for them.
+            Err(_) if relay::target_of(exchange).is_some() => return Ok(boxed(|| self.relay(exchange)).await),
             Err(reason) => {
                 if !exchange.request.headers().contains_key(headers::LOOKUP) {
                     return Err(unsent(reason));
@@ -136,6 +137,7 @@ impl Connection {
             self.note_use(node, &cluster.to.text);
         }
         let outgoing = self.prepare(exchange, downstream, &cluster.to).with_revisions();
+        outgoing.has_one_region.set(cluster.regions.len() == 1);
         let attempts = pin!(async {
             if let Some(outside) =
                 cluster.outside.as_ref().filter(|_| cluster.regions.contains(&shared.region))

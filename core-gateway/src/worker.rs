@@ -51,7 +51,8 @@ impl Worker {
             strangers: LogSampler::default(),
             own_id: shared.identity.own_id(),
             region: HeaderValue::from_str(shared.region.as_str()).unwrap_or(HeaderValue::from_static("-")),
-            tunnel_limits: ServerLimits { passes_fields: true, ..ServerLimits::tunnel() },
+            tunnel_limits: ServerLimits { passes_fields: true, ..ServerLimits::tunnel() }
+                .dead_after(shared.tunnel_facts.settings.timers().dead),
             // There are many sidecars, so their windows are smaller.
             sidecar_limits: ServerLimits {
                 hop: Hop::Gateway,

@@ -4,6 +4,7 @@ pub(crate) mod trusted;
 
 use crate::observe::access_log::Field;
 use atoll_model::{RegionName, Share};
+use atoll_proxy::forward::tunnel::TunnelSettings;
 use atoll_proxy::net::tcp_options::TcpOptions;
 use atoll_wire::record::EdgeProtection;
 use ipnet::IpNet;
@@ -50,6 +51,8 @@ pub struct Config {
     pub recent_requests_max: usize,
     /// Simulated round-trip time to each region's gateways, ms (`atoll dev --wan`).
     pub wan: BTreeMap<RegionName, u64>,
+    /// Timers and relays of the tunnels.
+    pub tunnels: TunnelSettings,
     /// Maximum concurrent requests, over all workers. Each holds at most 64 KiB of its body for a retry, so 20,000
     /// concurrent uploads hold 1.3 GiB at worst.
     pub requests_max: usize,
@@ -104,6 +107,7 @@ impl Default for Config {
             access_log_sample: Share::ALL,
             recent_requests_max: 32_768,
             wan: BTreeMap::new(),
+            tunnels: TunnelSettings::default(),
             requests_max: 20_000,
             connections_max: 50_000,
             cache_bytes_max: 256 << 20,

@@ -220,6 +220,7 @@ fn bind(config: Config, handles: Handles) -> Result<BoundEdge, BindError> {
             wan: Arc::new(config.wan_delays()),
             metrics: metrics.clone(),
             shares: RegionSplits::default(),
+            settings: config.tunnels,
         },
         metrics,
         drain: handles.drain,

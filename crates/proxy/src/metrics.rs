@@ -59,6 +59,14 @@ pub struct ProxyMetrics {
     pub upstream_connects: Counter,
     /// Connections to the next hop that could not be made.
     pub upstream_connect_errors: Counter,
+    /// Connections to the next hop that took no more requests because it fell silent.
+    pub upstream_suspects: Counter,
+    /// Unsent requests that wait for a silent path.
+    pub requests_held: Gauge,
+    /// Requests that could not wait, because too many did.
+    pub hold_overflows: Counter,
+    /// Tunnels whose requests go through a relay, over all workers.
+    pub tunnels_relayed: Gauge,
     /// Requests sent again because a reused connection had gone stale.
     pub stale_retries: Counter,
     /// Attempts sent to an unhealthy instance because none is healthy.
@@ -69,6 +77,8 @@ pub struct ProxyMetrics {
     pub client_ejections: Counter,
     /// Access log lines dropped because the writer was too far behind.
     pub access_log_dropped: Counter,
+    /// Time from a TCP connection's `accept` to the first step of its handshake.
+    pub accept_wait_seconds: Histogram,
     /// Time from a request's head to its response's head.
     pub head_seconds: Histogram,
     /// Responses by class of status, from `1xx` to `5xx`.
@@ -112,6 +122,20 @@ impl ProxyMetrics {
                 "upstream_connect_errors",
                 "Connections to the next hop that could not be made",
             ),
+            upstream_suspects: counter(
+                "upstream_suspects",
+                "Connections that took no more requests because the next hop fell silent",
+            ),
+            requests_held: metrics
+                .gauge(&format!("atoll_{role}_requests_held"), "Unsent requests that wait for a silent path"),
+            hold_overflows: counter(
+                "hold_overflows",
+                "Requests that could not wait for a silent path, because too many did",
+            ),
+            tunnels_relayed: metrics.gauge(
+                &format!("atoll_{role}_tunnels_relayed"),
+                "Tunnels that go through a relay, over all workers",
+            ),
             ejections: counter(
                 "ejections",
                 "Instances that got no requests for a while because of their responses",
@@ -126,6 +150,10 @@ impl ProxyMetrics {
             ),
             stale_retries: counter("stale_retries", "Requests sent again on a fresh connection"),
             access_log_dropped: counter("access_log_dropped", "Access log lines dropped"),
+            accept_wait_seconds: metrics.seconds(
+                &format!("atoll_{role}_accept_wait_seconds"),
+                "From a TCP connection's accept to the first step of its handshake",
+            ),
             head_seconds: metrics.seconds(
                 &format!("atoll_{role}_response_head_seconds"),
                 "From a request's head to its answer's head",

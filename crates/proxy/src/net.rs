@@ -17,6 +17,7 @@ mod queue_limiter;
 pub mod read_ahead;
 pub mod sever;
 pub mod shedding;
+pub mod silence;
 pub(crate) mod stall_timer;
 pub mod tcp_options;
 pub mod udp_options;

@@ -28,6 +28,8 @@ pub struct Candidate<'a> {
     pub tunnel_up: bool,
     /// Whether all of its reachable gateways are shutting down.
     pub draining: bool,
+    /// Whether all paths to it flap, or lose many packets.
+    pub degraded: bool,
     /// Whether to skip it for this request, because it was tried or has just refused.
     pub excluded: bool,
     /// Whether it is the chooser's own region, which is preferred over regions that are about as near (within the
@@ -76,6 +78,8 @@ pub enum CandidateStatus {
     Unhealthy,
     /// Not chosen: its gateways are shutting down, and another region can serve.
     Draining,
+    /// Not chosen: the paths to it are degraded, and another region can serve.
+    Degraded,
     /// Not chosen: it is farther than the chosen region.
     Farther,
     /// Not chosen: it is nearer than the chosen region, but not by enough to move.
@@ -95,6 +99,7 @@ impl fmt::Display for CandidateStatus {
             Self::NoTunnel => "no gateway can be reached",
             Self::Unhealthy => "no healthy instance",
             Self::Draining => "its gateways are shutting down",
+            Self::Degraded => "the link to it flaps or loses packets",
             Self::Farther => "farther",
             Self::NotEnoughNearer => "nearer, but not by enough to move",
             Self::Unmeasured => "no round-trip time measured yet",
@@ -115,7 +120,7 @@ pub struct Decision {
 
 /// Chooses among `candidates`. `previous` is the region chosen last for this cluster.
 ///
-/// A region can serve when it is healthy, reachable and not excluded; a draining one only when no other can. When *no*
+/// A region can serve when it is healthy, reachable and not excluded; a draining or degraded one only when no other can. When *no*
 /// reachable region is healthy, the known health may be wrong: then any reachable region will do, the nearest first.
 #[must_use]
 pub fn choose(
@@ -127,13 +132,8 @@ pub fn choose(
     let panic = !candidates.iter().any(|c| c.tunnel_up && c.health != Health::None);
     let mut verdicts: Vec<CandidateStatus> =
         candidates.iter().map(|c| disqualified(c, panic).unwrap_or(CandidateStatus::Farther)).collect();
-    let others =
-        (0..candidates.len()).any(|i| verdicts[i] == CandidateStatus::Farther && !candidates[i].draining);
-    for (candidate, verdict) in candidates.iter().zip(&mut verdicts) {
-        if others && candidate.draining && *verdict == CandidateStatus::Farther {
-            *verdict = CandidateStatus::Draining;
-        }
-    }
+    avoid(candidates, &mut verdicts, |c| c.draining, CandidateStatus::Draining);
+    avoid(candidates, &mut verdicts, |c| c.degraded, CandidateStatus::Degraded);
     let fit = |i: &usize| verdicts[*i] == CandidateStatus::Farther;
     let Some(nearest) =
         (0..candidates.len()).filter(fit).min_by(|a, b| nearer(&candidates[*a], &candidates[*b]))
@@ -164,6 +164,24 @@ pub fn choose(
         (false, _) => CandidateStatus::Chosen,
     };
     Decision { chosen: Some(chosen), panic, verdicts }
+}
+
+/// Gives `status` to the remaining candidates that have a flaw, unless all of them do.
+fn avoid(
+    candidates: &[Candidate<'_>],
+    verdicts: &mut [CandidateStatus],
+    has_flaw: fn(&Candidate<'_>) -> bool,
+    status: CandidateStatus,
+) {
+    let others = candidates
+        .iter()
+        .zip(&*verdicts)
+        .any(|(c, verdict)| *verdict == CandidateStatus::Farther && !has_flaw(c));
+    for (candidate, verdict) in candidates.iter().zip(verdicts) {
+        if others && has_flaw(candidate) && *verdict == CandidateStatus::Farther {
+            *verdict = status;
+        }
+    }
 }
 
 fn disqualified(candidate: &Candidate<'_>, panic: bool) -> Option<CandidateStatus> {

@@ -123,6 +123,7 @@ impl RegionalOrigin {
         }
         let attempts = pin!(async {
             if let Some(region) = &self.region {
+                outgoing.has_one_region.set(true);
                 return boxed(|| self.worker.regions.forward_to(region, outgoing, &self.tries)).await;
             }
             match forward().await {

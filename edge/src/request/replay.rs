@@ -137,6 +137,7 @@ async fn send(
 ) -> Result<Response<Body>, LocalReply> {
     let mut failure = edge_reply(Reason::ReplayUnknownTarget);
     outgoing.turn_to_last_resort();
+    outgoing.has_one_region.set(candidates.len() == 1);
     for candidate in candidates {
         let instance = candidate.as_ref().filter(|candidate| candidate.hostname.is_some());
         if let Some(instance) = instance {

@@ -5,10 +5,10 @@ use atoll_model::{Hop, NodeName, Reason, Role};
 use atoll_proxy::forward::regions::ask_gateway;
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::client::timeout_margin::TO_RELAY;
-use atoll_proxy::http::client::{MeshConnector, MeshPeer, MeshPeerConfig};
+use atoll_proxy::http::client::{Failover, MeshConnector, MeshPeer, MeshPeerConfig};
 use atoll_proxy::{AttemptCounter, Body, ProxyMetrics, UpstreamRequest};
 use atoll_routing::endpoint::{self, EndpointState};
-use atoll_routing::retry::RetryDecision;
+use atoll_routing::retry::{Delivery, RetryDecision};
 use atoll_wire::sidecar;
 use http::Response;
 use std::cell::RefCell;
@@ -88,6 +88,11 @@ impl Gateways {
         while tries.left() > 0 {
             let Some(gateway) = self.pick(&tried) else { break };
             let Some(body) = outgoing.body.body() else { break };
+            tried.push(gateway.name.clone());
+            let failover = |delivery| {
+                (delivery == Delivery::No || outgoing.may_fail_over(tries.left() - 1, true))
+                    && self.pick(&tried).is_some()
+            };
             let failed = match ask_gateway(
                 Hop::Sidecar,
                 TO_RELAY,
@@ -95,6 +100,7 @@ impl Gateways {
                 body,
                 tries.left(),
                 &gateway.peer,
+                Failover(&failover),
             )
             .await
             {
@@ -110,7 +116,6 @@ impl Gateways {
                    sent = answer.sent, "a try through a gateway failed");
             sent_any |= answer.sent;
             last = answer;
-            tried.push(gateway.name);
             // Another gateway calls the same instances. It can do better only when this gateway itself has failed.
             let gateway_failed = answer.hop == Hop::Sidecar && answer.reason == Reason::TunnelLost
                 || (answer.hop == Hop::Gateway

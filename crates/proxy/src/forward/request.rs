@@ -136,6 +136,8 @@ pub struct UpstreamRequest {
     pub interim: Downstream,
     /// Keeps the request's client in one region.
     pub affinity: Option<Rc<RegionAffinity>>,
+    /// Whether no other region may serve the request, so that it waits for a silent path.
+    pub has_one_region: Cell<bool>,
     /// When the exchange must be complete.
     deadline: Option<Instant>,
     /// Whether the declared size of the body exceeds the service's limit.
@@ -161,7 +163,19 @@ impl UpstreamRequest {
         // Each attempt says for itself whether it may wait.
         let last_resort = Cell::new(head.headers.remove(headers::LAST_RESORT).is_some());
         let (method, body) = (MethodClass::of(head.method.as_str()), Replay::new(body));
-        Self { head, body, method, to, limits, interim, affinity: None, deadline, is_too_large, last_resort }
+        Self {
+            head,
+            body,
+            method,
+            to,
+            limits,
+            interim,
+            affinity: None,
+            has_one_region: Cell::new(false),
+            deadline,
+            is_too_large,
+            last_resort,
+        }
     }
 
     /// Draws the request's side of a release, unless the hop before has done so. All attempts, here and at the next
@@ -252,6 +266,21 @@ impl UpstreamRequest {
             }
             retry => retry,
         }
+    }
+
+    /// Whether an attempt that a silent peer may have received can be given up for another one. `tries_left` is without
+    /// that attempt, and `same_instance` says whether the next one might reach the same instance.
+    #[must_use]
+    pub fn may_fail_over(&self, tries_left: u8, same_instance: bool) -> bool {
+        let (method, replayable) = (self.method, self.body.can_replay());
+        let failure = AttemptFailure {
+            reason: Reason::TunnelLost,
+            sent: Delivery::Maybe,
+            method,
+            replayable,
+            tries_left,
+        };
+        matches!(decide(&failure), RetryDecision::Again { same_too } if same_too || !same_instance)
     }
 
     /// Whether the request may be sent again although an instance has responded. Counts against the service's retries.

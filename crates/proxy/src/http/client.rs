@@ -13,8 +13,9 @@ mod occupancy;
 mod tls;
 mod upload;
 
-pub use attempt::Attempt;
+pub use attempt::{Attempt, Failover};
 pub use connect::{ConnectError, MeshConnector};
+pub(crate) use connect::{Dialer, connect_tcp};
 #[cfg(test)]
 pub(crate) use connection::Connection;
 #[cfg(test)]

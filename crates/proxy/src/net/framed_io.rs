@@ -104,7 +104,7 @@ pub(crate) struct FramedIo<I, F: Framing> {
     /// Whether anything was read since the last call of [`Self::traffic`].
     heard: bool,
     /// Bytes written since the connection began.
-    written: u64,
+    pub(crate) written: u64,
     /// Bytes read since then.
     pub(crate) received: u64,
 }

@@ -117,6 +117,13 @@ impl<P: Ping> KeepAlive<P> {
         self.timer.as_mut().reset(next);
     }
 
+    /// Lengthens the time that the peer has to answer. Returns false if it was that long already.
+    pub(crate) fn extend_timeout(&mut self, timeout: Duration) -> bool {
+        let is_longer = timeout > self.timeout;
+        self.timeout = self.timeout.max(timeout);
+        is_longer
+    }
+
     /// Gives a peer that [`Self::poll`] has found dead another interval.
     pub(crate) fn postpone(&mut self) {
         self.timer.as_mut().reset(Instant::now() + self.interval);

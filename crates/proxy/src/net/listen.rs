@@ -20,6 +20,8 @@ use tracing::{debug, error, warn};
 const BACKLOG: i32 = 1024;
 /// Most connections that are accepted in one round of the scheduler.
 const ACCEPT_BATCH: u32 = 32;
+/// A connection that has waited longer for its first turn is closed: its handshake would only delay newer ones.
+const ACCEPT_WAIT_MAX: Duration = Duration::from_secs(10);
 const UDP_BUFFER_BYTES: usize = 2 * 1024 * 1024;
 /// Detects a peer that vanished silently after about two minutes.
 const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
@@ -294,11 +296,20 @@ pub async fn serve_all<F>(
     let newcomers = HandshakeThrottle::default();
     let on_connection = |stream: TcpStream, peer: SocketAddr, permit: ConnectionPermit| {
         let (token, newcomers) = (connections.token(), newcomers.clone());
-        let mut served = Box::pin(serve(stream, peer));
+        let (served, accepted) = (Box::pin(serve(stream, peer)), Instant::now());
+        let (waits, refused) = (metrics.accept_wait_seconds.clone(), metrics.connections_refused.clone());
         spawn_task(name, metrics, async move {
             // Held until the connection has ended.
             let _held = (permit, token);
-            newcomers.serve(served.as_mut()).await;
+            let served = std::pin::pin!(async move {
+                waits.observe(accepted.elapsed().as_secs_f64());
+                if accepted.elapsed() > ACCEPT_WAIT_MAX {
+                    refused.inc();
+                    return;
+                }
+                served.await;
+            });
+            newcomers.serve(served).await;
         });
     };
     if let Err(error) = accept_loop(listener, cap, metrics.clone(), drain, on_connection).await {

@@ -198,13 +198,15 @@ pub(crate) async fn relay_to(server: SocketAddr) -> (SocketAddr, tokio::sync::wa
             let mut far = tokio::net::TcpStream::connect(server).await.unwrap();
             let mut silenced = silenced.clone();
             tokio::task::spawn_local(async move {
-                tokio::select! {
-                    _ = tokio::io::copy_bidirectional(&mut near, &mut far) => {}
-                    _ = silenced.wait_for(|silent| *silent) => {}
+                let mut copy = std::pin::pin!(tokio::io::copy_bidirectional(&mut near, &mut far));
+                while silenced.wait_for(|silent| !silent).await.is_ok() {
+                    tokio::select! {
+                        biased;
+                        Ok(()) = silenced.changed() => {}
+                        _ = &mut copy => return,
+                    }
                 }
-                if *silenced.borrow() {
-                    std::future::pending::<()>().await;
-                }
+                std::future::pending::<()>().await;
             });
         }
     });

@@ -6,8 +6,11 @@ use atoll_model::Role;
 use atoll_proxy::forward::tunnel::{
     ControlStream, Tunnel, TunnelActivity, TunnelConfig, is_control_stream, serve_control_stream,
 };
-use atoll_proxy::http::client::{MeshConnector, MeshPeerConfig, SendFault, SendTimeouts};
+use atoll_proxy::http::client::{
+    Attempt, Failover, MeshConnector, MeshPeer, MeshPeerConfig, SendError, SendFault, SendTimeouts,
+};
 use atoll_proxy::http::server::ServerLimits;
+use atoll_proxy::net::silence::SilenceTimers;
 use atoll_proxy::{Body, Downstream, ProxyMetrics};
 use atoll_wire::tunnel::ClusterHeadroom;
 use http::Response;
@@ -118,7 +121,7 @@ fn a_drain_is_heard_and_what_is_in_flight_goes_on() {
 }
 
 #[test]
-fn a_gateway_that_falls_silent_is_dead_within_seconds_and_its_streams_fail() {
+fn a_gateway_that_falls_silent_is_left_within_seconds() {
     run_over_both(|| async {
         let ca = Ca::new();
         let (_trigger, drain) = atoll_process::drain::channel();
@@ -138,6 +141,53 @@ fn a_gateway_that_falls_silent_is_dead_within_seconds_and_its_streams_fail() {
         assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
         until("it is known to be dead", || !tunnel.state().connected).await;
         assert!(tunnel.state().rtt.is_some(), "the last known distance is kept");
+    });
+}
+
+/// Sends a request that has no other path.
+async fn without_failover(peer: &MeshPeer, path: &str, body: Body) -> Result<Response<Body>, SendError> {
+    let (mut head, _) = get(path).into_parts();
+    head.method = http::Method::POST;
+    let attempt = Attempt { failover: Failover(&|_| false), ..Attempt::new(&head, body) };
+    peer.forward(attempt, SendTimeouts::default(), &Downstream::default()).await
+}
+
+#[test]
+fn requests_without_another_path_outlast_a_silence_until_the_peer_is_dead() {
+    run_over_both(|| async {
+        let ca = Ca::new();
+        let (_trigger, drain) = atoll_process::drain::channel();
+        let server = gateway(&ca.node("fra1-gateway", Role::Gateway), drain).await;
+        let ((relay, silence), metrics) = (relay_to(server.address).await, ProxyMetrics::unregistered());
+        let open = |dead| {
+            let connector = MeshConnector::new(&ca.node("fra1-edge", Role::Edge), policy(Role::Gateway));
+            let timers = SilenceTimers { dead: Duration::from_secs(dead), ..SilenceTimers::default() };
+            MeshPeer::open(
+                MeshPeerConfig { timers, ..MeshPeerConfig::near(relay) },
+                connector,
+                metrics.clone(),
+            )
+        };
+        let (tunnel, peer, impatient) = (tunnel(&ca, relay, Duration::ZERO), open(90), open(3));
+        until("it is connected", || tunnel.state().connected).await;
+        assert!(peer.ready(Duration::from_secs(5)).await && impatient.ready(Duration::from_secs(5)).await);
+        silence.send_replace(true);
+        let upload = async |peer| {
+            let response = without_failover(peer, "/upload", Body::full(vec![0; LARGE_BYTES])).await.unwrap();
+            assert_eq!(read_all(response.into_body()).await.unwrap(), LARGE_BYTES.to_string());
+        };
+        let held = async {
+            until("it is suspect", || peer.connected() == 0).await;
+            upload(&peer).await;
+        };
+        let heal = async {
+            let error = without_failover(&impatient, "/", Body::empty()).await.unwrap_err();
+            assert_eq!((error.fault, error.sent), (SendFault::Reset, true));
+            until("a request is held", || metrics.requests_held.get() == 1 && !tunnel.state().connected)
+                .await;
+            silence.send_replace(false);
+        };
+        tokio::join!(upload(tunnel.peer()), upload(&peer), held, heal);
     });
 }
 

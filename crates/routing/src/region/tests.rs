@@ -13,6 +13,7 @@ fn up(region: &RegionName, rtt_ms: u64) -> Candidate<'_> {
         health: Health::Full,
         tunnel_up: true,
         draining: false,
+        degraded: false,
         excluded: false,
         home: false,
     }
@@ -60,6 +61,17 @@ fn with_none_healthy_the_nearest_reachable_one_is_tried() {
 }
 
 #[test]
+fn a_region_behind_a_degraded_link_serves_only_if_no_other_can() {
+    let [fra, was]: [RegionName; 2] = ["fra", "was"].map(|name| name.parse().unwrap());
+    let all = [Candidate { degraded: true, home: true, ..up(&fra, 1) }, up(&was, 90)];
+    assert_eq!(
+        choose(&all, Some(&fra), Hysteresis::default()).verdicts,
+        [CandidateStatus::Degraded, CandidateStatus::Chosen]
+    );
+    assert_eq!(choose(&all[..1], None, Hysteresis::default()).chosen, Some(0));
+}
+
+#[test]
 fn a_draining_region_is_the_last_resort() {
     let (fra, was) = (name("fra"), name("was"));
     let leaving = Candidate { draining: true, ..up(&fra, 1) };
@@ -95,6 +107,7 @@ fn candidates<'a>(names: &'a [RegionName], facts: &[Facts]) -> Vec<Candidate<'a>
             health: health(f.health),
             tunnel_up: f.tunnel_up,
             draining: f.draining,
+            degraded: false,
             excluded: f.excluded,
             home: false,
         })

@@ -14,6 +14,7 @@ use crate::forward::backend::{Backend, NoResponse};
 use crate::forward::request::{AttemptCounter, Destination, UpstreamRequest};
 use crate::http::answer::LocalReply;
 use crate::http::body::Body;
+use crate::http::client::Failover;
 use crate::http::headers;
 use crate::http::upgrade::Upgrade;
 use crate::metrics::ProxyMetrics;
@@ -155,6 +156,7 @@ impl Peer for ExternalPeer {
         outgoing: &UpstreamRequest,
         body: Body,
         is_last_resort: bool,
+        _failover: Failover<'_>,
     ) -> AttemptResult {
         let full = LocalReply { hop, reason: Reason::InstanceFull, sent: false };
         let permit = match outgoing.limits.concurrency {

@@ -9,14 +9,15 @@ use crate::forward::breaker::Permit;
 use crate::forward::request::{AttemptCounter, Destination, UpstreamRequest};
 use crate::http::answer::LocalReply;
 use crate::http::body::Body;
+use crate::http::client::Failover;
 use crate::http::headers;
 use atoll_model::balance::{Algorithm, WhenAllBad};
 use atoll_model::{Hop, Reason};
 use atoll_routing::endpoint::EndpointState;
 use atoll_routing::hashing::key_of;
 use atoll_routing::retry::{
-    ConnectionFault, FailedAttempt, NextStep, QueueAdmission, RetryContext, RetryDecision, RetryState,
-    TriedEndpoints,
+    ConnectionFault, Delivery, FailedAttempt, NextStep, QueueAdmission, RetryContext, RetryDecision,
+    RetryState, TriedEndpoints,
 };
 use atoll_routing::revisions::RevisionFilter;
 use http::{HeaderValue, Response};
@@ -129,6 +130,20 @@ impl<U: Upstream> Dispatch<'_, U> {
         pick(self.upstream, self.outgoing, &self.wanted, tried)
     }
 
+    fn pick_besides(&self, member: &Member<U::Peer>, tried: &TriedEndpoints) -> Option<Rc<Member<U::Peer>>> {
+        let mut tried = tried.clone();
+        tried.excluded.push(Arc::clone(&member.key));
+        self.pick(&tried).map(|(other, _)| other)
+    }
+
+    /// Whether the request can leave a silent member for another instance or region.
+    fn may_fail_over(&self, member: &Member<U::Peer>, tried: &TriedEndpoints, delivery: Delivery) -> bool {
+        let left = self.tries.left();
+        let may_retry =
+            if delivery == Delivery::No { left > 0 } else { self.outgoing.may_fail_over(left, false) };
+        may_retry && (!self.outgoing.has_one_region.get() || self.pick_besides(member, tried).is_some())
+    }
+
     /// Sends to `member`, and `after` some time to another one, too. Returns the member whose result counts.
     async fn send_hedged(
         &self,
@@ -138,11 +153,7 @@ impl<U: Upstream> Dispatch<'_, U> {
         tried: &TriedEndpoints,
         policy: Option<&RetryPolicy>,
     ) -> (Rc<Member<U::Peer>>, AttemptResult) {
-        let other = || {
-            let mut tried = tried.clone();
-            tried.excluded.push(Arc::clone(&member.key));
-            self.pick(&tried).map(|(other, _)| other)
-        };
+        let other = || self.pick_besides(member, tried);
         let is_retriable = |status| policy.is_some_and(|policy| policy.is_on(status));
         let (hop, first) = (self.upstream.hop(), (member, first, after));
         let (member, result, unreached) =
@@ -230,14 +241,15 @@ pub(super) async fn forward_to<U: Upstream>(
         }
         let may_wait = state.may_wait(dispatch.wanted.pin.is_some());
         let hedge = policy.as_ref().and_then(|policy| policy.hedge(outgoing));
+        let failover = |delivery| dispatch.may_fail_over(&member, state.tried(), delivery);
         let started = Instant::now();
         let (member, result) = match hedge {
             None => {
-                let result = member.peer.send(hop, outgoing, body, may_wait).await;
+                let result = member.peer.send(hop, outgoing, body, may_wait, Failover(&failover)).await;
                 (member, result)
             }
             Some(after) => {
-                let first = member.peer.send(hop, outgoing, body, may_wait);
+                let first = member.peer.send(hop, outgoing, body, may_wait, Failover(&failover));
                 // Boxed, because few requests need its room.
                 Box::pin(dispatch.send_hedged(&member, first, after, state.tried(), policy.as_ref())).await
             }

@@ -3,6 +3,7 @@
 use super::pool::member::{AttemptResult, Member, Peer};
 use crate::forward::request::{AttemptCounter, UpstreamRequest};
 use crate::http::body::Body;
+use crate::http::client::Failover;
 use atoll_model::Hop;
 use http::StatusCode;
 use std::pin::pin;
@@ -30,7 +31,7 @@ pub(super) async fn race<P: Peer>(
     };
     tries.spend(1);
     debug!(cluster = %outgoing.to.text, slow = %member.key, other = %other.key, "a second instance is asked");
-    let mut second = pin!(other.peer.send(hop, outgoing, Body::empty(), false));
+    let mut second = pin!(other.peer.send(hop, outgoing, Body::empty(), false, Failover::ALWAYS));
     let is_good =
         |answered: &AttemptResult| answered.as_ref().is_ok_and(|response| !is_retriable(response.status()));
     let (answered, of, late, of_late) = tokio::select! {

@@ -9,7 +9,8 @@ use crate::forward::request::{AttemptCounter, Destination, UpstreamRequest};
 use crate::http::answer::{self, LocalReply};
 use crate::http::body::Body;
 use crate::http::client::{
-    Attempt, MeshConnector, MeshPeer, MeshPeerConfig, SendError, SendFault, SendTimeouts, timeout_margin,
+    Attempt, Failover, MeshConnector, MeshPeer, MeshPeerConfig, SendError, SendFault, SendTimeouts,
+    timeout_margin,
 };
 use crate::metrics::ProxyMetrics;
 use crate::net::workers::spawn_task;
@@ -251,8 +252,9 @@ impl Peer for MeshPeer {
         outgoing: &UpstreamRequest,
         body: Body,
         is_last_resort: bool,
+        failover: Failover<'_>,
     ) -> AttemptResult {
-        let attempt = Attempt { is_last_resort, ..Attempt::new(&outgoing.head, body) };
+        let attempt = Attempt { is_last_resort, failover, ..Attempt::new(&outgoing.head, body) };
         let timeouts =
             SendTimeouts { head: outgoing.limits.response() + timeout_margin::TO_SIDECAR, body_idle: None };
         match self.forward(attempt, timeouts, &outgoing.interim).await {

@@ -3,7 +3,7 @@
 use crate::forward::request::UpstreamRequest;
 use crate::http::answer::{self, LocalReply};
 use crate::http::body::Body;
-use crate::http::client::{Attempt, MeshPeer, SendError, SendFault, SendTimeouts};
+use crate::http::client::{Attempt, Failover, MeshPeer, SendError, SendFault, SendTimeouts};
 use crate::http::headers;
 use atoll_model::{Hop, Reason};
 use http::Response;
@@ -31,12 +31,14 @@ pub async fn ask_gateway(
     body: Body,
     tries_left: u8,
     gateway: &MeshPeer,
+    failover: Failover<'_>,
 ) -> Result<Response<Body>, FailedAttempt> {
     let attempt = Attempt {
         head: &outgoing.head,
         body,
         tries: Some(tries_left),
         is_last_resort: outgoing.is_last_resort(),
+        failover,
     };
     let timeouts = SendTimeouts { head: outgoing.limits.response() + margin, body_idle: None };
     match gateway.forward(attempt, timeouts, &outgoing.interim).await {

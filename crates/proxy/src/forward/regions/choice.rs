@@ -8,7 +8,6 @@ use super::view::RegionView;
 use crate::forward::request::Destination;
 use crate::forward::request::RegionAffinity;
 use crate::forward::tunnel::Tunnel;
-use atoll_model::traffic::Policy;
 use atoll_model::{NodeName, RegionName};
 use atoll_routing::endpoint::EndpointState;
 use atoll_routing::outlier::{EjectionCause, OutlierState, Scope};
@@ -93,6 +92,7 @@ pub(super) fn decide(
             health: view.health,
             tunnel_up: view.tunnel_up,
             draining: view.draining,
+            degraded: view.degraded,
             excluded: excluded(view),
             home: view.region == *home,
         })
@@ -126,8 +126,6 @@ impl ChoiceCache {
             return Some(Target { region, gateway, tunnel });
         }
         let home = &tunnels.facts().region;
-        let is_local = to.rules.traffic.policy == Policy::LocalOnly && among.contains(home);
-        let among = if is_local { std::slice::from_ref(home) } else { among };
         let regions = tunnels.regions(summaries, to, among);
         let mut refused = self.refused_now(name, now);
         refused.extend_from_slice(&tried.avoided);

@@ -65,6 +65,8 @@ fn gateway_of(gateway: &Gateway, state: &TunnelState, cluster: &str) -> Value {
         "name": gateway.name,
         "address": gateway.address,
         "connected": state.connected,
+        "degraded": state.degraded,
+        "relay": state.relay,
         "draining": gateway.draining || state.draining,
         "rtt_us": state.rtt.map(|rtt| u64::try_from(rtt.as_micros()).unwrap_or(u64::MAX)),
         "healthy_instances": state.headroom.get(cluster).map(|told| told.healthy),

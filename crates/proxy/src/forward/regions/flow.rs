@@ -173,6 +173,7 @@ mod tests {
             health: if load == Some((0, 0)) { Health::None } else { Health::Full },
             tunnel_up: true,
             draining: false,
+            degraded: false,
             load,
         }
     }

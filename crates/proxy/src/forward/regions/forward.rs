@@ -3,30 +3,32 @@
 use super::Regions;
 use super::attempt::{ask_gateway, tries_used};
 use super::choice::{ChoiceCache, Target, TriedGateways};
-use super::known::{Gateways, RegionHealth};
+use super::known::{Gateway, Gateways, RegionHealth};
 use super::tunnel_states::TunnelStates;
 use super::tunnels::{TunnelFacts, Tunnels};
 use crate::forward::request::RegionAffinity;
 use crate::forward::request::{AttemptCounter, Destination, UpstreamRequest};
+use crate::forward::tunnel::TunnelState;
 use crate::http::answer::LocalReply;
 use crate::http::body::Body;
+use crate::http::client::Failover;
 use crate::http::client::timeout_margin::TO_REGION;
 use crate::http::headers;
 use atoll_model::balance::Algorithm;
+use atoll_model::traffic::Policy;
 use atoll_model::{Hop, Reason, RegionName};
 use atoll_routing::hashing::key_of;
 use atoll_routing::region::Health;
-use atoll_routing::retry::RetryDecision;
+use atoll_routing::retry::{Delivery, MethodClass, RetryDecision};
 use atoll_stats::diagnosis::Place;
 use http::Response;
+use std::cell::Cell;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tracing::debug;
 
 /// Most gateways called for one request, including those that refuse without a try.
 const ATTEMPTS_MAX: usize = 8;
-/// How long a request waits when no region of its cluster has an open tunnel.
-const HOLD: Duration = Duration::from_secs(1);
 
 /// An instance's response, by way of another region.
 #[derive(Debug)]
@@ -77,6 +79,11 @@ impl Regions {
         let mut last: Option<LocalReply> = None;
         let mut sent_any = false;
         let mut held = false;
+        let home = &self.tunnels.facts().region;
+        let is_local = outgoing.to.rules.traffic.policy == Policy::LocalOnly && among.contains(home);
+        let among = if is_local { std::slice::from_ref(home) } else { among };
+        // Whether the last attempt has left a silent connection.
+        let has_left = Cell::new(false);
         for _ in 0..ATTEMPTS_MAX {
             if tries.left() == 0 {
                 break;
@@ -90,7 +97,7 @@ impl Regions {
                 // Every tunnel broke a moment ago, which passes. Nothing was sent so far.
                 None if last.is_none() && !held => {
                     held = true;
-                    let is_up = self.tunnels.come_up(among, HOLD).await;
+                    let is_up = Box::pin(self.tunnels.come_up(among, true)).await;
                     tries.remote.borrow_mut().lose(Place::Tunnel, now.elapsed());
                     if is_up {
                         continue;
@@ -100,25 +107,44 @@ impl Regions {
                         !regions.iter().any(|region| region.tunnel_up);
                     break;
                 }
+                // The same gateway may have a new connection by now, or soon.
+                None if has_left.take() => {
+                    tried.gateways.clear();
+                    Box::pin(self.tunnels.come_up(among, !std::mem::replace(&mut held, true))).await;
+                    tries.remote.borrow_mut().lose(Place::Tunnel, now.elapsed());
+                    continue;
+                }
                 None => break,
             };
             let Some(body) = outgoing.body.body() else { break };
             tries.remote.borrow_mut().begin(&target.region, now);
-            let failed =
-                match ask_gateway(hop, TO_REGION, outgoing, body, tries.left(), target.tunnel.peer()).await {
-                    Ok(response) => {
-                        outgoing.body.release();
-                        let now = Instant::now();
-                        tries.remote.borrow_mut().succeed(now);
-                        match response.status().as_u16() {
-                            502..=504 => self.note_error(outgoing, &target.region, true),
-                            _ => self.memory.note_success(cluster, &target.region),
-                        }
-                        tries.spend(tries_used(response.headers(), tries.left()));
-                        return Ok(RegionResponse { response, region: target.region });
-                    }
-                    Err(failed) => failed,
+            has_left.set(false);
+            let failover = |delivery| {
+                let serves = |gateway: &Gateway, state: &TunnelState| {
+                    let is_other = gateway.name != target.gateway || state.connected_at > Some(now);
+                    is_other
+                        && !tried.regions.contains(&gateway.region)
+                        && outgoing.may_fail_over(tries.left() - 1, gateway.region == target.region)
                 };
+                has_left.set(delivery == Delivery::No || self.tunnels.any_up(among, serves));
+                has_left.get()
+            };
+            let (peer, failover) = (target.tunnel.peer(), Failover(&failover));
+            let failed = match ask_gateway(hop, TO_REGION, outgoing, body, tries.left(), peer, failover).await
+            {
+                Ok(response) => {
+                    outgoing.body.release();
+                    let now = Instant::now();
+                    tries.remote.borrow_mut().succeed(now);
+                    match response.status().as_u16() {
+                        502..=504 => self.note_error(outgoing, &target.region, true),
+                        _ => self.memory.note_success(cluster, &target.region),
+                    }
+                    tries.spend(tries_used(response.headers(), tries.left()));
+                    return Ok(RegionResponse { response, region: target.region });
+                }
+                Err(failed) => failed,
+            };
             tries.spend(failed.tries);
             let answer = failed.answer;
             tries.remote.borrow_mut().fail(answer);
@@ -151,13 +177,25 @@ impl Regions {
     ) -> Result<RegionResponse, LocalReply> {
         let hop = self.tunnels.facts().hop;
         let (mut tried, mut last) = (Vec::new(), LocalReply { hop, reason: Reason::NoRegion, sent: false });
-        self.tunnels.come_up(std::slice::from_ref(region), HOLD).await;
+        // The caller may fall back to another region for a read.
+        let is_read = outgoing.method == MethodClass::Safe;
+        let failover = |delivery| delivery == Delivery::No || is_read;
+        self.tunnels.come_up(std::slice::from_ref(region), outgoing.has_one_region.get() && !is_read).await;
         while tries.left() > 0
             && let Some((gateway, tunnel, _)) = self.tunnels.pick(region, &tried, rand::random())
             && let Some(body) = outgoing.body.body()
         {
             tries.remote.borrow_mut().begin(region, Instant::now());
-            let failed = match ask_gateway(hop, TO_REGION, outgoing, body, tries.left(), tunnel.peer()).await
+            let failed = match ask_gateway(
+                hop,
+                TO_REGION,
+                outgoing,
+                body,
+                tries.left(),
+                tunnel.peer(),
+                Failover(&failover),
+            )
+            .await
             {
                 Ok(response) => {
                     tries.remote.borrow_mut().succeed(Instant::now());

@@ -62,6 +62,12 @@ impl Gateways {
         self.0.borrow().len()
     }
 
+    /// The address of a known gateway.
+    #[must_use]
+    pub fn address_of(&self, name: &str) -> Option<SocketAddr> {
+        self.0.borrow().iter().find(|gateway| gateway.name.as_str() == name).map(|gateway| gateway.address)
+    }
+
     /// Sets what is known of the gateway `name`; `None` removes it.
     pub fn set(&self, name: &str, gateway: Option<Gateway>) {
         self.0.send_if_modified(|all| {

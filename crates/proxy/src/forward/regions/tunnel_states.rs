@@ -10,8 +10,10 @@ use std::sync::Arc;
 pub struct TunnelEntry {
     /// Gateway at the other end.
     pub gateway: Gateway,
-    /// Current state of the tunnel.
+    /// Current state of the tunnel that takes the requests.
     pub state: Arc<ArcSwap<TunnelState>>,
+    /// The same of the direct tunnel.
+    pub direct: Arc<ArcSwap<TunnelState>>,
 }
 
 /// Holds the list of tunnels of each worker. Clones share it.
@@ -45,10 +47,10 @@ impl TunnelStates {
         self.0.first().map(ArcSwap::load_full).unwrap_or_default()
     }
 
-    /// Names the gateways to which there should be a tunnel, and is none.
+    /// Names the gateways to which there should be a direct tunnel, and is none.
     #[must_use]
     pub fn unreachable(&self) -> Vec<String> {
-        let is_down = |entry: &&TunnelEntry| !entry.gateway.draining && !entry.state.load().connected;
+        let is_down = |entry: &&TunnelEntry| !entry.gateway.draining && !entry.direct.load().connected;
         self.sample().iter().filter(is_down).map(|entry| entry.gateway.name.to_string()).collect()
     }
 
@@ -61,6 +63,8 @@ impl TunnelStates {
                 "gateway": entry.gateway.name,
                 "region": entry.gateway.region,
                 "connected": state.connected,
+                "degraded": state.degraded,
+                "relay": state.relay,
                 "draining": state.draining,
                 "rtt_us": state.rtt.map(|rtt| u64::try_from(rtt.as_micros()).unwrap_or(u64::MAX)),
             })

@@ -19,6 +19,8 @@ pub(super) struct RegionView {
     pub(super) tunnel_up: bool,
     /// Whether all reachable gateways are shutting down.
     pub(super) draining: bool,
+    /// Whether the links to all of them flap, or lose many packets.
+    pub(super) degraded: bool,
     /// Healthy instances, and requests in flight to them, if a gateway has reported them.
     pub(super) load: Option<(u32, u32)>,
 }
@@ -83,6 +85,7 @@ fn region_view(
         health,
         tunnel_up: up().next().is_some(),
         draining,
+        degraded: up().all(|(_, state)| state.degraded),
         load: headroom.map(|healthy| (healthy, in_flight)),
     }
 }

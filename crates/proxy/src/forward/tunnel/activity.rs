@@ -19,13 +19,19 @@ struct State {
     /// When the last use was noticed. `None` until then, so that requests don't read the clock.
     unused_since: Cell<Option<Instant>>,
     used: Notify,
+    changed: Notify,
 }
 
 impl TunnelActivity {
     /// The tunnels are idle after this time without a request.
     #[must_use]
     pub fn new(idle_after: Duration) -> Self {
-        Self(Rc::new(State { idle_after, unused_since: Cell::new(None), used: Notify::new() }))
+        Self(Rc::new(State {
+            idle_after,
+            unused_since: Cell::new(None),
+            used: Notify::new(),
+            changed: Notify::new(),
+        }))
     }
 
     /// Notes a request.
@@ -35,7 +41,17 @@ impl TunnelActivity {
         }
     }
 
-    pub(super) fn is_idle(&self, now: Instant) -> bool {
+    /// Notes that a tunnel has come up or gone down.
+    pub(super) fn note_change(&self) {
+        self.0.changed.notify_one();
+    }
+
+    /// Resolves after [`Self::note_change`]. Only one task may wait.
+    pub(crate) async fn changed(&self) {
+        self.0.changed.notified().await;
+    }
+
+    pub(crate) fn is_idle(&self, now: Instant) -> bool {
         let since = self.0.unused_since.get().unwrap_or(now);
         self.0.unused_since.set(Some(since));
         now.saturating_duration_since(since) > self.0.idle_after

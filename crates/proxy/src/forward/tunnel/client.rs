@@ -11,6 +11,8 @@ use crate::http::client::{
 use crate::http::downstream::Downstream;
 use crate::metrics::ProxyMetrics;
 use arc_swap::ArcSwap;
+use atoll_model::NodeName;
+use atoll_routing::link::LinkHealth;
 use atoll_wire::tunnel::{ClusterHeadroom, Headroom, Hello, Ping, frame::Frame};
 use http::{Method, Request, Response, header};
 use std::collections::{HashMap, VecDeque};
@@ -27,8 +29,8 @@ const PING_AFTER: u32 = 2;
 /// The pause after a pong while the worker is idle. Each edge has connections to each gateway, so the cost of an idle
 /// one counts many times. After five seconds, the keep-alives of both ends would ping instead.
 const IDLE_PAUSE_MS: u32 = 4000;
-/// A gateway that has sent nothing for this long counts as dead.
-const DEAD_AFTER: Duration = Duration::from_millis(1500);
+/// With more bytes than this on its connection meanwhile, a pong may be late because of them.
+const QUIET_BYTES_MAX: u64 = 16 * 1024;
 /// A new connection takes requests after four round trips: TCP, TLS, the control stream and a ping. One is to spare.
 const RECONNECT_ROUND_TRIPS: u32 = 5;
 /// A gateway that drains may be making a hot restart, and its next process gets all connections at once.
@@ -55,6 +57,12 @@ pub struct TunnelConfig {
 pub struct TunnelState {
     /// Whether at least one connection is open, its control stream answers, and it takes requests.
     pub connected: bool,
+    /// When the newest connection began to take requests.
+    pub connected_at: Option<std::time::Instant>,
+    /// Whether the link flaps, or loses many packets.
+    pub degraded: bool,
+    /// The gateway that carries the tunnel's bytes; `None` for a direct tunnel.
+    pub relay: Option<NodeName>,
     /// Shortest round trip of the last ten seconds, over all connections. Keeps its last value while there is no
     /// connection; `None` before the first.
     pub rtt: Option<Duration>,
@@ -73,7 +81,9 @@ impl TunnelState {
     }
 
     fn is_same(&self, other: &Self) -> bool {
-        let rest = |state: &Self| (state.connected, state.rtt, state.draining, state.drained_at);
+        let rest = |state: &Self| {
+            (state.connected, state.connected_at, state.degraded, state.rtt, state.draining, state.drained_at)
+        };
         rest(self) == rest(other) && Arc::ptr_eq(&self.headroom, &other.headroom)
     }
 }
@@ -89,13 +99,26 @@ impl Tunnel {
     /// Connects at once, and reconnects with backoff whenever a connection is lost. Must be called on a worker.
     #[must_use]
     pub fn open(config: TunnelConfig, connector: MeshConnector, metrics: ProxyMetrics) -> Self {
-        let state = Arc::new(ArcSwap::from_pointee(TunnelState::default()));
+        Self::open_via(None, config, connector, metrics)
+    }
+
+    /// Like [`Self::open`], with a connector that goes through `relay`.
+    pub(crate) fn open_via(
+        relay: Option<NodeName>,
+        config: TunnelConfig,
+        connector: MeshConnector,
+        metrics: ProxyMetrics,
+    ) -> Self {
+        let state = Arc::new(ArcSwap::from_pointee(TunnelState { relay, ..TunnelState::default() }));
         let shared = Rc::new(Shared {
             node: config.node,
             region: config.region,
             activity: config.activity,
             live: std::cell::RefCell::default(),
             rtt: std::cell::RefCell::default(),
+            health: std::cell::RefCell::default(),
+            opened: Instant::now(),
+            suspect_after: config.peer.timers.suspect,
             state: Arc::clone(&state),
         });
         let hook: ConnectionHook = Rc::new(move |connection| {
@@ -146,6 +169,9 @@ struct Shared {
     live: std::cell::RefCell<HashMap<u64, bool>>,
     /// Belongs to the path, so all connections share it: a new one on a busy path would start without a good sample.
     rtt: std::cell::RefCell<Rtt>,
+    health: std::cell::RefCell<LinkHealth>,
+    opened: Instant,
+    suspect_after: Duration,
     state: Arc<ArcSwap<TunnelState>>,
 }
 
@@ -155,7 +181,11 @@ impl Shared {
         let live = self.live.borrow();
         next.connected = live.values().any(|draining| !draining);
         next.draining = !live.is_empty() && !next.connected;
+        next.degraded = self.health.borrow().is_degraded(self.opened.elapsed());
         change(&mut next);
+        if next.connected != self.state.load().connected {
+            self.activity.note_change();
+        }
         if !next.is_same(&self.state.load()) {
             self.state.store(Arc::new(next));
         }
@@ -169,8 +199,9 @@ struct ConnectionRegistration {
 }
 
 impl ConnectionRegistration {
-    fn set(&self, draining: bool) {
-        self.shared.live.borrow_mut().insert(self.id, draining);
+    /// Returns whether the connection is new.
+    fn set(&self, draining: bool) -> bool {
+        self.shared.live.borrow_mut().insert(self.id, draining).is_none()
     }
 }
 
@@ -181,7 +212,7 @@ impl Drop for ConnectionRegistration {
     }
 }
 
-/// Runs the control stream of a connection. When it returns, the connection is cut.
+/// Runs the control stream of a connection. When it returns, the connection is cut, unless it is suspect.
 async fn control(shared: Rc<Shared>, connection: PeerConnection) {
     let gateway = connection.peer.id.to_string();
     let (writer, body) = frame_body();
@@ -209,7 +240,8 @@ async fn control(shared: Rc<Shared>, connection: PeerConnection) {
         }
         Err(_elapsed) => {
             warn!(gateway, "the gateway does not answer the tunnel's control stream");
-            return;
+            // It may have taken requests already.
+            return connection.suspect();
         }
     };
     let mut session = Session {
@@ -225,7 +257,7 @@ async fn control(shared: Rc<Shared>, connection: PeerConnection) {
         may_pause: false,
     };
     let why = session.run(FrameReader::new(response.into_body())).await;
-    info!(gateway, why, "a tunnel connection ended");
+    info!(gateway, why, "a tunnel connection takes no more requests");
 }
 
 struct Session {
@@ -233,8 +265,8 @@ struct Session {
     shared: Rc<Shared>,
     connection: PeerConnection,
     writer: FrameWriter,
-    /// Unanswered pings, oldest first.
-    out: VecDeque<(u64, Instant)>,
+    /// Unanswered pings, oldest first: the nonce, the time, and the connection's count of bytes.
+    out: VecDeque<(u64, Instant, u64)>,
     nonce: u64,
     silence: IdleTimeout,
     /// The connection's count of bytes at the last sign of life.
@@ -323,7 +355,13 @@ impl Session {
         if self.connection.received() != self.received {
             self.note_sign_of_life(Instant::now());
         }
-        if self.silence.at_tick(Instant::now()) > DEAD_AFTER {
+        if self.silence.at_tick(Instant::now()) > self.shared.suspect_after
+            || self.connection.connection.occupancy().is_suspect()
+        {
+            self.connection.suspect();
+            if self.shared.live.borrow().keys().all(|id| *id == self.live.id) {
+                self.shared.health.borrow_mut().on_silence(self.shared.opened.elapsed());
+            }
             return Some("the gateway does not answer pings");
         }
         if self.connection.in_flight() > 0 {
@@ -353,24 +391,30 @@ impl Session {
         let pause_ms = if is_idle { IDLE_PAUSE_MS } else { 0 };
         if self.writer.write(Frame::Ping(Ping { nonce: self.nonce, pause_ms })) {
             self.may_pause = is_idle;
-            self.out.push_back((self.nonce, Instant::now()));
+            self.out.push_back((self.nonce, Instant::now(), self.connection.transferred()));
         }
     }
 
     fn take(&mut self, frame: Frame) {
         match frame {
             Frame::Pong(Ping { nonce, .. }) => {
-                let Some(at) = self.out.iter().position(|(sent, _)| *sent == nonce) else {
+                let Some(at) = self.out.iter().position(|(sent, ..)| *sent == nonce) else {
                     return;
                 };
-                let Some((_, sent)) = self.out.drain(..=at).next_back() else {
+                let Some((_, sent, transferred)) = self.out.drain(..=at).next_back() else {
                     return;
                 };
                 let now = Instant::now();
                 self.note_sign_of_life(now);
                 let rtt = self.shared.rtt.borrow_mut().add(now, now - sent);
-                self.live.set(self.draining);
-                self.shared.update(|state| state.rtt = Some(rtt));
+                let was_quiet = self.connection.transferred() - transferred <= QUIET_BYTES_MAX;
+                let delay = was_quiet.then(|| (now - sent).saturating_sub(rtt));
+                self.shared.health.borrow_mut().on_pong(now - self.shared.opened, delay);
+                let connected_at = self.live.set(self.draining).then(|| now.into_std());
+                self.shared.update(|state| {
+                    state.rtt = Some(rtt);
+                    state.connected_at = connected_at.or(state.connected_at);
+                });
             }
             Frame::Headroom(Headroom { clusters }) => {
                 let headroom =
@@ -414,7 +458,7 @@ mod tests {
         let mut silence = IdleTimeout::new(start);
         assert!(silence.at_tick(start + Duration::from_secs(10)) <= LOOK_EVERY);
         let mut now = start + Duration::from_secs(10);
-        while silence.at_tick(now) <= DEAD_AFTER {
+        while silence.at_tick(now) <= crate::net::silence::SilenceTimers::default().suspect {
             now += LOOK_EVERY;
             assert!(now < start + Duration::from_secs(12), "real silence is noticed");
         }

@@ -2,9 +2,27 @@
 
 use crate::http::body::{Body, ByteCount};
 use crate::http::headers::{LAST_RESORT, TRIES, number};
+use atoll_routing::retry::Delivery;
 use http::header::{CONTENT_LENGTH, HeaderName, HeaderValue};
 use http::{Method, Request, request};
 use http_body::Body as _;
+
+/// Says whether a request can leave a silent peer for another path. Otherwise it waits for that peer.
+#[derive(Clone, Copy)]
+pub struct Failover<'a>(pub &'a dyn Fn(Delivery) -> bool);
+
+impl Failover<'_> {
+    /// For requests whose caller always has another way.
+    pub const ALWAYS: Self = Self(&|_| true);
+    /// How often a request that waits asks again.
+    pub(super) const CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(200);
+}
+
+impl std::fmt::Debug for Failover<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Failover")
+    }
+}
 
 /// A request as it is sent to one peer.
 #[derive(Debug)]
@@ -17,13 +35,15 @@ pub struct Attempt<'h> {
     pub tries: Option<u8>,
     /// See [`LAST_RESORT`].
     pub is_last_resort: bool,
+    /// Asked if the peer is silent before the response begins.
+    pub failover: Failover<'h>,
 }
 
 impl<'h> Attempt<'h> {
     /// An attempt that adds nothing to the head.
     #[must_use]
     pub const fn new(head: &'h request::Parts, body: Body) -> Self {
-        Self { head, body, tries: None, is_last_resort: false }
+        Self { head, body, tries: None, is_last_resort: false, failover: Failover::ALWAYS }
     }
 
     /// Counts the body if there is one, so that an upload in progress is not taken for a peer that does not respond.

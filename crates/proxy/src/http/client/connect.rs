@@ -8,14 +8,18 @@ use crate::net::read_ahead::ReadAhead;
 use crate::net::sever::{SeverHandle, SeverableIo, severable};
 use atoll_identity::identity::mesh_server_name;
 use atoll_identity::{AdmissionError, ConnectionGuard, Identity, PeerIdentity, PeerPolicy};
+use futures_util::future::LocalBoxFuture;
 use std::io;
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::DuplexStream;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_util::either::Either;
 
 /// Why no connection was made.
 #[derive(Debug, thiserror::Error)]
@@ -81,12 +85,25 @@ pub enum ConnectError {
     },
 }
 
+impl ConnectError {
+    /// Whether the peer's machine has said nothing, as during an outage of the network.
+    pub(super) fn is_silence(&self) -> bool {
+        use io::ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut};
+        matches!(self, Self::Timeout { .. })
+            || matches!(self, Self::Tcp { cause, .. } if matches!(cause.kind(), HostUnreachable | NetworkUnreachable | TimedOut))
+    }
+}
+
+/// Opens a byte stream to the peer, in place of a TCP connection.
+pub(crate) type Dialer = Rc<dyn Fn() -> LocalBoxFuture<'static, io::Result<DuplexStream>>>;
+
 /// Makes mutual-TLS connections as one identity, to peers that a policy allows.
 #[derive(Clone)]
 pub struct MeshConnector {
     identity: Identity,
     tls: TlsConnector,
     read_delay: Duration,
+    dialer: Option<Dialer>,
 }
 
 impl std::fmt::Debug for MeshConnector {
@@ -95,7 +112,7 @@ impl std::fmt::Debug for MeshConnector {
     }
 }
 
-pub(crate) type MeshStream = SeverableIo<TlsStream<DelayedIo<ReadAhead<PacedStream>>>>;
+pub(crate) type MeshStream = SeverableIo<TlsStream<DelayedIo<ReadAhead<Either<PacedStream, DuplexStream>>>>>;
 
 pub(crate) struct ConnectedStream {
     pub(crate) stream: MeshStream,
@@ -112,7 +129,7 @@ impl MeshConnector {
     #[must_use]
     pub fn new(identity: &Identity, who: PeerPolicy) -> Self {
         let tls = TlsConnector::from(identity.client_config(&[atoll_mux::ALPN, b"h2"], who));
-        Self { identity: identity.clone(), tls, read_delay: Duration::ZERO }
+        Self { identity: identity.clone(), tls, read_delay: Duration::ZERO, dialer: None }
     }
 
     /// Delays all reads, to simulate distance. `delay` is a whole round trip.
@@ -122,23 +139,25 @@ impl MeshConnector {
         self
     }
 
+    /// Reaches the peer through `dialer`. TLS still runs from end to end.
+    pub(crate) fn with_dialer(self, dialer: Dialer) -> Self {
+        Self { dialer: Some(dialer), ..self }
+    }
+
     pub(crate) async fn connect(
         &self,
         address: SocketAddr,
         shared_port: Option<NonZeroU16>,
         is_long: bool,
     ) -> Result<ConnectedStream, ConnectError> {
-        let direct = atoll_process::address::without_hairpin(address);
-        let tcp = match shared_port.filter(|_| !atoll_process::network::is_local(direct.ip())) {
-            Some(port) => atoll_process::shared_port::connect(direct, port).await,
-            None => TcpStream::connect(direct).await,
+        let transport = match &self.dialer {
+            Some(dial) => dial().await.map(Either::Right),
+            None => connect_tcp(address, shared_port, is_long)
+                .await
+                .map(|tcp| Either::Left(PacedStream::new(tcp))),
         };
-        let tcp = tcp.map_err(|cause| ConnectError::Tcp { address, cause })?;
-        tcp.set_nodelay(true).map_err(|cause| ConnectError::Tcp { address, cause })?;
-        if is_long {
-            tune_for_wan(&tcp);
-        }
-        let io = DelayedIo::new(ReadAhead::new(PacedStream::new(tcp)), self.read_delay);
+        let transport = transport.map_err(|cause| ConnectError::Tcp { address, cause })?;
+        let io = DelayedIo::new(ReadAhead::new(transport), self.read_delay);
         let tls = self
             .tls
             .connect_with(mesh_server_name(), io, |tls| widen_writes(tls))
@@ -155,4 +174,22 @@ impl MeshConnector {
         let (stream, handle) = severable(tls);
         Ok(ConnectedStream { stream, handle, guard, peer: Arc::new(peer), speaks_mux })
     }
+}
+
+/// Opens a TCP connection to another node. `is_long`: it is at another site.
+pub(crate) async fn connect_tcp(
+    address: SocketAddr,
+    shared_port: Option<NonZeroU16>,
+    is_long: bool,
+) -> io::Result<TcpStream> {
+    let direct = atoll_process::address::without_hairpin(address);
+    let tcp = match shared_port.filter(|_| !atoll_process::network::is_local(direct.ip())) {
+        Some(port) => atoll_process::shared_port::connect(direct, port).await?,
+        None => TcpStream::connect(direct).await?,
+    };
+    tcp.set_nodelay(true)?;
+    if is_long {
+        tune_for_wan(&tcp);
+    }
+    Ok(tcp)
 }

@@ -1,9 +1,10 @@
 //! One connection to a peer that takes many requests at a time: in Atoll's own framing, or over HTTP/2.
 
 pub(super) mod http2;
+mod liveness;
 pub(super) mod mux;
 
-use super::attempt::Attempt;
+use super::attempt::{Attempt, Failover};
 use super::connection::http2::{ConnectionConfig, H2Connection};
 use super::connection::mux::MuxConnection;
 use super::error::{SendError, SendFault};
@@ -15,21 +16,16 @@ use crate::http::headers::PROTOCOL;
 use crate::http::limits::STREAM_SILENCE_MAX;
 use crate::metrics::ProxyMetrics;
 use crate::net::counted::CountGuard;
-use crate::net::keep_alive::{KeepAlive, Ping, Traffic};
+use atoll_routing::retry::Delivery;
 use http::{HeaderMap, Request, Response};
+use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::rc::Rc;
-use std::task::{Context, Poll, ready};
+use std::task::Poll;
 use std::time::Duration;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite};
-use tracing::debug;
 
-/// Interval of pings while requests wait for responses. A peer that hangs is given up after at most two intervals and
-/// [`PONG_TIMEOUT`]: within three seconds.
-const BUSY_KEEP_ALIVE: Duration = Duration::from_millis(500);
-/// How long a peer may take to answer a ping.
-pub(super) const PONG_TIMEOUT: Duration = Duration::from_millis(1750);
 /// How long a peer that has responded may accept nothing of the rest of the request.
 const UPLOAD_PATIENCE: Duration = Duration::from_secs(60);
 /// The window that weighs as much as one request in the choice of a connection.
@@ -106,11 +102,26 @@ impl Connection {
     ) -> Result<Response<Body>, SendError> {
         let counted = CountGuard::new(&self.occupancy().streams);
         let silence = timeouts.body_idle.map(|longest| IdleTimeout::of(longest, OppositeBody::of(upload)));
-        let answer = pin!(self.exchange(attempt, silence, interim));
+        let mut failover = pin!(self.until_failover(attempt.failover));
+        let mut exchange = pin!(self.exchange(attempt, silence, interim));
+        let answer = pin!(poll_fn(|context| match exchange.as_mut().poll(context) {
+            Poll::Pending => failover.as_mut().poll(context).map(Err),
+            ready @ Poll::Ready(_) => ready,
+        }));
         let answer = within(timeouts.head, upload, answer).await;
         let response =
             answer.unwrap_or_else(|| Err(SendError::sent(SendFault::Timeout, "no response head in time")))?;
         Ok(response.map(|body| body.holding(counted)))
+    }
+
+    /// Resolves once the connection is suspect, and a request that was sent on it can be repeated elsewhere.
+    async fn until_failover(&self, failover: Failover<'_>) -> SendError {
+        self.occupancy().suspected().await;
+        while !failover.0(Delivery::Maybe) {
+            // Boxed, because few requests need its room.
+            Box::pin(tokio::time::sleep(Failover::CHECK_INTERVAL)).await;
+        }
+        SendError::sent(SendFault::Reset, "the peer does not answer pings")
     }
 
     /// Like [`Self::send`], but uncounted and without a limit on the wait for the head. Takes the attempt by reference,
@@ -127,21 +138,6 @@ impl Connection {
             Self::Mux(connection) => connection.exchange(attempt, silence, interim).await,
         }
     }
-}
-
-/// Pings a silent peer: at the interval given with `keep_alive`, or sooner while requests wait. Ready when the peer does not
-/// answer.
-pub(super) fn poll_keep_alive<P: Ping>(
-    keep_alive: &mut Option<(KeepAlive<P>, Duration)>,
-    is_busy: bool,
-    traffic: impl FnMut() -> Traffic,
-    context: &mut Context<'_>,
-) -> Poll<()> {
-    let Some((keep_alive, idle)) = keep_alive else { return Poll::Pending };
-    keep_alive.set_interval(if is_busy { BUSY_KEEP_ALIVE.min(*idle) } else { *idle });
-    ready!(keep_alive.poll(context, traffic));
-    debug!("a peer does not answer pings");
-    Poll::Ready(())
 }
 
 /// How long a peer that has responded may accept nothing of the rest of a request with these fields.

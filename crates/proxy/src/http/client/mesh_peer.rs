@@ -2,7 +2,7 @@
 
 pub(super) mod slot;
 
-use super::attempt::Attempt;
+use super::attempt::{Attempt, Failover};
 use super::connect::MeshConnector;
 use super::connection::Connection;
 use super::error::{SendError, SendFault};
@@ -12,8 +12,10 @@ use crate::http::body::Body;
 use crate::http::downstream::Downstream;
 use crate::http::limits::{MESH_STREAMS_MAX, WAN_WINDOW_BYTES};
 use crate::metrics::ProxyMetrics;
+use crate::net::silence::{HoldPermit, SilenceTimers};
 use crate::net::workers::spawn_task;
 use atoll_identity::PeerIdentity;
+use atoll_routing::retry::Delivery;
 use http::{Request, Response};
 use std::cell::Cell;
 use std::fmt;
@@ -59,6 +61,8 @@ pub struct MeshPeerConfig {
     /// Interval of keep-alive pings on a silent connection without requests. With requests, it is half a second at
     /// most.
     pub keep_alive: Duration,
+    /// What follows if they get no answer.
+    pub timers: SilenceTimers,
 }
 
 impl MeshPeerConfig {
@@ -85,6 +89,7 @@ impl MeshPeerConfig {
             streams_max: MESH_STREAMS_MAX as usize,
             passes_fields: false,
             keep_alive: Duration::from_secs(5),
+            timers: SilenceTimers::default(),
         }
     }
 
@@ -103,7 +108,7 @@ impl MeshPeerConfig {
     }
 }
 
-/// Runs beside each connection, from its start. When it returns, the connection is cut.
+/// Runs beside each connection, from its start. When it returns, the connection is cut, unless it is suspect.
 pub type ConnectionHook = Rc<dyn Fn(PeerConnection) -> Pin<Box<dyn Future<Output = ()>>>>;
 
 /// One connection of a peer, as its hook gets it.
@@ -127,6 +132,16 @@ impl PeerConnection {
     #[must_use]
     pub fn received(&self) -> u64 {
         self.connection.occupancy().received.get()
+    }
+
+    /// Bytes that have passed on it, in both directions.
+    pub(crate) fn transferred(&self) -> u64 {
+        self.received() + self.connection.occupancy().written.get()
+    }
+
+    /// Has the connection replaced because the peer is silent. Its streams go on.
+    pub(crate) fn suspect(&self) {
+        self.connection.occupancy().suspect();
     }
 
     /// Stops taking new requests.
@@ -163,6 +178,8 @@ pub(crate) struct Inner {
     pub(crate) closing: Cell<bool>,
     /// Number of connection attempts that have failed.
     pub(crate) failures: Cell<u64>,
+    /// Since when the peer has neither accepted nor refused anything.
+    pub(crate) silent_since: Cell<Option<Instant>>,
     /// Signals a change of a slot's phase, or of `closing`.
     pub(crate) changed: Notify,
     /// Signals that a request needs a connection.
@@ -216,6 +233,7 @@ impl MeshPeer {
             slots,
             closing: Cell::new(false),
             failures: Cell::new(0),
+            silent_since: Cell::new(None),
             changed: Notify::new(),
             wanted: Notify::new(),
         });
@@ -264,6 +282,30 @@ impl MeshPeer {
         self.0.inner.slots.iter().find_map(Slot::last_error)
     }
 
+    /// Whether the peer is silent, and not yet for so long that it counts as dead.
+    pub(crate) fn is_suspect(&self) -> bool {
+        let inner = &self.0.inner;
+        inner.silent_since.get().is_some_and(|since| since.elapsed() < inner.config.timers.dead)
+    }
+
+    /// Lets an unsent request wait for a silent peer while it has no other path. Returns whether the peer is back.
+    async fn hold(&self, failover: Failover<'_>) -> bool {
+        let inner = &self.0.inner;
+        // The slot's own attempt may time out a moment after the request's wait for it.
+        let is_late = || inner.silent_since.get().is_none() && inner.slots.iter().any(Slot::is_first_attempt);
+        let (deadline, mut permit) = (Instant::now() + inner.config.timers.hold, None);
+        while (self.is_suspect() || is_late()) && !failover.0(Delivery::No) && Instant::now() < deadline {
+            permit = permit.or_else(|| HoldPermit::take(&inner.metrics));
+            if permit.is_none() {
+                break;
+            }
+            if self.ready(Failover::CHECK_INTERVAL).await {
+                return true;
+            }
+        }
+        self.connected() > 0
+    }
+
     /// Waits for a connection; false when there is none after `within`.
     pub async fn ready(&self, within: Duration) -> bool {
         let connected = async {
@@ -308,6 +350,8 @@ impl MeshPeer {
         for _ in 0..=self.0.inner.slots.len() {
             let connection = match self.pick().await {
                 Ok(connection) => connection,
+                // Boxed, because few requests need its room.
+                Err((SendFault::Connect, _)) if Box::pin(self.hold(attempt.failover)).await => continue,
                 Err((fault, detail)) => return Err(SendError::unsent(fault, detail, attempt.take_request())),
             };
             match connection.send(&mut attempt, timeouts, upload.as_ref(), interim).await {

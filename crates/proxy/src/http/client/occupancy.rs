@@ -13,6 +13,9 @@ pub(crate) struct Occupancy {
     pub(super) streams_max: Cell<usize>,
     /// Bytes read since the connection began.
     pub(super) received: Cell<u64>,
+    /// Bytes written since then. Not counted over HTTP/2.
+    pub(super) written: Cell<u64>,
+    suspect: Cell<bool>,
     retired: Cell<bool>,
     closed: Cell<bool>,
     changed: Notify,
@@ -25,6 +28,8 @@ impl Occupancy {
             own_streams: Rc::default(),
             streams_max: Cell::new(streams_max),
             received: Cell::new(0),
+            written: Cell::new(0),
+            suspect: Cell::new(false),
             retired: Cell::new(false),
             closed: Cell::new(false),
             changed: Notify::new(),
@@ -63,6 +68,25 @@ impl Occupancy {
                 return;
             }
             changed.await;
+        }
+    }
+
+    /// Notes that the peer has fallen silent. The streams go on, but new requests get a new connection: after an outage,
+    /// that works sooner than one whose retransmissions have backed off.
+    pub(super) fn suspect(&self) {
+        self.suspect.set(true);
+        self.closed.set(true);
+        self.changed.notify_waiters();
+    }
+
+    pub(crate) fn is_suspect(&self) -> bool {
+        self.suspect.get()
+    }
+
+    /// Resolves once [`Self::is_suspect`] holds.
+    pub(super) async fn suspected(&self) {
+        while !self.suspect.get() {
+            self.changed.notified().await;
         }
     }
 

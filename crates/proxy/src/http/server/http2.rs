@@ -49,8 +49,9 @@ where
     let connection = Connection::new(settings(limits))
         .with_spare_window(limits.spare_window)
         .with_response_budget(limits.response_budget());
-    let (interval, reader) =
-        (limits.h2_ping_interval, if limits.internal { PeerKind::Mesh } else { PeerKind::Anyone });
+    let interval = limits.h2_ping_interval;
+    let (timeout, reader) =
+        if limits.internal { (limits.dead_after, PeerKind::Mesh) } else { (interval / 2, PeerKind::Anyone) };
     let streams = Rc::new(Streams {
         answering: Rc::clone(&answering),
         heads: HeldHeads::default(),
@@ -58,7 +59,7 @@ where
         all_stalled: Notify::new(),
     });
     let mut driver = Http2Driver {
-        keep_alive: KeepAlive::new(connection.clone(), interval, interval / 2, reader),
+        keep_alive: KeepAlive::new(connection.clone(), interval, timeout, reader),
         io: FramedIo::new(ReadAhead::new(io), connection),
         handshake: Some(Box::pin(tokio::time::sleep(limits.head_timeout))),
         streams: Rc::clone(&streams),

@@ -4,6 +4,7 @@ use crate::http::body::{IdleTimeout, OppositeBody};
 use crate::http::heads::{ADDED_BYTES_MAX, HEAD_BYTES_MAX};
 use crate::http::limits::{MESH_STREAMS_MAX, STREAM_SILENCE_MAX, SendTimeoutOverride, WAN_WINDOW_BYTES};
 use crate::net::shedding::IdleShedder;
+use crate::net::silence::SilenceTimers;
 use atoll_model::Hop;
 use atoll_mux::WindowBudget;
 use http::Response;
@@ -48,8 +49,10 @@ pub struct ServerLimits {
     /// Whether an HTTP/2 peer may reset streams, and send control frames, as often as it likes. A hop or an instance does
     /// that for all of its clients, on a few connections.
     pub h2_is_trusted: bool,
-    /// Interval of HTTP/2 pings on a silent connection. The peer has half of it to answer.
+    /// Interval of HTTP/2 pings on a silent connection. A client has half of it to answer.
     pub h2_ping_interval: Duration,
+    /// How long another hop has to answer a ping.
+    pub dead_after: Duration,
     /// Closes idle connections while others need their places.
     pub shedding: IdleShedder,
 }
@@ -75,6 +78,7 @@ impl ServerLimits {
             h1_idle_timeout: Duration::from_secs(75),
             h2_is_trusted: false,
             h2_ping_interval: Duration::from_secs(20),
+            dead_after: SilenceTimers::default().dead,
             shedding: IdleShedder::default(),
         }
     }
@@ -132,6 +136,12 @@ impl ServerLimits {
             h2_ping_interval: Duration::from_secs(5),
             ..Self::public()
         }
+    }
+
+    /// Keeps the connections of a silent hop for this long.
+    #[must_use]
+    pub fn dead_after(self, dead_after: Duration) -> Self {
+        Self { dead_after, send_timeout: self.send_timeout.max(dead_after), ..self }
     }
 
     /// For a sidecar, which has little memory.

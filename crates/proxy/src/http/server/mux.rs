@@ -35,7 +35,7 @@ where
     let mux = Connection::new(Role::Server, own, limits.passes_fields).with_spare_window(limits.spare_window);
     let interval = limits.h2_ping_interval;
     let mut driver = MuxDriver {
-        keep_alive: KeepAlive::new(mux.clone(), interval, interval / 2, PeerKind::Mesh),
+        keep_alive: KeepAlive::new(mux.clone(), interval, limits.dead_after, PeerKind::Mesh),
         io: FramedIo::new(io, mux),
         tasks: RequestTasks::new(&answering.metrics),
         answering: Rc::clone(&answering),

@@ -5,6 +5,7 @@ use crate::forward::instances::reach::Ejection;
 use crate::forward::request::UpstreamRequest;
 use crate::http::answer::LocalReply;
 use crate::http::body::Body;
+use crate::http::client::Failover;
 use crate::http::headers::UTILIZATION;
 use atoll_model::balance::BalanceSpec;
 use atoll_model::{ClusterName, Hop};
@@ -36,6 +37,7 @@ pub(in crate::forward::instances) trait Peer: 'static {
         outgoing: &UpstreamRequest,
         body: Body,
         is_last_resort: bool,
+        failover: Failover<'_>,
     ) -> impl Future<Output = AttemptResult>;
 
     /// Whether an attempt of `hop` has failed because there is no connection.

@@ -1,7 +1,8 @@
 //! One HTTP/2 connection to a peer. Uses h2 directly: hyper's client does not pass on interim responses, and sends each
 //! request through a channel and a task.
 
-use super::{PONG_TIMEOUT, poll_keep_alive, send_timeout_for};
+use super::liveness::Liveness;
+use super::send_timeout_for;
 use crate::http::body::{Body, IdleTimeout, Stream, UnreadStreams};
 use crate::http::body_error::Side;
 use crate::http::client::attempt::Attempt;
@@ -13,7 +14,7 @@ use crate::http::headers::{read_passed, ready_for_http2};
 use crate::http::heads::{self, ADDED_BYTES_MAX, HEAD_BYTES_MAX};
 use crate::metrics::ProxyMetrics;
 use crate::net::coalesce::{CoalescedFlush, CoalescedIo, coalesce_writes};
-use crate::net::keep_alive::{KeepAlive, PeerKind};
+use crate::net::silence::SilenceTimers;
 use crate::net::workers::spawn_task;
 use bytes::Bytes;
 use h2::PingPong;
@@ -51,8 +52,8 @@ pub(crate) struct ConnectionConfig {
     pub(crate) connection_window: u32,
     /// Most streams at once until the peer has announced its limit: a burst on a new connection is not an overload.
     pub(crate) streams_max: usize,
-    /// Interval of pings on a silent connection without requests; `None` turns pings off.
-    pub(crate) keep_alive: Option<Duration>,
+    /// Interval of pings on a silent connection without requests, and their timeouts; `None` turns pings off.
+    pub(crate) keep_alive: Option<(Duration, SilenceTimers)>,
 }
 
 /// Error of a request whose connection ended before it accepted the request.
@@ -83,9 +84,8 @@ impl H2Connection {
             .max_concurrent_reset_streams(config.streams_max)
             .enable_push(false);
         let (requests, mut connection) = turn.after_each(builder.handshake::<_, Bytes>(io)).await?;
-        let ping = config.keep_alive.and_then(|idle| Some((connection.ping_pong()?, idle)));
-        let keep_alive =
-            ping.map(|(ping, idle)| (KeepAlive::new(ping, idle, PONG_TIMEOUT, PeerKind::Mesh), idle));
+        let liveness =
+            config.keep_alive.and_then(|timers| Some(Liveness::new(connection.ping_pong()?, timers)));
         let opened = Rc::new(Self {
             requests: RefCell::new(requests),
             occupancy: Occupancy::new(config.streams_max),
@@ -93,7 +93,7 @@ impl H2Connection {
             scheme: config.scheme,
         });
         let (used_by, unclaimed) = (Rc::downgrade(&opened), opened.unclaimed.clone());
-        let driver = Driver { connection, turn, keep_alive, used_by, unclaimed };
+        let driver = Driver { connection, turn, liveness, used_by, unclaimed };
         spawn_task("connection to a peer", metrics, driver.run());
         Ok(opened)
     }
@@ -147,8 +147,7 @@ impl H2Connection {
 struct Driver<I> {
     connection: Connection<CoalescedIo<I>, Bytes>,
     turn: CoalescedFlush<I>,
-    /// The keep-alive, and its interval while there are no requests.
-    keep_alive: Option<(KeepAlive<PingPong>, Duration)>,
+    liveness: Option<Liveness<PingPong>>,
     used_by: Weak<H2Connection>,
     unclaimed: UnreadStreams,
 }
@@ -165,14 +164,17 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Driver<I> {
         let polled = Pin::new(&mut self.connection).poll(context);
         self.turn.flush(context);
         self.unclaimed.gather();
-        let mut is_busy = false;
-        if let Some(user) = self.used_by.upgrade() {
+        let user = self.used_by.upgrade();
+        if let Some(user) = &user {
             user.occupancy.streams_max.set(self.connection.max_concurrent_send_streams().max(1));
             user.look();
             user.occupancy.received.set(self.turn.received());
-            is_busy = user.occupancy.streams() > 0;
         }
-        if poll_keep_alive(&mut self.keep_alive, is_busy, || self.turn.traffic(), context).is_ready() {
+        if let Some(liveness) = &mut self.liveness
+            && liveness
+                .poll(context, user.as_ref().map(|user| &user.occupancy), || self.turn.traffic())
+                .is_ready()
+        {
             return Poll::Ready(Ok(()));
         }
         polled

@@ -1,7 +1,8 @@
 //! One connection to a mesh peer in Atoll's own framing.
 
 use super::http2::ConnectionConfig;
-use super::{PONG_TIMEOUT, poll_keep_alive, send_timeout_for};
+use super::liveness::Liveness;
+use super::send_timeout_for;
 use crate::http::body::{Body, IdleTimeout};
 use crate::http::body_error::Side;
 use crate::http::client::attempt::Attempt;
@@ -12,7 +13,6 @@ use crate::http::downstream::{Downstream, ResponseWindow};
 use crate::http::heads::{ADDED_BYTES_MAX, HEAD_BYTES_MAX};
 use crate::metrics::ProxyMetrics;
 use crate::net::framed_io::{FramedIo, mux_settings};
-use crate::net::keep_alive::{KeepAlive, PeerKind};
 use crate::net::workers::spawn_task;
 use atoll_mux::{Connection, Fault, OpenError, Role, SLACK_BYTES, Stream, WindowPolicy};
 use http::{Request, Response};
@@ -21,7 +21,6 @@ use std::future::poll_fn;
 use std::io;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 use tokio::io::{AsyncBufRead, AsyncWrite};
 use tracing::debug;
 
@@ -70,10 +69,8 @@ impl MuxConnection {
             stream_window: config.stream_window,
             spare_window: config.spare_window,
         });
-        let keep_alive = config
-            .keep_alive
-            .map(|idle| (KeepAlive::new(mux.clone(), idle, PONG_TIMEOUT, PeerKind::Mesh), idle));
-        let driver = Driver { io, keep_alive, used_by: Rc::downgrade(&opened) };
+        let liveness = config.keep_alive.map(|timers| Liveness::new(mux.clone(), timers));
+        let driver = Driver { io, liveness, used_by: Rc::downgrade(&opened) };
         spawn_task("connection to a peer", metrics, driver.run());
         Ok(opened)
     }
@@ -176,8 +173,7 @@ fn of_fault(fault: Fault) -> SendError {
 /// The task that drives a connection.
 struct Driver<I> {
     io: FramedIo<I, Connection>,
-    /// The keep-alive, and its interval while there are no requests.
-    keep_alive: Option<(KeepAlive<Connection>, Duration)>,
+    liveness: Option<Liveness<Connection>>,
     used_by: Weak<MuxConnection>,
 }
 
@@ -190,16 +186,19 @@ impl<I: AsyncBufRead + AsyncWrite + Unpin> Driver<I> {
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let polled = self.io.poll_turn(context, |_, _, _| {});
-        let mut is_busy = false;
-        if let Some(user) = self.used_by.upgrade() {
+        let user = self.used_by.upgrade();
+        if let Some(user) = &user {
             if self.io.framing.is_going_away() {
                 user.occupancy.close();
             }
             user.occupancy.received.set(self.io.received);
-            is_busy = user.occupancy.streams() > 0;
+            user.occupancy.written.set(self.io.written);
         }
         if polled.is_pending()
-            && poll_keep_alive(&mut self.keep_alive, is_busy, || self.io.traffic(), context).is_ready()
+            && let Some(liveness) = &mut self.liveness
+            && liveness
+                .poll(context, user.as_ref().map(|user| &user.occupancy), || self.io.traffic())
+                .is_ready()
         {
             return Poll::Ready(Ok(()));
         }

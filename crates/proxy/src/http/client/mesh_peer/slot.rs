@@ -64,6 +64,11 @@ impl Slot {
             })
     }
 
+    /// Whether it is connecting, and has not failed to since its last connection.
+    pub(crate) fn is_first_attempt(&self) -> bool {
+        self.phase() == Phase::Connecting && self.last_error.borrow().is_none()
+    }
+
     /// Drops the slot's handle to its connection.
     pub(crate) fn abandon(&self) {
         *self.open.borrow_mut() = None;
@@ -89,6 +94,7 @@ pub(crate) async fn keep_connected(inner: Rc<Inner>, index: usize) {
         slot.phase.set(phase);
         inner.changed.notify_waiters();
     };
+    let note_silence = || inner.silent_since.set(inner.silent_since.get().or_else(|| Some(Instant::now())));
     let mut failures = 0_u32;
     loop {
         if !inner.config.warm {
@@ -102,12 +108,22 @@ pub(crate) async fn keep_connected(inner: Rc<Inner>, index: usize) {
         match open(&inner, index).await {
             Ok(connection) => {
                 *slot.last_error.borrow_mut() = None;
+                inner.silent_since.set(None);
                 enter(Phase::Open);
                 connection.occupancy().closed().await;
+                if connection.occupancy().is_suspect() {
+                    inner.metrics.upstream_suspects.inc();
+                    note_silence();
+                }
                 *slot.open.borrow_mut() = None;
                 failures = if started.elapsed() > LIVED { 0 } else { failures + 1 };
             }
             Err(error) => {
+                if error.is_silence() {
+                    note_silence()
+                } else {
+                    inner.silent_since.set(None)
+                }
                 inner.metrics.upstream_connect_errors.inc();
                 inner.failures.set(inner.failures.get() + 1);
                 let text = chain(&error);
@@ -142,7 +158,7 @@ async fn open(inner: &Rc<Inner>, index: usize) -> Result<Connection, ConnectErro
             spare_window: spare_for_line(inner.config.spare_window, began.elapsed()),
             connection_window: inner.config.connection_window(),
             streams_max: inner.config.streams_max,
-            keep_alive: Some(inner.config.keep_alive),
+            keep_alive: Some((inner.config.keep_alive, inner.config.timers)),
             scheme: Scheme::HTTPS,
         };
         let connection = match speaks_mux {
@@ -165,30 +181,35 @@ async fn open(inner: &Rc<Inner>, index: usize) -> Result<Connection, ConnectErro
     *inner.slots[index].open.borrow_mut() = Some(connection.clone());
 
     let for_hook = PeerConnection { index, peer, connection: connection.clone() };
-    let hook = inner.hook.as_ref().map(|hook| hook(for_hook));
+    let hook = inner.hook.as_ref().map(|hook| (hook(for_hook), connection.clone()));
     let watched = Rc::clone(inner);
     // Needs a task of its own: after GOAWAY, the slot reconnects while the old connection finishes its streams.
     spawn_task("peer connection watch", &inner.metrics, async move {
         let hooked = async {
             match hook {
-                Some(hook) => hook.await,
+                Some((hook, connection)) => {
+                    hook.await;
+                    connection.occupancy().is_suspect()
+                }
                 None => std::future::pending().await,
             }
         };
-        tokio::select! {
+        let keeps_streams = tokio::select! {
             () = guard.cut() => {
                 watched.metrics.connections_cut.inc();
-                handle.sever();
+                false
             }
-            () = hooked => handle.sever(),
-            () = handle.closed() => {}
-            () = abandoned(&watched) => {
-                tokio::select! {
-                    () = guard.cut() => handle.sever(),
-                    () = handle.closed() => {}
-                }
+            is_suspect = hooked => is_suspect,
+            () = handle.closed() => return,
+            () = abandoned(&watched) => true,
+        };
+        if keeps_streams {
+            tokio::select! {
+                () = guard.cut() => {}
+                () = handle.closed() => return,
             }
         }
+        handle.sever();
     });
 
     Ok(connection)
