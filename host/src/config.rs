@@ -33,6 +33,8 @@ pub struct Config {
     /// How long instances from an earlier run are kept while their placement is unknown, ms. A host that lost its
     /// records must not stop working instances before gossip has delivered their placements. Default 10000.
     pub orphan_grace_ms: u64,
+    /// How long a check may get no answer before its program is restarted, ms; 0: never.
+    pub liveness_timeout_ms: u64,
     /// Maximum instances. Further placements are reported as failed. Default 1024.
     pub instances_max: usize,
     /// How much of an instance's latest output is kept, bytes. The file can be up to an eighth larger. Default 8 MiB.
@@ -206,6 +208,7 @@ impl Default for Config {
             exit_grace_ms: 2_000,
             drain_min_ms: 500,
             orphan_grace_ms: 10_000,
+            liveness_timeout_ms: 60_000,
             instances_max: 1_024,
             log_bytes_max: 8 << 20,
             retired_log_bytes_max: None,

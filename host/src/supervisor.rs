@@ -5,13 +5,15 @@
 
 mod handover;
 mod health;
+mod liveness;
 mod sidecar;
 mod sleep;
 
 use atoll_routing::Backoff;
 use handover::Handover;
 use health::Health;
-pub(crate) use health::Timing;
+pub(crate) use health::{CheckFailure, Timing};
+use liveness::Liveness;
 use serde::{Deserialize, Serialize};
 use sidecar::Sidecar;
 pub(crate) use sleep::{Demand, Sleep};
@@ -116,8 +118,7 @@ pub(crate) enum Event {
         check: usize,
         /// The `run` of the action. Answers of earlier runs are ignored.
         run: u32,
-        /// An error describes the fault in one line.
-        outcome: Result<(), String>,
+        outcome: Result<(), CheckFailure>,
     },
     /// The sidecar was started: an answer to [`Action::StartSidecar`].
     SidecarStarted { pid: u32 },
@@ -291,6 +292,7 @@ pub(crate) struct Supervisor {
     sleep: Sleep,
     handover: Handover,
     hold: HoldTimes,
+    liveness: Liveness,
     /// Whether the program ended to sleep: its next start is no restart.
     rested: bool,
     /// The last start whose program was healthy, or is known not to be.
@@ -321,6 +323,7 @@ impl Supervisor {
             sleep: Sleep::default(),
             handover: Handover::Over,
             hold: HoldTimes::default(),
+            liveness: Liveness::default(),
             rested: false,
             judged: 0,
             reported: None,
@@ -356,6 +359,17 @@ impl Supervisor {
     /// Sets how long requests are held. The service's limits can change while the instance runs.
     pub(crate) fn set_hold_times(&mut self, hold: HoldTimes) {
         self.hold = hold;
+    }
+
+    /// Sets how long a check may get no answer before the program is restarted.
+    pub(crate) fn set_liveness_timeout(&mut self, timeout_ms: Option<Millis>) {
+        self.liveness.timeout_ms = timeout_ms.filter(|_| !self.policy.once);
+    }
+
+    /// Why the program is being stopped, if that is because it hangs.
+    #[must_use]
+    pub(crate) fn restart_cause(&self) -> Option<&str> {
+        self.liveness.cause.as_deref()
     }
 
     /// Processes an event. Returns the actions to carry out, in this order.
@@ -488,6 +502,9 @@ impl Supervisor {
                     && run == self.run
                 {
                     running.health.checked(&self.policy.checks, now, check, outcome);
+                    if self.liveness.has_failed(now, &running.health, check) {
+                        self.stop_program(now, actions);
+                    }
                 }
             }
             Event::SidecarStarted { pid } => self.sidecar.started(now, pid),
@@ -510,7 +527,10 @@ impl Supervisor {
         let was_settled = match &before {
             Program::Running(running) => running.health.healthy_for(now) >= SETTLED_MS,
             Program::Stopping { .. } => {
-                // The exit was requested, so it is not reported.
+                // The exit was requested, so it is reported only for a program that hung.
+                if self.liveness.cause.take().is_some() {
+                    self.last_exit = Some(exit);
+                }
                 self.exits_in_row = 0;
                 return;
             }

@@ -4,7 +4,7 @@ use super::{Instance, Report, remove_folder, saved_process};
 use crate::check::{CheckError, exec};
 use crate::container;
 use crate::program::{self, ProgramError};
-use crate::supervisor::{Action, Event, ProcessKind};
+use crate::supervisor::{Action, CheckFailure, Event, ProcessKind};
 use atoll_model::{CheckKind, ServiceSpec};
 use rustix::process::Signal;
 use std::process::Command;
@@ -28,6 +28,7 @@ impl Instance {
             Action::Check { check, run } => self.check(check, run),
             Action::Terminate(who) => {
                 if who == ProcessKind::Program {
+                    self.note_hang().await;
                     self.note_family().await;
                 }
                 self.signal(who, Signal::TERM);
@@ -64,7 +65,7 @@ impl Instance {
                     }
                     Err(why) => Err(CheckError::Exec(why)),
                 };
-                Event::Checked { check: index, run, outcome: outcome.map_err(|cause| cause.to_string()) }
+                Event::Checked { check: index, run, outcome: outcome.map_err(failure_of) }
             });
             return;
         }
@@ -72,10 +73,8 @@ impl Instance {
             let (command, words) = (self.beside(words), words.clone());
             self.tasks.spawn(async move {
                 let outcome = match command {
-                    Ok(command) => {
-                        exec(command, &words, check.timeout_ms).await.map_err(|cause| cause.to_string())
-                    }
-                    Err(cause) => Err(cause.to_string()),
+                    Ok(command) => exec(command, &words, check.timeout_ms).await.map_err(failure_of),
+                    Err(cause) => Err(failure_of(CheckError::Exec(cause.to_string()))),
                 };
                 Event::Checked { check: index, run, outcome }
             });
@@ -84,7 +83,7 @@ impl Instance {
         let named = check.port.as_ref().and_then(|name| self.saved.spec.ports.get(name));
         let target = named.map_or_else(|| target.clone(), |named| target.at_named_port(named.port));
         self.tasks.spawn(async move {
-            let outcome = target.check(check.kind, check.timeout_ms).await.map_err(|cause| cause.to_string());
+            let outcome = target.check(check.kind, check.timeout_ms).await.map_err(failure_of);
             Event::Checked { check: index, run, outcome }
         });
     }
@@ -181,4 +180,10 @@ impl Instance {
         };
         let _removed = tokio::task::spawn_blocking(remove).await;
     }
+}
+
+fn failure_of(error: CheckError) -> CheckFailure {
+    use CheckError::{Body, Exec, Grpc, Path, Status};
+    let is_answer = matches!(error, Status { .. } | Body { .. } | Grpc(..) | Exec(_) | Path(_));
+    CheckFailure { why: error.to_string(), is_unanswered: !is_answer }
 }

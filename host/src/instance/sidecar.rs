@@ -187,12 +187,13 @@ impl Instance {
         });
     }
 
-    /// Gives the program as long to start as the sidecar holds requests for it.
+    /// Gives the program as long to start as the sidecar holds requests for it, and at least as long to answer a check.
     pub(super) fn take_hold_times(&mut self) {
         let state = self.sidecar.state.borrow();
         let limits = state.policy.as_ref().and_then(|policy| policy.limits.as_ref());
         let limits = atoll_wire::request_limits(state.response_timeout_ms, limits);
         let ms = |time: Duration| Millis::try_from(time.as_millis()).unwrap_or(Millis::MAX);
+        self.supervisor.set_liveness_timeout(self.liveness_timeout_ms(ms(limits.response())));
         self.supervisor.set_hold_times(HoldTimes {
             wake_ms: ms(limits.hold()),
             handover_ms: ms(limits.handover_hold()),

@@ -1,4 +1,4 @@
-//! The time between SIGTERM and SIGKILL, and the report of a program that needed more.
+//! The time between SIGTERM and SIGKILL, and the reports of a program that hung or needed more.
 
 use super::Instance;
 use crate::container;
@@ -10,7 +10,26 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::time::{Duration, Instant};
 use tracing::warn;
 
+/// How much longer a program with volumes may hang: a kill can cost it data, or a long recovery.
+const VOLUME_FACTOR: u64 = 10;
+
 impl Instance {
+    /// How long a check may get no answer. A program with one worker answers none during a request, which may take
+    /// `response_ms`. Instances differ by up to a sixth, so that those of a service don't restart together.
+    pub(super) fn liveness_timeout_ms(&self, response_ms: u64) -> Option<u64> {
+        let least_ms = Some(self.context.config.liveness_timeout_ms).filter(|ms| *ms > 0)?.max(response_ms);
+        let jitter_ms = atoll_routing::hashing::key_of(self.saved.instance.as_str()) % (least_ms / 6 + 1);
+        let factor = if self.saved.spec.volumes.is_empty() { 1 } else { VOLUME_FACTOR };
+        Some(least_ms.saturating_add(jitter_ms).saturating_mul(factor))
+    }
+
+    /// Says in the program's output why it is stopped, if that is because it hangs.
+    pub(super) async fn note_hang(&mut self) {
+        let Some(cause) = self.supervisor.restart_cause().map(str::to_owned) else { return };
+        warn!(instance = %self.saved.instance, cluster = %self.saved.cluster, cause, "program hangs");
+        self.append_output(format!("atoll: {cause}\n")).await;
+    }
+
     fn stop_timeout_ms(&self) -> u64 {
         let config = &self.context.config;
         let own_ms = self.saved.spec.stop_timeout_ms.unwrap_or(config.stop_grace_ms);
@@ -39,12 +58,16 @@ impl Instance {
             "atoll: killed with SIGKILL, {} s after SIGTERM; `stop_timeout` gives the program more time\n",
             Duration::from_millis(stop_timeout_ms).as_secs_f64()
         );
+        self.append_output(line).await;
+    }
+
+    async fn append_output(&mut self, line: String) {
         let path = self.output.log.path().to_owned();
         let append = move || {
             OpenOptions::new().append(true).create(true).mode(0o600).open(path)?.write_all(line.as_bytes())
         };
         if let Ok(Err(cause)) = tokio::task::spawn_blocking(append).await {
-            warn!(instance = %self.saved.instance, %cause, "its output does not say that it was killed");
+            warn!(instance = %self.saved.instance, %cause, "its output does not say why it has ended");
         }
     }
 }

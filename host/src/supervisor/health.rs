@@ -20,6 +20,15 @@ pub(crate) struct Timing {
     pub down: u32,
 }
 
+/// A check that has failed once.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct CheckFailure {
+    /// The fault, in one line.
+    pub why: String,
+    /// Whether the program gave no answer at all. One that reports a fault, as of its database, gains nothing by a restart.
+    pub is_unanswered: bool,
+}
+
 #[derive(Debug)]
 struct Check {
     /// `None` while a result is pending.
@@ -28,6 +37,7 @@ struct Check {
     downs: u32,
     passes: Option<bool>,
     error: String,
+    unanswered_since: Option<Millis>,
 }
 
 /// The checks of a running program.
@@ -37,6 +47,7 @@ pub(super) struct Health {
     /// The least grace time of all checks.
     grace_ms: Millis,
     healthy_since: Option<Millis>,
+    was_healthy: bool,
     checks: Vec<Check>,
 }
 
@@ -48,10 +59,12 @@ impl Health {
             downs: 0,
             passes: healthy.then_some(true),
             error: String::new(),
+            unanswered_since: None,
         };
         Self {
             since: now,
             grace_ms: 0,
+            was_healthy: healthy,
             // Without checks, a running program is healthy.
             healthy_since: (healthy || timings.is_empty()).then_some(now),
             checks: timings.iter().map(check).collect(),
@@ -79,19 +92,21 @@ impl Health {
         timings: &[Timing],
         now: Millis,
         index: usize,
-        outcome: Result<(), String>,
+        outcome: Result<(), CheckFailure>,
     ) {
         let (Some(check), Some(timing)) = (self.checks.get_mut(index), timings.get(index)) else { return };
         let in_grace = now < self.since + timing.grace_ms.max(self.grace_ms);
+        let is_unanswered = outcome.as_ref().is_err_and(|failure| failure.is_unanswered);
+        check.unanswered_since = is_unanswered.then(|| check.unanswered_since.unwrap_or(now));
         match outcome {
             Ok(()) => check.succeeded(timing),
-            Err(why) => check.failed(timing, why, in_grace),
+            Err(failure) => check.failed(timing, failure.why, in_grace),
         }
         let eager_ms = ((now - self.since) / 4).clamp(EAGER_MIN_MS, EAGER_MAX_MS);
         let pause = if check.passes.is_none() { timing.every_ms.min(eager_ms) } else { timing.every_ms };
         check.due = Some(now + pause);
         match (self.passes(), self.healthy_since) {
-            (true, None) => self.healthy_since = Some(now),
+            (true, None) => (self.healthy_since, self.was_healthy) = (Some(now), true),
             (false, Some(_)) => self.healthy_since = None,
             _ => {}
         }
@@ -111,6 +126,13 @@ impl Health {
 
     pub(super) fn healthy_for(&self, now: Millis) -> Millis {
         self.healthy_since.map_or(0, |since| now.saturating_sub(since))
+    }
+
+    /// How long a failing check has got no answer. `None` for a program that has not been healthy yet: it may be recovering
+    /// its data, or waiting for another service.
+    pub(super) fn unanswered_for(&self, now: Millis, index: usize) -> Option<Millis> {
+        let check = self.checks.get(index).filter(|check| self.was_healthy && check.passes == Some(false))?;
+        Some(now.saturating_sub(check.unanswered_since?))
     }
 
     pub(super) fn timeout(&self) -> Option<Millis> {

@@ -22,6 +22,7 @@ struct World {
     core: Supervisor,
     now: Millis,
     well: bool,
+    hangs: bool,
     starts: u32,
     next_pid: u32,
     log: Vec<(Millis, Action)>,
@@ -34,8 +35,16 @@ impl World {
     }
 
     fn of(core: Supervisor) -> Self {
-        let mut world =
-            Self { core, now: 0, well: false, starts: 0, next_pid: 100, log: Vec::new(), views: Vec::new() };
+        let mut world = Self {
+            core,
+            now: 0,
+            well: false,
+            hangs: false,
+            starts: 0,
+            next_pid: 100,
+            log: Vec::new(),
+            views: Vec::new(),
+        };
         world.tell(Event::Tick);
         world
     }
@@ -60,7 +69,11 @@ impl World {
             }
             Action::StartSidecar => Some(Event::SidecarStarted { pid }),
             Action::Check { check, run } => {
-                let outcome = if self.well { Ok(()) } else { Err("refused".to_owned()) };
+                let outcome = if self.well {
+                    Ok(())
+                } else {
+                    Err(CheckFailure { why: "refused".to_owned(), is_unanswered: self.hangs })
+                };
                 Some(Event::Checked { check, run, outcome })
             }
             Action::Report => {
@@ -561,4 +574,35 @@ fn a_successor_that_never_serves_holds_requests_for_a_limited_time() {
     assert!(world.core.view().holding && world.core.view().last_exit.is_some());
     world.pass(2_000);
     assert_eq!((world.state(), world.core.takes_over()), (State::Unhealthy, false));
+}
+
+#[test]
+fn only_a_program_that_has_stopped_answering_is_restarted_and_ever_later() {
+    let mut world = World::healthy();
+    world.core.set_liveness_timeout(Some(60_000));
+    let stops = |world: &World| world.core.restart_cause().is_some();
+    world.well = false;
+    world.pass(300_000);
+    assert!(!stops(&world), "it answers, though with an error");
+    world.hangs = true;
+    for (restarts, limit_ms) in [(1, 60_000), (2, 120_000)] {
+        world.well = false;
+        world.pass(limit_ms - 1_000);
+        assert!(!stops(&world));
+        world.pass(3_000);
+        assert!(
+            world
+                .log
+                .iter()
+                .rev()
+                .take(3)
+                .any(|(_, action)| *action == Action::Terminate(ProcessKind::Program))
+        );
+        world.exit(143);
+        assert_eq!(world.core.view().restarts, restarts);
+        world.pass(600_000);
+        assert!(!stops(&world), "it has not been healthy since its start");
+        world.well = true;
+        world.pass(2_000);
+    }
 }
