@@ -30,6 +30,11 @@ async fn remove(name: &str, yes: bool, global: &Global) -> Outcome {
     }
     let answer = api.change(Method::DELETE, &format!("/v1/nodes/{}", encode(name)), None).await?;
     out::note(&format!("removed {shown}; every other node refuses it, and it gets no new certificates"));
+    if !node.alive && node.roles.iter().any(|role| role == "host") {
+        out::note(&format!(
+            "warning: {shown} has not heard of this, and starts its instances again if it boots; keep it off, or erase its disk"
+        ));
+    }
     if node.control.is_some() {
         out::note(&format!(
             "warning: the disk of {shown} has the platform's keys; erase it, or replace them: `atoll help ca`"

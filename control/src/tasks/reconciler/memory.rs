@@ -8,6 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How long an instance may be on its way to its first start.
 const STEPS_MS_MAX: u64 = 3_600_000;
+/// Least time between the evictions of two hosts of a region, as in Kubernetes.
+const EVICTION_INTERVAL_MS: u64 = 10_000;
+/// How long a host that has returned may take to report its instances.
+const RETURNING_MS: u64 = 5_000;
 const STARTED: &str = "it has started";
 
 /// Observations over time. Lost when the process ends; bounded by the number of placements.
@@ -21,6 +25,10 @@ pub(crate) struct ObservationHistory {
     /// The last process seen of each instance: its pid and restart count.
     runs: BTreeMap<InstanceId, (u32, u32)>,
     dead_since: BTreeMap<NodeName, u64>,
+    /// Hosts that were dead until a moment ago, with that time.
+    returned: BTreeMap<NodeName, u64>,
+    /// How much longer a dead host waits, because others of its region have died at about the same time.
+    eviction_delays: BTreeMap<NodeName, u64>,
     /// The regions of dead hosts in which no host is alive.
     lost_regions: BTreeSet<RegionName>,
     exits: BTreeMap<InstanceId, Exits>,
@@ -52,6 +60,8 @@ impl ObservationHistory {
             }
             dead
         });
+        self.returned.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < RETURNING_MS);
+        self.returned.extend(changed.iter().map(|host| (host.clone(), now_ms)));
         for host in hosts {
             if !world.is_alive(host) && !self.dead_since.contains_key(host) {
                 self.dead_since.insert(host.clone(), now_ms);
@@ -59,7 +69,38 @@ impl ObservationHistory {
             }
         }
         changed.extend(self.restart_timers_of_healed_regions(now_ms, world));
+        if !changed.is_empty() {
+            self.space_evictions(world);
+        }
         changed
+    }
+
+    /// Hosts that fail together have more likely lost a switch than their instances, and the others can't start all of
+    /// those at once.
+    fn space_evictions(&mut self, world: &World) {
+        let dead: BTreeSet<(u64, &NodeName)> =
+            self.dead_since.iter().map(|(host, since)| (*since, host)).collect();
+        let mut next_turns = BTreeMap::new();
+        let delay = |(since, host): (u64, &NodeName)| {
+            let next_turn = next_turns.entry(world.nodes.get(host).map(|node| &node.region)).or_insert(since);
+            let turn = since.max(*next_turn);
+            *next_turn = turn + EVICTION_INTERVAL_MS;
+            (host.clone(), turn - since)
+        };
+        self.eviction_delays = dead.into_iter().map(delay).collect();
+    }
+
+    /// Whether the host was dead until a moment ago.
+    #[must_use]
+    pub(crate) fn is_returning(&self, host: &NodeName) -> bool {
+        self.returned.contains_key(host)
+    }
+
+    /// Whether the host has been dead for `gone_ms`, and it is its turn.
+    #[must_use]
+    pub(crate) fn is_evictable(&self, host: &NodeName, now_ms: u64, gone_ms: u64) -> bool {
+        let delay_ms = self.eviction_delays.get(host).copied().unwrap_or(0);
+        self.dead_for(host, now_ms).is_some_and(|ms| ms > gone_ms.saturating_add(delay_ms))
     }
 
     /// After a partition, a region's hosts return one by one. If their timers ran on, the first one would make the

@@ -6,12 +6,14 @@
 //! host was lost.
 
 mod data;
+mod repair;
 
 use super::memory::ObservationHistory;
 use crate::config::Timing;
 use crate::state::store::objects::{Placement, PlacementState, VolumeSet};
 use crate::state::world::{InstanceState, NodeSeen, World};
 use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, RevisionId, Role};
+use repair::Repair;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A service, with its desired state and its placements.
@@ -170,8 +172,10 @@ fn plan_service(
     let stops_first = stops_first(service);
     let may_leave = stops_first || sorted.iter().all(|(_, want, here)| can_serve(*want, here));
     // Of some programs, only one revision may run, in whatever region.
-    let must_wait =
-        stops_first && sorted.iter().any(|(_, _, here)| !here.old.is_empty() || here.draining > 0);
+    let must_wait = stops_first
+        && sorted.iter().any(|(_, want, here)| {
+            !here.old.is_empty() || here.draining > 0 || (*want == 0 && !here.new.is_empty())
+        });
     // Without hosts for the new ones, the old ones stay.
     let has_hosts =
         regions.iter().all(|(region, want)| *want == 0 || situation.hosts(region).next().is_some());
@@ -231,7 +235,7 @@ struct InRegion<'a> {
 
 impl<'a> InRegion<'a> {
     fn sort(service: &'a DesiredService, region: &RegionName, want: u32, situation: &Situation<'_>) -> Self {
-        let mut here = Self::default();
+        let (mut here, mut lost) = (Self::default(), Vec::new());
         let target = service.target.as_ref();
         let stops_first = stops_first(service);
         let has_volumes = want > 0 && target.is_some_and(|target| target.has_volumes);
@@ -240,18 +244,13 @@ impl<'a> InRegion<'a> {
             let healthy = situation.memory.is_healthy(&placement.instance);
             // Its sidecar may hold requests, which its successor can still serve.
             let hands_over = has_volumes && placement.volumes.is_some();
-            // Without another host to move to, the instance waits for its own to come back. One with data always does.
-            let replaceable = || {
-                let is_elsewhere = |host: &NodeName| *host != placement.host;
-                let can_move = placement.volumes.is_none()
-                    && (situation.removed_nodes.contains(&placement.host)
-                        || situation.hosts(region).any(is_elsewhere));
-                want == 0 || can_move
-            };
-            if situation.is_gone(&placement.host) && replaceable() {
+            let repair = situation.repair(service, placement, want);
+            if repair == Repair::Remove {
                 here.over.push((placement, "its host is gone"));
+            } else if repair == Repair::Replace {
+                lost.push((placement, "its host is gone, and its replacement serves"));
             } else if placement.state == PlacementState::Drain {
-                match situation.drained(placed) {
+                match situation.drained(placed).filter(|_| !situation.is_fenced(service, placement)) {
                     Some(why) => here.over.push((placement, why)),
                     None => here.draining += 1,
                 }
@@ -271,6 +270,10 @@ impl<'a> InRegion<'a> {
                 here.old.push(placement);
             }
         }
+        let missing = (want as usize).saturating_sub(here.settled(situation));
+        here.over.extend(
+            lost.into_iter().filter(|(placement, _)| situation.has_lost_streams(placement)).skip(missing),
+        );
         here
     }
 
@@ -377,6 +380,10 @@ impl<'a> InRegion<'a> {
         candidates.sort_by_key(|placement| {
             (situation.memory.is_healthy(&placement.instance), std::cmp::Reverse(placement.placed_ms))
         });
+        // The last report of a host that has just returned may be from before its reboot.
+        if candidates.iter().skip(excess).any(|placement| situation.memory.is_returning(&placement.host)) {
+            return;
+        }
         for placement in candidates.into_iter().take(excess) {
             actions.push(Action::Drain { placement: placement.clone(), why: "more than wanted" });
         }
@@ -409,11 +416,6 @@ impl Situation<'_> {
     fn moves(&self, placement: &Placement) -> bool {
         let can_move = placement.volumes.is_none() && self.hosts(&placement.region).next().is_some();
         can_move && self.drained_nodes.contains(&placement.host)
-    }
-
-    fn is_gone(&self, host: &NodeName) -> bool {
-        self.removed_nodes.contains(host)
-            || self.memory.dead_for(host, self.now_ms).is_some_and(|ms| ms > self.timing.host_gone_ms)
     }
 
     fn is_settled(&self, placement: &Placement) -> bool {

@@ -252,8 +252,52 @@ fn the_first_host_of_a_healed_region_does_not_evict_the_others() {
     simulation.until(3 * gone_ms, |s| s.now_ms - lost_at > 2 * gone_ms);
     simulation.world.nodes.get_mut("fra1-host").unwrap().alive = true;
     let healed_at = simulation.now_ms;
-    simulation.until(2 * gone_ms, |s| s.placements.values().all(|p| p.host.as_str() == "fra1-host"));
+    simulation.until(2 * gone_ms, |s| {
+        s.placements.values().filter(|p| p.host.as_str() == "fra1-host").count() == 2
+    });
     assert!(simulation.now_ms - healed_at > gone_ms, "{:#?}", simulation.log);
+}
+
+#[test]
+fn an_instance_stays_if_its_host_returns_while_its_streams_may_live() {
+    let mut simulation = deployed(&[("fra", 1)]);
+    let before = simulation.placements.clone();
+    simulation.kill_host("fra1-host");
+    let lost_at = simulation.now_ms;
+    simulation.until(60_000, |s| s.now_ms - lost_at > 45_000 && s.serving("fra") == 1);
+    simulation.world.nodes.get_mut("fra1-host").unwrap().alive = true;
+    simulation.until(10_000, |s| s.placements.len() == 1);
+    assert_eq!(simulation.placements, before);
+}
+
+#[test]
+fn hosts_that_fail_together_are_evicted_one_by_one() {
+    let mut simulation = Simulation::new(&[("a", "fra"), ("b", "fra"), ("c", "fra"), ("d", "fra")]);
+    simulation.target = Some((1, regions(&[("fra", 4)])));
+    simulation.until(10_000, |s| s.settled(1));
+    ["a", "b", "c"].into_iter().for_each(|host| simulation.kill_host(host));
+    simulation.until(90_000, |s| {
+        let on_d = s.placements.values().filter(|p| p.host.as_str() == "d").count();
+        assert!(on_d <= s.serving("fra") + 1, "{:#?}", s.log);
+        on_d == 4 && s.placements.len() == 4
+    });
+}
+
+#[test]
+fn a_singleton_waits_for_its_lost_host_even_in_a_deploy() {
+    for next in [(1, "fra"), (2, "fra"), (1, "was")] {
+        let mut simulation = deployed(&[("fra", 1)]);
+        let lost_at = simulation.now_ms;
+        simulation.stops_first = true;
+        simulation.kill_host("fra1-host");
+        simulation.target = Some((next.0, regions(&[(next.1, 1)])));
+        simulation.until(200_000, |s| s.now_ms - lost_at > 120_000);
+        assert_eq!(Vec::from_iter(simulation.placements.values().map(|p| p.host.as_str())), ["fra1-host"]);
+        let verdict = format!("{:?}", simulation.verdict_of(Some(1), Some(next.0), lost_at));
+        assert_eq!(verdict.contains("atoll nodes remove fra1-host"), next != (1, "fra"), "{verdict}");
+        simulation.world.nodes.get_mut("fra1-host").unwrap().alive = true;
+        simulation.until(20_000, |s| s.healthy(next.1, next.0) == 1);
+    }
 }
 
 #[test]

@@ -107,6 +107,10 @@ fn of_target(service: &DesiredService, placement: &Placement) -> bool {
 }
 
 fn count(counts: &mut Counts, service: &DesiredService, placement: &Placement, situation: &Situation<'_>) {
+    if situation.is_fenced(service, placement) {
+        let why = fenced(placement);
+        counts.waits_for = Some(AwaitedInstance { instance: placement.instance.to_string(), why });
+    }
     if placement.state == PlacementState::Drain {
         return;
     }
@@ -275,6 +279,15 @@ fn host_is_lost(placement: &Placement) -> String {
     format!("control has lost contact with host {}; `atoll doctor` says more", placement.host)
 }
 
+/// Says why a singleton is not replaced.
+fn fenced(placement: &Placement) -> String {
+    format!(
+        "only one copy may run, and control has lost contact with host {0}, which may still run it: bring that back, or make \
+         sure that it stays off and run `atoll nodes remove {0}`",
+        placement.host
+    )
+}
+
 fn unhealthy(
     seen: Option<&ObservedInstance>,
     placement: &Placement,
@@ -297,6 +310,17 @@ fn homeless(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>
         return None;
     }
     let target = service.target.as_ref()?;
+    let mut placements = service.placed.iter().map(|placed| &placed.placement);
+    if let Some(old) =
+        placements.find(|old| old.state == PlacementState::Drain && situation.is_fenced(service, old))
+    {
+        return Some(Cause {
+            message: fenced(old),
+            service: Some(service.cluster.service.clone()),
+            region: Some(old.region.clone()),
+            ..Cause::default()
+        });
+    }
     let is_away = |set: &&VolumeSet| !situation.hosts(&set.region).any(|host| *host == set.host);
     let is_missing = |set: &&VolumeSet| {
         let mut placed = service.placed.iter().map(|placed| &placed.placement);
