@@ -3,6 +3,7 @@
 use super::record_size::{RECORD_BYTES_MAX, placement_bytes};
 use super::{Context, records};
 use crate::state::caller::Caller;
+use crate::state::steady_clock::is_of_wrong_clock;
 use crate::state::store::keys::{DeployKey, RevisionKey};
 use crate::state::store::objects::{
     Cause, Deploy, Job, JobBuild, JobEnd, JobOutput, JobPlace, KeptLine, Revision, Scrub, Service,
@@ -227,7 +228,9 @@ pub(crate) fn end(
     tell_deploy(change, context, &job, &end, output)?;
     if let (Some(due_ms), Some(mut service)) = (job.due_ms, change.get::<Service>(&job.cluster)) {
         // Times that passed during the job are skipped.
-        service.scheduled_ms = service.scheduled_ms.max(Some(due_ms.max(at_ms)));
+        let followed_ms = due_ms.max(at_ms);
+        service.scheduled_ms =
+            service.scheduled_ms.filter(|ms| !is_of_wrong_clock(*ms, followed_ms)).max(Some(followed_ms));
         change.put(&service)?;
     }
     let mut ended = change.list::<Job>(&format!("{}/", job.cluster));

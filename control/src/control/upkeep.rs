@@ -6,6 +6,7 @@ use crate::artifacts::git;
 use crate::config::Config;
 use crate::domains::certificates::Certificates;
 use crate::domains::public_name;
+use crate::state::steady_clock::SteadyClock;
 use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::{App, Deploy, JoinToken};
 use crate::state::store::{Store, StoreError};
@@ -35,6 +36,7 @@ pub(super) async fn run(
     certificates: Certificates,
     accounts: Accounts,
     config: Arc<Config>,
+    mut clock: SteadyClock,
     drain: Drain,
 ) {
     let check = Duration::from_millis(config.timing.certificate_check_ms.max(100));
@@ -60,7 +62,8 @@ pub(super) async fn run(
                 }
             }
             _ = sweep_check.tick() => {
-                if let Err(error) = sweep(&store, unix_ms()).await.and(accounts.sweep(&store, unix_ms()).await) {
+                let now_ms = clock.earliest_ms();
+                if let Err(error) = sweep(&store, now_ms).await.and(accounts.sweep(&store, now_ms).await) {
                     tracing::warn!(%error, "the store could not be swept");
                 }
             }

@@ -27,6 +27,7 @@ use crate::state::admin_token::AdminTokenFile;
 use crate::state::attach::AttachedNodes;
 use crate::state::cluster_status::ClusterStatus;
 use crate::state::observer;
+use crate::state::steady_clock::SteadyClock;
 use crate::state::store::seal::Sealer;
 use crate::state::store::{DesiredFeed, Leader, Store};
 use crate::state::world::World;
@@ -167,6 +168,7 @@ impl Wiring {
         };
         tasks.spawn_vital("control reconciler", reconciler.run(drain.clone()));
         let jobs = Jobs {
+            clock: SteadyClock::new(handles.identity.clock().clone()),
             store: store(),
             world: api.world.clone(),
             attached: attached(),
@@ -240,6 +242,7 @@ impl Wiring {
             api.context.certificates.clone(),
             api.accounts.clone(),
             api.config.clone(),
+            SteadyClock::new(self.handles.identity.clock().clone()),
             drain.clone(),
         );
         tasks.spawn_vital("control upkeep", objects);

@@ -11,6 +11,7 @@ pub(crate) use sharing::unshared_folder;
 use crate::apps::{records, seeding};
 use crate::metrics::BackupMetrics;
 use crate::state::attach::AttachedNodes;
+use crate::state::steady_clock::is_of_wrong_clock;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{
     App, Backup, Backups, Placement, PlacementState, RestoreInProgress, Revision, Service, VolumeSet,
@@ -161,7 +162,10 @@ impl BackupLoop {
                 true => BackupSpec { keep: Some(u32::MAX), ..spec },
                 false => spec,
             };
-            let is_due = due(&spec, &set, backups.as_ref()).is_some_and(|due_ms| due_ms <= now_ms);
+            let is_misdated =
+                backups.as_ref().is_some_and(|backups| is_of_wrong_clock(backups.tried_ms, now_ms));
+            let is_due =
+                due(&spec, &set, backups.as_ref()).is_some_and(|due_ms| due_ms <= now_ms || is_misdated);
             is_due.then_some(Task::BackUp(set, spec))
         };
         let removed = self.store.list::<Backups>("").into_iter();

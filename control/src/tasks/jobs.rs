@@ -6,12 +6,13 @@ use crate::apps::builds::{self, HostChoice};
 use crate::apps::jobs::{self, JobParameters, JobRefusal};
 use crate::apps::{Caller, Context, DeployRejection, accept_delete};
 use crate::state::attach::AttachedNodes;
+use crate::state::steady_clock::{SteadyClock, is_of_wrong_clock};
 use crate::state::store::keys::RevisionKey;
-use crate::state::store::objects::{App, Job, JobBuild, JobEnd, JobPlace, KeptLine, Revision, Service};
+use crate::state::store::objects::{App, Job, JobBuild, JobEnd, JobPlace, KeptLine, Node, Revision, Service};
 use crate::state::store::{Change, Store, StoreError, StoredObject};
 use crate::state::world::{InstanceState, World};
 use crate::tasks::reconciler::last_output;
-use atoll_model::{ClusterName, InstanceId, NodeName, RegionName, Role, Schedule};
+use atoll_model::{ClusterName, InstanceId, NodeName, OrgName, RegionName, Role, Schedule};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +29,7 @@ const PLACED_WITHIN_MS: u64 = 60_000;
 const QUEUED_MS_MAX: u64 = 3_600_000;
 /// Maximum wait for a host's first report about a job.
 const TAKEN_WITHIN_MS: u64 = 30_000;
-/// How long a job's host may be away. It may go on working meanwhile.
+/// How long the host of a job without a schedule may be away. It may go on working meanwhile.
 const AWAY_MS_MAX: u64 = 5 * 60_000;
 /// Maximum time that a job may run.
 const RUNS_MS_MAX: u64 = 24 * 3_600_000;
@@ -83,8 +84,8 @@ fn next(job: &Job, world: &World, since_ms: u64, now_ms: u64, chance: u64) -> Jo
     if let Some(exit) = ended.and_then(|seen| seen.facts.last_exit.as_ref()) {
         let is_unknown = exit.status < 0 && exit.signal == 0 && exit.start_error.is_empty();
         let why = if is_unknown { "its host was restarted meanwhile" } else { &exit.start_error };
-        // The host's clock may be ahead, and the schedule goes on from here.
-        let at_ms = exit.at_ms.min(now_ms);
+        // The host's clock may be wrong, and the schedule goes on from here.
+        let at_ms = exit.at_ms.max(place.at_ms).min(now_ms);
         return JobAction::Ended(JobEnd {
             at_ms,
             status: exit.status,
@@ -143,6 +144,7 @@ fn due_ms(schedule: &Schedule, followed_ms: u64, jobs: &[Job]) -> Option<u64> {
 #[derive(Debug, Default)]
 struct JobSnapshot {
     revision: Option<u64>,
+    now_ms: u64,
     /// Jobs that have not ended, or that their host still has.
     open: BTreeMap<InstanceId, Job>,
     /// When the next job of a schedule is due, ms since 1970.
@@ -152,7 +154,10 @@ struct JobSnapshot {
 }
 
 impl JobSnapshot {
-    fn refresh(&mut self, store: &Store) {
+    fn refresh(&mut self, store: &Store, now_ms: u64) {
+        if is_of_wrong_clock(std::mem::replace(&mut self.now_ms, now_ms), now_ms) {
+            self.revision = None;
+        }
         self.revision = Some(store.catch_up(self.revision, |changed| self.read_changed(store, changed)));
     }
 
@@ -203,6 +208,7 @@ impl JobSnapshot {
         let revision = service.current.and_then(|id| store.get::<Revision>(RevisionKey(&cluster, &id)));
         let Some(revision) = revision else { return };
         let followed_ms = service.scheduled_ms.unwrap_or(revision.created_ms);
+        let followed_ms = if is_of_wrong_clock(followed_ms, self.now_ms) { self.now_ms } else { followed_ms };
         let due_ms = revision.spec.schedule.and_then(|schedule| due_ms(&schedule, followed_ms, &jobs));
         self.due.extend(due_ms.map(|due_ms| (cluster, due_ms)));
     }
@@ -240,9 +246,18 @@ pub(crate) struct Jobs {
     pub attached: AttachedNodes,
     /// What deploys need that wait for a job.
     pub context: Context,
+    pub clock: SteadyClock,
 }
 
 impl Jobs {
+    /// Whether it is a scheduled job that a lost host may still run. The next one would overlap with it.
+    fn is_fenced(&self, job: &Job, world: &World) -> bool {
+        let lost = job.place.as_ref().filter(|place| job.due_ms.is_some() && !world.is_alive(&place.host));
+        let node = lost
+            .and_then(|place| self.store.get::<Node>(&format!("{}/{}", OrgName::default_org(), place.host)));
+        node.is_some_and(|node| !node.removed)
+    }
+
     /// Runs until the drain starts.
     pub(crate) async fn run(mut self, drain: Drain) {
         let mut revisions = self.store.revisions();
@@ -259,8 +274,8 @@ impl Jobs {
             };
             let mut steps: Vec<Step> =
                 ended.into_iter().map(|(job, end, output)| Step::End(job, end, output)).collect();
-            let now_ms = unix_ms();
-            known.refresh(&self.store);
+            let (now_ms, earliest_ms) = (self.clock.now_ms(), self.clock.earliest_ms());
+            known.refresh(&self.store, now_ms);
             let world = self.world.borrow_and_update().clone();
             silence.0.retain(|id, _| known.open.contains_key(id));
             let mut building = known.running_builds();
@@ -274,7 +289,12 @@ impl Jobs {
                     }
                     continue;
                 }
-                let since_ms = silence.since(job, &world, now_ms);
+                let since_ms = if self.is_fenced(job, &world) {
+                    silence.0.remove(&job.id);
+                    now_ms
+                } else {
+                    silence.since(job, &world, now_ms)
+                };
                 let action = match job.build.as_deref().filter(|_| job.place.is_none()) {
                     Some(build) => next_for_build((job, build), &world, &mut building, (since_ms, now_ms)),
                     None => next(job, &world, since_ms, now_ms, rand::random()),
@@ -292,11 +312,11 @@ impl Jobs {
             }
             let due = known.due.iter().filter(|(_, due_ms)| **due_ms <= now_ms);
             steps.extend(due.map(|(cluster, due_ms)| Step::Start(cluster.clone(), *due_ms)));
-            let over = known.expire.iter().filter(|(_, expires_ms)| **expires_ms <= now_ms);
+            let over = known.expire.iter().filter(|(_, expires_ms)| **expires_ms <= earliest_ms);
             steps.extend(over.map(|(app, _)| Step::Expire(app.clone())));
             let ended: Vec<InstanceId> = steps.iter().filter_map(Step::ended).collect();
             if !steps.is_empty() {
-                let context = Context { now_ms, ..self.context.clone() };
+                let context = Context { now_ms: unix_ms(), ..self.context.clone() };
                 let done = self.store.change(move |change| {
                     steps.into_iter().try_for_each(|step| apply(change, &context, step))
                 });
