@@ -21,8 +21,9 @@ pub struct Lifetimes {
 impl Default for Lifetimes {
     fn default() -> Self {
         Self {
-            node: 7 * DAY,
-            workload: 2 * DAY,
+            // Both are renewed at about half of this time, so traffic outlasts seven days without control.
+            node: 16 * DAY,
+            workload: 16 * DAY,
             server: 7 * DAY,
             intermediate: 5 * 365 * DAY,
             root: 10 * 365 * DAY,

@@ -8,6 +8,7 @@ mod public_address;
 pub use public_address::{GATEWAY_PORT, GOSSIP_PORT, NODE_PLANE_PORT, PublicAddress};
 
 use atoll_host::SandboxMode;
+use atoll_mesh_ca::Lifetimes;
 use atoll_model::spelling::nearest;
 use atoll_model::{NodeName, RegionName, Role, Roles, SiteName};
 use atoll_process::text;
@@ -181,8 +182,8 @@ impl Default for CaConfig {
     fn default() -> Self {
         Self {
             trust_domain: "atoll.internal".to_owned(),
-            node_certificate_s: 7 * 24 * 3600,
-            workload_certificate_s: 48 * 3600,
+            node_certificate_s: Lifetimes::default().node.as_secs(),
+            workload_certificate_s: Lifetimes::default().workload.as_secs(),
         }
     }
 }
