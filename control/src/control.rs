@@ -153,7 +153,7 @@ struct BoundParts {
 pub enum Ending {
     /// The node drains, or a part of control has failed.
     Stopped,
-    /// Another control node leads. This one can follow it after a restart.
+    /// Another control node leads. This one can follow it once its tasks are dropped, and it is bound again.
     Replaced,
 }
 
@@ -357,7 +357,7 @@ impl BoundControl {
             // meanwhile.
             part = role.tasks.vital_end() => tracing::error!(part, "a part of control ended; the role control ends"),
             () = has_been_replaced(replaced.unwrap_or(replaced_after_move)) => {
-                tracing::error!("another control node has taken over the store; the role control ends");
+                tracing::warn!("another control node has taken over the store; this one steps down");
                 store.close().await;
                 return Ending::Replaced;
             }

@@ -17,8 +17,8 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{error, info, warn};
 
-/// Threads for gossip, control and disk; the data path has its own.
-const CONTROL_THREADS: usize = 2;
+/// Threads for gossip and the host; control and the data path have their own.
+const THREADS: usize = 2;
 /// How long other nodes take to hear that this node drains.
 const LEAVING_HEARD: Duration = Duration::from_millis(250);
 /// How long anycast addresses may take to be withdrawn.
@@ -38,8 +38,8 @@ pub fn run(args: NodeArgs) -> anyhow::Result<()> {
     files::private_dir(&data_dir)
         .with_context(|| format!("cannot create the folder {}", data_dir.display()))?;
     let runtime = Builder::new_multi_thread()
-        .worker_threads(CONTROL_THREADS)
-        .thread_name("atoll-control")
+        .worker_threads(THREADS)
+        .thread_name("atoll-node")
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
@@ -70,9 +70,10 @@ async fn node(args: NodeArgs, config: NodeConfig) -> anyhow::Result<()> {
     }
     started.alone.store(true, Ordering::Release);
     service::ready();
-    let failed = serve(&mut started, &mut terminations, supervisor.is_some()).await;
+    let ending = serve(&mut started, &mut terminations, supervisor.is_some()).await;
+    let (is_own_restart, failed) = (matches!(ending, Ok(StopCause::Restart)), ending.err());
     let is_replaced = if let Some(supervisor) = supervisor.filter(|_| failed.is_none())
-        && let Some(next) = successor::next(&data_dir, &supervisor, &mut terminations).await
+        && let Some(next) = successor::next(&data_dir, &supervisor, &mut terminations, is_own_restart).await
     {
         // The next process reports to the service manager from now on.
         drop(watchdog);
@@ -100,22 +101,28 @@ async fn node(args: NodeArgs, config: NodeConfig) -> anyhow::Result<()> {
     }
 }
 
-/// Serves until a signal, a restart, or until a part fails; returns which one.
+/// Why a node that works stops.
+enum StopCause {
+    Signal,
+    Restart,
+}
+
+/// Serves until a signal or a restart. The error names a part that has failed.
 async fn serve(
     node: &mut StartedNode,
     terminations: &mut Terminations,
     is_supervised: bool,
-) -> Option<String> {
+) -> Result<StopCause, String> {
     let half_alive = |part: &str| format!("{part} ended; stopping the node so that it restarts as a whole");
     let failed = tokio::select! {
         signal = terminations.next() => {
             info!(signal, "asked to stop");
-            return None;
+            return Ok(StopCause::Signal);
         }
         why = node.restart.next() => {
             if is_supervised {
                 warn!(why, "restarting");
-                return None;
+                return Ok(StopCause::Restart);
             }
             format!("{why}; stopping the node so that it restarts")
         }
@@ -124,7 +131,7 @@ async fn serve(
         part = node.gossip.broken() => half_alive(part),
     };
     error!(failed, "a part of the node failed");
-    Some(failed)
+    Err(failed)
 }
 
 /// Tells others that the node stops. Gives them time to route around it before it refuses new work.

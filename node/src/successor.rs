@@ -65,7 +65,10 @@ pub(crate) async fn next(
     data_dir: &Path,
     supervisor: &Supervisor,
     terminations: &mut Terminations,
+    is_own_restart: bool,
 ) -> Option<(Successors, Successor)> {
+    // Nobody wants a node to stop that has asked for its own restart, however slow the machine is.
+    let wait = if is_own_restart { ANOTHER_WITHIN } else { SUCCESSOR_WITHIN };
     let successors = match Successors::listen(data_dir) {
         Ok(successors) => successors,
         Err(error) => {
@@ -78,7 +81,7 @@ pub(crate) async fn next(
         return None;
     }
     tokio::select! {
-        next = timeout(SUCCESSOR_WITHIN, successors.next()) => match next {
+        next = timeout(wait, successors.next()) => match next {
             Ok(Ok(successor)) => Some((successors, successor)),
             Ok(Err(error)) => {
                 warn!(%error, "cannot hand over to another process");

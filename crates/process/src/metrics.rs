@@ -110,6 +110,11 @@ impl Metrics {
         registries.included.iter().for_each(|included| included.encode_into(text));
     }
 
+    /// Removes all metrics, for a part that starts anew and registers them again.
+    pub fn clear(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Registries::default();
+    }
+
     /// Shows the metrics of another registry too. A part that may fail to start registers in one of its own, so that
     /// its next attempt adds no duplicates.
     pub fn include(&self, other: Self) {

@@ -62,7 +62,7 @@ impl Sockets {
         Self { state: Arc::clone(&self.state), owner }
     }
 
-    /// Closes the copies of this handle's owner, which has failed to start. Nobody would accept connections on them.
+    /// Closes the copies of this handle's owner, which has failed to start or starts anew. Nobody would accept connections on them.
     pub fn forget_owned(&self) {
         if let State { own: Some(own), owners, .. } = &mut *self.state() {
             own.sockets.retain(|socket| owners.get(&socket.as_raw_fd()) != Some(&self.owner));

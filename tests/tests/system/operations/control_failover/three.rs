@@ -63,8 +63,13 @@ fn control_leaders_fail(cluster: &mut Cluster) {
     let (paused, pid) =
         cluster.amid_deploy("control's leader was paused", |cluster| cluster.stop_leader(Signal::STOP));
     processes::signal(pid, Signal::CONT);
-    wait_until("the leader that was replaced ends", SOON, || !processes::is_alive(pid));
-    cluster.start_control(paused);
+    wait_until("the same process follows the new leader", SOON, || {
+        let status = cluster.platform.try_atoll(CONTROL[paused].1, &["ca", "status", "-o", "json"]);
+        let state = serde_json::from_slice::<Value>(&status.stdout).unwrap_or_default();
+        state["leader"].as_str().is_some_and(|leader| leader != CONTROL[paused].0)
+    });
+    assert!(processes::is_alive(pid));
+    cluster.control[paused] = Some(pid);
     cluster.insist(&format!("ca rotate-root finish {without}"));
     cluster.start_control(off);
     cluster.insist("ca check");
