@@ -1,0 +1,60 @@
+"""The app under test: `app.py web|singleton LEDGERS`. It notes what it does in files of the folder LEDGERS."""
+
+import base64
+import contextlib
+import hashlib
+import http.server
+import os
+import sys
+import time
+
+INTERVAL_S = 0.2
+ROUNDS_MAX = 1_000_000
+
+
+def note(ledger, line):
+    with open(f"{sys.argv[2]}/{ledger}", "a") as file:
+        file.write(f"{line}\n")
+
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def log_message(self, *_):
+        pass
+
+    def begin(self, status, **fields):
+        self.send_response(status)
+        for name, value in fields.items():
+            self.send_header(name.replace("_", "-"), value)
+        self.end_headers()
+
+    def do_POST(self):
+        note("posts", self.path[1:])
+        self.begin(200, Content_Length="0")
+
+    def do_GET(self):
+        if self.path == "/":
+            return self.begin(200, Content_Length="0", Cache_Control="no-store")
+        self.close_connection = True
+        with contextlib.suppress(OSError):
+            if key := self.headers["Sec-WebSocket-Key"]:
+                proof = base64.b64encode(hashlib.sha1(f"{key}258EAFA5-E914-47DA-95CA-C5AB0DC85B11".encode()).digest())
+                self.begin(101, Connection="Upgrade", Upgrade="websocket", Sec_WebSocket_Accept=proof.decode())
+                # Frames have eight bytes, and a mask of zeros.
+                while frame := self.rfile.read(14):
+                    self.wfile.write(b"\x82\x08" + frame[6:])
+            else:
+                self.begin(200, Connection="close", Cache_Control="no-store")
+                for number in range(ROUNDS_MAX):
+                    self.wfile.write(b"%d\n" % number)
+                    time.sleep(INTERVAL_S)
+
+
+if sys.argv[1] == "web":
+    http.server.ThreadingHTTPServer.request_queue_size = 512
+    http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
+process = os.urandom(4).hex()
+for _ in range(ROUNDS_MAX):
+    note("singleton", process)
+    time.sleep(INTERVAL_S)
