@@ -32,7 +32,7 @@ pub(crate) struct ControlRole {
     /// Set while this node leads.
     text: watch::Sender<Option<StoreText>>,
     runtime: ControlRuntime,
-    context: NodeContext,
+    context: Box<NodeContext>,
     ca: Arc<MeshCa>,
 }
 
@@ -87,7 +87,14 @@ impl ControlRole {
                 (config.control.node_plane_listen, binding)
             }
         };
-        Ok(Self { node_plane, bound, text: watch::Sender::new(None), runtime, context, ca })
+        Ok(Self {
+            node_plane,
+            bound,
+            text: watch::Sender::new(None),
+            runtime,
+            context: Box::new(context),
+            ca,
+        })
     }
 
     /// Gives the store as text; nothing while another node leads.
@@ -151,7 +158,7 @@ impl ControlRole {
         runtime.end().await;
         context.metrics.clear();
         context.sockets.forget_owned();
-        Ok(Self { text, ..Self::bind(context, ca).await? })
+        Ok(Self { text, ..Self::bind(*context, ca).await? })
     }
 }
 
