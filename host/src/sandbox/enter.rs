@@ -164,8 +164,12 @@ fn make_reachable(path: &Path, is_file: bool) -> io::Result<()> {
                 fs::File::create(&at)?;
             }
             Err(cause) if cause.kind() == io::ErrorKind::NotFound => {
-                fs::DirBuilder::new().mode(0o755).create(&at)?;
-                fs::set_permissions(&at, fs::Permissions::from_mode(0o755))?;
+                match fs::DirBuilder::new().mode(0o755).create(&at) {
+                    Ok(()) => fs::set_permissions(&at, fs::Permissions::from_mode(0o755))?,
+                    // A program and its first check enter at the same time, and share their `/tmp`.
+                    Err(cause) if cause.kind() == io::ErrorKind::AlreadyExists => {}
+                    Err(cause) => return Err(cause),
+                }
             }
             Err(cause) => return Err(cause),
         }
