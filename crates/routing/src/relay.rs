@@ -37,10 +37,10 @@ impl PathState {
     }
 }
 
-/// What to do about the relayed tunnel to a gateway.
+/// The next action for the relayed tunnel to a gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RelayAction {
-    /// Have none.
+    /// Close the relayed tunnel, if there is one, and send requests directly.
     Close,
     /// Open one through the candidate with this number, modulo their count.
     Open(usize),

@@ -26,7 +26,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Most datagrams of a flow that wait, and most bytes of all flows. Further ones are dropped.
 const QUEUE: usize = 1024;
 const QUEUED_BYTES_MAX: usize = 4 << 20;
-/// What a datagram in a queue takes besides its content.
+/// Memory overhead of a queued datagram.
 const OVERHEAD_BYTES: u32 = 64;
 /// Most flows. A further one replaces the one that was idle for the longest time.
 const FLOWS_MAX: usize = 1024;

@@ -1,4 +1,4 @@
-//! What becomes of the instances of a host that control does not hear from (decision 100).
+//! Eviction and fencing of the instances of an unreachable host (decision 100).
 //!
 //! Such a host may only be cut off, and its instances may still run and serve.
 

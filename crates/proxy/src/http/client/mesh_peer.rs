@@ -61,7 +61,7 @@ pub struct MeshPeerConfig {
     /// Interval of keep-alive pings on a silent connection without requests. With requests, it is half a second at
     /// most.
     pub keep_alive: Duration,
-    /// What follows if they get no answer.
+    /// Timeouts for a peer that does not answer pings.
     pub timers: SilenceTimers,
 }
 
