@@ -1,11 +1,14 @@
 //! How long a hop bears with a peer that sends nothing (decision 99).
 
 use crate::metrics::ProxyMetrics;
+use crate::net::admission::{Admission, Admissions};
 use prometheus_client::metrics::gauge::Gauge;
+use std::sync::LazyLock;
 use std::time::Duration;
 
-/// Most requests of a role that wait for a silent path.
-const HELD_MAX: i64 = 4096;
+/// Most requests of a process that wait for a silent path.
+const HELD_MAX: usize = 4096;
+static HELD: LazyLock<Admissions> = LazyLock::new(|| Admissions::new(HELD_MAX));
 
 /// The timers of connections between hops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,20 +34,31 @@ impl Default for SilenceTimers {
 
 /// A request's place among those that wait for a silent path.
 #[derive(Debug)]
-pub(crate) struct HoldPermit(Gauge);
+pub(crate) struct HoldPermit {
+    _admission: Admission,
+    gauge: Gauge,
+}
 
 impl HoldPermit {
-    /// `None` if too many wait.
-    pub(crate) fn take(metrics: &ProxyMetrics) -> Option<Self> {
-        let is_full = metrics.requests_held.inc() >= HELD_MAX;
-        metrics.hold_overflows.inc_by(is_full.into());
-        Some(Self(metrics.requests_held.clone())).filter(|_| !is_full)
+    /// Takes a place in the share of the organization of `cluster`. `None` if too many wait.
+    pub(crate) fn take(cluster: &str, metrics: &ProxyMetrics) -> Option<Self> {
+        Self::take_from(&HELD, cluster, metrics)
+    }
+
+    fn take_from(places: &Admissions, cluster: &str, metrics: &ProxyMetrics) -> Option<Self> {
+        let org = cluster.split('/').next().unwrap_or_default();
+        let Some(admission) = places.take_for(org) else {
+            metrics.hold_overflows.inc();
+            return None;
+        };
+        metrics.requests_held.inc();
+        Some(Self { _admission: admission, gauge: metrics.requests_held.clone() })
     }
 }
 
 impl Drop for HoldPermit {
     fn drop(&mut self) {
-        self.0.dec();
+        self.gauge.dec();
     }
 }
 
@@ -53,10 +67,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_queue_is_bounded_and_counted() {
-        let metrics = ProxyMetrics::unregistered();
-        let permits: Vec<_> = (0..HELD_MAX + 2).filter_map(|_| HoldPermit::take(&metrics)).collect();
-        assert_eq!((metrics.requests_held.get(), metrics.hold_overflows.get()), (HELD_MAX, 2));
+    fn one_organization_cannot_fill_the_queue() {
+        let (places, metrics) = (Admissions::new(HELD_MAX), ProxyMetrics::unregistered());
+        let take = |cluster| HoldPermit::take_from(&places, cluster, &metrics);
+        let permits: Vec<_> = std::iter::from_fn(|| take("acme/shop/web")).collect();
+        assert!(take("acme/blog/web").is_none() && take("globex/shop/web").is_some());
+        assert_eq!((metrics.requests_held.get(), metrics.hold_overflows.get()), (3072, 2));
         drop(permits);
         assert_eq!(metrics.requests_held.get(), 0);
     }

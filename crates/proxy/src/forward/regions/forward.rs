@@ -97,7 +97,7 @@ impl Regions {
                 // Every tunnel broke a moment ago, which passes. Nothing was sent so far.
                 None if last.is_none() && !held => {
                     held = true;
-                    let is_up = Box::pin(self.tunnels.come_up(among, true)).await;
+                    let is_up = Box::pin(self.tunnels.come_up(among, Some(&outgoing.to))).await;
                     tries.remote.borrow_mut().lose(Place::Tunnel, now.elapsed());
                     if is_up {
                         continue;
@@ -110,7 +110,8 @@ impl Regions {
                 // The same gateway may have a new connection by now, or soon.
                 None if has_left.take() => {
                     tried.gateways.clear();
-                    Box::pin(self.tunnels.come_up(among, !std::mem::replace(&mut held, true))).await;
+                    let held_for = (!std::mem::replace(&mut held, true)).then_some(&*outgoing.to);
+                    Box::pin(self.tunnels.come_up(among, held_for)).await;
                     tries.remote.borrow_mut().lose(Place::Tunnel, now.elapsed());
                     continue;
                 }
@@ -180,7 +181,8 @@ impl Regions {
         // The caller may fall back to another region for a read.
         let is_read = outgoing.method == MethodClass::Safe;
         let failover = |delivery| delivery == Delivery::No || is_read;
-        self.tunnels.come_up(std::slice::from_ref(region), outgoing.has_one_region.get() && !is_read).await;
+        let held_for = (outgoing.has_one_region.get() && !is_read).then_some(&*outgoing.to);
+        self.tunnels.come_up(std::slice::from_ref(region), held_for).await;
         while tries.left() > 0
             && let Some((gateway, tunnel, _)) = self.tunnels.pick(region, &tried, rand::random())
             && let Some(body) = outgoing.body.body()

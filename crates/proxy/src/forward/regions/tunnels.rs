@@ -170,15 +170,15 @@ impl Tunnels {
     }
 
     /// Waits until a tunnel to one of the regions is up again: for a moment, or longer while a gateway restarts. With
-    /// `may_hold`, also while one is suspect. Returns false at once when one is already up, or when none is known: waiting
+    /// `held_for`, also while one is suspect. Returns false at once when one is already up, or when none is known: waiting
     /// would change nothing.
-    pub(super) async fn come_up(&self, regions: &[RegionName], may_hold: bool) -> bool {
+    pub(super) async fn come_up(&self, regions: &[RegionName], held_for: Option<&Destination>) -> bool {
         let is_up = || self.any_up(regions, |_, _| true);
         if is_up() {
             return false;
         }
         let (began, permit) =
-            (Instant::now(), may_hold.then(|| HoldPermit::take(&self.facts.metrics)).flatten());
+            (Instant::now(), held_for.and_then(|to| HoldPermit::take(&to.text, &self.facts.metrics)));
         let deadline_of = |open: &GatewayPaths| {
             let is_held = permit.is_some() && open.direct.peer().is_suspect();
             let wait = if is_held { self.facts.settings.timers().hold } else { RECONNECT_WAIT };

@@ -10,6 +10,7 @@ use super::head::SendTimeouts;
 use super::mesh_peer::slot::{Phase, Slot, keep_connected};
 use crate::http::body::Body;
 use crate::http::downstream::Downstream;
+use crate::http::headers::CLUSTER;
 use crate::http::limits::{MESH_STREAMS_MAX, WAN_WINDOW_BYTES};
 use crate::metrics::ProxyMetrics;
 use crate::net::silence::{HoldPermit, SilenceTimers};
@@ -289,13 +290,15 @@ impl MeshPeer {
     }
 
     /// Lets an unsent request wait for a silent peer while it has no other path. Returns whether the peer is back.
-    async fn hold(&self, failover: Failover<'_>) -> bool {
-        let inner = &self.0.inner;
+    async fn hold(&self, attempt: &Attempt<'_>) -> bool {
+        let (inner, failover) = (&self.0.inner, attempt.failover);
+        let cluster =
+            attempt.head.headers.get(CLUSTER).and_then(|name| name.to_str().ok()).unwrap_or_default();
         // The slot's own attempt may time out a moment after the request's wait for it.
         let is_late = || inner.silent_since.get().is_none() && inner.slots.iter().any(Slot::is_first_attempt);
         let (deadline, mut permit) = (Instant::now() + inner.config.timers.hold, None);
         while (self.is_suspect() || is_late()) && !failover.0(Delivery::No) && Instant::now() < deadline {
-            permit = permit.or_else(|| HoldPermit::take(&inner.metrics));
+            permit = permit.or_else(|| HoldPermit::take(cluster, &inner.metrics));
             if permit.is_none() {
                 break;
             }
@@ -351,7 +354,7 @@ impl MeshPeer {
             let connection = match self.pick().await {
                 Ok(connection) => connection,
                 // Boxed, because few requests need its room.
-                Err((SendFault::Connect, _)) if Box::pin(self.hold(attempt.failover)).await => continue,
+                Err((SendFault::Connect, _)) if Box::pin(self.hold(&attempt)).await => continue,
                 Err((fault, detail)) => return Err(SendError::unsent(fault, detail, attempt.take_request())),
             };
             match connection.send(&mut attempt, timeouts, upload.as_ref(), interim).await {
