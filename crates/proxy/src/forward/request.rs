@@ -247,6 +247,16 @@ impl UpstreamRequest {
         !self.last_resort.replace(true)
     }
 
+    /// Whether it opens a TCP connection or a UDP flow.
+    pub(crate) fn opens_connection(&self) -> bool {
+        self.head.headers.contains_key(headers::PROTOCOL)
+    }
+
+    /// A connection can be opened again until its first byte has left: the instance has seen at most an empty one.
+    fn retry_class(&self) -> MethodClass {
+        if self.opens_connection() && !self.body.has_begun() { MethodClass::Safe } else { self.method }
+    }
+
     /// Decides what follows an attempt that failed for `reason`. `sent` says whether the request may have reached an
     /// instance.
     #[must_use]
@@ -254,7 +264,7 @@ impl UpstreamRequest {
         let retry = decide(&AttemptFailure {
             reason,
             sent: if sent { Delivery::Maybe } else { Delivery::No },
-            method: self.method,
+            method: self.retry_class(),
             replayable: self.body.can_replay(),
             tries_left: tries.left(),
         });
@@ -272,7 +282,7 @@ impl UpstreamRequest {
     /// that attempt, and `same_instance` says whether the next one might reach the same instance.
     #[must_use]
     pub fn may_fail_over(&self, tries_left: u8, same_instance: bool) -> bool {
-        let (method, replayable) = (self.method, self.body.can_replay());
+        let (method, replayable) = (self.retry_class(), self.body.can_replay());
         let failure = AttemptFailure {
             reason: Reason::TunnelLost,
             sent: Delivery::Maybe,
@@ -400,6 +410,23 @@ pub struct RegionAffinity {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_connection_fails_over_until_its_first_byte_has_left() {
+        use http_body_util::BodyExt as _;
+        let to = Arc::new(Destination::new("acme/shop/db".parse().expect("a name"), ClusterRules::default()));
+        let request_with = |field: HeaderName| {
+            let (head, ()) =
+                http::Request::post("/").header(field, "tcp").body(()).expect("a request").into_parts();
+            UpstreamRequest::new(head, Body::full("INCR a"), Arc::clone(&to), Downstream::default())
+        };
+        let connection = request_with(headers::PROTOCOL);
+        assert!(
+            connection.may_fail_over(1, true) && !request_with(http::header::ACCEPT).may_fail_over(1, true)
+        );
+        assert!(connection.body.body().expect("unread").frame().await.is_some());
+        assert!(!connection.may_fail_over(1, false));
+    }
 
     #[test]
     fn grpc_timeouts_are_read() {

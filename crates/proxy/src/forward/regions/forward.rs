@@ -121,14 +121,20 @@ impl Regions {
             tries.remote.borrow_mut().begin(&target.region, now);
             has_left.set(false);
             let failover = |delivery| {
-                let serves = |gateway: &Gateway, state: &TunnelState| {
-                    let is_other = gateway.name != target.gateway || state.connected_at > Some(now);
-                    is_other
+                let is_other = |gateway: &Gateway, state: &TunnelState| {
+                    (gateway.name != target.gateway || state.connected_at > Some(now))
                         && !tried.regions.contains(&gateway.region)
+                };
+                let serves = |gateway: &Gateway, state: &TunnelState| {
+                    is_other(gateway, state)
                         && outgoing.may_fail_over(tries.left() - 1, gateway.region == target.region)
                 };
                 has_left.set(delivery == Delivery::No || self.tunnels.any_up(among, serves));
-                has_left.get()
+                // A connection whose first bytes can't be repeated fails, so that its client opens one on the other path.
+                let is_overdue = || {
+                    outgoing.opens_connection() && now.elapsed() > self.tunnels.facts().settings.timers().hold
+                };
+                has_left.get() || (is_overdue() && self.tunnels.any_up(among, is_other))
             };
             let (peer, failover) = (target.tunnel.peer(), Failover(&failover));
             let failed = match ask_gateway(hop, TO_REGION, outgoing, body, tries.left(), peer, failover).await

@@ -173,6 +173,12 @@ impl Replay {
         })
     }
 
+    /// Whether any attempt has taken a byte of it.
+    #[must_use]
+    pub(crate) fn has_begun(&self) -> bool {
+        self.0.as_ref().is_some_and(|state| state.borrow().read_bytes > 0)
+    }
+
     /// Whether [`Replay::body`] can return another body.
     #[must_use]
     pub fn can_replay(&self) -> bool {
