@@ -129,8 +129,10 @@ impl Tunnels {
         direct: PathState,
         others: &'a AllPaths,
     ) -> Vec<&'a GatewayPaths> {
-        let is_better =
-            |other: &&GatewayPaths| !other.gateway.draining && state_of(&other.direct).beats(direct, false);
+        let is_better = |other: &&GatewayPaths| {
+            (!other.gateway.draining || direct == PathState::Down)
+                && state_of(&other.direct).beats(direct, false)
+        };
         let mut relays: Vec<_> = others.values().filter(is_better).collect();
         let is_unused = direct != PathState::Down && self.activity.is_idle(tokio::time::Instant::now());
         // Another gateway of the target's region takes the requests itself.
@@ -139,7 +141,9 @@ impl Tunnels {
         }
         relays.retain(|relay| relay.gateway.name != self.facts.node);
         // A gateway of the own region probably has the same broken link.
-        relays.sort_by_key(|relay| (relay.gateway.region == self.facts.region, relay.direct.state().rtt));
+        relays.sort_by_key(|relay| {
+            (relay.gateway.draining, relay.gateway.region == self.facts.region, relay.direct.state().rtt)
+        });
         relays
     }
 }
