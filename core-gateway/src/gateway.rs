@@ -21,8 +21,9 @@ use atoll_proxy::forward::instances::{EjectedInstances, EndpointLoads};
 use atoll_proxy::forward::regions::{RegionSplits, TunnelFacts, TunnelStates};
 use atoll_proxy::http::server::MeshAcceptor;
 use atoll_proxy::net::admission::Admissions;
-use atoll_proxy::net::listen::{ConnectionCap, bind_workers, tune_for_wan};
+use atoll_proxy::net::listen::{ConnectionCap, bind_workers};
 use atoll_proxy::net::overload::Overload;
+use atoll_proxy::net::wan::check_congestion_control;
 use atoll_proxy::net::workers::{self, until_forced};
 use atoll_routing::guard::SsrfGuard;
 use atoll_telemetry::Exporter;
@@ -107,7 +108,6 @@ impl Gateway {
 fn bind(config: &Config, parts: Handles) -> Result<BoundGateway, BindError> {
     let (address, sockets) = bind_workers(&parts.sockets, config.listen, workers::count(config.workers))
         .map_err(|cause| ListenError::new("the gateway", config.listen, cause))?;
-    sockets.iter().for_each(tune_for_wan);
     let records = parts.gossip.subscribe(&records::KINDS).in_region(&parts.region);
     let metrics = ProxyMetrics::register(&parts.metrics, "gateway");
     let wan = config.wan.iter().map(|(region, ms)| (region.clone(), Duration::from_millis(*ms)));
@@ -119,8 +119,10 @@ fn bind(config: &Config, parts: Handles) -> Result<BoundGateway, BindError> {
         wan: Arc::new(wan.collect()),
         metrics: metrics.clone(),
         shares: RegionSplits::default(),
-        settings: config.tunnels,
+        settings: config.tunnels.clone(),
     };
+    check_congestion_control("gateway.tunnels.congestion_control", &config.tunnels.congestion_control);
+    sockets.iter().for_each(|listener| tunnel_facts.wan_options().apply(listener));
     let overload = Overload::default();
     let guard = SsrfGuard {
         networks: config.outside_networks.clone(),
@@ -210,7 +212,8 @@ impl BoundGateway {
         tasks.spawn("overload", until_forced(drain.clone(), follow));
         let tunnels = PeerPolicy::NodeWithAny(Roles::NONE.with(Role::Edge).with(Role::Gateway));
         let who = PeerPolicy::AnyOf(vec![tunnels, PeerPolicy::AnyWorkload]);
-        let acceptor = MeshAcceptor::new(&shared.identity, who);
+        let acceptor =
+            MeshAcceptor::new(&shared.identity, who).with_wan_options(shared.tunnel_facts.wan_options());
         let run = move |worker: workers::Worker, socket| {
             crate::listen::run(Arc::clone(&shared), worker.index, acceptor.clone(), socket)
         };

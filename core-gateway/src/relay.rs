@@ -24,7 +24,8 @@ impl Connection {
         let address = relay::target_of(exchange).and_then(|name| shared.views.gateways().address_of(name));
         let admission = shared.admissions.take().ok_or(Reason::GatewayFull)?;
         let body = std::mem::take(exchange.request.body_mut());
-        let response = relay::serve(body, address.ok_or(Reason::NoRegion)?, &shared.metrics).await;
+        let wan = shared.tunnel_facts.wan_options();
+        let response = relay::serve(body, address.ok_or(Reason::NoRegion)?, &wan, &shared.metrics).await;
         Ok(response.map_err(|_| Reason::TunnelLost)?.map(|body| body.holding(admission)))
     }
 }

@@ -51,7 +51,7 @@ pub struct Config {
     pub recent_requests_max: usize,
     /// Simulated round-trip time to each region's gateways, ms (`atoll dev --wan`).
     pub wan: BTreeMap<RegionName, u64>,
-    /// Timers and relays of the tunnels.
+    /// Timers, relays and congestion control of the tunnels.
     pub tunnels: TunnelSettings,
     /// Maximum concurrent requests, over all workers. Each holds at most 64 KiB of its body for a retry, so 20,000
     /// concurrent uploads hold 1.3 GiB at worst.

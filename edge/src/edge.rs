@@ -220,7 +220,7 @@ fn bind(config: Config, handles: Handles) -> Result<BoundEdge, BindError> {
             wan: Arc::new(config.wan_delays()),
             metrics: metrics.clone(),
             shares: RegionSplits::default(),
-            settings: config.tunnels,
+            settings: config.tunnels.clone(),
         },
         metrics,
         drain: handles.drain,

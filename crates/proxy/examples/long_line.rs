@@ -212,7 +212,7 @@ fn gateway_end(at: SocketAddr, identity: &Identity, up: Sender<SocketAddr>) {
             })
         });
         let listener = atoll_proxy::net::listen::bind_alone(at).unwrap();
-        atoll_proxy::net::listen::tune_for_wan(&listener);
+        atoll_proxy::net::wan::WanOptions::default().apply(&listener);
         let listener = tokio::net::TcpListener::from_std(listener).unwrap();
         let served = serve_mesh(listener, policy(Role::Edge), identity, ServerLimits::tunnel(), answer);
         up.send(served.address).unwrap();

@@ -67,6 +67,8 @@ pub struct ProxyMetrics {
     pub hold_overflows: Counter,
     /// Tunnels whose requests go through a relay, over all workers.
     pub tunnels_relayed: Gauge,
+    /// Tunnel connections whose sending rate the queue limiter caps.
+    pub tunnels_rate_capped: Gauge,
     /// Requests sent again because a reused connection had gone stale.
     pub stale_retries: Counter,
     /// Attempts sent to an unhealthy instance because none is healthy.
@@ -135,6 +137,10 @@ impl ProxyMetrics {
             tunnels_relayed: metrics.gauge(
                 &format!("atoll_{role}_tunnels_relayed"),
                 "Tunnels that go through a relay, over all workers",
+            ),
+            tunnels_rate_capped: metrics.gauge(
+                &format!("atoll_{role}_tunnels_rate_capped"),
+                "Tunnel connections whose sending rate the queue limiter caps",
             ),
             ejections: counter(
                 "ejections",

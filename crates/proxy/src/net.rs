@@ -21,4 +21,5 @@ pub mod silence;
 pub(crate) mod stall_timer;
 pub mod tcp_options;
 pub mod udp_options;
+pub mod wan;
 pub mod workers;

@@ -5,6 +5,7 @@ use crate::config::trusted::TrustedProxies;
 use arc_swap::ArcSwap;
 use atoll_proxy::net::listen::set_congestion_control;
 use atoll_proxy::net::tcp_options::TcpOptions;
+use atoll_proxy::net::wan::check_congestion_control;
 use http::HeaderValue;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -37,6 +38,8 @@ impl ListenerState {
         serves_http3: bool,
         site_number: Option<u8>,
     ) -> Self {
+        check_congestion_control("edge.congestion_control", &config.congestion_control);
+        check_congestion_control("edge.tunnels.congestion_control", &config.tunnels.congestion_control);
         let https_port = match config.public_https_port {
             0 => https.first().map_or(443, SocketAddr::port),
             port => port,

@@ -108,10 +108,8 @@ fn listen(socket: &Socket, address: SocketAddr, share: bool) -> io::Result<()> {
     socket.set_nonblocking(true)
 }
 
-/// Prepares a socket for a high-latency link, or all that a listener will accept: BBR goes on at the line's pace when packets
-/// get lost, where CUBIC slows down to a hundredth. A kernel without BBR keeps its own choice.
-pub fn tune_for_wan<S: AsFd>(socket: &S) {
-    set_congestion_control(socket, "bbr");
+/// Applies [`UNSENT_BYTES_MAX`] to a socket that no listener has accepted.
+pub(super) fn limit_unsent_bytes<S: AsFd>(socket: &S) {
     // Fails only for a socket that is gone.
     let _gone = SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
 }

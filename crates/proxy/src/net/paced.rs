@@ -1,8 +1,10 @@
 //! A TCP stream whose pacing rate a [`QueueLimiter`] caps, if it uses BBR on a high-latency link.
 
 use super::queue_limiter::{IN_FLIGHT_BYTES_MIN, QueueLimiter, TcpSample};
+use super::wan::WanOptions;
 use nix::sys::socket::{getsockopt, setsockopt};
 use nix::{getsockopt_impl, libc, setsockopt_impl, sockopt_impl};
+use prometheus_client::metrics::gauge::Gauge;
 use socket2::SockRef;
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, OwnedFd};
@@ -49,23 +51,45 @@ impl Drop for Pacer {
 }
 
 impl Pacer {
-    fn start(stream: &TcpStream, rtt_min: Duration) -> Option<Self> {
+    fn start(stream: &TcpStream, rtt_min: Duration, gauge: &Gauge) -> Option<Self> {
         let algorithm = SockRef::from(stream).tcp_congestion().ok()?;
         if !algorithm.starts_with(b"bbr\0") {
             return None;
         }
         let rtt = sample(stream).ok().filter(|sample| sample.rtt >= rtt_min)?.rtt;
         let (socket, wake) = (stream.as_fd().try_clone_to_owned().ok()?, Arc::default());
-        let task = tokio::spawn(pace(socket, QueueLimiter::new(rtt), Arc::clone(&wake))).abort_handle();
+        let count = CappedCount { gauge: gauge.clone(), is_capped: false };
+        let task =
+            tokio::spawn(pace(socket, QueueLimiter::new(rtt), Arc::clone(&wake), count)).abort_handle();
         Some(Self { task, wake, written: 0 })
     }
 }
 
-async fn pace(socket: OwnedFd, mut limiter: QueueLimiter, wake: Arc<Notify>) {
+/// Counts a connection in a gauge while its rate is capped.
+struct CappedCount {
+    gauge: Gauge,
+    is_capped: bool,
+}
+
+impl CappedCount {
+    fn set(&mut self, is_capped: bool) {
+        let was_capped = std::mem::replace(&mut self.is_capped, is_capped);
+        self.gauge.inc_by(i64::from(is_capped) - i64::from(was_capped));
+    }
+}
+
+impl Drop for CappedCount {
+    fn drop(&mut self) {
+        self.set(false);
+    }
+}
+
+async fn pace(socket: OwnedFd, mut limiter: QueueLimiter, wake: Arc<Notify>, mut count: CappedCount) {
     let mut applied = None;
     loop {
         let sample = sample(&socket).ok().filter(|sample| sample.rtt >= RTT_MIN / 2);
         let cap = sample.and_then(|sample| limiter.on_sample(sample, Instant::now()));
+        count.set(cap.is_some());
         // The highest value means no limit.
         let rate = cap.and_then(|cap| u32::try_from(cap).ok()).unwrap_or(u32::MAX);
         if applied.replace(rate) != Some(rate)
@@ -95,8 +119,9 @@ fn sample(socket: &impl AsFd) -> nix::Result<TcpSample> {
 
 impl PacedStream {
     /// Wraps a stream whose congestion control is set for good.
-    pub(crate) fn new(stream: TcpStream) -> Self {
-        Self { pacer: Pacer::start(&stream, RTT_MIN), stream }
+    pub(crate) fn new(stream: TcpStream, options: &WanOptions) -> Self {
+        let pacer = options.queue_limiter.as_ref().and_then(|gauge| Pacer::start(&stream, RTT_MIN, gauge));
+        Self { pacer, stream }
     }
 
     #[inline]
@@ -171,7 +196,8 @@ mod tests {
             let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             let (mut peer, _) = listener.accept().await.unwrap();
             let is_set = SockRef::from(&stream).set_tcp_congestion(algorithm.as_bytes()).is_ok();
-            let mut stream = PacedStream { pacer: Pacer::start(&stream, Duration::ZERO), stream };
+            let mut stream =
+                PacedStream { pacer: Pacer::start(&stream, Duration::ZERO, &Gauge::default()), stream };
             assert_eq!(stream.pacer.is_some(), is_set && algorithm == "bbr");
             tokio::spawn(async move { stream.write_all(&vec![0; 1 << 20]).await });
             let read = tokio::time::timeout(Duration::from_secs(30), peer.read_to_end(&mut Vec::new())).await;

@@ -11,6 +11,7 @@ use crate::forward::tunnel::{Tunnel, TunnelActivity, TunnelConfig, TunnelSetting
 use crate::http::client::{MeshConnector, MeshPeerConfig};
 use crate::metrics::ProxyMetrics;
 use crate::net::silence::HoldPermit;
+use crate::net::wan::WanOptions;
 use atoll_identity::{Identity, PeerPolicy};
 use atoll_model::{Hop, NodeName, RegionName, Role};
 use atoll_routing::endpoint;
@@ -42,8 +43,19 @@ pub struct TunnelFacts {
     pub metrics: ProxyMetrics,
     /// How requests divide among regions, for those who look.
     pub shares: RegionSplits,
-    /// Timers and relays.
+    /// Timers, relays and congestion control.
     pub settings: TunnelSettings,
+}
+
+impl TunnelFacts {
+    /// The options of the tunnels' sockets.
+    #[must_use]
+    pub fn wan_options(&self) -> WanOptions {
+        WanOptions {
+            congestion_control: self.settings.congestion_control.as_str().into(),
+            queue_limiter: self.settings.queue_limiter.then(|| self.metrics.tunnels_rate_capped.clone()),
+        }
+    }
 }
 
 /// One worker's open tunnels. Stays on its worker.
@@ -109,7 +121,9 @@ impl Tunnels {
         let facts = &self.facts;
         let who = PeerPolicy::Node(gateway.name.clone(), Role::Gateway);
         let delay = facts.wan.get(&gateway.region).copied().unwrap_or_default();
-        let mut connector = MeshConnector::new(&facts.identity, who).with_read_delay(delay);
+        let mut connector = MeshConnector::new(&facts.identity, who)
+            .with_read_delay(delay)
+            .with_wan_options(facts.wan_options());
         if let Some(relay) = relay {
             connector = connector.with_dialer(relay::dialer(
                 relay.direct.peer().clone(),

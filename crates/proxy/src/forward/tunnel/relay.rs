@@ -14,6 +14,7 @@ use crate::http::limits::STREAM_SILENCE_MAX;
 use crate::metrics::ProxyMetrics;
 use crate::net::activity::Activity;
 use crate::net::chunk_reader::poll_chunk;
+use crate::net::wan::WanOptions;
 use crate::net::workers::spawn_task;
 use atoll_model::NodeName;
 use http::{Request, Response, header};
@@ -84,8 +85,13 @@ pub fn target_of(exchange: &Exchange) -> Option<&str> {
 ///
 /// # Errors
 /// When the gateway can't be reached from here either.
-pub async fn serve(body: Body, target: SocketAddr, metrics: &ProxyMetrics) -> io::Result<Response<Body>> {
-    let stream = tokio::time::timeout(CONNECT_TIMEOUT, connect_tcp(target, None, true)).await??;
+pub async fn serve(
+    body: Body,
+    target: SocketAddr,
+    wan: &WanOptions,
+    metrics: &ProxyMetrics,
+) -> io::Result<Response<Body>> {
+    let stream = tokio::time::timeout(CONNECT_TIMEOUT, connect_tcp(target, None, Some(wan))).await??;
     crate::net::listen::set_keepalive(&stream);
     let (reader, writer) = stream.into_split();
     let activity = Activity::begin();

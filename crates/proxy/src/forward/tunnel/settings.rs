@@ -1,12 +1,13 @@
 //! `[edge.tunnels]` and `[gateway.tunnels]` of a node's configuration.
 
 use crate::net::silence::SilenceTimers;
+use crate::net::wan::DEFAULT_CONGESTION_CONTROL;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::time::Duration;
 
-/// How a role's tunnels react to a silent gateway.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// The timers, relays and congestion control of a role's tunnels.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct TunnelSettings {
     /// See [`SilenceTimers::suspect`]. Pings are half a second apart.
@@ -20,13 +21,18 @@ pub struct TunnelSettings {
     pub hold_ms: u64,
     /// Whether tunnels may go through another gateway. A gateway also relays for others only then.
     pub relays: bool,
+    /// The TCP congestion control of what this node sends. Empty: the kernel's own choice.
+    pub congestion_control: String,
+    /// Whether BBR's rate is capped while it builds a queue (decision 94).
+    pub queue_limiter: bool,
 }
 
 impl Default for TunnelSettings {
     fn default() -> Self {
         let SilenceTimers { suspect, dead, hold } = SilenceTimers::default();
         let [suspect_ms, dead_ms, hold_ms] = [suspect, dead, hold].map(|time| time.as_millis() as u64);
-        Self { suspect_ms, dead_ms, hold_ms, relays: true }
+        let congestion_control = DEFAULT_CONGESTION_CONTROL.to_owned();
+        Self { suspect_ms, dead_ms, hold_ms, relays: true, congestion_control, queue_limiter: true }
     }
 }
 

@@ -2,10 +2,10 @@
 
 use crate::net::delay::DelayedIo;
 use crate::net::framed_io::widen_writes;
-use crate::net::listen::tune_for_wan;
 use crate::net::paced::PacedStream;
 use crate::net::read_ahead::ReadAhead;
 use crate::net::sever::{SeverHandle, SeverableIo, severable};
+use crate::net::wan::WanOptions;
 use atoll_identity::identity::mesh_server_name;
 use atoll_identity::{AdmissionError, ConnectionGuard, Identity, PeerIdentity, PeerPolicy};
 use futures_util::future::LocalBoxFuture;
@@ -104,6 +104,7 @@ pub struct MeshConnector {
     tls: TlsConnector,
     read_delay: Duration,
     dialer: Option<Dialer>,
+    wan: WanOptions,
 }
 
 impl std::fmt::Debug for MeshConnector {
@@ -129,7 +130,13 @@ impl MeshConnector {
     #[must_use]
     pub fn new(identity: &Identity, who: PeerPolicy) -> Self {
         let tls = TlsConnector::from(identity.client_config(&[atoll_mux::ALPN, b"h2"], who));
-        Self { identity: identity.clone(), tls, read_delay: Duration::ZERO, dialer: None }
+        Self {
+            identity: identity.clone(),
+            tls,
+            read_delay: Duration::ZERO,
+            dialer: None,
+            wan: WanOptions::default(),
+        }
     }
 
     /// Delays all reads, to simulate distance. `delay` is a whole round trip.
@@ -137,6 +144,11 @@ impl MeshConnector {
     pub fn with_read_delay(mut self, delay: Duration) -> Self {
         self.read_delay = delay;
         self
+    }
+
+    /// Sets the options of connections to other sites.
+    pub(crate) fn with_wan_options(self, wan: WanOptions) -> Self {
+        Self { wan, ..self }
     }
 
     /// Reaches the peer through `dialer`. TLS still runs from end to end.
@@ -152,9 +164,9 @@ impl MeshConnector {
     ) -> Result<ConnectedStream, ConnectError> {
         let transport = match &self.dialer {
             Some(dial) => dial().await.map(Either::Right),
-            None => connect_tcp(address, shared_port, is_long)
+            None => connect_tcp(address, shared_port, is_long.then_some(&self.wan))
                 .await
-                .map(|tcp| Either::Left(PacedStream::new(tcp))),
+                .map(|tcp| Either::Left(PacedStream::new(tcp, &self.wan))),
         };
         let transport = transport.map_err(|cause| ConnectError::Tcp { address, cause })?;
         let io = DelayedIo::new(ReadAhead::new(transport), self.read_delay);
@@ -176,11 +188,11 @@ impl MeshConnector {
     }
 }
 
-/// Opens a TCP connection to another node. `is_long`: it is at another site.
+/// Opens a TCP connection to another node. `wan` is set if that is at another site.
 pub(crate) async fn connect_tcp(
     address: SocketAddr,
     shared_port: Option<NonZeroU16>,
-    is_long: bool,
+    wan: Option<&WanOptions>,
 ) -> io::Result<TcpStream> {
     let direct = atoll_process::address::without_hairpin(address);
     let tcp = match shared_port.filter(|_| !atoll_process::network::is_local(direct.ip())) {
@@ -188,8 +200,8 @@ pub(crate) async fn connect_tcp(
         None => TcpStream::connect(direct).await?,
     };
     tcp.set_nodelay(true)?;
-    if is_long {
-        tune_for_wan(&tcp);
+    if let Some(wan) = wan {
+        wan.apply(&tcp);
     }
     Ok(tcp)
 }

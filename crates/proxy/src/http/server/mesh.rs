@@ -9,6 +9,7 @@ use crate::net::framed_io::{spare_for_line, widen_writes};
 use crate::net::paced::PacedStream;
 use crate::net::poll_if_woken::seldom;
 use crate::net::read_ahead::ReadAhead;
+use crate::net::wan::WanOptions;
 use atoll_identity::{
     AdmissionError, CertificateFault, ClientAuth, Clock, ConnectionGuard, Identity, PeerIdentity, PeerPolicy,
     SpiffeKind,
@@ -53,6 +54,7 @@ pub enum AcceptError {
 pub struct MeshAcceptor {
     identity: Identity,
     tls: TlsAcceptor,
+    wan: WanOptions,
 }
 
 impl std::fmt::Debug for MeshAcceptor {
@@ -84,7 +86,13 @@ impl MeshAcceptor {
     #[must_use]
     pub fn speaking(identity: &Identity, who: PeerPolicy, protocols: &[&[u8]]) -> Self {
         let config = identity.server_config(protocols, who, ClientAuth::Required);
-        Self { identity: identity.clone(), tls: TlsAcceptor::from(config) }
+        Self { identity: identity.clone(), tls: TlsAcceptor::from(config), wan: WanOptions::default() }
+    }
+
+    /// Sets the queue limiter of connections from other sites. Their congestion control is that of the listener.
+    #[must_use]
+    pub fn with_wan_options(self, wan: WanOptions) -> Self {
+        Self { wan, ..self }
     }
 
     /// Performs the TLS handshake.
@@ -96,7 +104,8 @@ impl MeshAcceptor {
         let began = Instant::now();
         let stream = tokio::time::timeout(
             HANDSHAKE_TIMEOUT,
-            self.tls.accept_with(ReadAhead::new(PacedStream::new(stream)), |tls| widen_writes(tls)),
+            self.tls
+                .accept_with(ReadAhead::new(PacedStream::new(stream, &self.wan)), |tls| widen_writes(tls)),
         )
         .await
         .map_err(|_elapsed| AcceptError::Timeout)?
