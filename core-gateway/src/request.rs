@@ -8,6 +8,7 @@ use crate::views::Cluster;
 use crate::worker::Worker;
 use atoll_identity::PeerIdentity;
 use atoll_model::{Hop, NodeName, Reason};
+use atoll_proxy::forward::database::DatabaseConnection;
 use atoll_proxy::forward::instances::{self, InstanceFilter, forward};
 use atoll_proxy::forward::regions;
 use atoll_proxy::forward::tunnel::{ControlStream, is_control_stream, relay, serve_control_stream};
@@ -136,6 +137,7 @@ impl Connection {
         if let Some(node) = self.who.node() {
             self.note_use(node, &cluster.to.text);
         }
+        let database = DatabaseConnection::follow(&mut exchange.request, &cluster.to.rules);
         let outgoing = self.prepare(exchange, downstream, &cluster.to).with_revisions();
         outgoing.has_one_region.set(cluster.regions.len() == 1);
         let attempts = pin!(async {
@@ -174,7 +176,10 @@ impl Connection {
                 return Err(made);
             }
         };
-        let response = outgoing.limited(self.finish(answered, tries, started));
+        let mut response = outgoing.limited(self.finish(answered, tries, started));
+        if let Some(database) = database {
+            response = response.map(|body| database.download(body, shared.drain.clone()));
+        }
         Ok(response.map(|body| body.holding((admission, in_flight))))
     }
 

@@ -25,6 +25,8 @@ const LEAVING_HEARD: Duration = Duration::from_millis(250);
 const WITHDRAWN_WITHIN: Duration = Duration::from_secs(30);
 /// How long remaining tasks may take to end after the drain.
 const END_WITHIN: Duration = Duration::from_secs(5);
+/// The last part of a drain, in which database connections are closed between their transactions.
+const CLOSING_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Runs the node until SIGTERM or SIGINT, or until a role fails.
 pub fn run(args: NodeArgs) -> anyhow::Result<()> {
@@ -154,9 +156,15 @@ async fn drain(mut node: StartedNode, terminations: &mut Terminations, deadline:
     info!("draining");
     node.trigger.start();
     node.data_path.start();
+    let overdue = async {
+        let closing_time = CLOSING_TIME_MAX.min(deadline / 3);
+        tokio::time::sleep(deadline - closing_time).await;
+        node.data_path.announce_deadline();
+        tokio::time::sleep(closing_time).await;
+    };
     tokio::select! {
         () = node.running.all_ended() => {}
-        () = tokio::time::sleep(deadline) => warn!(?deadline, "the drain took too long; ending what is left"),
+        () = overdue => warn!(?deadline, "the drain took too long; ending what is left"),
         signal = terminations.next() => warn!(signal, "asked again; ending what is left"),
     }
     node.gossip.close().await;

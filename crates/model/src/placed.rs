@@ -3,7 +3,7 @@
 use crate::balance::BalanceSpec;
 use crate::telemetry::TelemetrySpec;
 use crate::traffic::TrafficSpec;
-use crate::{ClusterName, RegionName, RequestLimits, Share};
+use crate::{AppProtocol, ClusterName, RegionName, RequestLimits, Share};
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
 
@@ -75,4 +75,6 @@ pub struct ClusterPolicy {
     pub traffic: TrafficSpec,
     /// The app's own collector.
     pub telemetry: Option<Box<TelemetrySpec>>,
+    /// The database protocol of its main port.
+    pub app_protocol: Option<AppProtocol>,
 }

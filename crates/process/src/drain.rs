@@ -10,6 +10,8 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 enum Phase {
     Running,
     Draining,
+    /// The deadline is near.
+    Closing,
     Forced,
 }
 
@@ -66,6 +68,11 @@ impl DrainTrigger {
         self.shared.listeners.wait().await;
     }
 
+    /// Announces that the deadline is near: long-lived connections should end at their next harmless moment.
+    pub fn announce_deadline(&self) {
+        self.advance(Phase::Closing);
+    }
+
     /// Ends the drain: its deadline has passed, and remaining work is dropped.
     pub fn force(&self) {
         self.advance(Phase::Forced);
@@ -104,6 +111,11 @@ impl Drain {
     /// Resolves once no new work may be accepted. Cancel-safe. A dropped trigger counts as forced.
     pub async fn draining(&self) {
         self.reached(|progress| self.has_started(progress)).await;
+    }
+
+    /// Resolves after [`DrainTrigger::announce_deadline`]. Cancel-safe.
+    pub async fn closing(&self) {
+        self.reached(|progress| progress.phase >= Phase::Closing).await;
     }
 
     /// Resolves once remaining work must be dropped. Cancel-safe.

@@ -44,6 +44,17 @@ impl Observer {
         }))
     }
 
+    /// Whether closing the connection now would interrupt neither a command nor a transaction. Never true for one that
+    /// the observer can't follow.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        match &self.0 {
+            None => false,
+            Some(Parser::Redis(redis)) => redis.is_idle(),
+            Some(Parser::Postgres(postgres)) => postgres.is_idle(),
+        }
+    }
+
     /// Reads the next bytes of one direction, and reports the commands that they complete. At anything that it can't
     /// follow, it reports why, as a command of its own, and stops for good.
     pub fn observe(&mut self, sender: Sender, data: &[u8], now: Instant, report: &mut dyn FnMut(Completion)) {

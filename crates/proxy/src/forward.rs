@@ -3,6 +3,7 @@
 pub mod backend;
 pub mod breaker;
 pub mod counts;
+pub mod database;
 pub mod instances;
 pub mod journal;
 pub mod regions;

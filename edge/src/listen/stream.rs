@@ -7,6 +7,7 @@ use crate::state::views::Cluster;
 use crate::state::views::ports::Rule;
 use atoll_model::route::RouteLimits;
 use atoll_model::{Hop, Reason};
+use atoll_proxy::forward::database::DatabaseConnection;
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::headers::{self, set};
 use atoll_proxy::{AttemptCounter, Body, ByteCount, Downstream, UpstreamRequest};
@@ -61,6 +62,7 @@ pub(crate) async fn open(
     fields.insert(headers::EDGE, shared.site.header_value.clone());
     headers::keep_request_id(fields, rand::random());
     headers::set_limits(fields, &RouteLimits { idle_ms: Some(idle_ms), ..RouteLimits::default() });
+    let database = DatabaseConnection::follow(&mut request, &cluster.to.rules);
     let (head, body) = request.into_parts();
     // Dropped here: the upload keeps what it needs. Held for longer, it would keep a socket open after both directions
     // have ended.
@@ -75,7 +77,10 @@ pub(crate) async fn open(
     };
     match answered {
         Ok(answered) => {
-            let down = until_denied(answered.response.into_body(), worker, cluster, client);
+            let mut down = until_denied(answered.response.into_body(), worker, cluster, client);
+            if let Some(database) = database {
+                down = database.download(down, shared.drain.clone());
+            }
             Ok(metered(down, worker, cluster, Direction::Sent))
         }
         Err(made) => {

@@ -117,14 +117,15 @@ impl Platform {
         self.data().join("nodes").join(format!("{node}.toml"))
     }
 
-    /// Sets a value, given as TOML, in a node's configuration file. It applies from the node's next start.
+    /// Sets a value, given as TOML, in a node's configuration file. It applies from the node's next start. An empty
+    /// `section` stands for the top level.
     ///
     /// # Panics
     /// When the file does not have the section.
     pub fn set(&self, node: &str, section: &str, key: &str, value: &str) {
         let path = self.config_of(node);
         let text = fs::read_to_string(&path).unwrap();
-        let (mut inside, mut found) = (false, false);
+        let (mut inside, mut found) = (section.is_empty(), false);
         let mut changed = String::new();
         for line in text.lines() {
             inside = if line.starts_with('[') { line == format!("[{section}]") } else { inside };

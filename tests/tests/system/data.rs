@@ -1,6 +1,7 @@
 //! Volumes and their backups.
 
 pub(crate) mod backups;
+mod database_drains;
 pub(crate) mod database_protocols;
 pub(crate) mod databases;
 pub(crate) mod primary_region;

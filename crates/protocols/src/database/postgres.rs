@@ -40,6 +40,10 @@ enum Phase {
 }
 
 impl Connection {
+    pub(super) fn is_idle(&self) -> bool {
+        self.frontend.is_at_boundary() && self.backend.is_at_boundary() && self.session.is_idle()
+    }
+
     pub(super) fn read_frontend(&mut self, mut data: &[u8], now: Instant) -> Result<(), StopCause> {
         while self.phase == Phase::Startup
             && let Some(byte) = data.split_off_first()
@@ -109,6 +113,10 @@ struct Session {
     last_keyword: Option<&'static str>,
     /// After an error in the extended protocol, the server discards all messages up to a Sync.
     is_discarding: bool,
+    /// Whether the last ReadyForQuery has said that no transaction is open.
+    is_outside_transaction: bool,
+    /// Whether messages of the extended protocol wait for their Sync. They form an implicit transaction.
+    needs_sync: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -129,6 +137,10 @@ enum Step {
 }
 
 impl Session {
+    fn is_idle(&self) -> bool {
+        self.is_outside_transaction && !self.needs_sync && self.pending.is_empty()
+    }
+
     fn push(&mut self, step: Step, command: &'static str, since: Instant) -> Result<(), StopCause> {
         if self.pending.len() >= PENDING_MAX {
             return Err(StopCause::Overflow);
@@ -138,6 +150,13 @@ impl Session {
     }
 
     fn on_request(&mut self, kind: u8, prefix: &[u8], now: Instant) -> Result<(), StopCause> {
+        self.needs_sync = match kind {
+            frontend::SYNC | frontend::QUERY => false,
+            frontend::PARSE | frontend::BIND | frontend::EXECUTE | frontend::DESCRIBE | frontend::CLOSE => {
+                true
+            }
+            _ => self.needs_sync,
+        };
         match kind {
             frontend::QUERY => self.push(Step::Query, keyword_of(prefix), now)?,
             frontend::FUNCTION_CALL => self.push(Step::Query, "FUNCTION", now)?,
@@ -185,6 +204,7 @@ impl Session {
                 self.pending.pop_front_if(|first| first.step == Step::Execute)
             }
             backend::READY_FOR_QUERY => {
+                self.is_outside_transaction = prefix == b"I";
                 if std::mem::take(&mut self.is_discarding) {
                     while self.pending.pop_front_if(|first| first.step != Step::Sync).is_some() {}
                 }

@@ -38,6 +38,17 @@ struct Pipeline {
     subscribed: [bool; 2],
     /// A subscription is confirmed once for each channel.
     confirmations_left: u32,
+    transaction: Transaction,
+}
+
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum Transaction {
+    #[default]
+    None,
+    /// After WATCH.
+    Watching,
+    /// After MULTI.
+    Queuing,
 }
 
 /// Equal commands that arrived together.
@@ -50,6 +61,14 @@ struct PendingCommands {
 }
 
 impl Connection {
+    pub(super) fn is_idle(&self) -> bool {
+        let Pipeline { pending, transaction, .. } = &self.pipeline;
+        pending.is_empty()
+            && *transaction == Transaction::None
+            && self.commands.is_at_boundary()
+            && self.replies.is_at_boundary()
+    }
+
     pub(super) fn read_commands(&mut self, data: &[u8], now: Instant) -> Result<(), StopCause> {
         self.commands.scan(data, true, |command| self.pipeline.push(command, now))
     }
@@ -129,6 +148,12 @@ impl Pipeline {
         if first.count == 0 {
             self.pending.pop_front();
         }
+        self.transaction = match (name, self.transaction) {
+            ("MULTI", _) => Transaction::Queuing,
+            ("WATCH", Transaction::None) => Transaction::Watching,
+            ("EXEC" | "DISCARD" | "RESET", _) | ("UNWATCH", Transaction::Watching) => Transaction::None,
+            (_, unchanged) => unchanged,
+        };
         if name == "RESET" {
             self.subscribed = [false; 2];
         }

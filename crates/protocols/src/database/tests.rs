@@ -146,3 +146,44 @@ fn postgres_parsing_stops_and_says_why() {
     run(&[STARTUP, &messages("EC28P01"), b"Q\0\0\0\x01"], "STARTUP? _MALFORMED?");
     postgres(&["QSTART_REPLICATION", "W|d"], "_UNSUPPORTED");
 }
+
+/// Plays turns byte by byte, and marks each with `.` if the connection is idle after it, and else with `x`.
+fn idle_marks(protocol: AppProtocol, turns: &[Vec<u8>]) -> String {
+    let (mut observer, now) = (Observer::new(protocol), Instant::now());
+    let play = |(sender, turn): (Sender, &Vec<u8>)| {
+        for (index, byte) in turn.iter().enumerate() {
+            assert!(index == 0 || !observer.is_idle(), "within {turn:?}");
+            observer.observe(sender, &[*byte], now, &mut |_| {});
+        }
+        if observer.is_idle() { '.' } else { 'x' }
+    };
+    [Sender::Client, Sender::Server].into_iter().cycle().zip(turns).map(play).collect()
+}
+
+#[test]
+fn postgres_is_idle_only_between_transactions() {
+    let marks = |turns: &[&str]| {
+        let start = [STARTUP.to_vec(), messages("R|K|ZI")];
+        idle_marks(
+            AppProtocol::Postgres,
+            &Vec::from_iter(start.into_iter().chain(turns.iter().copied().map(messages))),
+        )
+    };
+    assert_eq!(marks(&["Qbegin", "CBEGIN|ZT", "Qx", "EC42601|ZE", "Qrollback", "CROLLBACK|ZI"]), "x.xxxxx.");
+    assert_eq!(marks(&["Qshow|Qshow", "CSHOW|ZI|CSHOW|ZI"]), "x.x.");
+    assert_eq!(marks(&["P\0update t|B\0\0|E\0|H", "1|2|CUPDATE 1", "S", "ZI"]), "x.xxx.");
+    assert_eq!(idle_marks(AppProtocol::Postgres, &[SSL_REQUEST.to_vec(), b"S".to_vec()]), "xx");
+}
+
+#[test]
+fn redis_is_idle_only_between_transactions() {
+    let marks = |turns: &str| {
+        idle_marks(
+            AppProtocol::Redis,
+            &Vec::from_iter(turns.split(',').map(|turn| format!("{turn}\r\n").into_bytes())),
+        )
+    };
+    assert_eq!(marks("GET a\r\nGET b,$-1\r\n$1\r\nb"), "x.");
+    assert_eq!(marks("WATCH a,+OK,UNWATCH,+OK"), "xxx.");
+    assert_eq!(marks("MULTI,+OK,UNWATCH,+QUEUED,EXEC,*1\r\n+OK"), "xxxxx.");
+}

@@ -15,7 +15,7 @@ use atoll_model::balance::{BalanceSpec, WhenAllBad};
 use atoll_model::placed::ClusterPolicy;
 use atoll_model::telemetry::TelemetrySpec;
 use atoll_model::traffic::TrafficSpec;
-use atoll_model::{AppName, ClusterName, Hop, OrgName, Reason, RequestLimits, ServiceName};
+use atoll_model::{AppName, AppProtocol, ClusterName, Hop, OrgName, Reason, RequestLimits, ServiceName};
 use atoll_routing::RecentValues;
 use atoll_routing::budget::RetryBudget;
 use atoll_routing::hashing::{key_of, key_of_client};
@@ -48,6 +48,8 @@ pub struct ClusterRules {
     pub traffic: TrafficSpec,
     /// Its app's own collector.
     pub telemetry: Option<Box<TelemetrySpec>>,
+    /// The database protocol of its main port.
+    pub app_protocol: Option<AppProtocol>,
 }
 
 /// The cluster that a request is forwarded to.
@@ -114,8 +116,8 @@ fn shared(
 impl From<ClusterPolicy> for ClusterRules {
     fn from(policy: ClusterPolicy) -> Self {
         let shares = policy.shares.into_iter().map(|(revision, share)| (revision.into(), share));
-        let ClusterPolicy { limits, balance, traffic, telemetry, .. } = policy;
-        Self { limits, shares: shares.collect(), balance, traffic, telemetry }
+        let ClusterPolicy { limits, balance, traffic, telemetry, app_protocol, .. } = policy;
+        Self { limits, shares: shares.collect(), balance, traffic, telemetry, app_protocol }
     }
 }
 

@@ -76,6 +76,7 @@ impl record::Cluster {
             balance: balance_of(self.balance.as_ref()),
             traffic: traffic_of(self.traffic),
             telemetry: self.telemetry.as_ref().map(|telemetry| Box::new(telemetry.into())),
+            app_protocol: atoll_model::AppProtocol::from_name(&self.app_protocol),
         })
     }
 }

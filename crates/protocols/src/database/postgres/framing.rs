@@ -47,6 +47,11 @@ impl Framer {
         }
     }
 
+    /// Whether no message has arrived in part.
+    pub(super) fn is_at_boundary(&self) -> bool {
+        self.partial.is_empty() && self.skipped == 0
+    }
+
     /// Skips bytes that belong to no such message.
     pub(super) const fn skip(&mut self, bytes: usize) {
         self.skipped = bytes;

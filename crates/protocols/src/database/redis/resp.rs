@@ -64,6 +64,11 @@ pub(super) struct Scanner {
 }
 
 impl Scanner {
+    /// Whether no message has arrived in part.
+    pub(super) fn is_at_boundary(&self) -> bool {
+        matches!(self.state, State::Start) && self.message.kind == 0 && self.values_left == 0
+    }
+
     /// Passes each message that ends in `data` to `on_message`.
     pub(super) fn scan(
         &mut self,
