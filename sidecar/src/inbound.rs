@@ -15,7 +15,7 @@ use crate::telemetry::Telemetry;
 use crate::telemetry::commands::CommandTap;
 use atoll_identity::{PeerIdentity, SpiffeId};
 use atoll_model::{Hop, Reason, RequestLimits};
-use atoll_process::network::connect_udp;
+use atoll_process::network::{connect, connect_udp};
 use atoll_protocols::database::Sender;
 use atoll_proxy::forward::backend::{Backend, BackendConfig, NoResponse, SourceAddress};
 use atoll_proxy::forward::counts::{COHORTS, Counts};
@@ -257,6 +257,9 @@ impl Inbound {
         let peer = exchange.connection.identity.as_deref();
         let (source, carried, port) =
             access::authorize_request(&mut head, peer, &self.own_id, &self.serving.borrow())?;
+        if carried == PayloadKind::Probe {
+            return boxed(|| self.probe(port)).await;
+        }
         let present = self.presence.enter();
         let in_flight = (self.admit(&head.headers).await?, present);
         let adaptive = self.adaptive.borrow().clone().filter(|_| port == 0);
@@ -331,6 +334,19 @@ impl Inbound {
         let tap = self.telemetry.commands.tap(protocol, caller);
         tap.attach(Sender::Client, upload);
         Some(tap)
+    }
+
+    /// Succeeds if the program accepts a connection.
+    async fn probe(&self, port: usize) -> Result<Response<Body>, Failure> {
+        let (address, network, timeout) = {
+            let serving = self.serving.borrow();
+            let (address, _) = serving.port(port).ok_or(unsent(Reason::InstanceUnreachable))?;
+            (address, serving.network.clone(), serving.limits.connect())
+        };
+        match tokio::time::timeout(timeout, connect(network.as_ref(), address)).await {
+            Ok(Ok(_connection)) => Ok(Response::new(Body::empty())),
+            _ => Err(unsent(Reason::InstanceUnreachable)),
+        }
     }
 
     /// Exchanges datagrams with the instance.

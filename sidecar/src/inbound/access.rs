@@ -72,7 +72,7 @@ pub(super) fn authorize_request(
     if !only(&head.headers, &headers::CLUSTER).is_some_and(|asked| asked.split('/').eq(own)) {
         return Err(DenyCause::Cluster);
     }
-    let carried = PayloadKind::by(&head.headers);
+    let carried = PayloadKind::by(head);
     let (port, protocol) = match head.headers.get(headers::PORT) {
         None => (0, serving.protocol),
         Some(asked) => {
@@ -84,6 +84,7 @@ pub(super) fn authorize_request(
         PayloadKind::Http => !matches!(protocol, Protocol::Tcp | Protocol::Udp),
         PayloadKind::Bytes => protocol == Protocol::Tcp,
         PayloadKind::Datagrams => matches!(protocol, Protocol::Tcp | Protocol::Udp),
+        PayloadKind::Probe => protocol.is_http(),
     };
     if !suits {
         return Err(DenyCause::Protocol);
@@ -102,6 +103,11 @@ pub(super) fn authorize_request(
     let asked = match carried {
         PayloadKind::Http => Operation::Http { method: head.method.as_str(), path: normal.as_ref() },
         PayloadKind::Bytes | PayloadKind::Datagrams => Operation::Bytes,
+        // It tells no more than a gateway's lookup, which the whole organization may use.
+        PayloadKind::Probe => {
+            let is_of_org = matches!(&source, Source::Service(caller) if caller.org == *org);
+            return if is_of_org { Ok((source, carried, port)) } else { Err(DenyCause::Protocol) };
+        }
     };
     authorize(policy, caller, asked).map_err(DenyCause::Policy)?;
     if let Some(path) = normal.filter(|path| !path.has_same_segments()) {
@@ -116,11 +122,14 @@ pub(super) enum PayloadKind {
     Http,
     Bytes,
     Datagrams,
+    /// Nothing: the caller asks whether the program listens.
+    Probe,
 }
 
 impl PayloadKind {
-    fn by(fields: &HeaderMap) -> Self {
-        match only(fields, &headers::PROTOCOL) {
+    fn by(head: &request::Parts) -> Self {
+        match only(&head.headers, &headers::PROTOCOL) {
+            Some("tcp") if head.method == http::Method::OPTIONS => Self::Probe,
             Some("tcp") => Self::Bytes,
             Some("udp") => Self::Datagrams,
             _ => Self::Http,

@@ -30,10 +30,10 @@ pub(crate) async fn service_of(caller: &Caller, stream: &TcpStream) -> Option<Se
 pub(crate) async fn accept(
     caller: &Rc<Caller>,
     mut stream: TcpStream,
-    ServicePort { target, protocol, is_healthy }: ServicePort,
+    ServicePort { target, protocol, is_open }: ServicePort,
 ) -> Option<(TcpStream, CallHandler)> {
     read_target(&mut stream).await?;
-    if protocol.is_http() && is_healthy {
+    if protocol.is_http() && is_open {
         stream.write_all(ESTABLISHED).await.ok()?;
         return Some((stream, CallHandler { caller: Rc::clone(caller), target }));
     }

@@ -122,7 +122,7 @@ async fn open(
                     let down = tcp::open(caller, &target, Protocol::Tcp, up).await?;
                     Ok(Upstream::Stream(EgressConnection { up: None, down }))
                 }
-                Some(ServicePort { target, protocol, is_healthy: true }) if protocol.is_http() => {
+                Some(ServicePort { target, protocol, is_open: true }) if protocol.is_http() => {
                     Ok(Upstream::HttpService(target))
                 }
                 _ => {

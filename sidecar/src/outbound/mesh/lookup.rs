@@ -5,7 +5,7 @@ use crate::outbound::names::{CallTarget, MeshName};
 use atoll_model::{Hop, InstanceSelector, Protocol, Reason};
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::headers;
-use atoll_proxy::{Body, ClusterRules, Destination, Downstream, UpstreamRequest};
+use atoll_proxy::{AttemptCounter, Body, ClusterRules, Destination, Downstream, UpstreamRequest};
 use atoll_routing::endpoint::EndpointState;
 use atoll_routing::placed::Endpoint;
 use atoll_wire::Message as _;
@@ -43,7 +43,8 @@ pub(crate) struct ServiceStatus {
 pub(crate) struct ServicePort {
     pub(crate) target: CallTarget,
     pub(crate) protocol: Protocol,
-    pub(crate) is_healthy: bool,
+    /// Whether an instance is healthy, or one of an HTTP service listens all the same.
+    pub(crate) is_open: bool,
 }
 
 impl ServicePorts {
@@ -67,7 +68,7 @@ impl ServiceStatus {
             Some(named) => named.read().ok().map(|(name, named)| (Some(name), named.protocol))?,
             None => is_main.then_some((None, *protocol))?,
         };
-        Some(ServicePort { target: CallTarget { name, port }, protocol, is_healthy: self.is_healthy })
+        Some(ServicePort { target: CallTarget { name, port }, protocol, is_open: self.is_healthy })
     }
 }
 
@@ -94,7 +95,23 @@ impl Mesh {
 
     /// Finds what is at a port of a name; `None` also if nobody can tell.
     pub(crate) async fn lookup_port(&self, name: MeshName, port: u16) -> Option<ServicePort> {
-        self.lookup(&name).await.ok()??.port(name, port)
+        let mut found = self.lookup(&name).await.ok()??.port(name, port)?;
+        if found.protocol.is_http() && !found.is_open {
+            found.is_open = Box::pin(self.listens(&found.target)).await;
+        }
+        Some(found)
+    }
+
+    /// Whether any instance accepts connections. Requests fail open if all fail their checks, so connections do too.
+    async fn listens(&self, target: &CallTarget) -> bool {
+        let request =
+            Request::options("/").header("host", target.name.to_string()).header(headers::PROTOCOL, "tcp");
+        let Ok((mut head, body)) = request.body(Body::empty()).map(Request::into_parts) else { return false };
+        target.announce(&mut head.headers);
+        let (called, tries) = (self.called(&target.name.cluster), AttemptCounter::default());
+        let outgoing = UpstreamRequest::new(head, body, called.to.clone(), Downstream::default());
+        let probe = self.forward(&called, target.name.selector.as_ref(), &outgoing, &tries);
+        matches!(tokio::time::timeout(LOOKUP_TIMEOUT, probe).await, Ok(Ok(_)))
     }
 
     fn lookup_near(&self, name: &MeshName) -> Option<ServiceStatus> {

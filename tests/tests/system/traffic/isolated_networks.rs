@@ -29,10 +29,10 @@ env    = { KEY = { secret = "key", as = "file" } }
 volume = [{ name = "data" }]
 
 [service.api]
-run   = ["python3", "-m", "http.server", "8000"]
+run   = ["sh", "-c", "python3 -m http.server 8000 & until [ -e deaf ]; do sleep 0.2; done; kill $$!; exec sleep 3600"]
 port  = 8000
 files = ["page"]
-check = [{ kind = "http", path = "/page" }]
+check = [{ kind = "http", path = "/page" }, { kind = "exec", run = ["test", "!", "-e", "sick"], every = "1s" }]
 
 [service.far]
 run     = ["python3", "-m", "http.server", "$PORT"]
@@ -131,14 +131,19 @@ fn services_have_names_that_only_their_organization_knows() {
     });
     assert_eq!(run(&["curl", "-fsS", &format!("{address}:8000/page")]), "hello");
 
-    // Without their programs, the sidecars of both services still accept connections.
+    // A service that fails its check and serves is called like any other.
+    let in_api =
+        |command: &str| drop(atoll.run(&["exec", "shop/api", "--", "sh", "-c", command]).expect_code(0));
+    in_api("touch sick");
+    wait_until("the check fails", SOON, || instance(&platform, "shop", "api")["state"] == "unhealthy");
+    assert_eq!(run(&["curl", "-fsS", "api:8000/page"]), "hello");
+
+    // Without a listener in their programs, the sidecars of both services still accept connections.
     run(&["redis-cli", "-h", "cache", "config", "set", "port", "0"]);
-    let api = number(&instance(&platform, "shop", "api")["pid"]);
-    processes::signal(api, Signal::STOP);
+    in_api("touch deaf");
     for (service, port) in [("api", 8000), ("cache", 6379)] {
         wait_until("wait-for-it would wait", SOON, || probe(&atoll, "shop", "tcp", service, port) == REFUSED);
     }
-    processes::signal(api, Signal::CONT);
 }
 
 fn another_organization_reaches_nothing(platform: &Platform, address_of_api: &str) {
