@@ -256,6 +256,19 @@ impl RegionSubscription {
         all
     }
 
+    /// How many of the service's instances in this region are failing or starting, and sort before `instance`. All
+    /// hosts count alike, which lets them take turns without a lock.
+    #[must_use]
+    pub(crate) fn failing_before(&self, service: &ClusterName, instance: &str) -> usize {
+        let found = self.region.known().placed.endpoints(&service.to_string()).unwrap_or_default();
+        let is_failing = |endpoint: &&placed::Endpoint| {
+            matches!(endpoint.state, EndpointState::Unhealthy | EndpointState::Absent)
+        };
+        let ids =
+            found.all.iter().filter(is_failing).filter_map(|endpoint| Some(endpoint.key.split_once('/')?.1));
+        ids.filter(|id| *id < instance).count()
+    }
+
     /// Up to [`GATEWAYS_MAX`] gateways of the region.
     #[must_use]
     pub(crate) fn gateways(&self) -> Vec<Gateway> {
@@ -351,6 +364,21 @@ mod tests {
         drop((one, two));
         let known = region.known();
         assert!(known.followers.is_empty() && known.wanted.is_empty());
+    }
+
+    #[test]
+    fn failing_instances_take_turns_across_hosts() {
+        let (region, api) = (Arc::<Region>::default(), "o/a/api".parse().unwrap());
+        let follower = region.follow();
+        let turns = || ["1", "2", "3"].map(|instance| follower.failing_before(&api, instance));
+        for key in ["c/1", "b/2", "a/3"] {
+            placed(&region, key, "o/a/api", ReportedState::Unhealthy);
+        }
+        assert_eq!(turns(), [0, 1, 2]);
+        placed(&region, "c/1", "o/a/api", ReportedState::Starting);
+        assert_eq!(turns(), [0, 1, 2], "its restart has not helped yet");
+        placed(&region, "c/1", "o/a/api", ReportedState::Healthy);
+        assert_eq!(turns(), [0, 0, 1]);
     }
 
     #[test]

@@ -15,12 +15,16 @@ const VOLUME_FACTOR: u64 = 10;
 
 impl Instance {
     /// How long a check may get no answer. A program with one worker answers none during a request, which may take
-    /// `response_ms`. Instances differ by up to a sixth, so that those of a service don't restart together.
+    /// `response_ms`. Failing instances of a service take turns, because the cause may be their database. Those of
+    /// different regions differ by up to a sixth.
     pub(super) fn liveness_timeout_ms(&self, response_ms: u64) -> Option<u64> {
         let least_ms = Some(self.context.config.liveness_timeout_ms).filter(|ms| *ms > 0)?.max(response_ms);
         let jitter_ms = atoll_routing::hashing::key_of(self.saved.instance.as_str()) % (least_ms / 6 + 1);
         let factor = if self.saved.spec.volumes.is_empty() { 1 } else { VOLUME_FACTOR };
-        Some(least_ms.saturating_add(jitter_ms).saturating_mul(factor))
+        let turn =
+            1 + self.sidecar.neighbours.failing_before(&self.saved.cluster, self.saved.instance.as_str())
+                as u64;
+        Some(least_ms.saturating_add(jitter_ms).saturating_mul(factor).saturating_mul(turn))
     }
 
     /// Says in the program's output why it is stopped, if that is because it hangs.
