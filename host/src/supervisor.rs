@@ -3,13 +3,16 @@
 //! The caller reports events with [`Supervisor::handle`], carries out the actions that it returns, and calls it with
 //! [`Event::Tick`] at [`Supervisor::timeout`]. The supervisor keeps two processes running: the program and its sidecar.
 
+mod events;
 mod handover;
 mod health;
 mod liveness;
 mod sidecar;
 mod sleep;
+mod view;
 
 use atoll_routing::Backoff;
+pub(crate) use events::{Action, Event, ProcessKind};
 use handover::Handover;
 use health::Health;
 pub(crate) use health::{CheckFailure, Timing};
@@ -18,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use sidecar::Sidecar;
 pub(crate) use sleep::{Demand, Sleep};
 use std::time::Duration;
+pub(crate) use view::{State, View};
 
 /// Milliseconds on a monotonic clock.
 pub(crate) type Millis = u64;
@@ -82,154 +86,6 @@ pub(crate) struct Exit {
     pub at_ms: u64,
     /// Why the program could not be started; empty if it could.
     pub start_error: String,
-}
-
-/// An event for the supervisor.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Event {
-    /// Control's wish has changed or is repeated.
-    DesiredState(DesiredState),
-    /// The host ends and stops its instances.
-    Halt {
-        /// Time between SIGTERM and SIGKILL.
-        grace_ms: Millis,
-    },
-    /// Everything that the program needs is on the host, though another instance may still use its volumes.
-    Prepared,
-    /// The program was started: an answer to [`Action::StartProgram`].
-    Started {
-        /// The process id, which is also that of its group.
-        pid: u32,
-        port: u16,
-        /// When it was started, ms since 1970.
-        at_ms: u64,
-    },
-    /// The program could not be started: an answer to [`Action::StartProgram`].
-    StartFailed(Exit),
-    /// The program ended, and the rest of its group with it.
-    Exited {
-        exit: Exit,
-        /// Whether another program listens on the instance's port.
-        port_taken: bool,
-    },
-    /// The answer to [`Action::Check`].
-    Checked {
-        /// The index in [`Policy::checks`].
-        check: usize,
-        /// The `run` of the action. Answers of earlier runs are ignored.
-        run: u32,
-        outcome: Result<(), CheckFailure>,
-    },
-    /// The sidecar was started: an answer to [`Action::StartSidecar`].
-    SidecarStarted { pid: u32 },
-    /// The sidecar could not be started: an answer to [`Action::StartSidecar`].
-    SidecarStartFailed(String),
-    /// The sidecar ended; says how.
-    SidecarExited(String),
-    /// The sidecar reported its status.
-    SidecarStatus {
-        /// The address where it listens; empty before that.
-        address: String,
-        /// Whether it has no open streams and accepts no new ones.
-        drained: bool,
-        /// Whether it listens for the program's calls, if there are any.
-        listens: bool,
-        demand: Demand,
-    },
-    /// The time of [`Supervisor::timeout`] has come.
-    Tick,
-}
-
-/// One of the two processes of an instance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ProcessKind {
-    /// The program, with its whole group.
-    Program,
-    Sidecar,
-}
-
-/// An action for the caller.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Action {
-    /// Start the program on a free port; answer with `Started` or `StartFailed`.
-    StartProgram,
-    /// Start the sidecar; answer with `SidecarStarted` or `SidecarStartFailed`.
-    StartSidecar,
-    /// Run a check; answer with `Checked`.
-    Check {
-        /// The index in [`Policy::checks`].
-        check: usize,
-        /// To be returned in the answer.
-        run: u32,
-    },
-    /// Send SIGTERM to the group.
-    Terminate(ProcessKind),
-    /// Send SIGKILL to the group.
-    Kill(ProcessKind),
-    /// The port or the drain changed: tell the sidecar.
-    TellSidecar,
-    /// Save and publish [`Supervisor::view`], which has changed.
-    Report,
-    /// Both processes have ended for good: remove what is left.
-    Finished,
-}
-
-/// The published state of an instance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum State {
-    /// The program runs, but its checks have not passed yet.
-    Starting,
-    /// The instance can serve requests.
-    Healthy,
-    /// The program runs, but can't serve requests.
-    Unhealthy,
-    /// The instance finishes its open requests.
-    Draining,
-    /// The program ended, and will be restarted.
-    Exited,
-    /// The program ended for good.
-    Stopped,
-}
-
-impl State {
-    #[must_use]
-    pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Starting => "starting",
-            Self::Healthy => "healthy",
-            Self::Unhealthy => "unhealthy",
-            Self::Draining => "draining",
-            Self::Exited => "exited",
-            Self::Stopped => "stopped",
-        }
-    }
-}
-
-/// The published view of an instance.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct View {
-    pub state: State,
-    /// Why it is not healthy, in one line.
-    pub detail: String,
-    /// Whether the program is stopped until a request comes. The instance counts as healthy then.
-    pub asleep: bool,
-    /// Whether the instance takes over volumes, and requests wait for that. It counts as healthy and asleep then.
-    pub holding: bool,
-    /// 0 while it does not run.
-    pub pid: u32,
-    /// 0 while it does not run.
-    pub port: u16,
-    /// When it was started, ms since 1970.
-    pub started_ms: u64,
-    /// How many times the program was restarted.
-    pub restarts: u32,
-    /// How the program ended last.
-    pub last_exit: Option<Exit>,
-    /// 0 while it does not run.
-    pub sidecar_pid: u32,
-    /// Empty until it listens.
-    pub sidecar_address: String,
 }
 
 /// What an earlier run of the host left running.
@@ -408,31 +264,6 @@ impl Supervisor {
             .into_iter()
             .flatten()
             .min()
-    }
-
-    /// The view that is published.
-    #[must_use]
-    pub(crate) fn view(&self) -> View {
-        let (state, detail) = self.state();
-        let holding = self.handover.takes_requests() && self.sidecar.is_listening() && !self.is_draining();
-        let state = if holding { State::Healthy } else { state };
-        let (pid, port) = match &self.program {
-            Program::Running(running) | Program::Stopping { running, .. } => (running.pid, running.port),
-            Program::Idle | Program::Starting | Program::Waiting { .. } => (0, 0),
-        };
-        View {
-            state,
-            detail,
-            asleep: holding || (state == State::Healthy && self.sleep.is_asleep()),
-            holding,
-            pid,
-            port,
-            started_ms: self.started_ms,
-            restarts: self.restarts,
-            last_exit: self.last_exit.clone(),
-            sidecar_pid: self.sidecar.pid(),
-            sidecar_address: self.sidecar.address().to_owned(),
-        }
     }
 
     /// Whether the sidecar must refuse new requests.
@@ -661,58 +492,6 @@ impl Supervisor {
             DesiredState::Drain => !matches!(self.program, Program::Idle | Program::Waiting { .. }),
             DesiredState::Gone => false,
         }
-    }
-
-    fn state(&self) -> (State, String) {
-        if self.goal() != DesiredState::Run {
-            return match self.program {
-                Program::Idle | Program::Waiting { .. } => (State::Stopped, String::new()),
-                _ => (State::Draining, String::new()),
-            };
-        }
-        if self.sleep.is_asleep() && self.sidecar.is_listening() {
-            let what = if self.sleep.is_waking() {
-                "it wakes for a request"
-            } else {
-                "it sleeps until a request comes"
-            };
-            return (State::Healthy, what.to_owned());
-        }
-        let running = match &self.program {
-            Program::Running(running) => running,
-            Program::Stopping { .. } => {
-                return (State::Draining, "it stops before it is started again".to_owned());
-            }
-            Program::Idle if self.done => {
-                return (State::Stopped, self.last_exit.as_ref().map(describe).unwrap_or_default());
-            }
-            Program::Idle | Program::Starting | Program::Waiting { .. } => {
-                let state = if self.last_exit.is_some() { State::Exited } else { State::Starting };
-                let detail = self.last_exit.as_ref().map(describe);
-                let waits = self.policy.calls && !self.sidecar.listens();
-                let why = || if waits { self.sidecar.detail() } else { String::new() };
-                return (state, detail.unwrap_or_else(why));
-            }
-        };
-        match running.health.verdict() {
-            Some(true) if self.sidecar.is_listening() || self.policy.once => (State::Healthy, String::new()),
-            Some(true) if self.sidecar.has_failed() => (State::Unhealthy, self.sidecar.detail()),
-            Some(true) => (State::Starting, self.sidecar.detail()),
-            Some(false) => (State::Unhealthy, running.health.detail()),
-            None => (State::Starting, running.health.detail()),
-        }
-    }
-}
-
-fn describe(exit: &Exit) -> String {
-    if !exit.start_error.is_empty() {
-        exit.start_error.clone()
-    } else if exit.signal != 0 {
-        format!("ended by signal {}", exit.signal)
-    } else if exit.status < 0 {
-        "ended while the host was away".to_owned()
-    } else {
-        format!("exited with status {}", exit.status)
     }
 }
 
