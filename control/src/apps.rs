@@ -39,6 +39,7 @@ pub(crate) mod secret_users;
 pub(crate) mod secret_values;
 pub(crate) mod secrets;
 pub(crate) mod seeding;
+pub(crate) mod singletons;
 mod start;
 mod start_order;
 pub(crate) mod validate;

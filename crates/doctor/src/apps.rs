@@ -104,13 +104,14 @@ pub fn zone(zone: &str, problem: Option<&str>) -> Finding {
     problem.map_or_else(|| Check::Dns.pass(zone), |why| Check::Dns.warning(zone, why, &advice))
 }
 
-/// A service's instances that should run.
+/// A service's instances that should run. `remedy` replaces the general advice.
 #[must_use]
-pub fn instances(cluster: &ClusterName, placed: u64, failing: u64) -> Finding {
+pub fn instances(cluster: &ClusterName, placed: u64, failing: u64, remedy: Option<String>) -> Finding {
     let summary =
         format!("{failing} of {placed} instances are unhealthy, have exited, or have lost their host");
-    let advice =
-        format!("`atoll instances {0}` shows which, and `atoll logs {0}` what they wrote", cluster.app);
+    let advice = remedy.unwrap_or_else(|| {
+        format!("`atoll instances {0}` shows which, and `atoll logs {0}` what they wrote", cluster.app)
+    });
     Check::Instances.graded(grade(failing > 0, failing >= placed), &cluster.to_string(), &summary, &advice)
 }
 

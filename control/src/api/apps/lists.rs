@@ -5,6 +5,7 @@ use crate::api::{Api, Problem};
 use crate::apps::Caller;
 use crate::apps::plan::changed_fields;
 use crate::apps::release::is_released;
+use crate::apps::singletons;
 use crate::health::external::regions_of;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Domain, Kill, Placement, PlacementState, Revision, Service};
@@ -102,7 +103,7 @@ pub(in crate::api) fn instances_of(api: &Api, prefix: &str) -> Vec<InstanceView>
 }
 
 fn placement_view(api: &Api) -> impl FnMut(Placement) -> InstanceView {
-    let world = api.world();
+    let (world, store) = (api.world(), api.store.clone());
     move |placement: Placement| {
         let seen = world.instances.get(&placement.instance).filter(|seen| seen.host == placement.host);
         let state = match seen {
@@ -110,7 +111,10 @@ fn placement_view(api: &Api) -> impl FnMut(Placement) -> InstanceView {
             None => "placed",
             Some(seen) => seen.state.as_str(),
         };
-        instance_view(placement, seen, state)
+        let is_fenced = !world.is_alive(&placement.host) && singletons::is_of_singleton(&store, &placement);
+        let cause = is_fenced.then(|| singletons::fenced(&placement));
+        let view = instance_view(placement, seen, state);
+        InstanceView { detail: cause.unwrap_or(view.detail), ..view }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::Sources;
 use super::dns::Name;
+use crate::apps::singletons;
 use crate::domains::certificates::{EXPIRING_MS, overdue_ms};
 use crate::health::external::regions_of;
 use crate::state::store::keys::RevisionKey;
@@ -109,6 +110,7 @@ impl Apps {
     fn instances(&mut self, sources: &Sources, prefix: &str) -> BTreeSet<String> {
         let world = sources.world.borrow().clone();
         let (mut services, mut volumes) = (BTreeMap::<ClusterName, (u64, u64)>::new(), BTreeSet::new());
+        let mut fenced = BTreeMap::new();
         for placement in
             each::<Placement>(&sources.store, prefix).filter(|one| one.state == PlacementState::Run)
         {
@@ -117,6 +119,9 @@ impl Apps {
                 state,
                 Some(InstanceState::Unhealthy | InstanceState::Exited | InstanceState::Stopped)
             );
+            if !world.is_alive(&placement.host) && singletons::is_of_singleton(&sources.store, &placement) {
+                fenced.insert(placement.cluster.clone(), singletons::fenced(&placement));
+            }
             volumes.extend(placement.volumes.map(|set| Backups::tail(&placement.cluster, &set)));
             if !world.hears_from(&placement.host) {
                 self.lost_hosts.entry(placement.cluster.clone()).or_default().insert(placement.host.clone());
@@ -126,9 +131,9 @@ impl Apps {
             *failing += u64::from(fails || !world.is_alive(&placement.host));
             *self.on_hosts.entry(placement.host).or_default() += 1;
         }
-        self.findings.extend(
-            services.iter().map(|(cluster, (placed, failing))| judge::instances(cluster, *placed, *failing)),
-        );
+        self.findings.extend(services.iter().map(|(cluster, (placed, failing))| {
+            judge::instances(cluster, *placed, *failing, fenced.remove(cluster))
+        }));
         volumes
     }
 

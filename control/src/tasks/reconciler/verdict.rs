@@ -1,6 +1,7 @@
 //! Judges a deploy: whether it failed and why, has settled, or how far it is.
 
 use super::plan::{DesiredService, PlacedInstance, Situation};
+use crate::apps::singletons::fenced;
 use crate::state::store::objects::{
     Cause, Deploy, Placement, PlacementState, SeededVolumes, Seeding, VolumeSet,
 };
@@ -277,15 +278,6 @@ fn failed_starts(placement: &Placement, seen: &ObservedInstance, situation: &Sit
 /// Takes the place of a lost host's last report, which is outdated and would blame the program.
 fn host_is_lost(placement: &Placement) -> String {
     format!("control has lost contact with host {}; `atoll doctor` says more", placement.host)
-}
-
-/// Says why a singleton is not replaced.
-fn fenced(placement: &Placement) -> String {
-    format!(
-        "only one copy may run, and control has lost contact with host {0}, which may still run it: bring that back, or make \
-         sure that it stays off and run `atoll nodes remove {0}`",
-        placement.host
-    )
 }
 
 fn unhealthy(
