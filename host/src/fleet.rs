@@ -16,12 +16,24 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
 /// How long the end of all instances may take beyond their programs' grace time.
 const HALT_SLACK: Duration = Duration::from_secs(3);
+
+/// Whether an operator has removed the node. Its instances are replaced then, and a singleton must not run twice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum RemovalState {
+    /// Control is being asked.
+    #[default]
+    Unknown,
+    /// Control knows the node, or does not answer.
+    Member,
+    /// The host stops its instances, and starts none.
+    Removed,
+}
 
 /// An order for one instance on this host, from its placement.
 #[derive(Debug, Clone)]
@@ -66,12 +78,17 @@ pub(crate) struct Fleet {
     unplaced: BTreeSet<InstanceId>,
     /// Instances that were placed again during their removal.
     again: BTreeMap<InstanceId, Box<Assignment>>,
+    removal: watch::Receiver<RemovalState>,
 }
 
 impl Fleet {
     /// Takes over the instances of an earlier run. `known` holds the placements known so far; instances with one follow
     /// it at once.
-    pub(crate) fn open(context: Arc<HostContext>, known: Vec<InstanceCommand>) -> io::Result<Self> {
+    pub(crate) fn open(
+        context: Arc<HostContext>,
+        known: Vec<InstanceCommand>,
+        removal: watch::Receiver<RemovalState>,
+    ) -> io::Result<Self> {
         let (saved, unreadable) = state::load(&context.storage.data_dir)?;
         context.storage.volumes.upgrade();
         for folder in unreadable {
@@ -84,14 +101,12 @@ impl Fleet {
             dormant: BTreeMap::new(),
             unplaced: BTreeSet::new(),
             again: BTreeMap::new(),
+            removal,
         };
         fleet.dormant = saved.into_iter().map(|saved| (saved.instance.clone(), saved)).collect();
-        let lives = |process: &Option<SavedProcess>| {
-            process.as_ref().is_some_and(|p| procfs::is_alive(p.pid, p.start_time))
-        };
         for saved in fleet.dormant.values().filter(|saved| saved.program.is_some()) {
             match &saved.volumes {
-                Some(set) if lives(&saved.program) => {
+                Some(set) if is_running(saved.program.as_ref()) => {
                     fleet.context.storage.volumes.reserve(&saved.instance, set)
                 }
                 // What has outlived the program's first process must not write beside a successor.
@@ -107,7 +122,7 @@ impl Fleet {
         let left = std::mem::take(&mut fleet.dormant);
         for (instance, saved) in left {
             fleet.unplaced.insert(instance.clone());
-            if lives(&saved.program) {
+            if is_running(saved.program.as_ref()) {
                 info!(%instance, cluster = %saved.cluster, "taken over before its placement is known");
                 fleet.start(saved, DesiredState::Run);
             } else {
@@ -127,10 +142,12 @@ impl Fleet {
         let orphans_due = tokio::time::sleep(Duration::from_millis(self.context.config.orphan_grace_ms));
         tokio::pin!(orphans_due);
         let mut orphans_left = true;
+        self.removal.mark_changed();
         loop {
             tokio::select! {
                 () = drain.draining() => break,
                 Some(order) = orders.recv() => self.obey(order),
+                Ok(()) = self.removal.changed() => self.follow_removal(),
                 Some(ended) = self.tasks.join_next() => self.task_ended(ended),
                 () = &mut orphans_due, if orphans_left => {
                     orphans_left = false;
@@ -145,8 +162,23 @@ impl Fleet {
         // Dropping the tasks leaves the processes running, for the next run to adopt.
     }
 
+    fn is_removed(&self) -> bool {
+        *self.removal.borrow() == RemovalState::Removed
+    }
+
+    /// Stops all instances of a removed node. Their volumes stay.
+    fn follow_removal(&mut self) {
+        if self.is_removed() {
+            let all: Vec<InstanceId> = self.members.keys().chain(self.dormant.keys()).cloned().collect();
+            for instance in &all {
+                self.remove(Kind::INSTANCE, instance);
+            }
+        }
+    }
+
     fn obey(&mut self, order: InstanceCommand) {
         match order {
+            InstanceCommand::Place(_) if self.is_removed() => {}
             InstanceCommand::Place(assignment) => self.place(assignment),
             InstanceCommand::Remove(kind, instance) => self.remove(kind, &instance),
         }
@@ -300,6 +332,16 @@ impl Fleet {
             let _killed = tokio::task::spawn_blocking(move || kill_leftovers(&data_dir)).await;
         }
     }
+}
+
+fn is_running(process: Option<&SavedProcess>) -> bool {
+    process.is_some_and(|process| procfs::is_alive(process.pid, process.start_time))
+}
+
+/// Whether no process of an earlier run is left, as after a boot.
+pub(crate) fn has_booted(data_dir: &Path) -> io::Result<bool> {
+    let (saved, _) = state::load(data_dir)?;
+    Ok(!saved.iter().any(|saved| is_running(saved.program.as_ref()) || is_running(saved.sidecar.as_ref())))
 }
 
 /// Sends an event without waiting. If the instance's inbox is full, a task delivers it later.

@@ -15,7 +15,7 @@ use crate::backups::Backups;
 use crate::builds::Builds;
 use crate::config::Config;
 use crate::container::Containers;
-use crate::fleet::Fleet;
+use crate::fleet::{self, Fleet, RemovalState};
 use crate::instance::{
     HostContext, InstanceSnapshot, Location, Mesh, Report, Reporter, Reporting, Runtime, Storage,
 };
@@ -87,6 +87,8 @@ pub struct Handles {
     pub telemetry: Telemetry,
     /// The connection to control's node plane, for workload certificates and bundles.
     pub node_plane: Channel,
+    /// Whether an operator has removed the node.
+    pub removal: watch::Receiver<RemovalState>,
     /// The program `atoll`: it starts what runs in sandboxes and containers, and the commands of `atoll exec`.
     pub launcher: PathBuf,
     /// The command that starts a sidecar, such as `["/path/atoll", "sidecar"]`; `--socket PATH --instance ID` is added.
@@ -255,6 +257,7 @@ impl Host {
             shared_listener,
             view,
             denied,
+            removal: handles.removal,
         })
     }
 }
@@ -268,6 +271,7 @@ pub struct BoundHost {
     shared_listener: Option<TcpListener>,
     view: HostView,
     denied: watch::Sender<Vec<Denied>>,
+    removal: watch::Receiver<RemovalState>,
 }
 
 impl fmt::Debug for BoundHost {
@@ -290,6 +294,14 @@ impl BoundHost {
     /// # Errors
     /// The folder of instances can't be read.
     pub async fn run(self, drain: Drain, leaving: Drain) -> io::Result<()> {
+        if fleet::has_booted(&self.context.storage.data_dir)? {
+            // The placements on the disk may be from before the node was removed.
+            let mut removal = self.removal.clone();
+            tokio::select! {
+                _known = removal.wait_for(|state| *state != RemovalState::Unknown) => {}
+                () = drain.draining() => return Ok(()),
+            }
+        }
         let subscribe =
             |kinds: &[Kind]| self.gossip.subscribe(kinds).in_region(&self.context.location.region);
         let mut subscription = subscribe(&[Kind::PLACEMENT, Kind::JOB]);
@@ -297,7 +309,7 @@ impl BoundHost {
         let mut of_region = subscribe(&region::KINDS);
         let neighbourhood = Arc::clone(&self.context.mesh.neighbourhood);
         neighbourhood.begin(&mut of_region).await;
-        let fleet = Fleet::open(Arc::clone(&self.context), known)?;
+        let fleet = Fleet::open(Arc::clone(&self.context), known, self.removal)?;
         placements::withdraw_stale(&self.gossip, &self.name, &self.view);
         let (orders, inbox) = mpsc::channel(ORDERS);
         let sidecars = Arc::clone(&self.context.mesh.sidecars).serve(self.listener);

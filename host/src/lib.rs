@@ -44,7 +44,7 @@ mod workload;
 pub use builder::{BUILDAH_FOLDER, podman_version, run as run_builder};
 pub use config::{BuildsConfig, Config, NetworkMode, SandboxMode, VmConfig};
 pub use container::{CarrierConfig, carry_container};
-pub use fleet::kill_leftovers;
+pub use fleet::{RemovalState, kill_leftovers};
 pub use host::{BindError, BoundHost, Handles, Host, HostView, ImageSupport, ProbeResult};
 pub use network::NetworkError;
 pub use network::obstacle as isolation_obstacle;

@@ -19,6 +19,8 @@ pub(crate) struct NodeContext {
     pub data_path: DataPath,
     pub sockets: Sockets,
     pub restart: RestartRequests,
+    /// Whether an operator has removed the node. Followed only for a host.
+    pub removal: watch::Sender<atoll_host::RemovalState>,
 }
 
 /// How a part of the node asks for a hot restart. Clones share them.

@@ -22,6 +22,7 @@ use atoll_wire::node::{
     ChallengeRequest, IdentityReply, JoinRequest, RecordRenewal, RecoverRequest, RenewRequest,
 };
 use rustls::pki_types::CertificateDer;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 use tonic::Code;
@@ -233,16 +234,19 @@ pub(crate) async fn join(config: &NodeConfig, wants_settings: bool) -> anyhow::R
 }
 
 /// A connection to control that needs no valid certificate of this node.
-fn without_certificate(config: &NodeConfig, own: &KeyMaterial) -> anyhow::Result<NodePlaneClient<Channel>> {
+pub(crate) fn without_certificate(
+    addresses: Vec<SocketAddr>,
+    own: &KeyMaterial,
+) -> anyhow::Result<NodePlaneClient<Channel>> {
     let trust = TrustStore::new(own.trust_domain.clone(), &own.roots)?;
     let policy = PeerPolicy::NodeWithAny(Roles::NONE.with(Role::Control));
     let tls = anonymous_client_config(trust, &[b"h2"], policy);
-    Ok(NodePlaneClient::new(anonymous_channel(config.join.control.clone(), tls)))
+    Ok(NodePlaneClient::new(anonymous_channel(addresses, tls)))
 }
 
 /// Asks control which roots it trusts. Empty if it can't be reached, or its version does not say.
 pub(crate) async fn roots_of_control(config: &NodeConfig, own: &KeyMaterial) -> Vec<CertificateDer<'static>> {
-    let Ok(mut client) = without_certificate(config, own) else { return Vec::new() };
+    let Ok(mut client) = without_certificate(config.join.control.clone(), own) else { return Vec::new() };
     // Each attempt goes to the next address.
     for _ in &config.join.control {
         if let Ok(reply) = client.challenge(timed(ChallengeRequest {})).await {
@@ -260,7 +264,7 @@ pub(crate) async fn recover(
 ) -> anyhow::Result<RenewedCertificates> {
     warn!("the node's certificate has expired, or its root was replaced; asking control for a new one");
     let old_key = TlsKey::from_pkcs8(&old.key)?;
-    let client = without_certificate(config, old)?;
+    let client = without_certificate(config.join.control.clone(), old)?;
     let keys = JoinKeys::generate()?;
     let request = RecoverRequest {
         expired_certificate: old.chain.first().map(|leaf| leaf.to_vec()).unwrap_or_default(),

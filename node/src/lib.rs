@@ -24,6 +24,7 @@ mod node_plane;
 mod ports;
 mod probe;
 mod reload;
+mod removal;
 mod renewal;
 mod roles;
 mod run;

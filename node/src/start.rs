@@ -179,8 +179,11 @@ async fn join(
     };
     let gossip = start_gossip(&config, ports, record.clone(), &identity, &metrics, &drain).await?;
     let tasks = Tasks::new(Handle::current());
-    let restart = RestartRequests::default();
-    Ok((NodeContext { config, identity, gossip, metrics, drain, tasks, data_path, sockets, restart }, record))
+    let (restart, removal) = (RestartRequests::default(), watch::Sender::default());
+    Ok((
+        NodeContext { config, identity, gossip, metrics, drain, tasks, data_path, sockets, restart, removal },
+        record,
+    ))
 }
 
 fn listen_admin(config: &NodeConfig, ports: &Ports, sockets: &Sockets) -> anyhow::Result<TcpListener> {
@@ -228,6 +231,11 @@ fn spawn_attach(context: &NodeContext, renewal: Arc<Renewal>, launch: &Launch) {
         "missed rotations",
         certificates::catch_up(Arc::clone(&renewal), Arc::clone(&failed), drain.clone()),
     );
+    if context.config.roles.has(Role::Host) {
+        let following =
+            crate::removal::follow(context.clone(), launch.control_addresses.clone(), Arc::clone(&failed));
+        tasks.spawn_vital("removal", following);
+    }
     let roles = launch.roles.clone();
     let certificates =
         Arc::new(Certificates { renewal, control: launch.control_addresses.clone(), roles: roles.clone() });

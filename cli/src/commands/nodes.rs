@@ -32,7 +32,7 @@ async fn remove(name: &str, yes: bool, global: &Global) -> Outcome {
     out::note(&format!("removed {shown}; every other node refuses it, and it gets no new certificates"));
     if !node.alive && node.roles.iter().any(|role| role == "host") {
         out::note(&format!(
-            "warning: {shown} has not heard of this, and starts its instances again if it boots; keep it off, or erase its disk"
+            "warning: {shown} runs its instances until it reaches control again, also after a boot; if it is only cut off, turn it off"
         ));
     }
     if node.control.is_some() {

@@ -44,7 +44,7 @@ use atoll_wire::node::{
     JoinRequest, NodeMessage, OfferBuildReply, RecoverRequest, RenewRequest, RepositoryRequest, StreamPiece,
     UploadBuildReply, WatchBundlesRequest, stream_piece,
 };
-use atoll_wire::node::{InspectTokenReply, InspectTokenRequest};
+use atoll_wire::node::{CheckRemovalReply, CheckRemovalRequest, InspectTokenReply, InspectTokenRequest};
 use atoll_wire::stats::{
     HistoryChunk, HistoryDifference, HistoryInventory, HistorySegmentName, Report, ReportReply, UsageBatch,
     UsageReply,
@@ -351,6 +351,19 @@ impl NodePlane for NodePlaneService {
                 refusal => refusal.to_string(),
             })
         })
+    }
+
+    async fn check_removal(
+        &self,
+        request: Request<CheckRemovalRequest>,
+    ) -> Result<Response<CheckRemovalReply>, Status> {
+        let CheckRemovalRequest { node, epoch } = request.into_inner();
+        let node: NodeName =
+            node.parse().map_err(|_| Status::invalid_argument("the node has no valid name"))?;
+        let stored = self.store.get::<Node>(&format!("{}/{node}", OrgName::default_org()));
+        let is_removed =
+            stored.is_some_and(|node| node.epoch > epoch || (node.removed && node.epoch == epoch));
+        Ok(Response::new(CheckRemovalReply { is_removed }))
     }
 
     async fn challenge(

@@ -50,6 +50,12 @@ impl NodePlane for Plane {
     ) -> Result<Response<InspectTokenReply>, Status> {
         no()
     }
+    async fn check_removal(
+        &self,
+        _: Request<CheckRemovalRequest>,
+    ) -> Result<Response<CheckRemovalReply>, Status> {
+        no()
+    }
     async fn challenge(&self, _: Request<ChallengeRequest>) -> Result<Response<ChallengeReply>, Status> {
         no()
     }

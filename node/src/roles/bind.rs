@@ -127,6 +127,7 @@ fn bind_host(
         metrics: context.metrics.clone(),
         sockets: context.sockets.clone(),
         node_plane,
+        removal: context.removal.subscribe(),
         launcher: executable,
         sidecar_command: vec![
             small_program.to_string_lossy().into_owned(),

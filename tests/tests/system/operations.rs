@@ -14,6 +14,7 @@ mod membership;
 pub(crate) mod nodes;
 pub(crate) mod old_data;
 pub(crate) mod operating;
+mod removed_hosts;
 mod rolling_restart;
 mod scale;
 pub(crate) mod second_machine;

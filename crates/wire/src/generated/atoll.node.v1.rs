@@ -27,6 +27,19 @@ pub struct JoinRequest {
     pub wants_settings: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckRemovalRequest {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckRemovalReply {
+    /// False for an unknown node too: a store from an older backup must stop no instance.
+    #[prost(bool, tag = "1")]
+    pub is_removed: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InspectTokenRequest {
     #[prost(string, tag = "1")]
     pub token: ::prost::alloc::string::String,
@@ -1472,6 +1485,31 @@ pub mod node_plane_client {
                 .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "InspectToken"));
             self.inner.unary(req, path, codec).await
         }
+        /// Says whether a node's identity has been removed. It needs no certificate, because that of such a node is refused.
+        pub async fn check_removal(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckRemovalRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckRemovalReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/atoll.node.v1.NodePlane/CheckRemoval",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "CheckRemoval"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn challenge(
             &mut self,
             request: impl tonic::IntoRequest<super::ChallengeRequest>,
@@ -2045,6 +2083,14 @@ pub mod node_plane_server {
             tonic::Response<super::InspectTokenReply>,
             tonic::Status,
         >;
+        /// Says whether a node's identity has been removed. It needs no certificate, because that of such a node is refused.
+        async fn check_removal(
+            &self,
+            request: tonic::Request<super::CheckRemovalRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckRemovalReply>,
+            tonic::Status,
+        >;
         async fn challenge(
             &self,
             request: tonic::Request<super::ChallengeRequest>,
@@ -2394,6 +2440,51 @@ pub mod node_plane_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = InspectTokenSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/atoll.node.v1.NodePlane/CheckRemoval" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckRemovalSvc<T: NodePlane>(pub Arc<T>);
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::UnaryService<super::CheckRemovalRequest>
+                    for CheckRemovalSvc<T> {
+                        type Response = super::CheckRemovalReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CheckRemovalRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodePlane>::check_removal(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckRemovalSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

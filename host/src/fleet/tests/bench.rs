@@ -190,7 +190,7 @@ impl Bench {
                     metrics.clone(),
                     atoll_identity::Clock::default(),
                 )),
-                denied: tokio::sync::watch::channel(Vec::new()).1,
+                denied: watch::channel(Vec::new()).1,
                 neighbourhood: Arc::default(),
             },
             reporting: Reporting {
@@ -205,7 +205,8 @@ impl Bench {
         });
         let (trigger, drain) = drain::channel();
         let (orders, inbox) = mpsc::channel(64);
-        let fleet = Fleet::open(Arc::clone(&context), Vec::new()).unwrap();
+        let fleet =
+            Fleet::open(Arc::clone(&context), Vec::new(), watch::channel(RemovalState::Member).1).unwrap();
         let fleet = tokio::spawn(fleet.run(inbox, drain.clone(), drain));
         let sidecars = tokio::spawn(sidecars.serve(listener));
         self.running = Some(Running { context, orders, trigger, fleet, sidecars });

@@ -4,7 +4,7 @@ use atoll_testkit::{Platform, processes, wait_until};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
@@ -33,17 +33,36 @@ impl ExtraHost {
         );
         fs::write(folder.join("node.toml"), text).unwrap();
         let log = folder.join("log");
-        let output = fs::File::create(&log).unwrap();
-        let mut command = platform.anonymous().command();
-        command.arg("node").arg("--config").arg(folder.join("node.toml"));
-        command.stdin(Stdio::null()).stdout(output.try_clone().unwrap()).stderr(output);
-        let host = Self { child: command.spawn().unwrap(), log };
+        let host = Self { child: spawn(platform, &log), log };
         wait_until(&format!("{name} has joined"), SOON, || {
             let is_it = |node: &Value| node["name"] == name && node["state"] == "alive";
             platform.operator_api("/v1/nodes").as_array().unwrap().iter().any(is_it)
         });
         host
     }
+
+    /// Kills the node and the given processes of its instances, as a power cut does.
+    pub(crate) fn power_off(&mut self, instances: &[u32]) {
+        self.child.kill().unwrap();
+        self.child.wait().unwrap();
+        instances.iter().copied().for_each(processes::kill);
+    }
+
+    pub(crate) fn power_on(&mut self, platform: &Platform) {
+        self.child = spawn(platform, &self.log);
+    }
+
+    /// The node's log since its last start.
+    pub(crate) fn log(&self) -> String {
+        fs::read_to_string(&self.log).unwrap()
+    }
+}
+
+fn spawn(platform: &Platform, log: &Path) -> Child {
+    let output = fs::File::create(log).unwrap();
+    let mut command = platform.anonymous().command();
+    command.arg("node").arg("--config").arg(log.with_file_name("node.toml"));
+    command.stdin(Stdio::null()).stdout(output.try_clone().unwrap()).stderr(output).spawn().unwrap()
 }
 
 impl Drop for ExtraHost {

@@ -1,0 +1,63 @@
+//! A singleton runs once, whatever becomes of its host.
+
+use crate::support::extra_host::ExtraHost;
+use atoll_testkit::{Options, Platform, processes, require, wait_for, wait_until};
+use serde_json::Value;
+use std::fs;
+use std::time::Duration;
+
+const SOON: Duration = Duration::from_secs(40);
+const APP: &str = r#"manifest = 1
+app = "mail"
+regions.cdg = { min = 1, max = 1 }
+[service.worker]
+run = ["sh", "-c", "echo started >>LEDGER; exec sleep 3600"]
+files = []
+port = false
+release.strategy = "immediate"
+"#;
+
+fn healthy_on(platform: &Platform, host: &str) -> Value {
+    wait_for(&format!("the singleton runs on {host}"), SOON, || {
+        platform.instances("mail").into_iter().find(|one| one["host"] == host && one["state"] == "healthy")
+    })
+}
+
+fn pids(instance: &Value) -> [u32; 2] {
+    ["pid", "sidecar_pid"].map(|key| u32::try_from(instance[key].as_u64().unwrap()).unwrap())
+}
+
+#[test]
+fn a_removed_host_runs_no_singleton() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let operator = |words: &[&str]| drop(platform.operator().run(words).expect_code(0));
+    let ledger = platform.scratch("ledger").join("starts");
+    let starts = || fs::read_to_string(&ledger).unwrap().lines().count();
+    // Only the hosts of this test have no sandbox, and so can write the ledger.
+    operator(&["drain", "cdg1-host"]);
+    let mut first = ExtraHost::join(&platform, "first");
+    platform.deploy(&platform.manifest("mail", &APP.replace("LEDGER", ledger.to_str().unwrap())));
+    let instance = healthy_on(&platform, "first");
+    let _second = ExtraHost::join(&platform, "second");
+
+    first.power_off(&pids(&instance));
+    for command in [["status", "mail"].as_slice(), &["doctor"]] {
+        wait_until("the wait is explained", SOON, || {
+            platform.atoll().run(command).stdout.contains("atoll nodes remove first")
+        });
+    }
+    operator(&["nodes", "remove", "first", "--yes"]);
+    let replacement = healthy_on(&platform, "second");
+    first.power_on(&platform);
+    let folder = platform.scratch("first").join("data/instances");
+    wait_until("the removed host has dropped its instance", SOON, || {
+        first.log().contains("this node was removed") && fs::read_dir(&folder).unwrap().next().is_none()
+    });
+    assert_eq!(starts(), 2);
+
+    operator(&["nodes", "remove", "second", "--yes"]);
+    wait_until("a host that is removed while it runs stops its instance", SOON, || {
+        !processes::is_alive(pids(&replacement)[0])
+    });
+}
