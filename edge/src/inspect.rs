@@ -176,6 +176,12 @@ impl Inspector {
         records.iter().chain(ports.iter()).cloned().collect()
     }
 
+    /// Names the regions that are reached only through a relay, each with the relay's region.
+    #[must_use]
+    pub fn relays(&self) -> std::collections::BTreeMap<String, String> {
+        self.shared.tunnels.relays()
+    }
+
     /// Names the gateways to which there should be a tunnel, and is none.
     #[must_use]
     pub fn unreachable_gateways(&self) -> Vec<String> {

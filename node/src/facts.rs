@@ -95,6 +95,7 @@ pub(crate) async fn run(
                 probes_builder: images.builds == ProbeResult::Pending,
                 probes_engine: images.containers == ProbeResult::Pending,
             });
+            facts.relays = roles.edge().map(atoll_edge::Inspector::relays).unwrap_or_default();
             facts.held_removals = gossip.held_removals() as u64;
             if config.roles.has(Role::Control) {
                 describe_gossip(facts, &gossip);

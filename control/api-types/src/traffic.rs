@@ -164,6 +164,8 @@ pub struct Flow {
     pub site: String,
     /// Null for those that the edges answered themselves.
     pub region: Option<String>,
+    /// The region through which an edge of the site reaches `region`; null if the path is direct.
+    pub relay: Option<String>,
     #[serde(flatten)]
     pub rates: Rates,
 }

@@ -1356,6 +1356,8 @@ export type FirewallRule = {
 export type Flow = Rates & {
   /** Null for those that the edges answered themselves. */
   region?: string | null;
+  /** The region through which an edge of the site reaches `region`; null if the path is direct. */
+  relay?: string | null;
   site: string;
 };
 

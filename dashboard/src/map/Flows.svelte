@@ -3,6 +3,7 @@
   import RateCells, { RATE_COLUMNS } from "../traffic/RateCells.svelte";
   import Card from "../ui/Card.svelte";
   import Table from "../ui/Table.svelte";
+  import { viaRelay } from "./layout";
 
   let { flows }: { flows: Flow[] } = $props();
 </script>
@@ -16,7 +17,7 @@
   >
     {#snippet cells(flow)}
       <td>{flow.site}</td>
-      <td class={{ muted: !flow.region }}>{flow.region ?? "the edge"}</td>
+      <td class={{ muted: !flow.region }}>{flow.region ?? "the edge"}{viaRelay(flow)}</td>
       <RateCells rates={flow} />
     {/snippet}
   </Table>

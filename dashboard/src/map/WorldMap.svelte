@@ -6,7 +6,7 @@
   import Card from "../ui/Card.svelte";
   import Notice from "../ui/Notice.svelte";
   import { toneOf } from "../ui/tone";
-  import { isLocated, layOut } from "./layout";
+  import { isLocated, layOut, viaRelay } from "./layout";
 
   let { traffic }: { traffic: TrafficView } = $props();
 
@@ -40,7 +40,9 @@
       </marker>
       {#each arcs as arc (`${arc.site} ${arc.region}`)}
         <g class={trafficTone(arc)}>
-          <title>{arc.site} → {arc.region}: {rate(arc.requests_per_s)}, errors {rate(arc.failures_per_s)}</title>
+          <title>
+            {arc.site} → {arc.region}{viaRelay(arc)}: {rate(arc.requests_per_s)}, errors {rate(arc.failures_per_s)}
+          </title>
           <path class="arc" d={arc.path} stroke-width={strokeWidth(arc)} marker-end="url(#map-arrow)" />
           <path class="flowing" d={arc.path} stroke-width={strokeWidth(arc) + 1.5} />
         </g>

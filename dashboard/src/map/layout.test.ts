@@ -36,6 +36,12 @@ test("only requests that leave a site get a line", () => {
   expect(arcs).toMatchObject([{ site: "syd1", region: "fra" }]);
 });
 
+test("a relayed flow passes the relay's site", () => {
+  const { arcs, markers } = layOut(sites, [{ ...flow("syd1", "fra"), relay: "sfo" }], 800, 400);
+  const relay = markers.find(({ site }) => site === "sfo1");
+  expect(arcs[0]?.path).toContain(` ${relay?.x},${relay?.y} Q`);
+});
+
 test.each([0, 1])("%i sites give a view", (count) => {
   expect(Object.values(layOut(sites.slice(0, count), [], 800, 400).view).every(Number.isFinite)).toBe(true);
 });

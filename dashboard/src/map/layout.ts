@@ -34,9 +34,18 @@ export function layOut(sites: MapSite[], flows: Flow[], width: number, height: n
     const from = placed.find(({ site }) => site === flow.site);
     const gateways = placed.filter((site) => site.region === flow.region && site.has_gateway);
     if (!from || !gateways[0] || gateways.includes(from) || !flow.requests_per_s) return [];
-    return { ...flow, path: arc(from, gateways[0]) };
+    const relay = placed.find((site) => site.region === flow.relay && site.has_gateway);
+    return {
+      ...flow,
+      path: `M${from.x},${from.y} ${relay ? arc(from, relay) : ""} ${arc(relay ?? from, gateways[0])}`,
+    };
   });
   return { view, markers, arcs: busiest(arcs, ARCS_MAX) };
+}
+
+/** Follows the name of a flow's region. */
+export function viaRelay({ relay }: Flow): string {
+  return relay ? `, via ${relay}` : "";
 }
 
 /** A node whose configuration has no coordinates reports 0, 0. */
@@ -69,5 +78,5 @@ function freePlace(wanted: Point, taken: Point[]): Point {
 function arc(from: Point, to: Point): string {
   const x = (from.x + to.x) / 2 + (to.y - from.y) / 5;
   const y = (from.y + to.y) / 2 - (to.x - from.x) / 5;
-  return `M${from.x},${from.y} Q${x},${y} ${to.x},${to.y}`;
+  return `Q${x},${y} ${to.x},${to.y}`;
 }

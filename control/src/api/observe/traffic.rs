@@ -84,7 +84,13 @@ pub(in crate::api) async fn show(
         graph.sort_by(|a, b| b.rates.requests_per_s.total_cmp(&a.rates.requests_per_s));
         graph.truncate(CALLS_MAX);
     }
+    let world = api.world();
+    let relay_of = |site: &str, region: &str| {
+        let mut nodes = world.nodes.values().filter(|node| node.alive && node.facts.site == site);
+        nodes.find_map(|node| node.facts.relays.get(region).cloned())
+    };
     let flows = flows.into_iter().map(|((site, region), rate)| Flow {
+        relay: relay_of(site.as_str(), &region),
         site: site.to_string(),
         region: Some(region).filter(|name| !name.is_empty()),
         rates: rate.into(),

@@ -178,6 +178,12 @@ pub struct NodeFacts {
     /// Whether its program was compiled without full optimization.
     #[prost(bool, tag = "63")]
     pub unoptimized: bool,
+    /// The regions that an edge reaches only through a relay, each with the relay's region.
+    #[prost(btree_map = "string, string", tag = "64")]
+    pub relays: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// Where others reach a control node, whether or not it leads.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -3,6 +3,7 @@
 use super::known::Gateway;
 use crate::forward::tunnel::TunnelState;
 use arc_swap::ArcSwap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// One tunnel of one worker.
@@ -52,6 +53,26 @@ impl TunnelStates {
     pub fn unreachable(&self) -> Vec<String> {
         let is_down = |entry: &&TunnelEntry| !entry.gateway.draining && !entry.direct.load().connected;
         self.sample().iter().filter(is_down).map(|entry| entry.gateway.name.to_string()).collect()
+    }
+
+    /// Names the regions whose tunnels all go through a relay, each with the relay's region.
+    #[must_use]
+    pub fn relays(&self) -> BTreeMap<String, String> {
+        let entries = self.sample();
+        let relay_of = |entry: &TunnelEntry| {
+            let relay = entry.state.load().relay.clone()?;
+            Some(entries.iter().find(|other| other.gateway.name == relay)?.gateway.region.to_string())
+        };
+        let (mut relays, mut direct) = (BTreeMap::new(), Vec::new());
+        for entry in entries.iter().filter(|entry| entry.state.load().connected) {
+            let region = entry.gateway.region.to_string();
+            match relay_of(entry) {
+                Some(relay) => drop(relays.insert(region, relay)),
+                None => direct.push(region),
+            }
+        }
+        relays.retain(|region, _| !direct.contains(region));
+        relays
     }
 
     /// Describes the tunnels for `/state`.
