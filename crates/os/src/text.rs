@@ -92,8 +92,10 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
     for decoded in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
         text.push(decoded.map_err(|_| invalid(&text))?);
     }
-    // A line in UTF-8 that was added to the file decodes as other characters, the last of which has its line feed.
-    let has_foreign_end = pairs.last().is_some_and(|[before, last]| *last == b'\n' && *before != 0);
+    // A line in UTF-8 that was added to the file decodes as other characters, the last of which has its line feed. In
+    // little-endian order, as Windows writes, that is one of U+0A00 to U+0AFF. In the other order, it could be any script's.
+    let has_foreign_end =
+        pairs.last().is_some_and(|pair| pair[1] == b'\n' && unit(*pair) >> 8 == u16::from(b'\n'));
     if rest.is_empty() && !has_foreign_end { Ok(text) } else { Err(invalid(&text)) }
 }
 
@@ -150,6 +152,11 @@ mod tests {
         for bytes in all {
             assert_eq!(decode(bytes.clone()).as_deref(), Ok(TEXT), "{bytes:x?}");
         }
+        assert_eq!(
+            decode(utf16_of("# 上", u16::to_be_bytes)).as_deref(),
+            Ok("# 上"),
+            "its last byte is a line feed"
+        );
         assert_eq!(decode(Vec::new()).as_deref(), Ok(""));
         assert_eq!(decode(vec![b'x']).as_deref(), Ok("x"));
     }
