@@ -104,7 +104,17 @@ def other_release():
     rig.rent("was", SECOND)
     refused("laptop", f"atoll nodes add root@{SECOND} --region was --control", "3.4", "3.5", "nothing was changed")
     assert not (rig.root("was") / "etc/atoll").exists()
-    setup(f"nodes add root@{SECOND} --region was")
+    join_without_ssh()
+
+
+def join_without_ssh():
+    command = rig.command("laptop", "timeout 900 atoll nodes add --region was --wait")
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as waiting:
+        assert waiting.stdout
+        on("laptop", f"scp /usr/local/bin/atoll /usr/local/bin/atoll-sidecar root@{SECOND}:")
+        on("was", f"/root/{waiting.stdout.readline()}")
+        _, notes = waiting.communicate()
+    assert waiting.returncode == 0 and "answered through the edge" in notes, notes
 
 
 def apps():

@@ -212,6 +212,7 @@ Examples:
   atoll nodes
   atoll nodes add root@203.0.113.7 --region was --control
   atoll nodes add --region was          print the command to run on the server
+  atoll nodes add --region was --wait   the same, and test the server once it has joined
   atoll nodes remove ber1-host          ask for confirmation; drain a working node first
   atoll nodes remove ber1-host --yes    don't ask for confirmation, for scripts
 

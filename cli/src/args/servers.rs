@@ -106,6 +106,9 @@ pub(crate) struct AddNodeArgs {
     /// The program for the server, if this one does not run there
     #[arg(long, value_name = "FILE", requires = "server")]
     pub program: Option<PathBuf>,
+    /// After printing the command, wait until the server has joined, and run the self-test
+    #[arg(long, conflicts_with = "server")]
+    pub wait: bool,
 }
 
 #[derive(Debug, Clone, Args)]

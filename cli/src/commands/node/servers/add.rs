@@ -14,6 +14,10 @@ use atoll_model::{RegionName, Role, SiteName};
 use http::Method;
 use serde_json::json;
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// As long as the token is valid.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(3600);
 
 pub(in crate::commands) async fn run(mut args: AddNodeArgs, global: &Global) -> Outcome {
     let api = api_to_change(global)?;
@@ -39,6 +43,14 @@ pub(in crate::commands) async fn run(mut args: AddNodeArgs, global: &Global) -> 
             Format::Table => out::data(&command),
         }
         out::note("run this on the server, as root, within an hour");
+        if args.wait {
+            let node = wait_for_join(&api, &id).await?;
+            verify::platform(&api, &node.name, node.control.is_some_and(|control| control.etcd.is_some()))
+                .await?;
+            if args.roles.contains(&Role::Host) && !args.machine.no_containers {
+                verify::self_test(&chosen(global)?, region.as_str(), None).await?;
+            }
+        }
         return Ok(());
     };
     // On stdin, where other users of the server can't see it.
@@ -57,6 +69,21 @@ pub(in crate::commands) async fn run(mut args: AddNodeArgs, global: &Global) -> 
         verify::self_test(&chosen(global)?, region.as_str(), None).await?;
     }
     Ok(())
+}
+
+/// Returns the node that has used the token `id`, once it is alive.
+async fn wait_for_join(api: &Api, id: &str) -> Outcome<NodeView> {
+    out::note("waiting for the server to join; the command stays valid if you interrupt this…");
+    let joined = async || {
+        let tokens = api.list("/v1/tokens/join").await?;
+        let name = tokens.iter().find(|token| token["id"] == id).and_then(|token| token["used_by"].as_str());
+        let nodes = api.list_as::<NodeView>("/v1/nodes").await?;
+        nodes.into_iter().find(|node| node.alive && Some(node.name.as_str()) == name).ok_or_else(|| {
+            Failure::failed("no server has joined with this token within an hour")
+                .fix("run this command again, for a new token")
+        })
+    };
+    verify::until(JOIN_TIMEOUT, joined).await
 }
 
 fn place(args: &AddNodeArgs, nodes: &[NodeView]) -> Outcome<(SiteName, RegionName)> {

@@ -7,7 +7,7 @@ use super::step::{Journal, Step};
 use super::{engine, etcd, verify};
 use crate::args::{Global, JoinArgs, MachineArgs};
 use crate::failure::{self, Failure, Outcome};
-use crate::out;
+use crate::out::{self, Format};
 use atoll_control::{Reflection, SETTINGS_FILE, SharedSettings};
 use atoll_model::{NameError, Role};
 use atoll_node::config::{NodeConfig, PublicAddress};
@@ -90,6 +90,11 @@ pub(in crate::commands) async fn run(args: JoinArgs, global: &Global) -> Outcome
                 verify::images(&config).await.inspect_err(|_| summary.print_to_stderr())?;
         }
         out::note(&format!("{} has joined", node.name));
+        if summary.builds_images && global.output == Format::Table {
+            out::note(
+                "note: the request through an edge takes an API token; `atoll doctor --self-test` on your own machine makes it",
+            );
+        }
     }
     summary.print(global.output);
     Ok(())
