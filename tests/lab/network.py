@@ -6,7 +6,7 @@ import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from . import procfs
@@ -79,11 +79,11 @@ def isolated(*command: object) -> list[str]:
     return ["setpriv", "--pdeathsig", "KILL", *unshare, "sh", "-c", init, "init", *map(str, command)]
 
 
-def isolate() -> Path:
+def isolate(pass_fds: Sequence[int] = ()) -> Path:
     """Runs this script again under `isolated`. There it returns an empty folder, which is removed in the end."""
     if folder := os.environ.get("ATOLL_LAB_FOLDER"):
         return Path(folder)
     # Paths of Unix sockets must be short.
     with tempfile.TemporaryDirectory(prefix="atl-", dir="/tmp", ignore_cleanup_errors=True) as folder:
         command = isolated(sys.executable, *sys.orig_argv[1:])
-        sys.exit(subprocess.call(command, env={**os.environ, "ATOLL_LAB_FOLDER": folder}))
+        sys.exit(subprocess.call(command, env={**os.environ, "ATOLL_LAB_FOLDER": folder}, pass_fds=pass_fds))
