@@ -1,20 +1,33 @@
-"""The app under test: `app.py web|singleton LEDGERS`. It notes what it does in files of the folder LEDGERS."""
+"""The app under test: `app.py web|singleton|broken LEDGERS`. It notes what it does in files of the folder LEDGERS.
+
+`web` takes START_S seconds to start, and names its VERSION in responses.
+"""
 
 import base64
 import contextlib
 import hashlib
 import http.server
 import os
+import signal
 import sys
 import time
 
 INTERVAL_S = 0.2
 ROUNDS_MAX = 1_000_000
+PROCESS = os.urandom(4).hex()
 
 
 def note(ledger, line):
-    with open(f"{sys.argv[2]}/{ledger}", "a") as file:
-        file.write(f"{line}\n")
+    with open(f"{sys.argv[2]}/{ledger}.ledger", "a") as file:
+        file.write(f"{time.time():.3f} {line}\n")
+
+
+def note_event(event):
+    # The baseline's copy is no instance.
+    if app := os.environ.get("ATOLL_APP"):
+        # It runs below its host's data folder, which is LEDGERS/HOST.
+        host = os.path.relpath(".", sys.argv[2]).split("/")[0]
+        note("instances", f"{event} {app}/{os.environ['ATOLL_SERVICE']} {host} {PROCESS}")
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -35,7 +48,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
     def do_GET(self):
         if self.path == "/":
-            return self.begin(200, Content_Length="0", Cache_Control="no-store")
+            return self.begin(
+                200, Content_Length="0", Cache_Control="no-store", App_Version=os.environ.get("VERSION", "")
+            )
         self.close_connection = True
         with contextlib.suppress(OSError):
             if key := self.headers["Sec-WebSocket-Key"]:
@@ -51,10 +66,29 @@ class Handler(http.server.BaseHTTPRequestHandler):
                     time.sleep(INTERVAL_S)
 
 
-if sys.argv[1] == "web":
+def stop(*_):
+    note_event("sigterm")
+    os._exit(0)
+
+
+def web():
+    signal.signal(signal.SIGTERM, stop)
+    note_event("start")
+    time.sleep(float(os.environ.get("START_S", 0)))
     http.server.ThreadingHTTPServer.request_queue_size = 512
-    http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
-process = os.urandom(4).hex()
-for _ in range(ROUNDS_MAX):
-    note("singleton", process)
-    time.sleep(INTERVAL_S)
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler)
+    note_event("ready")
+    server.serve_forever()
+
+
+def singleton():
+    for _ in range(ROUNDS_MAX):
+        note("singleton", PROCESS)
+        time.sleep(INTERVAL_S)
+
+
+def broken():
+    sys.exit("this version is broken on purpose")
+
+
+{"web": web, "singleton": singleton, "broken": broken}[sys.argv[1]]()
