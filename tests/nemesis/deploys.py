@@ -65,7 +65,9 @@ class Deploys:
     def summary(self):
         codes = self.exit_codes[self.round_start :]
         succeeded, failed = codes.count(SUCCEEDED), codes.count(ROLLED_BACK) + codes.count(LEFT_DEGRADED)
-        return f"{succeeded} succeeded, {failed} failed, {len(codes) - succeeded - failed} without a result"
+        broken = sum(map(is_broken, range(self.round_start, len(self.exit_codes))))
+        unknown = len(codes) - succeeded - failed
+        return f"{succeeded} succeeded, {failed} failed, {unknown} without a result; {broken} broken on purpose"
 
     def answers(self):
         """The status and the version of some responses."""

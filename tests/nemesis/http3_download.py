@@ -9,7 +9,7 @@ import sys
 from aioquic.asyncio.client import connect
 from aioquic.asyncio.protocol import QuicConnectionProtocol
 from aioquic.h3.connection import H3Connection
-from aioquic.h3.events import DataReceived
+from aioquic.h3.events import DataReceived, HeadersReceived
 from aioquic.quic.configuration import QuicConfiguration
 from aioquic.quic.events import ConnectionTerminated, StreamReset
 
@@ -32,7 +32,7 @@ class Client(QuicConnectionProtocol):
         for part in self.http.handle_event(event):
             if isinstance(part, DataReceived):
                 os.write(1, part.data)
-            if part.stream_ended:
+            if isinstance(part, DataReceived | HeadersReceived) and part.stream_ended:
                 self.ended.set()
 
     async def download(self):

@@ -11,7 +11,7 @@ from lab.processes import until
 from layout import HTTP_PORT, POSTGRES_PORT
 from load import Load, count_by_status
 
-# From this long after the last fault, requests must succeed; longer if a machine boots.
+# From this long after a fault, requests must succeed; longer if its machine boots.
 HEALED_S, BOOTED_S, WATCHED_S = 5, 30, 3
 # Two scheduled times, because one can be skipped while control learns that the previous job has ended.
 CRON_RESUMES_S = 130
@@ -38,14 +38,11 @@ class Rounds:
         loads = atoll, haproxy = self.start_loads(placement)
         inject(self.world, faults)
         healed = time.monotonic()
-        recovered = healed + (BOOTED_S if any(fault.kind == "power" for fault in faults) else HEALED_S)
-        self.wait_for_recovery(loads, recovered)
-        kept = [load.survivors() for load in loads]
-        for name, load, streams in zip(("Atoll", "HAProxy"), loads, kept, strict=True):
-            load.finish()
-            print(f"    {name:8}", summary(load, streams, healed), flush=True)
-        if self.deploys:
-            print("    deploys ", self.deploys.summary(), flush=True)
+        recovered = healed + recovery_s(faults)
+        try:
+            self.wait_for_recovery(loads, recovered)
+        finally:
+            kept = self.finish_loads(loads, healed)
         if any(fault.kind == "clock" for fault in faults):
             self.wait_for_cron(since_s=time.time() - (time.monotonic() - recovered))
         elif is_last:
@@ -83,6 +80,16 @@ class Rounds:
     def is_settled(self):
         return (not self.deploys or self.deploys.is_settled()) and self.world.placement()
 
+    def finish_loads(self, loads, healed):
+        """Prints their results, and returns the streams that each has kept."""
+        kept = [load.survivors() for load in loads]
+        for name, load, streams in zip(("Atoll", "HAProxy"), loads, kept, strict=True):
+            load.finish()
+            print(f"    {name:8}", summary(load, streams, healed), flush=True)
+        if self.deploys:
+            print("    deploys ", self.deploys.summary(), flush=True)
+        return kept
+
     def wait_for_cron(self, since_s=0.0):
         until(
             "the cron job runs",
@@ -111,6 +118,12 @@ class Rounds:
         }
         self.reported |= {(rule, one) for rule, offenders in new.items() for one in offenders}
         return new
+
+
+def recovery_s(faults):
+    """The time from the end of the last fault until requests must succeed."""
+    recovered_s = max(fault.end_s + (BOOTED_S if fault.kind == "power" else HEALED_S) for fault in faults)
+    return recovered_s - max(fault.end_s for fault in faults)
 
 
 def summary(load, kept, healed):

@@ -24,6 +24,10 @@ class Fault:
     argument: str = ""
     start_s: float = 0
 
+    @property
+    def end_s(self):
+        return self.start_s + self.seconds
+
     def __str__(self):
         return f"{self.kind},{self.machine},{self.seconds:g},{self.argument},{self.start_s:g}".removesuffix(
             ",0"
