@@ -3,7 +3,7 @@
 import collections
 import itertools
 
-from deploys import LEFT_DEGRADED, ROLLED_BACK, SUCCEEDED, is_broken
+from deploys import ROLLED_BACK, SUCCEEDED, is_broken
 from load import HTTP2, HTTP3, count_by_status
 
 # Control follows clock steps of up to 10 s at once.
@@ -44,10 +44,10 @@ def transfers(acknowledged, committed, sum_change):
 
 
 def deploys(exit_codes, answers):
-    """The last version that succeeded must serve, or a later one whose result is unknown."""
+    """The last version that succeeded must serve, or a later one that is not known to be rolled back."""
     versions = list(enumerate(exit_codes))
     succeeded = [version for version, code in versions if code == SUCCEEDED]
-    allowed = [str(version) for version, code in versions[succeeded[-1] :] if code not in (ROLLED_BACK, LEFT_DEGRADED)]
+    allowed = [str(version) for version, code in versions[succeeded[-1] :] if code != ROLLED_BACK]
     return {
         "wrong answers of the deployed app": [
             f"status {status} and version {version} after deploy {len(versions) - 1}, not {' or '.join(allowed)}"

@@ -19,7 +19,7 @@ public = true
 env = {{ START_S = "2", VERSION = "{version}" }}
 """
 # Exit codes of `atoll deploy`. After any other failure, the CLI does not know how the deploy ends.
-SUCCEEDED, ROLLED_BACK, LEFT_DEGRADED = 0, 3, 4
+SUCCEEDED, ROLLED_BACK, NOT_ROLLED_BACK = 0, 3, 4
 BROKEN_EVERY = 3
 DEPLOYS_MAX = 100
 PAUSE_S = 2
@@ -64,7 +64,7 @@ class Deploys:
 
     def summary(self):
         codes = self.exit_codes[self.round_start :]
-        succeeded, failed = codes.count(SUCCEEDED), codes.count(ROLLED_BACK) + codes.count(LEFT_DEGRADED)
+        succeeded, failed = codes.count(SUCCEEDED), codes.count(ROLLED_BACK) + codes.count(NOT_ROLLED_BACK)
         broken = sum(map(is_broken, range(self.round_start, len(self.exit_codes))))
         unknown = len(codes) - succeeded - failed
         return f"{succeeded} succeeded, {failed} failed, {unknown} without a result; {broken} broken on purpose"

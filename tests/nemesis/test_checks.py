@@ -34,6 +34,7 @@ class Checks(unittest.TestCase):
         wrong = "wrong answers of the deployed app"
         self.assert_breaks(checks.deploys([0, 0, 3], {(200, "1")}))
         self.assert_breaks(checks.deploys([0, 1, 3], {(200, "0"), (200, "1")}))
+        self.assert_breaks(checks.deploys([0, 4], {(200, "1")}))
         self.assert_breaks(checks.deploys([0, 0], {(200, "0")}), wrong)
         self.assert_breaks(checks.deploys([0, 3], {(200, "1")}), wrong)
         self.assert_breaks(checks.deploys([0, 4], {(503, None)}), wrong)
