@@ -28,6 +28,7 @@ class Client(QuicConnectionProtocol):
 
     def quic_event_received(self, event):
         if isinstance(event, ConnectionTerminated | StreamReset):
+            print(f"    HTTP/3   {event}", file=sys.stderr)
             self.ended.set()
         for part in self.http.handle_event(event):
             if isinstance(part, DataReceived):

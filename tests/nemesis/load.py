@@ -14,6 +14,8 @@ from layout import ADDRESSES, DOMAIN, EDGE, HTTP_PORT
 from streams import INTERVAL_S, SECONDS_MAX, Stream, download, http3_download, websocket
 
 TIMEOUT_S = 70
+# On a busy machine, the HTTP/3 client takes long to load its libraries.
+START_S = 90
 # A transfer costs two processes, so only every fourth interval has one.
 INTERVALS_PER_TRANSFER = 4
 HTTP2, HTTP3 = "HTTP/2 download", "HTTP/3 download"
@@ -40,8 +42,8 @@ class Load:
         until(
             "all streams run",
             lambda: all(stream.count for stream in self.streams.values()),
-            30,
-            seen=lambda: (http_port, {name: stream.count for name, stream in self.streams.items()}),
+            START_S,
+            seen=lambda: (http_port, {name: (one.count, one.is_alive()) for name, one in self.streams.items()}),
         )
         self.sender = threading.Thread(target=self.send_requests, daemon=True)
         self.sender.start()
