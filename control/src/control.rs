@@ -16,6 +16,7 @@ use crate::history::Archive;
 use crate::people::IdentityProvider;
 use crate::settings::{self, Settings};
 use crate::state::admin_token::AdminTokenFile;
+use crate::state::steady_clock::SteadyClock;
 use crate::state::store::objects::{Node, PlatformDefaults, SealedCa};
 use crate::state::store::seal::Sealer;
 use crate::state::store::{CaReader, DesiredFeed, Store, StoreError};
@@ -201,7 +202,8 @@ impl Control {
         let api_addr = local_addr("the API", &api_socket, config.api_listen)?;
         let node_plane_addr = local_addr("the node plane", &node_plane_socket, config.node_plane_listen)?;
         let bundles = Bundles::new(dir, config.bundles, &handles.metrics);
-        let history = Archive::new(dir, &config, &handles.metrics);
+        let history = Archive::new(dir, &config, &handles.metrics)
+            .with_clock(SteadyClock::new(handles.identity.clock().clone()));
         let sealer = Sealer::open_or_create(&dir.join(SEAL_KEY_FILE)).map_err(prepare("its sealing key"))?;
         let keys = CaKeys::new(Arc::clone(&handles.mesh_ca), sealer.clone(), dir);
         let (node_plane, calls) =
@@ -246,7 +248,7 @@ impl Control {
                 ServerTls::new(
                     handles.mesh_ca.clone(),
                     api_names(&config, api_addr, handles.gossip.advertised_addr().ip()),
-                    now_ms,
+                    SteadyClock::new(handles.identity.clock().clone()),
                 )
                 .map_err(prepare("the API's certificate"))?,
             ),

@@ -8,6 +8,7 @@ mod instances;
 mod objects;
 mod outages;
 
+use crate::state::steady_clock::SteadyClock;
 use crate::state::store::objects::{App, Event, EventKind, EventLevel, Org, Outages};
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::timeline;
@@ -67,7 +68,7 @@ impl EventRecorder {
     }
 
     /// Records until the drain starts. `leader` is this node.
-    pub(crate) async fn run(mut self, leader: NodeName, drain: Drain) {
+    pub(crate) async fn run(mut self, leader: NodeName, clock: SteadyClock, drain: Drain) {
         let message = format!("control has started on {leader}; no history is recorded while it is down");
         self.queue.push_back(Event::new(
             Event::PLATFORM.to_owned(),
@@ -92,7 +93,7 @@ impl EventRecorder {
             }
             if Instant::now() >= next_sweep || written >= SWEEP_AFTER_EVENTS {
                 (next_sweep, written) = (Instant::now() + SWEEP_EVERY, 0);
-                match timeline::sweep(&self.store, unix_ms()).await {
+                match timeline::sweep(&self.store, clock.earliest_ms()).await {
                     Ok(count) => drop(self.stored.set(count as i64)),
                     Err(error) => tracing::warn!(%error, "old events could not be removed"),
                 }

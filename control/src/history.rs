@@ -107,7 +107,7 @@ impl History {
             }
             if compaction.as_ref().is_none_or(|running| running.is_finished()) {
                 let archive = self.archive.clone();
-                compaction = Some(spawn_blocking(move || archive.compact(unix_ms())));
+                compaction = Some(spawn_blocking(move || archive.compact(archive.clock.earliest_ms())));
             }
         }
     }

@@ -1,5 +1,6 @@
 //! The API's listener: plain HTTP on loopback, HTTPS elsewhere. Has limits that axum's own server lacks.
 
+use crate::state::steady_clock::SteadyClock;
 use atoll_identity::{TlsKey, crypto_provider};
 use atoll_mesh_ca::MeshCa;
 use atoll_process::Drain;
@@ -13,6 +14,7 @@ use rustls::sign::CertifiedKey;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -33,7 +35,9 @@ pub(crate) struct ServerTls {
     names: Vec<ServerName<'static>>,
     /// The addresses of other control nodes.
     others: Mutex<BTreeSet<IpAddr>>,
-    current: Mutex<Option<(Arc<CertifiedKey>, u64)>>,
+    /// With the time in which it is used, ms since 1970.
+    current: Mutex<Option<(Arc<CertifiedKey>, Range<u64>)>>,
+    clock: SteadyClock,
 }
 
 impl ServerTls {
@@ -41,10 +45,10 @@ impl ServerTls {
     pub(crate) fn new(
         ca: Arc<MeshCa>,
         names: Vec<ServerName<'static>>,
-        now_ms: u64,
+        clock: SteadyClock,
     ) -> io::Result<Arc<Self>> {
-        let tls = Self { ca, names, others: Mutex::default(), current: Mutex::new(None) };
-        tls.issue(now_ms)?;
+        let tls = Self { ca, names, others: Mutex::default(), current: Mutex::new(None), clock };
+        tls.issue(tls.clock.now_ms())?;
         Ok(Arc::new(tls))
     }
 
@@ -53,8 +57,8 @@ impl ServerTls {
         let mut others = self.others.lock().unwrap_or_else(PoisonError::into_inner);
         if *others != addresses {
             *others = addresses;
-            if let Some((_, renew_ms)) = &mut *self.current.lock().unwrap_or_else(PoisonError::into_inner) {
-                *renew_ms = 0;
+            if let Some((_, used_ms)) = &mut *self.current.lock().unwrap_or_else(PoisonError::into_inner) {
+                *used_ms = 0..0;
             }
         }
     }
@@ -76,7 +80,8 @@ impl ServerTls {
         let certified = Arc::new(CertifiedKey::new(chain, key));
         let life_ms = u64::try_from(self.ca.lifetimes().server.as_millis()).unwrap_or(u64::MAX);
         let renew_ms = now_ms.saturating_add(life_ms / 2);
-        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Some((certified.clone(), renew_ms));
+        *self.current.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some((certified.clone(), now_ms..renew_ms));
         Ok(certified)
     }
 
@@ -93,11 +98,13 @@ impl ServerTls {
 
 impl ResolvesServerCert for ServerTls {
     fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let now_ms = atoll_process::clock::unix_ms();
+        let now_ms = self.clock.now_ms();
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner).clone();
         match current {
-            Some((certified, renew_ms))
-                if now_ms < renew_ms && certified.cert.get(1) == Some(self.ca.state().intermediate()) =>
+            // One from the future was issued by a clock that has been corrected since.
+            Some((certified, used_ms))
+                if used_ms.contains(&now_ms)
+                    && certified.cert.get(1) == Some(self.ca.state().intermediate()) =>
             {
                 Some(certified)
             }

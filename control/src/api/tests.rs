@@ -289,8 +289,7 @@ async fn outside_loopback_the_api_speaks_tls_under_the_mesh_root() {
     use std::sync::Arc;
     let platform = Platform::start().await;
     let names = vec![rustls::pki_types::ServerName::try_from("control.example").unwrap()];
-    let tls =
-        super::ServerTls::new(platform.parts.ca.clone(), names, atoll_process::clock::unix_ms()).unwrap();
+    let tls = super::ServerTls::new(platform.parts.ca.clone(), names, Default::default()).unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(super::serve(listener, Some(tls), platform.parts.router(), platform.drain.clone()));

@@ -36,7 +36,7 @@ pub(super) async fn run(
     certificates: Certificates,
     accounts: Accounts,
     config: Arc<Config>,
-    mut clock: SteadyClock,
+    clock: SteadyClock,
     drain: Drain,
 ) {
     let check = Duration::from_millis(config.timing.certificate_check_ms.max(100));
@@ -49,12 +49,12 @@ pub(super) async fn run(
             () = drain.draining() => return,
             _ = expiry_check.tick() => warn_of_expiry(&store, unix_ms()).await,
             _ = ticket_key_check.tick() => {
-                if let Err(error) = ticket_keys::rotate(&store, certificates.sealer(), unix_ms()).await {
+                if let Err(error) = ticket_keys::rotate(&store, certificates.sealer(), clock.now_ms()).await {
                     tracing::error!(%error, "the keys for TLS session tickets could not be replaced");
                 }
             }
             _ = certificate_check.tick() => {
-                if let Err(error) = renew_due(&store, &certificates).await {
+                if let Err(error) = renew_due(&store, &certificates, clock.now_ms()).await {
                     tracing::error!(%error, "public certificates could not be renewed");
                 }
                 if let Err(error) = public_name::apply(&store, &config, &certificates).await {
@@ -76,6 +76,7 @@ pub(super) async fn sweep_files(
     bundles: Bundles,
     git: Option<git::Repositories>,
     store: Store,
+    clock: SteadyClock,
     drain: Drain,
 ) {
     let mut check = tokio::time::interval(bundles.sweep_every());
@@ -85,9 +86,10 @@ pub(super) async fn sweep_files(
             _ = check.tick() => {}
         }
         let (bundles, git, store) = (bundles.clone(), git.clone(), store.clone());
+        let now = std::time::UNIX_EPOCH + Duration::from_millis(clock.earliest_ms());
         let swept = tokio::task::spawn_blocking(move || {
             git.map_or(Ok(()), |git| git.sweep(&store))?;
-            bundles.sweep(&store, std::time::SystemTime::now())
+            bundles.sweep(&store, now)
         });
         if let Ok(Err(error)) = swept.await {
             tracing::warn!(%error, "unused files could not be removed");

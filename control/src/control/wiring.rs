@@ -132,6 +132,7 @@ impl Wiring {
         tasks.spawn_vital("control observer", observer);
         let (sign_again, signing_requests) = mpsc::channel(1);
         let ca = CaUpkeep {
+            clock: self.steady_clock(),
             ca: api.leading_ca.clone(),
             gossip: handles.gossip.clone(),
             regions: api.context.regions.clone(),
@@ -168,7 +169,7 @@ impl Wiring {
         };
         tasks.spawn_vital("control reconciler", reconciler.run(drain.clone()));
         let jobs = Jobs {
-            clock: SteadyClock::new(handles.identity.clock().clone()),
+            clock: self.steady_clock(),
             store: store(),
             world: api.world.clone(),
             attached: attached(),
@@ -235,6 +236,10 @@ impl Wiring {
         }
     }
 
+    fn steady_clock(&self) -> SteadyClock {
+        SteadyClock::new(self.handles.identity.clock().clone())
+    }
+
     pub(super) fn spawn_upkeep(&self) {
         let Self { api, tasks, drain, .. } = self;
         let objects = upkeep::run(
@@ -242,15 +247,20 @@ impl Wiring {
             api.context.certificates.clone(),
             api.accounts.clone(),
             api.config.clone(),
-            SteadyClock::new(self.handles.identity.clock().clone()),
+            self.steady_clock(),
             drain.clone(),
         );
         tasks.spawn_vital("control upkeep", objects);
         let admin_token =
             api.admin_token.clone().watch(api.store.clone(), self.handles.name.to_string(), drain.clone());
         tasks.spawn_vital("admin token", admin_token);
-        let files =
-            upkeep::sweep_files(api.bundles.clone(), api.git.clone(), api.store.clone(), drain.clone());
+        let files = upkeep::sweep_files(
+            api.bundles.clone(),
+            api.git.clone(),
+            api.store.clone(),
+            self.steady_clock(),
+            drain.clone(),
+        );
         tasks.spawn_vital("control bundles", files);
     }
 
@@ -263,7 +273,7 @@ impl Wiring {
         );
         tasks.spawn_vital("history", api.history.clone().run(api.store.clone(), drain.clone()));
         let events = EventRecorder::new(api.store.clone(), api.world.clone(), &handles.metrics);
-        tasks.spawn_vital("events", events.run(handles.name.clone(), drain.clone()));
+        tasks.spawn_vital("events", events.run(handles.name.clone(), self.steady_clock(), drain.clone()));
         tasks.spawn_vital("alerts", alerts::run(api.sources(), Arc::clone(&api.alerting), drain.clone()));
     }
 

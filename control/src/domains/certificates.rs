@@ -269,11 +269,11 @@ mod tests {
         old.certificate.not_after_ms = unix_ms() - 1;
         let expired = old.clone();
         store.change(move |change| change.put(&expired)).await.unwrap();
-        assert_eq!(renew_due(&store, &certificates).await.unwrap(), 1);
+        assert_eq!(renew_due(&store, &certificates, unix_ms()).await.unwrap(), 1);
         let renewed = store.get::<Domain>("default/shop.localhost").unwrap();
         assert_ne!(renewed.certificate.fingerprint, fresh.certificate.fingerprint);
         assert_eq!(store.desired().len(), 1);
-        assert_eq!(renew_due(&store, &certificates).await.unwrap(), 0);
+        assert_eq!(renew_due(&store, &certificates, unix_ms()).await.unwrap(), 0);
         assert!(folder.path().join(PUBLIC_CA_FILE).exists());
     }
 }

@@ -4,6 +4,7 @@ use super::lock;
 use super::retention::{RetentionPolicy, by_hour};
 use super::segment::{self, AppHash, HOUR_MS, Segment, SegmentId, Slice};
 use crate::config::Config;
+use crate::state::steady_clock::SteadyClock;
 use atoll_process::Metrics;
 use atoll_process::files::{private_dir, write_atomic};
 use prometheus_client::metrics::counter::Counter;
@@ -34,6 +35,8 @@ pub(crate) struct Archive {
     bytes: Gauge,
     evictions: Counter,
     errors: Counter,
+    /// Segments expire by it: one step of the machine's clock could remove them all.
+    pub(super) clock: SteadyClock,
 }
 
 impl Archive {
@@ -51,7 +54,12 @@ impl Archive {
             ),
             errors: metrics
                 .counter("atoll_control_history_errors", "Failures to read, write or copy the history"),
+            clock: SteadyClock::default(),
         }
+    }
+
+    pub(crate) fn with_clock(self, clock: SteadyClock) -> Self {
+        Self { clock, ..self }
     }
 
     pub(super) fn note_error(&self, consequence: &str, error: &dyn std::fmt::Display) {

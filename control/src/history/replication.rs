@@ -44,7 +44,9 @@ async fn exchange(
     leader: &mut NodePlaneClient<Channel>,
     generation: u64,
 ) -> Result<u64, Status> {
-    let own = on_disk(archive, |archive| archive.sweep(unix_ms()).and_then(|()| archive.list())).await?;
+    let own =
+        on_disk(archive, |archive| archive.sweep(archive.clock.earliest_ms()).and_then(|()| archive.list()))
+            .await?;
     let inventory = HistoryInventory { segments: own.into_iter().map(u64::from).collect(), generation };
     let HistoryDifference { offered, wanted, generation } =
         leader.compare_history(inventory).await?.into_inner();

@@ -2,6 +2,7 @@
 
 use atoll_identity::Clock;
 use atoll_process::clock::unix_ms;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 /// Smaller steps are followed at once.
@@ -16,26 +17,32 @@ pub(crate) const fn is_of_wrong_clock(stored_ms: u64, now_ms: u64) -> bool {
     stored_ms.saturating_sub(now_ms) > CORRECTION_MIN_MS
 }
 
-/// Follows the mesh's clock, and bridges its steps with the monotonic one.
-#[derive(Debug)]
+/// Follows the mesh's clock, and bridges its steps with the monotonic one. Clones share it.
+#[derive(Debug, Clone)]
 pub(crate) struct SteadyClock {
     mesh: Clock,
     start: Instant,
-    correction_ms: i64,
-    filter: StepFilter,
+    /// With the mesh's correction at the last reading, ms.
+    filter: Arc<Mutex<(StepFilter, i64)>>,
+}
+
+impl Default for SteadyClock {
+    fn default() -> Self {
+        Self::new(Clock::default())
+    }
 }
 
 impl SteadyClock {
     pub(crate) fn new(mesh: Clock) -> Self {
         let filter = StepFilter { start_ms: mesh.now_ms(), step: None };
-        Self { correction_ms: mesh.correction_ms(), mesh, start: Instant::now(), filter }
+        Self { filter: Arc::new(Mutex::new((filter, mesh.correction_ms()))), mesh, start: Instant::now() }
     }
 
-    /// The time for schedules and timeouts, ms since 1970.
-    pub(crate) fn now_ms(&mut self) -> u64 {
-        let is_voted =
-            std::mem::replace(&mut self.correction_ms, self.mesh.correction_ms()) != self.correction_ms;
-        self.filter.read(
+    /// The time for schedules, timeouts and new certificates, ms since 1970.
+    pub(crate) fn now_ms(&self) -> u64 {
+        let (filter, correction_ms) = &mut *self.filter.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_voted = std::mem::replace(correction_ms, self.mesh.correction_ms()) != *correction_ms;
+        filter.read(
             u64::try_from(self.start.elapsed().as_millis()).unwrap_or(0),
             self.mesh.now_ms(),
             is_voted,
@@ -43,7 +50,7 @@ impl SteadyClock {
     }
 
     /// The time for deletions. The machine's clock may have set the expiry, so that must have reached it, too.
-    pub(crate) fn earliest_ms(&mut self) -> u64 {
+    pub(crate) fn earliest_ms(&self) -> u64 {
         self.now_ms().min(unix_ms())
     }
 }

@@ -4,11 +4,14 @@ use crate::apps::records;
 use crate::domains::certificates::{Certificates, EXPIRING_MS, is_due};
 use crate::state::store::objects::Domain;
 use crate::state::store::{Store, StoreError};
-use atoll_process::clock::unix_ms;
 
 /// Renews every certificate that is due; returns their number.
-pub(crate) async fn renew_due(store: &Store, certificates: &Certificates) -> Result<usize, StoreError> {
-    let (now_ms, acme) = (unix_ms(), certificates.has_acme());
+pub(crate) async fn renew_due(
+    store: &Store,
+    certificates: &Certificates,
+    now_ms: u64,
+) -> Result<usize, StoreError> {
+    let acme = certificates.has_acme();
     let due: Vec<Domain> = store.select(move |domain: &Domain| is_due(domain, acme, now_ms)).await;
     let count = due.len();
     for domain in due {

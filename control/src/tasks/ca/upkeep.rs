@@ -6,6 +6,7 @@ use super::{KeysError, LeadingCa, revocation, stale_signers};
 use crate::artifacts::git::Repositories;
 use crate::metrics::CaMetrics;
 use crate::state::attach::AskError;
+use crate::state::steady_clock::SteadyClock;
 use crate::state::store::objects::{Placement, Revocation, SealedCa, SigningMarker};
 use crate::tasks::publisher::SignAgain;
 use atoll_gossip::{Gossip, Owner};
@@ -50,6 +51,8 @@ pub(crate) struct CaUpkeep {
     pub api_tls: Option<SocketAddr>,
     pub git: Option<Repositories>,
     pub metrics: CaMetrics,
+    /// Revocations expire by it.
+    pub clock: SteadyClock,
 }
 
 impl CaUpkeep {
@@ -186,7 +189,10 @@ impl CaUpkeep {
         let lifetime = self.ca.keys.ca.lifetimes().workload;
         for revoked in self.ca.store.list::<Revocation>("") {
             let hosts_renewed = !revoked.denied && self.have_hosts_renewed(&revoked);
-            let Some(next) = revocation::next(&revoked, hosts_renewed, lifetime, unix_ms()) else { continue };
+            let Some(next) = revocation::next(&revoked, hosts_renewed, lifetime, self.clock.earliest_ms())
+            else {
+                continue;
+            };
             let (ca, regions) = (Arc::clone(&self.ca.keys.ca), self.regions.clone());
             self.ca
                 .store
