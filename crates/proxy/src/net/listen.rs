@@ -119,6 +119,18 @@ pub fn set_keepalive<S: AsFd>(socket: &S) {
     let _gone = SockRef::from(socket).set_tcp_keepalive(&KEEP_ALIVE);
 }
 
+/// Waits for a TLS client's first bytes. After a pause of this process, its queue is full of connections that their
+/// clients have given up, and new ones would wait for all of those handshakes.
+///
+/// # Errors
+/// When the client has closed the connection already.
+pub async fn await_client_hello(stream: &TcpStream) -> io::Result<()> {
+    match stream.ready(tokio::io::Interest::READABLE).await?.is_read_closed() {
+        true => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed before the handshake")),
+        false => Ok(()),
+    }
+}
+
 /// Prepares the socket of an HTTP/2 client.
 pub fn prepare_for_priorities<S: AsFd>(socket: &S) {
     let _gone = SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX_WITH_PRIORITIES);
@@ -355,6 +367,19 @@ mod tests {
         assert!(used().starts_with(b"reno"));
         set_congestion_control(&listener, "none-such");
         assert!(used().starts_with(b"reno"));
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_connection_gets_no_handshake() {
+        let listener = bind_alone("127.0.0.1:0".parse().unwrap()).unwrap();
+        let listener = tokio::net::TcpListener::from_std(listener).unwrap();
+        for is_abandoned in [true, false] {
+            let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            io::Write::write_all(&mut client, b"hello").unwrap();
+            let _open = (!is_abandoned).then_some(client);
+            let (stream, _) = listener.accept().await.unwrap();
+            assert_eq!(await_client_hello(&stream).await.is_err(), is_abandoned);
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@ use super::serve::{HttpVersion, serve_connection, serve_mux};
 use crate::http::exchange::{ConnectionInfo, Handler, TlsInfo};
 use crate::metrics::ProxyMetrics;
 use crate::net::framed_io::{spare_for_line, widen_writes};
+use crate::net::listen::await_client_hello;
 use crate::net::paced::PacedStream;
 use crate::net::poll_if_woken::seldom;
 use crate::net::read_ahead::ReadAhead;
@@ -102,14 +103,16 @@ impl MeshAcceptor {
     pub async fn accept(&self, stream: TcpStream, peer: SocketAddr) -> Result<MeshConnection, AcceptError> {
         let local = stream.local_addr().map_err(AcceptError::Tls)?;
         let began = Instant::now();
-        let stream = tokio::time::timeout(
-            HANDSHAKE_TIMEOUT,
+        let handshake = async {
+            await_client_hello(&stream).await?;
             self.tls
-                .accept_with(ReadAhead::new(PacedStream::new(stream, &self.wan)), |tls| widen_writes(tls)),
-        )
-        .await
-        .map_err(|_elapsed| AcceptError::Timeout)?
-        .map_err(AcceptError::Tls)?;
+                .accept_with(ReadAhead::new(PacedStream::new(stream, &self.wan)), |tls| widen_writes(tls))
+                .await
+        };
+        let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake)
+            .await
+            .map_err(|_elapsed| AcceptError::Timeout)?
+            .map_err(AcceptError::Tls)?;
         let (_, session) = stream.get_ref();
         let identity = Identity::peer_of(session.peer_certificates().unwrap_or_default())
             .map_err(AcceptError::Certificate)?;
