@@ -2,15 +2,15 @@
 //!
 //! The nodes have the real store, membership and schedule, and real signatures. `network` stands in for QUIC, and
 //! `node` for the driver and the disk. `faults` draws what goes wrong and checks invariants; `figures` measures, beside
-//! `stock_foca`. docs/internals/testing.md has the commands.
+//! `foca_node`. docs/internals/testing.md has the commands.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod faults;
 mod figures;
+mod foca_node;
 mod memory;
 mod network;
 mod node;
-mod stock_foca;
 
 use network::{Carrier, Network};
 use std::cell::Cell;

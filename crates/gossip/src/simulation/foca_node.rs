@@ -58,14 +58,14 @@ impl foca::BroadcastHandler<Id> for Updates {
     }
 }
 
-pub(super) struct StockFoca {
+pub(super) struct FocaNode {
     foca: Foca<Id, PostcardCodec, StdRng, Updates>,
     runtime: AccumulatingRuntime<Id>,
     timers: BTreeMap<Duration, Vec<Timer<Id>>>,
     new: Rc<RefCell<Vec<Seen>>>,
 }
 
-impl World<StockFoca> {
+impl World<FocaNode> {
     /// Nodes that know each other already.
     pub(super) fn of_foca(layout: Layout, seed: u64) -> Self {
         let count = layout.nodes as u16;
@@ -83,13 +83,13 @@ impl World<StockFoca> {
             while let Some((after, timer)) = joining.to_schedule() {
                 foca::Runtime::submit_after(&mut runtime, timer, after);
             }
-            StockFoca { foca, runtime, timers: BTreeMap::new(), new }
+            FocaNode { foca, runtime, timers: BTreeMap::new(), new }
         };
         Self::new((0..count).map(start).collect(), Network::new(layout, seed))
     }
 }
 
-impl Simulated for StockFoca {
+impl Simulated for FocaNode {
     type Message = Bytes;
 
     fn receive(&mut self, _step: &mut Step<Bytes>, _from: usize, packet: Bytes) {
