@@ -44,7 +44,6 @@ impl From<RecordIdentity> for BatchSigner {
 }
 
 impl BatchSigner {
-    #[cfg(any(test, feature = "fuzz"))]
     pub(crate) fn for_tests(key: RecordKey, certificate: Vec<u8>) -> Self {
         let fingerprint = sha256(&[&certificate]);
         Self { key, certificate: RecordCertificate { certificate, intermediates: Vec::new() }, fingerprint }

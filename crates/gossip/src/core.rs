@@ -331,7 +331,6 @@ impl Core {
     }
 
     /// The simulator runs one scope at a time.
-    #[cfg(test)]
     pub(crate) fn keep_only(&mut self, scope: Scope) {
         self.scopes = Mutex::new([scope].into());
     }

@@ -73,7 +73,7 @@ pub struct Subscription {
 
 impl Subscription {
     /// Returns what [`Self::next`] would, without waiting.
-    pub(crate) fn take(&mut self) -> Vec<Arc<Entry>> {
+    pub fn take(&mut self) -> Vec<Arc<Entry>> {
         let mut waiting = self.mailbox.waiting();
         if !waiting.first.is_empty() {
             drop(waiting);

@@ -27,13 +27,15 @@ mod lag;
 mod members;
 pub mod membership;
 mod persist;
+#[cfg(test)]
+mod planted;
 mod protocol;
 mod quarantine;
 mod records;
 mod scope;
 mod signers;
-#[cfg(test)]
-mod simulation;
+#[doc(hidden)]
+pub mod simulation;
 mod staging;
 mod stats;
 mod sync_status;

@@ -249,6 +249,10 @@ impl Membership {
             // While isolated, this node accused all peers. Its suspicions are void, but a verdict stands until that member
             // answers: otherwise the return of one member would bring the dead ones back.
             let verdicts = &self.verdicts;
+            #[cfg(test)]
+            if crate::planted::Planted::ContactVoidsVerdicts.is_on() {
+                self.detector.withdraw(verdicts, |seat| verdicts.accusers(&seat.member).count() >= 2);
+            }
             self.detector
                 .withdraw(verdicts, |seat| seat.down || verdicts.accusers(&seat.member).count() >= 2);
             self.detector.reset_backoff(now);
@@ -337,7 +341,7 @@ impl Membership {
 
     fn is_suspected(&self) -> bool {
         #[cfg(test)]
-        if crate::simulation::Planted::NoRefutation.is_on() {
+        if crate::planted::Planted::NoRefutation.is_on() {
             return false;
         }
         self.verdicts.accusers(&self.own).nth(1).is_some()

@@ -98,7 +98,6 @@ impl CertificateCheck for atoll_identity::Identity {
 }
 
 /// A signer as its certificate would describe it, with an empty key.
-#[cfg(any(test, feature = "fuzz"))]
 pub(crate) fn test_signer(node: &str, region: &str, roles: &atoll_model::Roles) -> RecordSigner {
     RecordSigner {
         node: node.parse().expect("a name"),

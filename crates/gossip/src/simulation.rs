@@ -1,40 +1,34 @@
 //! Runs the protocol on thousands of nodes in virtual time. All follows from a seed.
 //!
 //! The nodes have the real store, membership and schedule, and real signatures. `network` stands in for QUIC, and
-//! `node` for the driver and the disk. `faults` draws what goes wrong and checks invariants; `figures` measures, beside
-//! `foca_node`. docs/internals/testing.md has the commands.
+//! `node` for the driver and the disk. `faults` draws what goes wrong and checks the `invariants`; `figures` measures,
+//! beside `foca_node`. docs/internals/testing.md has the commands.
+//!
+//! Control's tests use [`SimulatedRegion`]. It is not behind a feature, because cargo would then build this crate and
+//! all that depend on it twice. No program calls it, so the linker leaves it out.
 #![allow(clippy::unwrap_used, reason = "tests")]
+#![cfg_attr(not(test), expect(dead_code, reason = "only this crate's tests use some parts"))]
 
+#[cfg(test)]
 mod faults;
+#[cfg(test)]
 mod figures;
+#[cfg(test)]
 mod foca_node;
+#[cfg(test)]
+mod invariants;
+pub(crate) mod keys;
+#[cfg(test)]
 mod memory;
 mod network;
 mod node;
+mod region;
+
+pub use region::SimulatedRegion;
 
 use network::{Carrier, Network};
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-/// A fault that can be switched on in the code under test, to show that the simulator finds it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Planted {
-    SealsUnchecked,
-    OneAccuserIsEnough,
-    NoRefutation,
-    OwnPastIgnored,
-}
-
-thread_local! {
-    static PLANTED: Cell<Option<Planted>> = const { Cell::new(None) };
-}
-
-impl Planted {
-    pub(crate) fn is_on(self) -> bool {
-        PLANTED.get() == Some(self)
-    }
-}
 
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
@@ -47,7 +41,10 @@ fn setting<T: std::str::FromStr>(name: &str, default: T) -> T {
 /// What a node's readers see. Nodes are named by their index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Seen {
-    Down(usize),
+    /// A member, with the generation that is declared dead.
+    Down(usize, u64),
+    /// A member, with the generation that counts as alive.
+    Up(usize, u64),
     Update(u64),
     /// An owner's log is at this epoch and version, and its live records have this hash.
     Log {

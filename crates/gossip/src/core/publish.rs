@@ -321,7 +321,7 @@ impl Core {
     /// counter continues after them, and all current records are published again.
     pub(super) fn hear_of_myself(&self, kept: &[VerifiedRecord]) {
         #[cfg(test)]
-        if crate::simulation::Planted::OwnPastIgnored.is_on() {
+        if crate::planted::Planted::OwnPastIgnored.is_on() {
             return;
         }
         let epoch = self.signer.epoch;

@@ -1,12 +1,13 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 use super::*;
-use crate::core::tests::{TestNode, core_for, desired, exchange};
+use crate::core::tests::{desired, exchange};
 use crate::core::{Core, DesiredChange};
 use crate::hub::Subscription;
 use crate::membership::Member;
 use crate::persist::tests::restarted;
 use crate::quarantine::{Applier, Quarantine};
 use crate::records::Limits;
+use crate::simulation::keys::{TestNode, core_for};
 use atoll_wire::Message;
 use atoll_wire::gossip::Trial;
 

@@ -31,7 +31,7 @@ impl foca::Identity for Member {
     }
 }
 
-fn foca_config(pace: &DetectorTiming) -> foca::Config {
+pub(crate) fn foca_config(pace: &DetectorTiming) -> foca::Config {
     let some = |frequency, members| {
         NonZeroUsize::new(members).map(|num_members| foca::PeriodicParams { frequency, num_members })
     };

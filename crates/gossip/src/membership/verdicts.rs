@@ -205,7 +205,7 @@ impl MemberTable {
         let accusers = || self.accusers(&seat.member);
         let own = accusers().find(|(accuser, _)| *accuser == judge.name).map(|(_, since)| since);
         #[cfg(test)]
-        if crate::simulation::Planted::OneAccuserIsEnough.is_on() && accusers().next().is_some() {
+        if crate::planted::Planted::OneAccuserIsEnough.is_on() && accusers().next().is_some() {
             return Some(Duration::ZERO);
         }
         // Accusers that are down themselves keep a member out, but take none out.

@@ -1,8 +1,9 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 use super::*;
-use crate::core::tests::{TestNode, core_for, desired};
+use crate::core::tests::desired;
 use crate::records::Limits;
 use crate::scope::Scope;
+use crate::simulation::keys::{TestNode, core_for};
 use atoll_model::{Kind, Role};
 use atoll_process::metrics::Metrics;
 use bytes::Bytes;

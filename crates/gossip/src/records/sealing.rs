@@ -39,7 +39,7 @@ impl SealField {
     /// Whether a log may end with this record.
     pub(super) fn fits(self, seal: impl FnOnce() -> Seal) -> bool {
         #[cfg(test)]
-        if crate::simulation::Planted::SealsUnchecked.is_on() {
+        if crate::planted::Planted::SealsUnchecked.is_on() {
             return true;
         }
         match self {

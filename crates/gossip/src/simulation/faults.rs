@@ -1,80 +1,29 @@
 //! Draws faults from a seed while records are written, and checks what must hold after each step and in the end.
 
+use super::invariants::{AFTERMATH, Invariants};
 use super::network::{Layout, Partition};
 use super::node::{Disk, Node, body_of};
-use super::{PLANTED, Planted, Seen, Simulated, World, ms, setting};
+use super::{Simulated, World, ms, setting};
 use crate::core::DesiredChange;
+use crate::planted::{PLANTED, Planted};
 use crate::records::LogId;
 use crate::scope::{Owner, Scope};
 use atoll_model::Kind;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hasher;
 use std::time::Duration;
 
 /// Faults are drawn, and disks written, this often.
 const TURN: Duration = ms(500);
-/// How long after the end of a fault a node may still be taken for dead, or take others for dead.
-const AFTERMATH: Duration = ms(20_000);
 /// The time after the last fault within which all must agree.
 const HEALING_MAX: Duration = ms(60_000);
 /// Writes and faults go to the first nodes only, so that they meet each other however many nodes there are.
 const STAGE: usize = 24;
 /// Node 0 is control, and nodes 0 and 1 are the seeds. The hostile ones follow.
 const HOSTILE: [usize; 2] = [2, 3];
-
-/// What must hold after each step.
-#[derive(Default)]
-struct Invariants {
-    /// The states that each owner's log has had at the owner.
-    states: HashSet<(Option<usize>, u64)>,
-    positions: HashMap<(usize, Option<usize>), (u64, u64)>,
-    /// Until when each node is in trouble, and each partition has effects.
-    troubled: BTreeMap<usize, Duration>,
-    partitions: Vec<(Duration, BTreeSet<usize>)>,
-    broken: Option<String>,
-    /// A hash over all that was seen.
-    trace: DefaultHasher,
-}
-
-impl Invariants {
-    fn check(&mut self, now: Duration, node: usize, seen: Seen) {
-        (now, node, seen).hash(&mut self.trace);
-        let broken = match seen {
-            Seen::Log { owner, position, hash } => {
-                if owner.unwrap_or(0) == node {
-                    self.states.insert((owner, hash));
-                }
-                if !self.states.contains(&(owner, hash)) {
-                    "a log is in a state that its owner never had"
-                } else if self.positions.insert((node, owner), position) > Some(position) {
-                    "a log went back"
-                } else {
-                    return;
-                }
-            }
-            Seen::Down(member) if !self.has_cause(now, node, member) => "a healthy member is taken for dead",
-            Seen::Down(_) | Seen::Update(_) => return,
-        };
-        self.broken.get_or_insert_with(|| format!("{broken}: at {now:?}, node {node} sees {seen:?}"));
-    }
-
-    fn has_cause(&self, now: Duration, node: usize, member: usize) -> bool {
-        let is_troubled = |one| self.troubled.get(&one).is_some_and(|until| now < *until);
-        let parts = |(until, cut_off): &(Duration, BTreeSet<usize>)| {
-            // Those on the small side may have no neighbor there.
-            now < *until && (cut_off.contains(&node) || cut_off.contains(&member))
-        };
-        is_troubled(node) || is_troubled(member) || self.partitions.iter().any(parts)
-    }
-
-    fn trouble(&mut self, node: usize, until: Duration) {
-        let known = self.troubled.entry(node).or_default();
-        *known = until.saturating_add(AFTERMATH).max(*known);
-    }
-}
 
 struct Run {
     world: World<Node>,
@@ -85,6 +34,8 @@ struct Run {
     disk_full_until: BTreeMap<usize, Duration>,
     restarts: BTreeMap<usize, Duration>,
     heals: Duration,
+    /// Until when each link is cut, from its first node to its second.
+    cut_links: BTreeMap<(usize, usize), Duration>,
     /// What each running process has last written, by node and key.
     written: BTreeMap<(usize, u64), u64>,
     updates: u64,
@@ -113,17 +64,16 @@ impl Run {
         let layout = if nodes <= 500 && rng.random() { Layout::region(nodes) } else { Layout::world(nodes) };
         let mut world = if nodes <= 100 { World::cold(layout, seed) } else { World::formed(layout, seed) };
         world.machines.iter_mut().for_each(|machine| machine.node.shows_logs = true);
-        let mut invariants = Invariants::default();
-        invariants.states.extend((0..nodes).map(|owner| (Some(owner), DefaultHasher::new().finish())));
         Self {
             world,
             layout,
             rng,
-            invariants,
+            invariants: Invariants::new(nodes),
             disks: BTreeMap::new(),
             disk_full_until: BTreeMap::new(),
             restarts: BTreeMap::new(),
             heals: Duration::ZERO,
+            cut_links: BTreeMap::new(),
             written: BTreeMap::new(),
             updates: 0,
             epoch: 1,
@@ -149,7 +99,7 @@ impl Run {
         // Two of them keep their victim refuting for ever, so that there is always something on its way.
         hostile.iter().skip(1).for_each(|node| self.world.node(*node).turn_hostile(vec![0]));
         let stalls = self.world.machines.iter().map(|machine| machine.ready);
-        let last_fault = self.restarts.values().copied().chain(stalls).fold(self.heals, Duration::max);
+        let last_fault = self.restarts.values().chain(self.cut_links.values()).copied().chain(stalls).fold(self.heals, Duration::max);
         loop {
             self.turn()?;
             match (self.world.now > last_fault + TURN).then(|| self.agreement()) {
@@ -164,6 +114,8 @@ impl Run {
         if now >= self.heals {
             self.world.network.partition = Partition::default();
         }
+        self.cut_links.retain(|_, until| now < *until);
+        self.world.network.cut_links = self.cut_links.keys().copied().collect();
         for (index, _) in self.restarts.extract_if(.., |_, at| *at <= now) {
             let node = self.world.node(index);
             *node = Node::start(
@@ -179,7 +131,7 @@ impl Run {
             node.write(0, self.updates);
             self.written.insert((index, 0), self.updates);
             self.world.set_running(index, true);
-            self.invariants.positions.retain(|(holder, _), _| *holder != index);
+            self.invariants.note_restart(index);
         }
         for (index, node) in self.world.running().take_while(|(index, _)| *index < STAGE) {
             if self.rng.random_bool(0.1) {
@@ -193,8 +145,10 @@ impl Run {
         self.invariants.broken.take().map_or(Ok(()), Err)
     }
 
+    /// Draws a node, which is control only if there is no other.
     fn pick(&mut self) -> Option<usize> {
-        let index = self.rng.random_range(1..self.layout.nodes.min(STAGE));
+        let nodes = self.layout.nodes.min(STAGE);
+        let index = self.rng.random_range(usize::from(nodes > 1)..nodes);
         self.world.machines[index].is_running.then_some(index)
     }
 
@@ -227,10 +181,12 @@ impl Run {
         let Some(index) = self.pick() else { return };
         let now = self.world.now;
         let until = now + ms(self.rng.random_range(100..12_000));
-        let what = match self.rng.random_range(0..8) {
+        // The model of desired state has no restarts of control.
+        let kinds = if index == 0 { 3 } else { 10 };
+        let what = match self.rng.random_range(0..kinds) {
             0 => {
                 self.world.machines[index].ready = until.max(self.world.machines[index].ready);
-                self.invariants.trouble(index, until);
+                self.invariants.note_trouble(index, until);
                 "stalls"
             }
             1 => {
@@ -245,7 +201,7 @@ impl Run {
                 let Layout { nodes, regions } = self.layout;
                 let every = if self.rng.random() { nodes } else { regions.max(3) };
                 let cut_off: BTreeSet<usize> = (index % every..nodes).step_by(every).collect();
-                self.invariants.partitions.push((until + AFTERMATH, cut_off.clone()));
+                self.invariants.note_partition(cut_off.clone(), until);
                 self.world.network.partition = Partition { cut_off, one_way: self.rng.random() };
                 self.heals = until;
                 &format!("is cut off with each {every}th, one-way: {}", self.world.network.partition.one_way)
@@ -259,6 +215,14 @@ impl Run {
                 self.kill(index, Duration::MAX);
                 "dies"
             }
+            8 | 9 => {
+                let nodes = self.layout.nodes.min(STAGE);
+                let (other, one_way) = ((index + self.rng.random_range(1..nodes)) % nodes, self.rng.random());
+                let (from, to) = if self.rng.random() { (index, other) } else { (other, index) };
+                self.cut_link((from, to), one_way, until);
+                self.invariants.note_cut_link([from, to], until);
+                &format!("loses the link from {from} to {to}, one-way: {one_way}")
+            }
             _ => {
                 self.kill(index, until);
                 "is killed"
@@ -267,9 +231,14 @@ impl Run {
         self.story.push(format!("{now:?} to {until:?}: node {index} {what}"));
     }
 
+    fn cut_link(&mut self, (from, to): (usize, usize), one_way: bool, until: Duration) {
+        self.cut_links.insert((from, to), until);
+        self.cut_links.extend((!one_way).then_some(((to, from), until)));
+    }
+
     fn kill(&mut self, index: usize, until: Duration) {
         self.world.set_running(index, false);
-        self.invariants.trouble(index, until);
+        self.invariants.note_kill(index, until);
         self.written.retain(|(owner, _), _| *owner != index);
         self.restarts.extend((until != Duration::MAX).then_some((index, until)));
     }
@@ -314,6 +283,25 @@ fn short_seeds_keep_the_invariants() {
 }
 
 #[test]
+fn platforms_of_one_to_five_nodes_keep_the_invariants() {
+    for (seed, nodes) in (100..115).zip((1..=5).cycle()) {
+        simulate(nodes, 30, seed).unwrap_or_else(|what| panic!("{what}"));
+    }
+}
+
+#[test]
+fn one_cut_link_alone_leads_to_no_verdict() {
+    for (seed, nodes) in (0..6).zip((3..=5).cycle()) {
+        let mut run = Run::new(nodes, seed);
+        (0..8).try_for_each(|_| run.turn()).unwrap();
+        // The invariants are not told of the cut, so they accept no verdict.
+        run.cut_link((0, nodes - 1), seed % 2 == 0, Duration::MAX);
+        (0..80).try_for_each(|_| run.turn()).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
+        assert_eq!(run.agreement(), Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
 fn the_return_of_one_member_does_not_revive_a_dead_one() {
     for (seed, nodes) in (0..12).zip([3, 4, 5].into_iter().cycle()) {
         let mut run = Run::new(nodes, seed);
@@ -339,16 +327,18 @@ fn a_seed_always_runs_the_same_way() {
 
 #[test]
 fn planted_faults_are_found() {
-    for (fault, finding) in [
-        (Planted::SealsUnchecked, "a state that its owner never had"),
-        (Planted::OneAccuserIsEnough, "a healthy member is taken for dead"),
-        (Planted::NoRefutation, "a healthy member is taken for dead"),
-        (Planted::OwnPastIgnored, "in the end"),
+    for (fault, (nodes, seconds), finding) in [
+        (Planted::SealsUnchecked, (16, 8), "a state that its owner never had"),
+        (Planted::OneAccuserIsEnough, (16, 8), "a healthy member is taken for dead"),
+        (Planted::NoRefutation, (16, 8), "a healthy member is taken for dead"),
+        (Planted::OwnPastIgnored, (16, 8), "in the end"),
+        (Planted::ContactVoidsVerdicts, (3, 30), "a dead member is alive again"),
     ] {
         PLANTED.set(Some(fault));
-        let seed = (0..40).find(|seed| simulate(16, 8, *seed).is_err_and(|what| what.contains(finding)));
+        let finds = |seed: &u64| simulate(nodes, seconds, *seed).is_err_and(|what| what.contains(finding));
+        let seed = (0..40).find(finds);
         PLANTED.set(None);
-        assert_eq!(seed.map(|seed| simulate(16, 8, seed).err()), Some(None), "{fault:?}");
+        assert_eq!(seed.map(|seed| simulate(nodes, seconds, seed).err()), Some(None), "{fault:?}");
     }
 }
 
@@ -357,7 +347,7 @@ fn planted_faults_are_found() {
 fn soak() {
     let (first, seconds) = (setting("ATOLL_SIM_SEED", 0), setting("ATOLL_SIM_SECONDS", 30));
     let mut failures = 0;
-    for nodes in setting("ATOLL_SIM_NODES", "5,30,500".to_owned()).split(',') {
+    for nodes in setting("ATOLL_SIM_NODES", "1,2,3,4,5,30,500".to_owned()).split(',') {
         let seeds = first..first + setting("ATOLL_SIM_SEEDS", 20);
         let failed = seeds.clone().filter_map(|seed| simulate(nodes.parse().unwrap(), seconds, seed).err());
         let failed = failed.inspect(|what| println!("{what}")).count();

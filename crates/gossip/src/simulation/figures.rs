@@ -5,6 +5,11 @@ use super::{Seen, Simulated, World, ms, setting};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+/// The deaths from which a row's percentiles are taken.
+const DEATHS: usize = 100;
+/// A node that has not noticed a death after this time counts as never hearing of it.
+const DETECTION_MAX: Duration = ms(30_000);
+
 /// How long it took until the last node knew, for each of some events.
 struct Times {
     sorted: Vec<Duration>,
@@ -66,10 +71,15 @@ impl<N: Simulated> World<N> {
 
     /// Kills the last nodes, one after the other.
     fn deaths(&mut self, deaths: usize, wait: Duration) -> Times {
+        Times::new(&self.detections(deaths, wait), self.machines.len() - deaths)
+    }
+
+    /// Kills the last nodes, and returns for each how many survivors noticed, and after what time the last one did.
+    fn detections(&mut self, deaths: usize, wait: Duration) -> Vec<(usize, Duration)> {
         let (began, pause, survivors) = (self.now, ms(730), self.machines.len() - deaths);
         let mut heard = vec![(BTreeSet::new(), Duration::ZERO); deaths];
         let mut watch = |now: Duration, node, seen| {
-            let Seen::Down(member) = seen else { return };
+            let Seen::Down(member, _) = seen else { return };
             let Some(number) = member.checked_sub(survivors).filter(|_| node < survivors) else { return };
             heard[number].0.insert(node);
             heard[number].1 = now.saturating_sub(began + pause * number as u32);
@@ -79,14 +89,14 @@ impl<N: Simulated> World<N> {
             self.run(pause, &mut watch);
         }
         self.run(wait, watch);
-        Times::new(&heard.iter().map(|(nodes, last)| (nodes.len(), *last)).collect::<Vec<_>>(), survivors)
+        heard.iter().map(|(nodes, last)| (nodes.len(), *last)).collect()
     }
 
     /// Counts how often a member is taken for dead by anybody. Verdicts within half a minute are one.
     fn false_deaths(&mut self, time: Duration) -> usize {
         let (mut last, mut count) = (BTreeMap::new(), 0);
         self.run(time, |now, _, seen| {
-            if let Seen::Down(member) = seen {
+            if let Seen::Down(member, _) = seen {
                 count += usize::from(last.insert(member, now).is_none_or(|before| now > before + ms(30_000)));
             }
         });
@@ -108,7 +118,7 @@ impl<N: Simulated> World<N> {
         let (mut evicted, mut named) = (BTreeSet::new(), None);
         for _ in 0..120 {
             self.run(ms(100), |_, node, seen| {
-                if let Seen::Down(member) = seen
+                if let Seen::Down(member, _) = seen
                     && node != hostile
                 {
                     evicted.insert(member);
@@ -122,19 +132,58 @@ impl<N: Simulated> World<N> {
     }
 }
 
-/// Prints the rows whose names contain `ATOLL_SIM_ROW`.
-fn print<N: Simulated>(new: fn(Layout, u64) -> World<N>, rates: &[(u32, usize)], node_hours: u32) {
-    let (seed, only) = (setting("ATOLL_SIM_SEED", 0), setting("ATOLL_SIM_ROW", String::new()));
-    let row = |name: &str, layout, loss, measure: &dyn Fn(World<N>) -> String| {
-        if name.contains(&only) {
-            println!("{name}: {}", measure(new(layout, seed).warm(loss)));
-        }
+/// Prints a row if its name contains one of the texts in `ATOLL_SIM_ROW`, which `|` separates.
+fn print_row(name: &str, measure: impl FnOnce() -> String) {
+    if setting("ATOLL_SIM_ROW", String::new()).split('|').any(|text| name.contains(text)) {
+        println!("{name}: {}", measure());
+    }
+}
+
+/// Prints the rows that compare failure detectors. A small platform is measured in many worlds, each with its own seed.
+fn print_membership<N: Simulated>(new: fn(Layout, u64) -> World<N>, nodes: usize) {
+    let worlds = |count: usize, loss: f64| {
+        let seeds = (setting("ATOLL_SIM_SEED", 0)..).take(count);
+        seeds.map(move |seed| (seed, new(Layout::world(nodes), seed).warm(loss)))
     };
-    let (region, world) = (Layout::region(500), Layout::world(500));
+    let row = |name: &str, measure: &dyn Fn() -> String| {
+        print_row(&format!("membership of {nodes} nodes, {name}"), measure);
+    };
+    for percent in [0, 10] {
+        row(&format!("death at {percent} % loss"), &|| {
+            let deaths = nodes.div_ceil(10);
+            let detections =
+                worlds(DEATHS.div_ceil(deaths), f64::from(percent) / 100.0).flat_map(|(seed, mut world)| {
+                    // Deaths must not keep step with the probes.
+                    world.run(ms(seed * 137 % 1000), |_, _, _| {});
+                    world.detections(deaths, DETECTION_MAX)
+                });
+            Times::new(&detections.collect::<Vec<_>>(), nodes - deaths).to_string()
+        });
+    }
+    row("false deaths at 10 % loss", &|| {
+        // No world runs for more than a fifth of an hour, so that one that has fallen apart hides few false deaths.
+        let node_hours: usize = setting("ATOLL_SIM_NODE_HOURS", 100);
+        let count = (5 * node_hours).div_ceil(nodes);
+        let time = ms((node_hours * 3_600_000 / (count * nodes)) as u64);
+        let deaths: usize = worlds(count, 0.1).map(|(_, mut world)| world.false_deaths(time)).sum();
+        format!("{deaths} in {node_hours} node-hours")
+    });
+    row("idle", &|| format!("{} B/s", worlds(1, 0.0).map(|(_, mut world)| world.idle(60)).sum::<usize>()));
+    if nodes >= 20 {
+        row("hostile member", &|| {
+            let results = worlds(1, 0.0).map(|(_, mut world)| world.slander());
+            results.map(|result| format!("(evicted of 10, named after) {result:?}")).collect()
+        });
+    }
+}
+
+fn print<N: Simulated>(new: fn(Layout, u64) -> World<N>, rates: &[(u32, usize)]) {
+    [3, 30, 500].into_iter().for_each(|nodes| print_membership(new, nodes));
+    let row = |name: &str, layout, loss, measure: &dyn Fn(World<N>) -> String| {
+        print_row(name, || measure(new(layout, setting("ATOLL_SIM_SEED", 0)).warm(loss)));
+    };
+    let region = Layout::region(500);
     row("change to a region of 500", region, 0.0, &|mut all| all.spread(200, 10).to_string());
-    row("hostile member", world, 0.0, &|mut all| format!("(evicted of 10, named after) {:?}", all.slander()));
-    row("idle", world, 0.0, &|mut all| format!("{} B/s", all.idle(60)));
-    row("death at 10 % loss", Layout::world(600), 0.1, &|mut all| all.deaths(100, ms(30_000)).to_string());
     row("as in the lab", Layout::region(100), 0.0, &|mut all| {
         format!("{} B/s; change {}; death {}", all.idle(30), all.spread(20, 2), all.deaths(10, ms(30_000)))
     });
@@ -150,22 +199,24 @@ fn print<N: Simulated>(new: fn(Layout, u64) -> World<N>, rates: &[(u32, usize)],
             format!("{times}; {} KiB/s a node", all.network.bytes / seconds / 500 / 1024)
         });
     }
-    let node_hours = setting("ATOLL_SIM_NODE_HOURS", node_hours);
-    row("false deaths at 10 % loss", world, 0.1, &|mut all| {
-        format!("{} in {node_hours} node-hours", all.false_deaths(ms(3_600_000) * node_hours / 500))
-    });
 }
 
 #[test]
 #[ignore = "it measures; minutes long"]
 fn of_atoll() {
-    print(World::formed, &[(500, 5), (5000, 2)], 3000);
+    print(World::formed, &[(500, 5), (5000, 2)]);
 }
 
 #[test]
 #[ignore = "it measures; minutes long"]
 fn of_stock_foca() {
-    print(World::of_foca, &[(20, 20), (50, 20), (500, 2)], 100);
+    print(World::of_stock_foca, &[(20, 20), (50, 20), (500, 2)]);
+}
+
+#[test]
+#[ignore = "it measures; minutes long"]
+fn of_tuned_foca() {
+    print(World::of_tuned_foca, &[(20, 20), (50, 20)]);
 }
 
 #[test]
@@ -182,7 +233,7 @@ fn five_hundred_nodes_hear_of_changes_and_deaths_in_time() {
 fn a_hostile_member_evicts_nobody_and_is_named() {
     let (evicted, named) = World::formed(Layout::world(30), 0).warm(0.0).slander();
     assert!(evicted == 0 && named.is_some_and(|after| after < ms(10_000)), "{evicted}, {named:?}");
-    assert_eq!(World::of_foca(Layout::world(30), 0).warm(0.0).slander(), (10, None));
+    assert_eq!(World::of_tuned_foca(Layout::world(30), 0).warm(0.0).slander(), (10, None));
 }
 
 #[test]

@@ -1,8 +1,10 @@
-//! foca as its documentation suggests, for comparison: `Config::new_lan`, updates as custom broadcasts, plain UDP.
+//! foca, for comparison: with updates as custom broadcasts, over plain UDP, and without signatures.
 
 use super::network::{Carrier, Layout, Network};
 use super::node::body_of;
 use super::{Seen, Simulated, Step, World};
+use crate::membership::DetectorTiming;
+use crate::membership::swim::foca_config;
 use bytes::Bytes;
 use foca::{AccumulatingRuntime, Config, Foca, Member, OwnedNotification, PostcardCodec, State, Timer};
 use rand::SeedableRng;
@@ -66,15 +68,25 @@ pub(super) struct FocaNode {
 }
 
 impl World<FocaNode> {
+    /// foca with its preset for a LAN.
+    pub(super) fn of_stock_foca(layout: Layout, seed: u64) -> Self {
+        Self::of_foca(&Config::new_lan((layout.nodes as u32).try_into().unwrap()), layout, seed)
+    }
+
+    /// foca with the settings of Atoll's first release.
+    pub(super) fn of_tuned_foca(layout: Layout, seed: u64) -> Self {
+        Self::of_foca(&foca_config(&DetectorTiming::default()), layout, seed)
+    }
+
     /// Nodes that know each other already.
-    pub(super) fn of_foca(layout: Layout, seed: u64) -> Self {
+    fn of_foca(config: &Config, layout: Layout, seed: u64) -> Self {
         let count = layout.nodes as u16;
         let start = |index: u16| {
             let new = Rc::default();
             let updates = Updates { known: HashSet::new(), new: Rc::clone(&new) };
-            let config = Config::new_lan(u32::from(count).try_into().unwrap());
             let rng = StdRng::seed_from_u64(seed ^ u64::from(index) << 32);
-            let mut foca = Foca::with_custom_broadcast(Id(index, 0), config, rng, PostcardCodec, updates);
+            let mut foca =
+                Foca::with_custom_broadcast(Id(index, 0), config.clone(), rng, PostcardCodec, updates);
             let mut joining = AccumulatingRuntime::new();
             foca.apply_many((0..count).map(|other| Member::alive(Id(other, 0))), false, &mut joining)
                 .unwrap();
@@ -108,7 +120,7 @@ impl Simulated for FocaNode {
         }
         while let Some(notification) = self.runtime.to_notify() {
             if let OwnedNotification::MemberDown(member) = notification {
-                step.seen.push(Seen::Down(member.0.into()));
+                step.seen.push(Seen::Down(member.0.into(), member.1.into()));
             }
         }
         step.seen.append(&mut self.new.borrow_mut());

@@ -61,6 +61,8 @@ pub(super) struct Network {
     /// The share of packets that are lost.
     pub(super) loss: f64,
     pub(super) partition: Partition,
+    /// The single links that drop all packets, each from its first node to its second.
+    pub(super) cut_links: BTreeSet<(usize, usize)>,
     /// Bytes that all nodes have sent, with all headers.
     pub(super) bytes: usize,
 }
@@ -98,6 +100,7 @@ impl Network {
             rng,
             loss: 0.0,
             partition: Partition::default(),
+            cut_links: BTreeSet::new(),
             bytes: 0,
         }
     }
@@ -110,8 +113,9 @@ impl Network {
     }
 
     fn is_blocked(&self, from: usize, to: usize) -> bool {
+        let is_cut = self.cut_links.contains(&(from, to));
         let [from, to] = [from, to].map(|node| self.partition.cut_off.contains(&node));
-        from != to && (from || !self.partition.one_way)
+        is_cut || from != to && (from || !self.partition.one_way)
     }
 
     fn delay(&mut self, from: usize, to: usize) -> Duration {

@@ -1,15 +1,16 @@
 //! A simulated node: the real core and protocol, with stand-ins for the driver, the transport and the disk.
 
+use super::keys::{TestNode, core_for};
 use super::network::{Carrier, Layout, Network};
 use super::{Seen, Simulated, Step, World, ms};
 use crate::batch::Verifier;
 use crate::conflicts::{MemberProcess, Process};
 use crate::core::exchanges::{ExchangePeer, ExchangeStart, ROUNDS_MAX, has_more, is_comparison};
-use crate::core::tests::{TestNode, core_for};
 use crate::core::{Core, PersistedState};
 use crate::gossip::GATHER;
 use crate::hub::Subscription;
 use crate::lag::Lag;
+use crate::members::Members;
 use crate::membership::{Change, DetectorTiming, Member, Membership, Peer};
 use crate::persist::LOST_SKIP;
 use crate::protocol::{Action, Datagram, Event, Protocol, ProtocolConfig, Target, Version, presence_kind};
@@ -134,6 +135,7 @@ impl World<Node> {
     }
 
     /// Nodes that know each other already. They share the memory for it.
+    #[cfg(test)]
     pub(super) fn formed(layout: Layout, seed: u64) -> Self {
         let mut world = Self::cold(layout, seed);
         let mut nodes: Vec<&mut Node> = world.machines.iter_mut().map(|machine| &mut machine.node).collect();
@@ -190,7 +192,7 @@ impl Node {
         let own = Member { name, address, generation, site, region, roles };
         let plan = ProtocolConfig {
             own,
-            seeds: [0, 1].map(address_of).into(),
+            seeds: (0..platform.peers.len().min(2)).map(address_of).collect(),
             interval: ms(200),
             pace: DetectorTiming::default(),
         };
@@ -222,6 +224,10 @@ impl Node {
 
     pub(super) fn membership(&self) -> &Membership {
         &self.protocol.parts[0].membership
+    }
+
+    pub(super) fn members(&self) -> Members {
+        self.protocol.members()
     }
 
     pub(super) fn now_ms(&self, now: Duration) -> u64 {
@@ -448,7 +454,10 @@ impl Simulated for Node {
                 Action::Exchange(target, opening) => self.open(step, target, Some(opening), 0),
                 // A hostile node believes its own accusations.
                 Action::Note(_, Change::Down(member)) if self.victims.is_empty() => {
-                    step.seen.push(Seen::Down(index_at(member.address)))
+                    step.seen.push(Seen::Down(index_at(member.address), member.generation))
+                }
+                Action::Note(_, Change::Up(member)) => {
+                    step.seen.push(Seen::Up(index_at(member.address), member.generation))
                 }
                 Action::Note(..) => {}
             }
