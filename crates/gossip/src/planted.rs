@@ -9,6 +9,7 @@ pub(crate) enum Planted {
     NoRefutation,
     OwnPastIgnored,
     ContactVoidsVerdicts,
+    VerdictsLapseAtOnce,
 }
 
 thread_local! {

@@ -80,6 +80,8 @@ pub(super) struct MemberTable {
     accusations: BTreeMap<NodeName, BTreeMap<NodeName, Accusation>>,
     /// When to judge whom.
     due: BTreeSet<(Duration, NodeName)>,
+    /// Until when each verdict stands that has only one accuser left.
+    holds: BTreeMap<NodeName, Duration>,
     /// Members whose next verdict is reported even if it stays the same. True for those that are new.
     unreported: BTreeMap<NodeName, bool>,
 }
@@ -168,10 +170,16 @@ impl MemberTable {
         while self.poll_timeout().is_some_and(|at| at <= judge.now) {
             let Some((_, name)) = self.due.pop_first() else { break };
             let unreported = self.unreported.remove(&name);
+            let hold = self.holds.remove(&name).unwrap_or(judge.now + judge.timeout * UNCONFIRMED);
             let Some(seat) = self.seats.get(&name) else { continue };
             let down_at = self.down_at(seat, judge);
-            let down = down_at.is_some_and(|at| at <= judge.now);
+            let mut down = down_at.is_some_and(|at| at <= judge.now);
             self.due.extend(down_at.filter(|_| !down).map(|at| (at, name.clone())));
+            if !down && unreported.is_none() && judge.now < hold && self.is_verdict_upheld(seat) {
+                down = true;
+                self.holds.insert(name.clone(), hold);
+                self.due.insert((hold, name.clone()));
+            }
             if name != *judge.name && (down != seat.down || unreported.is_some()) {
                 changes.push(if down { Change::Down } else { Change::Up }(seat.member.clone()));
             }
@@ -184,6 +192,16 @@ impl MemberTable {
                 self.seats.insert_mut(name, seat);
             }
         }
+    }
+
+    /// Whether a member is down, and a live one still accuses it. Accusations also end without an answer, as when their
+    /// accuser loses its disk. So such a verdict stands until a second watcher has had time to accuse the member.
+    fn is_verdict_upheld(&self, seat: &MemberState) -> bool {
+        #[cfg(test)]
+        if crate::planted::Planted::VerdictsLapseAtOnce.is_on() {
+            return false;
+        }
+        seat.down && self.accusers(&seat.member).any(|(accuser, _)| self.is_up(accuser))
     }
 
     fn count_from(&mut self, accuser: &MemberState, since: Duration) {

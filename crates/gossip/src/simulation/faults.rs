@@ -99,7 +99,13 @@ impl Run {
         // Two of them keep their victim refuting for ever, so that there is always something on its way.
         hostile.iter().skip(1).for_each(|node| self.world.node(*node).turn_hostile(vec![0]));
         let stalls = self.world.machines.iter().map(|machine| machine.ready);
-        let last_fault = self.restarts.values().chain(self.cut_links.values()).copied().chain(stalls).fold(self.heals, Duration::max);
+        let last_fault = self
+            .restarts
+            .values()
+            .chain(self.cut_links.values())
+            .copied()
+            .chain(stalls)
+            .fold(self.heals, Duration::max);
         loop {
             self.turn()?;
             match (self.world.now > last_fault + TURN).then(|| self.agreement()) {
@@ -333,6 +339,7 @@ fn planted_faults_are_found() {
         (Planted::NoRefutation, (16, 8), "a healthy member is taken for dead"),
         (Planted::OwnPastIgnored, (16, 8), "in the end"),
         (Planted::ContactVoidsVerdicts, (3, 30), "a dead member is alive again"),
+        (Planted::VerdictsLapseAtOnce, (4, 30), "a dead member is alive again"),
     ] {
         PLANTED.set(Some(fault));
         let finds = |seed: &u64| simulate(nodes, seconds, *seed).is_err_and(|what| what.contains(finding));
