@@ -25,10 +25,12 @@ pub(crate) struct ObservationHistory {
     /// The last process seen of each instance: its pid and restart count.
     runs: BTreeMap<InstanceId, (u32, u32)>,
     dead_since: BTreeMap<NodeName, u64>,
-    /// Hosts that were dead until a moment ago, with that time.
+    /// When each host that was dead has returned.
     returned: BTreeMap<NodeName, u64>,
-    /// How much longer a dead host waits, because others of its region have died at about the same time.
-    eviction_delays: BTreeMap<NodeName, u64>,
+    /// The dead hosts whose instances may be replaced, and since when.
+    evicted_since: BTreeMap<NodeName, u64>,
+    /// The last eviction in each region; `None` stands for hosts without a record.
+    last_evictions: BTreeMap<Option<RegionName>, u64>,
     /// The regions of dead hosts in which no host is alive.
     lost_regions: BTreeSet<RegionName>,
     exits: BTreeMap<InstanceId, Exits>,
@@ -60,7 +62,7 @@ impl ObservationHistory {
             }
             dead
         });
-        self.returned.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < RETURNING_MS);
+        self.returned.retain(|host, _| hosts.contains(host));
         self.returned.extend(changed.iter().map(|host| (host.clone(), now_ms)));
         for host in hosts {
             if !world.is_alive(host) && !self.dead_since.contains_key(host) {
@@ -69,38 +71,44 @@ impl ObservationHistory {
             }
         }
         changed.extend(self.restart_timers_of_healed_regions(now_ms, world));
-        if !changed.is_empty() {
-            self.space_evictions(world);
-        }
+        self.evicted_since.retain(|host, _| !changed.contains(host));
         changed
     }
 
-    /// Hosts that fail together have more likely lost a switch than their instances, and the others can't start all of
-    /// those at once.
-    fn space_evictions(&mut self, world: &World) {
-        let dead: BTreeSet<(u64, &NodeName)> =
-            self.dead_since.iter().map(|(host, since)| (*since, host)).collect();
-        let mut next_turns = BTreeMap::new();
-        let delay = |(since, host): (u64, &NodeName)| {
-            let next_turn = next_turns.entry(world.nodes.get(host).map(|node| &node.region)).or_insert(since);
-            let turn = since.max(*next_turn);
-            *next_turn = turn + EVICTION_INTERVAL_MS;
-            (host.clone(), turn - since)
+    /// Evicts the hosts that have been dead for `gone_ms`, one of a region at a time. Hosts that fail together have more
+    /// likely lost a switch than their instances, and the others can't start all of those at once.
+    pub(crate) fn evict_hosts(&mut self, now_ms: u64, world: &World, gone_ms: u64) {
+        let is_due = |(host, since): &(&NodeName, &u64)| {
+            now_ms.saturating_sub(**since) > gone_ms && !self.evicted_since.contains_key(*host)
         };
-        self.eviction_delays = dead.into_iter().map(delay).collect();
+        let due: BTreeSet<_> =
+            self.dead_since.iter().filter(is_due).map(|(host, since)| (since, host)).collect();
+        for (_, host) in due {
+            let region = world.nodes.get(host).map(|node| node.region.clone());
+            let last_ms = self.last_evictions.get(&region);
+            if last_ms.is_none_or(|last_ms| now_ms.saturating_sub(*last_ms) >= EVICTION_INTERVAL_MS) {
+                self.last_evictions.insert(region, now_ms);
+                self.evicted_since.insert(host.clone(), now_ms);
+            }
+        }
+    }
+
+    /// How long ago the host was evicted, in ms; `None` if it is alive or still waited for.
+    #[must_use]
+    pub(crate) fn evicted_for(&self, host: &NodeName, now_ms: u64) -> Option<u64> {
+        self.evicted_since.get(host).map(|since| now_ms.saturating_sub(*since))
     }
 
     /// Whether the host was dead until a moment ago.
     #[must_use]
-    pub(crate) fn is_returning(&self, host: &NodeName) -> bool {
-        self.returned.contains_key(host)
+    pub(crate) fn is_returning(&self, host: &NodeName, now_ms: u64) -> bool {
+        self.returned_for(host, now_ms).is_some_and(|ms| ms < RETURNING_MS)
     }
 
-    /// Whether the host has been dead for `gone_ms`, and it is its turn.
+    /// How long ago the host last returned, in ms; `None` if it was not seen dead.
     #[must_use]
-    pub(crate) fn is_evictable(&self, host: &NodeName, now_ms: u64, gone_ms: u64) -> bool {
-        let delay_ms = self.eviction_delays.get(host).copied().unwrap_or(0);
-        self.dead_for(host, now_ms).is_some_and(|ms| ms > gone_ms.saturating_add(delay_ms))
+    pub(crate) fn returned_for(&self, host: &NodeName, now_ms: u64) -> Option<u64> {
+        self.returned.get(host).map(|since| now_ms.saturating_sub(*since))
     }
 
     /// After a partition, a region's hosts return one by one. If their timers ran on, the first one would make the
@@ -180,7 +188,9 @@ impl ObservationHistory {
         self.started_ms = Some(now_ms);
         let steps = self.steps.values_mut().map(|(_, since)| since);
         let states = self.healthy_since.values_mut().chain(self.prepared_since.values_mut());
-        for since in states.chain(self.dead_since.values_mut()).chain(steps) {
+        let hosts = [&mut self.dead_since, &mut self.returned, &mut self.evicted_since];
+        let hosts = hosts.into_iter().flat_map(BTreeMap::values_mut).chain(self.last_evictions.values_mut());
+        for since in states.chain(hosts).chain(steps) {
             *since = since.saturating_add_signed(by_ms);
         }
     }

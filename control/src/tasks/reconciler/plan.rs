@@ -250,7 +250,8 @@ impl<'a> InRegion<'a> {
             } else if repair == Repair::Replace {
                 lost.push((placement, "its host is gone, and its replacement serves"));
             } else if placement.state == PlacementState::Drain {
-                match situation.drained(placed).filter(|_| !situation.is_fenced(service, placement)) {
+                match situation.drained(service, placed).filter(|_| !situation.is_fenced(service, placement))
+                {
                     Some(why) => here.over.push((placement, why)),
                     None => here.draining += 1,
                 }
@@ -270,10 +271,10 @@ impl<'a> InRegion<'a> {
                 here.old.push(placement);
             }
         }
-        let missing = (want as usize).saturating_sub(here.settled(situation));
-        here.over.extend(
-            lost.into_iter().filter(|(placement, _)| situation.has_lost_streams(placement)).skip(missing),
-        );
+        // Control can't tell which of the lost instances still serve, so all stay until none is needed.
+        if here.new.iter().filter(|placement| situation.can_replace(placement)).count() >= want as usize {
+            here.over.extend(lost.into_iter().filter(|(placement, _)| situation.has_lost_streams(placement)));
+        }
         here
     }
 
@@ -380,11 +381,21 @@ impl<'a> InRegion<'a> {
         candidates.sort_by_key(|placement| {
             (situation.memory.is_healthy(&placement.instance), std::cmp::Reverse(placement.placed_ms))
         });
+        let kept = candidates.split_off(excess);
+        let is_returning =
+            |placement: &&Placement| situation.memory.is_returning(&placement.host, situation.now_ms);
         // The last report of a host that has just returned may be from before its reboot.
-        if candidates.iter().skip(excess).any(|placement| situation.memory.is_returning(&placement.host)) {
+        if kept.iter().any(is_returning) {
             return;
         }
-        for placement in candidates.into_iter().take(excess) {
+        // An instance that control does not hear from may be the only one that serves.
+        let may_serve =
+            |placement: &&Placement| is_returning(placement) || !situation.world.is_alive(&placement.host);
+        if candidates.iter().any(may_serve) && !kept.iter().all(|placement| situation.can_replace(placement))
+        {
+            return;
+        }
+        for placement in candidates {
             actions.push(Action::Drain { placement: placement.clone(), why: "more than wanted" });
         }
     }
@@ -431,9 +442,9 @@ impl Situation<'_> {
     }
 
     /// Returns why a draining placement may be removed; `None` if it must stay.
-    fn drained(&self, placed: &PlacedInstance) -> Option<&'static str> {
+    fn drained(&self, service: &DesiredService, placed: &PlacedInstance) -> Option<&'static str> {
         let placement = &placed.placement;
-        let age = self.memory.watched_for(placement.state_ms, self.now_ms);
+        let age = self.drain_age(service, placement);
         match self.world.instances.get(&placement.instance).map(|seen| seen.state) {
             Some(InstanceState::Stopped) => Some("it has stopped"),
             // The host does not know the instance (any more), and has had time to report it.

@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+use super::plan::{Load, plan};
 use super::simulation::{Behaviour, Simulation, regions, revision};
 use super::verdict::Verdict;
 
@@ -281,6 +282,46 @@ fn hosts_that_fail_together_are_evicted_one_by_one() {
         assert!(on_d <= s.serving("fra") + 1, "{:#?}", s.log);
         on_d == 4 && s.placements.len() == 4
     });
+}
+
+#[test]
+fn the_return_of_an_evicted_host_does_not_hasten_the_next_eviction() {
+    let mut simulation = Simulation::new(&[("a", "fra"), ("b", "fra"), ("c", "fra")]);
+    simulation.target = Some((1, regions(&[("fra", 3)])));
+    simulation.until(10_000, |s| s.settled(1));
+    ["a", "b"].into_iter().for_each(|host| simulation.kill_host(host));
+    simulation.until(40_000, |s| s.placements.len() == 4);
+    simulation.world.nodes.get_mut("a").unwrap().alive = true;
+    let host = "b".parse().unwrap();
+    let took_ms = simulation.until(20_000, |s| s.memory.evicted_for(&host, s.now_ms).is_some());
+    assert_eq!(took_ms, 10_000);
+}
+
+#[test]
+fn an_old_revision_on_a_lost_host_stays_until_the_new_one_serves() {
+    let mut simulation = deployed(&[("fra", 1)]);
+    let lost_at = simulation.now_ms;
+    simulation.kill_host("fra1-host");
+    simulation.behaviour.insert(2, Behaviour::Pulls(50_000));
+    simulation.target = Some((2, regions(&[("fra", 1)])));
+    simulation.until(70_000, |s| s.placements.values().all(|p| p.revision == revision(2)));
+    assert!(simulation.now_ms - lost_at > 50_000, "{:#?}", simulation.log);
+}
+
+#[test]
+fn a_singleton_gets_time_to_stop_after_its_host_returns() {
+    let mut simulation = deployed(&[("fra", 1)]);
+    let (lost_at, old) = (simulation.now_ms, simulation.placements.keys().next().unwrap().clone());
+    simulation.stops_first = true;
+    simulation.kill_host("fra1-host");
+    simulation.target = Some((2, regions(&[("fra", 1)])));
+    simulation.until(200_000, |s| s.now_ms - lost_at > 120_000);
+    simulation.world.nodes.get_mut("fra1-host").unwrap().alive = true;
+    // The host hears of the drain only now, so the instance is still running.
+    simulation.memory.observe_hosts(simulation.now_ms, &simulation.world, simulation.world.nodes.keys());
+    let (wanted, none) = ([simulation.wanted()], std::collections::BTreeSet::new());
+    assert_eq!(plan(&wanted, &Load::of(&wanted), &simulation.situation(&none)), []);
+    simulation.until(20_000, |s| s.healthy("fra", 2) == 1 && !s.placements.contains_key(&old));
 }
 
 #[test]

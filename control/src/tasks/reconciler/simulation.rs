@@ -147,6 +147,7 @@ impl Simulation {
         self.run_hosts();
         let hosts = self.placements.values().map(|placement| &placement.host);
         self.memory.observe_hosts(self.now_ms, &self.world, hosts);
+        self.memory.evict_hosts(self.now_ms, &self.world, self.timing.host_gone_ms);
         for placement in self.placements.values() {
             self.memory.observe_instance(self.now_ms, &self.world, placement);
         }

@@ -93,6 +93,7 @@ impl View {
         now_ms: u64,
         changing: &BTreeSet<(OrgName, AppName)>,
     ) -> Vec<Action> {
+        self.memory.evict_hosts(now_ms, &self.world, timing.host_gone_ms);
         let mut names = std::mem::take(&mut self.desired.dirty);
         names.append(&mut self.restless);
         // A release command comes before new instances.

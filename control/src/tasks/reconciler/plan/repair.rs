@@ -2,7 +2,7 @@
 //!
 //! Such a host may only be cut off, and its instances may still run and serve.
 
-use super::{DesiredService, Situation};
+use super::{DesiredService, Situation, stops_first};
 use crate::state::store::objects::{Placement, PlacementState};
 
 /// The treatment of one placement.
@@ -20,8 +20,7 @@ impl Situation<'_> {
     /// `want` is the number of instances that the placement's region should have.
     pub(super) fn repair(&self, service: &DesiredService, placement: &Placement, want: u32) -> Repair {
         let is_removed = self.removed_nodes.contains(&placement.host);
-        let is_gone =
-            is_removed || self.memory.is_evictable(&placement.host, self.now_ms, self.timing.host_gone_ms);
+        let is_gone = is_removed || self.memory.evicted_for(&placement.host, self.now_ms).is_some();
         // Without another host to move to, the instance waits for its own to come back. One with data always does.
         let can_move =
             || placement.volumes.is_none() && (is_removed || self.hosts(&placement.region).next().is_some());
@@ -29,21 +28,48 @@ impl Situation<'_> {
             return Repair::None;
         }
         let is_current = service.target.as_ref().is_some_and(|target| target.is_run_by(placement));
-        let may_serve = want > 0 && !is_removed && is_current && placement.state == PlacementState::Run;
-        if may_serve { Repair::Replace } else { Repair::Remove }
+        let may_serve = want > 0 && !is_removed && placement.state == PlacementState::Run;
+        match may_serve {
+            true if is_current => Repair::Replace,
+            // The deploy replaces it, and drains it once a new instance serves.
+            true if !stops_first(service) => Repair::None,
+            _ => Repair::Remove,
+        }
     }
 
     /// Whether its host has been away for longer than connections to it are kept.
     pub(super) fn has_lost_streams(&self, placement: &Placement) -> bool {
-        self.memory.is_evictable(&placement.host, self.now_ms, self.timing.host_gone_ms.saturating_mul(2))
+        self.memory.evicted_for(&placement.host, self.now_ms).is_some_and(|ms| ms >= self.timing.host_gone_ms)
+    }
+
+    /// Whether it can take the place of an instance that may serve. The last report of a host that has just returned
+    /// may be from before its reboot.
+    pub(super) fn can_replace(&self, placement: &Placement) -> bool {
+        self.is_settled(placement) && !self.memory.is_returning(&placement.host, self.now_ms)
+    }
+
+    /// How long the host of a draining placement has had to report its end, in ms. For a singleton, only time with
+    /// contact counts, and none of the last `host_gone_ms`: gossip may not have noticed yet that the host is cut off.
+    pub(super) fn drain_age(&self, service: &DesiredService, placement: &Placement) -> u64 {
+        let age = self.memory.watched_for(placement.state_ms, self.now_ms);
+        if !is_singleton(service) {
+            return age;
+        }
+        let in_contact = self.memory.returned_for(&placement.host, self.now_ms).unwrap_or(age);
+        age.min(in_contact).saturating_sub(self.timing.host_gone_ms)
     }
 
     /// Whether it is a singleton that may still run. No other may start until its host returns or is removed.
     pub(in super::super) fn is_fenced(&self, service: &DesiredService, placement: &Placement) -> bool {
-        let is_singleton = service.target.as_ref().is_some_and(|target| {
-            // The lock of its volumes fences an instance that has any.
-            target.stops_first && !target.has_volumes && target.regions.values().sum::<u32>() == 1
-        });
-        is_singleton && !self.world.is_alive(&placement.host) && !self.removed_nodes.contains(&placement.host)
+        is_singleton(service)
+            && !self.world.is_alive(&placement.host)
+            && !self.removed_nodes.contains(&placement.host)
     }
+}
+
+fn is_singleton(service: &DesiredService) -> bool {
+    service.target.as_ref().is_some_and(|target| {
+        // The lock of its volumes fences an instance that has any.
+        target.stops_first && !target.has_volumes && target.regions.values().sum::<u32>() == 1
+    })
 }

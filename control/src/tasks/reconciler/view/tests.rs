@@ -263,6 +263,7 @@ fn all_over(
     let placed = desired.services.values().flat_map(|service| &service.placed);
     let hosts: Vec<NodeName> = placed.clone().map(|placed| placed.placement.host.clone()).collect();
     memory.observe_hosts(platform.now_ms, world, hosts.iter());
+    memory.evict_hosts(platform.now_ms, world, timing.host_gone_ms);
     placed.for_each(|placed| memory.observe_instance(platform.now_ms, world, &placed.placement));
     let situation = Situation {
         world,
