@@ -33,7 +33,7 @@ pub(crate) async fn run(gossip: Gossip, own: NodeName, sender: watch::Sender<Arc
     }
 }
 
-fn set_alive(world: &mut World, members: &Members, own: &NodeName) {
+pub(crate) fn set_alive(world: &mut World, members: &Members, own: &NodeName) {
     world.cut_off.clear();
     for (name, seen) in &mut world.nodes {
         seen.alive = name == own || members.find(name).is_some();
@@ -47,7 +47,7 @@ fn set_alive(world: &mut World, members: &Members, own: &NodeName) {
     }
 }
 
-fn apply(world: &mut World, entry: &Arc<Entry>) {
+pub(crate) fn apply(world: &mut World, entry: &Arc<Entry>) {
     let Owner::Node(owner) = &entry.owner else { return };
     match entry.kind {
         Kind::INSTANCE => apply_instance(&mut world.instances, owner, entry),

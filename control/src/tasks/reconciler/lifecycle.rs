@@ -4,8 +4,10 @@
 //! `ATOLL_LIFECYCLE_SEEDS=0..5000` runs other sequences than the usual ones.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod control;
 mod hosts;
 mod platform;
+mod repair;
 
 use crate::apps::release::{self, ReleaseCommand};
 use crate::apps::{self, Context, DeployRejection, RollbackTarget, drains, preview, records, secrets};
@@ -14,13 +16,15 @@ use crate::state::store::objects::{DrainMarker, DrainRequest, Placement, Secret,
 use atoll_model::{AppName, Kind};
 use atoll_testkit::lifecycle::{Manifest, Model, Web};
 use atoll_wire::record;
+use control::Control;
 use hosts::HOSTS;
 use platform::{Platform, compile};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
-const SEEDS: std::ops::Range<u64> = 0..40;
+const SEEDS: Range<u64> = 0..40;
 const STEPS: usize = 16;
 /// The ticks for which a deploy may leave the database away: the old program's end and the new one's start.
 const HANDOVER_TICKS: u32 = 4;
@@ -117,7 +121,7 @@ impl Trial {
     async fn start(context: &Context) -> Self {
         let first = Manifest { web: Web { version: 1, is_canary: false }, db: 1, route: 1 };
         let platform = Platform::new(context).await;
-        let backup = (platform.store.clone(), Model::new(first));
+        let backup = (platform.control.store.clone(), Model::new(first));
         let mut trial =
             Self { platform, model: Model::new(first), counter: 1, drained: BTreeSet::new(), backup };
         trial.submit(first, "").await;
@@ -158,6 +162,7 @@ impl Trial {
     async fn submit(&mut self, new: Manifest, crashes: &str) {
         let app = compile("shop", new, crashes);
         self.platform
+            .control
             .command(move |change, context, caller| apps::accept(change, context, caller, &app, None, None))
             .await
             .unwrap();
@@ -168,7 +173,12 @@ impl Trial {
         let (succeeds, had_data) = (crashes.is_empty() && self.can_run(new), self.has_data());
         self.platform.outage = (0, 0);
         self.submit(new, crashes).await;
-        assert_eq!(self.platform.wait("shop").await, succeeds, "{:?}", self.platform.deploy("shop").cause);
+        assert_eq!(
+            self.platform.wait("shop").await,
+            succeeds,
+            "{:?}",
+            self.platform.control.deploy("shop").cause
+        );
         if succeeds {
             self.model.deployed(new);
             self.check_pause(had_data);
@@ -177,7 +187,7 @@ impl Trial {
     }
 
     async fn roll_back(&mut self, service: Option<&'static str>, expected: Option<Model>) {
-        let accepted = self.platform.command(move |change, context, caller| {
+        let accepted = self.platform.control.command(move |change, context, caller| {
             let service = service.map(|name| name.parse().unwrap());
             let plan = apps::plan_rollback(
                 change,
@@ -193,7 +203,12 @@ impl Trial {
         assert_eq!(accepted.is_ok(), expected.is_some(), "{accepted:?}");
         let Some(expected) = expected else { return };
         let succeeds = self.can_run(expected.now);
-        assert_eq!(self.platform.wait("shop").await, succeeds, "{:?}", self.platform.deploy("shop").cause);
+        assert_eq!(
+            self.platform.wait("shop").await,
+            succeeds,
+            "{:?}",
+            self.platform.control.deploy("shop").cause
+        );
         self.model.canary = None;
         if succeeds {
             self.model = expected;
@@ -215,13 +230,14 @@ impl Trial {
             Interruption::Cancel => {
                 let cancelled = self
                     .platform
+                    .control
                     .command(|change, context, caller| apps::accept_cancel(change, context, caller, &shop()));
                 if cancelled.await.is_err() {
                     self.model.deployed(new);
                 }
             }
             Interruption::RestartOfControl => {
-                self.platform.restart_control();
+                self.platform.control.restart();
                 assert!(self.platform.wait("shop").await);
                 self.model.deployed(new);
             }
@@ -229,7 +245,7 @@ impl Trial {
     }
 
     async fn order(&mut self, order: ReleaseCommand) -> bool {
-        let followed = self.platform.command(move |change, context, caller| {
+        let followed = self.platform.control.command(move |change, context, caller| {
             Ok(release::follow(change, context, Some(caller), &"default/shop/web".parse().unwrap(), order)
                 .is_ok())
         });
@@ -241,7 +257,7 @@ impl Trial {
     async fn preview(&mut self) {
         let mut app = compile("shop-pr", self.edited(Some(false), false, true), "");
         app.services.retain(|name, _| name.as_str() == "web");
-        let accepted = self.platform.command(move |change, context, caller| {
+        let accepted = self.platform.control.command(move |change, context, caller| {
             let app = preview::adapt(change, context, &caller.org, app);
             apps::accept(change, context, caller, &app, None, None)
         });
@@ -255,7 +271,7 @@ impl Trial {
             return;
         }
         self.drained.extend((!ends).then_some(host));
-        let changed = self.platform.command(move |change, context, _| {
+        let changed = self.platform.control.command(move |change, context, _| {
             let (what, fra) = (DrainMarker::Node(host.parse().unwrap()), "fra".parse().unwrap());
             match ends {
                 true => assert!(drains::end(change, &what, &fra)),
@@ -272,7 +288,7 @@ impl Trial {
 
     async fn give_up_data(&mut self) {
         let id = self.platform.data.take().unwrap().1;
-        let removed = self.platform.command(move |change, _, _| {
+        let removed = self.platform.control.command(move |change, _, _| {
             let users =
                 apps::volumes::users(change.list::<Placement>("default/shop/db/"), &id.parse().unwrap());
             users.iter().for_each(|user| records::displace(change, user));
@@ -303,7 +319,7 @@ impl Trial {
             Event::Rollback => self.roll_back(None, self.model.rolled_back()).await,
             Event::RollbackWeb => self.roll_back(Some("web"), self.model.web_rolled_back()).await,
             Event::Scale(count) => {
-                let scaled = self.platform.command(move |change, context, caller| {
+                let scaled = self.platform.control.command(move |change, context, caller| {
                     let regions = [("fra".parse().unwrap(), Some(count))].into();
                     apps::accept_scale(change, context, caller, &shop(), &"web".parse().unwrap(), &regions)
                 });
@@ -312,7 +328,7 @@ impl Trial {
                 self.model.scale = count as usize;
             }
             Event::SetSecret => {
-                let set = self.platform.command(|change, context, caller| {
+                let set = self.platform.control.command(|change, context, caller| {
                     let values = [("key".parse().unwrap(), context.now_ms.to_string().into_bytes())].into();
                     Ok(secrets::set(change, context, caller, None, &values, true).unwrap())
                 });
@@ -331,7 +347,8 @@ impl Trial {
             // A drain that comes back with the backup could leave no host.
             Event::Backup if self.drained.is_empty() => {
                 self.platform.settle().await;
-                self.backup = (Store::volatile(Some(&self.platform.store)).unwrap(), self.model.clone());
+                self.backup =
+                    (Store::volatile(Some(&self.platform.control.store)).unwrap(), self.model.clone());
             }
             Event::Restore => {
                 let had_data = self.has_data();
@@ -358,7 +375,8 @@ impl Trial {
 
     /// Compares what serves with the model. When a command returns, instances that get no requests may still run.
     fn check_serving(&self, is_settled: bool) {
-        let (Platform { store, hosts, cache, .. }, model) = (&self.platform, &self.model);
+        let (Platform { control: Control { store, .. }, hosts, cache, .. }, model) =
+            (&self.platform, &self.model);
         let clusters: BTreeMap<String, record::Cluster> =
             hosts::records(store, Kind::CLUSTER).into_iter().collect();
         let shares = &clusters["default/shop/web"].shares;
@@ -411,14 +429,18 @@ impl Drop for Story {
     }
 }
 
-#[tokio::test]
-async fn control_agrees_with_the_model_after_every_step() {
-    let seeds = std::env::var("ATOLL_LIFECYCLE_SEEDS").map_or(SEEDS, |range| {
+/// The seeds that an environment variable names.
+fn seeds(variable: &str, default: Range<u64>) -> Range<u64> {
+    std::env::var(variable).map_or(default, |range| {
         let (from, to) = range.split_once("..").expect("a range such as 0..5000");
         from.parse().unwrap()..to.parse().unwrap()
-    });
+    })
+}
+
+#[tokio::test]
+async fn control_agrees_with_the_model_after_every_step() {
     let real = crate::testing::Platform::start().await;
-    for seed in seeds {
+    for seed in seeds("ATOLL_LIFECYCLE_SEEDS", SEEDS) {
         let (mut random, mut story) = (StdRng::seed_from_u64(seed), Story(seed, Vec::new()));
         let mut trial = Trial::start(&real.parts.context).await;
         for _ in 0..STEPS {

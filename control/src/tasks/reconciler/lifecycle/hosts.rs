@@ -25,6 +25,7 @@ pub(super) struct Instance {
     pub secret: u64,
     seen_ms: u64,
     started_ms: Option<u64>,
+    start_ms: u64,
     drained_ms: Option<u64>,
 }
 
@@ -34,6 +35,8 @@ pub(super) struct Host {
     /// The writes in each set of volumes.
     pub disk: BTreeMap<String, u64>,
     pub instances: BTreeMap<String, Instance>,
+    /// How much longer than usual its programs take to start.
+    pub start_delay_ms: u64,
 }
 
 impl Instance {
@@ -49,7 +52,8 @@ impl Instance {
         &self.spec().volume_set
     }
 
-    fn has_lock(&self) -> bool {
+    /// Whether its program runs, which then has the lock of its volumes.
+    pub(super) fn is_running(&self) -> bool {
         self.started_ms.is_some() && self.facts.state() != State::Stopped
     }
 
@@ -75,7 +79,7 @@ impl Instance {
                 return;
             }
         }
-        let at_ms = *self.started_ms.get_or_insert(now_ms) + START_MS;
+        let at_ms = *self.started_ms.get_or_insert(now_ms) + self.start_ms;
         if now_ms >= at_ms && self.spec().env.contains_key("CRASHES") {
             self.facts.set_state(State::Exited);
             self.facts.restarts = 3;
@@ -105,10 +109,9 @@ impl Hosts {
         let placements = records::<record::Placement>(store, Kind::PLACEMENT);
         let mut world = World::default();
         for (name, host) in &mut self.0 {
-            let own = || placements.iter().map(|(_, placement)| placement).filter(|one| one.host == *name);
+            let own = placements.iter().map(|(_, placement)| placement).filter(|one| one.host == *name);
             if !host.is_down {
-                host.instances.retain(|id, _| own().any(|placement| placement.instance == *id));
-                own().for_each(|placement| host.follow(placement, store, now_ms));
+                host.step(own, store, now_ms);
             }
             let (name, mut seen) = node(name, "fra", Role::Host);
             seen.alive = !host.is_down;
@@ -132,6 +135,25 @@ impl Hosts {
 }
 
 impl Host {
+    /// Follows the host's own placements.
+    pub(super) fn step<'a>(
+        &mut self,
+        placements: impl Iterator<Item = &'a record::Placement> + Clone,
+        store: &Store,
+        now_ms: u64,
+    ) {
+        self.instances.retain(|id, _| placements.clone().any(|placement| placement.instance == *id));
+        placements.for_each(|placement| self.follow(placement, store, now_ms));
+    }
+
+    /// Ends all programs, as a loss of power does. The next step starts them again.
+    pub(super) fn turn_off(&mut self) {
+        for instance in self.instances.values_mut() {
+            instance.started_ms = None;
+            instance.facts = record::Instance { restarts: instance.facts.restarts + 1, ..Default::default() };
+        }
+    }
+
     fn follow(&mut self, placement: &record::Placement, store: &Store, now_ms: u64) {
         let mut instance = self.instances.remove(&placement.instance).unwrap_or_else(|| Instance {
             placement: placement.clone(),
@@ -139,11 +161,12 @@ impl Host {
             secret: store.get::<Secret>("default/key").unwrap().version,
             seen_ms: now_ms,
             started_ms: None,
+            start_ms: START_MS + self.start_delay_ms,
             drained_ms: None,
         });
         instance.placement.clone_from(placement);
         let is_locked =
-            self.instances.values().any(|other| other.volumes() == instance.volumes() && other.has_lock());
+            self.instances.values().any(|other| other.volumes() == instance.volumes() && other.is_running());
         instance.step(&mut self.disk, is_locked, now_ms);
         self.instances.insert(placement.instance.clone(), instance);
     }

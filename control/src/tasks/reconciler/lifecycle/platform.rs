@@ -1,18 +1,15 @@
-//! Control's store, commands and reconciler, with simulated hosts, in virtual time.
+//! Control with simulated hosts and clients, in virtual time. Records reach all of them at once.
 
+use super::control::{Control, compile_text};
 use super::hosts::{Cache, HOSTS, Hosts, records};
-use crate::apps::{self, Caller, Context, DeployRejection};
+use crate::apps::Context;
 use crate::config::Timing;
-use crate::state::store::objects::{App, Deploy, DeployState, Node};
-use crate::state::store::{Change, Store, StoreError};
-use crate::tasks::reconciler::run::{Step, apply, running_step};
-use crate::tasks::reconciler::view::View;
+use crate::state::store::objects::DeployState;
+use crate::state::store::{Store, StoreError};
 use crate::tasks::restore::{ObservedState, adopt};
-use atoll_manifest::parse;
 use atoll_model::app::CompiledApp;
-use atoll_model::{Bundle, Kind, OrgName, RegionName, Role, Roles};
+use atoll_model::{Kind, RegionName};
 use atoll_testkit::lifecycle::Manifest;
-use std::path::Path;
 use std::sync::Arc;
 
 const TICK_MS: u64 = 250;
@@ -36,16 +33,12 @@ pub(super) fn compile(app: &str, manifest: Manifest, crashes: &str) -> CompiledA
         env("web"),
         env("db"),
     );
-    let mut app = parse(&text, "atoll.toml", Path::new("/app")).unwrap().compile();
-    for spec in app.services.values_mut() {
-        (spec.bundle, spec.working_dir) = (Some(Bundle { digest: "a".repeat(64), size: 1 }), String::new());
-    }
-    app
+    compile_text(&text)
 }
 
 #[derive(Debug)]
 pub(super) struct Platform {
-    pub store: Store,
+    pub control: Control,
     pub hosts: Hosts,
     pub cache: Cache,
     /// The writes that the database has acknowledged, and the host and volumes that took the last one.
@@ -53,9 +46,6 @@ pub(super) struct Platform {
     pub data: Option<(&'static str, String)>,
     /// The longest time without a database since it was reset, in ticks, and the time up to now.
     pub outage: (u32, u32),
-    view: View,
-    context: Context,
-    timing: Timing,
 }
 
 impl Platform {
@@ -67,83 +57,24 @@ impl Platform {
             host_gone_ms: 1_000,
             ..Timing::default()
         };
-        let platform = Self {
-            store: Store::volatile(None).unwrap(),
+        let hosts = HOSTS.map(|name| name.parse().unwrap());
+        Self {
+            control: Control::new(context, "fra", &hosts, timing).await,
             hosts: Hosts::new(),
             cache: Cache::default(),
             acknowledged: 0,
             data: None,
             outage: (0, 0),
-            view: View::default(),
-            context: Context { now_ms: atoll_process::clock::unix_ms(), ..context.clone() },
-            timing,
-        };
-        let joined = platform.command(|change, context, caller| {
-            for name in HOSTS {
-                change.put(&Node {
-                    org: OrgName::default_org(),
-                    name: name.parse().unwrap(),
-                    site: "fra1".parse().unwrap(),
-                    region: "fra".parse().unwrap(),
-                    roles: Roles::NONE.with(Role::Host),
-                    epoch: 1,
-                    joined_ms: 0,
-                    removed: false,
-                })?;
-            }
-            for name in ["key", "preview.key"] {
-                let values = [(name.parse().unwrap(), b"first".to_vec())].into();
-                apps::secrets::set(change, context, caller, None, &values, true).unwrap();
-            }
-            Ok(())
-        });
-        joined.await.unwrap();
-        platform
-    }
-
-    /// Makes a change as the API does.
-    pub(super) async fn command<T: Send + 'static>(
-        &self,
-        run: impl FnOnce(&mut Change<'_>, &Context, &Caller) -> Result<T, DeployRejection> + Send + 'static,
-    ) -> Result<T, DeployRejection> {
-        let (context, caller) = (self.context.clone(), Caller::platform(OrgName::default_org(), "test"));
-        Ok(self.store.change(move |change| run(change, &context, &caller)).await?.0)
-    }
-
-    /// The app's running or last deploy.
-    pub(super) fn deploy(&self, app: &str) -> Deploy {
-        let app = self.store.get_raw::<App>(&format!("default/{app}")).unwrap();
-        self.store.get_raw(&format!("default/{}", app.deploy)).unwrap()
+        }
     }
 
     /// Lets hosts, clients and control act once. Returns whether control has anything to do.
     pub(super) async fn tick(&mut self) -> bool {
-        self.context.now_ms += TICK_MS;
-        let now_ms = self.context.now_ms;
-        let world = self.hosts.step(&self.store, now_ms);
+        self.control.context.now_ms += TICK_MS;
+        let world = self.hosts.step(&self.control.store, self.control.context.now_ms);
         self.write();
-        self.cache.fill(&self.store, &self.hosts);
-        self.view.update_without_sweep(now_ms, &self.store, Arc::new(world));
-        let (desired, situation) = (&self.view.desired, self.view.situation(&self.timing, now_ms));
-        let step = |deploy: &Deploy| match deploy.state {
-            // Edges apply records at once here.
-            DeployState::Serving => Some(Step::Finish(deploy.org.clone(), deploy.id.clone())),
-            _ => running_step(deploy, desired, &situation),
-        };
-        let (steps, changing): (Vec<Step>, _) = desired
-            .deploys
-            .values()
-            .filter_map(|deploy| Some((step(deploy)?, (deploy.org.clone(), deploy.app.clone()))))
-            .unzip();
-        let actions = self.view.plan(&self.timing, now_ms, &changing);
-        if steps.is_empty() && actions.is_empty() {
-            return self.view.desired.is_busy();
-        }
-        let context = self.context.clone();
-        self.store.change(move |change| apply(change, &context, steps, actions)).await.unwrap();
-        // Ids and placements are ordered by their time.
-        self.context.now_ms += 1;
-        true
+        self.cache.fill(&self.control.store, &self.hosts);
+        self.control.reconcile(Arc::new(world)).await.is_some() || self.control.view.desired.is_busy()
     }
 
     /// Writes to the database, which must have all that it has acknowledged.
@@ -164,12 +95,12 @@ impl Platform {
     /// Runs until the app's deploy has ended. Returns whether the command that waits for it succeeds.
     pub(super) async fn wait(&mut self, app: &str) -> bool {
         for _ in 0..TICKS_MAX {
-            match self.deploy(app).state {
+            match self.control.deploy(app).state {
                 state if state.is_final() => return state == DeployState::Done,
                 _ => self.tick().await,
             };
         }
-        panic!("the deploy does not end: {:#?}", self.deploy(app));
+        panic!("the deploy does not end: {:#?}", self.control.deploy(app));
     }
 
     pub(super) async fn settle(&mut self) {
@@ -180,27 +111,22 @@ impl Platform {
                 return;
             }
         }
-        panic!("control does not come to rest: {:#?}", self.view.desired.services);
-    }
-
-    /// Control forgets all that is not in the store.
-    pub(super) fn restart_control(&mut self) {
-        self.view = View::default();
+        panic!("control does not come to rest: {:#?}", self.control.view.desired.services);
     }
 
     pub(super) async fn restore_control(&mut self, backup: &Store) {
         let fra: RegionName = "fra".parse().unwrap();
         let placements =
-            records(&self.store, Kind::PLACEMENT).into_iter().map(|(_, body)| (fra.clone(), body));
+            records(&self.control.store, Kind::PLACEMENT).into_iter().map(|(_, body)| (fra.clone(), body));
         let remains = ObservedState {
             placements: placements.collect(),
             regions: [fra].into(),
             ..ObservedState::default()
         };
-        self.store = Store::volatile(Some(backup)).unwrap();
-        let context = self.context.clone();
-        let adopted = self.store.change(move |change| adopt(change, &context, remains));
+        self.control.store = Store::volatile(Some(backup)).unwrap();
+        let context = self.control.context.clone();
+        let adopted = self.control.store.change(move |change| adopt(change, &context, remains));
         let _: ((), u64) = adopted.await.map_err(|error: StoreError| error.to_string()).unwrap();
-        self.restart_control();
+        self.control.restart();
     }
 }
