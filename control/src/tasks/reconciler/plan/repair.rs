@@ -3,6 +3,7 @@
 //! Such a host may only be cut off, and its instances may still run and serve.
 
 use super::{DesiredService, Situation, stops_first};
+use crate::apps::singletons;
 use crate::state::store::objects::{Placement, PlacementState};
 
 /// The treatment of one placement.
@@ -69,7 +70,6 @@ impl Situation<'_> {
 
 fn is_singleton(service: &DesiredService) -> bool {
     service.target.as_ref().is_some_and(|target| {
-        // The lock of its volumes fences an instance that has any.
-        target.stops_first && !target.has_volumes && target.regions.values().sum::<u32>() == 1
+        singletons::is_singleton(target.stops_first, target.has_volumes, target.regions.values().sum())
     })
 }
