@@ -57,7 +57,8 @@ impl Invariants {
             }
             Seen::Up(member, generation) => {
                 // A later generation is no revival: the member did run again, and the news of that is late.
-                (self.verdicts.remove(&(node, member)) == Some(generation)).then_some("a dead member is alive again")
+                (self.verdicts.remove(&(node, member)) == Some(generation))
+                    .then_some("a dead member is alive again")
             }
             Seen::Update(_) => None,
         }
