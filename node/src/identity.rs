@@ -29,6 +29,9 @@ use tonic::Code;
 use tonic::transport::Channel;
 use tracing::{error, info, warn};
 
+/// The records that the node knows, in its data folder.
+pub(crate) const GOSSIP_FOLDER: &str = "gossip";
+
 /// A node's keys and certificates for the mesh.
 pub(crate) struct Membership {
     /// The TLS identity. Its certificate is replaced in place.
@@ -226,11 +229,20 @@ pub(crate) async fn join(config: &NodeConfig, wants_settings: bool) -> anyhow::R
     let record = RecordIdentity::new(record_key, record_chain)?;
     let material = material(reply, &key)?;
     check_is_ours(config, &material)?;
+    discard_records(&config.data_dir.join(GOSSIP_FOLDER))?;
     save_record(dir, &record)?;
     save_material(dir, &material)?;
     take_over_keys(&config.data_dir, &files)?;
     info!(node = %config.name, id = %material.check()?.id, "joined the mesh");
     Ok(Membership { identity: Identity::new(material)?, record })
+}
+
+/// Removes what an earlier membership has left: its placements would start instances that were replaced long ago.
+fn discard_records(folder: &Path) -> anyhow::Result<()> {
+    match std::fs::remove_dir_all(folder) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("cannot remove {}", folder.display())),
+    }
 }
 
 /// A connection to control that needs no valid certificate of this node.

@@ -272,7 +272,7 @@ async fn start_gossip(
     drain: &Drain,
 ) -> anyhow::Result<Gossip> {
     let listen = ports.prefer("gossip", config.gossip.listen, Transport::Udp);
-    let dir = config.data_dir.join("gossip");
+    let dir = config.data_dir.join(identity::GOSSIP_FOLDER);
     let mut gossip = atoll_gossip::Config::new(config.name.clone(), scopes(config), listen, dir, record);
     gossip.advertise = config.gossip.advertise;
     gossip.defers_connect = true;

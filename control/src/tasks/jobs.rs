@@ -252,10 +252,12 @@ pub(crate) struct Jobs {
 impl Jobs {
     /// Whether it is a scheduled job that a lost host may still run. The next one would overlap with it.
     fn is_fenced(&self, job: &Job, world: &World) -> bool {
-        let lost = job.place.as_ref().filter(|place| job.due_ms.is_some() && !world.is_alive(&place.host));
-        let node = lost
-            .and_then(|place| self.store.get::<Node>(&format!("{}/{}", OrgName::default_org(), place.host)));
-        node.is_some_and(|node| !node.removed)
+        job.due_ms.is_some()
+            && self.host_of(job).is_some_and(|node| !node.removed && !world.is_alive(&node.name))
+    }
+
+    fn host_of(&self, job: &Job) -> Option<Node> {
+        self.store.get::<Node>(&format!("{}/{}", OrgName::default_org(), job.place.as_ref()?.host))
     }
 
     /// Runs until the drain starts.
@@ -283,8 +285,10 @@ impl Jobs {
                 if ending.of.contains(&job.id) {
                     continue;
                 }
+                // A removed host forgets its jobs. If it joined again and found them, it would run them a second time.
+                let is_host_removed = self.host_of(job).is_some_and(|node| node.removed);
                 if let Some(end) = &job.end {
-                    if now_ms.saturating_sub(end.at_ms) > LINGER_MS {
+                    if is_host_removed || now_ms.saturating_sub(end.at_ms) > LINGER_MS {
                         steps.push(Step::Leave(job.clone()));
                     }
                     continue;
@@ -297,7 +301,12 @@ impl Jobs {
                 };
                 let action = match job.build.as_deref().filter(|_| job.place.is_none()) {
                     Some(build) => next_for_build((job, build), &world, &mut building, (since_ms, now_ms)),
-                    None => next(job, &world, since_ms, now_ms, rand::random()),
+                    None => match next(job, &world, since_ms, now_ms, rand::random()) {
+                        JobAction::Wait if is_host_removed => JobAction::GiveUp(
+                            "its host was removed; it may have done some of its work".to_owned(),
+                        ),
+                        action => action,
+                    },
                 };
                 match action {
                     JobAction::Wait => {}

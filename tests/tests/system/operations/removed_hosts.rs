@@ -39,7 +39,7 @@ fn a_removed_host_runs_no_singleton() {
     let mut first = ExtraHost::join(&platform, "first");
     platform.deploy(&platform.manifest("mail", &APP.replace("LEDGER", ledger.to_str().unwrap())));
     let instance = healthy_on(&platform, "first");
-    let _second = ExtraHost::join(&platform, "second");
+    let second = ExtraHost::join(&platform, "second");
 
     first.power_off(&pids(&instance));
     for command in [["status", "mail"].as_slice(), &["doctor"]] {
@@ -56,8 +56,18 @@ fn a_removed_host_runs_no_singleton() {
     });
     assert_eq!(starts(), 2);
 
+    let job = format!("echo job >>{}; exec sleep 3600", ledger.display());
+    let _started =
+        platform.atoll().run(&["run", "mail/worker", "--detach", "--", "sh", "-c", &job]).expect_code(0);
+    wait_until("the job runs", SOON, || starts() == 3);
     operator(&["nodes", "remove", "second", "--yes"]);
     wait_until("a host that is removed while it runs stops its instance", SOON, || {
         !processes::is_alive(pids(&replacement)[0])
     });
+    wait_until("its job has failed", SOON, || platform.api("/v1/jobs")[0]["state"] == "failed");
+
+    let _second = second.rejoin(&platform, "second");
+    wait_until("the singleton is started once more", SOON, || starts() >= 4);
+    assert_ne!(healthy_on(&platform, "second")["id"], replacement["id"]);
+    assert_eq!(fs::read_to_string(&ledger).unwrap(), "started\nstarted\njob\nstarted\n");
 }

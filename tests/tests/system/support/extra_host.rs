@@ -52,6 +52,13 @@ impl ExtraHost {
         self.child = spawn(platform, &self.log);
     }
 
+    /// Joins again after a removal, by the manual's steps.
+    pub(crate) fn rejoin(mut self, platform: &Platform, name: &str) -> Self {
+        self.power_off(&[]);
+        fs::remove_dir_all(self.log.with_file_name("data/identity")).unwrap();
+        Self::join(platform, name)
+    }
+
     /// The node's log since its last start.
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap()
@@ -71,7 +78,9 @@ impl Drop for ExtraHost {
             eprintln!("--- {}\n{}", self.log.display(), fs::read_to_string(&self.log).unwrap_or_default());
         }
         // Gently, so that its instances end with it.
-        processes::signal(self.child.id(), Signal::TERM);
+        if matches!(self.child.try_wait(), Ok(None)) {
+            processes::signal(self.child.id(), Signal::TERM);
+        }
         let _reaped = self.child.wait();
     }
 }
