@@ -134,7 +134,13 @@ pub(super) async fn jobs(args: JobsArgs, global: &Global) -> Outcome {
             let api = api_to_change(global)?;
             let path = format!("/v1/jobs/{}", encode(&whole_id(&api, &id).await?));
             let stopped = api.change(Method::DELETE, &path, None).await?;
-            out::note("stopped; its program gets SIGTERM, and SIGKILL if it goes on");
+            out::note(match decode::<JobView>(&stopped).host_lost {
+                false => "stopped; its program gets SIGTERM, and SIGKILL if it goes on",
+                true => {
+                    "warning: control has lost contact with the job's host, so its program may run until the host is back; \
+                     later jobs don't wait for it any more"
+                }
+            });
             if global.output == Format::Json {
                 out::json(&stopped);
             }

@@ -28,6 +28,9 @@ pub struct JobView {
     pub signal: Option<i32>,
     /// Why it has no exit status.
     pub why: String,
+    /// Whether control has neither its result nor contact with its host. Its program may then run, whatever the state.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub host_lost: bool,
     /// What it has made, if it is a build that is done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<atoll_model::build::BuildResult>,

@@ -1642,6 +1642,8 @@ export type JobView = {
   /** The time of its schedule, ms since 1970. */
   due_ms?: number | null;
   ended_ms?: number | null;
+  /** Whether control has neither its result nor contact with its host. Its program may then run, whatever the state. */
+  host_lost?: boolean;
   id: string;
   /** The region where it runs; null until a host has taken it. */
   region?: string | null;

@@ -46,6 +46,7 @@ fn view(job: &Job, revision: Option<&Revision>) -> JobView {
         status: end.map(|end| end.status).filter(|status| *status >= 0),
         signal: end.map(|end| end.signal).filter(|signal| *signal != 0),
         why: end.map(|end| end.why.clone()).unwrap_or_default(),
+        host_lost: false,
         result: job.result().cloned(),
     }
 }
@@ -55,7 +56,9 @@ fn revision(api: &Api, job: &Job) -> Option<Revision> {
 }
 
 fn shown(api: &Api, job: &Job) -> JobView {
-    view(job, revision(api, job).as_ref())
+    let view = view(job, revision(api, job).as_ref());
+    let is_away = job.place.as_ref().is_some_and(|place| !api.world().is_alive(&place.host));
+    JobView { host_lost: is_away && view.status.is_none() && view.signal.is_none(), ..view }
 }
 
 /// Finds a job of the organization by its id.
