@@ -63,7 +63,7 @@ impl Situation<'_> {
     /// Whether it is a singleton that may still run. No other may start until its host returns or is removed.
     pub(in super::super) fn is_fenced(&self, service: &DesiredService, placement: &Placement) -> bool {
         is_singleton(service)
-            && !self.world.is_alive(&placement.host)
+            && !self.world.hears_from(&placement.host)
             && !self.removed_nodes.contains(&placement.host)
     }
 }
