@@ -3,6 +3,7 @@
 use crate::metrics::ProxyMetrics;
 use crate::net::handshake_throttle::HandshakeThrottle;
 use crate::net::overload::{Overload, OverloadAction};
+use crate::net::paced::TcpInfo;
 use crate::net::shedding::IdleShedder;
 use crate::net::workers::spawn_task;
 use atoll_process::{Drain, Sockets};
@@ -18,6 +19,9 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, error, warn};
 
 const BACKLOG: i32 = 1024;
+/// The kernel's states of a connection that its peer has reset, or closed.
+const TCP_CLOSE: u8 = 7;
+const TCP_CLOSE_WAIT: u8 = 8;
 /// Most connections that are accepted in one round of the scheduler.
 const ACCEPT_BATCH: u32 = 32;
 /// A connection that has waited longer for its first turn is closed: its handshake would only delay newer ones.
@@ -119,15 +123,18 @@ pub fn set_keepalive<S: AsFd>(socket: &S) {
     let _gone = SockRef::from(socket).set_tcp_keepalive(&KEEP_ALIVE);
 }
 
-/// Waits for a TLS client's first bytes. After a pause of this process, its queue is full of connections that their
-/// clients have given up, and new ones would wait for all of those handshakes.
+/// Checks that a TLS client still waits for its handshake. After a pause of this process, its queue is full of
+/// connections that their clients have given up, and new ones would wait for all of those handshakes.
 ///
 /// # Errors
 /// When the client has closed the connection already.
-pub async fn await_client_hello(stream: &TcpStream) -> io::Result<()> {
-    match stream.ready(tokio::io::Interest::READABLE).await?.is_read_closed() {
-        true => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed before the handshake")),
-        false => Ok(()),
+pub fn check_established(stream: &TcpStream) -> io::Result<()> {
+    // Tokio learns of a close only in its next round, so this asks the kernel. The state is the first byte.
+    match nix::sys::socket::getsockopt(stream, TcpInfo).map(|[first, ..]| first.to_ne_bytes()[0]) {
+        Ok(TCP_CLOSE | TCP_CLOSE_WAIT) => {
+            Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed before the handshake"))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -371,15 +378,13 @@ mod tests {
 
     #[tokio::test]
     async fn an_abandoned_connection_gets_no_handshake() {
-        let listener = bind_alone("127.0.0.1:0".parse().unwrap()).unwrap();
-        let listener = tokio::net::TcpListener::from_std(listener).unwrap();
-        for is_abandoned in [true, false] {
-            let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-            io::Write::write_all(&mut client, b"hello").unwrap();
-            let _open = (!is_abandoned).then_some(client);
-            let (stream, _) = listener.accept().await.unwrap();
-            assert_eq!(await_client_hello(&stream).await.is_err(), is_abandoned);
-        }
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (mut stream, _) = listener.accept().await.unwrap();
+        assert!(check_established(&stream).is_ok());
+        client.shutdown(std::net::Shutdown::Write).unwrap();
+        assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
+        assert!(check_established(&stream).is_err());
     }
 
     #[test]

@@ -6,7 +6,7 @@ use super::serve::{HttpVersion, serve_connection, serve_mux};
 use crate::http::exchange::{ConnectionInfo, Handler, TlsInfo};
 use crate::metrics::ProxyMetrics;
 use crate::net::framed_io::{spare_for_line, widen_writes};
-use crate::net::listen::await_client_hello;
+use crate::net::listen::check_established;
 use crate::net::paced::PacedStream;
 use crate::net::poll_if_woken::seldom;
 use crate::net::read_ahead::ReadAhead;
@@ -104,7 +104,7 @@ impl MeshAcceptor {
         let local = stream.local_addr().map_err(AcceptError::Tls)?;
         let began = Instant::now();
         let handshake = async {
-            await_client_hello(&stream).await?;
+            check_established(&stream)?;
             self.tls
                 .accept_with(ReadAhead::new(PacedStream::new(stream, &self.wan)), |tls| widen_writes(tls))
                 .await
