@@ -132,15 +132,16 @@ fn services_have_names_that_only_their_organization_knows() {
     assert_eq!(run(&["curl", "-fsS", &format!("{address}:8000/page")]), "hello");
 
     // A service that fails its check and serves is called like any other.
-    let in_api =
-        |command: &str| drop(atoll.run(&["exec", "shop/api", "--", "sh", "-c", command]).expect_code(0));
-    in_api("touch sick");
+    let api = instance(&platform, "shop", "api")["id"].as_str().unwrap().to_owned();
+    let touch =
+        |file| drop(atoll.run(&["exec", "shop/api", "--instance", &api, "--", "touch", file]).expect_code(0));
+    touch("sick");
     wait_until("the check fails", SOON, || instance(&platform, "shop", "api")["state"] == "unhealthy");
     assert_eq!(run(&["curl", "-fsS", "api:8000/page"]), "hello");
 
     // Without a listener in their programs, the sidecars of both services still accept connections.
     run(&["redis-cli", "-h", "cache", "config", "set", "port", "0"]);
-    in_api("touch deaf");
+    touch("deaf");
     for (service, port) in [("api", 8000), ("cache", 6379)] {
         wait_until("wait-for-it would wait", SOON, || probe(&atoll, "shop", "tcp", service, port) == REFUSED);
     }
