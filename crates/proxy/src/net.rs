@@ -18,6 +18,7 @@ pub mod read_ahead;
 pub mod sever;
 pub mod shedding;
 pub mod silence;
+mod socket_options;
 pub(crate) mod stall_timer;
 pub mod tcp_options;
 pub mod udp_options;

@@ -3,8 +3,8 @@
 use crate::metrics::ProxyMetrics;
 use crate::net::handshake_throttle::HandshakeThrottle;
 use crate::net::overload::{Overload, OverloadAction};
-use crate::net::paced::TcpInfo;
 use crate::net::shedding::IdleShedder;
+use crate::net::socket_options::TcpInfo;
 use crate::net::workers::spawn_task;
 use atoll_process::{Drain, Sockets};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};

@@ -1,9 +1,9 @@
 //! A TCP stream whose pacing rate a [`QueueLimiter`] caps, if it uses BBR on a high-latency link.
 
 use super::queue_limiter::{IN_FLIGHT_BYTES_MIN, QueueLimiter, TcpSample};
+use super::socket_options::{BbrBandwidth, MaxPacingRate, TcpInfo};
 use super::wan::WanOptions;
 use nix::sys::socket::{getsockopt, setsockopt};
-use nix::{getsockopt_impl, libc, setsockopt_impl, sockopt_impl};
 use prometheus_client::metrics::gauge::Gauge;
 use socket2::SockRef;
 use std::io::{self, IoSlice};
@@ -20,12 +20,6 @@ use tracing::debug;
 
 /// On a shorter link, scheduling delays are as long as the queueing delays that the limiter looks for.
 const RTT_MIN: Duration = Duration::from_millis(30);
-
-// nix panics if the kernel returns fewer bytes than the type has, so these are the words that every version has: the
-// start of `struct tcp_info`, and that of `struct tcp_bbr_info`.
-sockopt_impl!(TcpInfo, GetOnly, libc::IPPROTO_TCP, libc::TCP_INFO, [u32; 18]);
-sockopt_impl!(BbrBandwidth, GetOnly, libc::IPPROTO_TCP, libc::TCP_CC_INFO, [u32; 2]);
-sockopt_impl!(MaxPacingRate, SetOnly, libc::SOL_SOCKET, libc::SO_MAX_PACING_RATE, u32);
 
 /// The transport of a mesh connection.
 #[derive(Debug)]
