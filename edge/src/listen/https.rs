@@ -9,7 +9,7 @@ use crate::tls::host_settings::{ClientAuth, VerifiedClient};
 use atoll_model::Listener;
 use atoll_proxy::http::exchange::{ConnectionInfo, TlsInfo};
 use atoll_proxy::http::server::{HttpVersion, serve_connection};
-use atoll_proxy::net::listen::{check_established, prepare_for_priorities};
+use atoll_proxy::net::listen::prepare_for_priorities;
 use atoll_proxy::net::read_ahead::ReadAhead;
 use atoll_proxy::widen_writes;
 use rustls::ServerConfig;
@@ -129,7 +129,6 @@ struct Handshake {
 
 async fn handshake(stream: TcpStream, worker: &Worker) -> Result<Handshake, HandshakeError> {
     let shared = &worker.shared;
-    check_established(&stream)?;
     let start = LazyConfigAcceptor::new(Acceptor::default(), ReadAhead::new(stream)).await?;
     let name = start.client_hello().server_name().map(str::to_ascii_lowercase);
     if is_validation(&start.client_hello()) {
