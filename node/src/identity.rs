@@ -12,7 +12,7 @@ use atoll_identity::{
 };
 use atoll_mesh_ca::MeshCa;
 use atoll_mesh_ca::client::JoinKeys;
-use atoll_mesh_ca::token::JoinToken;
+use atoll_mesh_ca::token::{AddressedToken, JoinToken};
 use atoll_model::{Role, Roles};
 use atoll_process::clock::unix_ms;
 use atoll_process::text;
@@ -177,7 +177,8 @@ pub(crate) fn joins_as_control(config: &NodeConfig) -> anyhow::Result<bool> {
     Ok(joins)
 }
 
-fn read_token(config: &NodeConfig) -> anyhow::Result<(String, JoinToken)> {
+/// Reads the token as `atoll tokens create` prints it, or with control's addresses, as `atoll nodes add` does.
+fn read_token(config: &NodeConfig) -> anyhow::Result<JoinToken> {
     let Some(token_file) = &config.join.token_file else {
         bail!(
             "{} has no identity yet and `join.token_file` is not set: create a token with `atoll tokens create \
@@ -188,22 +189,20 @@ fn read_token(config: &NodeConfig) -> anyhow::Result<(String, JoinToken)> {
     };
     let text = text::read_file(token_file, TOKEN_BYTES_MAX)
         .with_context(|| format!("cannot read the join token {}", token_file.display()))?;
-    let token: JoinToken = text
-        .trim()
-        .parse()
-        .with_context(|| format!("{} does not contain a join token", token_file.display()))?;
-    Ok((text, token))
+    text.parse()
+        .or_else(|_| text.parse().map(|addressed: AddressedToken| addressed.token))
+        .with_context(|| format!("{} does not contain a join token", token_file.display()))
 }
 
 /// Joins with a token. A control node also gets the platform's keys, and the leader's settings if it wants them.
 pub(crate) async fn join(config: &NodeConfig, wants_settings: bool) -> anyhow::Result<Membership> {
     let dir = &config.data_dir.join("identity");
-    let (text, token) = read_token(config)?;
+    let token = read_token(config)?;
     let channel =
         anonymous_channel(config.join.control.clone(), join_client_config(token.ca_fingerprint, &[b"h2"]));
     let JoinKeys { tls: key, record: record_key } = JoinKeys::generate()?;
     let request = JoinRequest {
-        token: text.trim().to_owned(),
+        token: token.to_string(),
         node: config.name.to_string(),
         csr: key.csr()?,
         record_csr: record_key.csr()?,

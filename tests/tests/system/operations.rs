@@ -1,5 +1,6 @@
 //! Nodes and control: installation, restarts, failover and upgrades.
 
+mod adding_nodes;
 mod clocks;
 pub(crate) mod control_backup;
 pub(crate) mod control_failover;

@@ -19,7 +19,10 @@ pub(crate) struct ExtraHost {
 impl ExtraHost {
     pub(crate) fn join(platform: &Platform, name: &str) -> Self {
         let create = ["tokens", "create", "--role", "host", "--site", "cdg1", "--node", name];
-        let token = platform.operator().run(&create).expect_code(0).stdout;
+        Self::join_with(platform, name, &platform.operator().run(&create).expect_code(0).stdout)
+    }
+
+    pub(crate) fn join_with(platform: &Platform, name: &str, token: &str) -> Self {
         let folder = platform.scratch(name);
         fs::write(folder.join("token"), token.trim()).unwrap();
         let control = platform.setting("cdg1-control", "control", "node_plane_listen");

@@ -14,10 +14,12 @@ use atoll_model::{RegionName, Role, SiteName};
 use http::Method;
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// As long as the token is valid.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(3600);
+/// A control node that does not lead may list a new token this much later.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(in crate::commands) async fn run(mut args: AddNodeArgs, global: &Global) -> Outcome {
     let api = api_to_change(global)?;
@@ -74,16 +76,37 @@ pub(in crate::commands) async fn run(mut args: AddNodeArgs, global: &Global) -> 
 /// Returns the node that has used the token `id`, once it is alive.
 async fn wait_for_join(api: &Api, id: &str) -> Outcome<NodeView> {
     out::note("waiting for the server to join; the command stays valid if you interrupt this…");
-    let joined = async || {
-        let tokens = api.list("/v1/tokens/join").await?;
-        let name = tokens.iter().find(|token| token["id"] == id).and_then(|token| token["used_by"].as_str());
+    let name = wait_for_use(api, id).await?;
+    out::note(&format!("{name} has joined; waiting for it to start…"));
+    let alive = async || {
         let nodes = api.list_as::<NodeView>("/v1/nodes").await?;
-        nodes.into_iter().find(|node| node.alive && Some(node.name.as_str()) == name).ok_or_else(|| {
-            Failure::failed("no server has joined with this token within an hour")
-                .fix("run this command again, for a new token")
+        nodes.into_iter().find(|node| node.alive && node.name == name).ok_or_else(|| {
+            Failure::failed(format!("{name} has joined, but does not answer"))
+                .fix("see what `atoll join` prints on the server, and `journalctl -u atoll-node` there")
         })
     };
-    verify::until(JOIN_TIMEOUT, joined).await
+    verify::until(verify::READY_WITHIN, alive).await
+}
+
+/// Returns the name of the node that uses the token `id`. Fails once the token is revoked or has expired.
+async fn wait_for_use(api: &Api, id: &str) -> Outcome<String> {
+    let unused = |cause: &str| {
+        Failure::failed(format!("no server has joined: the token {cause}"))
+            .fix("run this command again, for a new token")
+    };
+    let created = Instant::now();
+    // The outer error is tried again, and the inner one is final.
+    let used_by = async || {
+        let tokens = api.list("/v1/tokens/join").await?;
+        match tokens.iter().find(|token| token["id"] == id) {
+            None if created.elapsed() > REPLICATION_TIMEOUT => Ok(Err(unused("was revoked"))),
+            Some(token) if token["state"] != "valid" => {
+                Ok(token["used_by"].as_str().map(out::harmless).ok_or_else(|| unused("has expired")))
+            }
+            _ => Err(unused("has expired")),
+        }
+    };
+    verify::until(JOIN_TIMEOUT, used_by).await?
 }
 
 fn place(args: &AddNodeArgs, nodes: &[NodeView]) -> Outcome<(SiteName, RegionName)> {

@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const READY_WITHIN: Duration = Duration::from_secs(60);
+pub(super) const READY_WITHIN: Duration = Duration::from_secs(60);
 const GOSSIP_WITHIN: Duration = Duration::from_secs(20);
 /// etcd takes one change of its members in about five seconds.
 const MEMBER_WITHIN: Duration = Duration::from_secs(90);
@@ -188,7 +188,7 @@ pub(super) async fn platform(api: &Api, name: &str, joins_etcd: bool) -> Outcome
             // An app's problem may name its host, and is no fault of the node.
             let is_of_app = finding["subject"].as_str().is_some_and(|subject| subject.contains('/'));
             finding["subject"] == name
-                || !is_of_app && finding["summary"].as_str().is_some_and(|text| text.contains(name))
+                || !is_of_app && finding["summary"].as_str().is_some_and(|text| mentions(text, name))
         };
         match problems.iter().any(|finding| finding["severity"] == "error" && is_its(finding)) {
             true => Err(Failure::failed(format!("{name} runs, but does not work yet"))),
@@ -202,6 +202,11 @@ pub(super) async fn platform(api: &Api, name: &str, joins_etcd: bool) -> Outcome
             .fix("follow the findings above, and run this command again; `atoll doctor` repeats the checks"),
         Some(_) => failure,
     })
+}
+
+/// Whether a text has a node's name as a whole word: `web1` is not `web10`.
+fn mentions(text: &str, name: &str) -> bool {
+    text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-').any(|word| word == name)
 }
 
 /// Doctor's warnings and errors.
@@ -220,6 +225,12 @@ pub(super) async fn doctor(api: &Api) -> Outcome<Vec<Value>> {
 mod tests {
     use super::*;
     use atoll_api_types::nodes::ControlView;
+
+    #[test]
+    fn a_finding_about_a_longer_name_is_not_the_nodes() {
+        assert!(mentions("web1, web2 can't reach this gateway", "web1"));
+        assert!(!mentions("web10 and web1-edge can't reach this gateway", "web1"));
+    }
 
     #[test]
     fn etcd_is_complete_with_an_odd_number_of_voters() {
