@@ -6,13 +6,14 @@ use crate::state::caller::Caller;
 use crate::state::steady_clock::is_of_wrong_clock;
 use crate::state::store::keys::{DeployKey, RevisionKey};
 use crate::state::store::objects::{
-    Cause, Deploy, Job, JobBuild, JobEnd, JobOutput, JobPlace, KeptLine, Revision, Scrub, Service,
+    Cause, Deploy, Job, JobBuild, JobEnd, JobOutput, JobPlace, KeptLine, Node, Revision, Scrub, Service,
 };
-use crate::state::store::{Change, StoreError};
+use crate::state::store::{Change, Store, StoreError};
+use crate::state::world::World;
 use atoll_model::spec::BuiltFiles;
 use atoll_model::{
-    ClusterName, InstanceId, ObjectId, OrgName, Protocol, RegionName, RevisionId, SecretName, SecretUse,
-    ServiceName, ServiceSpec,
+    ClusterName, InstanceId, NodeName, ObjectId, OrgName, Protocol, RegionName, RevisionId, SecretName,
+    SecretUse, ServiceName, ServiceSpec,
 };
 use std::collections::BTreeMap;
 
@@ -307,4 +308,16 @@ pub(super) fn remove(change: &mut Change<'_>, job: &Job) {
 /// Removes every job of an app or service, and what still runs of them.
 pub(crate) fn forget(change: &mut Change<'_>, prefix: &str) {
     change.list::<Job>(prefix).iter().for_each(|job| remove(change, job));
+}
+
+/// The host on which a job was placed.
+pub(crate) fn host_of(store: &Store, job: &Job) -> Option<Node> {
+    store.get::<Node>(&format!("{}/{}", OrgName::default_org(), job.place.as_ref()?.host))
+}
+
+/// The lost host that may still run a scheduled job. The schedule waits for it, since the next job would overlap.
+pub(crate) fn fencing_host(store: &Store, world: &World, job: &Job) -> Option<NodeName> {
+    let is_running = job.due_ms.is_some() && job.end.is_none();
+    let host = is_running.then(|| host_of(store, job))??;
+    (!host.removed && !world.is_alive(&host.name)).then_some(host.name)
 }

@@ -8,11 +8,11 @@ use crate::apps::{Caller, Context, DeployRejection, accept_delete};
 use crate::state::attach::AttachedNodes;
 use crate::state::steady_clock::{SteadyClock, is_of_wrong_clock};
 use crate::state::store::keys::RevisionKey;
-use crate::state::store::objects::{App, Job, JobBuild, JobEnd, JobPlace, KeptLine, Node, Revision, Service};
+use crate::state::store::objects::{App, Job, JobBuild, JobEnd, JobPlace, KeptLine, Revision, Service};
 use crate::state::store::{Change, Store, StoreError, StoredObject};
 use crate::state::world::{InstanceState, World};
 use crate::tasks::reconciler::last_output;
-use atoll_model::{ClusterName, InstanceId, NodeName, OrgName, RegionName, Role, Schedule};
+use atoll_model::{ClusterName, InstanceId, NodeName, RegionName, Role, Schedule};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
 use std::collections::{BTreeMap, BTreeSet};
@@ -250,16 +250,6 @@ pub(crate) struct Jobs {
 }
 
 impl Jobs {
-    /// Whether it is a scheduled job that a lost host may still run. The next one would overlap with it.
-    fn is_fenced(&self, job: &Job, world: &World) -> bool {
-        job.due_ms.is_some()
-            && self.host_of(job).is_some_and(|node| !node.removed && !world.is_alive(&node.name))
-    }
-
-    fn host_of(&self, job: &Job) -> Option<Node> {
-        self.store.get::<Node>(&format!("{}/{}", OrgName::default_org(), job.place.as_ref()?.host))
-    }
-
     /// Runs until the drain starts.
     pub(crate) async fn run(mut self, drain: Drain) {
         let mut revisions = self.store.revisions();
@@ -286,14 +276,14 @@ impl Jobs {
                     continue;
                 }
                 // A removed host forgets its jobs. If it joined again and found them, it would run them a second time.
-                let is_host_removed = self.host_of(job).is_some_and(|node| node.removed);
+                let is_host_removed = jobs::host_of(&self.store, job).is_some_and(|node| node.removed);
                 if let Some(end) = &job.end {
                     if is_host_removed || now_ms.saturating_sub(end.at_ms) > LINGER_MS {
                         steps.push(Step::Leave(job.clone()));
                     }
                     continue;
                 }
-                let since_ms = if self.is_fenced(job, &world) {
+                let since_ms = if jobs::fencing_host(&self.store, &world, job).is_some() {
                     silence.0.remove(&job.id);
                     now_ms
                 } else {

@@ -77,6 +77,7 @@ checks! {
     CertificateOrder "certificate-order" false "no domain waits for its first certificate",
     Dns "dns" false "domains lead to the edges",
     Instances "instances" false "services have no failing instance",
+    Schedule "schedule" true "no schedule waits for a lost host",
     Discovery "discovery" true "the service discovery of external services works",
     Endpoints "endpoints" false "the endpoints of external services are healthy",
     ErrorRate "error-rate" true "services have few failed requests",

@@ -2,12 +2,12 @@
 
 use super::Sources;
 use super::dns::Name;
-use crate::apps::singletons;
+use crate::apps::{jobs, singletons};
 use crate::domains::certificates::{EXPIRING_MS, overdue_ms};
 use crate::health::external::regions_of;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{
-    Backups, CertificateOrder, Domain, Placement, PlacementState, Revision, Service, StoredCertificate,
+    Backups, CertificateOrder, Domain, Job, Placement, PlacementState, Revision, Service, StoredCertificate,
     VolumeSet,
 };
 use crate::state::store::{Store, StoredObject};
@@ -42,6 +42,7 @@ pub(crate) async fn examine(sources: &Sources, prefix: String) -> Apps {
         apps.domains(&sources, &prefix);
         let volumes = apps.instances(&sources, &prefix);
         apps.volumes(&sources, &volumes);
+        apps.schedules(&sources, &prefix);
         apps.external_services(&sources, &prefix);
         apps.error_rates(&sources, &prefix);
         apps.backups(&sources.store, &volumes);
@@ -139,16 +140,36 @@ impl Apps {
 
     fn volumes(&mut self, sources: &Sources, in_use: &BTreeSet<String>) {
         let world = sources.world.borrow().clone();
-        let mut services = BTreeMap::<ClusterName, Option<String>>::new();
+        let mut services = BTreeMap::<ClusterName, (Option<String>, Option<NodeName>)>::new();
         for set in in_use.iter().filter_map(|tail| sources.store.get::<VolumeSet>(tail)) {
             let users =
                 crate::apps::volumes::users(sources.store.list(&format!("{}/", set.cluster)), &set.id);
             let missing = crate::apps::volumes::why_missing(&sources.store, &world, &set, &users);
-            let first = services.entry(set.cluster).or_default();
-            *first = first.take().or(missing);
+            let (first_missing, lost_host) = services.entry(set.cluster).or_default();
+            *first_missing = first_missing.take().or(missing);
+            if !world.hears_from(&set.host) {
+                *lost_host = Some(set.host);
+            }
         }
-        self.findings
-            .extend(services.iter().map(|(cluster, missing)| judge::volumes(cluster, missing.as_deref())));
+        self.findings.extend(services.iter().map(|(cluster, state)| match state {
+            (None, Some(lost_host)) => judge::unreachable_volumes(cluster, lost_host.as_str()),
+            (missing, _) => judge::volumes(cluster, missing.as_deref()),
+        }));
+    }
+
+    fn schedules(&mut self, sources: &Sources, prefix: &str) {
+        let world = sources.world.borrow().clone();
+        let mut services = BTreeMap::<ClusterName, Option<NodeName>>::new();
+        for job in each::<Job>(&sources.store, prefix).filter(|job| job.due_ms.is_some()) {
+            let host = jobs::fencing_host(&sources.store, &world, &job);
+            let first = services.entry(job.cluster).or_default();
+            *first = first.take().or(host);
+        }
+        self.findings.extend(
+            services
+                .iter()
+                .map(|(cluster, host)| judge::schedule(cluster, host.as_ref().map(NodeName::as_str))),
+        );
     }
 
     /// Volumes that nobody uses get no further backup, so their last failure would never end.

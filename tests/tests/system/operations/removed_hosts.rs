@@ -1,4 +1,4 @@
-//! A singleton runs once, whatever becomes of its host.
+//! A singleton or a scheduled job runs once, whatever becomes of its host.
 
 use crate::support::extra_host::ExtraHost;
 use atoll_testkit::{Options, Platform, processes, require, wait_for, wait_until};
@@ -70,4 +70,44 @@ fn a_removed_host_runs_no_singleton() {
     wait_until("the singleton is started once more", SOON, || starts() >= 4);
     assert_ne!(healthy_on(&platform, "second")["id"], replacement["id"]);
     assert_eq!(fs::read_to_string(&ledger).unwrap(), "started\nstarted\njob\nstarted\n");
+}
+
+const STATEFUL_APP: &str = r#"manifest = 1
+app = "books"
+regions.cdg = { min = 1, max = 1 }
+[service.ledger]
+run = ["sleep", "3600"]
+files = []
+port = false
+volume = [{ name = "data" }]
+[service.report]
+run = ["sleep", "3600"]
+files = []
+schedule = "* * * * *"
+"#;
+
+#[test]
+fn doctor_names_the_schedule_and_the_volumes_that_wait_for_a_host() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let operator = |words: &[&str]| drop(platform.operator().run(words).expect_code(0));
+    let is_reported = |check: &str| {
+        let report = platform.atoll().run(&["doctor", "-o", "json"]).json();
+        report["findings"].as_array().unwrap().iter().any(|finding| {
+            finding["check"] == check && finding["summary"].as_str().unwrap().contains("host first")
+        })
+    };
+    operator(&["drain", "cdg1-host"]);
+    let mut first = ExtraHost::join(&platform, "first");
+    platform.deploy(&platform.manifest("books", STATEFUL_APP));
+    wait_until("a scheduled job runs", SOON + Duration::from_secs(60), || {
+        platform.api("/v1/jobs")[0]["state"] == "running"
+    });
+    assert!(!is_reported("schedule") && !is_reported("volumes"));
+
+    first.power_off(&[]);
+    wait_until("both waits are explained", SOON, || is_reported("schedule") && is_reported("volumes"));
+    first.power_on(&platform);
+    wait_until("both have ended", SOON, || !is_reported("schedule") && !is_reported("volumes"));
+    assert_eq!(platform.api("/v1/jobs").as_array().unwrap().len(), 1);
 }
