@@ -130,10 +130,11 @@ impl<U: Upstream> Dispatch<'_, U> {
         pick(self.upstream, self.outgoing, &self.wanted, tried)
     }
 
+    /// Picks an alternative to `member`. A draining instance is none: it is about to refuse requests.
     fn pick_besides(&self, member: &Member<U::Peer>, tried: &TriedEndpoints) -> Option<Rc<Member<U::Peer>>> {
         let mut tried = tried.clone();
         tried.excluded.push(Arc::clone(&member.key));
-        self.pick(&tried).map(|(other, _)| other)
+        self.pick(&tried).filter(|(_, state)| *state != EndpointState::Draining).map(|(other, _)| other)
     }
 
     /// Whether the request can leave a silent member for another instance or region.
