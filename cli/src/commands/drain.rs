@@ -159,6 +159,9 @@ fn progress(node: &DrainedNode) -> String {
     match (node.alive, node.heard, node.moving) {
         (true, false, _) => "has not received the drain yet".to_owned(),
         (_, _, 0) => "takes no new work".to_owned(),
+        (false, _, count) => format!(
+            "is gone, and has instances or jobs left ({count}); `atoll doctor` names those that wait for it"
+        ),
         (_, _, 1) => "1 instance moves to another host".to_owned(),
         (_, _, count) => format!("{count} instances move to other hosts"),
     }
@@ -296,5 +299,6 @@ mod tests {
             progress(&decode(&json!({ "alive": false, "heard": false, "moving": 0 }))),
             "takes no new work"
         );
+        assert!(progress(&decode(&json!({ "alive": false, "moving": 2 }))).starts_with("is gone"));
     }
 }

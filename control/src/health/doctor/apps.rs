@@ -112,17 +112,18 @@ impl Apps {
         let world = sources.world.borrow().clone();
         let (mut services, mut volumes) = (BTreeMap::<ClusterName, (u64, u64)>::new(), BTreeSet::new());
         let mut fenced = BTreeMap::new();
-        for placement in
-            each::<Placement>(&sources.store, prefix).filter(|one| one.state == PlacementState::Run)
-        {
+        for placement in each::<Placement>(&sources.store, prefix) {
+            // A singleton on a lost host blocks its successor, also while it is told to drain.
+            if !world.is_alive(&placement.host) && singletons::is_of_singleton(&sources.store, &placement) {
+                fenced.insert(placement.cluster.clone(), singletons::fenced(&placement));
+            } else if placement.state != PlacementState::Run {
+                continue;
+            }
             let state = world.instances.get(&placement.instance).map(|seen| seen.state);
             let fails = matches!(
                 state,
                 Some(InstanceState::Unhealthy | InstanceState::Exited | InstanceState::Stopped)
             );
-            if !world.is_alive(&placement.host) && singletons::is_of_singleton(&sources.store, &placement) {
-                fenced.insert(placement.cluster.clone(), singletons::fenced(&placement));
-            }
             volumes.extend(placement.volumes.map(|set| Backups::tail(&placement.cluster, &set)));
             if !world.hears_from(&placement.host) {
                 self.lost_hosts.entry(placement.cluster.clone()).or_default().insert(placement.host.clone());

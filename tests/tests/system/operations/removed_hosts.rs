@@ -47,6 +47,10 @@ fn a_removed_host_runs_no_singleton() {
             platform.atoll().run(command).stdout.contains("atoll nodes remove first")
         });
     }
+    let drain = platform.operator().run(&["drain", "first", "--timeout", "2s"]);
+    assert!(drain.stderr.contains("first  is gone"), "{}", drain.stderr);
+    wait_until("the singleton is told to drain", SOON, || platform.instances("mail")[0]["draining"] == true);
+    assert!(platform.atoll().run(&["doctor"]).expect_code(1).stdout.contains("atoll nodes remove first"));
     operator(&["nodes", "remove", "first", "--yes"]);
     let replacement = healthy_on(&platform, "second");
     first.power_on(&platform);
