@@ -1,6 +1,6 @@
 //! `atoll delete`
 
-use super::{api_to_change, app_or_here, deploy};
+use super::{api_to_change, app_or_here, deploy, warnings};
 use crate::api::{Api, encode};
 use crate::args::{DeleteArgs, Global};
 use crate::failure::{Failure, Outcome};
@@ -25,21 +25,8 @@ pub(super) async fn run(args: DeleteArgs, global: &Global) -> Outcome {
             return Err(Failure::failed("nothing was changed"));
         }
     }
-    warn_of_lost_hosts(&api, &app).await;
+    warnings::note_lost_hosts(&api, &app).await;
     deploy::delete(&api, &app, args.no_wait, global).await
-}
-
-/// A deleted app's singleton is fenced no more, and would run beside that of a new deploy.
-async fn warn_of_lost_hosts(api: &Api, app: &str) {
-    // The deletion reports an app that does not exist.
-    let Ok(status) = api.get_as::<AppStatus>(&format!("/v1/status/{}", encode(app))).await else { return };
-    for instance in status.instances.iter().filter(|instance| instance.state == "unknown") {
-        out::note(&format!(
-            "warning: control has lost contact with host {}, so `{}` may run there until that is back, also beside a new deploy",
-            out::harmless(&instance.host),
-            out::harmless(&instance.service)
-        ));
-    }
 }
 
 /// Describes what is deleted along with an app.

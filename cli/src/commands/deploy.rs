@@ -9,7 +9,7 @@ use super::build::platform::BuildOptions;
 use super::plan::print_plan;
 use super::rollout::{wait, wait_to_the_end};
 use super::support::busy_fix;
-use super::{api_to_change, chosen, host_files, restart, rollback, upload};
+use super::{api_to_change, chosen, host_files, restart, rollback, upload, warnings};
 use crate::api::{Api, encode};
 use crate::args::{DeployArgs, Global, PlanArgs, RollbackArgs};
 use crate::failure::{self, Exit, Failure, Outcome};
@@ -61,6 +61,7 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
     let source = if is_pushed { args.source } else { source::of_checkout(&args.file) };
     let app = upload::upload(&api, &manifest, options).await?;
     preparation.run(&api, &manifest, &app, &plan_query(service.as_ref())).await?;
+    warnings::note_lost_hosts(&api, manifest.app.as_str()).await;
     let answer = watch::send(&api.naming(source), &app, &query)
         .await
         .map_err(|failure| in_file(&manifest, failure))

@@ -1,6 +1,6 @@
 //! `atoll run` and `atoll jobs`
 
-use super::{api, api_to_change, ids, interrupted, lists, logs};
+use super::{api, api_to_change, ids, interrupted, lists, logs, warnings};
 use crate::api::{Api, encode};
 use crate::args::{Global, JobsArgs, JobsCommand, RunArgs};
 use crate::failure::{Exit, Failure, Outcome};
@@ -34,6 +34,7 @@ pub(super) async fn run(args: RunArgs, global: &Global) -> Outcome<ExitCode> {
     let api = api_to_change(global)?;
     let path = format!("/v1/apps/{}/services/{}/jobs", encode(app), encode(service));
     let input = json!({ "run": args.command, "region": args.region });
+    warnings::note_lost_jobs(&api, app).await;
     let job = api.change(Method::POST, &path, Some(&input)).await?;
     let id = out::harmless(&decode::<JobView>(&job).id);
     if args.detach {
@@ -161,6 +162,7 @@ fn for_people(row: &mut Value) {
         row["by"] = "schedule".into();
     }
     let how = match (job.status, job.signal) {
+        _ if job.host_lost && job.ended_ms.is_none() => "unknown: its host is gone".to_owned(),
         _ if !job.why.is_empty() => format!("failed: {}", job.why),
         (Some(status), _) if status > 0 => format!("failed: status {status}"),
         (None, Some(signal)) => format!("failed: signal {signal}"),

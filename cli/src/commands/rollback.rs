@@ -1,9 +1,9 @@
 //! `atoll rollback`, and `atoll deploy --revision`.
 
-use super::api_to_change;
 use super::plan::print_plan;
 use super::rollout::wait_to_the_end;
 use super::support::busy_fix;
+use super::{api_to_change, warnings};
 use crate::api::encode;
 use crate::args::{Global, RollbackArgs};
 use crate::failure::{Failure, Outcome};
@@ -35,6 +35,7 @@ pub(super) async fn run(args: RollbackArgs, global: &Global) -> Outcome {
     if dry_run {
         body["dry_run"] = true.into();
     }
+    warnings::note_lost_hosts(&api, app).await;
     let answer =
         api.change(Method::POST, &path, Some(&body)).await.map_err(|failure| busy_fix(failure, app))?;
     if dry_run {

@@ -2,7 +2,7 @@
 
 use super::rollout::wait_to_the_end;
 use super::support::{FIX, app_and_service, unclear};
-use super::{api, api_to_change};
+use super::{api, api_to_change, warnings};
 use crate::api::{Api, encode};
 use crate::args::{Global, ScaleArgs};
 use crate::failure::{Failure, Outcome};
@@ -28,6 +28,7 @@ pub(super) async fn run(mut args: ScaleArgs, global: &Global) -> Outcome {
     let body = json!({ "regions": regions(&counts)? });
     let api = api_to_change(global)?;
     let path = format!("/v1/apps/{}/services/{}/scale", encode(app), encode(service));
+    warnings::note_lost_hosts(&api, app).await;
     let answer = api
         .change(Method::PATCH, &path, Some(&body))
         .await

@@ -1,10 +1,12 @@
-//! What hosts report about an app's instances that its developer should know, for `deploy` and `status`.
+//! What an app's developer should know about its instances and their hosts, for `status` and the commands that change it.
 
 use super::volumes::missing_advice;
 use crate::api::{Api, encode};
 use crate::out;
 use atoll_api_types::apps::AppStatus;
+use atoll_api_types::jobs::JobView;
 use atoll_os::clock::unix_ms;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long a kill is worth a warning.
@@ -15,6 +17,34 @@ pub(super) async fn note_after_deploy(api: &Api, app: &str, since_ms: u64) {
     // The deploy has succeeded, whatever becomes of this.
     if let Ok(status) = api.get_as(&format!("/v1/status/{}", encode(app))).await {
         of_status(&status, since_ms, unix_ms()).iter().for_each(|line| out::note(line));
+    }
+}
+
+/// Warns of programs that control can't stop, before a change that may start others beside them. A deletion or a deploy
+/// can end the wait of a singleton or a schedule.
+pub(super) async fn note_lost_hosts(api: &Api, app: &str) {
+    // The change itself reports an app that does not exist.
+    let status = api.get_as::<AppStatus>(&format!("/v1/status/{}", encode(app))).await.unwrap_or_default();
+    let lost = status.instances.iter().filter(|instance| instance.state == "unknown");
+    for (host, service) in BTreeSet::from_iter(lost.map(|instance| (&instance.host, &instance.service))) {
+        out::note(&format!(
+            "warning: control has lost contact with host {}, so `{}` may run there until that is back, beside any new instance",
+            out::harmless(host),
+            out::harmless(service)
+        ));
+    }
+    note_lost_jobs(api, app).await;
+}
+
+/// The same for jobs alone.
+pub(super) async fn note_lost_jobs(api: &Api, app: &str) {
+    let jobs = api.list_as::<JobView>(&format!("/v1/jobs?app={}", encode(app))).await.unwrap_or_default();
+    for job in jobs.iter().filter(|job| job.host_lost) {
+        out::note(&format!(
+            "warning: control has lost contact with the host of job {}, so `{}` may run there until that is back, beside any new job",
+            out::harmless(&job.id),
+            out::harmless(&job.service)
+        ));
     }
 }
 

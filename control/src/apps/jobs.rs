@@ -318,6 +318,10 @@ pub(crate) fn host_of(store: &Store, job: &Job) -> Option<Node> {
 /// The lost host that may still run a scheduled job. The schedule waits for it, since the next job would overlap.
 pub(crate) fn fencing_host(store: &Store, world: &World, job: &Job) -> Option<NodeName> {
     let is_running = job.due_ms.is_some() && job.end.is_none();
-    let host = is_running.then(|| host_of(store, job))??;
-    (!host.removed && !world.is_alive(&host.name)).then_some(host.name)
+    is_running.then(|| lost_host(store, world, job))?
+}
+
+/// A job's host, if that is gone and has not been removed.
+pub(crate) fn lost_host(store: &Store, world: &World, job: &Job) -> Option<NodeName> {
+    host_of(store, job).filter(|host| !host.removed && !world.is_alive(&host.name)).map(|host| host.name)
 }

@@ -3,7 +3,7 @@
 use crate::api::app_filter::{OfApp, app_name};
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
-use crate::apps::jobs::{JobParameters, JobRefusal, end, leave_host, start};
+use crate::apps::jobs::{JobParameters, JobRefusal, end, leave_host, lost_host, start};
 use crate::state::caller::Caller;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Job, JobEnd, JobOutput, KeptLine, Revision};
@@ -57,7 +57,7 @@ fn revision(api: &Api, job: &Job) -> Option<Revision> {
 
 fn shown(api: &Api, job: &Job) -> JobView {
     let view = view(job, revision(api, job).as_ref());
-    let is_away = job.place.as_ref().is_some_and(|place| !api.world().is_alive(&place.host));
+    let is_away = lost_host(&api.store, &api.world(), job).is_some();
     JobView { host_lost: is_away && view.status.is_none() && view.signal.is_none(), ..view }
 }
 

@@ -111,6 +111,9 @@ fn doctor_names_the_schedule_and_the_volumes_that_wait_for_a_host() {
 
     first.power_off(&[]);
     wait_until("both waits are explained", SOON, || is_reported("schedule") && is_reported("volumes"));
+    assert!(platform.atoll().run(&["jobs"]).stdout.contains("unknown: its host is gone"));
+    let warnings = platform.atoll().run(&["scale", "books/ledger", "cdg=1", "--no-wait"]).stderr;
+    assert!(warnings.contains("`ledger` may run") && warnings.contains("`report` may run"), "{warnings}");
     first.power_on(&platform);
     wait_until("both have ended", SOON, || !is_reported("schedule") && !is_reported("volumes"));
     assert_eq!(platform.api("/v1/jobs").as_array().unwrap().len(), 1);
