@@ -33,7 +33,7 @@ fn a_wait_ends_when_its_token_is_used_or_revoked() {
 
     let _host = ExtraHost::join_with(&platform, "second", used["token"].as_str().unwrap());
     let (code, messages) = outcome(joining);
-    assert!(code == Some(0) && messages.contains("second has joined"), "{messages}");
+    assert!(code == Some(0) && messages.ends_with("second is ready\n"), "{messages}");
 
     drop(platform.operator().run(&["tokens", "revoke", revoked["id"].as_str().unwrap()]).expect_code(0));
     let (code, messages) = outcome(waiting);

@@ -52,6 +52,7 @@ pub(in crate::commands) async fn run(mut args: AddNodeArgs, global: &Global) -> 
             if args.roles.contains(&Role::Host) && !args.machine.no_containers {
                 verify::self_test(&chosen(global)?, region.as_str(), None).await?;
             }
+            out::note(&format!("{} is ready", out::harmless(&node.name)));
         }
         return Ok(());
     };
