@@ -175,7 +175,12 @@ impl Api {
     /// before it responds.
     pub(crate) async fn change(&self, method: Method, path: &str, body: Option<&Value>) -> Outcome<Value> {
         let key = HEXLOWER.encode(&rand::random::<[u8; 16]>());
-        self.json(method, path, body, Some(&key)).await
+        self.json(method, path, body, Some(&key)).await.map_err(|failure| match failure.silent {
+            true => failure.details([
+                "control may have received the change, and carry it out when it continues".to_owned(),
+            ]),
+            false => failure,
+        })
     }
 
     async fn json(
