@@ -30,9 +30,10 @@ async fn remove(name: &str, yes: bool, global: &Global) -> Outcome {
     }
     let answer = api.change(Method::DELETE, &format!("/v1/nodes/{}", encode(name)), None).await?;
     out::note(&format!("removed {shown}; every other node refuses it, and it gets no new certificates"));
-    if !node.alive && node.roles.iter().any(|role| role == "host") {
+    // A host that has just fallen silent still counts as alive.
+    if node.roles.iter().any(|role| role == "host") {
         out::note(&format!(
-            "warning: {shown} runs its instances until it reaches control again, also after a boot; if it is only cut off, turn it off"
+            "warning: {shown} runs its instances until it next reaches control, also after a boot; if it is cut off, turn it off"
         ));
     }
     if node.control.is_some() {

@@ -24,7 +24,8 @@ pub(super) async fn note_after_deploy(api: &Api, app: &str, since_ms: u64) {
 /// can end the wait of a singleton or a schedule.
 pub(super) async fn note_lost_hosts(api: &Api, app: &str) {
     // The change itself reports an app that does not exist.
-    let status = api.get_as::<AppStatus>(&format!("/v1/status/{}", encode(app))).await.unwrap_or_default();
+    let status =
+        api.get_as::<AppStatus>(&format!("/v1/status/{}?probe=true", encode(app))).await.unwrap_or_default();
     let lost = status.instances.iter().filter(|instance| instance.state == "unknown");
     for (host, service) in BTreeSet::from_iter(lost.map(|instance| (&instance.host, &instance.service))) {
         out::note(&format!(
@@ -38,7 +39,8 @@ pub(super) async fn note_lost_hosts(api: &Api, app: &str) {
 
 /// The same for jobs alone.
 pub(super) async fn note_lost_jobs(api: &Api, app: &str) {
-    let jobs = api.list_as::<JobView>(&format!("/v1/jobs?app={}", encode(app))).await.unwrap_or_default();
+    let jobs =
+        api.list_as::<JobView>(&format!("/v1/jobs?app={}&probe=true", encode(app))).await.unwrap_or_default();
     for job in jobs.iter().filter(|job| job.host_lost) {
         out::note(&format!(
             "warning: control has lost contact with the host of job {}, so `{}` may run there until that is back, beside any new job",

@@ -1,5 +1,6 @@
 //! Jobs: commands that run to their end, started by people or by a schedule.
 
+use super::probe::{ProbeParams, silent_hosts};
 use crate::api::app_filter::{OfApp, app_name};
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
@@ -9,11 +10,12 @@ use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Job, JobEnd, JobOutput, KeptLine, Revision};
 use crate::tasks::reconciler::last_output;
 use atoll_api_types::jobs::{JobLine, JobReport, JobView, NewJob};
-use atoll_model::{ClusterName, InstanceId, NameError, OrgName, RegionName, ServiceName};
+use atoll_model::{ClusterName, InstanceId, NameError, NodeName, OrgName, RegionName, ServiceName};
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use axum::{Extension, Json};
 use http::StatusCode;
+use std::collections::BTreeSet;
 
 /// Maximum words of a command, and their total length in bytes. The command travels in a record of 64 KiB.
 const WORDS_MAX: usize = 256;
@@ -61,6 +63,11 @@ fn shown(api: &Api, job: &Job) -> JobView {
     JobView { host_lost: is_away && view.status.is_none() && view.signal.is_none(), ..view }
 }
 
+/// The host of a job that has not ended.
+fn current_host(job: &Job) -> Option<NodeName> {
+    job.place.as_ref().filter(|_| job.end.is_none()).map(|place| place.host.clone())
+}
+
 /// Finds a job of the organization by its id.
 fn find(api: &Api, org: &OrgName, id: &str) -> Result<Job, Problem> {
     let id: InstanceId = id.parse().map_err(|_| Problem::not_found("there is no such job"))?;
@@ -70,18 +77,28 @@ fn find(api: &Api, org: &OrgName, id: &str) -> Result<Job, Problem> {
 }
 
 /// Lists the jobs
-#[utoipa::path(get, path = "/v1/jobs", params(("app" = Option<String>, Query, description = "only this app"),),
+#[utoipa::path(get, path = "/v1/jobs",
+    params(("app" = Option<String>, Query, description = "only this app"), ("probe" = Option<bool>, Query, description =
+        "ask the hosts of running jobs first; a host is lost if it does not answer within 2 s")),
     responses((status = 200, body = Vec<JobView>, description = "the newest first; the last 20 of each service are kept"),
         (status = 422, body = Problem)))]
 pub(in crate::api) async fn list(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
     Query(of): Query<OfApp>,
+    Query(params): Query<ProbeParams>,
 ) -> Result<Json<Vec<JobView>>, Problem> {
     let prefix = of.prefix(&caller.org)?;
     let mut jobs = api.store.list::<Job>(&prefix);
     jobs.sort_by(|a, b| b.id.cmp(&a.id));
-    Ok(Json(jobs.iter().map(|job| shown(&api, job)).collect()))
+    let hosts = jobs.iter().filter(|_| params.probe).filter_map(current_host).collect();
+    let silent = silent_hosts(&api, hosts).await;
+    let view = |job: &Job| {
+        let view = shown(&api, job);
+        let is_silent = current_host(job).is_some_and(|host| silent.contains(&host));
+        JobView { host_lost: view.host_lost || is_silent, ..view }
+    };
+    Ok(Json(jobs.iter().map(view).collect()))
 }
 
 /// A job and the end of its output
@@ -147,6 +164,7 @@ pub(in crate::api) async fn stop(
 ) -> Result<Response, Problem> {
     let (caller, context) = (request.caller.clone(), api.context());
     let job = find(&api, &caller.org, &id)?;
+    let is_silent = !silent_hosts(&api, BTreeSet::from_iter(current_host(&job))).await.is_empty();
     let output = match &job.place {
         // Its host forgets it with the job.
         Some(place) if job.end.is_none() => last_output(&api.attached, &place.host, &job.id).await,
@@ -162,7 +180,8 @@ pub(in crate::api) async fn stop(
         let stopped = JobEnd { at_ms: context.now_ms, status: -1, why, ..JobEnd::default() };
         end(change, &context, &job, stopped.clone(), output)?;
         leave_host(change, &job)?;
-        Ok((StatusCode::OK, shown(&known, &Job { end: Some(stopped), ..job })))
+        let view = shown(&known, &Job { end: Some(stopped), ..job });
+        Ok((StatusCode::OK, JobView { host_lost: view.host_lost || is_silent, ..view }))
     })
     .await
 }

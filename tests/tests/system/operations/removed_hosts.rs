@@ -42,6 +42,8 @@ fn a_removed_host_runs_no_singleton() {
     let second = ExtraHost::join(&platform, "second");
 
     first.power_off(&pids(&instance));
+    // Gossip has not noticed yet.
+    assert_eq!(platform.api("/v1/status/mail?probe=true")["instances"][0]["state"], "unknown");
     for command in [["status", "mail"].as_slice(), &["doctor"]] {
         wait_until("the wait is explained", SOON, || {
             platform.atoll().run(command).stdout.contains("atoll nodes remove first")
@@ -110,6 +112,7 @@ fn doctor_names_the_schedule_and_the_volumes_that_wait_for_a_host() {
     assert!(!is_reported("schedule") && !is_reported("volumes"));
 
     first.power_off(&[]);
+    assert_eq!(platform.api("/v1/jobs?probe=true")[0]["host_lost"], true);
     wait_until("both waits are explained", SOON, || is_reported("schedule") && is_reported("volumes"));
     assert!(platform.atoll().run(&["jobs"]).stdout.contains("unknown: its host is gone"));
     let warnings = platform.atoll().run(&["scale", "books/ledger", "cdg=1", "--no-wait"]).stderr;
