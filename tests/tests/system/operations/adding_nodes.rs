@@ -1,7 +1,7 @@
 //! `atoll nodes add --wait` ends with the fate of its own token.
 
 use crate::support::extra_host::ExtraHost;
-use atoll_testkit::{Options, Platform, wait_for};
+use atoll_testkit::{Options, Platform, require, wait_for};
 use serde_json::Value;
 use std::process::{Child, Stdio};
 use std::time::Duration;
@@ -27,6 +27,7 @@ fn outcome(mut child: Child) -> (Option<i32>, String) {
 
 #[test]
 fn a_wait_ends_when_its_token_is_used_or_revoked() {
+    require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));
     let (joining, used) = add_and_wait(&platform);
     let (waiting, revoked) = add_and_wait(&platform);
