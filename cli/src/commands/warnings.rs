@@ -1,4 +1,4 @@
-//! What an app's developer should know about its instances and their hosts, for `status` and the commands that change it.
+//! Warnings about instances and lost hosts, for `status` and the commands that change an app.
 
 use super::volumes::missing_advice;
 use crate::api::{Api, encode};
