@@ -213,7 +213,10 @@ pub(crate) fn outcome(deploy: &DeployStatus, app: &str) -> Outcome {
     let cause = deploy.cause.clone().unwrap_or_default();
     let advice = advice::for_cause(&cause, app);
     let message = if cause.message.is_empty() { "the cause is unknown" } else { &cause.message };
-    let mut what = format!("the deploy of {app} failed: {}", out::harmless(message));
+    let mut what = match deploy.delete {
+        true => format!("{app} is not deleted yet: {}", out::harmless(message)),
+        false => format!("the deploy of {app} failed: {}", out::harmless(message)),
+    };
     let ended = match (cause.exit_status, cause.signal) {
         (_, Some(signal)) => Some((format!("signal {signal}"), format!(" (ended by signal {signal})"))),
         (Some(status), None) => Some((format!("status {status}"), format!(" (exit status {status})"))),
@@ -236,6 +239,9 @@ pub(crate) fn outcome(deploy: &DeployStatus, app: &str) -> Outcome {
         failure = failure.details(std::iter::once("its last output:".to_owned()).chain(cause.output));
     }
     Err(match exit {
+        _ if deploy.delete => {
+            failure.fix("it gets no requests, and its deletion finishes by itself after that")
+        }
         Exit::RolledBack => failure.fix(format!("{advice}; what ran before, if anything, still runs")),
         _ => failure.fix(format!("{advice}; `atoll status {app}` shows what runs now")),
     })

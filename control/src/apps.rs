@@ -15,6 +15,7 @@ pub(crate) mod drains;
 pub(crate) mod edge_secrets;
 pub(crate) mod effect;
 pub(crate) mod fault;
+pub(crate) mod fencing;
 pub(crate) mod filters;
 pub(crate) mod gateway_selection;
 mod generated_secrets;
@@ -39,7 +40,6 @@ pub(crate) mod secret_users;
 pub(crate) mod secret_values;
 pub(crate) mod secrets;
 pub(crate) mod seeding;
-pub(crate) mod singletons;
 mod start;
 mod start_order;
 pub(crate) mod validate;
@@ -197,10 +197,7 @@ pub(crate) fn finish(
         let latest = change.get::<App>(AppKey(&deploy.org, &deploy.app));
         // Purge only if the app was not deployed again meanwhile.
         return match latest.filter(|app| app.deploy == deploy.id) {
-            Some(app) => {
-                secrets::forget_app(change, &app);
-                purge(change, &deploy.org, &deploy.app)
-            }
+            Some(_) => purge(change, &deploy.org, &deploy.app),
             None => Ok(()),
         };
     }
@@ -251,7 +248,9 @@ pub(crate) fn collect(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> 
     for service in change.list::<Service>(&prefix) {
         let of_service = format!("{}/", service.cluster);
         let placed = change.list::<Placement>(&of_service);
-        if service.target.is_none() && service.current.is_none() && placed.is_empty() {
+        let mut running_jobs = change.list::<Job>(&of_service);
+        running_jobs.retain(Job::may_run);
+        if service.is_removed() && placed.is_empty() && running_jobs.is_empty() {
             jobs::forget(change, &of_service);
             change.remove::<Service>(&service.cluster);
             continue;
@@ -259,8 +258,7 @@ pub(crate) fn collect(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> 
         let released = service.release.map(|release| release.revision);
         used.extend([service.target, service.current, released].into_iter().flatten().chain(service.kept));
         used.extend(placed.into_iter().map(|placement| placement.revision));
-        let jobs = change.list::<Job>(&of_service).into_iter();
-        used.extend(jobs.filter(|job| job.end.is_none()).map(|job| job.revision));
+        used.extend(running_jobs.into_iter().map(|job| job.revision));
         left.insert(service.cluster);
     }
     let revisions = change.list::<Revision>(&prefix);
@@ -289,8 +287,8 @@ fn is_old(all: &[Revision], revision: &Revision) -> bool {
     newer >= if revision.failed { FAILED_KEPT } else { REVISIONS_KEPT }
 }
 
-/// Removes what an app owns except its last deploy, which shows how the removal ended. Its secrets stay: after a first
-/// deploy that failed, the next one needs them.
+/// Removes what an app owns except its last deploy, which shows how the removal ended. Its secrets stay unless it was
+/// deleted: after a first deploy that failed, the next one needs them.
 fn purge(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Result<(), StoreError> {
     let prefix = format!("{org}/{app}/");
     for service in change.list::<Service>(&prefix) {
@@ -307,6 +305,9 @@ fn purge(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Result<(), St
     change.remove::<AppPurges>(&format!("{org}/{app}"));
     change.undesire(Kind::PURGES, "", &format!("{org}/{app}"));
     if let Some(stored) = change.get::<App>(AppKey(org, app)) {
+        if change.get::<Deploy>(DeployKey(org, &stored.deploy)).is_some_and(|last| last.delete) {
+            secrets::forget_app(change, &stored);
+        }
         if stored.expires_ms.is_some() {
             // Nobody comes back to the data of a preview.
             volumes::give_up_all(change, &prefix)?;

@@ -441,10 +441,13 @@ pub(crate) enum JobsCommand {
         /// The job's id
         id: String,
     },
-    /// Stop a running job
+    /// Stop a running job, and wait until its program has ended
     Stop {
         /// The job's id
         id: String,
+        /// Don't wait for its host, and let later jobs start even if this one still runs
+        #[arg(long)]
+        force: bool,
     },
 }
 

@@ -1,12 +1,17 @@
 //! `atoll delete`
 
-use super::{api_to_change, app_or_here, deploy, warnings};
+use super::rollout::wait;
+use super::{api_to_change, app_or_here};
 use crate::api::{Api, encode};
 use crate::args::{DeleteArgs, Global};
 use crate::failure::{Failure, Outcome};
-use crate::out;
+use crate::out::{self, Format};
+use crate::watch;
 use atoll_api_types::apps::AppStatus;
+use atoll_api_types::decode;
 use atoll_api_types::domains::DomainView;
+use http::Method;
+use serde_json::json;
 use std::io::IsTerminal;
 
 pub(super) async fn run(args: DeleteArgs, global: &Global) -> Outcome {
@@ -25,8 +30,24 @@ pub(super) async fn run(args: DeleteArgs, global: &Global) -> Outcome {
             return Err(Failure::failed("nothing was changed"));
         }
     }
-    warnings::note_lost_hosts(&api, &app).await;
-    deploy::delete(&api, &app, args.no_wait, global).await
+    delete(&api, &app, args.no_wait, global).await
+}
+
+/// Deletes an app and waits until all its instances and jobs have stopped.
+async fn delete(api: &Api, app: &str, no_wait: bool, global: &Global) -> Outcome {
+    let answer = api.change(Method::DELETE, &format!("/v1/apps/{}", encode(app)), None).await?;
+    let shown = out::harmless(app);
+    if no_wait {
+        out::note(&format!("removal of {shown} accepted"));
+    } else {
+        let last = wait(api, &watch::deploy_id(&answer)?, app).await?;
+        watch::outcome(&decode(&last), app)?;
+        out::note(&format!("{shown} is deleted"));
+    }
+    if global.output == Format::Json {
+        out::json(&json!({ "app": app, "deploy": answer["deploy"] }));
+    }
+    Ok(())
 }
 
 /// Describes what is deleted along with an app.

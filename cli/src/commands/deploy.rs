@@ -1,4 +1,4 @@
-//! `atoll deploy`, `plan`, `delete`.
+//! `atoll deploy`, `plan`.
 
 mod compatibility;
 mod compose;
@@ -7,13 +7,13 @@ pub(super) mod source;
 
 use super::build::platform::BuildOptions;
 use super::plan::print_plan;
-use super::rollout::{wait, wait_to_the_end};
+use super::rollout::wait_to_the_end;
 use super::support::busy_fix;
 use super::{api_to_change, chosen, host_files, restart, rollback, upload, warnings};
-use crate::api::{Api, encode};
+use crate::api::Api;
 use crate::args::{DeployArgs, Global, PlanArgs, RollbackArgs};
 use crate::failure::{self, Exit, Failure, Outcome};
-use crate::out::{self, Format};
+use crate::out;
 use crate::program::program_fault;
 use crate::watch;
 use atoll_api_types::decode;
@@ -22,8 +22,6 @@ use atoll_manifest::{Manifest, ManifestError};
 use atoll_model::app::CompiledApp;
 use atoll_model::{RegionName, ServiceName};
 use atoll_os::text;
-use http::Method;
-use serde_json::json;
 use std::io::Read;
 use std::path::Path;
 
@@ -166,23 +164,6 @@ async fn show_plan(
 /// asks whether the manifest is deployed gets a yes.
 fn changes_desired_state(change: &PlannedChange) -> bool {
     change.action != "restart" && change.action != "keep"
-}
-
-/// Deletes an app and waits until all its instances have stopped.
-pub(super) async fn delete(api: &Api, app: &str, no_wait: bool, global: &Global) -> Outcome {
-    let answer = api.change(Method::DELETE, &format!("/v1/apps/{}", encode(app)), None).await?;
-    let shown = out::harmless(app);
-    if no_wait {
-        out::note(&format!("removal of {shown} accepted"));
-    } else {
-        let last = wait(api, &watch::deploy_id(&answer)?, app).await?;
-        watch::outcome(&decode(&last), app)?;
-        out::note(&format!("{shown} is deleted"));
-    }
-    if global.output == Format::Json {
-        out::json(&json!({ "app": app, "deploy": answer["deploy"] }));
-    }
-    Ok(())
 }
 
 /// Reads a manifest, but none of the files that it names.

@@ -34,9 +34,10 @@ pub(super) async fn run(args: RunArgs, global: &Global) -> Outcome<ExitCode> {
     let api = api_to_change(global)?;
     let path = format!("/v1/apps/{}/services/{}/jobs", encode(app), encode(service));
     let input = json!({ "run": args.command, "region": args.region });
-    warnings::note_lost_jobs(&api, app).await;
     let job = api.change(Method::POST, &path, Some(&input)).await?;
-    let id = out::harmless(&decode::<JobView>(&job).id);
+    let view: JobView = decode(&job);
+    warnings::note_overlap(&api, &view).await;
+    let id = out::harmless(&view.id);
     if args.detach {
         out::note(&format!("started; `atoll jobs show {id}` shows how it goes"));
         match global.output {
@@ -131,21 +132,49 @@ pub(super) async fn jobs(args: JobsArgs, global: &Global) -> Outcome {
             out::note(&format!("{}  {}", out::cell(&job["command"]), out::cell(&job["state"])));
             Ok(())
         }
-        Some(JobsCommand::Stop { id }) => {
+        Some(JobsCommand::Stop { id, force }) => {
             let api = api_to_change(global)?;
-            let path = format!("/v1/jobs/{}", encode(&whole_id(&api, &id).await?));
-            let stopped = api.change(Method::DELETE, &path, None).await?;
-            out::note(match decode::<JobView>(&stopped).host_lost {
-                false => "stopped; its program gets SIGTERM, and SIGKILL if it goes on",
-                true => {
-                    "warning: control has lost contact with the job's host, so its program may run until the host is back; \
-                     later jobs don't wait for it any more"
-                }
-            });
+            let stopped = stop(&api, &whole_id(&api, &id).await?, force).await?;
             if global.output == Format::Json {
                 out::json(&stopped);
             }
             Ok(())
+        }
+    }
+}
+
+/// Stops a job, and waits until its host confirms that. Returns the job.
+async fn stop(api: &Api, id: &str, force: bool) -> Outcome<Value> {
+    let query = if force { "?force=true" } else { "" };
+    let mut job = api.change(Method::DELETE, &format!("/v1/jobs/{}{query}", encode(id)), None).await?;
+    let JobView { app, stopping, .. } = decode(&job);
+    if !stopping {
+        out::note(match force {
+            true => {
+                "warning: nothing waits for this job any more, but its program may run until its host has stopped it"
+            }
+            false => "stopped; its program gets SIGTERM, and SIGKILL if it goes on",
+        });
+        return Ok(job);
+    }
+    out::note("its program gets SIGTERM, and SIGKILL if it goes on; waiting for its end…");
+    loop {
+        tokio::time::sleep(ASK_EVERY).await;
+        // The job of a deleted app is gone once it has stopped.
+        let jobs = api.list_as::<JobView>(&format!("/v1/jobs?app={}", encode(&app))).await?;
+        let view = jobs.into_iter().find(|job| job.id == id).unwrap_or_default();
+        if !view.stopping {
+            out::note("stopped");
+            if let Some(fields) = job.as_object_mut() {
+                fields.retain(|name, _| name != "stopping" && name != "host_lost");
+            }
+            return Ok(job);
+        }
+        if view.host_lost {
+            let id = out::harmless(id);
+            return Err(Failure::failed(format!("job {id} may still run: control has lost contact with its host")).fix(format!(
+                "it stops when the host is back, and its schedule waits for that; if you accept an overlap, run `atoll jobs stop --force {id}`"
+            )));
         }
     }
 }
@@ -162,7 +191,8 @@ fn for_people(row: &mut Value) {
         row["by"] = "schedule".into();
     }
     let how = match (job.status, job.signal) {
-        _ if job.host_lost && job.ended_ms.is_none() => "unknown: its host is gone".to_owned(),
+        _ if job.host_lost => "unknown: its host is gone".to_owned(),
+        _ if job.stopping => format!("stopping: {}", job.why),
         _ if !job.why.is_empty() => format!("failed: {}", job.why),
         (Some(status), _) if status > 0 => format!("failed: status {status}"),
         (None, Some(signal)) => format!("failed: signal {signal}"),

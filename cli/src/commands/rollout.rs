@@ -11,6 +11,7 @@ use crate::watch::progress::Progress;
 use atoll_api_types::decode;
 use atoll_api_types::deploys::{AcceptedDeploy, DeployStatus};
 use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of URLs shown on a terminal after a deploy.
 const URLS_MAX: usize = 5;
@@ -74,6 +75,7 @@ pub(super) async fn wait_to_the_end(
     check_not_aborted(&accepted, &last, &shown)?;
     let started_ms = last.started_ms;
     super::warnings::note_after_deploy(api, app, started_ms).await;
+    note_warnings(&shortfalls(&last, &accepted.unchanged, &shown));
     let services = super::external::note_endpoints(api, app, started_ms).await;
     if global.output == Format::Json {
         out::json(&response);
@@ -87,15 +89,6 @@ pub(super) async fn wait_to_the_end(
         return Ok(());
     }
     out::note(&format!("{shown} is {done}"));
-    for service in &accepted.unchanged {
-        let (healthy, wanted) = sums(&last, service);
-        if healthy < wanted {
-            let name = format!("{shown}/{}", out::harmless(service));
-            out::note(&format!(
-                "warning: {name} is unchanged, but only {healthy} of {wanted} instances are healthy; `atoll restart {name}` restarts them"
-            ));
-        }
-    }
     super::domains::note_pending(api, app).await;
     super::release::note_under_way(api, app).await;
     let urls = &last.urls;
@@ -108,10 +101,22 @@ pub(super) async fn wait_to_the_end(
     Ok(())
 }
 
-/// Returns how many instances of a service are healthy and wanted, in all regions.
-fn sums(deploy: &DeployStatus, service: &str) -> (u32, u32) {
-    let counts = || deploy.regions.values().filter_map(|services| services.get(service));
-    (counts().map(|counts| counts.healthy).sum(), counts().map(|counts| counts.wanted).sum())
+/// Warns of services with fewer healthy instances than wanted. A deploy succeeds without those that were there before it.
+fn shortfalls(deploy: &DeployStatus, unchanged: &[String], app: &str) -> Vec<String> {
+    let services = BTreeSet::from_iter(deploy.regions.values().flat_map(BTreeMap::keys));
+    let warning = |service: &String| {
+        let counts = || deploy.regions.values().filter_map(|services| services.get(service));
+        let healthy: u32 = counts().map(|counts| counts.healthy.min(counts.wanted)).sum();
+        let wanted: u32 = counts().map(|counts| counts.wanted).sum();
+        let name = format!("{app}/{}", out::harmless(service));
+        (healthy < wanted).then(|| match unchanged.contains(service) {
+            true => format!(
+                "{name} is unchanged, but only {healthy} of {wanted} instances are healthy; `atoll restart {name}` restarts them"
+            ),
+            false => format!("only {healthy} of {wanted} instances of {name} are healthy; `atoll status {app}` says why"),
+        })
+    };
+    services.into_iter().filter_map(warning).collect()
 }
 
 /// Follows a deploy and prints its progress. Ctrl-C detaches; the deploy continues.

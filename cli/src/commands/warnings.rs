@@ -20,32 +20,31 @@ pub(super) async fn note_after_deploy(api: &Api, app: &str, since_ms: u64) {
     }
 }
 
-/// Warns of programs that control can't stop, before a change that may start others beside them. A deletion or a deploy
-/// can end the wait of a singleton or a schedule.
+/// Warns of instances that control can't stop, before a change that may start others beside them. A singleton waits for
+/// its host only for as long as it is one.
 pub(super) async fn note_lost_hosts(api: &Api, app: &str) {
-    // The change itself reports an app that does not exist.
-    let status =
-        api.get_as::<AppStatus>(&format!("/v1/status/{}?probe=true", encode(app))).await.unwrap_or_default();
+    // The change itself reports an app that does not exist, or a control that does not answer.
+    let status = api.get_as::<AppStatus>(&format!("/v1/status/{}", encode(app))).await.unwrap_or_default();
     let lost = status.instances.iter().filter(|instance| instance.state == "unknown");
     for (host, service) in BTreeSet::from_iter(lost.map(|instance| (&instance.host, &instance.service))) {
         out::note(&format!(
-            "warning: control has lost contact with host {}, so `{}` may run there until that is back, beside any new instance",
+            "warning: control has lost contact with host {}, so `{}` may run there until that is back",
             out::harmless(host),
             out::harmless(service)
         ));
     }
-    note_lost_jobs(api, app).await;
 }
 
-/// The same for jobs alone.
-pub(super) async fn note_lost_jobs(api: &Api, app: &str) {
+/// Warns that a new job runs beside another one with the same command.
+pub(super) async fn note_overlap(api: &Api, new: &JobView) {
+    // The job has started, whatever becomes of this.
     let jobs =
-        api.list_as::<JobView>(&format!("/v1/jobs?app={}&probe=true", encode(app))).await.unwrap_or_default();
-    for job in jobs.iter().filter(|job| job.host_lost) {
+        api.list_as::<JobView>(&format!("/v1/jobs?app={}", encode(&new.app))).await.unwrap_or_default();
+    let is_same = |job: &&JobView| job.id != new.id && job.service == new.service && job.run == new.run;
+    if let Some(job) = jobs.iter().filter(is_same).find(|job| job.ended_ms.is_none() || job.stopping) {
         out::note(&format!(
-            "warning: control has lost contact with the host of job {}, so `{}` may run there until that is back, beside any new job",
-            out::harmless(&job.id),
-            out::harmless(&job.service)
+            "warning: this overlaps with job {}, which has the same command",
+            out::harmless(&job.id)
         ));
     }
 }
@@ -72,12 +71,15 @@ fn of_status(status: &AppStatus, kills_since_ms: u64, now_ms: u64) -> Vec<String
         lines.extend(warnings.map(|text| format!("warning: {name}: {}", out::harmless(text))));
     }
     for service in &status.services {
+        let name = out::cell(&service.service);
+        lines.extend(
+            service.warnings.iter().map(|text| format!("warning: {app}/{name}: {}", out::harmless(text))),
+        );
         let Some(kill) = service.last_kill.as_ref().filter(|kill| kill.at_ms >= kills_since_ms) else {
             continue;
         };
         lines.push(format!(
-            "warning: {app}/{}: instance {} was killed {} ago, {} s after SIGTERM; `stop_timeout` gives it more time",
-            out::cell(&service.service),
+            "warning: {app}/{name}: instance {} was killed {} ago, {} s after SIGTERM; `stop_timeout` gives it more time",
             out::cell(&kill.instance),
             out::age(now_ms, kill.at_ms),
             Duration::from_millis(kill.stop_timeout_ms).as_secs_f64(),

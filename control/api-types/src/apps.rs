@@ -78,6 +78,10 @@ pub struct ServiceView {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     pub endpoints: Vec<ExternalEndpoint>,
+    /// The jobs on unreachable hosts for which its schedule or its removal waits.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub warnings: Vec<String>,
 }
 
 /// A service in a region.

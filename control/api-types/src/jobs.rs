@@ -28,7 +28,10 @@ pub struct JobView {
     pub signal: Option<i32>,
     /// Why it has no exit status.
     pub why: String,
-    /// Whether control has neither its result nor contact with its host. Its program may then run, whatever the state.
+    /// Whether it was stopped, and its host has not confirmed yet that the program has ended. Its state is `failed`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopping: bool,
+    /// Whether it runs or is stopping, and control has lost contact with its host.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub host_lost: bool,
     /// What it has made, if it is a build that is done.

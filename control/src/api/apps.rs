@@ -14,7 +14,6 @@ pub(super) mod jobs;
 pub(super) mod lists;
 mod ports;
 mod preview_data;
-mod probe;
 pub(super) mod redeploys;
 pub(super) mod secrets;
 pub(super) mod status;

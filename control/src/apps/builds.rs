@@ -133,6 +133,7 @@ pub(crate) fn start(
         place: None,
         end: None,
         is_on_host: false,
+        is_stopping: false,
         build: Some(Box::new(build)),
     };
     change.put(&job)?;

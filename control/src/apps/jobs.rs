@@ -89,7 +89,7 @@ pub(crate) fn start(
         }
         regions = vec![region];
     }
-    if change.list::<Job>(&format!("{cluster}/")).iter().filter(|job| job.end.is_none()).count() >= OPEN_MAX {
+    if change.list::<Job>(&format!("{cluster}/")).iter().filter(|job| job.may_run()).count() >= OPEN_MAX {
         return Err(JobRefusal::TooMany(cluster.clone()));
     }
     let job = Job {
@@ -107,6 +107,7 @@ pub(crate) fn start(
         place: None,
         end: None,
         is_on_host: false,
+        is_stopping: false,
         build: None,
     };
     let bytes = placement_bytes(&spec_of(&job, &revision.spec));
@@ -200,6 +201,8 @@ fn spec_of(job: &Job, of: &ServiceSpec) -> ServiceSpec {
         public: false,
         checks: Vec::new(),
         labels: BTreeMap::new(),
+        // It has no requests to finish.
+        drain_ms: 0,
         ..of.clone()
     }
 }
@@ -235,7 +238,7 @@ pub(crate) fn end(
         change.put(&service)?;
     }
     let mut ended = change.list::<Job>(&format!("{}/", job.cluster));
-    ended.retain(|other| other.end.is_some() && other.id != job.id);
+    ended.retain(|other| !other.may_run() && other.id != job.id);
     ended.sort_by_key(|job| job.end.as_ref().map(|end| end.at_ms));
     let surplus =
         (ended.len() + 1).saturating_sub(if job.build.is_some() { BUILDS_KEPT } else { ENDED_KEPT });
@@ -281,19 +284,66 @@ pub(super) fn cancel(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), Sto
         let Some(job) = change.get::<Job>(&tail).filter(|job| job.end.is_none()) else { continue };
         let why = "its deploy was ended".to_owned();
         let end = JobEnd { at_ms: job.created_ms, status: -1, why, ..JobEnd::default() };
-        change.put(&Job { end: Some(end), ..job.clone() })?;
-        leave_host(change, &job)?;
+        stop_program(change, Job { end: Some(end), ..job })?;
     }
     Ok(())
 }
 
+/// Ends a job that has no result, and stops its program. `why` says who or what has ended it.
+pub(crate) fn stop(
+    change: &mut Change<'_>,
+    context: &Context,
+    job: &Job,
+    why: String,
+    output: Vec<KeptLine>,
+) -> Result<(), StoreError> {
+    let Some(job) = change.get::<Job>(&job.tail()).filter(|job| job.end.is_none()) else { return Ok(()) };
+    // First, so that a deploy that fails with the job does not remove its record.
+    stop_program(change, job.clone())?;
+    end(
+        change,
+        context,
+        &job,
+        JobEnd { at_ms: context.now_ms, status: -1, why, ..JobEnd::default() },
+        output,
+    )?;
+    collect_removed_service(change, &job)
+}
+
+/// Stores a job, and has its host stop the program. Builds may overlap, and volumes have a lock, so neither waits for the
+/// host's confirmation.
+fn stop_program(change: &mut Change<'_>, job: Job) -> Result<(), StoreError> {
+    let placement = job.as_placement().filter(|_| job.build.is_none() && job.volumes().is_none());
+    let job = Job { is_stopping: placement.is_some(), ..job };
+    change.put(&job)?;
+    match placement {
+        Some(placement) => records::drain_job(change, &placement),
+        None => leave_host(change, &job)?,
+    }
+    Ok(())
+}
+
+/// Takes a job that has ended from its host. Nothing waits for its program any more.
+pub(crate) fn release(change: &mut Change<'_>, job: &Job) -> Result<(), StoreError> {
+    leave_host(change, job)?;
+    collect_removed_service(change, job)
+}
+
+/// A removed service stays for as long as one of its jobs may run.
+fn collect_removed_service(change: &mut Change<'_>, job: &Job) -> Result<(), StoreError> {
+    match change.get::<Service>(&job.cluster) {
+        Some(service) if service.is_removed() => super::collect(change, &job.cluster.org, &job.cluster.app),
+        _ => Ok(()),
+    }
+}
+
 /// Removes a job from its host, which ends it if it still runs.
-pub(crate) fn leave_host(change: &mut Change<'_>, job: &Job) -> Result<(), StoreError> {
+fn leave_host(change: &mut Change<'_>, job: &Job) -> Result<(), StoreError> {
     let Some(mut job) = change.get::<Job>(&job.tail()) else { return Ok(()) };
     if let Some(placement) = job.as_placement() {
         records::displace_job(change, &placement);
     }
-    job.is_on_host = false;
+    (job.is_on_host, job.is_stopping) = (false, false);
     change.put(&job)
 }
 
@@ -315,13 +365,8 @@ pub(crate) fn host_of(store: &Store, job: &Job) -> Option<Node> {
     store.get::<Node>(&format!("{}/{}", OrgName::default_org(), job.place.as_ref()?.host))
 }
 
-/// The lost host that may still run a scheduled job. The schedule waits for it, since the next job would overlap.
-pub(crate) fn fencing_host(store: &Store, world: &World, job: &Job) -> Option<NodeName> {
-    let is_running = job.due_ms.is_some() && job.end.is_none();
-    is_running.then(|| lost_host(store, world, job))?
-}
-
-/// A job's host, if that is gone and has not been removed.
+/// The host of a job that may run, if that is unreachable and has not been removed.
 pub(crate) fn lost_host(store: &Store, world: &World, job: &Job) -> Option<NodeName> {
-    host_of(store, job).filter(|host| !host.removed && !world.is_alive(&host.name)).map(|host| host.name)
+    let host = job.may_run().then(|| host_of(store, job))??;
+    (!host.removed && !world.hears_from(&host.name)).then_some(host.name)
 }

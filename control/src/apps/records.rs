@@ -6,7 +6,7 @@ mod placements;
 
 pub(crate) use clusters::publish_region_clusters;
 pub(crate) use hosts::{certificate_version, host_version};
-pub(crate) use placements::{displace, displace_job, drain, place, place_job, republish};
+pub(crate) use placements::{displace, displace_job, drain, drain_job, place, place_job, republish};
 
 use super::{Context, edge_secrets, routes};
 use crate::state::store::keys::{AppKey, DeployKey, RevisionKey};

@@ -4,11 +4,13 @@
 
 use crate::apps::builds::{self, HostChoice};
 use crate::apps::jobs::{self, JobParameters, JobRefusal};
-use crate::apps::{Caller, Context, DeployRejection, accept_delete};
+use crate::apps::{Caller, Context, DeployRejection, accept_delete, fencing};
 use crate::state::attach::AttachedNodes;
 use crate::state::steady_clock::{SteadyClock, is_of_wrong_clock};
-use crate::state::store::keys::RevisionKey;
-use crate::state::store::objects::{App, Job, JobBuild, JobEnd, JobPlace, KeptLine, Revision, Service};
+use crate::state::store::keys::{DeployKey, RevisionKey};
+use crate::state::store::objects::{
+    App, Deploy, Job, JobBuild, JobEnd, JobPlace, KeptLine, Revision, Service,
+};
 use crate::state::store::{Change, Store, StoreError, StoredObject};
 use crate::state::world::{InstanceState, World};
 use crate::tasks::reconciler::last_output;
@@ -50,6 +52,8 @@ enum JobAction {
     Ended(JobEnd),
     /// Nobody will know how it ended, or it can't start.
     GiveUp(String),
+    /// Its host need not keep it any more.
+    Release,
 }
 
 /// Decides about a job that has not ended. `since_ms` is the time from which its host was silent or its place was missing.
@@ -110,6 +114,15 @@ fn next(job: &Job, world: &World, since_ms: u64, now_ms: u64, chance: u64) -> Jo
     JobAction::Wait
 }
 
+/// Whether the program of a job that was told to stop has ended. `silent_ms`: how long its host has been reachable without
+/// reporting the job.
+fn has_stopped(job: &Job, world: &World, silent_ms: u64) -> bool {
+    match world.jobs.get(&job.id) {
+        Some(seen) => matches!(seen.state, InstanceState::Exited | InstanceState::Stopped),
+        None => silent_ms > TAKEN_WITHIN_MS,
+    }
+}
+
 /// Decides about a build that has no host yet, and adds it to those that are `running` if it gets one.
 fn next_for_build(
     (job, build): (&Job, &JobBuild),
@@ -133,10 +146,10 @@ fn next_for_build(
     }
 }
 
-/// When a service's next scheduled job is due, ms since 1970; `None` while one runs. Times that pass meanwhile are skipped. If
-/// control was away, one job makes up for all that it missed.
+/// When a service's next scheduled job is due, ms since 1970; `None` while the service's command may run. Times that pass
+/// during a scheduled job are skipped. If control was away, one job makes up for all that it missed.
 fn due_ms(schedule: &Schedule, followed_ms: u64, jobs: &[Job]) -> Option<u64> {
-    let runs = jobs.iter().any(|job| job.due_ms.is_some() && job.end.is_none());
+    let runs = jobs.iter().any(|job| job.runs_service_command() && job.may_run());
     if runs { None } else { schedule.next_after(followed_ms) }
 }
 
@@ -167,6 +180,13 @@ impl JobSnapshot {
         builds.filter_map(|job| Some((job.cluster.clone(), job.place.as_ref()?.host.clone()))).collect()
     }
 
+    /// The release command of an earlier deploy that is still stopping, if `job` is one too. Migrations must not overlap.
+    fn predecessor(&self, job: &Job) -> Option<&Job> {
+        let is_earlier =
+            |other: &&Job| other.is_stopping && other.deploy.is_some() && other.cluster == job.cluster;
+        (job.deploy.is_some() && job.place.is_none()).then(|| self.open.values().find(is_earlier))?
+    }
+
     /// Reads the keys that have changed; everything for `None`.
     fn read_changed(&mut self, store: &Store, changed: Option<&BTreeSet<String>>) {
         let apps = match changed {
@@ -174,7 +194,12 @@ impl JobSnapshot {
             None => store.tails::<App>(""),
         };
         for tail in apps {
-            let expires_ms = store.get_raw::<App>(&tail).and_then(|app| app.expires_ms);
+            // A removal that waits for a host finishes by itself.
+            let is_deleted = |app: &App| {
+                store.get::<Deploy>(DeployKey(&app.org, &app.deploy)).is_some_and(|last| last.delete)
+            };
+            let expires_ms =
+                store.get_raw::<App>(&tail).and_then(|app| app.expires_ms.filter(|_| !is_deleted(&app)));
             self.expire.remove(&tail);
             self.expire.extend(expires_ms.map(|expires_ms| (tail, expires_ms)));
         }
@@ -230,8 +255,10 @@ enum Step {
     Start(ClusterName, u64),
     Place(Job, JobPlace),
     End(Job, JobEnd, Vec<KeptLine>),
+    /// It ends without a result, for this reason.
+    Stop(Job, String),
     /// Its host may forget it.
-    Leave(Job),
+    Release(Job),
     /// The time of a preview is over.
     Expire(String),
 }
@@ -275,38 +302,12 @@ impl Jobs {
                 if ending.of.contains(&job.id) {
                     continue;
                 }
-                // A removed host forgets its jobs. If it joined again and found them, it would run them a second time.
-                let is_host_removed = jobs::host_of(&self.store, job).is_some_and(|node| node.removed);
-                if let Some(end) = &job.end {
-                    if is_host_removed || now_ms.saturating_sub(end.at_ms) > LINGER_MS {
-                        steps.push(Step::Leave(job.clone()));
-                    }
-                    continue;
-                }
-                let since_ms = if jobs::fencing_host(&self.store, &world, job).is_some() {
-                    silence.0.remove(&job.id);
-                    now_ms
-                } else {
-                    silence.since(job, &world, now_ms)
-                };
-                let action = match job.build.as_deref().filter(|_| job.place.is_none()) {
-                    Some(build) => next_for_build((job, build), &world, &mut building, (since_ms, now_ms)),
-                    None => match next(job, &world, since_ms, now_ms, rand::random()) {
-                        JobAction::Wait if is_host_removed => JobAction::GiveUp(
-                            "its host was removed; it may have done some of its work".to_owned(),
-                        ),
-                        action => action,
-                    },
-                };
-                match action {
+                match self.decide(job, (&known, &world), &mut silence, &mut building, now_ms) {
                     JobAction::Wait => {}
                     JobAction::Place(place) => steps.push(Step::Place(job.clone(), place)),
                     JobAction::Ended(end) => ending.read(&self.attached, job, end),
-                    JobAction::GiveUp(why) => {
-                        let end = JobEnd { at_ms: now_ms, status: -1, why, ..JobEnd::default() };
-                        steps.push(Step::End(job.clone(), end, Vec::new()));
-                        steps.push(Step::Leave(job.clone()));
-                    }
+                    JobAction::GiveUp(why) => steps.push(Step::Stop(job.clone(), why)),
+                    JobAction::Release => steps.push(Step::Release(job.clone())),
                 }
             }
             let due = known.due.iter().filter(|(_, due_ms)| **due_ms <= now_ms);
@@ -324,6 +325,57 @@ impl Jobs {
                 }
             }
             ending.of.retain(|id| !ended.contains(id));
+        }
+    }
+
+    /// Decides about an open job, by what the store says of its host and its service.
+    fn decide(
+        &self,
+        job: &Job,
+        (known, world): (&JobSnapshot, &World),
+        silence: &mut SilentJobs,
+        building: &mut Vec<(ClusterName, NodeName)>,
+        now_ms: u64,
+    ) -> JobAction {
+        // A removed host forgets its jobs. If it joined again and found them, it would run them a second time.
+        let is_host_removed = jobs::host_of(&self.store, job).is_some_and(|node| node.removed);
+        let waits_for_host = job.is_stopping || job.due_ms.is_some();
+        if waits_for_host && jobs::lost_host(&self.store, world, job).is_some() {
+            silence.0.remove(&job.id);
+        }
+        let since_ms = silence.since(job, world, now_ms);
+        let waited_ms = now_ms.saturating_sub(since_ms);
+        if let Some(end) = &job.end {
+            let is_over = match job.is_stopping {
+                true => has_stopped(job, world, waited_ms),
+                false => now_ms.saturating_sub(end.at_ms) > LINGER_MS,
+            };
+            return if is_over || is_host_removed { JobAction::Release } else { JobAction::Wait };
+        }
+        if let Some(build) = job.build.as_deref().filter(|_| job.place.is_none()) {
+            return next_for_build((job, build), world, building, (since_ms, now_ms));
+        }
+        if let Some(earlier) = known.predecessor(job) {
+            return match jobs::lost_host(&self.store, world, earlier).filter(|_| waited_ms > PLACED_WITHIN_MS)
+            {
+                Some(host) => JobAction::GiveUp(format!(
+                    "it waits for job {} of an earlier deploy, and {}",
+                    earlier.id,
+                    fencing::unconfirmed_stop(&host)
+                )),
+                None => JobAction::Wait,
+            };
+        }
+        let is_service_removed =
+            self.store.get::<Service>(&job.cluster).is_some_and(|service| service.is_removed());
+        match next(job, world, since_ms, now_ms, rand::random()) {
+            JobAction::Wait if is_host_removed => {
+                JobAction::GiveUp("its host was removed; it may have done some of its work".to_owned())
+            }
+            JobAction::Wait | JobAction::Place(_) if is_service_removed => {
+                JobAction::GiveUp("its service was removed".to_owned())
+            }
+            action => action,
         }
     }
 }
@@ -349,7 +401,7 @@ impl Step {
     fn ended(&self) -> Option<InstanceId> {
         match self {
             Self::End(job, ..) => Some(job.id.clone()),
-            Self::Start(..) | Self::Place(..) | Self::Leave(_) | Self::Expire(_) => None,
+            Self::Start(..) | Self::Place(..) | Self::Stop(..) | Self::Release(_) | Self::Expire(_) => None,
         }
     }
 }
@@ -358,7 +410,8 @@ fn apply(change: &mut Change<'_>, context: &Context, step: Step) -> Result<(), S
     match step {
         Step::Place(job, place) => jobs::place(change, context, &job, place),
         Step::End(job, end, output) => jobs::end(change, context, &job, end, output),
-        Step::Leave(job) => jobs::leave_host(change, &job),
+        Step::Stop(job, why) => jobs::stop(change, context, &job, why, Vec::new()),
+        Step::Release(job) => jobs::release(change, &job),
         Step::Expire(tail) => expire(change, context, &tail),
         Step::Start(cluster, due_ms) => {
             let wish = JobParameters { due_ms: Some(due_ms), ..JobParameters::default() };

@@ -1642,7 +1642,7 @@ export type JobView = {
   /** The time of its schedule, ms since 1970. */
   due_ms?: number | null;
   ended_ms?: number | null;
-  /** Whether control has neither its result nor contact with its host. Its program may then run, whatever the state. */
+  /** Whether it runs or is stopping, and control has lost contact with its host. */
   host_lost?: boolean;
   id: string;
   /** The region where it runs; null until a host has taken it. */
@@ -1659,6 +1659,8 @@ export type JobView = {
   state: string;
   /** Its exit status; null while it runs, and if a signal ended it. */
   status?: number | null;
+  /** Whether it was stopped, and its host has not confirmed yet that the program has ended. Its state is `failed`. */
+  stopping?: boolean;
   /** Why it has no exit status. */
   why: string;
 };
@@ -2807,6 +2809,8 @@ export type ServiceView = {
   revision?: string | null;
   service: string;
   url?: string | null;
+  /** The jobs on unreachable hosts for which its schedule or its removal waits. */
+  warnings?: string[];
 };
 
 /** A request for a session. */

@@ -1,21 +1,20 @@
 //! Jobs: commands that run to their end, started by people or by a schedule.
 
-use super::probe::{ProbeParams, silent_hosts};
 use crate::api::app_filter::{OfApp, app_name};
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
-use crate::apps::jobs::{JobParameters, JobRefusal, end, leave_host, lost_host, start};
+use crate::apps::jobs::{self, JobParameters, JobRefusal};
 use crate::state::caller::Caller;
 use crate::state::store::keys::RevisionKey;
-use crate::state::store::objects::{Job, JobEnd, JobOutput, KeptLine, Revision};
+use crate::state::store::objects::{Job, JobOutput, KeptLine, Revision};
 use crate::tasks::reconciler::last_output;
 use atoll_api_types::jobs::{JobLine, JobReport, JobView, NewJob};
-use atoll_model::{ClusterName, InstanceId, NameError, NodeName, OrgName, RegionName, ServiceName};
+use atoll_model::{ClusterName, InstanceId, NameError, OrgName, RegionName, ServiceName};
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use axum::{Extension, Json};
 use http::StatusCode;
-use std::collections::BTreeSet;
+use serde::Deserialize;
 
 /// Maximum words of a command, and their total length in bytes. The command travels in a record of 64 KiB.
 const WORDS_MAX: usize = 256;
@@ -48,6 +47,7 @@ fn view(job: &Job, revision: Option<&Revision>) -> JobView {
         status: end.map(|end| end.status).filter(|status| *status >= 0),
         signal: end.map(|end| end.signal).filter(|signal| *signal != 0),
         why: end.map(|end| end.why.clone()).unwrap_or_default(),
+        stopping: job.is_stopping,
         host_lost: false,
         result: job.result().cloned(),
     }
@@ -58,14 +58,8 @@ fn revision(api: &Api, job: &Job) -> Option<Revision> {
 }
 
 fn shown(api: &Api, job: &Job) -> JobView {
-    let view = view(job, revision(api, job).as_ref());
-    let is_away = lost_host(&api.store, &api.world(), job).is_some();
-    JobView { host_lost: is_away && view.status.is_none() && view.signal.is_none(), ..view }
-}
-
-/// The host of a job that has not ended.
-fn current_host(job: &Job) -> Option<NodeName> {
-    job.place.as_ref().filter(|_| job.end.is_none()).map(|place| place.host.clone())
+    let host_lost = jobs::lost_host(&api.store, &api.world(), job).is_some();
+    JobView { host_lost, ..view(job, revision(api, job).as_ref()) }
 }
 
 /// Finds a job of the organization by its id.
@@ -78,27 +72,18 @@ fn find(api: &Api, org: &OrgName, id: &str) -> Result<Job, Problem> {
 
 /// Lists the jobs
 #[utoipa::path(get, path = "/v1/jobs",
-    params(("app" = Option<String>, Query, description = "only this app"), ("probe" = Option<bool>, Query, description =
-        "ask the hosts of running jobs first; a host is lost if it does not answer within 2 s")),
+    params(("app" = Option<String>, Query, description = "only this app"),),
     responses((status = 200, body = Vec<JobView>, description = "the newest first; the last 20 of each service are kept"),
         (status = 422, body = Problem)))]
 pub(in crate::api) async fn list(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
     Query(of): Query<OfApp>,
-    Query(params): Query<ProbeParams>,
 ) -> Result<Json<Vec<JobView>>, Problem> {
     let prefix = of.prefix(&caller.org)?;
     let mut jobs = api.store.list::<Job>(&prefix);
     jobs.sort_by(|a, b| b.id.cmp(&a.id));
-    let hosts = jobs.iter().filter(|_| params.probe).filter_map(current_host).collect();
-    let silent = silent_hosts(&api, hosts).await;
-    let view = |job: &Job| {
-        let view = shown(&api, job);
-        let is_silent = current_host(job).is_some_and(|host| silent.contains(&host));
-        JobView { host_lost: view.host_lost || is_silent, ..view }
-    };
-    Ok(Json(jobs.iter().map(view).collect()))
+    Ok(Json(jobs.iter().map(|job| shown(&api, job)).collect()))
 }
 
 /// A job and the end of its output
@@ -146,25 +131,34 @@ pub(in crate::api) async fn create(
     let (context, known) = (api.context(), api.clone());
     change(&api, request, move |change| {
         let input = JobParameters { run, region, ..JobParameters::default() };
-        let job = start(change, context.now_ms, Some(&caller), &cluster, input)?;
+        let job = jobs::start(change, context.now_ms, Some(&caller), &cluster, input)?;
         caller.asked.note(&format!("job {}", job.id));
         Ok((StatusCode::CREATED, shown(&known, &job)))
     })
     .await
 }
 
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(in crate::api) struct StopParams {
+    force: bool,
+}
+
 /// Stops a job
 #[utoipa::path(delete, path = "/v1/jobs/{id}",
-    params(("id" = String, Path,), ("Idempotency-Key" = Option<String>, Header,)),
-    responses((status = 200, body = JobView), (status = 404, body = Problem), (status = 409, body = Problem)))]
+    params(("id" = String, Path,), ("Idempotency-Key" = Option<String>, Header,),
+        ("force" = Option<bool>, Query, description =
+            "don't wait for its host's confirmation; the program may then overlap with later jobs")),
+    responses((status = 200, body = JobView, description = "it is `stopping` until its host confirms the end"),
+        (status = 404, body = Problem), (status = 409, body = Problem)))]
 pub(in crate::api) async fn stop(
     State(api): State<Api>,
     Path(id): Path<String>,
+    Query(params): Query<StopParams>,
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     let (caller, context) = (request.caller.clone(), api.context());
     let job = find(&api, &caller.org, &id)?;
-    let is_silent = !silent_hosts(&api, BTreeSet::from_iter(current_host(&job))).await.is_empty();
     let output = match &job.place {
         // Its host forgets it with the job.
         Some(place) if job.end.is_none() => last_output(&api.attached, &place.host, &job.id).await,
@@ -173,15 +167,17 @@ pub(in crate::api) async fn stop(
     let known = api.clone();
     change(&api, request, move |change| {
         let job = change.get::<Job>(&job.tail()).ok_or(JobRefusal::None(job.id))?;
-        if job.end.is_some() {
+        if !job.may_run() {
             return Err(JobRefusal::Ended(job.id).into());
         }
-        let why = format!("{} stopped it", caller.name);
-        let stopped = JobEnd { at_ms: context.now_ms, status: -1, why, ..JobEnd::default() };
-        end(change, &context, &job, stopped.clone(), output)?;
-        leave_host(change, &job)?;
-        let view = shown(&known, &Job { end: Some(stopped), ..job });
-        Ok((StatusCode::OK, JobView { host_lost: view.host_lost || is_silent, ..view }))
+        jobs::stop(change, &context, &job, format!("{} stopped it", caller.name), output)?;
+        // The job of a removed service goes with that, once nothing waits for it.
+        let job = change.get::<Job>(&job.tail()).unwrap_or(job);
+        let view = shown(&known, &job);
+        if params.force {
+            jobs::release(change, &job)?;
+        }
+        Ok((StatusCode::OK, JobView { stopping: view.stopping && !params.force, ..view }))
     })
     .await
 }

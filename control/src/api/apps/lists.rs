@@ -5,10 +5,10 @@ use crate::api::{Api, Problem};
 use crate::apps::Caller;
 use crate::apps::plan::changed_fields;
 use crate::apps::release::is_released;
-use crate::apps::singletons;
+use crate::apps::{fencing, jobs};
 use crate::health::external::regions_of;
 use crate::state::store::keys::RevisionKey;
-use crate::state::store::objects::{Domain, Kill, Placement, PlacementState, Revision, Service};
+use crate::state::store::objects::{Domain, Job, Kill, Placement, PlacementState, Revision, Service};
 use crate::state::world::ObservedInstance;
 use atoll_api_types::apps::{CrashView, ExitView, InstanceView, RegionView, RevisionView, ServiceView};
 use atoll_process::clock::unix_ms;
@@ -74,7 +74,18 @@ fn service_view(api: &Api) -> impl FnMut(Service) -> ServiceView {
         let zone = format!(".{}", api.config.zone);
         let mut names = domains.iter().filter_map(|tail| Some(tail.split_once('/')?.1));
         let domain = names.find(|name| name.ends_with(&zone));
+        let has_jobs = spec.is_none_or(|spec| spec.schedule.is_some());
+        let jobs =
+            if has_jobs { api.store.list::<Job>(&format!("{}/", service.cluster)) } else { Vec::new() };
+        let blocker = |job: &Job| {
+            let (effect, host) = match spec {
+                Some(_) => ("its schedule", fencing::of_schedule(&api.store, &world, job)?),
+                None => ("its removal", jobs::lost_host(&api.store, &world, job)?),
+            };
+            Some(format!("{effect} waits for job {}; {}", job.id, fencing::unconfirmed_stop(&host)))
+        };
         ServiceView {
+            warnings: jobs.iter().filter_map(blocker).collect(),
             endpoints,
             id: service.id.to_string(),
             app: service.cluster.app.to_string(),
@@ -107,12 +118,11 @@ fn placement_view(api: &Api) -> impl FnMut(Placement) -> InstanceView {
     move |placement: Placement| {
         let seen = world.instances.get(&placement.instance).filter(|seen| seen.host == placement.host);
         let state = match seen {
-            _ if !world.is_alive(&placement.host) => "unknown",
+            _ if !world.hears_from(&placement.host) => "unknown",
             None => "placed",
             Some(seen) => seen.state.as_str(),
         };
-        let is_fenced = !world.is_alive(&placement.host) && singletons::is_of_singleton(&store, &placement);
-        let cause = is_fenced.then(|| singletons::fenced(&placement));
+        let cause = fencing::of_placement(&store, &world, &placement);
         let view = instance_view(placement, seen, state);
         InstanceView { detail: cause.unwrap_or(view.detail), ..view }
     }

@@ -3,13 +3,11 @@
 use super::deploys::status as deploy_status;
 use super::egress::shares_network;
 use super::lists::{instances_of, services_of};
-use super::probe::{ProbeParams, silent_hosts};
 use crate::api::app_filter::app_name;
 use crate::api::{Api, Problem};
-use crate::apps::singletons::is_of_singleton;
 use crate::apps::{Caller, DeployRejection};
 use crate::state::store::keys::AppKey;
-use crate::state::store::objects::{App, Placement, PlatformDefaults};
+use crate::state::store::objects::{App, PlatformDefaults};
 use atoll_api_types::apps::{AppStatus, CollectorFailure, EdgeView};
 use atoll_api_types::nodes::{Ready, RegionReady};
 use atoll_model::Role;
@@ -22,30 +20,18 @@ use std::collections::BTreeMap;
 
 /// An app's last deploy, services, instances and edges
 #[utoipa::path(get, path = "/v1/status/{app}",
-    params(("app" = String, Path,), ("probe" = Option<bool>, Query, description =
-        "ask the hosts of singletons first; an instance is `unknown` if its host does not answer within 2 s")),
+    params(("app" = String, Path,),),
     responses((status = 200, body = AppStatus), (status = 404, body = Problem), (status = 422, body = Problem)))]
 pub(in crate::api) async fn app(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
     Path(app): Path<String>,
-    Query(params): Query<ProbeParams>,
 ) -> Result<Json<AppStatus>, Problem> {
     let app = app_name(&app)?;
     let found = api.store.get::<App>(AppKey(&caller.org, &app));
     let stored = found.ok_or_else(|| Problem::from(DeployRejection::NoApp(app.clone())))?;
     let prefix = format!("{}/{app}/", caller.org);
-    let mut instances = instances_of(&api, &prefix);
-    if params.probe {
-        let placements = api.store.list::<Placement>(&prefix).into_iter();
-        let hosts = placements.filter(|one| is_of_singleton(&api.store, one)).map(|one| one.host).collect();
-        let silent = silent_hosts(&api, hosts).await;
-        for instance in &mut instances {
-            if silent.iter().any(|host| host.as_str() == instance.host) {
-                "unknown".clone_into(&mut instance.state);
-            }
-        }
-    }
+    let instances = instances_of(&api, &prefix);
     let services = services_of(&api, &prefix);
     let world = api.world();
     let edges = world.alive_with(Role::Edge).map(|(name, seen)| EdgeView {

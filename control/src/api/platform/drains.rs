@@ -66,7 +66,7 @@ impl DrainSnapshot {
         let mut placements = BTreeMap::<NodeName, Vec<Placement>>::new();
         let mut elsewhere = BTreeSet::new();
         // A job can't move: the node is safe to stop once it has ended.
-        let jobs = api.store.list::<Job>("").into_iter().filter(|job| job.end.is_none());
+        let jobs = api.store.list::<Job>("").into_iter().filter(Job::may_run);
         let jobs = jobs
             .filter_map(|job| job.as_placement())
             .map(|job| Placement { state: PlacementState::Drain, ..job });

@@ -85,6 +85,14 @@ pub(crate) fn place_job(
     change.desire(Kind::JOB, job.region.as_str(), &job.record_key(), &body);
 }
 
+/// Tells a job's host to stop the program and to report its end.
+pub(crate) fn drain_job(change: &mut Change<'_>, job: &Placement) {
+    let (scope, key) = (job.region.as_str(), job.record_key());
+    let Some(mut body) = change.desired::<record::Placement>(Kind::JOB, scope, &key) else { return };
+    body.set_state(wire_state(PlacementState::Drain));
+    change.desire(Kind::JOB, scope, &key, &body);
+}
+
 /// Removes a job from its host.
 pub(crate) fn displace_job(change: &mut Change<'_>, job: &Placement) {
     change.undesire(Kind::JOB, job.region.as_str(), &job.record_key());

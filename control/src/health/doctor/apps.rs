@@ -2,7 +2,7 @@
 
 use super::Sources;
 use super::dns::Name;
-use crate::apps::{jobs, singletons};
+use crate::apps::fencing;
 use crate::domains::certificates::{EXPIRING_MS, overdue_ms};
 use crate::health::external::regions_of;
 use crate::state::store::keys::RevisionKey;
@@ -113,9 +113,11 @@ impl Apps {
         let (mut services, mut volumes) = (BTreeMap::<ClusterName, (u64, u64)>::new(), BTreeSet::new());
         let mut fenced = BTreeMap::new();
         for placement in each::<Placement>(&sources.store, prefix) {
-            // A singleton on a lost host blocks its successor, also while it is told to drain.
-            if !world.is_alive(&placement.host) && singletons::is_of_singleton(&sources.store, &placement) {
-                fenced.insert(placement.cluster.clone(), singletons::fenced(&placement));
+            // A fenced instance blocks its successor or its app's removal, also while it is told to drain.
+            let cause = fencing::of_placement(&sources.store, &world, &placement);
+            let is_fenced = cause.is_some();
+            if let Some(cause) = cause {
+                fenced.insert(placement.cluster.clone(), cause);
             } else if placement.state != PlacementState::Run {
                 continue;
             }
@@ -130,7 +132,7 @@ impl Apps {
             }
             let (placed, failing) = services.entry(placement.cluster).or_default();
             *placed += 1;
-            *failing += u64::from(fails || !world.is_alive(&placement.host));
+            *failing += u64::from(fails || is_fenced || !world.is_alive(&placement.host));
             *self.on_hosts.entry(placement.host).or_default() += 1;
         }
         self.findings.extend(services.iter().map(|(cluster, (placed, failing))| {
@@ -161,8 +163,10 @@ impl Apps {
     fn schedules(&mut self, sources: &Sources, prefix: &str) {
         let world = sources.world.borrow().clone();
         let mut services = BTreeMap::<ClusterName, Option<NodeName>>::new();
-        for job in each::<Job>(&sources.store, prefix).filter(|job| job.due_ms.is_some()) {
-            let host = jobs::fencing_host(&sources.store, &world, &job);
+        for job in
+            each::<Job>(&sources.store, prefix).filter(|job| fencing::is_of_schedule(&sources.store, job))
+        {
+            let host = fencing::of_schedule(&sources.store, &world, &job);
             let first = services.entry(job.cluster).or_default();
             *first = first.take().or(host);
         }

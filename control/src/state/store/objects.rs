@@ -136,6 +136,12 @@ pub(crate) struct Service {
 }
 
 impl Service {
+    /// Whether its app no longer has it. It stays until its instances and jobs have stopped.
+    #[must_use]
+    pub(crate) const fn is_removed(&self) -> bool {
+        self.target.is_none() && self.current.is_none()
+    }
+
     /// The wanted number of instances in a region: the operator's, if the revision's bounds allow it, or else what the load
     /// needs.
     #[must_use]

@@ -12,7 +12,7 @@ fn job(due_ms: Option<u64>) -> Job {
         id: InstanceId::from_parts(1, 1),
         cluster: "default/shop/web".parse().unwrap(),
         revision: atoll_model::RevisionId::from_parts(1, 1),
-        run: vec!["./migrate".to_owned()],
+        run: if due_ms.is_some() { Vec::new() } else { vec!["./migrate".to_owned()] },
         regions: vec!["fra".parse().unwrap(), "was".parse().unwrap()],
         deploy: None,
         due_ms,
@@ -23,6 +23,7 @@ fn job(due_ms: Option<u64>) -> Job {
         place: None,
         end: None,
         is_on_host: false,
+        is_stopping: false,
         build: None,
     }
 }
@@ -96,8 +97,32 @@ fn a_schedule_skips_what_passes_during_a_job_and_makes_up_for_an_outage_once() {
     assert_eq!(due(1, &[placed(job(Some(5 * MINUTE_MS)))]), None);
     // It ended at 12. The next one is at 15, whenever control asks: an outage until 40 costs one job, and not five.
     assert_eq!(due(12, &[]), Some(15));
-    // What people start does not move the schedule.
+    // Other commands don't hold up the schedule.
     assert_eq!(due(1, &[placed(job(None))]), Some(5));
+}
+
+#[test]
+fn a_schedule_waits_for_every_run_that_is_not_known_to_have_ended() {
+    let schedule = Schedule { cron: "* * * * *".to_owned(), time_zone: "UTC".to_owned() };
+    let manual = Job { run: Vec::new(), ..placed(job(None)) };
+    let ended = Job { end: Some(JobEnd::default()), ..manual.clone() };
+    let stopping = Job { is_stopping: true, ..ended.clone() };
+    assert_eq!(
+        [manual, stopping, ended].map(|job| due_ms(&schedule, 0, &[job])),
+        [None, None, Some(MINUTE_MS)]
+    );
+}
+
+#[test]
+fn only_its_host_says_that_a_job_has_stopped() {
+    use record::instance::State;
+    let job = placed(job(None));
+    for (state, expected) in [(State::Healthy, false), (State::Draining, false), (State::Stopped, true)] {
+        assert_eq!(has_stopped(&job, &reported(state, None), u64::MAX), expected, "{state:?}");
+    }
+    assert!(
+        !has_stopped(&job, &world(), TAKEN_WITHIN_MS) && has_stopped(&job, &world(), TAKEN_WITHIN_MS + 1)
+    );
 }
 
 #[test]
@@ -112,7 +137,7 @@ fn builds_of_an_app_run_one_at_a_time_on_hosts_that_can_and_have_room() {
         match next_for_build((&job, build), world, &mut running, (0, 2 * MINUTE_MS)) {
             JobAction::Place(_) => "place",
             JobAction::Wait => "wait",
-            JobAction::Ended(_) | JobAction::GiveUp(_) => "give up",
+            JobAction::Ended(_) | JobAction::GiveUp(_) | JobAction::Release => "give up",
         }
     };
     assert_eq!(decide("a", &build, &world), "give up", "the host is of an earlier version");

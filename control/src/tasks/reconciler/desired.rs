@@ -6,7 +6,8 @@ use crate::apps::{drains, release};
 use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::Release;
 use crate::state::store::objects::{
-    App, Deploy, DrainRequest, Node, Placement, PlacementState, Revision, Service, ServiceChange, VolumeSet,
+    App, Deploy, DrainRequest, Job, Node, Placement, PlacementState, Revision, Service, ServiceChange,
+    VolumeSet,
 };
 use crate::state::store::{Store, StoredObject};
 use atoll_model::release::ReleaseSpec;
@@ -142,7 +143,7 @@ impl DesiredState {
         for (kind, tail) in keys.iter().filter_map(|key| key.split_once('/')) {
             match kind {
                 Service::KIND => clusters.extend(tail.parse::<ClusterName>().ok()),
-                Revision::KIND | Placement::KIND | VolumeSet::KIND => {
+                Revision::KIND | Placement::KIND | VolumeSet::KIND | Job::KIND => {
                     clusters.extend(tail.rsplit_once('/').and_then(|(name, _)| name.parse().ok()));
                 }
                 App::KIND => self.read_app(store, tail),
@@ -286,14 +287,17 @@ impl DesiredState {
             target: Some(target),
             condemned: condemned.clone(),
             volumes: volumes.clone(),
+            jobs: Vec::new(),
         };
         let beside: Vec<DesiredService> = beside.iter().cloned().map(of).collect();
         if !beside.is_empty() {
             self.beside.insert(cluster.clone(), beside);
         }
+        let mut jobs = if service.is_removed() { store.list::<Job>(&prefix) } else { Vec::new() };
+        jobs.retain(Job::may_run);
         self.services.insert(
             cluster.clone(),
-            DesiredService { cluster: cluster.clone(), target: main, condemned, placed, volumes },
+            DesiredService { cluster: cluster.clone(), target: main, condemned, placed, volumes, jobs },
         );
     }
 

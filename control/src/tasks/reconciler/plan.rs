@@ -10,7 +10,7 @@ mod repair;
 
 use super::memory::ObservationHistory;
 use crate::config::Timing;
-use crate::state::store::objects::{Placement, PlacementState, VolumeSet};
+use crate::state::store::objects::{Job, Placement, PlacementState, VolumeSet};
 use crate::state::world::{InstanceState, NodeSeen, World};
 use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, RevisionId, Role};
 use repair::Repair;
@@ -28,6 +28,8 @@ pub(crate) struct DesiredService {
     pub placed: Vec<PlacedInstance>,
     /// The volumes of the service's instances, also those that no instance uses.
     pub volumes: Vec<VolumeSet>,
+    /// The jobs that may still run, if the service is being removed.
+    pub jobs: Vec<Job>,
 }
 
 /// The desired revision and instance counts of a service.

@@ -342,6 +342,26 @@ fn a_singleton_waits_for_its_lost_host_even_in_a_deploy() {
 }
 
 #[test]
+fn a_singleton_that_is_removed_or_scaled_to_zero_stays_until_its_host_is_back() {
+    for between in [None, Some((1, regions(&[("fra", 0)])))] {
+        let mut simulation = deployed(&[("fra", 1)]);
+        let lost_at = simulation.now_ms;
+        simulation.stops_first = true;
+        simulation.kill_host("fra1-host");
+        for (target, until_ms) in [(between, 120_000), (Some((1, regions(&[("fra", 1)]))), 240_000)] {
+            simulation.target = target;
+            simulation.until(200_000, |s| s.now_ms - lost_at > until_ms);
+            assert_eq!(
+                Vec::from_iter(simulation.placements.values().map(|p| p.host.as_str())),
+                ["fra1-host"]
+            );
+        }
+        simulation.world.nodes.get_mut("fra1-host").unwrap().alive = true;
+        simulation.until(20_000, |s| s.healthy("fra", 1) == 1);
+    }
+}
+
+#[test]
 fn a_broken_old_instance_does_not_hold_up_its_repair() {
     let mut simulation = Simulation::new(TWO_REGIONS);
     simulation.behaviour.insert(1, Behaviour::NeverHealthy);

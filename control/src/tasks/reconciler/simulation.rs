@@ -129,6 +129,7 @@ impl Simulation {
                 regions,
             }),
             volumes: self.volumes.clone(),
+            jobs: Vec::new(),
             condemned: self.condemned.iter().map(|number| revision(*number)).collect(),
             placed: self
                 .placements

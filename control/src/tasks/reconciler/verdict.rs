@@ -1,13 +1,13 @@
 //! Judges a deploy: whether it failed and why, has settled, or how far it is.
 
 use super::plan::{DesiredService, PlacedInstance, Situation};
-use crate::apps::singletons::fenced;
+use crate::apps::fencing;
 use crate::state::store::objects::{
     Cause, Deploy, Placement, PlacementState, SeededVolumes, Seeding, VolumeSet,
 };
 use crate::state::world::{InstanceState, ObservedInstance};
 pub(crate) use atoll_api_types::deploys::{AwaitedInstance, Counts};
-use atoll_model::{NodeName, RegionName, ServiceName};
+use atoll_model::{InstanceId, NodeName, RegionName, ServiceName};
 use std::collections::BTreeMap;
 
 /// Lines of output that a failed deploy shows.
@@ -31,6 +31,9 @@ pub(crate) type Regions = BTreeMap<RegionName, BTreeMap<ServiceName, Counts>>;
 /// Judges a deploy. `wanted` holds at least the services that it changes.
 #[must_use]
 pub(crate) fn judge(deploy: &Deploy, wanted: &[&DesiredService], situation: &Situation<'_>) -> Verdict {
+    if deploy.delete {
+        return judge_removal(deploy, wanted, situation);
+    }
     let judged =
         || changed(deploy, wanted).filter(move |service| !deploy.leaves_alone(&service.cluster.service));
     for service in judged() {
@@ -85,6 +88,17 @@ pub(crate) fn progress(deploy: &Deploy, wanted: &[&DesiredService], situation: &
                 .or_default()
                 .insert(name.clone(), Counts { wanted: *want, ..Counts::default() });
         }
+        if deploy.delete {
+            for Program { id, region, host } in programs(service) {
+                let counts = regions.entry(region.clone()).or_default().entry(name.clone()).or_default();
+                counts.old += 1;
+                if situation.is_unreachable(host) {
+                    let why = fencing::unconfirmed_stop(host);
+                    counts.waits_for = Some(AwaitedInstance { instance: id.to_string(), why });
+                }
+            }
+            continue;
+        }
         for placed in &service.placed {
             let placement = &placed.placement;
             let region = regions.entry(placement.region.clone()).or_default();
@@ -103,13 +117,52 @@ pub(crate) fn progress(deploy: &Deploy, wanted: &[&DesiredService], situation: &
     regions
 }
 
+/// An instance or a job on a host.
+struct Program<'a> {
+    id: &'a InstanceId,
+    region: &'a RegionName,
+    host: &'a NodeName,
+}
+
+/// What may still run of a service that is being removed.
+fn programs(service: &DesiredService) -> impl Iterator<Item = Program<'_>> {
+    let instances = service.placed.iter().map(|PlacedInstance { placement, .. }| Program {
+        id: &placement.instance,
+        region: &placement.region,
+        host: &placement.host,
+    });
+    instances.chain(service.jobs.iter().filter_map(|job| {
+        job.place.as_ref().map(|place| Program { id: &job.id, region: &place.region, host: &place.host })
+    }))
+}
+
+/// Judges the removal of an app. If a host can't confirm it, it fails, and finishes later by itself.
+fn judge_removal(deploy: &Deploy, wanted: &[&DesiredService], situation: &Situation<'_>) -> Verdict {
+    let all = || changed(deploy, wanted).flat_map(|service| programs(service).map(move |one| (service, one)));
+    let is_late =
+        situation.memory.watched_for(deploy.started_ms, situation.now_ms) > situation.timing.host_gone_ms;
+    match all().find(|(_, program)| is_late && situation.is_unreachable(program.host)) {
+        Some((service, Program { id, region, host })) => Verdict::Failed(Cause {
+            message: fencing::unconfirmed_stop(host),
+            service: Some(service.cluster.service.clone()),
+            region: Some(region.clone()),
+            instance: Some(id.clone()),
+            ..Cause::default()
+        }),
+        None if changed(deploy, wanted).all(|one| one.placed.is_empty() && one.jobs.is_empty()) => {
+            Verdict::Settled
+        }
+        None => Verdict::Underway,
+    }
+}
+
 fn of_target(service: &DesiredService, placement: &Placement) -> bool {
     service.target.as_ref().is_some_and(|target| target.is_run_by(placement))
 }
 
 fn count(counts: &mut Counts, service: &DesiredService, placement: &Placement, situation: &Situation<'_>) {
     if situation.is_fenced(service, placement) {
-        let why = fenced(placement);
+        let why = fencing::singleton(&placement.host);
         counts.waits_for = Some(AwaitedInstance { instance: placement.instance.to_string(), why });
     }
     if placement.state == PlacementState::Drain {
@@ -178,11 +231,10 @@ fn has_stopped_old(deploy: &Deploy, service: &DesiredService) -> bool {
 
 fn is_settled(service: &DesiredService, deploy: &Deploy, situation: &Situation<'_>) -> bool {
     let settle_ms = situation.timing.settle_ms;
-    let gone = deploy.delete;
     let target = service.target.as_ref();
     let out_of_use = |placement: &Placement| {
         let age = situation.now_ms.saturating_sub(placement.state_ms);
-        !gone && placement.state == PlacementState::Drain && age >= settle_ms
+        placement.state == PlacementState::Drain && age >= settle_ms
     };
     let others_out = service.placed.iter().map(|placed| &placed.placement).all(|placement| {
         let is_new = placement.state == PlacementState::Run
@@ -307,7 +359,7 @@ fn homeless(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>
         placements.find(|old| old.state == PlacementState::Drain && situation.is_fenced(service, old))
     {
         return Some(Cause {
-            message: fenced(old),
+            message: fencing::singleton(&old.host),
             service: Some(service.cluster.service.clone()),
             region: Some(old.region.clone()),
             ..Cause::default()

@@ -114,7 +114,8 @@ fn one_that_is_stopped_ends(platform: &Platform) {
         wait_for("it runs", SOON, || Some(platform.api(&path)).filter(|job| job["state"] == "running"));
     assert_eq!(running["region"], "was");
     let _stopped = atoll.run(&["jobs", "stop", &id[..16]]).expect_code(0);
-    assert_eq!(platform.api(&path)["state"], "failed");
+    let stopped = platform.api(&path);
+    assert!(stopped["state"] == "failed" && stopped["stopping"].is_null(), "{stopped}");
     let listed = atoll.run(&["jobs", "list", "work"]).expect_code(0);
     assert!(listed.stdout.contains("sleep 1000"), "{listed:?}");
 }

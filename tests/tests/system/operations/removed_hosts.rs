@@ -42,8 +42,6 @@ fn a_removed_host_runs_no_singleton() {
     let second = ExtraHost::join(&platform, "second");
 
     first.power_off(&pids(&instance));
-    // Gossip has not noticed yet.
-    assert_eq!(platform.api("/v1/status/mail?probe=true")["instances"][0]["state"], "unknown");
     for command in [["status", "mail"].as_slice(), &["doctor"]] {
         wait_until("the wait is explained", SOON, || {
             platform.atoll().run(command).stdout.contains("atoll nodes remove first")
@@ -112,12 +110,86 @@ fn doctor_names_the_schedule_and_the_volumes_that_wait_for_a_host() {
     assert!(!is_reported("schedule") && !is_reported("volumes"));
 
     first.power_off(&[]);
-    assert_eq!(platform.api("/v1/jobs?probe=true")[0]["host_lost"], true);
     wait_until("both waits are explained", SOON, || is_reported("schedule") && is_reported("volumes"));
     assert!(platform.atoll().run(&["jobs"]).stdout.contains("unknown: its host is gone"));
     let warnings = platform.atoll().run(&["scale", "books/ledger", "cdg=1", "--no-wait"]).stderr;
-    assert!(warnings.contains("`ledger` may run") && warnings.contains("`report` may run"), "{warnings}");
+    assert!(warnings.contains("`ledger` may run"), "{warnings}");
+    let status = platform.atoll().run(&["status", "books"]);
+    assert!(format!("{status:?}").contains("books/report: its schedule waits for job"), "{status:?}");
     first.power_on(&platform);
     wait_until("both have ended", SOON, || !is_reported("schedule") && !is_reported("volumes"));
     assert_eq!(platform.api("/v1/jobs").as_array().unwrap().len(), 1);
+}
+
+/// Both programs ignore SIGTERM until the folder has a file `gate`.
+const SLOW_APP: &str = r#"manifest = 1
+app = "mail"
+regions.cdg = { min = 1, max = 1 }
+[service.worker]
+run = ["sh", "FOLDER/program", "FOLDER/worker"]
+files = []
+port = false
+stop_timeout = "5m"
+release.strategy = "immediate"
+[service.report]
+run = ["sh", "FOLDER/program", "FOLDER/report"]
+files = []
+stop_timeout = "5m"
+schedule = "* * * * *"
+"#;
+const SLOW_PROGRAM: &str = r#"trap 'echo term >>$1; until [ -e ${1%/*}/gate ]; do sleep 0.1; done; echo end >>$1; exit' TERM
+echo start >>$1
+for _ in $(seq 3000); do sleep 0.1; done
+"#;
+const PLAIN_APP: &str = r#"manifest = 1
+app = "plain"
+regions.cdg = { min = 1, max = 1 }
+[service.worker]
+run = ["sleep", "3600"]
+files = []
+port = false
+"#;
+
+#[test]
+fn a_stop_counts_only_once_its_host_confirms_it() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let (atoll, folder) = (platform.atoll(), platform.scratch("ledgers"));
+    let ledgers =
+        || ["worker", "report"].map(|name| fs::read_to_string(folder.join(name)).unwrap_or_default());
+    fs::write(folder.join("program"), SLOW_PROGRAM).unwrap();
+    let _drained = platform.operator().run(&["drain", "cdg1-host"]).expect_code(0);
+    let mut first = ExtraHost::join(&platform, "first");
+    let manifest = platform.manifest("mail", &SLOW_APP.replace("FOLDER", folder.to_str().unwrap()));
+    platform.deploy(&manifest);
+    platform.deploy(&platform.manifest("plain", PLAIN_APP));
+    wait_until("the singleton and a job run", SOON + Duration::from_secs(60), || ledgers() == ["start\n"; 2]);
+    let job = platform.api("/v1/jobs")[0]["id"].as_str().unwrap().to_owned();
+    let _second = ExtraHost::join(&platform, "second");
+
+    let _accepted = atoll.run(&["delete", "mail", "--no-wait"]).expect_code(0);
+    wait_until("both are stopping", SOON, || ledgers() == ["start\nterm\n"; 2]);
+    first.power_off(&[]);
+    let _accepted = atoll.run(&["delete", "plain", "--no-wait"]).expect_code(0);
+    for app in ["mail", "plain"] {
+        let deleted = atoll.run(&["delete", app]);
+        assert!(deleted.code != 0 && deleted.stderr.contains("is not deleted yet"), "{deleted:?}");
+        assert!(!deleted.stderr.contains("stopped"), "{deleted:?}");
+    }
+    let stopped = atoll.run(&["jobs", "stop", &job]).expect_code(1);
+    assert!(stopped.stderr.contains("may still run"), "{stopped:?}");
+
+    let _accepted = atoll.run_in(&manifest, &["deploy", "--no-wait"]).expect_code(0);
+    let status = format!("{:?}", atoll.run(&["status", "mail"]));
+    assert!(status.contains("only one copy may run") && status.contains("its schedule waits"), "{status}");
+    fs::write(folder.join("gate"), "").unwrap();
+    wait_until("both have ended", SOON, || ledgers() == ["start\nterm\nend\n"; 2]);
+    first.power_on(&platform);
+    wait_until("both start again", SOON + Duration::from_secs(60), || {
+        ledgers() == ["start\nterm\nend\nstart\n"; 2]
+    });
+    wait_until("the other deletion has finished", SOON, || atoll.run(&["status", "plain"]).code != 0);
+
+    let _deleted = atoll.run(&["delete", "mail"]).expect_code(0);
+    assert_eq!(ledgers(), ["start\nterm\nend\nstart\nterm\nend\n"; 2]);
 }

@@ -43,6 +43,9 @@ pub(crate) struct Job {
     /// Whether its host has it. It keeps the output for some time after the end, for those who read it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_on_host: bool,
+    /// Whether it was ended from outside, and its host has not confirmed yet that the program has stopped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stopping: bool,
     /// Set if it is a build. No revision is stored for it then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub build: Option<Box<JobBuild>>,
@@ -104,6 +107,18 @@ impl Job {
     #[must_use]
     pub(crate) fn tail(&self) -> String {
         format!("{}/{}", self.cluster, self.id)
+    }
+
+    /// Whether its program runs, will run, or is not known to have stopped.
+    #[must_use]
+    pub(crate) const fn may_run(&self) -> bool {
+        self.end.is_none() || self.is_stopping
+    }
+
+    /// Whether it runs what `run` of its service names.
+    #[must_use]
+    pub(crate) const fn runs_service_command(&self) -> bool {
+        self.run.is_empty() && self.deploy.is_none() && self.build.is_none()
     }
 
     /// What it has made, if it is a build that has succeeded.

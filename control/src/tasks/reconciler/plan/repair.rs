@@ -3,8 +3,9 @@
 //! Such a host may only be cut off, and its instances may still run and serve.
 
 use super::{DesiredService, Situation, stops_first};
-use crate::apps::singletons;
+use crate::apps::fencing;
 use crate::state::store::objects::{Placement, PlacementState};
+use atoll_model::NodeName;
 
 /// The treatment of one placement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,27 +50,33 @@ impl Situation<'_> {
         self.is_settled(placement) && !self.memory.is_returning(&placement.host, self.now_ms)
     }
 
-    /// How long the host of a draining placement has had to report its end, in ms. For a singleton, only time with
-    /// contact counts, and none of the last `host_gone_ms`: gossip may not have noticed yet that the host is cut off.
+    /// How long the host of a draining placement has had to report its end, in ms. Where the stop needs a
+    /// confirmation, only time with contact counts, and none of the last `host_gone_ms`: gossip may not have noticed
+    /// yet that the host is cut off.
     pub(super) fn drain_age(&self, service: &DesiredService, placement: &Placement) -> u64 {
         let age = self.memory.watched_for(placement.state_ms, self.now_ms);
-        if !is_singleton(service) {
+        if !needs_confirmation(service) {
             return age;
         }
         let in_contact = self.memory.returned_for(&placement.host, self.now_ms).unwrap_or(age);
         age.min(in_contact).saturating_sub(self.timing.host_gone_ms)
     }
 
-    /// Whether it is a singleton that may still run. No other may start until its host returns or is removed.
+    /// Whether it may still run, and stays until its host returns or is removed.
     pub(in super::super) fn is_fenced(&self, service: &DesiredService, placement: &Placement) -> bool {
-        is_singleton(service)
-            && !self.world.hears_from(&placement.host)
-            && !self.removed_nodes.contains(&placement.host)
+        needs_confirmation(service) && self.is_unreachable(&placement.host)
+    }
+
+    /// Whether a host may run programs of which control hears nothing.
+    pub(in super::super) fn is_unreachable(&self, host: &NodeName) -> bool {
+        !self.world.hears_from(host) && !self.removed_nodes.contains(host)
     }
 }
 
-fn is_singleton(service: &DesiredService) -> bool {
-    service.target.as_ref().is_some_and(|target| {
-        singletons::is_singleton(target.stops_first, target.has_volumes, target.regions.values().sum())
+/// Whether only their host can say that a service's instances have stopped. That holds for a singleton, and for a
+/// service that is being removed: it may be deployed again, as a singleton.
+fn needs_confirmation(service: &DesiredService) -> bool {
+    service.target.as_ref().is_none_or(|target| {
+        fencing::is_singleton(target.stops_first, target.has_volumes, target.regions.values().sum())
     })
 }
