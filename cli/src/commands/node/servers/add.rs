@@ -14,12 +14,10 @@ use atoll_model::{RegionName, Role, SiteName};
 use http::Method;
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// As long as the token is valid.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(3600);
-/// A control node that does not lead may list a new token this much later.
-const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(in crate::commands) async fn run(mut args: AddNodeArgs, global: &Global) -> Outcome {
     let api = api_to_change(global)?;
@@ -95,16 +93,15 @@ async fn wait_for_use(api: &Api, id: &str) -> Outcome<String> {
         Failure::failed(format!("no server has joined: the token {cause}"))
             .fix("run this command again, for a new token")
     };
-    let created = Instant::now();
     // The outer error is tried again, and the inner one is final.
     let used_by = async || {
         let tokens = api.list("/v1/tokens/join").await?;
         match tokens.iter().find(|token| token["id"] == id) {
-            None if created.elapsed() > REPLICATION_TIMEOUT => Ok(Err(unused("was revoked"))),
+            None => Ok(Err(unused("was revoked"))),
             Some(token) if token["state"] != "valid" => {
                 Ok(token["used_by"].as_str().map(out::harmless).ok_or_else(|| unused("has expired")))
             }
-            _ => Err(unused("has expired")),
+            Some(_) => Err(unused("has expired")),
         }
     };
     verify::until(JOIN_TIMEOUT, used_by).await?
