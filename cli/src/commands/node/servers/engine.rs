@@ -26,8 +26,8 @@ const PROGRAMS: [(&str, &str); 5] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EnginePlan {
     Skip,
-    /// Apt reaches no mirror. Such a server still runs programs and static sites.
-    Unavailable,
+    /// With the cause and its remedy. Such a server still runs programs and static sites.
+    Unavailable(&'static str),
     Install,
 }
 
@@ -39,10 +39,9 @@ pub(super) fn plan(config: &NodeConfig, args: &MachineArgs, journal: &Journal) -
     if output(&["systemctl", "show", "--value", "--property=LoadState", "dbus.service"])
         .is_ok_and(|state| state.trim() == "masked")
     {
-        return Err(Failure::failed(
-            "builds and containers need D-Bus, which is masked here; nothing was changed",
-        )
-        .fix(format!("run `systemctl unmask dbus.service dbus.socket`, and this command again; {DECLINE}")));
+        return Ok(EnginePlan::Unavailable(
+            "D-Bus is masked: run `systemctl unmask dbus.service dbus.socket`",
+        ));
     }
     let installed =
         output(&["podman", "--version"]).ok().and_then(|text| Some(atoll_host::podman_version(&text)?.0));
@@ -54,7 +53,9 @@ pub(super) fn plan(config: &NodeConfig, args: &MachineArgs, journal: &Journal) -
             format!("this system has podman {major}, and Atoll needs {PODMAN_MAJOR_MIN} or later"),
             "use Debian 12, Ubuntu 24.04, or a later one",
         ),
-        None if apt::exists() => return Ok(EnginePlan::Unavailable),
+        None if apt::exists() => {
+            return Ok(EnginePlan::Unavailable("apt finds no podman: check its network and apt's sources"));
+        }
         None => (
             "this system has neither podman nor apt".to_owned(),
             "install podman, runc, catatonit and busybox",
@@ -70,10 +71,14 @@ pub(super) async fn install(
     config: &NodeConfig,
     journal: &mut Journal,
 ) -> Outcome<Option<String>> {
-    if plan != EnginePlan::Install {
-        let warning = "this server can't build or run images, and had no self-test, because apt finds no podman: check its \
-                       network and apt's sources, and run this command again";
-        return Ok((plan == EnginePlan::Unavailable).then(|| warning.to_owned()));
+    match plan {
+        EnginePlan::Skip => return Ok(None),
+        EnginePlan::Unavailable(cause) => {
+            return Ok(Some(format!(
+                "this server can't build or run images, and had no self-test, because {cause}, and run this command again"
+            )));
+        }
+        EnginePlan::Install => {}
     }
     // Podman's socket would take precedence, and the node would lose sight of its containers in Docker.
     let has_instances =
