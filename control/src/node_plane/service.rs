@@ -1,39 +1,35 @@
 //! Implements the calls of the node plane.
 
+mod callers;
+mod identities;
+
 use super::Admission;
-use super::build::BuildCall;
 use super::bundle::BundleSender;
 use super::challenge::Challenges;
-use super::join::{JoinError, NodeClaim, RateLimit, join};
+use super::join::RateLimit;
 use super::news;
 use super::placed::placed_on;
 use super::public_api;
-use super::renewal;
-use super::renewal::{NodeCertificates, der};
 use super::repository::{self, Replies};
 use super::secrets;
 use super::stats;
-use super::tls::Peer;
 use crate::apps::domain_ownership::is_claimed;
 use crate::apps::regions::Regions;
 use crate::artifacts::bundles::Bundles;
 use crate::domains::certificates::Certificates;
 use crate::domains::zones;
 use crate::health::traffic::Traffic;
-use crate::history::{Archive, History, replication};
+use crate::history::{History, replication};
 use crate::metrics::NodePlaneMetrics;
 use crate::state::attach::AttachedNodes;
-use crate::state::audit::{NodeAuditEvent, record_node_event};
-use crate::state::store::objects::{Domain, KeyKind, Node, NodeKeys, Org};
+use crate::state::store::objects::{Domain, KeyKind, Org};
 use crate::state::store::{Store, StoreError};
 use crate::tasks::backups::Repositories;
 use crate::tasks::ticket_keys;
 use crate::usage::{Accounts, BatchError};
-use atoll_identity::{Clock, PeerIdentity, SpiffeKind, TrustDomain};
-use atoll_mesh_ca::{CaError, MeshCa, TokenRefusal, token};
-use atoll_model::{ClusterName, NodeName, OrgName, Role};
-use atoll_process::clock::unix_ms;
-use atoll_process::text::chain;
+use atoll_identity::{Clock, TrustDomain};
+use atoll_mesh_ca::MeshCa;
+use atoll_model::{ClusterName, Role};
 use atoll_wire::node::ApiBytes;
 use atoll_wire::node::node_plane_server::NodePlane;
 use atoll_wire::node::{
@@ -50,6 +46,7 @@ use atoll_wire::stats::{
     UsageReply,
 };
 use atoll_wire::{RSA_PREFIX, SITE_PREFIX};
+use callers::peer;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use std::sync::Arc;
@@ -66,8 +63,6 @@ const JOIN_BURST: u64 = 100;
 const JOINS_PER_SECOND: u64 = 20;
 /// How long a host may take to name the ticket of a stream.
 const TICKET_WAIT: Duration = Duration::from_secs(10);
-/// How long a renewal waits for the store.
-const NOTE_WAIT: Duration = Duration::from_millis(500);
 /// Messages of a stream that may wait for the connection.
 const PIECES_MAX: usize = 2;
 
@@ -158,301 +153,48 @@ impl NodePlaneService {
     pub(crate) fn admitting(self, admission: Admission) -> Self {
         Self { admission: Some(admission), ..self }
     }
-
-    /// Stores a node's new keys. It gets its certificates anyway: renewals must not depend on the store.
-    async fn note_keys(&self, node: &NodeName, issued: &NodeCertificates) {
-        let (name, issued) = (node.clone(), issued.clone());
-        let noted = self.store.change(move |change| renewal::note_keys(change, &name, &issued));
-        if let Ok(Err(error)) = tokio::time::timeout(NOTE_WAIT, noted).await {
-            tracing::warn!(%node, %error, "could not store the fingerprint of a node's new key");
-        }
-    }
-
-    fn reply(&self, chain: Vec<Vec<u8>>, record_chain: Vec<Vec<u8>>) -> Response<IdentityReply> {
-        Response::new(IdentityReply {
-            chain,
-            roots: der(self.ca.roots()),
-            record_chain,
-            trust_domain: self.trust_domain.to_string(),
-            ..IdentityReply::default()
-        })
-    }
-
-    fn limit(&self) -> Result<(), Status> {
-        if self.rate.admits(unix_ms()) {
-            return Ok(());
-        }
-        self.metrics.refused.inc();
-        Err(Status::resource_exhausted("too many nodes join at once: try again in a few seconds"))
-    }
-
-    /// Runs CA work on a blocking thread, because the CA waits for its disk.
-    async fn with_ca<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&MeshCa) -> Result<T, CaError> + Send + 'static,
-    ) -> Result<Result<T, CaError>, Status> {
-        let ca = self.ca.clone();
-        let done = tokio::task::spawn_blocking(move || work(&ca)).await;
-        done.map_err(|_panicked| Status::internal("the CA failed; control's log says why"))
-    }
-
-    /// The calling node, as stored. Fails if it was removed or never joined.
-    fn node<T>(&self, request: &Request<T>) -> Result<(Arc<PeerIdentity>, Node), Status> {
-        let identity = peer(request)?;
-        let node = known(&self.store, &identity).ok_or_else(|| {
-            self.metrics.refused.inc();
-            tracing::warn!(peer = %identity.id, "refused a node that was removed or never joined");
-            Status::permission_denied("this node was removed, or never joined")
-        })?;
-        Ok((identity, node))
-    }
-
-    /// The history's segments, for a control node.
-    fn archive<T>(&self, request: &Request<T>) -> Result<&Archive, Status> {
-        self.control(request)?;
-        self.history
-            .as_ref()
-            .map(|history| &history.archive)
-            .ok_or_else(|| Status::unimplemented("no history is kept"))
-    }
-
-    /// Lets only control nodes pass. One that has never led is not stored: it has its certificate from its own copy of
-    /// the CA.
-    fn control<T>(&self, request: &Request<T>) -> Result<NodeName, Status> {
-        let identity = peer(request)?;
-        let name = identity.id.node_name().filter(|name| {
-            let stored = self.store.get::<Node>(&format!("{}/{name}", OrgName::default_org()));
-            identity.roles.has(Role::Control) && (stored.is_none() || known(&self.store, &identity).is_some())
-        });
-        name.ok_or_else(|| {
-            self.metrics.refused.inc();
-            tracing::warn!(peer = %identity.id, "refused a call that only control nodes may make");
-            Status::permission_denied("only control nodes get all bundles and the history")
-        })
-    }
-
-    /// Stores a control node that has never led, so that it is served in its other roles.
-    async fn register(&self, name: &NodeName, identity: &PeerIdentity) -> Result<(), Status> {
-        let org = OrgName::default_org();
-        let SpiffeKind::Node { site, .. } = identity.id.kind() else { return Ok(()) };
-        let (Some(region), Some(epoch)) = (identity.region.clone(), identity.epoch) else { return Ok(()) };
-        if self.store.get::<Node>(&format!("{org}/{name}")).is_some() {
-            return Ok(());
-        }
-        let (name, roles) = (name.clone(), identity.roles);
-        let node = Node { org, name, site, region, roles, epoch, joined_ms: unix_ms(), removed: false };
-        let stored = self.store.change(move |change| change.put(&node)).await;
-        stored.map(|_| ()).map_err(|error| unavailable(&error))
-    }
-
-    /// Lets only the host of a running build pass.
-    async fn build_call(&self, request: Request<Streaming<BuildPiece>>) -> Result<BuildCall, Status> {
-        let (_, node) = self.node(&request)?;
-        BuildCall::accept(&self.store, &self.bundles, &node, request.into_inner()).await.inspect_err(|_| {
-            self.metrics.refused.inc();
-        })
-    }
-
-    /// Lets only edges pass: nobody else may have the keys of public TLS.
-    fn edge<T>(&self, request: &Request<T>) -> Result<Node, Status> {
-        let (identity, node) = self.node(request)?;
-        if node.roles.has(Role::Edge) && identity.roles.has(Role::Edge) {
-            return Ok(node);
-        }
-        self.metrics.refused.inc();
-        tracing::warn!(node = %node.name, "refused TLS keys to a node without the role edge");
-        Err(Status::permission_denied("only edges get public certificates and their keys"))
-    }
-}
-
-/// The caller, by its certificate.
-fn peer<T>(request: &Request<T>) -> Result<Arc<PeerIdentity>, Status> {
-    let identity = request.extensions().get::<Peer>().and_then(|peer| peer.identity.clone());
-    identity.ok_or_else(|| Status::unauthenticated("this call needs the node's certificate"))
-}
-
-/// Finds the stored node of an identity. The epoch must match, so certificates from before a removal and a new join are
-/// invalid.
-fn known(store: &Store, identity: &PeerIdentity) -> Option<Node> {
-    let (org, name) = (OrgName::default_org(), identity.id.node_name()?);
-    let node = store.get::<Node>(&format!("{org}/{name}"))?;
-    (!node.removed && identity.epoch == Some(node.epoch)).then_some(node)
-}
-
-/// Logs the reason for a refusal, and tells the node only that it was refused.
-fn refused(what: &'static str, peer: &dyn std::fmt::Display, error: &CaError) -> Status {
-    tracing::warn!(%peer, error = chain(error), "{what} was refused");
-    Status::permission_denied(format!("{what} was refused; control's log says why"))
-}
-
-fn address<T>(request: &Request<T>) -> String {
-    request.extensions().get::<Peer>().map_or_else(String::new, |peer| peer.address.to_string())
 }
 
 #[tonic::async_trait]
 impl NodePlane for NodePlaneService {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<IdentityReply>, Status> {
-        self.limit()?;
-        let peer = address(&request);
-        let request = request.into_inner();
-        let invalid = || Status::permission_denied(TokenRefusal::PUBLIC);
-        let (Ok(presented), Some(wish)) =
-            (request.token.parse::<token::JoinToken>(), NodeClaim::read(&request))
-        else {
-            self.metrics.refused.inc();
-            tracing::warn!(
-                peer,
-                "a join without a well-formed token, name, site, region and roles was refused"
-            );
-            return Err(invalid());
-        };
-        let (ca, name, id) = (self.ca.clone(), wish.node.clone(), presented.id.clone());
-        let regions = self.regions.clone();
-        let admission = self.admission.clone().filter(|_| wish.roles.has(Role::Control));
-        let joined = self.store.change(move |change| {
-            let (csr, record_csr) = (&request.csr, &request.record_csr);
-            let issued = join(change, &ca, &presented, &wish, csr, record_csr, &regions, unix_ms())?;
-            // Within the change, so that the token stays valid if the files can't be read.
-            Ok((issued, admission.map(|admission| admission.control_files(&request)).transpose()?))
-        });
-        match joined.await {
-            Ok(((issued, files), _)) => {
-                self.metrics.joined.inc();
-                tracing::info!(node = %name, token = id, peer, "node joined");
-                let mut reply = self.reply(issued.chain, issued.record_chain);
-                reply.get_mut().control_files = files.unwrap_or_default();
-                Ok(reply)
-            }
-            Err(JoinError::Store(error)) => Err(unavailable(&error)),
-            Err(error) => {
-                self.metrics.refused.inc();
-                tracing::warn!(node = %name, token = id, peer, %error, "join refused");
-                Err(Status::permission_denied(error.public()))
-            }
-        }
+        self.handle_join(request).await
     }
 
     async fn inspect_token(
         &self,
         request: Request<InspectTokenRequest>,
     ) -> Result<Response<InspectTokenReply>, Status> {
-        self.limit()?;
-        let admission =
-            self.admission.as_ref().ok_or_else(|| Status::unimplemented("no tokens are described"))?;
-        let inspected = admission.inspect(&self.store, request.get_ref(), unix_ms()).await;
-        inspected.map(Response::new).map_err(|refusal| {
-            self.metrics.refused.inc();
-            tracing::warn!(peer = address(&request), %refusal, "a join token was refused");
-            // Whoever has the secret may know why.
-            Status::permission_denied(match refusal {
-                TokenRefusal::Unknown | TokenRefusal::Secret => {
-                    "the token is unknown: it was mistyped or revoked".to_owned()
-                }
-                refusal => refusal.to_string(),
-            })
-        })
+        self.handle_inspect_token(request).await
     }
 
     async fn check_removal(
         &self,
         request: Request<CheckRemovalRequest>,
     ) -> Result<Response<CheckRemovalReply>, Status> {
-        let CheckRemovalRequest { node, epoch } = request.into_inner();
-        let node: NodeName =
-            node.parse().map_err(|_| Status::invalid_argument("the node has no valid name"))?;
-        let stored = self.store.get::<Node>(&format!("{}/{node}", OrgName::default_org()));
-        let is_removed =
-            stored.is_some_and(|node| node.epoch > epoch || (node.removed && node.epoch == epoch));
-        Ok(Response::new(CheckRemovalReply { is_removed }))
+        self.handle_check_removal(request)
     }
 
     async fn challenge(
         &self,
         _request: Request<ChallengeRequest>,
     ) -> Result<Response<ChallengeReply>, Status> {
-        self.limit()?;
-        let nonce = self.challenges.make(unix_ms()).map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Response::new(ChallengeReply { nonce, roots: der(self.ca.roots()) }))
+        self.handle_challenge()
     }
 
     async fn recover(&self, request: Request<RecoverRequest>) -> Result<Response<IdentityReply>, Status> {
-        self.limit()?;
-        let peer = address(&request);
-        let request = request.into_inner();
-        let now_ms = unix_ms();
-        if !self.challenges.is_valid(&request.nonce, now_ms) {
-            return Err(Status::failed_precondition("the challenge has expired: ask for a new one"));
-        }
-        let store = self.store.clone();
-        let recovered = self.with_ca(move |ca| {
-            let mut node = None;
-            let keys_of = |identity: &PeerIdentity| {
-                node = known(&store, identity);
-                let keys = store.get::<NodeKeys>(node.as_ref()?.name.as_str());
-                Some(keys.map(|keys| keys.tls).unwrap_or_default())
-            };
-            let (expired, csr) = (&request.expired_certificate, &request.csr);
-            ca.check_recovery(expired, &request.nonce, csr, &request.proof, keys_of, now_ms)?;
-            let issue = |node| renewal::issue(ca, node, csr, request.record.as_ref(), now_ms);
-            let issued = node.as_ref().map(issue).transpose()?;
-            Ok(node.zip(issued))
-        });
-        let recovered = recovered.await?.map_err(|error| {
-            self.metrics.refused.inc();
-            refused("recovery", &peer, &error)
-        })?;
-        let (node, issued) = recovered.ok_or_else(|| Status::permission_denied("this node was removed"))?;
-        let deed = format!("from {peer}");
-        let name = node.name.clone();
-        let written = self.store.change(move |change| {
-            record_node_event(
-                change,
-                NodeAuditEvent { node: name.as_str(), call: "recover", token: "", detail: deed },
-                now_ms,
-            )
-        });
-        // The node gets its certificate even if the entry can't be written: the CA's own log has the renewal too.
-        if let Err(error) = written.await {
-            tracing::error!(node = %node.name, %error, "could not write a recovery to the audit log");
-        }
-        self.metrics.recovered.inc();
-        tracing::info!(node = %node.name, peer, "renewed an expired certificate");
-        self.note_keys(&node.name, &issued).await;
-        Ok(self.reply(issued.chain, issued.record_chain))
+        self.handle_recover(request).await
     }
 
     async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<IdentityReply>, Status> {
-        let (identity, node) = self.node(&request)?;
-        let (name, RenewRequest { csr, record }) = (node.name.clone(), request.into_inner());
-        let now_ms = self.clock.now_ms();
-        let issued = self.with_ca(move |ca| renewal::issue(ca, &node, &csr, record.as_ref(), now_ms)).await?;
-        let issued = issued.map_err(|error| refused("renewal", &identity.id, &error))?;
-        self.metrics.renewed.inc();
-        self.note_keys(&name, &issued).await;
-        Ok(self.reply(issued.chain, issued.record_chain))
+        self.handle_renew(request).await
     }
 
     async fn issue_workload(
         &self,
         request: Request<IssueWorkloadRequest>,
     ) -> Result<Response<IdentityReply>, Status> {
-        let (identity, node) = self.node(&request)?;
-        let request = request.into_inner();
-        let cluster: ClusterName =
-            request.cluster.parse().map_err(|_| Status::invalid_argument("the cluster has no valid name"))?;
-        let here = !placed_on(&self.store, &node, &cluster).is_empty();
-        if !(node.roles.has(Role::Host) && identity.roles.has(Role::Host) && here) {
-            self.metrics.refused.inc();
-            tracing::warn!(node = %node.name, %cluster, "a workload certificate was refused: nothing of it is placed there");
-            return Err(Status::permission_denied(format!(
-                "no instance of {cluster} is placed on this host"
-            )));
-        }
-        let (csr, now_ms) = (request.csr, self.clock.now_ms());
-        let issued = self.with_ca(move |ca| ca.issue_workload(&cluster, &csr, now_ms)).await?;
-        let chain = issued.map_err(|error| refused("a workload certificate", &identity.id, &error))?;
-        self.metrics.workloads.inc();
-        Ok(self.reply(der(chain), Vec::new()))
+        self.handle_issue_workload(request).await
     }
 
     async fn fetch_ticket_keys(
