@@ -6,8 +6,8 @@ use super::rejection::DeployRejection;
 use super::start::{DeployWork, StartedDeploy, begin, restart};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
-use crate::state::store::keys::{AppKey, RevisionKey};
-use crate::state::store::objects::{App, Revision, Service, ServiceChange};
+use crate::state::store::keys::{AppKey, DeployKey, RevisionKey};
+use crate::state::store::objects::{App, Deploy, Revision, Service, ServiceChange};
 use atoll_model::{AppName, RegionName, ServiceName};
 use std::collections::BTreeMap;
 
@@ -89,8 +89,10 @@ pub(super) fn services_of(
     app: &AppName,
 ) -> Result<Vec<Service>, DeployRejection> {
     let org = &caller.org;
-    if change.get::<App>(AppKey(org, app)).is_none() {
-        return Err(DeployRejection::NoApp(app.clone()));
+    let stored = change.get::<App>(AppKey(org, app)).ok_or_else(|| DeployRejection::NoApp(app.clone()))?;
+    // A removal that has failed for an unreachable host still goes on.
+    if change.get::<Deploy>(DeployKey(org, &stored.deploy)).is_some_and(|last| last.delete) {
+        return Err(DeployRejection::Removing(stored.deploy));
     }
     let mut services = change.list::<Service>(&format!("{org}/{app}/"));
     services.retain(|service| service.target.is_some());

@@ -10,7 +10,9 @@ export const servicesOf = (status: AppStatus) => status.services.map(({ service 
 export const regionsOf = (status: AppStatus) => status.services.flatMap(({ regions }) => Object.keys(regions));
 
 export function stateOf({ deploy, services }: { deploy?: DeploySummary | null; services: ServiceView[] }): string {
-  if (deploy && !deploy.ended_ms) return deploy.delete ? "deleting" : "deploying";
+  // A deletion that has failed for an unreachable host still goes on.
+  if (deploy?.delete) return "deleting";
+  if (deploy && !deploy.ended_ms) return "deploying";
   const regions = services.flatMap(({ regions }) => Object.values(regions));
   const states = regions.map(
     ({ healthy, wanted, external }) => external?.state ?? (healthy < wanted ? "down" : "healthy"),

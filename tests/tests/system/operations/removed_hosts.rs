@@ -176,6 +176,8 @@ fn a_stop_counts_only_once_its_host_confirms_it() {
         assert!(deleted.code != 0 && deleted.stderr.contains("is not deleted yet"), "{deleted:?}");
         assert!(!deleted.stderr.contains("stopped"), "{deleted:?}");
     }
+    let restarted = atoll.run(&["restart", "mail"]).expect_code(1);
+    assert!(restarted.stderr.contains("is being removed"), "{restarted:?}");
     let stopped = atoll.run(&["jobs", "stop", &job]).expect_code(1);
     assert!(stopped.stderr.contains("may still run"), "{stopped:?}");
 
