@@ -46,9 +46,10 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
         return Err(Failure::usage(what).fix("add `image` to its `build`, or deploy without --local-build"));
     }
     let DeployArgs { local_build: is_local, rebuild, is_pushed, dry_run, no_local_build, .. } = args;
-    let options = BuildOptions { is_local, rebuild, is_pushed, dry_run, no_local_build };
+    let is_preview = args.preview.is_some();
+    let options = BuildOptions { is_local, rebuild, is_pushed, dry_run, no_local_build, is_preview };
     let preview = preview::parameters(&mut manifest, &args)?;
-    preparation.narrow(&manifest, service.as_ref(), args.preview.is_some());
+    preparation.narrow(&manifest, service.as_ref(), is_preview);
     if args.dry_run {
         return show_plan(&manifest, &preparation, service.as_ref(), global, (options, false)).await;
     }

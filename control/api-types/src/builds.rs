@@ -36,4 +36,7 @@ pub struct BuildView {
     pub result: Option<BuildResult>,
     /// Why no host can run it; empty if one can.
     pub unsupported: String,
+    /// The secrets that a preview's build shares with the real app.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }

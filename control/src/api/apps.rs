@@ -71,7 +71,7 @@ impl DeployOptions {
     ) -> Result<CompiledApp, DeployRejection> {
         match (&self.service, self.preview_ttl_ms) {
             (Some(service), _) => effect::only(change, org, &app, service),
-            (None, Some(_)) => preview::check(&app).map(|()| preview::adapt(change, context, org, app)),
+            (None, Some(_)) => preview::check(&app).map(|()| preview::adapt(context, app)),
             (None, None) => Ok(app),
         }
     }
@@ -213,6 +213,10 @@ pub(super) async fn deploy(
     let data = DataOptions { is_preview, from_backup, allow_egress: options.allow_egress };
     crate::apps::gateway_selection::resolve(&api.world(), &mut compiled)?;
     preview_data::guard(&api, &caller, data, &mut compiled)?;
+    let mut warnings = match options.preview_ttl_ms {
+        Some(_) => api.store.read(|store| preview::secrets::resolve_app(store, &caller.org, &mut compiled)),
+        None => Vec::new(),
+    };
     let compiled = pinned(&api, &caller.org, options.service.as_ref(), compiled).await?;
     let (context, world) = (api.context(), api.world());
     if options.service.is_none() {
@@ -224,7 +228,7 @@ pub(super) async fn deploy(
     features::check_nodes(&world, &compiled)?;
     backups::check_hosts(&world, &compiled)?;
     volumes::check_hosts(&world, &compiled)?;
-    let mut warnings = advertise::check(&world, &compiled, options.service.as_ref())?;
+    warnings.extend(advertise::check(&world, &compiled, options.service.as_ref())?);
     warnings.extend(unused_hosts(&compiled).filter(|_| options.service.is_none()));
     warnings.extend(protection::bypassed_rules(&compiled).into_iter().filter(|_| options.service.is_none()));
     warnings.extend(ports::missing_at_present(&api.store, &caller.org, &compiled));

@@ -1,18 +1,17 @@
 //! Previews: copies of an app under another name, which are removed after some time.
 
+pub(crate) mod secrets;
+
 use super::Context;
 use super::fault::Fault;
 use super::records::domain_of;
 use super::rejection::DeployRejection;
-use crate::state::store::Change;
-use crate::state::store::objects::Secret;
 use atoll_model::app::CompiledApp;
 use atoll_model::external::EgressRule;
 use atoll_model::mesh::AllowRule;
 use atoll_model::route::RouteMatch;
 use atoll_model::{
-    AppName, HostSpec, HostTls, OrgName, Protocol, RouteSpec, Scale, Scaling, SecretName, Selector,
-    ServiceName, ServiceSpec, VariableTemplate,
+    HostSpec, HostTls, Protocol, RouteSpec, Scale, Scaling, Selector, ServiceName, ServiceSpec,
 };
 use atoll_wire::record::HostExtensions;
 use std::collections::BTreeMap;
@@ -20,18 +19,11 @@ use std::ops::RangeInclusive;
 
 /// How long a preview may exist after its last deploy, ms.
 pub(crate) const TTL_MS: RangeInclusive<u64> = 1_000..=90 * 24 * 3_600_000;
-/// Secrets whose names begin with this and a dot are for all previews.
-const FOR_ALL: &str = "preview";
-/// Maximum characters of a secret's name after that.
-const NAME_MAX: usize = 56;
 
-/// Changes an app so that it can run beside the real one: it has domains and secrets of its own, one instance in a
+/// Changes an app so that it can run beside the real one: it has domains of its own, one instance in a
 /// region, which sleeps while nobody uses it, no scheduled jobs, and no place in search engines.
-pub(crate) fn adapt(change: &Change<'_>, context: &Context, org: &OrgName, app: CompiledApp) -> CompiledApp {
-    let CompiledApp { app, mut services, mut hosts, generated_secrets } = app;
-    for secret in hosts.iter_mut().flat_map(|host| host.protection.secrets_mut()) {
-        *secret = own_secret(change, org, &app, secret);
-    }
+pub(crate) fn adapt(context: &Context, app: CompiledApp) -> CompiledApp {
+    let CompiledApp { app, mut services, hosts, generated_secrets } = app;
     // Reports and clean-ups would run twice.
     services.retain(|_, spec| spec.schedule.is_none());
     for spec in services.values_mut() {
@@ -47,13 +39,6 @@ pub(crate) fn adapt(change: &Change<'_>, context: &Context, org: &OrgName, app: 
         }
         // An edge's port belongs to the app itself.
         spec.listeners.clear();
-        let headers = spec.telemetry.as_mut().and_then(|telemetry| telemetry.headers.as_mut());
-        let referenced = spec.templates.values_mut().flat_map(VariableTemplate::secrets_mut);
-        let variables = spec.secrets.values_mut().map(|used| &mut used.secret).chain(referenced);
-        // These are generated for the preview itself.
-        for secret in variables.filter(|name| !generated_secrets.contains_key(&**name)).chain(headers) {
-            *secret = own_secret(change, org, &app, secret);
-        }
     }
     let hidden = |mut route: RouteSpec| {
         keep_own_revisions(&mut route, &services);
@@ -174,20 +159,6 @@ fn keep_own_revisions(route: &mut RouteSpec, services: &BTreeMap<ServiceName, Se
 /// Whether a route sends clients to another host, such as from `www.` to the real app.
 fn leads_away(route: &RouteSpec) -> bool {
     route.redirect.as_ref().is_some_and(|redirect| redirect.to.to_string().contains("://"))
-}
-
-/// A preview never gets a secret of the real app, which may open its data: it gets its own `NAME`, or the
-/// organization's `APP.NAME` or `preview.NAME`.
-fn own_secret(change: &Change<'_>, org: &OrgName, app: &AppName, name: &SecretName) -> SecretName {
-    if change.get::<Secret>(&Secret::tail(org, Some(app), name)).is_some() {
-        return name.clone();
-    }
-    let short: String = name.as_str().chars().take(NAME_MAX).collect();
-    let named = |first: &str| format!("{first}.{short}").parse::<SecretName>().ok();
-    let exists = |name: &SecretName| change.get::<Secret>(&Secret::tail(org, None, name)).is_some();
-    // The second one is always a name: with the dot, it has 64 characters at most.
-    let own = named(app.as_str()).filter(exists);
-    own.or_else(|| named(FOR_ALL)).unwrap_or_else(|| name.clone())
 }
 
 #[cfg(test)]

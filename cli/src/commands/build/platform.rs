@@ -4,7 +4,7 @@ mod failure;
 mod source;
 
 use crate::api::{Api, encode};
-use crate::commands::{bundles, interrupted, jobs};
+use crate::commands::{bundles, interrupted, jobs, warnings};
 use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Format};
 use atoll_api_types::builds::{BuildRequest, BuildView};
@@ -34,6 +34,8 @@ pub(in crate::commands) struct BuildOptions {
     pub dry_run: bool,
     /// Whether this machine must not step in for a platform that can't build.
     pub no_local_build: bool,
+    /// Whether the app is a preview, whose builds get other secrets.
+    pub is_preview: bool,
 }
 
 /// Builds one service after the other. Those with the same source and recipe share a build.
@@ -82,14 +84,15 @@ async fn build_one(
         dry_run: true,
     };
     let app = manifest.app.as_str();
-    let mut view = send(api, app, &request).await?;
+    let mut view = send(api, app, &request, options).await?;
+    warnings::note_warnings(&view.warnings);
     if view.result.is_none() && view.unsupported.is_empty() {
         if options.dry_run {
             out::note(&format!("{service}  this source has not been built; a deploy builds it"));
             return Ok(Some(BuildResult { bundle: request.source, healthcheck: None }));
         }
         out::note(&format!("{service}  source: {}", bundles::upload(api, &source).await?));
-        view = send(api, app, &BuildRequest { dry_run: false, ..request }).await?;
+        view = send(api, app, &BuildRequest { dry_run: false, ..request }, options).await?;
     }
     let why = out::harmless(&view.unsupported);
     match (view.result, view.job) {
@@ -111,8 +114,10 @@ async fn build_one(
     }
 }
 
-async fn send(api: &Api, app: &str, request: &BuildRequest) -> Outcome<BuildView> {
-    match api.change(Method::POST, &format!("/v1/apps/{}/builds", encode(app)), Some(&json!(request))).await {
+async fn send(api: &Api, app: &str, request: &BuildRequest, options: BuildOptions) -> Outcome<BuildView> {
+    let path =
+        format!("/v1/apps/{}/builds{}", encode(app), if options.is_preview { "?preview=true" } else { "" });
+    match api.change(Method::POST, &path, Some(&json!(request))).await {
         Ok(view) => Ok(decode(&view)),
         Err(failure) if failure.exit == Exit::Unreachable => Err(failure),
         Err(failure) => match api.get("/v1/openapi.json").await {

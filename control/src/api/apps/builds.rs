@@ -5,20 +5,28 @@ use crate::api::app_filter::app_name;
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
 use crate::apps::builds::{self, BuildRefusal};
-use crate::apps::pending;
+use crate::apps::{pending, preview};
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Job};
 use atoll_api_types::builds::{BuildRequest, BuildView};
 use atoll_model::RegionName;
 use atoll_process::clock::unix_ms;
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
+use serde::Deserialize;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(in crate::api) struct BuildParams {
+    preview: bool,
+}
 
 /// Builds a source on a host, unless the same source and recipe have been built
 #[utoipa::path(post, path = "/v1/apps/{app}/builds",
-    params(("app" = String, Path, description = "it need not exist yet"), ("Idempotency-Key" = Option<String>, Header,)),
+    params(("app" = String, Path, description = "it need not exist yet"), ("Idempotency-Key" = Option<String>, Header,),
+        ("preview" = Option<bool>, Query, description = "the app will be a preview, so the build gets a preview's secrets")),
     request_body = BuildRequest,
     responses((status = 200, body = BuildView, description = "nothing was started"),
         (status = 201, body = BuildView, description = "`/v1/jobs/{id}` and `/v1/logs` show how it goes"),
@@ -26,15 +34,23 @@ use http::StatusCode;
 pub(in crate::api) async fn create(
     State(api): State<Api>,
     Path(app): Path<String>,
+    Query(params): Query<BuildParams>,
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     let caller = request.caller.clone();
     let cluster = builds::cluster(&caller.org, app_name(&app)?);
-    let asked: BuildRequest = decode(&request.body)?;
+    let mut asked: BuildRequest = decode(&request.body)?;
     if let Some((field, why)) = asked.recipe.fault() {
         return Err(Problem::invalid(format!("build.{field}"), why));
     }
     let regions = regions(&api, &asked.regions)?;
+    let warnings = api.store.read(|store| {
+        let app = store.get::<App>(AppKey(&cluster.org, &cluster.app));
+        match params.preview || app.is_some_and(|app| app.expires_ms.is_some()) {
+            true => preview::secrets::resolve_build(store, &cluster.org, &cluster.app, &mut asked.recipe),
+            false => Vec::new(),
+        }
+    });
     let build = builds::describe(&api.store, &cluster, &asked, api.config.docker_hub_mirror.as_ref())?;
     let earlier = builds::earlier(&api.store, &cluster, &build.key).filter(|_| !asked.rebuild);
     let known = earlier.clone().map(|job| job.id);
@@ -53,6 +69,7 @@ pub(in crate::api) async fn create(
             job: earlier.as_ref().map(|job| job.id.to_string()),
             result: earlier.and_then(|job| job.result().cloned()),
             unsupported: obstacle.unwrap_or_default().to_owned(),
+            warnings,
         };
         return Ok(Json(view).into_response());
     }
@@ -69,7 +86,10 @@ pub(in crate::api) async fn create(
             _ => builds::start(change, (&caller.name, unix_ms()), cluster, build, regions)?,
         };
         caller.asked.note(&format!("job {}", job.id));
-        Ok((StatusCode::CREATED, BuildView { job: Some(job.id.to_string()), ..BuildView::default() }))
+        Ok((
+            StatusCode::CREATED,
+            BuildView { job: Some(job.id.to_string()), warnings, ..BuildView::default() },
+        ))
     })
     .await
 }

@@ -47,7 +47,7 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// The filters as they would be deployed: a preview has other secrets than its manifest names.
+/// The filters as they would be deployed: a preview has other hosts than its manifest names.
 async fn trials(
     api: &Api,
     org: OrgName,

@@ -258,7 +258,7 @@ impl Trial {
         let mut app = compile("shop-pr", self.edited(Some(false), false, true), "");
         app.services.retain(|name, _| name.as_str() == "web");
         let accepted = self.platform.control.command(move |change, context, caller| {
-            let app = preview::adapt(change, context, &caller.org, app);
+            let app = preview::adapt(context, app);
             apps::accept(change, context, caller, &app, None, None)
         });
         accepted.await.unwrap();

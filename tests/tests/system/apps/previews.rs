@@ -52,3 +52,26 @@ fn a_preview_runs_beside_the_app_and_goes_by_itself() {
     wait_until("the preview is gone", SOON, || !platform.api("/v1/apps").to_string().contains("site-pr-1"));
     assert_eq!(get("site", "/").status, 200);
 }
+
+const BUILT_SITE: &str = r#"manifest = 1
+app = "docs"
+[service.web]
+static = "dist"
+public = true
+build.command = "mkdir dist && echo $DB > dist/index.html"
+build.secrets.DB = "db"
+"#;
+
+#[test]
+fn the_build_of_a_preview_gets_its_secret_or_a_warning() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let (atoll, folder) = (platform.atoll(), platform.manifest("docs", BUILT_SITE));
+    for (name, value, warns) in [("db", "real", true), ("preview.db", "test", false)] {
+        let _set = atoll.run_with(&["secrets", "set", name], value.as_bytes()).expect_code(0);
+        let deployed = atoll.run_in(&folder, &["deploy", "--preview", "pr"]).expect_code(0);
+        assert_eq!(deployed.stderr.contains("`atoll secrets set preview.db`"), warns, "{deployed:?}");
+        let page = platform.curl(&platform.edges()[0], "docs-pr", "/").run();
+        assert_eq!(page.text().trim(), value, "{page:?}");
+    }
+}
