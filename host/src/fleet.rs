@@ -1,7 +1,9 @@
 //! Manages all instances of a host. Each has a task of its own, which follows its placement.
 
 use crate::family::kill_strays;
-use crate::instance::{HostContext, INSTANCE_VARIABLE, Instance, Report, SIDECAR_VARIABLE, remove_folder};
+use crate::instance::{
+    HostContext, INSTANCE_VARIABLE, Instance, Report, SIDECAR_VARIABLE, adopt_program, remove_folder,
+};
 use crate::process::{SavedProcess, signal_group};
 use crate::procfs;
 use crate::state::{self, InstanceRecord, SavedCall};
@@ -106,13 +108,11 @@ impl Fleet {
         fleet.dormant = saved.into_iter().map(|saved| (saved.instance.clone(), saved)).collect();
         for saved in fleet.dormant.values().filter(|saved| saved.program.is_some()) {
             match &saved.volumes {
-                Some(set) if is_running(saved.program.as_ref()) => {
-                    fleet.context.storage.volumes.reserve(&saved.instance, set)
-                }
-                // What has outlived the program's first process must not write beside a successor.
-                Some(_) => {
+                // What has outlived the program's first process must not run beside a successor.
+                _ if adopt_program(saved).is_none() => {
                     kill_strays(INSTANCE_VARIABLE, saved.instance.as_str());
                 }
+                Some(set) => fleet.context.storage.volumes.reserve(&saved.instance, set),
                 None => {}
             }
         }
@@ -122,7 +122,7 @@ impl Fleet {
         let left = std::mem::take(&mut fleet.dormant);
         for (instance, saved) in left {
             fleet.unplaced.insert(instance.clone());
-            if is_running(saved.program.as_ref()) {
+            if adopt_program(&saved).is_some() {
                 info!(%instance, cluster = %saved.cluster, "taken over before its placement is known");
                 fleet.start(saved, DesiredState::Run);
             } else {

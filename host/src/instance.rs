@@ -17,6 +17,7 @@ mod volume_size;
 mod volumes;
 
 pub(crate) use context::{HostContext, Location, Mesh, Reporting, Runtime, Storage};
+pub(crate) use stop::adopt_program;
 
 pub(crate) use crate::program::INSTANCE_VARIABLE;
 
@@ -30,6 +31,7 @@ use crate::supervisor::{
     Action, AdoptedProcesses, DesiredState, Event, Millis, Policy, State, Supervisor, Timing, View,
 };
 use atoll_model::{Check, CheckKind, InstanceId, Kind};
+use atoll_process::clock::unix_ms;
 use atoll_wire::sidecar::SidecarStatus;
 use build::BuildState;
 use files::{PreparationStep, ProgramInputs};
@@ -109,7 +111,7 @@ impl Instance {
         let folder = context.folder_of(&saved.instance);
         atoll_process::files::private_dir(&folder)?;
         let checks = checks_of(&saved);
-        let program = saved.program.as_ref().and_then(|p| Process::adopt(p.pid, p.start_time));
+        let program = adopt_program(&saved);
         let sidecar = saved.sidecar.as_ref().and_then(|p| Process::adopt(p.pid, p.start_time));
         context
             .reporting
@@ -119,7 +121,15 @@ impl Instance {
         if program.is_none() && saved.program.is_some() {
             saved.program_was_lost();
         }
+        let policy = policy_of(&saved, &checks, &context.config);
+        // The clock may have been set back.
+        let time_left = |kill_at_ms: u64| kill_at_ms.saturating_sub(unix_ms()).min(policy.stop_grace_ms);
+        let kill_in_ms = saved.kill_at_ms.filter(|_| program.is_some()).map(time_left);
+        if let Some(kill_in_ms) = kill_in_ms {
+            tracing::info!(instance = %saved.instance, kill_in_ms, "adopted a program that is stopping");
+        }
         let left = AdoptedProcesses {
+            kill_in_ms,
             program: program.as_ref().map(|process| (process.pid(), saved.port, saved.started_ms)),
             healthy: saved.healthy,
             sidecar: sidecar.as_ref().map(|process| (process.pid(), saved.sidecar_address.clone())),
@@ -128,7 +138,7 @@ impl Instance {
             sleep: saved.sleep,
             takes_over: saved.takes_over,
         };
-        let supervisor = Supervisor::adopt(policy_of(&saved, &checks, &context.config), want, 0, left);
+        let supervisor = Supervisor::adopt(policy, want, 0, left);
         let (outbox, inbox) = mpsc::channel(INBOX);
         saved.calls.truncate(atoll_model::mesh::CALLS_MAX);
         let sidecar = SidecarHandle::new(&context, &saved, &folder, sidecar);
@@ -150,6 +160,7 @@ impl Instance {
             sidecar,
             inbox,
         };
+        instance.program.stop_until = kill_in_ms.map(|ms| instance.began + Duration::from_millis(ms));
         instance.take_up()?;
         Ok((instance, outbox))
     }

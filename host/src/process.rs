@@ -113,13 +113,13 @@ impl Process {
     /// Adopts the process with this pid, if its start time matches.
     #[must_use]
     pub(crate) fn adopt(pid: u32, start_time: u64) -> Option<Self> {
-        procfs::is_alive(pid, start_time).then_some(Self {
-            pid,
-            start_time,
-            child: None,
-            relay: None,
-            last_times: None,
-        })
+        procfs::is_alive(pid, start_time).then(|| Self::adopt_group(pid, start_time))
+    }
+
+    /// Adopts the group of a leader that may have ended.
+    #[must_use]
+    pub(crate) const fn adopt_group(pid: u32, start_time: u64) -> Self {
+        Self { pid, start_time, child: None, relay: None, last_times: None }
     }
 
     /// The pid, which is also that of its group.

@@ -55,6 +55,9 @@ pub(crate) struct InstanceRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub xds_port: Option<u16>,
     pub program: Option<SavedProcess>,
+    /// When the program gets SIGKILL, if it has got SIGTERM, ms since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kill_at_ms: Option<u64>,
     /// The program's port.
     pub port: u16,
     /// The loopback address on which the program listens.
@@ -138,6 +141,7 @@ impl InstanceRecord {
             proxy_port: 0,
             xds_port: None,
             program: None,
+            kill_at_ms: None,
             port,
             ip: loopback(),
             started_ms: 0,

@@ -93,6 +93,8 @@ pub(crate) struct Exit {
 pub(crate) struct AdoptedProcesses {
     /// The program's pid, port and start time (ms since 1970).
     pub program: Option<(u32, u16, u64)>,
+    /// The time until SIGKILL, if the program has got SIGTERM.
+    pub kill_in_ms: Option<Millis>,
     /// Whether the program was healthy. It counts as healthy until a check fails; otherwise, each restart of the host
     /// would take its instances out of service.
     pub healthy: bool,
@@ -204,7 +206,11 @@ impl Supervisor {
             (core.run, core.judged) = (1, u32::from(left.healthy));
             core.started_ms = started_ms;
             let health = Health::new(&core.policy.checks, now, left.healthy);
-            core.program = Program::Running(RunningProgram { pid, port, health });
+            let running = RunningProgram { pid, port, health };
+            core.program = match left.kill_in_ms {
+                Some(ms) => Program::Stopping { running, kill_at: now + ms },
+                None => Program::Running(running),
+            };
         }
         if let Some((pid, address)) = left.sidecar {
             core.sidecar = Sidecar::adopt(now, pid, address);

@@ -32,6 +32,10 @@ impl Instance {
                     self.note_family().await;
                 }
                 self.signal(who, Signal::TERM);
+                if who == ProcessKind::Program {
+                    // The next run of the host must not repeat the signal, which many programs take for "quit now".
+                    self.keep().await;
+                }
             }
             Action::Kill(who) => {
                 if who == ProcessKind::Program {

@@ -71,6 +71,7 @@ fn target(saved: &InstanceRecord, family: ProcessFamily, first: &FirstProcess) -
 impl Instance {
     pub(super) async fn start_program(&mut self) -> Event {
         self.output.mark = self.output.log.mark();
+        self.saved.kill_at_ms = None;
         match self.try_start_program().await {
             Ok(process) => {
                 let (pid, port) = (process.pid(), self.saved.port);

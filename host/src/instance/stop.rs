@@ -1,9 +1,12 @@
 //! The time between SIGTERM and SIGKILL, and the reports of a program that hung or needed more.
 
-use super::Instance;
+use super::{INSTANCE_VARIABLE, Instance};
 use crate::container;
-use crate::state::SavedKill;
+use crate::family::{ProcessFamily, marked};
+use crate::process::{Process, SavedProcess};
+use crate::state::{InstanceRecord, SavedKill};
 use atoll_process::clock;
+use atoll_process::stat::Stat;
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -12,6 +15,22 @@ use tracing::warn;
 
 /// How much longer a program with volumes may hang: a kill can cost it data, or a long recovery.
 const VOLUME_FACTOR: u64 = 10;
+
+/// Adopts what an earlier run of the host has left of a program. One that is stopping counts until its last process has
+/// ended: a shell ends at SIGTERM, and does not wait for its children.
+pub(crate) fn adopt_program(saved: &InstanceRecord) -> Option<Process> {
+    let SavedProcess { pid, start_time } = *saved.program.as_ref()?;
+    Process::adopt(pid, start_time).or_else(|| {
+        let instance = saved.instance.as_str();
+        let has_processes = match clock::unix_ms() < saved.kill_at_ms? {
+            true => !ProcessFamily::new(pid, INSTANCE_VARIABLE, instance).members().is_empty(),
+            // After a long time, the group's id may belong to others.
+            false => !marked(INSTANCE_VARIABLE, instance).is_empty(),
+        };
+        let is_pid_reused = Stat::of(pid).is_some_and(|stat| stat.start_time != start_time);
+        (has_processes && !is_pid_reused).then(|| Process::adopt_group(pid, start_time))
+    })
+}
 
 impl Instance {
     /// How long a check may get no answer. A program with one worker answers none during a request, which may take
@@ -47,6 +66,7 @@ impl Instance {
             let _seen = tokio::task::spawn_blocking(move || family.members()).await;
         }
         self.program.stop_until = Some(Instant::now() + Duration::from_millis(self.stop_timeout_ms()));
+        self.saved.kill_at_ms = Some(clock::unix_ms().saturating_add(self.stop_timeout_ms()));
     }
 
     /// Says in the program's output and in the instance's record that the program was killed.

@@ -322,6 +322,7 @@ fn a_crashed_sidecar_starts_at_once_and_then_later_and_later() {
 fn an_adopted_instance_stays_healthy_unless_a_check_says_otherwise() {
     let left = AdoptedProcesses {
         program: Some((7, 4000, 1)),
+        kill_in_ms: None,
         healthy: true,
         sidecar: Some((8, "127.0.0.1:7000".to_owned())),
         restarts: 2,

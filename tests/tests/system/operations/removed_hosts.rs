@@ -195,3 +195,34 @@ fn a_stop_counts_only_once_its_host_confirms_it() {
     let _deleted = atoll.run(&["delete", "mail"]).expect_code(0);
     assert_eq!(ledgers(), ["start\nterm\nend\nstart\nterm\nend\n"; 2]);
 }
+
+#[test]
+fn a_stop_goes_on_when_its_node_restarts() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let (atoll, folder) = (platform.atoll(), platform.scratch("ledgers"));
+    let ledger = || fs::read_to_string(folder.join("worker")).unwrap_or_default();
+    fs::write(folder.join("program"), SLOW_PROGRAM).unwrap();
+    let _drained = platform.operator().run(&["drain", "cdg1-host"]).expect_code(0);
+    let mut host = ExtraHost::join(&platform, "first");
+    // The outer shell ends at SIGTERM.
+    let run = format!("sh {0}/program {0}/worker; true", folder.display());
+    let app = APP.replace("echo started >>LEDGER; exec sleep 3600", &run) + "stop_timeout = '5m'\n";
+    platform.deploy(&platform.manifest("mail", &app));
+    let old = healthy_on(&platform, "first");
+    let state =
+        platform.scratch("first").join("data/instances").join(old["id"].as_str().unwrap()).join("state.json");
+
+    let _accepted = atoll.run(&["restart", "mail", "--no-wait"]).expect_code(0);
+    wait_until("it is stopping", SOON, || {
+        ledger() == "start\nterm\n"
+            && !processes::is_alive(pids(&old)[0])
+            && fs::read_to_string(&state).unwrap().contains("kill_at_ms")
+    });
+    host.power_off(&[]);
+    host.power_on(&platform);
+    wait_until("the host has adopted it", SOON, || host.log().contains("adopted a program that is stopping"));
+    assert_eq!(ledger(), "start\nterm\n");
+    fs::write(folder.join("gate"), "").unwrap();
+    wait_until("the next one starts after its end", SOON, || ledger() == "start\nterm\nend\nstart\n");
+}
