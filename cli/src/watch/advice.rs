@@ -14,7 +14,9 @@ pub(super) fn for_cause(cause: &Cause, app: &str) -> String {
         _ if says("cancelled it") || says("was deleted") => {
             format!("`atoll audit -a {app}` shows who did, and when")
         }
-        _ if says("release command") => format!("make `service.{service}.release_command` exit with 0"),
+        _ if says("release command") && !says("lost contact") => {
+            format!("make `service.{service}.release_command` exit with 0")
+        }
         _ if says("scrub command") => format!("make `service.{service}.scrub_command` exit with 0"),
         _ if says("backup was not restored") => format!("check the backup with `atoll backups {app}`"),
         _ if says("no live host") => {

@@ -231,6 +231,10 @@ pub(super) async fn deploy(
     warnings.extend(advertise::check(&world, &compiled, options.service.as_ref())?);
     warnings.extend(unused_hosts(&compiled).filter(|_| options.service.is_none()));
     warnings.extend(protection::bypassed_rules(&compiled).into_iter().filter(|_| options.service.is_none()));
+    warnings.extend(
+        crate::apps::fencing::rename_warning(&api.store, &caller.org, &compiled)
+            .filter(|_| options.service.is_none()),
+    );
     warnings.extend(ports::missing_at_present(&api.store, &caller.org, &compiled));
     if options.dry_run {
         let org = caller.org.clone();

@@ -5,13 +5,24 @@ use crate::state::store::Store;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Job, Placement, Revision, Service};
 use crate::state::world::World;
-use atoll_model::NodeName;
+use atoll_model::app::CompiledApp;
 use atoll_model::release::Strategy;
+use atoll_model::{NodeName, OrgName, ServiceName, ServiceSpec};
+
+/// Whether what a service ran before must have stopped before this revision starts.
+pub(crate) fn stops_first(spec: &ServiceSpec) -> bool {
+    spec.release.strategy == Strategy::Immediate || spec.schedule.is_some()
+}
+
+/// Whether the instances of this revision wait for the jobs of an earlier one with a schedule, which are stopped.
+pub(crate) fn replaces_schedule(spec: &ServiceSpec) -> bool {
+    stops_first(spec) && spec.schedule.is_none()
+}
 
 /// Whether only one copy of a service may run, and no lock on volumes sees to that. One that is scaled to zero counts
 /// too, since it may be scaled up again.
-pub(crate) const fn is_singleton(stops_first: bool, has_volumes: bool, wanted: u32) -> bool {
-    stops_first && !has_volumes && wanted <= 1
+pub(crate) const fn is_singleton(stops_first: bool, has_lock: bool, wanted: u32) -> bool {
+    stops_first && !has_lock && wanted <= 1
 }
 
 /// Why a placement stays although its host is unreachable; `None` if it is not fenced.
@@ -21,7 +32,7 @@ pub(crate) fn of_placement(store: &Store, world: &World, placement: &Placement) 
     let Some(target) = &service.target else { return Some(unconfirmed_stop(host)) };
     let Revision { spec, .. } = store.get(RevisionKey(cluster, target))?;
     let wanted = spec.regions.keys().map(|region| service.wanted(region, &spec)).sum();
-    is_singleton(spec.release.strategy == Strategy::Immediate, !spec.volumes.is_empty(), wanted)
+    is_singleton(stops_first(&spec), !spec.volumes.is_empty() && placement.volumes.is_some(), wanted)
         .then(|| singleton(host))
 }
 
@@ -35,6 +46,23 @@ pub(crate) fn is_of_schedule(store: &Store, job: &Job) -> bool {
 /// The unreachable host for which a job's schedule waits, since the next run could overlap with this one.
 pub(crate) fn of_schedule(store: &Store, world: &World, job: &Job) -> Option<NodeName> {
     jobs::lost_host(store, world, job).filter(|_| is_of_schedule(store, job))
+}
+
+/// Warns if a deploy seems to rename a singleton or a scheduled service. Only services of one name wait for each other.
+pub(crate) fn rename_warning(store: &Store, org: &OrgName, app: &CompiledApp) -> Option<String> {
+    let stored = store.list::<Service>(&format!("{org}/{}/", app.app));
+    let is_new = |name: &ServiceName| stored.iter().all(|service| service.cluster.service != *name);
+    let (added, _) = app.services.iter().find(|(name, spec)| stops_first(spec) && is_new(name))?;
+    let mut dropped = stored.iter().filter(|service| !app.services.contains_key(&service.cluster.service));
+    let dropped = dropped.find(|Service { cluster, target, .. }| {
+        let revision = target.as_ref().and_then(|id| store.get::<Revision>(RevisionKey(cluster, id)));
+        revision.is_some_and(|revision| stops_first(&revision.spec))
+    })?;
+    Some(format!(
+        "`{added}` starts before `{0}` stops; if they must not overlap, remove `{0}` in one deploy, and add `{added}` \
+         once `atoll status` no longer lists it",
+        dropped.cluster.service
+    ))
 }
 
 /// Says why a singleton is not replaced, and what to do.

@@ -136,12 +136,13 @@ pub(crate) fn remove(
 }
 
 /// Removes the secrets of an app that is deleted. They stay if its volumes or backups do, whose data may need them.
-pub(super) fn forget_app(change: &mut Change<'_>, app: &App) {
+pub(super) fn forget_app(change: &mut Change<'_>, app: &App, deleted_ms: u64) {
     let prefix = format!("{}/{}/", app.org, app.app);
     let has_data =
         !change.list::<VolumeSet>(&prefix).is_empty() || !change.list::<Backups>(&prefix).is_empty();
     if app.expires_ms.is_some() || !has_data {
-        forget(change, app, |_| true);
+        // One that was set while the removal waited for a host is for the next deploy.
+        forget(change, app, |secret| secret.set_ms <= deleted_ms);
     }
 }
 
@@ -150,7 +151,7 @@ pub(super) fn forget_generated(change: &mut Change<'_>, app: &App) {
     forget(change, app, |secret| secret.is_generated);
 }
 
-fn forget(change: &mut Change<'_>, app: &App, is_meant: fn(&Secret) -> bool) {
+fn forget(change: &mut Change<'_>, app: &App, is_meant: impl Fn(&Secret) -> bool) {
     for secret in change.list::<Secret>(&format!("{}/{}/", app.org, app.app)).into_iter().filter(is_meant) {
         change.remove::<Secret>(&Secret::tail(&app.org, Some(&app.app), &secret.name));
     }

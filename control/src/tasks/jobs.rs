@@ -9,7 +9,7 @@ use crate::state::attach::AttachedNodes;
 use crate::state::steady_clock::{SteadyClock, is_of_wrong_clock};
 use crate::state::store::keys::{DeployKey, RevisionKey};
 use crate::state::store::objects::{
-    App, Deploy, Job, JobBuild, JobEnd, JobPlace, KeptLine, Revision, Service,
+    App, Deploy, Job, JobBuild, JobEnd, JobPlace, KeptLine, Placement, Revision, Service,
 };
 use crate::state::store::{Change, Store, StoreError, StoredObject};
 use crate::state::world::{InstanceState, World};
@@ -230,6 +230,12 @@ impl JobSnapshot {
         self.open.extend(open.map(|job| (job.id.clone(), job.clone())));
         self.due.remove(&cluster);
         let Some(service) = store.get::<Service>(&cluster) else { return };
+        // A singleton that replaces the schedule, or that the schedule replaces, must not overlap with a job.
+        if is_schedule_replaced(store, &service)
+            || !store.tails::<Placement>(&format!("{cluster}/")).is_empty()
+        {
+            return;
+        }
         let revision = service.current.and_then(|id| store.get::<Revision>(RevisionKey(&cluster, &id)));
         let Some(revision) = revision else { return };
         let followed_ms = service.scheduled_ms.unwrap_or(revision.created_ms);
@@ -239,12 +245,18 @@ impl JobSnapshot {
     }
 }
 
+fn is_schedule_replaced(store: &Store, service: &Service) -> bool {
+    let target =
+        service.target.as_ref().and_then(|id| store.get::<Revision>(RevisionKey(&service.cluster, id)));
+    target.is_some_and(|target| fencing::replaces_schedule(&target.spec))
+}
+
 /// The service that a changed key is about, if jobs depend on it.
 fn cluster_of(key: &str) -> Option<ClusterName> {
     let (kind, tail) = key.split_once('/')?;
     match kind {
         Service::KIND => tail.parse().ok(),
-        Job::KIND => tail.rsplit_once('/')?.0.parse().ok(),
+        Job::KIND | Placement::KIND => tail.rsplit_once('/')?.0.parse().ok(),
         _ => None,
     }
 }
@@ -359,21 +371,26 @@ impl Jobs {
             return match jobs::lost_host(&self.store, world, earlier).filter(|_| waited_ms > PLACED_WITHIN_MS)
             {
                 Some(host) => JobAction::GiveUp(format!(
-                    "it waits for job {} of an earlier deploy, and {}",
+                    "it waits for job {} of an earlier deploy, and {}; `atoll jobs stop --force` gives up that wait",
                     earlier.id,
                     fencing::unconfirmed_stop(&host)
                 )),
                 None => JobAction::Wait,
             };
         }
-        let is_service_removed =
-            self.store.get::<Service>(&job.cluster).is_some_and(|service| service.is_removed());
+        let stop_reason =
+            self.store.get::<Service>(&job.cluster).and_then(|service| match service.is_removed() {
+                true => Some("its service was removed"),
+                false => (fencing::is_of_schedule(&self.store, job)
+                    && is_schedule_replaced(&self.store, &service))
+                .then_some("an instance replaces its schedule"),
+            });
         match next(job, world, since_ms, now_ms, rand::random()) {
             JobAction::Wait if is_host_removed => {
                 JobAction::GiveUp("its host was removed; it may have done some of its work".to_owned())
             }
-            JobAction::Wait | JobAction::Place(_) if is_service_removed => {
-                JobAction::GiveUp("its service was removed".to_owned())
+            JobAction::Wait | JobAction::Place(_) if let Some(why) = stop_reason => {
+                JobAction::GiveUp(why.to_owned())
             }
             action => action,
         }

@@ -2,7 +2,7 @@
 
 use super::plan::{DesiredService, Load, PlacedInstance, Target};
 use super::scaling::Share;
-use crate::apps::{drains, release};
+use crate::apps::{drains, fencing, release};
 use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::Release;
 use crate::state::store::objects::{
@@ -210,7 +210,7 @@ impl DesiredState {
             min_healthy_ms: revision.spec.min_healthy_ms,
             grace_ms: revision.spec.checks.iter().map(|check| check.grace_ms).max().unwrap_or(0),
             has_volumes: !revision.spec.volumes.is_empty(),
-            stops_first: revision.spec.release.strategy == Strategy::Immediate || fails_alone,
+            stops_first: fencing::stops_first(&revision.spec) || fails_alone,
             regions: if revision.spec.volumes.is_empty() {
                 regions
             } else {
@@ -293,8 +293,10 @@ impl DesiredState {
         if !beside.is_empty() {
             self.beside.insert(cluster.clone(), beside);
         }
-        let mut jobs = if service.is_removed() { store.list::<Job>(&prefix) } else { Vec::new() };
-        jobs.retain(Job::may_run);
+        let spec = service.target.as_ref().and_then(find).map(|target| &target.spec);
+        let waits_for_jobs = service.is_removed() || spec.is_some_and(fencing::replaces_schedule);
+        let mut jobs = if waits_for_jobs { store.list::<Job>(&prefix) } else { Vec::new() };
+        jobs.retain(|job| job.may_run() && (service.is_removed() || fencing::is_of_schedule(store, job)));
         self.services.insert(
             cluster.clone(),
             DesiredService { cluster: cluster.clone(), target: main, condemned, placed, volumes, jobs },

@@ -28,7 +28,7 @@ pub(crate) struct DesiredService {
     pub placed: Vec<PlacedInstance>,
     /// The volumes of the service's instances, also those that no instance uses.
     pub volumes: Vec<VolumeSet>,
-    /// The jobs that may still run, if the service is being removed.
+    /// The jobs that must end first: all of a service that is being removed, and the scheduled ones of a singleton.
     pub jobs: Vec<Job>,
 }
 
@@ -174,10 +174,10 @@ fn plan_service(
     let stops_first = stops_first(service);
     let may_leave = stops_first || sorted.iter().all(|(_, want, here)| can_serve(*want, here));
     // Of some programs, only one revision may run, in whatever region.
-    let must_wait = stops_first
-        && sorted.iter().any(|(_, want, here)| {
-            !here.old.is_empty() || here.draining > 0 || (*want == 0 && !here.new.is_empty())
-        });
+    let has_old = sorted.iter().any(|(_, want, here)| {
+        !here.old.is_empty() || here.draining > 0 || (*want == 0 && !here.new.is_empty())
+    });
+    let must_wait = (stops_first && has_old) || !service.jobs.is_empty();
     // Without hosts for the new ones, the old ones stay.
     let has_hosts =
         regions.iter().all(|(region, want)| *want == 0 || situation.hosts(region).next().is_some());

@@ -362,6 +362,17 @@ fn a_singleton_that_is_removed_or_scaled_to_zero_stays_until_its_host_is_back() 
 }
 
 #[test]
+fn a_singleton_that_gets_a_volume_waits_for_its_lost_host() {
+    let mut simulation = deployed(&[("fra", 1)]);
+    let lost_at = simulation.now_ms;
+    (simulation.stops_first, simulation.has_volumes) = (true, true);
+    simulation.kill_host("fra1-host");
+    simulation.target = Some((2, regions(&[("fra", 1)])));
+    simulation.until(200_000, |s| s.now_ms - lost_at > 120_000);
+    assert_eq!(Vec::from_iter(simulation.placements.values().map(|p| p.host.as_str())), ["fra1-host"]);
+}
+
+#[test]
 fn a_broken_old_instance_does_not_hold_up_its_repair() {
     let mut simulation = Simulation::new(TWO_REGIONS);
     simulation.behaviour.insert(1, Behaviour::NeverHealthy);

@@ -38,7 +38,10 @@ pub(crate) fn judge(deploy: &Deploy, wanted: &[&DesiredService], situation: &Sit
         || changed(deploy, wanted).filter(move |service| !deploy.leaves_alone(&service.cluster.service));
     for service in judged() {
         if let Some(cause) = failure(deploy, service, situation) {
-            let stopped = judged().filter(|service| has_stopped_old(deploy, service));
+            let is_fenced = |one: &DesiredService| {
+                one.placed.iter().any(|placed| situation.is_fenced(one, &placed.placement))
+            };
+            let stopped = judged().filter(|service| has_stopped_old(deploy, service) && !is_fenced(service));
             let stopped = stopped.map(|service| service.cluster.service.clone()).collect();
             return Verdict::Failed(Cause { stopped, ..cause });
         }
@@ -354,14 +357,21 @@ fn homeless(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>
         return None;
     }
     let target = service.target.as_ref()?;
-    let mut placements = service.placed.iter().map(|placed| &placed.placement);
-    if let Some(old) =
-        placements.find(|old| old.state == PlacementState::Drain && situation.is_fenced(service, old))
-    {
+    let placements = service.placed.iter().map(|placed| &placed.placement);
+    let instances =
+        placements.filter(|old| old.state == PlacementState::Drain && situation.is_fenced(service, old));
+    let jobs = service
+        .jobs
+        .iter()
+        .filter_map(|job| job.place.as_ref())
+        .filter(|job| situation.is_unreachable(&job.host));
+    let mut fenced =
+        instances.map(|old| (&old.region, &old.host)).chain(jobs.map(|job| (&job.region, &job.host)));
+    if let Some((region, host)) = fenced.next() {
         return Some(Cause {
-            message: fencing::singleton(&old.host),
+            message: fencing::singleton(host),
             service: Some(service.cluster.service.clone()),
-            region: Some(old.region.clone()),
+            region: Some(region.clone()),
             ..Cause::default()
         });
     }

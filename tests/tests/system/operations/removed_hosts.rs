@@ -4,7 +4,7 @@ use crate::support::extra_host::ExtraHost;
 use atoll_testkit::{Options, Platform, processes, require, wait_for, wait_until};
 use serde_json::Value;
 use std::fs;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 const SOON: Duration = Duration::from_secs(40);
 const APP: &str = r#"manifest = 1
@@ -225,4 +225,41 @@ fn a_stop_goes_on_when_its_node_restarts() {
     assert_eq!(ledger(), "start\nterm\n");
     fs::write(folder.join("gate"), "").unwrap();
     wait_until("the next one starts after its end", SOON, || ledger() == "start\nterm\nend\nstart\n");
+}
+
+#[test]
+fn a_singleton_and_a_schedule_of_one_service_take_turns() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let (atoll, folder) = (platform.atoll(), platform.scratch("ledgers"));
+    let ledger = || fs::read_to_string(folder.join("worker")).unwrap_or_default();
+    fs::write(folder.join("program"), SLOW_PROGRAM).unwrap();
+    let _drained = platform.operator().run(&["drain", "cdg1-host"]).expect_code(0);
+    let _host = ExtraHost::join(&platform, "first");
+    let run = format!("exec sh {0}/program {0}/worker", folder.display());
+    let singleton = APP.replace("echo started >>LEDGER; exec sleep 3600", &run) + "stop_timeout = '5m'\n";
+    let scheduled =
+        singleton.replace("port = false\nrelease.strategy = \"immediate\"", "schedule = '* * * * *'");
+    let begin =
+        |text: &str| atoll.run_in(&platform.manifest("mail", text), &["deploy", "--no-wait"]).expect_code(0);
+    let mut expected = "start\n".to_owned();
+    platform.deploy(&platform.manifest("mail", &singleton));
+
+    for text in [&scheduled, &singleton] {
+        let _accepted = begin(text);
+        expected.push_str("term\n");
+        wait_until("the previous program is stopping", SOON, || ledger() == expected);
+        if *text == scheduled {
+            let now_s = || UNIX_EPOCH.elapsed().unwrap().as_secs();
+            let next_minute = now_s() / 60 + 1;
+            wait_until("a job is overdue", SOON * 2, || now_s() > next_minute * 60 + 3);
+        }
+        fs::write(folder.join("gate"), "").unwrap();
+        expected.push_str("end\nstart\n");
+        wait_until("the next one starts after its end", SOON * 2, || ledger() == expected);
+        fs::remove_file(folder.join("gate")).unwrap();
+    }
+    fs::write(folder.join("gate"), "").unwrap();
+    let renamed = begin(&singleton.replace("service.worker", "service.other"));
+    assert!(renamed.stderr.contains("`other` starts before `worker` stops"), "{renamed:?}");
 }

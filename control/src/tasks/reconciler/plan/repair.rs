@@ -55,7 +55,7 @@ impl Situation<'_> {
     /// yet that the host is cut off.
     pub(super) fn drain_age(&self, service: &DesiredService, placement: &Placement) -> u64 {
         let age = self.memory.watched_for(placement.state_ms, self.now_ms);
-        if !needs_confirmation(service) {
+        if !needs_confirmation(service, placement) {
             return age;
         }
         let in_contact = self.memory.returned_for(&placement.host, self.now_ms).unwrap_or(age);
@@ -64,7 +64,7 @@ impl Situation<'_> {
 
     /// Whether it may still run, and stays until its host returns or is removed.
     pub(in super::super) fn is_fenced(&self, service: &DesiredService, placement: &Placement) -> bool {
-        needs_confirmation(service) && self.is_unreachable(&placement.host)
+        needs_confirmation(service, placement) && self.is_unreachable(&placement.host)
     }
 
     /// Whether a host may run programs of which control hears nothing.
@@ -73,10 +73,11 @@ impl Situation<'_> {
     }
 }
 
-/// Whether only their host can say that a service's instances have stopped. That holds for a singleton, and for a
+/// Whether only its host can say that an instance has stopped. That holds for a singleton, and for a
 /// service that is being removed: it may be deployed again, as a singleton.
-fn needs_confirmation(service: &DesiredService) -> bool {
+fn needs_confirmation(service: &DesiredService, placement: &Placement) -> bool {
     service.target.as_ref().is_none_or(|target| {
-        fencing::is_singleton(target.stops_first, target.has_volumes, target.regions.values().sum())
+        let has_lock = target.has_volumes && placement.volumes.is_some();
+        fencing::is_singleton(target.stops_first, has_lock, target.regions.values().sum())
     })
 }
