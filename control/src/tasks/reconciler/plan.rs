@@ -414,6 +414,16 @@ impl Situation<'_> {
             .map(|(name, _)| name)
     }
 
+    /// Whether a missing or failed instance can be replaced on the host that has its volumes. A drain does not prevent
+    /// that, since the instance has no other place.
+    pub(super) fn can_repair_on(&self, host: &NodeName) -> bool {
+        let is_open = |seen: &NodeSeen| match self.drained_nodes.contains(host) {
+            true => seen.serves(Role::Host),
+            false => seen.takes_instances(),
+        };
+        self.world.nodes.get(host).is_some_and(is_open) && !self.removed_nodes.contains(host)
+    }
+
     /// Live hosts of a region that an operator has drained.
     pub(super) fn drained_hosts(&self, region: &RegionName) -> impl Iterator<Item = &NodeName> {
         let here = move |(name, seen): &(&NodeName, &NodeSeen)| {

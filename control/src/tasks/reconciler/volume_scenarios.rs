@@ -109,3 +109,18 @@ fn a_service_that_gets_its_first_volume_is_replaced_without_a_pause() {
     simulation.has_volumes = true;
     assert_eq!(deploy(&mut simulation, Behaviour::Works, |s| assert!(s.serving("fra") >= 1)), None);
 }
+
+#[test]
+fn a_failed_deploy_is_undone_on_a_host_that_was_drained_meanwhile() {
+    let mut simulation = database(1);
+    simulation.behaviour.insert(2, Behaviour::NeverHealthy);
+    simulation.target = Some((2, regions(&[("fra", 1)])));
+    simulation.until(60_000, |s| s.serving("fra") == 0);
+    let host = simulation.volumes[0].host.clone();
+    simulation.world.nodes.get_mut(&host).unwrap().facts.draining = true;
+    simulation.drained.insert(host);
+    simulation.condemned.insert(2);
+    simulation.target = Some((1, regions(&[("fra", 1)])));
+    simulation.until(60_000, |s| s.settled(1));
+    assert_eq!(simulation.volumes.len(), 1);
+}

@@ -32,7 +32,7 @@ pub(super) fn place_with_data(
     let missing = want.saturating_sub(running);
     let mut hosts: Vec<(NodeName, Option<ObjectId>)> = Vec::new();
     for set in free.into_iter().take(missing) {
-        if situation.hosts(region).any(|host| *host == set.host) {
+        if situation.can_repair_on(&set.host) {
             hosts.push((set.host.clone(), Some(set.id.clone())));
         }
     }
@@ -96,8 +96,10 @@ impl InRegion<'_> {
         let is_healthy = |placement: &Placement| situation.memory.is_healthy(&placement.instance);
         let has_failed = |old: &Placement| service.condemned.contains(&old.revision) && !is_healthy(old);
         // Where no instance can start, the old one stays.
-        let can_start =
-            |old: &Placement| is_usable(old) && situation.hosts(&old.region).any(|host| *host == old.host);
+        let can_start = |old: &Placement| {
+            let is_repair = service.condemned.contains(&old.revision) && situation.can_repair_on(&old.host);
+            is_usable(old) && (is_repair || situation.hosts(&old.region).any(|host| *host == old.host))
+        };
         // Unhealthy ones lose nothing by the pause. If some will have no successor, those with the oldest data go on.
         let has_excess = self.new.len() + left.len() > want;
         let candidates = left.into_iter().filter(|old| can_start(old) && (may_go_on || has_failed(old)));
