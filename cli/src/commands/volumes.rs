@@ -38,6 +38,7 @@ pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
             out::note(
                 "an instance is being replaced by one that has them; `atoll volumes` shows when it does",
             );
+            super::warnings::note_lost_volumes(&api, &atoll_api_types::decode(&used)).await;
             if global.output == Format::Json {
                 out::json(&used);
             }

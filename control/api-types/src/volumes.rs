@@ -18,6 +18,10 @@ pub struct VolumesView {
     pub instance: Option<String>,
     /// `used`, `free`, `missing` if their host does not have the data or was removed, `removing`, `moving`, `restoring` while a backup is written into them, or `replaced` by restored ones.
     pub state: String,
+    /// Whether control has lost contact with their host, which may still run an instance with them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub host_lost: bool,
     /// Why they are missing; empty if they are not.
     pub detail: String,
     pub created_ms: u64,

@@ -69,6 +69,7 @@ pub(in crate::api) fn view(
         }
         .to_owned(),
         latest_move: move_view(&set),
+        host_lost: false,
         detail: missing.unwrap_or_default(),
         instance,
         created_ms: set.created_ms,
@@ -141,7 +142,8 @@ pub(in crate::api) async fn list(
                 let instance = users.first().map(|user| user.instance.to_string());
                 let missing = why_missing(&api.store, &world, &set, &users);
                 let backups = api.store.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
-                view(set, instance, backups, missing)
+                let host_lost = missing.is_none() && !world.hears_from(&set.host);
+                VolumesView { host_lost, ..view(set, instance, backups, missing) }
             })
             .collect(),
     ))
