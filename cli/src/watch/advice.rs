@@ -25,7 +25,8 @@ pub(super) fn for_cause(cause: &Cause, app: &str) -> String {
         _ if says("lost contact")
             || says("not every ")
             || says("has not reported")
-            || says("takes no instances") =>
+            || says("takes no instances")
+            || says("no container engine") =>
         {
             "have an operator check that node with `atoll nodes` and `atoll doctor`".to_owned()
         }

@@ -55,7 +55,7 @@ pub(crate) fn plan(
         let source = ClusterName { org: org.clone(), app: from.clone(), service: service.clone() };
         for region in spec.regions.keys() {
             let chosen = latest(change, &source, region, spec)
-                .and_then(|backups| Ok((volumes_for(&backups, &preview.app, world, now_ms)?, backups)));
+                .and_then(|backups| Ok((volumes_for(&backups, &preview.app, spec, world, now_ms)?, backups)));
             match chosen {
                 Ok((set, backups)) => {
                     change.put(&set)?;
@@ -140,13 +140,16 @@ fn latest(
 fn volumes_for(
     backups: &Backups,
     preview: &AppName,
+    spec: &ServiceSpec,
     world: &World,
     now_ms: u64,
 ) -> Result<VolumeSet, String> {
     let region = &backups.region;
     let hosts =
         world.alive_with(Role::Host).filter(|(_, seen)| seen.takes_instances() && seen.region == *region);
-    let host = hosts.map(|(host, _)| host).min_by_key(|host| (**host == backups.host, rand::random::<u32>()));
+    let host = hosts.map(|(host, _)| host).min_by_key(|host| {
+        (world.is_unfit(host, spec.image.is_some()), **host == backups.host, rand::random::<u32>())
+    });
     let host = host.ok_or_else(|| format!("region {region} has no live host that could take the data"))?;
     let cluster = ClusterName { app: preview.clone(), ..backups.cluster.clone() };
     let restoring = backups.kept.last().map(|backup| RestoreInProgress {

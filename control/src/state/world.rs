@@ -199,6 +199,14 @@ impl World {
         self.is_alive(host) && !self.cut_off.contains(host)
     }
 
+    /// Whether a host lacks the container engine that a program needs. It is the last choice then, and reports the cause.
+    #[must_use]
+    pub(crate) fn is_unfit(&self, host: &NodeName, has_image: bool) -> bool {
+        // Hosts of version 0.1 report no features.
+        let features = self.nodes.get(host).and_then(|seen| seen.facts.host_features);
+        has_image && features.is_some_and(|features| !features.container_engine)
+    }
+
     /// Whether gossip considers the node alive.
     #[must_use]
     pub(crate) fn is_member(&self, node: &NodeName) -> bool {

@@ -57,8 +57,8 @@ enum JobAction {
 }
 
 /// Decides about a job that has not ended. `since_ms` is the time from which its host was silent or its place was missing.
-/// `chance` chooses among the hosts.
-fn next(job: &Job, world: &World, since_ms: u64, now_ms: u64, chance: u64) -> JobAction {
+/// `chance` chooses among the hosts that suit it best.
+fn next(job: &Job, world: &World, since_ms: u64, now_ms: u64, chance: u64, has_image: bool) -> JobAction {
     let waited_ms = now_ms.saturating_sub(since_ms);
     let Some(place) = &job.place else {
         let takes = |region: &RegionName| {
@@ -68,10 +68,14 @@ fn next(job: &Job, world: &World, since_ms: u64, now_ms: u64, chance: u64) -> Jo
                 .filter(|host| job.volumes().is_none_or(|volumes| volumes.host == **host))
                 .collect::<Vec<_>>()
         };
+        let is_unfit = |host: &&NodeName| world.is_unfit(host, has_image);
         let found =
-            job.regions.iter().map(|region| (region, takes(region))).find(|(_, hosts)| !hosts.is_empty());
-        return match found {
-            Some((region, hosts)) => {
+            job.regions.iter().map(|region| (region, takes(region))).filter(|(_, hosts)| !hosts.is_empty());
+        return match found.min_by_key(|(_, hosts)| hosts.iter().all(is_unfit)) {
+            Some((region, mut hosts)) => {
+                if !hosts.iter().all(is_unfit) {
+                    hosts.retain(|host| !is_unfit(host));
+                }
                 let host = hosts[usize::try_from(chance % hosts.len() as u64).unwrap_or(0)].clone();
                 JobAction::Place(JobPlace { region: region.clone(), host, at_ms: now_ms })
             }
@@ -385,7 +389,10 @@ impl Jobs {
                     && is_schedule_replaced(&self.store, &service))
                 .then_some("an instance replaces its schedule"),
             });
-        match next(job, world, since_ms, now_ms, rand::random()) {
+        let revision = || self.store.get::<Revision>(RevisionKey(&job.cluster, &job.revision));
+        let has_image =
+            job.place.is_none() && revision().is_some_and(|revision| revision.spec.image.is_some());
+        match next(job, world, since_ms, now_ms, rand::random(), has_image) {
             JobAction::Wait if is_host_removed => {
                 JobAction::GiveUp("its host was removed; it may have done some of its work".to_owned())
             }

@@ -149,7 +149,8 @@ pub(in crate::api) async fn restore(
         };
         let hosts = takes(&backups.region);
         // Where the data was, or anywhere in the region if that host is gone.
-        let host = hosts.iter().find(|host| *host == now_at).or_else(|| hosts.first()).cloned();
+        // The service may be gone, so any other host had better be able to run containers.
+        let host = hosts.iter().min_by_key(|host| (*host != now_at, world.is_unfit(host, true))).cloned();
         let host = host.ok_or_else(|| {
             let text = format!("region {} has no live host that could take the data", backups.region);
             Problem::conflict("no-host", "No host", text)

@@ -28,6 +28,10 @@ fn job(due_ms: Option<u64>) -> Job {
     }
 }
 
+fn next(job: &Job, world: &World, since_ms: u64, now_ms: u64, chance: u64) -> JobAction {
+    super::next(job, world, since_ms, now_ms, chance, true)
+}
+
 fn placed(job: Job) -> Job {
     let place = JobPlace { region: "was".parse().unwrap(), host: "was1-host".parse().unwrap(), at_ms: 0 };
     Job { place: Some(place), ..job }
@@ -57,6 +61,23 @@ fn a_job_goes_to_the_first_region_with_a_host() {
         panic!("it waits")
     };
     assert_eq!(why, "no host in fra, was takes it");
+}
+
+#[test]
+fn a_job_with_an_image_avoids_hosts_without_an_engine() {
+    let mut world = world();
+    for (name, region) in [("fra1-host", "fra"), ("was2-host", "was")] {
+        let (name, mut seen) = node(name, region, Role::Host);
+        seen.facts.host_features = Some(record::HostFeatures::default());
+        world.nodes.insert(name, seen);
+    }
+    for chance in 0..4 {
+        let action = next(&job(None), &world, 0, 0, chance);
+        assert!(
+            matches!(&action, JobAction::Place(place) if place.host.as_str() == "was1-host"),
+            "{action:?}"
+        );
+    }
 }
 
 #[test]

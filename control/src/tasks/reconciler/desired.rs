@@ -210,6 +210,7 @@ impl DesiredState {
             min_healthy_ms: revision.spec.min_healthy_ms,
             grace_ms: revision.spec.checks.iter().map(|check| check.grace_ms).max().unwrap_or(0),
             has_volumes: !revision.spec.volumes.is_empty(),
+            has_image: revision.spec.image.is_some(),
             stops_first: fencing::stops_first(&revision.spec) || fails_alone,
             regions: if revision.spec.volumes.is_empty() {
                 regions

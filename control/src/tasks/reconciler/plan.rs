@@ -48,6 +48,8 @@ pub(crate) struct Target {
     pub stops_first: bool,
     /// Whether instances have volumes, so that they run where their data is.
     pub has_volumes: bool,
+    /// Whether instances are containers.
+    pub has_image: bool,
     /// Wanted instances in each region.
     pub regions: BTreeMap<RegionName, u32>,
 }
@@ -323,15 +325,12 @@ impl<'a> InRegion<'a> {
         let begins = self.draining == 0 && self.settled(situation) == self.new.len() && in_use;
         let room = (want + 1).saturating_sub(running).max(usize::from(begins));
         for _ in 0..missing.min(room) {
-            let hosts = situation.hosts(region);
-            let rank = |host: &&NodeName| load.rank(&service.cluster, &target.revision, host);
-            let Some(host) = hosts.min_by_key(rank) else { return };
-            load.more.add(&service.cluster, &target.revision, host);
+            let Some(host) = load.choose_host(&service.cluster, target, region, situation) else { return };
             actions.push(Action::Place {
                 cluster: service.cluster.clone(),
                 revision: target.revision.clone(),
                 region: region.clone(),
-                host: host.clone(),
+                host,
                 volumes: None,
             });
         }
@@ -547,6 +546,22 @@ struct PlannedLoad<'a> {
 }
 
 impl PlannedLoad<'_> {
+    /// Chooses the host for a new instance, and counts the instance there.
+    fn choose_host(
+        &mut self,
+        cluster: &ClusterName,
+        target: &Target,
+        region: &RegionName,
+        situation: &Situation<'_>,
+    ) -> Option<NodeName> {
+        let rank = |host: &&NodeName| {
+            (situation.world.is_unfit(host, target.has_image), self.rank(cluster, &target.revision, host))
+        };
+        let host = situation.hosts(region).min_by_key(rank)?;
+        self.more.add(cluster, &target.revision, host);
+        Some(host.clone())
+    }
+
     fn rank(&self, cluster: &ClusterName, revision: &RevisionId, host: &NodeName) -> [usize; 3] {
         let (now, more) = (self.now.rank(cluster, revision, host), self.more.rank(cluster, revision, host));
         std::array::from_fn(|i| now[i] + more[i])

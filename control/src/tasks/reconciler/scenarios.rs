@@ -27,6 +27,18 @@ fn a_first_deploy_places_all_at_once_and_spreads() {
 }
 
 #[test]
+fn containers_avoid_a_host_without_an_engine() {
+    for has_volumes in [false, true] {
+        let mut simulation = Simulation::new(TWO_REGIONS);
+        simulation.has_volumes = has_volumes;
+        simulation.world.nodes.get_mut("fra1-host").unwrap().facts.host_features = Some(Default::default());
+        simulation.target = Some((1, regions(&[("fra", 3)])));
+        simulation.until(10_000, |s| s.settled(1));
+        assert!(simulation.placements.values().all(|p| p.host.as_str() == "fra2-host"));
+    }
+}
+
+#[test]
 fn a_roll_replaces_one_by_one_and_never_loses_capacity() {
     let mut simulation = deployed(&[("fra", 3), ("was", 1)]);
     simulation.target = Some((2, regions(&[("fra", 3), ("was", 1)])));

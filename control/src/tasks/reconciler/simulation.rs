@@ -126,6 +126,7 @@ impl Simulation {
                 grace_ms: self.grace_ms,
                 stops_first: self.stops_first,
                 has_volumes: self.has_volumes,
+                has_image: true,
                 regions,
             }),
             volumes: self.volumes.clone(),

@@ -37,9 +37,7 @@ pub(super) fn place_with_data(
         }
     }
     for _ in here.len().max(running)..want {
-        let rank = |host: &&NodeName| load.rank(&service.cluster, &target.revision, host);
-        let Some(host) = situation.hosts(region).min_by_key(rank).cloned() else { break };
-        load.more.add(&service.cluster, &target.revision, &host);
+        let Some(host) = load.choose_host(&service.cluster, target, region, situation) else { break };
         hosts.push((host, None));
     }
     let has_placed = !hosts.is_empty();
