@@ -62,6 +62,21 @@ pub struct NodeView {
     pub labels: BTreeMap<String, String>,
     /// Null unless it has the role control.
     pub control: Option<ControlView>,
+    /// Set for a host that reports its abilities.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<HostAbilities>,
+}
+
+/// The abilities that a host has tried with its test image.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct HostAbilities {
+    /// Whether it is still trying them.
+    pub probing: bool,
+    /// Whether it runs containers.
+    pub containers: bool,
+    /// Whether it builds Dockerfiles.
+    pub image_builds: bool,
 }
 
 /// A node's role control.

@@ -469,6 +469,8 @@ export type BuildView = {
   result?: BuildResult | null;
   /** Why no host can run it; empty if one can. */
   unsupported: string;
+  /** The secrets that a preview's build shares with the real app. */
+  warnings?: string[];
 };
 
 /** Marks a bundle as the result of a build in the sandbox. Hosts adapt it to the folder into which they unpack it. */
@@ -1476,6 +1478,16 @@ export type HopView = {
   slow: number;
 };
 
+/** The abilities that a host has tried with its test image. */
+export type HostAbilities = {
+  /** Whether it runs containers. */
+  containers?: boolean;
+  /** Whether it builds Dockerfiles. */
+  image_builds?: boolean;
+  /** Whether it is still trying them. */
+  probing?: boolean;
+};
+
 /** Settings for some of an app's domains. */
 export type HostSpec = {
   /** The edges that serve the domains, by `region` and `site`. Default: all of them. */
@@ -1947,6 +1959,8 @@ export type NodeView = {
   edge_https_address: string;
   gateway_address: string;
   gossip_address: string;
+  /** Set for a host that reports its abilities. */
+  host?: HostAbilities | null;
   /** The gossip addresses of machines that share its identity; empty if there is no conflict. */
   identity_conflict: string[];
   /** What `advertise` can select the node by, besides its site and region. */
@@ -3321,6 +3335,8 @@ export type VolumesView = {
   /** Why they are missing; empty if they are not. */
   detail: string;
   host: string;
+  /** Whether control has lost contact with their host, which may still run an instance with them. */
+  host_lost?: boolean;
   id: string;
   /** The instance that uses them; `null` if there is none. */
   instance?: string | null;

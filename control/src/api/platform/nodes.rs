@@ -5,7 +5,7 @@ use crate::api::{Api, Problem};
 use crate::apps::{Caller, drains, records};
 use crate::state::store::objects::{DrainMarker, Node, VolumeSet};
 use crate::state::store::{Change, StoreError};
-use atoll_api_types::nodes::{AnycastView, ControlView, DrainedBy, NodeView};
+use atoll_api_types::nodes::{AnycastView, ControlView, DrainedBy, HostAbilities, NodeView};
 use atoll_identity::{SpiffeId, TrustDomain};
 use atoll_model::{NodeName, RegionName, Role, Roles};
 use atoll_wire::record::anycast_address::Announcement;
@@ -82,6 +82,11 @@ pub(in crate::api) fn views(api: &Api) -> Vec<NodeView> {
                 api_address: facts.control.clone().unwrap_or_default().api_address,
                 etcd: seat.map(|seat| seat.role.as_str().to_owned()),
                 etcd_problem: seat.and_then(|seat| seat.problem.clone()),
+            }),
+            host: facts.host_features.map(|features| HostAbilities {
+                probing: features.probes_builder || features.probes_engine,
+                containers: features.container_engine,
+                image_builds: features.image_builds,
             }),
             labels: facts.labels.clone(),
             state: is.in_one_word(attached, roles).to_owned(),

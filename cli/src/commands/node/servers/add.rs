@@ -45,11 +45,12 @@ pub(in crate::commands) async fn run(mut args: AddNodeArgs, global: &Global) -> 
         out::note("run this on the server, as root, within an hour");
         if args.wait {
             let node = wait_for_join(&api, &id).await?;
-            verify::platform(&api, &node.name, node.control.is_some_and(|control| control.etcd.is_some()))
-                .await?;
-            if args.roles.contains(&Role::Host) && !args.machine.no_containers {
-                verify::self_test(&chosen(global)?, region.as_str(), None).await?;
-            }
+            check_joined(&api, &node, &args, global).await.map_err(|failure| {
+                // This command would wait for a new token, which a server that has joined does not use.
+                let fix = failure.fix.clone().filter(|fix| !fix.contains("this command again"));
+                let fix = fix.unwrap_or_else(|| "follow the findings above".into());
+                failure.fix(format!("{fix}; then repeat the checks with `atoll doctor --self-test`"))
+            })?;
             out::note(&format!("{} is ready", out::harmless(&node.name)));
         }
         return Ok(());
@@ -70,6 +71,30 @@ pub(in crate::commands) async fn run(mut args: AddNodeArgs, global: &Global) -> 
         verify::self_test(&chosen(global)?, region.as_str(), None).await?;
     }
     Ok(())
+}
+
+/// Checks a server that has joined without ssh. The self-test may use any host of the region, so the server's own test
+/// comes first.
+async fn check_joined(api: &Api, node: &NodeView, args: &AddNodeArgs, global: &Global) -> Outcome {
+    let name = out::harmless(&node.name);
+    verify::platform(api, &name, node.control.as_ref().is_some_and(|control| control.etcd.is_some())).await?;
+    if !args.roles.contains(&Role::Host)
+        || args.machine.no_containers
+        || !verify::images_of(api, &name).await?
+    {
+        return Ok(());
+    }
+    let is_gateway = |other: &NodeView| {
+        other.alive && other.region == node.region && other.roles.iter().any(|role| role == "gateway")
+    };
+    if !api.list_as::<NodeView>("/v1/nodes").await?.iter().any(is_gateway) {
+        let region = out::harmless(&node.region);
+        return Err(Failure::failed(format!(
+            "{name} has joined, but no request can reach it: {region} has no gateway"
+        ))
+        .fix(format!("add one with `atoll nodes add --region {region} --role gateway`")));
+    }
+    verify::self_test(&chosen(global)?, &node.region, None).await
 }
 
 /// Returns the node that has used the token `id`, once it is alive.

@@ -90,6 +90,12 @@ pub(in crate::commands) async fn run(args: JoinArgs, global: &Global) -> Outcome
                 verify::images(&config).await.inspect_err(|_| summary.print_to_stderr())?;
         }
         out::note(&format!("{} has joined", node.name));
+        if standing == Standing::Member {
+            out::note(
+                "note: it had joined before, so a new token stays unused, and `atoll nodes add --wait` keeps waiting; end that, \
+                 and revoke the token with `atoll tokens revoke`",
+            );
+        }
         if summary.builds_images && global.output == Format::Table {
             out::note(
                 "note: the request through an edge takes an API token; `atoll doctor --self-test` on your own machine makes it",

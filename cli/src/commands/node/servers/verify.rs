@@ -7,6 +7,7 @@ use crate::contexts::SelectedContext;
 use crate::failure::{Failure, Outcome};
 use crate::out;
 use atoll_api_types::nodes::NodeView;
+use atoll_doctor::Check;
 use atoll_host::{ImageSupport, ProbeResult};
 use atoll_http_client::{Client, Limits};
 use atoll_node::config::NodeConfig;
@@ -138,6 +139,37 @@ pub(super) async fn images(config: &NodeConfig) -> Outcome<bool> {
     Err(Failure::failed(format!("the node runs, but can't {what}"))
         .details([out::harmless(&cause)])
         .fix(format!("{remedy}, and run this command again; {}", super::engine::DECLINE)))
+}
+
+/// Waits until another machine's host has tried its test image, as [`images`] does for this one. Returns whether it builds
+/// images.
+pub(super) async fn images_of(api: &Api, name: &str) -> Outcome<bool> {
+    out::note(&format!("waiting for {name} to try its builder and its container engine…"));
+    let ended = async || {
+        let nodes = api.list_as::<NodeView>("/v1/nodes").await?;
+        let host = nodes.iter().find(|node| node.name == name).and_then(|node| node.host);
+        host.filter(|host| !host.probing).ok_or_else(|| {
+            Failure::failed(format!("{name} does not report the result of its test image"))
+                .fix("see what `atoll join` prints on the server, and `journalctl -u atoll-node` there")
+        })
+    };
+    let host = until(PROBE_WITHIN, ended).await?;
+    if host.containers && host.image_builds {
+        return Ok(true);
+    }
+    let is_failure = |finding: &&Value| {
+        let checks = [Check::Containers, Check::ImageBuilds];
+        finding["subject"] == name && checks.iter().any(|check| finding["check"] == check.code())
+    };
+    if let Some(finding) = doctor(api).await?.iter().find(is_failure) {
+        return Err(Failure::failed(format!("{name} has joined, but {}", out::cell(&finding["summary"])))
+            .fix("follow what `atoll join` has printed on the server"));
+    }
+    let lack = if host.containers { "builds no images" } else { "runs no containers" };
+    out::note(&format!(
+        "warning: {name} {lack}, and so gets no self-test; `atoll join` on the server says why"
+    ));
+    Ok(false)
 }
 
 /// Runs the self-test in a region, and prints its result.
