@@ -147,9 +147,8 @@ fn volumes_for(
     let region = &backups.region;
     let hosts =
         world.alive_with(Role::Host).filter(|(_, seen)| seen.takes_instances() && seen.region == *region);
-    let host = hosts.map(|(host, _)| host).min_by_key(|host| {
-        (world.is_unfit(host, spec.image.is_some()), **host == backups.host, rand::random::<u32>())
-    });
+    let hosts = hosts.map(|(host, _)| host).filter(|host| !world.is_unfit(host, spec.image.is_some()));
+    let host = hosts.min_by_key(|host| (**host == backups.host, rand::random::<u32>()));
     let host = host.ok_or_else(|| format!("region {region} has no live host that could take the data"))?;
     let cluster = ClusterName { app: preview.clone(), ..backups.cluster.clone() };
     let restoring = backups.kept.last().map(|backup| RestoreInProgress {

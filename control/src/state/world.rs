@@ -199,12 +199,21 @@ impl World {
         self.is_alive(host) && !self.cut_off.contains(host)
     }
 
-    /// Whether a host lacks the container engine that a program needs. It is the last choice then, and reports the cause.
+    /// Whether a container must wait for another host of the region, even one that is drained, restarting or away. In a
+    /// region without any engine, it goes to a host that then reports the cause.
     #[must_use]
     pub(crate) fn is_unfit(&self, host: &NodeName, has_image: bool) -> bool {
         // Hosts of version 0.1 report no features.
-        let features = self.nodes.get(host).and_then(|seen| seen.facts.host_features);
-        has_image && features.is_some_and(|features| !features.container_engine)
+        let lacks_engine =
+            |seen: &&NodeSeen| seen.facts.host_features.is_some_and(|host| !host.container_engine);
+        let Some(own) = self.nodes.get(host).filter(|seen| has_image && lacks_engine(seen)) else {
+            return false;
+        };
+        self.nodes.iter().any(|(name, other)| {
+            let may_have_engine =
+                other.facts.host_features.is_none_or(|host| host.container_engine || host.probes_engine);
+            name != host && other.region == own.region && other.roles.has(Role::Host) && may_have_engine
+        })
     }
 
     /// Whether gossip considers the node alive.

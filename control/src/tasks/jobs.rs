@@ -57,7 +57,7 @@ enum JobAction {
 }
 
 /// Decides about a job that has not ended. `since_ms` is the time from which its host was silent or its place was missing.
-/// `chance` chooses among the hosts that suit it best.
+/// `chance` chooses among the hosts.
 fn next(job: &Job, world: &World, since_ms: u64, now_ms: u64, chance: u64, has_image: bool) -> JobAction {
     let waited_ms = now_ms.saturating_sub(since_ms);
     let Some(place) = &job.place else {
@@ -66,16 +66,13 @@ fn next(job: &Job, world: &World, since_ms: u64, now_ms: u64, chance: u64, has_i
             let hosts = hosts.filter(|(_, seen)| seen.region == *region).map(|(name, _)| name);
             hosts
                 .filter(|host| job.volumes().is_none_or(|volumes| volumes.host == **host))
+                .filter(|host| !world.is_unfit(host, has_image))
                 .collect::<Vec<_>>()
         };
-        let is_unfit = |host: &&NodeName| world.is_unfit(host, has_image);
         let found =
-            job.regions.iter().map(|region| (region, takes(region))).filter(|(_, hosts)| !hosts.is_empty());
-        return match found.min_by_key(|(_, hosts)| hosts.iter().all(is_unfit)) {
-            Some((region, mut hosts)) => {
-                if !hosts.iter().all(is_unfit) {
-                    hosts.retain(|host| !is_unfit(host));
-                }
+            job.regions.iter().map(|region| (region, takes(region))).find(|(_, hosts)| !hosts.is_empty());
+        return match found {
+            Some((region, hosts)) => {
                 let host = hosts[usize::try_from(chance % hosts.len() as u64).unwrap_or(0)].clone();
                 JobAction::Place(JobPlace { region: region.clone(), host, at_ms: now_ms })
             }

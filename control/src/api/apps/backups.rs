@@ -8,7 +8,7 @@ use crate::apps::fault::Fault;
 use crate::apps::records;
 use crate::state::caller::Caller;
 use crate::state::store::Change;
-use crate::state::store::objects::{Backups, RestoreInProgress, VolumeSet};
+use crate::state::store::objects::{Backups, RestoreInProgress, Revision, VolumeSet};
 use crate::state::world::World;
 use atoll_api_types::volumes::{BackupResponse, BackupView, BackupsRemoved, VolumesView};
 use atoll_model::app::CompiledApp;
@@ -149,8 +149,12 @@ pub(in crate::api) async fn restore(
         };
         let hosts = takes(&backups.region);
         // Where the data was, or anywhere in the region if that host is gone.
-        // The service may be gone, so any other host had better be able to run containers.
-        let host = hosts.iter().min_by_key(|host| (*host != now_at, world.is_unfit(host, true))).cloned();
+        let revisions = change.list::<Revision>(&format!("{}/", backups.cluster));
+        // A service that is gone may come back as a container.
+        let has_image =
+            revisions.iter().max_by_key(|one| one.number).is_none_or(|last| last.spec.image.is_some());
+        let suitable = || hosts.iter().find(|host| !world.is_unfit(host, has_image));
+        let host = hosts.iter().find(|host| *host == now_at).or_else(suitable).cloned();
         let host = host.ok_or_else(|| {
             let text = format!("region {} has no live host that could take the data", backups.region);
             Problem::conflict("no-host", "No host", text)

@@ -66,11 +66,9 @@ fn a_job_goes_to_the_first_region_with_a_host() {
 #[test]
 fn a_job_with_an_image_avoids_hosts_without_an_engine() {
     let mut world = world();
-    for (name, region) in [("fra1-host", "fra"), ("was2-host", "was")] {
-        let (name, mut seen) = node(name, region, Role::Host);
-        seen.facts.host_features = Some(record::HostFeatures::default());
-        world.nodes.insert(name, seen);
-    }
+    let (name, mut seen) = node("was2-host", "was", Role::Host);
+    seen.facts.host_features = Some(record::HostFeatures::default());
+    world.nodes.insert(name, seen);
     for chance in 0..4 {
         let action = next(&job(None), &world, 0, 0, chance);
         assert!(
@@ -78,6 +76,8 @@ fn a_job_with_an_image_avoids_hosts_without_an_engine() {
             "{action:?}"
         );
     }
+    world.nodes.get_mut("was1-host").unwrap().alive = false;
+    assert_eq!(next(&job(None), &world, 0, 0, 0), JobAction::Wait);
 }
 
 #[test]

@@ -181,8 +181,9 @@ fn plan_service(
     });
     let must_wait = (stops_first && has_old) || !service.jobs.is_empty();
     // Without hosts for the new ones, the old ones stay.
-    let has_hosts =
-        regions.iter().all(|(region, want)| *want == 0 || situation.hosts(region).next().is_some());
+    let has_hosts = regions
+        .iter()
+        .all(|(region, want)| *want == 0 || situation.hosts_for(service, region).next().is_some());
     let mut actions = data::confirmations(service, situation);
     for (region, want, here) in sorted {
         here.end_what_is_over(&mut actions);
@@ -268,7 +269,8 @@ impl<'a> InRegion<'a> {
                 && !hands_over
             {
                 here.over.push((placement, "its deploy failed"));
-            } else if target.is_some_and(|target| target.is_run_by(placement)) && !situation.moves(placement)
+            } else if target.is_some_and(|target| target.is_run_by(placement))
+                && !situation.moves(service, placement)
             {
                 here.new.push(placement);
             } else {
@@ -325,7 +327,7 @@ impl<'a> InRegion<'a> {
         let begins = self.draining == 0 && self.settled(situation) == self.new.len() && in_use;
         let room = (want + 1).saturating_sub(running).max(usize::from(begins));
         for _ in 0..missing.min(room) {
-            let Some(host) = load.choose_host(&service.cluster, target, region, situation) else { return };
+            let Some(host) = load.choose_host(service, target, region, situation) else { return };
             actions.push(Action::Place {
                 cluster: service.cluster.clone(),
                 revision: target.revision.clone(),
@@ -355,7 +357,7 @@ impl<'a> InRegion<'a> {
             return;
         }
         let drain = |placement: &Placement| {
-            let moves = situation.moves(placement);
+            let moves = situation.moves(service, placement);
             let why = if moves { "its host is drained" } else { "a new instance takes its place" };
             Action::Drain { placement: placement.clone(), why }
         };
@@ -413,6 +415,16 @@ impl Situation<'_> {
             .map(|(name, _)| name)
     }
 
+    /// Those of them that suit a service.
+    pub(super) fn hosts_for(
+        &self,
+        service: &DesiredService,
+        region: &RegionName,
+    ) -> impl Iterator<Item = &NodeName> {
+        let has_image = service.target.as_ref().is_some_and(|target| target.has_image);
+        self.hosts(region).filter(move |host| !self.world.is_unfit(host, has_image))
+    }
+
     /// Whether a missing or failed instance can be replaced on the host that has its volumes. A drain does not prevent
     /// that, since the instance has no other place.
     pub(super) fn can_repair_on(&self, host: &NodeName) -> bool {
@@ -435,8 +447,9 @@ impl Situation<'_> {
     }
 
     /// Whether a placement should move: its host is drained, and the region has another host.
-    fn moves(&self, placement: &Placement) -> bool {
-        let can_move = placement.volumes.is_none() && self.hosts(&placement.region).next().is_some();
+    fn moves(&self, service: &DesiredService, placement: &Placement) -> bool {
+        let can_move =
+            placement.volumes.is_none() && self.hosts_for(service, &placement.region).next().is_some();
         can_move && self.drained_nodes.contains(&placement.host)
     }
 
@@ -549,16 +562,14 @@ impl PlannedLoad<'_> {
     /// Chooses the host for a new instance, and counts the instance there.
     fn choose_host(
         &mut self,
-        cluster: &ClusterName,
+        service: &DesiredService,
         target: &Target,
         region: &RegionName,
         situation: &Situation<'_>,
     ) -> Option<NodeName> {
-        let rank = |host: &&NodeName| {
-            (situation.world.is_unfit(host, target.has_image), self.rank(cluster, &target.revision, host))
-        };
-        let host = situation.hosts(region).min_by_key(rank)?;
-        self.more.add(cluster, &target.revision, host);
+        let rank = |host: &&NodeName| self.rank(&service.cluster, &target.revision, host);
+        let host = situation.hosts_for(service, region).min_by_key(rank)?;
+        self.more.add(&service.cluster, &target.revision, host);
         Some(host.clone())
     }
 

@@ -39,6 +39,21 @@ fn containers_avoid_a_host_without_an_engine() {
 }
 
 #[test]
+fn containers_wait_for_the_only_host_with_an_engine() {
+    let mut simulation = Simulation::new(TWO_REGIONS);
+    simulation.world.nodes.get_mut("fra1-host").unwrap().facts.host_features = Some(Default::default());
+    simulation.target = Some((1, regions(&[("fra", 1)])));
+    simulation.until(10_000, |s| s.settled(1));
+    simulation.drained.insert("fra2-host".parse().unwrap());
+    simulation.target = Some((2, regions(&[("fra", 1)])));
+    let start = simulation.now_ms;
+    simulation.until(120_000, |s| matches!(s.verdict(Some(2), start), Verdict::Failed(_)));
+    let verdict = format!("{:?}", simulation.verdict(Some(2), start));
+    assert!(verdict.contains("no live host to run a container (fra2-host: drained"), "{verdict}");
+    assert_eq!((simulation.placements.len(), simulation.healthy("fra", 1)), (1, 1));
+}
+
+#[test]
 fn a_roll_replaces_one_by_one_and_never_loses_capacity() {
     let mut simulation = deployed(&[("fra", 3), ("was", 1)]);
     simulation.target = Some((2, regions(&[("fra", 3), ("was", 1)])));

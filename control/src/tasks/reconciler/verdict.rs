@@ -395,15 +395,16 @@ fn homeless(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>
         let needed =
             if only_scales(deploy, service) { *want as usize } else { want.min(&1).to_owned() as usize };
         // With a host, an instance is being placed: a restart may have been asked for in the midst of the deploy.
-        (placed < needed && situation.hosts(region).next().is_none()).then_some(region)
+        (placed < needed && situation.hosts_for(service, region).next().is_none()).then_some(region)
     })?;
     let drained: Vec<&str> = situation.drained_hosts(region).map(NodeName::as_str).collect();
     let why = match drained.as_slice() {
         [] => String::new(),
         names => format!(" ({}: drained; `atoll drain NAME --off` ends that)", names.join(", ")),
     };
+    let what = if situation.hosts(region).next().is_some() { "a container" } else { "an instance" };
     Some(Cause {
-        message: format!("region {region} has no live host to run an instance{why}"),
+        message: format!("region {region} has no live host to run {what}{why}"),
         service: Some(service.cluster.service.clone()),
         region: Some(region.clone()),
         ..Cause::default()

@@ -37,7 +37,7 @@ pub(super) fn place_with_data(
         }
     }
     for _ in here.len().max(running)..want {
-        let Some(host) = load.choose_host(&service.cluster, target, region, situation) else { break };
+        let Some(host) = load.choose_host(service, target, region, situation) else { break };
         hosts.push((host, None));
     }
     let has_placed = !hosts.is_empty();

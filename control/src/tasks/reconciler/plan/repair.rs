@@ -24,8 +24,10 @@ impl Situation<'_> {
         let is_removed = self.removed_nodes.contains(&placement.host);
         let is_gone = is_removed || self.memory.evicted_for(&placement.host, self.now_ms).is_some();
         // Without another host to move to, the instance waits for its own to come back. One with data always does.
-        let can_move =
-            || placement.volumes.is_none() && (is_removed || self.hosts(&placement.region).next().is_some());
+        let can_move = || {
+            placement.volumes.is_none()
+                && (is_removed || self.hosts_for(service, &placement.region).next().is_some())
+        };
         if !is_gone || self.is_fenced(service, placement) || (want > 0 && !can_move()) {
             return Repair::None;
         }
