@@ -78,12 +78,10 @@ pub(in crate::commands) async fn run(mut args: AddNodeArgs, global: &Global) -> 
 async fn check_joined(api: &Api, node: &NodeView, args: &AddNodeArgs, global: &Global) -> Outcome {
     let name = out::harmless(&node.name);
     verify::platform(api, &name, node.control.as_ref().is_some_and(|control| control.etcd.is_some())).await?;
-    if !args.roles.contains(&Role::Host)
-        || args.machine.no_containers
-        || !verify::images_of(api, &name).await?
-    {
+    if !args.roles.contains(&Role::Host) {
         return Ok(());
     }
+    let builds_images = !args.machine.no_containers && verify::images_of(api, &name).await?;
     let is_gateway = |other: &NodeView| {
         other.alive && other.region == node.region && other.roles.iter().any(|role| role == "gateway")
     };
@@ -94,7 +92,7 @@ async fn check_joined(api: &Api, node: &NodeView, args: &AddNodeArgs, global: &G
         ))
         .fix(format!("add one with `atoll nodes add --region {region} --role gateway`")));
     }
-    verify::self_test(&chosen(global)?, &node.region, None).await
+    if builds_images { verify::self_test(&chosen(global)?, &node.region, None).await } else { Ok(()) }
 }
 
 /// Returns the node that has used the token `id`, once it is alive.

@@ -90,7 +90,8 @@ pub(in crate::commands) async fn run(args: JoinArgs, global: &Global) -> Outcome
                 verify::images(&config).await.inspect_err(|_| summary.print_to_stderr())?;
         }
         out::note(&format!("{} has joined", node.name));
-        if standing == Standing::Member {
+        // Over ssh, `nodes add` revokes its token by itself.
+        if standing == Standing::Member && args.token != "-" {
             out::note(
                 "note: it had joined before, so a new token stays unused, and `atoll nodes add --wait` keeps waiting; end that, \
                  and revoke the token with `atoll tokens revoke`",

@@ -163,7 +163,7 @@ pub(super) async fn images_of(api: &Api, name: &str) -> Outcome<bool> {
     };
     if let Some(finding) = doctor(api).await?.iter().find(is_failure) {
         return Err(Failure::failed(format!("{name} has joined, but {}", out::cell(&finding["summary"])))
-            .fix("follow what `atoll join` has printed on the server"));
+            .fix("remove the cause on the server, and repeat its `atoll join`"));
     }
     let lack = if host.containers { "builds no images" } else { "runs no containers" };
     out::note(&format!(
