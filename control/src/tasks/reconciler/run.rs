@@ -219,7 +219,8 @@ impl Reconciler {
             return Ok(false);
         }
         let failed = steps.iter().filter(|step| matches!(step, Step::Fail(..))).count();
-        let context = Context { now_ms, ..self.context.clone() };
+        // A deploy may have been accepted since `now_ms`. Instances that seem older than it would count as proven.
+        let context = Context { now_ms: unix_ms(), ..self.context.clone() };
         self.store.change(move |change| apply(change, &context, steps, actions)).await?;
         self.metrics.deploys_failed.inc_by(failed as u64);
         Ok(true)
