@@ -1,7 +1,7 @@
 //! Starts an instance's program, and cleans up when it has ended.
 
 use super::volume_size::SizeWatch;
-use super::{INSTANCE_VARIABLE, Instance};
+use super::{INSTANCE_VARIABLE, Instance, Report};
 use crate::check::Target;
 use crate::container::over_memory;
 use crate::family::{ProcessFamily, end_strays, kill_strays};
@@ -11,7 +11,7 @@ use crate::process::{ExitInfo, Process};
 use crate::sandbox::{Launcher, SandboxSpec};
 use crate::state::InstanceRecord;
 use crate::streams::Isolation;
-use crate::supervisor::{Event, Exit};
+use crate::supervisor::{Event, Exit, State, View};
 use crate::{procfs, program};
 use atoll_model::{ClusterName, Protocol, Resources};
 use atoll_process::clock;
@@ -255,8 +255,26 @@ impl Instance {
         environment
     }
 
+    /// Stops reporting a program as healthy that has ended by itself. The report of its exit follows the search for its
+    /// other processes, which takes seconds on a busy machine, and a deploy could succeed meanwhile.
+    fn withdraw_health(&self) {
+        let view = self.view();
+        if view.state == State::Healthy
+            && !view.asleep
+            && !self.saved.is_job
+            && self.program.stop_until.is_none()
+        {
+            let view = View { state: State::Starting, detail: "its program has ended".to_owned(), ..view };
+            (self.context.reporting.reporter)(Report::Instance(
+                self.saved.report_kind(),
+                Box::new(self.record(&view)),
+            ));
+        }
+    }
+
     pub(super) async fn program_ended(&mut self, ended: ExitInfo) -> Event {
         let Some(process) = self.program.process.take() else { return Event::Tick };
+        self.withdraw_health();
         if self.saved.spec.image.is_none() {
             self.context.reporting.ended_programs.add(process.last_sample(self.saved.cluster.to_string()));
         }
