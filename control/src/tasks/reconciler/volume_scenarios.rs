@@ -4,6 +4,7 @@
 use super::simulation::{Behaviour, Simulation, regions};
 use super::verdict::Verdict;
 use crate::state::store::objects::Cause;
+use atoll_model::ObjectId;
 
 /// A database whose first revision runs.
 fn database(instances: u32) -> Simulation {
@@ -123,4 +124,17 @@ fn a_failed_deploy_is_undone_on_a_host_that_was_drained_meanwhile() {
     simulation.target = Some((1, regions(&[("fra", 1)])));
     simulation.until(60_000, |s| s.settled(1));
     assert_eq!(simulation.volumes.len(), 1);
+}
+
+#[test]
+fn a_restore_does_not_wait_for_the_stop_timeout_of_a_lost_host() {
+    let mut simulation = database(1);
+    simulation.drain_ms = 900_000;
+    let (lost, restored) = (simulation.volumes[0].host.clone(), ObjectId::from_parts(1, 1));
+    simulation.kill_host(lost.as_str());
+    simulation.volumes[0].host = if lost.as_str() == "fra1-a" { "fra1-b" } else { "fra1-a" }.parse().unwrap();
+    simulation.volumes[0].id = restored.clone();
+    simulation.on_disk.insert(restored.clone());
+    simulation.restart = Some(restored);
+    simulation.until(60_000, |s| s.placements.values().all(|p| p.host != lost) && s.healthy("fra", 1) == 1);
 }

@@ -23,6 +23,13 @@ impl Situation<'_> {
     pub(super) fn repair(&self, service: &DesiredService, placement: &Placement, want: u32) -> Repair {
         let is_removed = self.removed_nodes.contains(&placement.host);
         let is_gone = is_removed || self.memory.evicted_for(&placement.host, self.now_ms).is_some();
+        let has_data = service.volumes.iter().any(|set| Some(&set.id) == placement.volumes.as_ref());
+        let is_replaced =
+            placement.volumes.is_some() && !has_data && placement.state == PlacementState::Drain;
+        if is_gone && is_replaced && !self.is_fenced(service, placement) {
+            // A restore has replaced its volumes, and must not wait for all of its `stop_timeout`.
+            return Repair::Remove;
+        }
         // Without another host to move to, the instance waits for its own to come back. One with data always does.
         let can_move = || {
             placement.volumes.is_none()
