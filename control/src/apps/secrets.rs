@@ -7,7 +7,7 @@ use super::secret_values::{limit_reached, open, purpose};
 use super::start::{DeployWork, begin, restart};
 use super::{Context, records};
 use crate::state::caller::Caller;
-use crate::state::store::keys::AppKey;
+use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::{
     App, Backups, Deploy, DeployState, Secret, Service, ServiceChange, VolumeSet,
 };
@@ -75,13 +75,19 @@ pub(crate) fn set(
     }
     let (users, mut secrets, mut affected) =
         (UsedBy::read(change, org), Vec::new(), SecretConsumers::default());
+    // A removal that is under way takes the present values with it, so an equal one is stored anew.
+    let last_deploy = app.and_then(|app| change.get::<App>(AppKey(org, app))).map(|app| app.deploy);
+    let is_deleted =
+        last_deploy.and_then(|id| change.get::<Deploy>(DeployKey(org, &id))).is_some_and(|last| last.delete);
     for (name, value) in values {
         if value.len() > SECRET_BYTES_MAX {
             return Err(SecretRefusal::TooLong(name.clone(), value.len()));
         }
         let known = change.get::<Secret>(&Secret::tail(org, app, name));
         // A value that can't be opened any more counts as another one.
-        if known.as_ref().is_some_and(|known| open(sealer, known).is_ok_and(|before| before == *value)) {
+        if !is_deleted
+            && known.as_ref().is_some_and(|known| open(sealer, known).is_ok_and(|before| before == *value))
+        {
             secrets.extend(known);
             continue;
         }

@@ -170,12 +170,16 @@ fn a_stop_counts_only_once_its_host_confirms_it() {
     let _accepted = atoll.run(&["delete", "mail", "--no-wait"]).expect_code(0);
     wait_until("both are stopping", SOON, || ledgers() == ["start\nterm\n"; 2]);
     first.power_off(&[]);
+    let set_secret =
+        |name| atoll.run_with(&["secrets", "set", name, "--app", "plain"], b"value").expect_code(0);
+    let _set = ["DROPPED", "KEPT"].map(set_secret);
     let _accepted = atoll.run(&["delete", "plain", "--no-wait"]).expect_code(0);
     for app in ["mail", "plain"] {
         let deleted = atoll.run(&["delete", app]);
         assert!(deleted.code != 0 && deleted.stderr.contains("is not deleted yet"), "{deleted:?}");
         assert!(!deleted.stderr.contains("stopped"), "{deleted:?}");
     }
+    let _set_again = set_secret("KEPT");
     let restarted = atoll.run(&["restart", "mail"]).expect_code(1);
     assert!(restarted.stderr.contains("is being removed"), "{restarted:?}");
     let stopped = atoll.run(&["jobs", "stop", &job]).expect_code(1);
@@ -191,6 +195,8 @@ fn a_stop_counts_only_once_its_host_confirms_it() {
         ledgers() == ["start\nterm\nend\nstart\n"; 2]
     });
     wait_until("the other deletion has finished", SOON, || atoll.run(&["status", "plain"]).code != 0);
+    let secrets = atoll.run(&["secrets", "list", "--app", "plain"]).expect_code(0).stdout;
+    assert!(secrets.contains("KEPT") && !secrets.contains("DROPPED"), "{secrets}");
 
     let _deleted = atoll.run(&["delete", "mail"]).expect_code(0);
     assert_eq!(ledgers(), ["start\nterm\nend\nstart\nterm\nend\n"; 2]);
