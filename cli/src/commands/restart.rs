@@ -43,7 +43,7 @@ pub(super) async fn cancel(of: Option<String>, global: &Global) -> Outcome {
         answer => answer?,
     };
     out::note(&format!(
-        "the deploy of {} is cancelled; what ran before it keeps running",
+        "the deploy of {} is cancelled; what ran before it keeps running, or starts again if the deploy had stopped it",
         out::harmless(&app)
     ));
     if global.output == Format::Json {
