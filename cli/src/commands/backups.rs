@@ -136,7 +136,7 @@ async fn restore(id: &str, global: &Global) -> Outcome {
     if runs {
         healthy(&api, &app, &set).await?;
     }
-    super::warnings::note_lost_volumes(&api, &decode(&response)).await;
+    super::volumes::note_lost_volumes(&api, &decode(&response)).await;
     match global.output {
         Format::Json => out::json(&response),
         Format::Table if runs => out::note(

@@ -38,7 +38,7 @@ pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
             out::note(
                 "an instance is being replaced by one that has them; `atoll volumes` shows when it does",
             );
-            super::warnings::note_lost_volumes(&api, &atoll_api_types::decode(&used)).await;
+            note_lost_volumes(&api, &atoll_api_types::decode(&used)).await;
             if global.output == Format::Json {
                 out::json(&used);
             }
@@ -73,6 +73,23 @@ pub(super) fn missing_advice(app: &str) -> String {
     format!(
         "restore a backup (`atoll backups {app}`), or begin without the data (`atoll volumes remove ID --lost`)"
     )
+}
+
+/// Warns if volumes replace others whose instance control can't stop.
+pub(super) async fn note_lost_volumes(api: &Api, new: &VolumesView) {
+    // The volumes were replaced, whatever becomes of this.
+    let all = api
+        .list_as::<VolumesView>(&format!("/v1/volumes?app={}", encode(&new.app)))
+        .await
+        .unwrap_or_default();
+    let is_replaced = |old: &&VolumesView| old.state == "replaced" && old.service == new.service;
+    for old in all.iter().filter(is_replaced).filter(|old| old.host_lost) {
+        out::note(&out::harmless(&format!(
+            "warning: control has lost contact with host {}, so the previous instance may still run there. Connections that \
+             are open to it would write to the replaced volumes {}: restart the clients, or have that host turned off",
+            old.host, old.id
+        )));
+    }
 }
 
 async fn whole_id(api: &Api, begins: &str) -> Outcome<String> {

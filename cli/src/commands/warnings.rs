@@ -5,7 +5,6 @@ use crate::api::{Api, encode};
 use crate::out;
 use atoll_api_types::apps::AppStatus;
 use atoll_api_types::jobs::JobView;
-use atoll_api_types::volumes::VolumesView;
 use atoll_os::clock::unix_ms;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -33,23 +32,6 @@ pub(super) async fn note_lost_hosts(api: &Api, app: &str) {
             out::harmless(host),
             out::harmless(service)
         ));
-    }
-}
-
-/// Warns if volumes replace others whose instance control can't stop.
-pub(super) async fn note_lost_volumes(api: &Api, new: &VolumesView) {
-    // The volumes were replaced, whatever becomes of this.
-    let all = api
-        .list_as::<VolumesView>(&format!("/v1/volumes?app={}", encode(&new.app)))
-        .await
-        .unwrap_or_default();
-    let is_replaced = |old: &&VolumesView| old.state == "replaced" && old.service == new.service;
-    for old in all.iter().filter(is_replaced).filter(|old| old.host_lost) {
-        out::note(&out::harmless(&format!(
-            "warning: control has lost contact with host {}, so the previous instance may still run there. Connections that \
-             are open to it would write to the replaced volumes {}: restart the clients, or have that host turned off",
-            old.host, old.id
-        )));
     }
 }
 
