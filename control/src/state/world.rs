@@ -199,14 +199,20 @@ impl World {
         self.is_alive(host) && !self.cut_off.contains(host)
     }
 
+    /// Whether a host has not seen its container engine work. Hosts of version 0.1 report no features.
+    #[must_use]
+    pub(crate) fn lacks_engine(&self, host: &NodeName) -> bool {
+        self.nodes
+            .get(host)
+            .and_then(|seen| seen.facts.host_features)
+            .is_some_and(|host| !host.container_engine)
+    }
+
     /// Whether a container must wait for another host of the region, even one that is drained, restarting or away. In a
     /// region without any engine, it goes to a host that then reports the cause.
     #[must_use]
     pub(crate) fn is_unfit(&self, host: &NodeName, has_image: bool) -> bool {
-        // Hosts of version 0.1 report no features.
-        let lacks_engine =
-            |seen: &&NodeSeen| seen.facts.host_features.is_some_and(|host| !host.container_engine);
-        let Some(own) = self.nodes.get(host).filter(|seen| has_image && lacks_engine(seen)) else {
+        let Some(own) = self.nodes.get(host).filter(|_| has_image && self.lacks_engine(host)) else {
             return false;
         };
         self.nodes.iter().any(|(name, other)| {

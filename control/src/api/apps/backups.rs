@@ -1,6 +1,6 @@
 //! Backups of volumes.
 
-use super::volumes::{OfApp, view};
+use super::volumes::{OfApp, has_image, view};
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
 use crate::apps::DeployRejection;
@@ -8,7 +8,7 @@ use crate::apps::fault::Fault;
 use crate::apps::records;
 use crate::state::caller::Caller;
 use crate::state::store::Change;
-use crate::state::store::objects::{Backups, RestoreInProgress, Revision, VolumeSet};
+use crate::state::store::objects::{Backups, RestoreInProgress, VolumeSet};
 use crate::state::world::World;
 use atoll_api_types::volumes::{BackupResponse, BackupView, BackupsRemoved, VolumesView};
 use atoll_model::app::CompiledApp;
@@ -147,16 +147,20 @@ pub(in crate::api) async fn restore(
                 .map(|(name, _)| name.clone())
                 .collect::<Vec<NodeName>>()
         };
-        let hosts = takes(&backups.region);
+        let (mut hosts, has_image) = (takes(&backups.region), has_image(change, &backups.cluster));
+        hosts.retain(|host| match has_image {
+            // The instance that serves now would be stopped for one that can't start.
+            Some(has_image) => !(has_image && world.lacks_engine(host)),
+            // A service that is gone may come back as a container.
+            None => !world.is_unfit(host, true),
+        });
         // Where the data was, or anywhere in the region if that host is gone.
-        let revisions = change.list::<Revision>(&format!("{}/", backups.cluster));
-        // A service that is gone may come back as a container.
-        let has_image =
-            revisions.iter().max_by_key(|one| one.number).is_none_or(|last| last.spec.image.is_some());
-        let suitable = || hosts.iter().find(|host| !world.is_unfit(host, has_image));
-        let host = hosts.iter().find(|host| *host == now_at).or_else(suitable).cloned();
+        let host = hosts.iter().find(|host| *host == now_at).or_else(|| hosts.first()).cloned();
         let host = host.ok_or_else(|| {
-            let text = format!("region {} has no live host that could take the data", backups.region);
+            let text = format!(
+                "region {} has no live host that could take the data: one that is not drained, and can run the service",
+                backups.region
+            );
             Problem::conflict("no-host", "No host", text)
         })?;
         let (id, place) =

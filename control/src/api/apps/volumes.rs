@@ -9,7 +9,8 @@ use crate::apps::volumes::{give_up, users, why_missing};
 use crate::apps::{DeployRejection, records};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
-use crate::state::store::objects::{Backups, Placement, VolumeSet};
+use crate::state::store::keys::RevisionKey;
+use crate::state::store::objects::{Backups, Placement, Revision, Service, VolumeSet};
 use crate::state::world::{ObservedInstance, World};
 use crate::tasks::backups::take_over;
 use atoll_api_types::volumes::{VolumeMoveView, VolumesView};
@@ -77,6 +78,12 @@ pub(in crate::api) fn view(
         backup_tried_ms: backups.as_ref().map(|backups| backups.tried_ms).filter(|at_ms| *at_ms > 0),
         backup_failure: restoring.or_else(|| backups.map(|backups| backups.failure)).unwrap_or_default(),
     }
+}
+
+/// Whether a service runs containers; `None` if it is gone.
+pub(super) fn has_image(change: &Change<'_>, cluster: &ClusterName) -> Option<bool> {
+    let target = change.get::<Service>(cluster)?.target?;
+    Some(change.get::<Revision>(RevisionKey(cluster, &target))?.spec.image.is_some())
 }
 
 /// The latest move of some volumes.
@@ -204,6 +211,10 @@ pub(in crate::api) async fn make_used(
         let set = find(change, &org, &id).and_then(at_rest)?;
         if !world.alive_with(Role::Host).any(|(name, seen)| *name == set.host && seen.takes_instances()) {
             let text = format!("host {} has the data, and takes no instances now", set.host);
+            return Err(Problem::conflict("no-host", "No host", text));
+        }
+        if has_image(change, &set.cluster) == Some(true) && world.lacks_engine(&set.host) {
+            let text = format!("host {} has the data, and runs no containers now", set.host);
             return Err(Problem::conflict("no-host", "No host", text));
         }
         let is_used = !users(change.list(&format!("{}/", set.cluster)), &set.id).is_empty();

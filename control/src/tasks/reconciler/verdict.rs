@@ -281,6 +281,18 @@ fn failure(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>)
     });
     for placement in of_target {
         if let Some(message) = instance_failure(service, placement, situation) {
+            let host = &placement.host;
+            let message = match placement
+                .volumes
+                .as_ref()
+                .filter(|_| situation.world.is_unfit(host, target.has_image))
+            {
+                Some(set) => format!(
+                    "{message}; its volumes are on host {host}, which runs no containers: move them with `atoll volumes move \
+                     {set}`, or, if they have no data yet, discard them with `atoll volumes remove {set}`"
+                ),
+                None => message,
+            };
             return Some(cause(message, service, placement, situation));
         }
     }

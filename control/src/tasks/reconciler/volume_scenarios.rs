@@ -127,6 +127,15 @@ fn a_failed_deploy_is_undone_on_a_host_that_was_drained_meanwhile() {
 }
 
 #[test]
+fn a_failed_deploy_names_the_volumes_that_keep_it_on_a_host_without_an_engine() {
+    let mut simulation = database(1);
+    let set = simulation.volumes[0].clone();
+    simulation.world.nodes.get_mut(&set.host).unwrap().facts.host_features = Some(Default::default());
+    let message = deploy(&mut simulation, Behaviour::NeverHealthy, |_| ()).unwrap().message;
+    assert!(message.contains(&format!("`atoll volumes move {}`", set.id)), "{message}");
+}
+
+#[test]
 fn a_restore_does_not_wait_for_the_stop_timeout_of_a_lost_host() {
     let mut simulation = database(1);
     simulation.drain_ms = 900_000;

@@ -134,7 +134,7 @@ pub(super) async fn images(config: &NodeConfig) -> Outcome<bool> {
             "install runc, set `runtime = \"runc\"` in {}, restart podman.service",
             super::engine::CONFIG_FILE
         ),
-        false => "remove the cause".to_owned(),
+        false => "remove the cause, restart podman.service".to_owned(),
     };
     Err(Failure::failed(format!("the node runs, but can't {what}"))
         .details([out::harmless(&cause)])
@@ -163,7 +163,7 @@ pub(super) async fn images_of(api: &Api, name: &str) -> Outcome<bool> {
     };
     if let Some(finding) = doctor(api).await?.iter().find(is_failure) {
         return Err(Failure::failed(format!("{name} has joined, but {}", out::cell(&finding["summary"])))
-            .fix("remove the cause on the server, and repeat its `atoll join`"));
+            .fix("remove the cause on the server, restart podman.service, and repeat its `atoll join`"));
     }
     let lack = if host.containers { "builds no images" } else { "runs no containers" };
     out::note(&format!(
