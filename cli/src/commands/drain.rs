@@ -193,6 +193,12 @@ fn consequences(node: &DrainedNode) -> Vec<String> {
             "removed from DNS; clients that still have its address may connect for another 30 s".to_owned(),
         );
     }
+    if node.last_gateway {
+        lines.push(format!(
+            "WARNING: region {} has no other gateway, so its instances get no requests while this machine is stopped",
+            out::cell(&node.region)
+        ));
+    }
     let stay = || node.stay.iter();
     let count = stay().filter(|stays| stays.volumes.is_none()).count();
     if count > 0 {

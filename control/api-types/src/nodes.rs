@@ -162,6 +162,10 @@ pub struct DrainedNode {
     pub moving: usize,
     /// Instances that can't move, because they have volumes or their region has no other host.
     pub stay: Vec<RemainingInstance>,
+    /// Whether it is the last gateway of a region whose hosts go on running instances.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub last_gateway: bool,
     /// The latest move of each set of volumes, if that began on this node.
     pub volume_moves: Vec<crate::volumes::VolumeMoveView>,
     /// The edge's addresses if control does not manage the zone's DNS records, which then still lead to them.

@@ -1049,6 +1049,8 @@ export type DrainedNode = {
   alive: boolean;
   /** Whether the node itself reports that it takes nothing new. */
   heard: boolean;
+  /** Whether it is the last gateway of a region whose hosts go on running instances. */
+  last_gateway?: boolean;
   /** Instances that are still moving to other hosts or finishing their open requests. */
   moving: number;
   name: string;

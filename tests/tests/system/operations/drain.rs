@@ -137,7 +137,8 @@ fn it_serves_again(platform: &Platform) {
 
 fn edges_leave_a_drained_gateway(platform: &Platform) {
     let report = under_load(platform, || {
-        let _drained = atoll(platform, &["drain", "cdg1-gateway"]).expect_code(0);
+        let drained = atoll(platform, &["drain", "cdg1-gateway"]).expect_code(0);
+        assert!(drained.stderr.contains("WARNING: region cdg has no other gateway"), "{}", drained.stderr);
         answered_from(platform, 0, "was");
         // It is safe now: stopping it is not noticed.
         platform_stop_node(platform, "cdg1-gateway");
