@@ -77,6 +77,10 @@ pub(in crate::commands) async fn run(mut args: AddNodeArgs, global: &Global) -> 
 /// comes first.
 async fn check_joined(api: &Api, node: &NodeView, args: &AddNodeArgs, global: &Global) -> Outcome {
     let name = out::harmless(&node.name);
+    if node.drained.is_some() {
+        return Err(Failure::failed(format!("{name} has joined, but is drained, and so takes no work"))
+            .fix("find the drain with `atoll drain`, and end it with `--off`"));
+    }
     verify::platform(api, &name, node.control.as_ref().is_some_and(|control| control.etcd.is_some())).await?;
     if !args.roles.contains(&Role::Host) {
         return Ok(());
