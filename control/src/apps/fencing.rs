@@ -1,4 +1,4 @@
-//! What waits for an unreachable host, because that may still run a program (decision 100).
+//! Fencing: singletons, schedules and removals wait for an unreachable host, which may still run them (decision 100).
 
 use super::jobs;
 use crate::state::store::Store;

@@ -12,7 +12,7 @@ const FOR_ALL: &str = "preview";
 /// Maximum characters of a secret's name after that.
 const NAME_MAX: usize = 56;
 
-/// What a preview gets if it has no value of its own for a secret.
+/// The fallback for a secret of which a preview has no value of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fallback {
     /// Nothing: the deploy is rejected.

@@ -415,7 +415,7 @@ impl Situation<'_> {
             .map(|(name, _)| name)
     }
 
-    /// Those of them that suit a service.
+    /// Hosts of a region that accept instances, and can run the service's image if it has one.
     pub(super) fn hosts_for(
         &self,
         service: &DesiredService,

@@ -127,7 +127,7 @@ struct Program<'a> {
     host: &'a NodeName,
 }
 
-/// What may still run of a service that is being removed.
+/// The remaining instances and jobs of a service that is being removed.
 fn programs(service: &DesiredService) -> impl Iterator<Item = Program<'_>> {
     let instances = service.placed.iter().map(|PlacedInstance { placement, .. }| Program {
         id: &placement.instance,
