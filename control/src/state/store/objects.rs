@@ -6,6 +6,7 @@ mod certificates;
 mod checkpoint;
 mod defaults;
 mod deploy;
+mod domain;
 mod event;
 mod job;
 mod kill;
@@ -16,6 +17,7 @@ mod release;
 mod secret;
 mod seeding;
 mod settings;
+mod token;
 mod usage;
 mod volume;
 mod volume_move;
@@ -31,6 +33,7 @@ pub(crate) use certificates::{
 pub(crate) use checkpoint::{Checkpoint, Rollback};
 pub(crate) use defaults::PlatformDefaults;
 pub(crate) use deploy::{Cause, Deploy, DeployState, KeptLine, ServiceChange};
+pub(crate) use domain::{DnsZone, Domain, DomainClaim, ZoneKey};
 pub(crate) use event::{Event, EventKind, EventLevel, Outage, Outages, RetiredInstance};
 pub(crate) use job::{Job, JobBuild, JobEnd, JobOutput, JobPlace};
 pub(crate) use kill::Kill;
@@ -43,14 +46,13 @@ pub(crate) use release::{EndedRelease, OpenPages, Release};
 pub(crate) use secret::Secret;
 pub(crate) use seeding::{PreviewData, Scrub, SeededVolumes, Seeding, SeedingPhase};
 pub(crate) use settings::StoredSettings;
+pub(crate) use token::{AdminTokenHistory, ApiToken, CiTrust, JoinToken};
 pub(crate) use usage::{DailyUsage, UsageCursor};
 pub(crate) use volume::{RestoreInProgress, VolumeSet};
 pub(crate) use volume_move::{MovePhase, MovedInstance, StaleCopy, VolumeLocation, VolumeMove};
 
 use super::StoredObject;
 use super::keys::{AppKey, DeployKey, RevisionKey};
-use atoll_acme::ChallengeKind;
-use atoll_mesh_ca::TokenRecord;
 use atoll_model::{
     AppName, ClusterName, HostSpec, InstanceId, NodeName, ObjectId, OrgName, RegionName, RevisionId, Roles,
     Scale, ServiceSpec, SiteName,
@@ -210,101 +212,6 @@ pub(crate) struct Placement {
     pub volumes: Option<ObjectId>,
 }
 
-/// An API token.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ApiToken {
-    /// The organization for which it acts.
-    pub org: OrgName,
-    /// SHA-256 of the token in hex. Its first characters are the token's id.
-    pub hash: String,
-    /// The name that logs show.
-    pub name: String,
-    #[serde(default)]
-    pub role: TokenRole,
-    /// When it was created, ms since 1970.
-    pub created_ms: u64,
-    /// The name of the token that created it; empty for the first one.
-    #[serde(default)]
-    pub by: String,
-    /// When it expires, ms since 1970; `None`: never.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub expires_ms: Option<u64>,
-    /// When it was last used, to the hour.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub used_ms: Option<u64>,
-    /// The only apps that it may touch; empty: all of the organization.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub apps: Vec<AppName>,
-    /// Whether a CI job has it. It is gone soon after its end.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_of_job: bool,
-    /// The session of the person who has it. It is gone soon after its end, too.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub session: Option<SessionKey>,
-    #[serde(default, skip_serializing_if = "ClientKind::is_program")]
-    pub client: ClientKind,
-}
-
-/// The current and the revoked admin tokens, by which a new leader updates its file.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct AdminTokenHistory {
-    /// The current token's text, sealed; empty until a token is replaced.
-    pub sealed: String,
-    /// The hashes of earlier tokens, oldest first.
-    pub revoked: Vec<String>,
-}
-
-impl AdminTokenHistory {
-    /// The tail of its key: there is only one.
-    pub(crate) const TAIL: &'static str = "platform";
-}
-
-/// A branch of a repository whose CI jobs get tokens.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct CiTrust {
-    pub id: ObjectId,
-    pub org: OrgName,
-    /// The name of the CI provider.
-    pub provider: String,
-    /// `owner/name`.
-    pub repository: String,
-    /// The provider's id of the repository, from the first job that got a token.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub repository_id: Option<String>,
-    pub branch: String,
-    pub role: TokenRole,
-    /// Whether jobs get in whose event a stranger can cause, such as `workflow_run`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub any_event: bool,
-    /// The only app that its jobs may touch.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub app: Option<AppName>,
-    pub created_ms: u64,
-    /// The name of the token that added it.
-    pub by: String,
-}
-
-impl ApiToken {
-    /// The token's public id.
-    #[must_use]
-    pub(crate) fn id(&self) -> &str {
-        self.hash.get(..TOKEN_ID_CHARS).unwrap_or(&self.hash)
-    }
-}
-
-/// Characters in a token's id: enough to be unique, too few to find the token by.
-const TOKEN_ID_CHARS: usize = 16;
-
-/// A single-use token with which a node can join.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct JoinToken {
-    pub org: OrgName,
-    /// What the token permits, and who used it.
-    #[serde(flatten)]
-    pub record: TokenRecord,
-}
-
 /// A node that has joined.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Node {
@@ -319,147 +226,6 @@ pub(crate) struct Node {
     pub joined_ms: u64,
     /// Whether it was removed. Its certificates are no longer renewed, and every node denies it.
     pub removed: bool,
-}
-
-/// A public domain and its certificate.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Domain {
-    /// The organization that owns it.
-    pub org: OrgName,
-    /// Lower case, no trailing dot.
-    pub domain: String,
-    /// The service that it leads to.
-    pub cluster: ClusterName,
-    /// Its certificate; empty until there is one.
-    #[serde(flatten)]
-    pub certificate: StoredCertificate,
-    /// Whether it uses the [`ZoneCertificate`], which has the chain and the key.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub shared: bool,
-    /// Whether it is a custom domain. Unless it is `managed`, its certificate was uploaded, so the platform can't renew
-    /// it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub own: bool,
-    /// Whether the platform gets certificates for it from the ACME CA, although it is a custom domain.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub managed: bool,
-    /// How the CA is to validate the domain; `None`: as its DNS allows.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub way: Option<ChallengeKind>,
-    /// What the app's manifest says about its certificates.
-    #[serde(default, skip_serializing_if = "CertificateWish::is_none")]
-    pub wish: CertificateWish,
-    /// An RSA certificate beside the other one, for clients that know no ECDSA.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rsa: Option<StoredCertificate>,
-    /// Uploaded certificates that replace the usual one at some sites.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub sites: BTreeMap<SiteName, StoredCertificate>,
-}
-
-impl Domain {
-    /// Whether it is the name of a self-test, which must not use up the ACME CA's weekly limit.
-    pub(crate) fn is_of_self_test(&self) -> bool {
-        let suffix = self.cluster.app.as_str().strip_prefix(atoll_model::build::SELF_TEST_APP);
-        let id = suffix.and_then(|suffix| suffix.strip_prefix('-'));
-        !self.own && id.is_some_and(|id| id.len() == 8 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
-    }
-
-    /// A name in the platform's zone.
-    #[must_use]
-    pub(crate) fn of_platform(cluster: &ClusterName, domain: &str, certificate: StoredCertificate) -> Self {
-        let empty = Self::without_certificate(cluster, domain);
-        Self { certificate, own: false, managed: false, ..empty }
-    }
-
-    /// The same name with the zone's certificate.
-    #[must_use]
-    pub(crate) fn sharing(self, zone: &ZoneCertificate) -> Self {
-        let all = &zone.certificate;
-        let certificate = StoredCertificate {
-            fingerprint: all.fingerprint.clone(),
-            issued_ms: all.issued_ms,
-            not_after_ms: all.not_after_ms,
-            issuer: all.issuer.clone(),
-            ..StoredCertificate::default()
-        };
-        Self { certificate, shared: true, ..self }
-    }
-
-    /// A custom domain for which the ACME CA is to issue a certificate.
-    #[must_use]
-    pub(crate) fn without_certificate(cluster: &ClusterName, domain: &str) -> Self {
-        Self {
-            org: cluster.org.clone(),
-            domain: domain.to_owned(),
-            cluster: cluster.clone(),
-            certificate: StoredCertificate::default(),
-            shared: false,
-            own: true,
-            managed: true,
-            way: None,
-            wish: CertificateWish::default(),
-            rsa: None,
-            sites: BTreeMap::new(),
-        }
-    }
-
-    /// The key's tail.
-    #[must_use]
-    pub(crate) fn tail(&self) -> String {
-        format!("{}/{}", self.org, self.domain)
-    }
-
-    /// Whether it has a certificate. A managed one has none until the CA has issued it.
-    #[must_use]
-    pub(crate) const fn has_certificate(&self) -> bool {
-        self.shared || !self.certificate.chain.is_empty()
-    }
-
-    /// How the CA is to validate it, if that was said.
-    #[must_use]
-    pub(crate) fn wanted_way(&self) -> Option<ChallengeKind> {
-        self.wish.way.or(self.way)
-    }
-
-    /// Whether DNS and the edges are to know it: once it has a certificate, or if the CA can't issue one otherwise.
-    #[must_use]
-    pub(crate) fn is_routed(&self) -> bool {
-        let needs_address =
-            self.wanted_way().is_some_and(ChallengeKind::needs_address) && !self.domain.starts_with("*.");
-        self.has_certificate() || needs_address
-    }
-
-    /// The RSA certificate, if the app still wants one.
-    #[must_use]
-    pub(crate) fn wanted_rsa(&self) -> Option<&StoredCertificate> {
-        self.rsa.as_ref().filter(|_| self.wish.rsa && !self.is_uploaded())
-    }
-
-    /// Whether only the owner can renew the certificate.
-    #[must_use]
-    pub(crate) const fn is_uploaded(&self) -> bool {
-        self.own && !self.managed
-    }
-}
-
-/// Assigns a domain outside of the platform's zone to its owner.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DomainClaim {
-    /// The domain. A leading `*.` stands for any one label.
-    pub domain: String,
-    /// The organization that owns it.
-    pub org: OrgName,
-    /// The app that it leads to.
-    pub app: AppName,
-}
-
-impl DomainClaim {
-    /// The key's tail: the labels in reverse order, so that subdomains are adjacent.
-    #[must_use]
-    pub(crate) fn tail(domain: &str) -> String {
-        domain.rsplit('.').collect::<Vec<_>>().join(".")
-    }
 }
 
 /// What an operator has drained.
@@ -592,28 +358,6 @@ pub(crate) struct TicketKey {
     pub created_ms: u64,
     /// The id and the key, sealed.
     pub sealed: String,
-}
-
-/// A domain whose DNS an organization has delegated to the platform.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DnsZone {
-    pub org: OrgName,
-    pub domain: String,
-    pub added_ms: u64,
-    /// The records that the organization has set, by name and type.
-    pub sets: Vec<DnsRecordSet>,
-}
-
-/// The key that signs the platform's DNS answers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ZoneKey {
-    /// PKCS#8, sealed.
-    pub sealed: String,
-}
-
-impl ZoneKey {
-    /// The tail of its key. There is one.
-    pub(crate) const TAIL: &'static str = "current";
 }
 
 stored!(AddressList, "address-list", |o| o.tail());
