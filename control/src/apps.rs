@@ -305,8 +305,7 @@ fn purge(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Result<(), St
     change.remove::<AppPurges>(&format!("{org}/{app}"));
     change.undesire(Kind::PURGES, "", &format!("{org}/{app}"));
     if let Some(stored) = change.get::<App>(AppKey(org, app)) {
-        if let Some(removal) = change.get::<Deploy>(DeployKey(org, &stored.deploy)).filter(|last| last.delete)
-        {
+        if let Some(removal) = pending::removal(change, &stored) {
             secrets::forget_app(change, &stored, removal.started_ms);
         }
         if stored.expires_ms.is_some() {

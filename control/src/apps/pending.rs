@@ -30,3 +30,8 @@ pub(crate) fn gives_way(change: &Change<'_>, org: &OrgName, app: &App) -> Option
     unfinished(change, org, &app.deploy)
         .filter(|deploy| deploy.state == DeployState::Running && !deploy.delete)
 }
+
+/// The app's last deploy, if that removes it. A removal that has failed for an unreachable host still goes on.
+pub(crate) fn removal(change: &Change<'_>, app: &App) -> Option<Deploy> {
+    change.get::<Deploy>(DeployKey(&app.org, &app.deploy)).filter(|last| last.delete)
+}

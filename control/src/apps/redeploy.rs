@@ -1,13 +1,13 @@
 //! Deploys the running revisions again: with new instances, or at another scale.
 
 use super::Context;
-use super::pending::unfinished;
+use super::pending::{removal, unfinished};
 use super::rejection::DeployRejection;
 use super::start::{DeployWork, StartedDeploy, begin, restart};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
-use crate::state::store::keys::{AppKey, DeployKey, RevisionKey};
-use crate::state::store::objects::{App, Deploy, Revision, Service, ServiceChange};
+use crate::state::store::keys::{AppKey, RevisionKey};
+use crate::state::store::objects::{App, Revision, Service, ServiceChange};
 use atoll_model::{AppName, RegionName, ServiceName};
 use std::collections::BTreeMap;
 
@@ -90,8 +90,7 @@ pub(super) fn services_of(
 ) -> Result<Vec<Service>, DeployRejection> {
     let org = &caller.org;
     let stored = change.get::<App>(AppKey(org, app)).ok_or_else(|| DeployRejection::NoApp(app.clone()))?;
-    // A removal that has failed for an unreachable host still goes on.
-    if change.get::<Deploy>(DeployKey(org, &stored.deploy)).is_some_and(|last| last.delete) {
+    if removal(change, &stored).is_some() {
         return Err(DeployRejection::Removing(stored.deploy));
     }
     let mut services = change.list::<Service>(&format!("{org}/{app}/"));

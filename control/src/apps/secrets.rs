@@ -1,13 +1,13 @@
 //! Sets and removes secrets, and restarts the services that use them.
 
-use super::pending::unfinished;
+use super::pending::{removal, unfinished};
 use super::rejection::DeployRejection;
 use super::secret_users::{UsedBy, manifest_table};
 use super::secret_values::{limit_reached, open, purpose};
 use super::start::{DeployWork, begin, restart};
 use super::{Context, records};
 use crate::state::caller::Caller;
-use crate::state::store::keys::{AppKey, DeployKey};
+use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{
     App, Backups, Deploy, DeployState, Secret, Service, ServiceChange, VolumeSet,
 };
@@ -76,9 +76,8 @@ pub(crate) fn set(
     let (users, mut secrets, mut affected) =
         (UsedBy::read(change, org), Vec::new(), SecretConsumers::default());
     // A removal that is under way takes the present values with it, so an equal one is stored anew.
-    let last_deploy = app.and_then(|app| change.get::<App>(AppKey(org, app))).map(|app| app.deploy);
-    let is_deleted =
-        last_deploy.and_then(|id| change.get::<Deploy>(DeployKey(org, &id))).is_some_and(|last| last.delete);
+    let stored_app = app.and_then(|app| change.get::<App>(AppKey(org, app)));
+    let is_deleted = stored_app.is_some_and(|app| removal(change, &app).is_some());
     for (name, value) in values {
         if value.len() > SECRET_BYTES_MAX {
             return Err(SecretRefusal::TooLong(name.clone(), value.len()));

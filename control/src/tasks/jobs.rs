@@ -7,9 +7,9 @@ use crate::apps::jobs::{self, JobParameters, JobRefusal};
 use crate::apps::{Caller, Context, DeployRejection, accept_delete, fencing};
 use crate::state::attach::AttachedNodes;
 use crate::state::steady_clock::{SteadyClock, is_of_wrong_clock};
-use crate::state::store::keys::{DeployKey, RevisionKey};
+use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{
-    App, Deploy, Job, JobBuild, JobEnd, JobPlace, KeptLine, Placement, Revision, Service,
+    App, Job, JobBuild, JobEnd, JobPlace, KeptLine, Placement, Revision, Service,
 };
 use crate::state::store::{Change, Store, StoreError, StoredObject};
 use crate::state::world::{InstanceState, World};
@@ -196,9 +196,8 @@ impl JobSnapshot {
         };
         for tail in apps {
             // A removal that waits for a host finishes by itself.
-            let is_deleted = |app: &App| {
-                store.get::<Deploy>(DeployKey(&app.org, &app.deploy)).is_some_and(|last| last.delete)
-            };
+            let is_deleted =
+                |app: &App| store.read(|store| crate::apps::pending::removal(store, app)).is_some();
             let expires_ms =
                 store.get_raw::<App>(&tail).and_then(|app| app.expires_ms.filter(|_| !is_deleted(&app)));
             self.expire.remove(&tail);
