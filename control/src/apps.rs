@@ -21,6 +21,7 @@ pub(crate) mod gateway_selection;
 mod generated_secrets;
 mod history;
 pub(crate) mod jobs;
+pub(crate) mod node_support;
 pub(crate) mod pending;
 pub(crate) mod plan;
 pub(crate) mod preview;
@@ -61,9 +62,11 @@ use crate::state::store::objects::{
     App, AppPurges, Cause, Deploy, DeployState, Job, KeptLine, Placement, Revision, Service,
 };
 use crate::state::store::{Change, StoreError};
+use crate::state::world::World;
 use atoll_model::{AppName, ClusterName, Kind, ObjectId, OrgName, RevisionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tokio::sync::watch;
 
 /// What changes of apps need besides the store.
 #[derive(Debug, Clone)]
@@ -74,6 +77,8 @@ pub(crate) struct Context {
     pub regions: regions::Regions,
     /// Issues and seals certificates.
     pub certificates: Certificates,
+    /// The nodes, which must support what an app asks for.
+    pub world: watch::Receiver<Arc<World>>,
     /// Current time, ms since 1970.
     pub now_ms: u64,
 }

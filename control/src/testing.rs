@@ -87,13 +87,14 @@ impl Platform {
         let certificates = Certificates::open(&config, folder.path(), sealer.clone(), unix_ms()).unwrap();
         let admin_token = AdminTokenFile::new(folder.path(), sealer.clone());
         let token = admin_token.reconcile(&store, "fra1-control", unix_ms()).await.unwrap();
+        let (world, world_out) = watch::channel(Arc::new(World::default()));
         let context = Context {
+            world: world_out.clone(),
             zone: config.zone.as_str().into(),
             regions: crate::apps::regions::Regions::new(&config.regions, &store),
             certificates,
             now_ms: 0,
         };
-        let (world, world_out) = watch::channel(Arc::new(World::default()));
         let dns = DomainDns::new(&config, world_out.clone());
         let config = Arc::new(config);
         let (ca, attached) = (mesh_ca(folder.path()), AttachedNodes::default());

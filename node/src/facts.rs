@@ -222,7 +222,10 @@ fn facts(config: &NodeConfig, admin: SocketAddr, gossip: &Gossip) -> NodeFacts {
         host_routes: config.roles.has(Role::Edge),
         static_sites: config.roles.has(Role::Edge),
         named_ports: true,
-        features: atoll_model::Feature::ALL.map(|feature| feature.as_str().to_owned()).into(),
+        features: atoll_model::spec::keys::features()
+            .into_iter()
+            .map(|feature| feature.0.to_owned())
+            .collect(),
         edge_protection: config.roles.has(Role::Edge).then(|| config.edge.protection()),
         wire_version_min: 1,
         wire_version_max: 1,

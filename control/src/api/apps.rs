@@ -6,8 +6,6 @@ pub(super) mod bundles;
 pub(super) mod canaries;
 mod deploy_body;
 pub(super) mod deploys;
-mod egress;
-mod features;
 mod filters;
 pub(super) mod git;
 pub(super) mod jobs;
@@ -34,7 +32,7 @@ use crate::apps::{Context, advertise, effect, preview, seeding};
 use crate::artifacts::images::PinContext;
 use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, DeployKey};
-use crate::state::store::objects::{App, Deploy, PlatformDefaults, Service};
+use crate::state::store::objects::{App, Deploy, Service};
 use atoll_api_types::apps::{AppDetail, AppSummary, AppView, DeploySummary};
 use atoll_api_types::deploys::AcceptedDeploy;
 use atoll_api_types::deploys::{Plan, PlannedChange, Removal};
@@ -219,15 +217,6 @@ pub(super) async fn deploy(
     };
     let compiled = pinned(&api, &caller.org, options.service.as_ref(), compiled).await?;
     let (context, world) = (api.context(), api.world());
-    if options.service.is_none() {
-        protection::check_edges(&world, &compiled)?;
-    }
-    let defaults = api.store.get(PlatformDefaults::TAIL).unwrap_or_default();
-    egress::check_hosts(&world, &compiled, options.service.as_ref(), &defaults)?;
-    ports::check_nodes(&world, &compiled)?;
-    features::check_nodes(&world, &compiled)?;
-    backups::check_hosts(&world, &compiled)?;
-    volumes::check_hosts(&world, &compiled)?;
     warnings.extend(advertise::check(&world, &compiled, options.service.as_ref())?);
     warnings.extend(unused_hosts(&compiled).filter(|_| options.service.is_none()));
     warnings.extend(protection::bypassed_rules(&compiled).into_iter().filter(|_| options.service.is_none()));

@@ -1,12 +1,10 @@
 //! Lists what a deploy would change.
 
 mod diff;
-mod fields;
 mod hosts;
 mod values;
 
 pub(crate) use atoll_api_types::deploys::PlannedChange;
-pub(crate) use fields::changed_fields;
 
 use super::effect::{Effect, effect, standing};
 use super::pending::free;
@@ -91,7 +89,7 @@ fn service_change(effect: Effect, old: Option<&ServiceSpec>, new: &ServiceSpec) 
     };
     let changed = || {
         let Some(old) = old else { return String::new() };
-        let fields = changed_fields(old, new);
+        let fields = new.changed_keys(old);
         let others: Vec<&str> = fields.iter().copied().filter(|field| *field != "regions").collect();
         let moves =
             (others.len() < fields.len()).then(|| format!("regions {} -> {}", regions(old), regions(new)));

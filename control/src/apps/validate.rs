@@ -79,6 +79,8 @@ pub(crate) fn all_faults(
     all.extend(routes::unknown_subsets(change, org, app));
     all.extend(protection::missing(change, context, org, app));
     all.extend(listeners::taken(change, context, org, app));
+    let world = context.world.borrow().clone();
+    all.extend(super::node_support::faults(change, &world, org, app));
     all
 }
 

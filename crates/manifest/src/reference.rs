@@ -11,7 +11,7 @@ use super::{
 };
 use crate::protection::auth;
 use crate::service::backup;
-use page::{rows, section};
+use page::{SERVICE, rows, section};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -32,7 +32,8 @@ const TABLES: &[(&str, &[&str], &str)] = &[
         listener::UDP_KEYS,
         "[service.dns]\nrun = [\"./dns\"]\nprotocol = \"udp\"\n[[udp]]\n@\nlisten = 53\nto = \"dns\"\n",
     ),
-    ("`[service.NAME]`", service::KEYS, "[service.web]\n@\nrun = [\"./web\"]\n"),
+    // Its rows and its keys both come from `atoll_model::spec::keys`.
+    (SERVICE, &[], "[service.web]\n@\nrun = [\"./web\"]\n"),
     (
         "`[service.NAME.build]`",
         super::build::KEYS,
@@ -157,7 +158,7 @@ fn with_ports(place: &str) -> String {
 
 #[test]
 fn the_page_lists_the_parser_s_keys() {
-    for (heading, keys, _) in TABLES {
+    for (heading, keys, _) in TABLES.iter().filter(|(heading, ..)| *heading != SERVICE) {
         let documented: BTreeSet<String> = rows(heading).into_iter().map(|row| row.key).collect();
         let known: BTreeSet<String> = keys.iter().map(|key| (*key).to_owned()).collect();
         assert_eq!(

@@ -24,67 +24,15 @@ use atoll_model::mesh::CallTarget;
 use atoll_model::names::RegionName;
 use atoll_model::protocol::{AppProtocol, Protocol};
 use atoll_model::schedule::{Schedule, ScheduleError, TIME_ZONE_DEFAULT};
-use atoll_model::spec::{Check, CheckKind, Scale, ServiceSpec};
+use atoll_model::spec::{Check, CheckKind, Scale, ServiceSpec, keys};
 use atoll_model::telemetry::TelemetrySpec;
 use atoll_model::traffic::TrafficSpec;
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 use toml::de::DeValue;
 
-pub(super) const KEYS: &[&str] = &[
-    "run",
-    "port",
-    "ports",
-    "public",
-    "labels",
-    "env",
-    "regions",
-    "region",
-    "drain",
-    "stop_timeout",
-    "min_healthy_time",
-    "check",
-    "protocol",
-    "calls",
-    "proxy_env",
-    "xds",
-    "files",
-    "timeout",
-    "limits",
-    "concurrency",
-    "release",
-    "schedule",
-    "time_zone",
-    "release_command",
-    "scrub_command",
-    "image",
-    "build",
-    "entrypoint",
-    "args",
-    "read_only",
-    "user",
-    "working_dir",
-    "stop_signal",
-    "init",
-    "mount",
-    "static",
-    "spa",
-    "keep_assets",
-    "resources",
-    "volume",
-    "scale",
-    "sleep",
-    "backup",
-    "balance",
-    "slow_start",
-    "outlier",
-    "breaker",
-    "endpoints",
-    "discover",
-    "where",
-    "tls",
-    "egress",
-    "egress_via",
-];
+pub(super) static KEYS: LazyLock<Vec<&str>> =
+    LazyLock::new(|| keys::OF_TABLE.iter().map(|key| key.name).collect());
 
 /// Variables that the platform sets for every instance.
 const GIVEN: &[&str] = &[
@@ -125,7 +73,7 @@ pub(super) fn read(
     region_positions: &mut BTreeMap<RegionName, (String, Position)>,
     problems: &mut Problems<'_>,
 ) -> Option<ServiceSpec> {
-    table.check_keys(KEYS, problems);
+    table.check_keys(&KEYS, problems);
     if site::is_static(table) {
         return Some(site::read(table, problems));
     }

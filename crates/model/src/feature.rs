@@ -1,34 +1,34 @@
 //! Features that nodes announce, so that control refuses a setting which an older node would ignore.
 
-/// A capability that older versions of a node lack.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Feature {
-    /// A route's `region`.
-    RouteRegion,
-    /// WebAssembly filters.
-    Filters,
-    /// Redis and PostgreSQL as a service's protocol.
-    AppProtocols,
-    /// The sidecar's xDS server.
-    Xds,
-    /// Settings of control that are in the store.
-    PlatformSettings,
-}
+/// A capability that older versions of a node lack, by its name in a node's facts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Feature(pub &'static str);
 
 impl Feature {
-    /// The features of this version.
-    pub const ALL: [Self; 5] =
-        [Self::RouteRegion, Self::Filters, Self::AppProtocols, Self::Xds, Self::PlatformSettings];
+    /// A route's `region`.
+    pub const ROUTE_REGION: Self = Self("route-region");
+    /// WebAssembly filters.
+    pub const FILTERS: Self = Self("filters");
+    /// Access rules, rate limits and the other protections of domains.
+    pub const PROTECTIONS: Self = Self("protections");
+    /// Settings of control that are in the store.
+    pub const PLATFORM_SETTINGS: Self = Self("platform-settings");
+    /// Redis and PostgreSQL as a service's protocol.
+    pub const APP_PROTOCOLS: Self = Self("app-protocols");
+    /// The sidecar's xDS server.
+    pub const XDS: Self = Self("xds");
+    /// A service's `ports`. Without it, a node would lead their traffic to the main port.
+    pub const NAMED_PORTS: Self = Self("named-ports");
+    /// A service's `static`.
+    pub const STATIC_SITES: Self = Self("static-sites");
+    /// `http` and `inspect` in a service's `egress`.
+    pub const EGRESS_INSPECTION: Self = Self("egress-inspection");
+    /// A backup's `exclude`.
+    pub const BACKUP_EXCLUDE: Self = Self("backup-exclude");
+    /// A volume's `size`.
+    pub const VOLUME_SIZES: Self = Self("volume-sizes");
 
-    /// The name in a node's facts.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::RouteRegion => "route-region",
-            Self::Filters => "filters",
-            Self::AppProtocols => "app-protocols",
-            Self::Xds => "xds",
-            Self::PlatformSettings => "platform-settings",
-        }
-    }
+    /// The features that no key of a service names.
+    pub const OTHERS: [Self; 4] =
+        [Self::ROUTE_REGION, Self::FILTERS, Self::PROTECTIONS, Self::PLATFORM_SETTINGS];
 }

@@ -1,9 +1,12 @@
 //! The specification of a service, as a revision stores it.
 
 pub mod container;
+pub mod key;
+pub mod keys;
 pub mod port;
 
 use self::container::ContainerSpec;
+use self::key::ServiceKey;
 use self::port::NamedPort;
 use crate::backup::BackupSpec;
 use crate::balance::BalanceSpec;
@@ -312,6 +315,18 @@ pub struct ServiceSpec {
 }
 
 impl ServiceSpec {
+    /// COMPAT(3a0bc0ae): the fields of that release, which reach hosts in protobuf or not at all. Later ones travel as
+    /// JSON, so this list never grows.
+    #[rustfmt::skip]
+    pub const FIELDS_OF_3A0BC0AE: &[&str] = &[
+        "run", "working_dir", "env", "secrets", "templates", "labels", "protocol", "port", "ports",
+        "public", "drain_ms", "stop_timeout_ms", "checks", "regions", "calls", "allow", "proxy_env", "xds",
+        "app_protocol", "bundle", "built", "program", "min_healthy_ms", "limits", "release", "schedule",
+        "release_command", "scrub_command", "image", "container", "site", "resources", "volumes",
+        "sleep_after_ms", "scaling", "backup", "balance", "endpoints", "catalogs", "gateway_selector",
+        "endpoint_tls", "listeners", "egress", "egress_inspected", "egress_fields", "egress_by_gateway",
+        "traffic", "telemetry",
+    ];
     /// The maximum of [`Self::min_healthy_ms`].
     pub const MIN_HEALTHY_MS_MAX: u64 = 600_000;
     /// The maximum of [`Self::stop_timeout_ms`].
@@ -360,88 +375,15 @@ impl ServiceSpec {
     /// edges.
     #[must_use]
     pub fn runs_like(&self, other: &Self) -> bool {
-        // Lists every field, so that nobody forgets to consider a new one here.
-        let Self {
-            run,
-            working_dir,
-            env,
-            secrets,
-            templates,
-            labels,
-            protocol,
-            port,
-            ports,
-            public: _,
-            drain_ms,
-            stop_timeout_ms,
-            checks,
-            regions: _,
-            calls,
-            allow: _,
-            proxy_env,
-            xds,
-            app_protocol,
-            bundle,
-            built,
-            program,
-            min_healthy_ms: _,
-            limits: _,
-            release: _,
-            schedule,
-            release_command: _,
-            scrub_command: _,
-            image,
-            container,
-            site,
-            resources,
-            volumes,
-            sleep_after_ms: _,
-            scaling,
-            backup: _,
-            balance: _,
-            traffic: _,
-            telemetry: _,
-            endpoints: _,
-            catalogs: _,
-            gateway_selector: _,
-            endpoint_tls: _,
-            listeners: _,
-            egress,
-            egress_inspected,
-            egress_fields,
-            egress_by_gateway,
-        } = self;
-        let length = |scaling: &Scaling| scaling.queue.as_ref().map(|queue| queue.length.clone());
-        *run == other.run
-            && *working_dir == other.working_dir
-            && *env == other.env
-            && *secrets == other.secrets
-            && *templates == other.templates
-            && *labels == other.labels
-            && *protocol == other.protocol
-            && *port == other.port
-            && *ports == other.ports
-            && *drain_ms == other.drain_ms
-            && *stop_timeout_ms == other.stop_timeout_ms
-            && *checks == other.checks
-            && *calls == other.calls
-            && *proxy_env == other.proxy_env
-            && *xds == other.xds
-            && *app_protocol == other.app_protocol
-            && *egress == other.egress
-            && *egress_inspected == other.egress_inspected
-            && *egress_fields == other.egress_fields
-            && *egress_by_gateway == other.egress_by_gateway
-            && *bundle == other.bundle
-            && *built == other.built
-            && *program == other.program
-            && schedule.is_some() == other.schedule.is_some()
-            && *image == other.image
-            && *site == other.site
-            && *container == other.container
-            && *resources == other.resources
-            && *volumes == other.volumes
-            && length(scaling) == length(&other.scaling)
+        !keys::all().any(|key| (key.restarts.differ)(self, other))
+    }
+
+    /// The manifest keys in which two specifications differ.
+    #[must_use]
+    pub fn changed_keys(&self, other: &Self) -> Vec<&'static str> {
+        let differs =
+            |key: &&ServiceKey| (key.restarts.differ)(self, other) || (key.adjusts.differ)(self, other);
+        keys::all().filter(differs).map(|key| key.name).collect()
     }
 
     /// Whether the load decides about the number of instances.

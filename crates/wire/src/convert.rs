@@ -24,6 +24,7 @@ pub use cluster::{RecordError, allow_rules, shares_of};
 pub use limits::request_limits;
 pub use ports::named_ports;
 
+use self::extensions::Extensions;
 use crate::record;
 use atoll_model::external::EgressRule;
 use atoll_model::{Bundle, Check, CheckKind, HttpCheck, Protocol, ServiceSpec};
@@ -93,6 +94,7 @@ impl From<&ServiceSpec> for record::Spec {
             calls: Vec::new(),
             proxy_env: spec.proxy_env,
             xds: spec.xds,
+            extensions: Extensions::of(spec, ServiceSpec::FIELDS_OF_3A0BC0AE).into_text(),
             app_protocol: spec.app_protocol.map(|protocol| protocol.as_str().to_owned()).unwrap_or_default(),
             bundle: spec
                 .bundle
@@ -135,7 +137,7 @@ impl TryFrom<record::Spec> for ServiceSpec {
         let checks = spec.checks.into_iter().filter(|check| {
             ![egress::MARKER, workload::MARKER, workload::BUILT_MARKER].contains(&check.kind.as_str())
         });
-        Ok(Self {
+        let known = Self {
             run,
             secrets,
             templates,
@@ -169,7 +171,8 @@ impl TryFrom<record::Spec> for ServiceSpec {
             egress_fields: spec.egress_fields.into_iter().filter_map(workload::egress_field).collect(),
             egress_by_gateway: spec.egress_by_gateway,
             ..Self::default()
-        })
+        };
+        Ok(Extensions::parse(&spec.extensions).apply(known))
     }
 }
 

@@ -4,22 +4,40 @@ use crate::api::Api;
 use crate::failure::{Failure, Outcome};
 use atoll_manifest::Manifest;
 use atoll_model::ServiceSpec;
+use atoll_model::spec::keys;
+use serde_json::Value;
 
-/// The fields of a service that the previous release lacks, each with what it is in a manifest.
-fn recent_fields(spec: &ServiceSpec) -> impl Iterator<Item = (&'static str, &'static str)> {
-    let all = [
-        (spec.port.is_some(), "port", "a number as `port` without an image"),
-        (spec.container.has_overrides(), "container", "settings of a container, such as `args` or `mount`"),
-        (!spec.scrub_command.is_empty(), "scrub_command", "`scrub_command`"),
-        (spec.built.is_some(), "built", "a `build` with commands and without `image`"),
-        (spec.site.is_some(), "site", "`static`"),
-        (spec.xds, "xds", "`xds`"),
-        (spec.app_protocol.is_some(), "app_protocol", "the protocols `redis` and `postgres`"),
-        (!spec.ports.is_empty(), "ports", "`ports`"),
-        (!spec.templates.is_empty(), "templates", "references in `env`"),
-        (!spec.egress_inspected.is_empty(), "egress_inspected", "`http` or `inspect` in `egress`"),
-    ];
-    all.into_iter().filter(|(is_set, ..)| *is_set).map(|(_, field, what)| (field, what))
+/// COMPAT(bc98f79): the fields that 3a0bc0ae has added.
+const ADDED_BY_3A0BC0AE: [&str; 10] = [
+    "port",
+    "container",
+    "scrub_command",
+    "built",
+    "site",
+    "xds",
+    "app_protocol",
+    "ports",
+    "templates",
+    "egress_inspected",
+];
+
+/// The fields that a service sets, and that an earlier release lacks.
+fn recent_fields(spec: &ServiceSpec) -> Vec<String> {
+    let Ok(Value::Object(fields)) = serde_json::to_value(spec) else { return Vec::new() };
+    let is_recent = |field: &String| match field.as_str() {
+        "container" => spec.container.has_overrides(),
+        field => ADDED_BY_3A0BC0AE.contains(&field) || !ServiceSpec::FIELDS_OF_3A0BC0AE.contains(&field),
+    };
+    fields.into_iter().map(|(field, _)| field).filter(is_recent).collect()
+}
+
+/// The keys with which a service sets a field.
+fn keys_of(spec: &ServiceSpec, field: &str) -> String {
+    let set = spec.changed_keys(&ServiceSpec::default());
+    let keys = keys::all().filter(|key| {
+        set.contains(&key.name) && key.fields().any(|path| path.split('.').next() == Some(field))
+    });
+    keys.map(|key| format!("`{}`", key.name)).collect::<Vec<_>>().join(", ")
 }
 
 /// Asks control only if the manifest has such a setting.
@@ -27,18 +45,19 @@ pub(super) async fn check(api: &Api, manifest: &Manifest) -> Outcome {
     let services = manifest.compile().services;
     let used: Vec<_> = services
         .iter()
-        .flat_map(|(name, spec)| recent_fields(spec).map(move |field| (name, field)))
+        .flat_map(|(name, spec)| recent_fields(spec).into_iter().map(move |field| (name, spec, field)))
         .collect();
     if used.is_empty() {
         return Ok(());
     }
     let described = api.get("/v1/openapi.json").await?;
     let known = &described["components"]["schemas"]["ServiceSpec"]["properties"];
-    let Some((service, (_, what))) = used.iter().find(|(_, (field, _))| known.get(field).is_none()) else {
+    let Some((service, spec, field)) = used.iter().find(|(.., field)| known.get(field).is_none()) else {
         return Ok(());
     };
+    let keys = keys_of(spec, field);
     Err(Failure::failed(format!(
-        "control's version does not support {what}, which the service `{service}` has"
+        "control's version does not support {keys} as the service `{service}` has it"
     ))
     .place(manifest.file.clone())
     .fix("ask the operator to upgrade the platform; nothing was changed"))

@@ -3,16 +3,12 @@
 use super::volumes::{OfApp, has_image, view};
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
-use crate::apps::DeployRejection;
-use crate::apps::fault::Fault;
 use crate::apps::records;
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::objects::{Backups, RestoreInProgress, VolumeSet};
-use crate::state::world::World;
 use atoll_api_types::volumes::{BackupResponse, BackupView, BackupsRemoved, VolumesView};
-use atoll_model::app::CompiledApp;
-use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, Role, ServiceName, ServiceSpec};
+use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, Role};
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use axum::{Extension, Json};
@@ -40,20 +36,6 @@ pub(super) fn check_place(api: &Api) -> Result<(), Problem> {
         Some(_) => Ok(()),
         None => Err(Problem::conflict("no-backups", "No backups here", text)),
     }
-}
-
-/// Refuses `exclude` while a host would ignore it: a restore would bring back files that were copied while they changed.
-pub(super) fn check_hosts(world: &World, app: &CompiledApp) -> Result<(), DeployRejection> {
-    let fault = |(name, spec): (&ServiceName, &ServiceSpec)| {
-        let mut hosts =
-            world.alive_with(Role::Host).filter(|(_, seen)| spec.regions.contains_key(&seen.region));
-        let (node, _) = hosts.find(|(_, seen)| seen.facts.host_features.is_none())?;
-        let message = format!("{node} is of a version without `exclude`: the operator has to upgrade it");
-        Some(Fault { field: format!("services.{name}.backup.exclude"), message })
-    };
-    let excluding = app.services.iter().filter(|(_, spec)| !spec.backup.exclude.is_empty());
-    let faults: Vec<Fault> = excluding.filter_map(fault).collect();
-    if faults.is_empty() { Ok(()) } else { Err(DeployRejection::Invalid(faults)) }
 }
 
 /// Lists the backups of volumes

@@ -7,9 +7,9 @@ use crate::artifacts::bundles::{BundleError, Bundles};
 use crate::state::caller::Caller;
 use atoll_api_types::bundles::{BatchView, BundleRequest, BundleView, ContentView};
 use atoll_bundle::{BYTES_MAX, Digest, List, StoreError};
+use atoll_model::OrgName;
 use atoll_model::app::CompiledApp;
 use atoll_model::site::StaticSite;
-use atoll_model::{OrgName, Role};
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
@@ -160,17 +160,12 @@ pub(in crate::api) async fn check(api: &Api, org: &OrgName, app: &CompiledApp) -
         return Ok(());
     }
     let (bundles, org) = (api.bundles.clone(), org.clone());
-    let world = api.world();
-    let outdated = world.alive_with(Role::Edge).find(|(_, seen)| !seen.facts.static_sites);
-    let outdated = outdated.map(|(name, _)| {
-        format!("the edge {name} is too old for static sites: ask the operator to upgrade it")
-    });
     blocking(move || {
         let fault = |(name, bundle, site): (_, _, Option<StaticSite>)| {
             if let Some(message) = bundles.fault(&org, &bundle) {
                 return Some(Fault { field: format!("services.{name}.bundle"), message });
             }
-            let message = bundles.site_fault(&org, &bundle, site?.spa).or_else(|| outdated.clone())?;
+            let message = bundles.site_fault(&org, &bundle, site?.spa)?;
             Some(Fault { field: format!("services.{name}.static"), message })
         };
         let faults: Vec<Fault> = named.into_iter().filter_map(fault).collect();

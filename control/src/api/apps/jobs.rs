@@ -4,9 +4,10 @@ use crate::api::app_filter::{OfApp, app_name};
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
 use crate::apps::jobs::{self, JobParameters, JobRefusal};
+use crate::apps::{DeployRejection, node_support};
 use crate::state::caller::Caller;
 use crate::state::store::keys::RevisionKey;
-use crate::state::store::objects::{Job, JobOutput, KeptLine, Revision};
+use crate::state::store::objects::{Job, JobOutput, KeptLine, PlatformDefaults, Revision};
 use crate::tasks::reconciler::last_output;
 use atoll_api_types::jobs::{JobLine, JobReport, JobView, NewJob};
 use atoll_model::{ClusterName, InstanceId, NameError, OrgName, RegionName, ServiceName};
@@ -132,6 +133,13 @@ pub(in crate::api) async fn create(
     change(&api, request, move |change| {
         let input = JobParameters { run, region, ..JobParameters::default() };
         let job = jobs::start(change, context.now_ms, Some(&caller), &cluster, input)?;
+        let defaults = change.get(PlatformDefaults::TAIL).unwrap_or_default();
+        let fault = change.get::<Revision>(RevisionKey(&cluster, &job.revision)).and_then(|revision| {
+            node_support::of_service(&known.world(), &defaults, &cluster.service, &revision.spec)
+        });
+        if let Some(fault) = fault {
+            return Err(DeployRejection::Invalid(vec![fault]).into());
+        }
         caller.asked.note(&format!("job {}", job.id));
         Ok((StatusCode::CREATED, shown(&known, &job)))
     })

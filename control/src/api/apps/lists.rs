@@ -3,7 +3,6 @@
 use crate::api::pages::PageQuery;
 use crate::api::{Api, Problem};
 use crate::apps::Caller;
-use crate::apps::plan::changed_fields;
 use crate::apps::release::is_released;
 use crate::apps::{fencing, jobs};
 use crate::health::external::regions_of;
@@ -215,7 +214,7 @@ pub(in crate::api) async fn revisions(
             by: revision.by,
             reverted: revision.reverted,
             changed: same_service
-                .map(|old| changed_fields(&old.spec, &revision.spec))
+                .map(|old| revision.spec.changed_keys(&old.spec))
                 .into_iter()
                 .flatten()
                 .map(str::to_owned)

@@ -1,26 +1,11 @@
 //! Checks a deploy's named ports against what runs.
 
-use crate::apps::DeployRejection;
-use crate::apps::fault::Fault;
 use crate::state::store::Store;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Revision, Service};
-use crate::state::world::World;
 use atoll_model::app::CompiledApp;
-use atoll_model::{ClusterName, OrgName, PortName, Role, ServiceName};
+use atoll_model::{ClusterName, OrgName, PortName, ServiceName};
 use std::collections::BTreeSet;
-
-/// Refuses named ports while a node would lead their traffic to the main port.
-pub(super) fn check_nodes(world: &World, app: &CompiledApp) -> Result<(), DeployRejection> {
-    let Some((service, _)) = app.services.iter().find(|(_, spec)| !spec.ports.is_empty()) else {
-        return Ok(());
-    };
-    let mut nodes =
-        [Role::Edge, Role::Gateway, Role::Host].into_iter().flat_map(|role| world.alive_with(role));
-    let Some((node, _)) = nodes.find(|(_, seen)| !seen.facts.named_ports) else { return Ok(()) };
-    let message = format!("{node} is of a version without named ports: the operator has to upgrade it");
-    Err(DeployRejection::Invalid(vec![Fault { field: format!("services.{service}.ports"), message }]))
-}
 
 /// Warns of routes and listeners for a port that the running revision lacks: they apply before its instances are gone.
 pub(super) fn missing_at_present(store: &Store, org: &OrgName, app: &CompiledApp) -> Vec<String> {

@@ -1,7 +1,7 @@
 //! Checks a deploy of a preview that has, or is to get, the data of another app.
 
-use super::egress::shares_network;
 use crate::api::{Api, Problem};
+use crate::apps::node_support::shares_network;
 use crate::apps::{Caller, preview};
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, PlatformDefaults};

@@ -2,7 +2,6 @@
 
 use crate::api::app_filter::app_name;
 use crate::api::changes::{ChangeRequest, change, decode};
-use crate::api::edge::protection;
 use crate::api::{Api, Problem, policy};
 use crate::apps::{
     RollbackTarget, accept_cancel, accept_restart, accept_rollback, accept_scale, plan_rollback,
@@ -31,16 +30,11 @@ pub(in crate::api) async fn rollback(
     let app = app_name(&app)?;
     let RollbackRequest { service, revision, dry_run } = decode(&request.body)?;
     let which = revision.map_or(RollbackTarget::Previous, RollbackTarget::Number);
-    let (context, metrics, world) = (api.context(), api.metrics.clone(), api.world());
+    let (context, metrics) = (api.context(), api.metrics.clone());
     let plan = {
         let (context, caller) = (context.clone(), caller.clone());
         move |change: &mut Change<'_>| {
-            let plan = plan_rollback(change, &context, &caller, &app, service.as_ref(), which)?;
-            if service.is_none() {
-                protection::check_edges(&world, &plan.app)?;
-                super::features::check_nodes(&world, &plan.app)?;
-            }
-            Ok::<_, Problem>(plan)
+            plan_rollback(change, &context, &caller, &app, service.as_ref(), which).map_err(Problem::from)
         }
     };
     if dry_run {

@@ -1,10 +1,10 @@
 //! Summaries: a running app, the platform's readiness, and removals that are held back.
 
 use super::deploys::status as deploy_status;
-use super::egress::shares_network;
 use super::lists::{instances_of, services_of};
 use crate::api::app_filter::app_name;
 use crate::api::{Api, Problem};
+use crate::apps::node_support::shares_network;
 use crate::apps::{Caller, DeployRejection};
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, PlatformDefaults};

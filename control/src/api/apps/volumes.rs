@@ -4,18 +4,16 @@ use crate::api::auth::has_app;
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::pages::check_all_orgs;
 use crate::api::{Api, Problem};
-use crate::apps::fault::Fault;
+use crate::apps::records;
 use crate::apps::volumes::{give_up, users, why_missing};
-use crate::apps::{DeployRejection, records};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Backups, Placement, Revision, Service, VolumeSet};
-use crate::state::world::{ObservedInstance, World};
+use crate::state::world::ObservedInstance;
 use crate::tasks::backups::take_over;
 use atoll_api_types::volumes::{VolumeMoveView, VolumesView};
-use atoll_model::app::CompiledApp;
-use atoll_model::{ClusterName, OrgName, Role, ServiceName, ServiceSpec};
+use atoll_model::{ClusterName, OrgName, Role};
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use axum::{Extension, Json};
@@ -109,21 +107,6 @@ pub(in crate::api) fn move_view(set: &VolumeSet) -> Option<VolumeMoveView> {
 pub(super) fn move_subject(set: &VolumeSet) -> VolumeMoveView {
     let (volumes, cluster, from) = (set.id.to_string(), set.cluster.to_string(), set.host.to_string());
     VolumeMoveView { volumes, cluster, from, ..VolumeMoveView::default() }
-}
-
-/// Refuses `size` while a host would ignore it.
-pub(super) fn check_hosts(world: &World, app: &CompiledApp) -> Result<(), DeployRejection> {
-    let fault = |(name, spec): (&ServiceName, &ServiceSpec)| {
-        let at = spec.volumes.iter().position(|volume| volume.size_bytes.is_some())?;
-        let mut hosts =
-            world.alive_with(Role::Host).filter(|(_, seen)| spec.regions.contains_key(&seen.region));
-        let (node, _) =
-            hosts.find(|(_, seen)| !seen.facts.host_features.is_some_and(|host| host.volume_moves))?;
-        let message = format!("{node} is of a version without `size`: the operator has to upgrade it");
-        Some(Fault { field: format!("services.{name}.volumes[{at}].size_bytes"), message })
-    };
-    let faults: Vec<Fault> = app.services.iter().filter_map(fault).collect();
-    if faults.is_empty() { Ok(()) } else { Err(DeployRejection::Invalid(faults)) }
 }
 
 /// Lists the volumes

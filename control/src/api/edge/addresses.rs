@@ -1,6 +1,5 @@
 //! Lists of addresses.
 
-use super::protection;
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
 use crate::apps::routes::Hosts;
@@ -166,8 +165,11 @@ pub(in crate::api) async fn edit(
         request.caller.asked.note(&format!("{what} {}: {}", tags.len(), first.join(" ")));
     }
     // No refusal: during an attack, a denial at most edges is better than none.
-    let warning =
-        protection::lack_of_edges(&api.world(), false, input.add.iter().any(ClientTag::needs_geoip));
+    let warning = crate::apps::node_support::lack_of_edges(
+        &api.world(),
+        false,
+        input.add.iter().any(ClientTag::needs_geoip),
+    );
     change(&api, request, move |change| {
         let all = change.list::<AddressList>(&format!("{}/", named.owner));
         let mut list = match stored(change, &named) {

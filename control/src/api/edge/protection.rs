@@ -1,9 +1,8 @@
-//! An app's protections and the edges: whether they can apply them, how exactly, and what they have refused.
+//! An app's protections and the edges: how exactly they apply them, and what they have refused.
 
 use super::cache::{EdgeAnswer, ask, either};
 use crate::api::app_filter::app_name;
 use crate::api::{Api, Problem};
-use crate::apps::fault::Fault;
 use crate::apps::records::domain_of;
 use crate::apps::rejection::DeployRejection;
 use crate::state::caller::Caller;
@@ -11,9 +10,9 @@ use crate::state::store::objects::App;
 use crate::state::world::World;
 use atoll_api_types::protection::{EdgeProtectionView, LimitBound};
 use atoll_model::app::CompiledApp;
-use atoll_model::protection::{FirewallMode, LimitRule, LimitScope};
+use atoll_model::protection::{LimitRule, LimitScope};
 use atoll_model::route::{RouteMatch, RoutePath};
-use atoll_model::{ClientTag, HostSpec, Role};
+use atoll_model::{HostSpec, Role};
 use atoll_routing::limit::Bucket;
 use atoll_wire::node::ProtectionStats;
 use atoll_wire::node::ask_cache::What;
@@ -39,35 +38,6 @@ pub(in crate::api) async fn show(
         EdgeProtectionView { edge, site, protection, why_not }
     };
     Ok(Json(answers.into_iter().map(view).collect()))
-}
-
-/// Says what a live edge lacks for protections, and for those that need the firewall's rules or a GeoIP database.
-pub(in crate::api) fn lack_of_edges(world: &World, firewall: bool, geoip: bool) -> Option<String> {
-    world.alive_with(Role::Edge).find_map(|(name, seen)| {
-        let lack = match seen.facts.edge_protection {
-            None => "is of a version without protections: the operator has to upgrade it",
-            Some(has) if firewall && !has.firewall_rules => {
-                "has no rules for the firewall: the operator has to install `modsecurity-crs` or set `edge.firewall_rules`, and restart it"
-            }
-            Some(has) if geoip && !has.geoip => "knows no countries and autonomous systems: the operator has to set `edge.geoip`",
-            Some(_) => return None,
-        };
-        Some(format!("edge {name} {lack}"))
-    })
-}
-
-/// Refuses an app whose rules an edge can't apply.
-pub(in crate::api) fn check_edges(world: &World, app: &CompiledApp) -> Result<(), DeployRejection> {
-    let fault = app.hosts.iter().enumerate().find_map(|(i, host)| {
-        let tags = host.tags();
-        if tags.is_empty() && host.protection.is_empty() {
-            return None;
-        }
-        let firewall = host.protection.firewall.iter().any(|rule| rule.mode != FirewallMode::Off);
-        let message = lack_of_edges(world, firewall, tags.iter().any(ClientTag::needs_geoip))?;
-        Some(Fault { field: format!("hosts[{i}].protection"), message })
-    });
-    fault.map_or(Ok(()), |fault| Err(DeployRejection::Invalid(vec![fault])))
 }
 
 /// How exactly each of an app's limits would hold.

@@ -74,9 +74,10 @@ fn conflict(detail: String) -> Problem {
 
 /// Refuses while a control node of an earlier version could become the leader, which would ignore the store's settings.
 fn check_control_nodes(api: &Api) -> Result<(), Problem> {
-    let (world, feature) = (api.world(), Feature::PlatformSettings.as_str().to_owned());
-    let is_old =
-        |node: &Node| world.nodes.get(&node.name).is_some_and(|seen| !seen.facts.features.contains(&feature));
+    let world = api.world();
+    let is_old = |node: &Node| {
+        world.nodes.get(&node.name).is_some_and(|seen| !seen.facts.has(Feature::PLATFORM_SETTINGS))
+    };
     match api
         .store
         .list::<Node>("")

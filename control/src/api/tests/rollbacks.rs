@@ -165,3 +165,22 @@ async fn what_cannot_be_restored_is_refused_and_changes_nothing() {
     let warnings = roll_back(&platform, json!({})).await["warnings"].to_string();
     assert!(warnings.contains("`key` was set since") && warnings.contains("has no `files`"), "{warnings}");
 }
+
+#[tokio::test]
+async fn a_rollback_is_refused_like_a_deploy_if_a_node_is_too_old_for_it() {
+    let platform = started().await;
+    deploy(&platform, version("first", 0)).await;
+    deploy(&platform, version("second", 0)).await;
+    let with_xds = platform.store.change(|change| {
+        for mut revision in change.list::<Revision>("") {
+            revision.spec.xds = revision.number == 1;
+            change.put(&revision)?;
+        }
+        Ok::<_, StoreError>(())
+    });
+    with_xds.await.unwrap();
+    for input in [json!({}), json!({ "service": "web" }), json!({ "service": "web", "dry_run": true })] {
+        let (status, problem) = ask(&platform, input).await;
+        assert!(status == 422 && problem.to_string().contains("too old"), "{problem}");
+    }
+}

@@ -1,7 +1,6 @@
 //! Every key of `docs/reference/manifest.md`, on every kind of service: it is refused, or it reaches something that reads it, and
 //! the plan names it. `crates/model` checks that the page has all keys that the parser knows.
 
-use crate::apps::plan::changed_fields;
 use crate::apps::validate::{faults, ineffective_settings, unused_hosts};
 use crate::apps::{Caller, Context, DeployRejection, accept, plan_changes};
 use crate::testing::Platform;
@@ -292,7 +291,7 @@ async fn check(
     if !is_of_host && !fields.iter().any(|field| is_read(field, &spec)) {
         return Err(format!("nothing reads {fields:?}"));
     }
-    if !is_of_host && changed_fields(&before, &spec).is_empty() {
+    if !is_of_host && spec.changed_keys(&before).is_empty() {
         return Err("the plan has no word for it".to_owned());
     }
     match try_change(platform, old, new).await {

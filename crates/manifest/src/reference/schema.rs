@@ -1,5 +1,5 @@
-//! Generates the manifest's JSON Schema from the tables of the manual. A key has the type of its example, unless `forms`
-//! says more.
+//! Generates the manifest's JSON Schema from the keys of a service and the manual's other tables. A key has the type of
+//! its example, unless `forms` says more.
 
 use super::forms::{self, list, map, table};
 use super::page::{Row, rows};

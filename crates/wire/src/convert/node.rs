@@ -1,12 +1,29 @@
-//! Reads where a node can be reached.
+//! Reads where a node can be reached, and which features it has.
 
 use crate::record::NodeFacts;
+use atoll_model::Feature;
 use std::net::{IpAddr, SocketAddr};
 
 /// Maximum addresses that are accepted for one node.
 const ADDRESSES_MAX: usize = 8;
 
 impl NodeFacts {
+    /// Whether the node's version has a feature.
+    #[must_use]
+    pub fn has(&self, feature: Feature) -> bool {
+        // COMPAT(3a0bc0ae): its nodes announce these features by fields of their own.
+        let has_field = match feature {
+            Feature::PROTECTIONS => self.edge_protection.is_some(),
+            Feature::NAMED_PORTS => self.named_ports,
+            Feature::STATIC_SITES => self.static_sites,
+            Feature::EGRESS_INSPECTION => self.host_egress.is_some(),
+            Feature::BACKUP_EXCLUDE => self.host_features.is_some(),
+            Feature::VOLUME_SIZES => self.host_features.is_some_and(|host| host.volume_moves),
+            _ => false,
+        };
+        has_field || self.features.iter().any(|name| name == feature.0)
+    }
+
     /// The addresses where clients reach an edge. Edges of earlier versions only report where they listen for HTTPS.
     #[must_use]
     pub fn public_ips(&self) -> Vec<IpAddr> {

@@ -1381,6 +1381,9 @@ pub struct Spec {
     /// Its sidecar serves xDS.
     #[prost(bool, tag = "28")]
     pub xds: bool,
+    /// Further fields of `atoll_model::ServiceSpec`, as a JSON object; empty: none is set. New keys need no field here.
+    #[prost(string, tag = "29")]
+    pub extensions: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InspectedEgress {
