@@ -160,6 +160,9 @@ pub(super) fn read(
         public: public?,
         drain_ms: drain_ms?,
         stop_timeout_ms,
+        stop_signal: (!image::is_container(table))
+            .then(|| table.string("stop_signal", problems).map(|(name, _)| name))
+            .flatten(),
         checks,
         regions,
         calls,

@@ -202,6 +202,9 @@ pub struct ServiceSpec {
     /// Time between SIGTERM and SIGKILL, ms. Default: the host's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_timeout_ms: Option<u64>,
+    /// The signal that stops a program without an image, in place of SIGTERM. A container's is in `container`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_signal: Option<String>,
     /// Health checks. Without any, the port must accept connections; without a port, the program must run.
     pub checks: Vec<Check>,
     /// The regions where it runs, with their instance counts.
@@ -421,6 +424,11 @@ impl ServiceSpec {
     #[must_use]
     pub fn container_faults(&self) -> Vec<(&'static str, String)> {
         let mut faults = self.container.faults();
+        if let Some(stop_signal) = self.stop_signal.clone().filter(|_| self.image.is_none()) {
+            faults.extend(
+                ContainerSpec { stop_signal: Some(stop_signal), ..ContainerSpec::default() }.faults(),
+            );
+        }
         if self.container.has_entrypoint_or_args() && !self.run.is_empty() {
             faults.push((
                 "run",
@@ -454,6 +462,11 @@ impl ServiceSpec {
                 "commands are counted by the sidecar of an instance with a TCP port: write \"tcp\"",
             ),
             ("xds", self.xds && self.is_external(), "an external service has no sidecar"),
+            (
+                "stop_signal",
+                self.stop_signal.is_some() && (self.is_external() || self.image.is_some()),
+                "this field is for a program that a host runs without an image",
+            ),
             ("min_healthy_time", is_job && self.min_healthy_ms.is_some(), job),
             ("scale", is_job && !self.scaling.is_default(), job),
             (

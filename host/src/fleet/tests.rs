@@ -108,6 +108,25 @@ async fn a_listener_that_an_init_started_in_its_own_session_counts_and_ends_with
 }
 
 #[tokio::test]
+async fn a_program_gets_the_signal_that_its_service_names() {
+    require!("python");
+    let mut bench = Bench::new();
+    bench.begin();
+    let file = bench.path("signal");
+    let code = format!(
+        "import os,signal\ndef end(number, _):\n  open({file:?}, 'w').write(str(number))\n  os._exit(0)\n\
+         signal.signal(signal.SIGQUIT, end)\n{LISTENER}"
+    );
+    let mut spec = run(&code);
+    spec.stop_signal = Some("SIGQUIT".to_owned());
+    let instance = bench.place(spec, 30_000);
+    bench.wait(&instance, |record| record.state() == State::Healthy).await;
+    bench.remove(&instance);
+    bench.wait_gone(&instance).await;
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), "3");
+}
+
+#[tokio::test]
 async fn an_exit_is_reported_with_its_status_and_last_words() {
     require!("python");
     let mut bench = Bench::new();

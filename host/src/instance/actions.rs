@@ -31,7 +31,7 @@ impl Instance {
                     self.note_hang().await;
                     self.note_family().await;
                 }
-                self.signal(who, Signal::TERM);
+                self.signal(who, self.stop_signal(who));
                 if who == ProcessKind::Program {
                     // The next run of the host must not repeat the signal, which many programs take for "quit now".
                     self.keep().await;
@@ -100,6 +100,20 @@ impl Instance {
         let command =
             program::command(&spec, &self.working_dir(), &self.environment(), self.enclosure().lookup())?;
         self.enclosure().around(command).map_err(ProgramError::Enclosed)
+    }
+
+    /// The signal that asks a process to end. A container's shim passes the container's own on.
+    fn stop_signal(&self, who: ProcessKind) -> Signal {
+        match self.saved.spec.stop_signal.as_deref().filter(|_| who == ProcessKind::Program) {
+            Some("SIGINT") => Signal::INT,
+            Some("SIGQUIT") => Signal::QUIT,
+            Some("SIGHUP") => Signal::HUP,
+            Some("SIGUSR1") => Signal::USR1,
+            Some("SIGUSR2") => Signal::USR2,
+            Some("SIGWINCH") => Signal::WINCH,
+            Some("SIGKILL") => Signal::KILL,
+            _ => Signal::TERM,
+        }
     }
 
     fn signal(&self, who: ProcessKind, signal: Signal) {

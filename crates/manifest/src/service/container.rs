@@ -9,8 +9,7 @@ use atoll_model::size::parse_size;
 use atoll_model::{ServiceSpec, Volume};
 
 pub(crate) const MOUNT_KEYS: &[&str] = &["source", "path"];
-const KEYS: &[&str] =
-    &["entrypoint", "args", "read_only", "user", "working_dir", "stop_signal", "init", "mount"];
+const KEYS: &[&str] = &["entrypoint", "args", "read_only", "user", "working_dir", "init", "mount"];
 const RESOURCE_KEYS: &[&str] = &["disk", "shm"];
 
 pub(super) fn read(

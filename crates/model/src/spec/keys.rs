@@ -55,9 +55,16 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
     }
     "stop_signal" {
         example: r#"stop_signal = "SIGQUIT""#,
-        default: "the image's",
-        text: "Replaces `STOPSIGNAL`: SIGTERM, SIGINT, SIGQUIT, SIGHUP, SIGUSR1, SIGUSR2, SIGWINCH or SIGKILL",
-        restarts: fields!(container.stop_signal),
+        default: "the image's `STOPSIGNAL`, or SIGTERM",
+        text: "The signal that asks it to stop: SIGTERM, SIGINT, SIGQUIT, SIGHUP, SIGUSR1, SIGUSR2, SIGWINCH or \
+            SIGKILL. A program in a microVM can only have SIGTERM",
+        restarts: fields!(stop_signal, container.stop_signal),
+        needs: &[Need {
+            feature: Feature("program-stop-signal"),
+            scope: Scope::OwnHosts,
+            field: "stop_signal",
+            is_used: |spec| spec.stop_signal.is_some(),
+        }],
     }
     "init" {
         example: "init = false",
