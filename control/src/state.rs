@@ -6,6 +6,7 @@ pub(crate) mod audit;
 pub(crate) mod caller;
 pub(crate) mod cluster_status;
 pub(crate) mod observer;
+pub(crate) mod revocation;
 pub(crate) mod steady_clock;
 pub(crate) mod store;
 pub(crate) mod timeline;

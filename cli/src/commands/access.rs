@@ -8,7 +8,7 @@ use crate::failure::{Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_api_types::decode;
 use atoll_api_types::orgs::Whoami;
-use atoll_api_types::tokens::NewApiToken;
+use atoll_api_types::tokens::{ApiTokenRevoked, NewApiToken};
 use atoll_model::duration::parse_duration_ms;
 use atoll_os::clock::unix_ms;
 use http::Method;
@@ -97,6 +97,16 @@ pub(super) async fn api_tokens(command: ApiTokensCommand, global: &Global) -> Ou
             let path = with_org(&format!("/v1/tokens/api/{}", encode(&id)), org.as_deref());
             let revoked = api.change(Method::DELETE, &path, None).await?;
             answer(&revoked, global, &format!("revoked token {}", out::harmless(&id)));
+            let ApiTokenRevoked { invitations, join_tokens, tokens, .. } = decode(&revoked);
+            for (names, text) in [
+                (invitations, "withdrew its unused invitations"),
+                (join_tokens, "withdrew its unused join tokens"),
+                (tokens, "warning: the API tokens that it created stay valid"),
+            ] {
+                if !names.is_empty() {
+                    out::note(&out::harmless(&format!("{text}: {}", names.join(", "))));
+                }
+            }
             Ok(())
         }
     }

@@ -87,11 +87,17 @@ pub struct ApiTokenView {
 }
 
 /// A token that was revoked.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct ApiTokenRevoked {
     pub id: String,
     pub name: String,
     pub revoked: bool,
+    /// The people whose unused invitations it had created. These are withdrawn.
+    pub invitations: Vec<String>,
+    /// The ids of the unused join tokens that it had created. These are withdrawn.
+    pub join_tokens: Vec<String>,
+    /// The names of the API tokens that it had created. These stay valid.
+    pub tokens: Vec<String>,
 }
 
 /// A repository's branch to trust.

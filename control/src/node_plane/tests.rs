@@ -103,7 +103,7 @@ impl Plane {
             expires_ms: unix_ms() + ttl_ms,
         };
         let (token, record) = token::create(grant, self.fingerprint(), unix_ms()).unwrap();
-        let stored = JoinToken { org: OrgName::default_org(), record };
+        let stored = JoinToken { org: OrgName::default_org(), record, creator: Default::default() };
         self.store.change(move |change| change.put(&stored)).await.unwrap();
         token.to_string()
     }

@@ -46,7 +46,7 @@ pub(crate) fn create(
         role,
         hash: hash(code.as_bytes()),
         by: caller.name.clone(),
-        by_member: caller.session.as_ref().map(|session| session.member_tail(&caller.org)),
+        creator: caller.creator(),
         created_ms: now_ms,
         expires_ms: now_ms + ttl_ms,
         used: None,

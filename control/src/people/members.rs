@@ -3,6 +3,7 @@
 use super::refusal::Refusal;
 use super::roles::Person;
 use super::{audit, sessions};
+use crate::state::revocation::demote_member;
 use crate::state::store::objects::{Invitation, Member, MemberSource, Org, TokenRole};
 use crate::state::store::{Change, StoreError};
 use crate::state::tokens::hash;
@@ -105,7 +106,7 @@ pub(super) fn enter(change: &mut Change<'_>, member: Member) -> Result<Member, R
         for session in sessions::of_member(change, &member.tail()) {
             sessions::revoke_tokens(change, &session);
         }
-        forget_invitations_by(change, &member, Some(member.role));
+        demote_member(change, &member, Some(member.role));
         audit::record(change, &member, "role", format!("was {}", known.role.as_str()))?;
     }
     Ok(Member { created_ms: known.created_ms, ..member })
@@ -142,26 +143,10 @@ pub(crate) fn remove(change: &mut Change<'_>, member: &Member) -> Result<usize, 
 fn forget(change: &mut Change<'_>, member: &Member) -> usize {
     let sessions = sessions::of_member(change, &member.tail());
     sessions.iter().for_each(|session| sessions::forget(change, session));
-    forget_invitations_by(change, member, None);
+    demote_member(change, member, None);
     change.remove::<Invitation>(&member.tail());
     change.remove::<Member>(&member.tail());
     sessions.len()
-}
-
-/// With a link of their own making, a member could come back to a role that they have lost. Only operators invite to
-/// other organizations.
-fn forget_invitations_by(change: &mut Change<'_>, member: &Member, kept_role: Option<TokenRole>) {
-    let may_invite = |invitation: &Invitation| match kept_role {
-        Some(TokenRole::Operator) => true,
-        Some(TokenRole::Admin) => invitation.org == member.org && invitation.role <= TokenRole::Admin,
-        _ => false,
-    };
-    let own = Some(member.tail());
-    for invitation in
-        change.list::<Invitation>("").iter().filter(|one| one.by_member == own && !may_invite(one))
-    {
-        change.remove::<Invitation>(&invitation.tail());
-    }
 }
 
 /// Removes all people of an organization.

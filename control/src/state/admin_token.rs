@@ -157,7 +157,7 @@ impl Replacement {
         let mut revoked =
             change.get::<AdminTokenHistory>(AdminTokenHistory::TAIL).unwrap_or_default().revoked;
         for token in change.list::<ApiToken>(&format!("{org}/")).into_iter().filter(is_admin) {
-            change.remove::<ApiToken>(&format!("{org}/{}", token.hash));
+            super::revocation::revoke_token(change, &token);
             revoked.push(token.hash);
         }
         revoked.drain(..revoked.len().saturating_sub(REVOKED_MAX));

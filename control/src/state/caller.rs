@@ -1,6 +1,6 @@
 //! The caller of the API and its request: handlers take the organization from here, and the audit log the rest.
 
-use crate::state::store::objects::{ApiToken, SessionKey, TokenRole};
+use crate::state::store::objects::{ApiToken, Creator, SessionKey, TokenRole};
 use atoll_model::{AppName, OrgName};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -42,6 +42,13 @@ impl Caller {
             session: token.session.clone(),
             asked,
         }
+    }
+
+    /// The caller as the creator of a credential.
+    #[must_use]
+    pub(crate) fn creator(&self) -> Creator {
+        let by_member = self.session.as_ref().map(|session| session.member_tail(&self.org));
+        Creator { by_token: by_member.is_none().then(|| self.token.clone()), by_member }
     }
 
     /// The platform itself, acting for an organization. `name` says why.

@@ -7,6 +7,7 @@ use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
 use crate::state::admin_token::is_admin;
 use crate::state::caller::Caller;
+use crate::state::revocation::{Withdrawals, withdraw_of_token};
 use crate::state::store::Change;
 use crate::state::store::objects::{ApiToken, ClientKind};
 use atoll_api_types::tokens::{ApiTokenRequest, ApiTokenRevoked, ApiTokenView, NewApiToken, TokenRole};
@@ -143,6 +144,7 @@ pub(in crate::api) async fn remove(
         if token.role > role {
             return Err(Problem::role_needed(token.role, &name, role));
         }
+        let Withdrawals { invitations, join_tokens } = withdraw_of_token(change, &token);
         if let Some(replacement) = replacement {
             if is_own {
                 let detail = "the admin token can't revoke itself: create another one with `atoll tokens api create NAME --role operator`, and use that";
@@ -151,16 +153,34 @@ pub(in crate::api) async fn remove(
             replacement.apply(change, unix_ms())?;
         }
         change.remove::<ApiToken>(&format!("{}/{}", token.org, token.hash));
+        let tokens = created_by(change, &token);
         asked.concern(&token.org);
         asked.note(&format!("token {} of {}", token.name, token.org));
         tracing::info!(token = token.id(), name = token.name, org = %token.org, by, "API token revoked");
-        Ok((StatusCode::OK, ApiTokenRevoked { id: token.id().to_owned(), name: token.name, revoked: true }))
+        Ok((StatusCode::OK, ApiTokenRevoked { id: token.id().to_owned(), name: token.name, revoked: true, invitations, join_tokens, tokens }))
     })
     .await?;
     if is_of_admin && let Err(error) = api.admin_token.refresh(&api.store) {
         tracing::error!(%error, "the new admin token can't be written; control tries again when it starts");
     }
     Ok(response)
+}
+
+/// The names of the API tokens that a token has created. They stay, since that is how a token is rotated.
+fn created_by(change: &Change<'_>, creator: &ApiToken) -> Vec<String> {
+    let prefix =
+        if creator.role == TokenRole::Operator { String::new() } else { format!("{}/", creator.org) };
+    let is_its = |token: &ApiToken| {
+        token.by == creator.name
+            && token.created_ms >= creator.created_ms
+            && !token.is_of_job
+            && !is_admin(token)
+    };
+    let name = |token: ApiToken| match token.org == creator.org {
+        true => token.name,
+        false => format!("{} of {}", token.name, token.org),
+    };
+    change.list::<ApiToken>(&prefix).into_iter().filter(is_its).map(name).collect()
 }
 
 /// Whether the caller may give this role in the organization.

@@ -153,7 +153,7 @@ pub(in crate::api) async fn distrust(
         change.remove::<CiTrust>(&tail);
         let name = named(&trust).to_lowercase();
         for token in of_jobs(change, &caller.org).iter().filter(|token| token.name.to_lowercase() == name) {
-            change.remove::<ApiToken>(&format!("{}/{}", token.org, token.hash));
+            crate::state::revocation::revoke_token(change, token);
         }
         caller.asked.note(&name);
         Ok((StatusCode::OK, view(trust)))

@@ -147,7 +147,7 @@ fn check_followed(
 
 /// Removes the unused join tokens that name the old root: nodes can't verify control by them any more.
 fn remove_tokens_before(change: &mut Change<'_>, switched_ms: u64) {
-    for JoinToken { org, record } in change.list("") {
+    for JoinToken { org, record, .. } in change.list("") {
         if record.used_by.is_none() && record.created_ms < switched_ms {
             change.remove::<JoinToken>(&format!("{org}/{}", record.id));
         }

@@ -85,7 +85,7 @@ pub(in crate::api) async fn create(
         let (id, expires_ms) = (record.id.clone(), record.expires_ms);
         asked.note(&format!("roles {}, site {}, region {}", record.roles, record.site, record.region));
         tracing::info!(token = id, roles = %record.roles, site = %record.site, node = ?record.node, by, "join token made");
-        change.put(&JoinToken { org, record })?;
+        change.put(&JoinToken { org, record, creator: caller.creator() })?;
         let addressed = (!control.is_empty()).then(|| AddressedToken { token: token.clone(), control }.to_string());
         Ok((StatusCode::CREATED, NewToken { id, token: token.to_string(), addressed, expires_ms }))
     })

@@ -115,6 +115,28 @@ async fn a_removed_member_cannot_come_back_with_a_link_of_their_own() {
 }
 
 #[tokio::test]
+async fn a_revoked_token_takes_its_invitations_and_join_tokens_with_it() {
+    let platform = Platform::start().await;
+    let leaked = json!(token(&platform, "default", TokenRole::Operator).await);
+    let spare = json!({ "name": "spare", "role": "admin" });
+    let (_, invitation) = post(&platform, &leaked, "/v1/invitations", spare.clone()).await;
+    let (_, join) =
+        post(&platform, &leaked, "/v1/tokens/join", json!({ "roles": ["host"], "site": "fra1" })).await;
+    post(&platform, &leaked, "/v1/tokens/api", spare).await;
+    let other = invite(&platform, "ann", "read", "default").await;
+    let id = whoami(&platform, &json!({ "access_token": leaked })).await.1["token"].clone();
+    let path = format!("/v1/tokens/api/{}", id.as_str().unwrap());
+    let (_, revoked) = platform.call(Method::DELETE, &path, None, Value::Null).await;
+    let lists = ["invitations", "join_tokens", "tokens"].map(|list| revoked[list].clone());
+    assert_eq!(lists, [json!(["spare"]), json!([join["id"]]), json!(["spare"])], "{join}");
+    assert_eq!(platform.get("/v1/tokens/join").await.1, json!([]));
+    assert_eq!(
+        (redeem(&platform, &invitation, "").await.0, redeem(&platform, &other, "").await.0),
+        (403, 201)
+    );
+}
+
+#[tokio::test]
 async fn sessions_and_their_tokens_are_bounded_and_go_with_their_organization() {
     let platform = Platform::start().await;
     org(&platform, "acme").await;

@@ -38,7 +38,8 @@ pub(crate) use event::{Event, EventKind, EventLevel, Outage, Outages, RetiredIns
 pub(crate) use job::{Job, JobBuild, JobEnd, JobOutput, JobPlace};
 pub(crate) use kill::Kill;
 pub(crate) use people::{
-    ClientKind, Invitation, InvitationUse, Member, MemberSource, RefreshRotation, Session, SessionKey,
+    ClientKind, Creator, Invitation, InvitationUse, Member, MemberSource, RefreshRotation, Session,
+    SessionKey,
 };
 pub(crate) use protection::{AddressList, ChunkFacts, OrgQuotas, Quotas};
 pub(crate) use purges::{AppPurges, Purged};

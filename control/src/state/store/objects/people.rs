@@ -54,13 +54,23 @@ pub(crate) struct Invitation {
     pub hash: String,
     /// The name of who made it.
     pub by: String,
-    /// The key's tail of the member who made it, with whose removal it ends.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub by_member: Option<String>,
+    #[serde(flatten)]
+    pub creator: Creator,
     pub created_ms: u64,
     pub expires_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used: Option<InvitationUse>,
+}
+
+/// The member or API token that has created an invitation or a join token, and with which that ends.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Creator {
+    /// The member's key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by_member: Option<String>,
+    /// The API token's id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by_token: Option<String>,
 }
 
 /// When an invitation was used.

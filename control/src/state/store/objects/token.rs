@@ -1,6 +1,6 @@
 //! API tokens, join tokens, and the branches whose CI jobs get tokens.
 
-use super::people::{ClientKind, SessionKey};
+use super::people::{ClientKind, Creator, SessionKey};
 use atoll_api_types::tokens::TokenRole;
 use atoll_mesh_ca::TokenRecord;
 use atoll_model::{AppName, ObjectId, OrgName};
@@ -99,4 +99,6 @@ pub(crate) struct JoinToken {
     /// What the token permits, and who used it.
     #[serde(flatten)]
     pub record: TokenRecord,
+    #[serde(flatten)]
+    pub creator: Creator,
 }
