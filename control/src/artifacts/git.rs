@@ -4,7 +4,7 @@
 //! whose messages git shows to them.
 
 use crate::state::store::Store;
-use crate::state::store::objects::App;
+use crate::state::store::objects::{App, Org};
 use atoll_model::{AppName, OrgName};
 use atoll_process::files::{private_dir, write_atomic};
 use std::io;
@@ -18,6 +18,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The folder with the repositories, in control's data folder.
 const FOLDER: &str = "git";
+/// The file in a repository with the id of its organization.
+const OWNER: &str = "atoll-org";
 const HOOKS: &str = "hooks";
 /// What the folders with the files of a push begin with, in its repository.
 const CHECKOUT: &str = "pushed-";
@@ -38,12 +40,15 @@ pub(crate) struct Repositories {
     api: String,
     ca: Option<PathBuf>,
     places: Arc<Semaphore>,
+    preparing: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// A request of git, and who sent it.
 #[derive(Debug)]
 pub(crate) struct Call<'a> {
     pub org: &'a OrgName,
+    /// The stored organization; `None` for `default`, which is never removed.
+    pub owner: Option<&'a Org>,
     pub app: &'a AppName,
     /// The token's name.
     pub by: &'a str,
@@ -86,7 +91,7 @@ impl Repositories {
         };
         let host = if host.contains(':') { format!("[{host}]") } else { host };
         let api = format!("{scheme}://{host}:{}", api.port());
-        Ok(Self { folder, api, ca, places: Arc::new(Semaphore::new(PUSHES_MAX)) })
+        Ok(Self { folder, api, ca, places: Arc::new(Semaphore::new(PUSHES_MAX)), preparing: Arc::default() })
     }
 
     /// Replaces the roots by which the hook verifies the API.
@@ -103,13 +108,7 @@ impl Repositories {
     pub(crate) async fn serve(&self, call: &Call<'_>) -> io::Result<Child> {
         let above = self.folder.join("apps").join(call.org.as_str());
         let name = format!("{}.git", call.app);
-        if !above.join(&name).join("HEAD").exists() {
-            private_dir(&above)?;
-            let made = self.git().args(["init", "--quiet", "--bare"]).arg(above.join(&name)).status().await?;
-            if !made.success() {
-                return Err(io::Error::other("git could not make a repository"));
-            }
-        }
+        self.prepare(&above.join(&name), call.owner).await?;
         let mut git = self.git();
         git.arg("http-backend").env("GIT_PROJECT_ROOT", &above).env("GIT_HTTP_EXPORT_ALL", "1");
         git.env("PATH_INFO", format!("/{name}/{}", call.what)).env("QUERY_STRING", call.query);
@@ -122,6 +121,23 @@ impl Repositories {
             .env("ATOLL_PUSHED_APP", call.app.as_str());
         git.envs(self.ca.as_ref().map(|ca| ("ATOLL_CA", ca)));
         git.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true).spawn()
+    }
+
+    /// Creates a repository unless the organization has one. That of a removed one with the same name is replaced.
+    async fn prepare(&self, repository: &Path, owner: Option<&Org>) -> io::Result<()> {
+        let _only_one = self.preparing.lock().await;
+        if repository.exists() && owner.is_some_and(|owner| !is_of(repository, owner)) {
+            tokio::fs::remove_dir_all(repository).await?;
+        }
+        if repository.join("HEAD").exists() {
+            return Ok(());
+        }
+        private_dir(repository)?;
+        if let Some(owner) = owner {
+            write_atomic(&repository.join(OWNER), owner.id.to_string().as_bytes(), 0o600)?;
+        }
+        let status = self.git().args(["init", "--quiet", "--bare"]).arg(repository).status().await?;
+        status.success().then_some(()).ok_or_else(|| io::Error::other("git could not make a repository"))
     }
 
     /// git with our settings alone.
@@ -152,7 +168,7 @@ impl Repositories {
         git
     }
 
-    /// Removes the repositories of apps that are gone. Blocks.
+    /// Removes the repositories of apps and organizations that are gone. Blocks.
     pub(crate) fn sweep(&self, store: &Store) -> io::Result<()> {
         let Ok(orgs) = std::fs::read_dir(self.folder.join("apps")) else { return Ok(()) };
         for org in orgs {
@@ -171,13 +187,25 @@ impl Repositories {
                         std::fs::remove_dir_all(left.path())?;
                     }
                 }
-                if age > WITHOUT_APP && store.get_raw::<App>(&format!("{org}/{app}")).is_none() {
+                let is_orphan = org != OrgName::default_org().as_str() && store.get::<Org>(org).is_none();
+                if is_orphan || (age > WITHOUT_APP && store.get_raw::<App>(&format!("{org}/{app}")).is_none())
+                {
                     std::fs::remove_dir_all(repository.path())?;
                 }
             }
         }
         Ok(())
     }
+}
+
+/// Whether a repository is this organization's.
+fn is_of(repository: &Path, org: &Org) -> bool {
+    if let Ok(id) = std::fs::read_to_string(repository.join(OWNER)) {
+        return id == org.id.to_string();
+    }
+    // COMPAT(3a0bc0ae): its repositories name no organization. `HEAD` is written only at their creation.
+    let created = std::fs::metadata(repository.join("HEAD")).and_then(|head| head.modified());
+    created.is_ok_and(|created| created >= std::time::UNIX_EPOCH + Duration::from_millis(org.created_ms))
 }
 
 pub(crate) fn check_version() -> io::Result<()> {
@@ -201,6 +229,23 @@ fn version(said: &str) -> Option<(u32, u32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[allow(clippy::unwrap_used, reason = "tests")]
+    fn a_repository_is_not_that_of_a_later_organization_with_its_name() {
+        let folder = tempfile::tempdir().unwrap();
+        let org = |created_ms| Org {
+            id: atoll_model::ObjectId::from_parts(created_ms, 0),
+            org: "team".parse().unwrap(),
+            created_ms,
+            by: String::new(),
+        };
+        let (first, later) = (org(1), org(atoll_process::clock::unix_ms() + 60_000));
+        std::fs::write(folder.path().join("HEAD"), "").unwrap();
+        assert!(is_of(folder.path(), &first) && !is_of(folder.path(), &later));
+        std::fs::write(folder.path().join(OWNER), first.id.to_string()).unwrap();
+        assert!(is_of(folder.path(), &first) && !is_of(folder.path(), &org(2)));
+    }
 
     #[test]
     fn versions_are_read_as_git_prints_them() {

@@ -12,7 +12,7 @@ pub(crate) use state::State;
 
 use crate::state::store::Store;
 use crate::state::store::objects::Service;
-use atoll_model::{ClusterName, NodeName, SiteName};
+use atoll_model::{ClusterName, NodeName, OrgName, SiteName};
 use atoll_process::clock::unix_ms;
 use atoll_process::{Drain, Metrics};
 use atoll_stats::connections::ConnectionLink;
@@ -117,6 +117,14 @@ impl Traffic {
             }
         }
         blocking(|traffic, _, path| file::save(traffic, path)).await;
+    }
+
+    /// Forgets a removed organization at once: the next sweep could come after another one has taken its name.
+    pub(crate) fn forget_org(&self, org: &OrgName) {
+        let (mut state, prefix) = (self.state(), format!("{org}/"));
+        let mut gone = state.services();
+        gone.retain(|name| name.starts_with(&prefix));
+        self.size.set(state.sweep(&gone, unix_ms()) as i64);
     }
 
     fn sweep(&self, store: &Store) {

@@ -81,12 +81,9 @@ impl RecentRequestLog {
     pub(crate) fn find(&self, question: &RecentRequests) -> Vec<RecentRequest> {
         let mut found = Vec::new();
         self.for_each_ring(question, |cluster, ring| {
-            let same = ring
-                .problems
-                .iter()
-                .chain(&ring.latest)
-                .rev()
-                .filter(|record| record.texts.get(Text::Id) == question.id);
+            let same = ring.problems.iter().chain(&ring.latest).rev().filter(|record| {
+                record.texts.get(Text::Id) == question.id && record.ended_ms >= question.since_ms
+            });
             found.extend(same.take(FOUND_MAX - found.len()).map(|record| record.describe(cluster)));
         });
         found
@@ -97,7 +94,9 @@ impl RecentRequestLog {
         let is_wanted = |record: &&Record| {
             let is_there =
                 record.region.as_ref().map_or(is_here, |region| region.as_str() == question.region);
-            (question.region.is_empty() || is_there) && now_ms.saturating_sub(record.ended_ms) < SUMMED_MS
+            record.ended_ms >= question.since_ms
+                && (question.region.is_empty() || is_there)
+                && now_ms.saturating_sub(record.ended_ms) < SUMMED_MS
         };
         let mut all = Summary::default();
         self.for_each_ring(question, |cluster, ring| {
@@ -218,6 +217,8 @@ mod tests {
                 .map(|(of, id)| found(&recent, of, id)),
             [1, 1, 0, 10, 0]
         );
+        let later = RecentRequests { id: "failed".to_owned(), since_ms: 1, ..RecentRequests::default() };
+        assert!(recent.find(&later).is_empty() && recent.summary(&later, true, 0).requests == 0);
         assert_eq!(recent.sweep(KEPT_MS), 0);
     }
 

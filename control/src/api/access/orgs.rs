@@ -109,6 +109,7 @@ pub(in crate::api) async fn remove(
     let caller = request.caller.clone();
     let org: OrgName = org.parse().map_err(|error: NameError| Problem::invalid("org", error.to_string()))?;
     let (bundles, by) = (api.bundles.clone(), caller.name.clone());
+    let name = org.clone();
     let removed = change(&api, request, move |change| {
         if org == OrgName::default_org() {
             let detail = "the first organization owns the nodes: it stays";
@@ -146,6 +147,7 @@ pub(in crate::api) async fn remove(
         Ok((StatusCode::OK, OrgRemoved { name: org.to_string(), removed: true, tokens }))
     })
     .await?;
+    api.traffic.forget_org(&name);
     crate::api::apps::bundles::clear(&api).await;
     Ok(removed)
 }

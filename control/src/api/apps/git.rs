@@ -5,6 +5,7 @@ use crate::api::Api;
 use crate::api::auth::token_of;
 use crate::artifacts::git::Call;
 use crate::people::ClientKind;
+use crate::state::store::objects::Org;
 use atoll_api_types::tokens::TokenRole;
 use axum::body::{Body, Bytes};
 use axum::extract::{Path, Request, State};
@@ -87,8 +88,10 @@ async fn answer(api: &Api, app: &str, what: &str, request: Request) -> Result<Re
     };
     let (head, body) = request.into_parts();
     let field = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let owner = api.store.get::<Org>(token.org.as_str());
     let call = Call {
         org: &token.org,
+        owner: owner.as_ref(),
         app: &app,
         by: &token.name,
         token: &text,

@@ -4,6 +4,7 @@ use super::traffic::prefix_of;
 use crate::api::edge::cache::{EdgeAnswer, ask};
 use crate::api::{Api, Problem};
 use crate::state::caller::Caller;
+use crate::state::store::objects::Org;
 use atoll_api_types::tokens::TokenRole;
 use atoll_api_types::traffic::{Diagnosis, FoundRequests, HopView};
 use atoll_stats::diagnosis::{Place, Summary, Verdict};
@@ -118,13 +119,16 @@ async fn ask_edges(
     // Operators have the access logs anyway, and are asked about the requests of all.
     let is_of_all = caller.role >= TokenRole::Operator && options.app.is_none();
     let prefix = if is_of_all { String::new() } else { prefix_of(api, caller, options.app.as_deref())? };
-    let question = RecentRequests { prefix, id, region: options.region.unwrap_or_default() };
+    let since_ms = api.store.get::<Org>(caller.org.as_str()).map_or(0, |org| org.created_ms);
+    let question = RecentRequests { prefix, id, region: options.region.unwrap_or_default(), since_ms };
     let (mut summaries, mut missing) = (Vec::new(), Vec::new());
     for EdgeAnswer { edge, site, said } in ask(api, &caller.org, What::Recent(question)).await? {
         let Some(mut summary) = said.ok().and_then(|said| Summary::deserialize(said).ok()) else {
             missing.push(edge);
             continue;
         };
+        // COMPAT(3a0bc0ae): its edges ignore `since_ms`.
+        summary.examples.retain(|request| request.at_ms >= since_ms);
         summary
             .examples
             .iter_mut()

@@ -1038,6 +1038,9 @@ pub struct RecentRequests {
     /// Limits a summary to requests that went to this region or ended at its edges; empty: all.
     #[prost(string, tag = "3")]
     pub region: ::prost::alloc::string::String,
+    /// Leaves out requests that ended earlier, ms since 1970: they are of a removed organization with the same name.
+    #[prost(uint64, tag = "4")]
+    pub since_ms: u64,
 }
 /// Asks what an app's protections have refused.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
