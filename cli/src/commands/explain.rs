@@ -99,7 +99,17 @@ fn outcome(explanation: &Value) -> String {
         return format!("refuses with `{}`, by {}", cell(&step["refuses"]), cell(&step["rule"]));
     }
     match explanation["answer"].as_str().unwrap_or("unknown") {
-        "forwarded" => format!("goes to region {}", cell(&explanation["chosen"])),
+        "forwarded" => {
+            let regions = explanation["regions"].as_array().into_iter().flatten();
+            let parts: Vec<String> = regions
+                .filter(|region| region["policy_percent"].as_u64() > Some(0))
+                .map(|region| format!("{} ({} %)", cell(&region["region"]), cell(&region["policy_percent"])))
+                .collect();
+            match parts.len() {
+                0 | 1 => format!("goes to region {}", cell(&explanation["chosen"])),
+                _ => format!("goes to regions {}", parts.join(", ")),
+            }
+        }
         "redirected" => {
             format!("redirects with {} to {}", cell(&explanation["status"]), cell(&explanation["location"]))
         }

@@ -8,6 +8,7 @@ use super::view::RegionView;
 use crate::forward::request::Destination;
 use crate::forward::request::RegionAffinity;
 use crate::forward::tunnel::Tunnel;
+use atoll_model::traffic::Policy;
 use atoll_model::{NodeName, RegionName};
 use atoll_routing::endpoint::EndpointState;
 use atoll_routing::outlier::{EjectionCause, OutlierState, Scope};
@@ -75,6 +76,17 @@ pub(super) struct Target {
     pub(super) region: RegionName,
     pub(super) gateway: NodeName,
     pub(super) tunnel: Tunnel,
+}
+
+/// The regions of `among` that the traffic policy lets a request go to. `explain` uses it, too.
+#[inline]
+pub(super) fn eligible<'a>(
+    to: &Destination,
+    home: &'a RegionName,
+    among: &'a [RegionName],
+) -> &'a [RegionName] {
+    let is_local = to.rules.traffic.policy == Policy::LocalOnly && among.contains(home);
+    if is_local { std::slice::from_ref(home) } else { among }
 }
 
 /// Chooses among regions in their current state. `explain` uses it, too.

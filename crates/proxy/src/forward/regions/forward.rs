@@ -2,7 +2,7 @@
 
 use super::Regions;
 use super::attempt::{ask_gateway, tries_used};
-use super::choice::{ChoiceCache, Target, TriedGateways};
+use super::choice::{ChoiceCache, Target, TriedGateways, eligible};
 use super::known::{Gateway, Gateways, RegionHealth};
 use super::tunnel_states::TunnelStates;
 use super::tunnels::{TunnelFacts, Tunnels};
@@ -15,7 +15,6 @@ use crate::http::client::Failover;
 use crate::http::client::timeout_margin::TO_REGION;
 use crate::http::headers;
 use atoll_model::balance::Algorithm;
-use atoll_model::traffic::Policy;
 use atoll_model::{Hop, Reason, RegionName};
 use atoll_routing::hashing::key_of;
 use atoll_routing::region::Health;
@@ -79,9 +78,7 @@ impl Regions {
         let mut last: Option<LocalReply> = None;
         let mut sent_any = false;
         let mut held = false;
-        let home = &self.tunnels.facts().region;
-        let is_local = outgoing.to.rules.traffic.policy == Policy::LocalOnly && among.contains(home);
-        let among = if is_local { std::slice::from_ref(home) } else { among };
+        let among = eligible(&outgoing.to, &self.tunnels.facts().region, among);
         // Whether the last attempt has left a silent connection.
         let has_left = Cell::new(false);
         for _ in 0..ATTEMPTS_MAX {
