@@ -36,6 +36,10 @@ pub trait RequestAttributes {
     fn edge_region(&self) -> &str;
     /// Site of the edge.
     fn edge_site(&self) -> &str;
+    /// Whether this is a CORS preflight that stands for the request to come.
+    fn is_preflight(&self) -> bool {
+        false
+    }
 }
 
 /// Whether a condition holds, over all choices of one value wherever it names a field that the request has more than

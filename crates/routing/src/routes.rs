@@ -349,7 +349,13 @@ impl Route {
             Action::Forward(_) | Action::Split(_) => outcome.must_hold(),
             Action::Redirect(_) | Action::Respond(_) => outcome.may_hold(),
         };
-        (!holds).then_some(MismatchReason::Test(test))
+        // The edge answers such a preflight itself, so it reaches no instance.
+        let may_follow = || {
+            self.spec.as_ref().is_some_and(|spec| spec.cors.is_some())
+                && facts.is_preflight()
+                && cors::test_announced(test, facts).may_hold()
+        };
+        (!holds && !may_follow()).then_some(MismatchReason::Test(test))
     }
 
     /// The named parts of a path that the route takes.

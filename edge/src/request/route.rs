@@ -213,6 +213,10 @@ impl RequestAttributes for RequestFacts<'_> {
     fn edge_site(&self) -> &str {
         self.shared.site.name.as_str()
     }
+
+    fn is_preflight(&self) -> bool {
+        self.asked_method.is_some()
+    }
 }
 
 /// The port that the request names in `Host`, or else its scheme's.

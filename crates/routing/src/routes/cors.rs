@@ -1,6 +1,7 @@
 //! Tells browsers which pages of other origins may use a response (Fetch standard, section 3.3).
 
-use crate::condition::RequestAttributes;
+use crate::condition::{self, Outcome, RequestAttributes};
+use atoll_model::condition::{Expression, Fields, Operand};
 use atoll_model::route::Cors;
 
 /// A question of a browser that comes before the request itself.
@@ -24,6 +25,36 @@ pub fn preflight(facts: &impl RequestAttributes) -> Option<Preflight<'_>> {
         method,
         headers: text(facts, "access-control-request-headers").unwrap_or_default(),
     })
+}
+
+/// Tests the request that a preflight asks about. The value of a header that it announces may be any.
+pub(super) fn test_announced(test: &Expression, facts: &impl RequestAttributes) -> Outcome {
+    let is_announced = |name: &str| {
+        let names = text(facts, "access-control-request-headers").unwrap_or_default();
+        names.split(',').any(|announced| announced.trim().eq_ignore_ascii_case(name))
+    };
+    let is_unknown =
+        |operand: &Operand| matches!(operand, Operand::Field(Fields::Headers, name) if is_announced(name));
+    match test {
+        Expression::Any(tests) => !Outcome::all(tests.iter().map(|one| !test_announced(one, facts))),
+        Expression::All(tests) => Outcome::all(tests.iter().map(|one| test_announced(one, facts))),
+        Expression::Not(inner) => !test_announced(inner, facts),
+        Expression::Present(Fields::Headers, name) if is_announced(name) => Outcome::Holds,
+        Expression::Equal(left, right) | Expression::Differ(left, right)
+            if is_unknown(left) || is_unknown(right) =>
+        {
+            Outcome::Depends
+        }
+        Expression::OneOf(operand, _)
+        | Expression::StartsWith(operand, _)
+        | Expression::EndsWith(operand, _)
+        | Expression::Contains(operand, _)
+            if is_unknown(operand) =>
+        {
+            Outcome::Depends
+        }
+        _ => condition::test(test, facts),
+    }
 }
 
 /// The fields of the response, in addition to `Vary: Origin`. None of them if the page may not use it.
