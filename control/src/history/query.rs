@@ -3,6 +3,7 @@
 use super::retention::{HOURS_OF_HOURS, HOURS_OF_MINUTES, by_hour};
 use super::segment::{Amounts, HOUR_MS, MINUTE_MS, SegmentId, Slice};
 use atoll_api_types::history::{HistoryPoint, HistorySeries, HistoryView};
+use atoll_stats::Tally;
 use atoll_stats::latency::round;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,8 @@ pub(crate) struct HistoryQuery {
     pub service: Option<String>,
     pub region: Option<String>,
     pub by: Option<Grouping>,
+    /// Services that count commands. These appear only in a series of their service, so that no sum has two units.
+    pub databases: BTreeSet<String>,
     pub since_ms: u64,
     pub until_ms: u64,
     /// Rounded up to the resolution that the whole range has.
@@ -88,7 +91,13 @@ impl HistoryQuery {
         let Some(step) = grid.step_of(slice.start_ms) else { return Ok(()) };
         grid.observed_ms[step] += u64::from(slice.observed_ms);
         let mut groups = BTreeMap::<String, Amounts>::new();
-        for ((service, region), amounts) in slice.rows {
+        for ((service, region), mut amounts) in slice.rows {
+            if self.service.is_none()
+                && self.by != Some(Grouping::Service)
+                && self.databases.contains(&service)
+            {
+                amounts.tally = Tally::default();
+            }
             let selects =
                 |filter: &Option<String>, name: &String| filter.as_ref().is_none_or(|only| only == name);
             if selects(&self.service, &service) && selects(&self.region, &region) {

@@ -7,7 +7,7 @@ use crate::apps::DeployRejection;
 use crate::history::{Grouping, HistoryQuery, QueryError};
 use crate::state::caller::Caller;
 use crate::state::store::keys::AppKey;
-use crate::state::store::objects::{App, Service};
+use crate::state::store::objects::{App, Revision, Service};
 use atoll_api_types::history::HistoryView;
 use atoll_model::{RegionName, ServiceName};
 use atoll_process::clock::unix_ms;
@@ -64,7 +64,14 @@ pub(in crate::api) async fn show(
         return Err(Problem::invalid("since_ms", "the range begins after its end"));
     }
     let (service, region) = (service.map(String::from), region.map(String::from));
-    match api.history.query(&app, HistoryQuery { service, region, by, since_ms, until_ms, step_ms }).await {
+    let revisions = api.store.list::<Revision>(&format!("{}/{}/", app.org, app.app)).into_iter();
+    let databases = revisions.filter(|revision| revision.spec.app_protocol.is_some());
+    let databases = databases.map(|revision| revision.cluster.service.into()).collect();
+    match api
+        .history
+        .query(&app, HistoryQuery { service, region, by, databases, since_ms, until_ms, step_ms })
+        .await
+    {
         Ok(view) => Ok(Json(view)),
         Err(QueryError::Busy) => Err(too_many()),
         Err(error @ QueryError::TooLarge) => Err(Problem::invalid("step_ms", error.to_string())),
