@@ -9,6 +9,7 @@ mod verdict;
 use super::observed::{ObservedCalls, ObservedTraffic, short_name};
 use atoll_api_types::policy::{AffectedTraffic, TrafficImpact};
 use atoll_model::app::CompiledApp;
+use atoll_model::external::EgressRule;
 use atoll_model::{ClusterName, OrgName, ServiceSpec};
 use atoll_stats::connections::ConnectionLink;
 use atoll_wire::stats::ConnectionCounts;
@@ -20,7 +21,9 @@ const AFFECTED_MAX: usize = 100;
 
 /// Whether there is anything to replay the traffic against.
 pub(crate) fn changes_rules(old: &CompiledApp, new: &CompiledApp) -> bool {
-    any_service(old, new, |old, new| changes_egress(old, new) || old.allow != new.allow)
+    any_service(old, new, |old, new| {
+        changes_egress(old, new) || old.egress_fields != new.egress_fields || old.allow != new.allow
+    }) || old.services.keys().any(|name| !new.services.contains_key(name))
         || RouteChange::between(old, new).is_some()
 }
 
@@ -41,8 +44,22 @@ pub(crate) fn impact_of(
         record(&mut impact, rows, "the routes are not checked: no public requests were counted");
     }
     for (name, before) in &old.services {
-        let Some(after) = new.services.get(name) else { continue };
         let service = ClusterName { org: org.clone(), app: old.app.clone(), service: name.clone() };
+        let Some(after) = new.services.get(name) else {
+            let stays =
+                |caller: &ClusterName| caller.app != new.app || new.services.contains_key(&caller.service);
+            let calls = traffic.calls.iter().filter(|calls| calls.service == service);
+            let rows = calls.filter(|calls| calls.caller.as_ref().is_some_and(stays)).map(|calls| {
+                let verdict =
+                    Verdict { effect: Effect::Refused, detail: "the service is removed".to_owned() };
+                Some(affected_calls(calls, verdict))
+            });
+            record(&mut impact, rows, &format!("`{name}` is removed: no calls to it were counted"));
+            continue;
+        };
+        impact
+            .notes
+            .extend(loosened_egress(before, after).map(|change| format!("`egress` of `{name}`: {change}")));
         if before.allow != after.allow {
             let rows = traffic.calls.iter().filter(|calls| calls.service == service).filter_map(|calls| {
                 let verdict = access::judge_calls(&before.allow, &after.allow, calls.caller.as_ref()?, calls);
@@ -74,6 +91,26 @@ pub(crate) fn impact_of(
         impact.affected.truncate(AFFECTED_MAX);
     }
     impact
+}
+
+/// The changes of egress rules that refuse nothing, and so show in no count.
+fn loosened_egress<'a>(old: &'a ServiceSpec, new: &'a ServiceSpec) -> impl Iterator<Item = String> + 'a {
+    let is_unlimited = |to: &EgressRule| match new.egress_inspected.iter().find(|rule| rule.to == *to) {
+        Some(rule) => !rule.is_limited(),
+        None => new.egress.is_empty() || new.egress.contains(to),
+    };
+    let limits = old.egress_inspected.iter().filter(move |rule| rule.is_limited() && is_unlimited(&rule.to));
+    let secrets = old
+        .egress_fields
+        .iter()
+        .filter(|old| !new.egress_fields.iter().any(|new| (&new.to, &new.field) == (&old.to, &old.field)));
+    let is_opened = !old.egress.is_empty() && new.egress.is_empty();
+    (is_opened.then(|| "without the list, every destination is allowed".to_owned()).into_iter())
+        .chain(limits.map(|rule| format!("{} loses its `http` limits", rule.to)))
+        .chain(
+            secrets
+                .map(|field| format!("requests to {} no longer get the secret `{}`", field.to, field.secret)),
+        )
 }
 
 fn any_service(

@@ -32,6 +32,19 @@ fn a_list_refuses_what_was_allowed_and_is_not_in_it() {
 }
 
 #[test]
+fn a_loosened_rule_and_a_removed_service_get_no_all_clear() {
+    let seen = traffic(&["shop/web api GET /"], &[("a.example", 443, false)]);
+    let strict =
+        shop("egress = [{ to = 'https://a.example', http = ['GET /**'], bearer = { secret = 'key' } }]", "");
+    let loose = shop("egress = ['https://a.example']", "");
+    let notes = impact_of(&"o".parse().unwrap(), &strict, &loose, &seen).notes.join("\n");
+    assert!(notes.contains("loses its `http` limits") && notes.contains("the secret `key`"), "{notes}");
+    let mut without_api = loose.clone();
+    without_api.services.retain(|name, _| name.as_str() != "api");
+    assert_eq!(effects(&loose, &without_api, &seen), ["refused shop/api GET /"]);
+}
+
+#[test]
 fn the_first_allow_rule_locks_other_callers_out() {
     let seen = traffic(
         &[
