@@ -179,6 +179,7 @@ impl Call<'_> {
             status,
             is_from_app,
             is_cache_hit: false,
+            is_edge_error: false,
             took,
         });
         self.is_counted = true;

@@ -167,6 +167,7 @@ fn ten_thousand_busy_services_fit_the_default_budget() {
         let mut tally = Tally {
             classes: [0, 5_800, 100, 90, 10].map(|count| count * minutes),
             cache_hits: 2_000 * minutes,
+            edge_errors: 0,
             sum_us: minutes << 27,
             ..Tally::default()
         };

@@ -59,7 +59,7 @@ pub(super) async fn take(
     Ok(ReportReply { pause_ms: traffic.pause_ms(&node.name, rows) })
 }
 
-/// Edges report public requests, and hosts the calls of what is placed on them and the commands to their databases.
+/// Edges report public requests and replays, and hosts the calls of what is placed on them and the commands to their databases.
 fn may_report(store: &Store, node: &Node, link: &LinkStats) -> bool {
     let Some(called) = store.get_raw::<Service>(&link.cluster) else { return false };
     let has_commands = link
@@ -75,8 +75,10 @@ fn may_report(store: &Store, node: &Node, link: &LinkStats) -> bool {
     if link.caller.is_empty() {
         return node.roles.has(Role::Edge);
     }
-    let is_here =
-        |caller: ClusterName| caller.org == called.cluster.org && !placed_on(store, node, &caller).is_empty();
+    let is_here = |caller: ClusterName| {
+        caller.org == called.cluster.org
+            && (node.roles.has(Role::Edge) || !placed_on(store, node, &caller).is_empty())
+    };
     link.caller.parse().is_ok_and(is_here)
 }
 

@@ -18,6 +18,7 @@ fn parse(line: &str) -> Option<CountedRequest<'_>> {
         status,
         is_from_app: true,
         is_cache_hit: false,
+        is_edge_error: false,
         took: Duration::ZERO,
     })
 }

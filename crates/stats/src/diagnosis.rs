@@ -223,6 +223,9 @@ pub struct RecentRequest {
     pub instance: Option<String>,
     pub revision: Option<String>,
     pub tries: u8,
+    /// The `app/service` to which the first instance has had it replayed. `instance` is then that service's.
+    #[serde(default)]
+    pub replay: Option<String>,
     pub trace_id: Option<String>,
     /// Until the end of the response. Unlike `hops`, this includes the time in which the app streams its body.
     pub duration_ms: f64,

@@ -34,6 +34,8 @@ pub struct CountedRequest<'a> {
     pub is_from_app: bool,
     /// Whether the edge answered from its cache.
     pub is_cache_hit: bool,
+    /// Whether the edge failed it because of the app's settings, as when a filter traps.
+    pub is_edge_error: bool,
     /// The time to the response's head.
     pub took: Duration,
 }
@@ -74,6 +76,12 @@ impl Table {
         Self { services: HashMap::default(), size: 0, size_max }
     }
 
+    /// Whether it knows no service.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.services.is_empty()
+    }
+
     /// Counts a request. Returns `false` if there is no room for its service.
     pub fn count(&mut self, request: &CountedRequest<'_>) -> bool {
         let service = match self.services.get_mut(request.cluster) {
@@ -89,6 +97,7 @@ impl Table {
         let of_route = service.route(request.region, request.route);
         of_route.count_in(bucket, status, took);
         of_route.cache_hits += u64::from(request.is_cache_hit);
+        of_route.edge_errors += u64::from(request.is_edge_error);
         let nodes = service.paths.nodes();
         let has_room =
             self.size < if nodes < NODES_GRANTED { self.size_max / 4 * 3 } else { self.size_max / 2 };
@@ -165,6 +174,7 @@ mod tests {
             status,
             is_from_app: true,
             is_cache_hit: false,
+            is_edge_error: false,
             took: Duration::ZERO,
         }
     }

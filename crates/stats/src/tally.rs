@@ -16,6 +16,8 @@ pub struct Tally {
     pub sum_us: u64,
     /// Responses from an edge's cache. Not counted for endpoints.
     pub cache_hits: u64,
+    /// Errors that an edge has made because of the app's settings. Not counted for endpoints.
+    pub edge_errors: u64,
 }
 
 impl Tally {
@@ -65,6 +67,7 @@ impl Merge for Tally {
         self.latency.merge(&other.latency);
         self.sum_us = self.sum_us.saturating_add(other.sum_us);
         self.cache_hits = self.cache_hits.saturating_add(other.cache_hits);
+        self.edge_errors = self.edge_errors.saturating_add(other.edge_errors);
     }
 }
 
@@ -78,6 +81,7 @@ impl From<&Tally> for stats::Tally {
             first_bucket: first as u32,
             sum_us: tally.sum_us,
             cache_hits: tally.cache_hits,
+            edge_errors: tally.edge_errors,
         }
     }
 }
@@ -85,7 +89,12 @@ impl From<&Tally> for stats::Tally {
 impl From<Option<stats::Tally>> for Tally {
     fn from(sent: Option<stats::Tally>) -> Self {
         let sent = sent.unwrap_or_default();
-        let mut tally = Self { sum_us: sent.sum_us, cache_hits: sent.cache_hits, ..Self::default() };
+        let mut tally = Self {
+            sum_us: sent.sum_us,
+            cache_hits: sent.cache_hits,
+            edge_errors: sent.edge_errors,
+            ..Self::default()
+        };
         tally.classes.iter_mut().zip(sent.classes).for_each(|(own, count)| *own = count);
         for (bucket, count) in (sent.first_bucket as usize..BUCKETS).zip(sent.latency).rev() {
             tally.latency.add(bucket, count);

@@ -68,6 +68,8 @@ pub(crate) struct Record {
     /// The hop that made the response or broke it off, and why.
     pub(crate) refused: Option<(Hop, Reason)>,
     pub(crate) tries: u8,
+    /// The service to which its first instance has had it replayed.
+    pub(crate) replay_target: Option<Arc<str>>,
     pub(crate) trace: Option<TraceContext>,
     pub(crate) outcome: Outcome,
 }
@@ -112,6 +114,7 @@ impl Record {
             instance: known(self.texts.get(Text::Instance)),
             revision: known(self.texts.get(Text::Revision)),
             tries: self.tries,
+            replay: self.replay_target.as_deref().and_then(|cluster| known(cluster.split_once('/')?.1)),
             trace_id: self.trace.as_ref().map(TraceContext::trace_id_text),
             duration_ms: self.duration_us as f64 / 1e3,
             hops: self.outcome.times.listed(),
@@ -133,6 +136,7 @@ impl Record {
             cache: "",
             refused: None,
             tries: 1,
+            replay_target: None,
             trace: None,
             outcome: Outcome {
                 status,

@@ -120,6 +120,7 @@ struct Head {
     /// Whether an instance made the response, now or before it was cached.
     is_from_app: bool,
     found_no_tunnel: bool,
+    replay_target: Option<Arc<str>>,
 }
 
 impl RequestContext {

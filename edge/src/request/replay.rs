@@ -4,7 +4,7 @@ use super::buffer::BufferPermit;
 use super::edge_reply;
 use crate::state::Worker;
 use crate::state::views::Cluster;
-use atoll_model::{Hop, InstanceSelector, Reason};
+use atoll_model::{Hop, InstanceSelector, Reason, RegionName};
 use atoll_process::clock::unix_ms;
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::headers;
@@ -12,10 +12,12 @@ use atoll_proxy::{AttemptCounter, Body, UpstreamRequest};
 use atoll_routing::authorize::{AuthorizationPolicy, Caller, Operation, authorize};
 use atoll_routing::path::normalize;
 use atoll_routing::replay::ReplayDirective;
+use atoll_stats::CountedRequest;
 use http::header::{HeaderMap, HeaderName, HeaderValue, IF_MODIFIED_SINCE, IF_NONE_MATCH};
 use http::{Response, request};
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Instant;
 
 const BODY_BYTES_MAX: usize = 1 << 20;
 const FLY_REPLAY: HeaderName = HeaderName::from_static("fly-replay");
@@ -52,7 +54,29 @@ pub(super) async fn replay(
         describe_source(source, &asked, &directive, &mut head.headers);
         let outgoing =
             UpstreamRequest::new(head, body_of(first)?, Arc::clone(&target.to), first.interim.clone());
-        let response = send(worker, &target, outgoing, directive.candidates(&target.regions), tries).await?;
+        tries.remote.borrow_mut().replay(&target.to.text);
+        let started = Instant::now();
+        let response = send(worker, &target, outgoing, directive.candidates(&target.regions), tries).await;
+        if target.to.name != source.to.name {
+            let region = tries.remote.borrow().region.clone();
+            let request = CountedRequest {
+                cluster: &target.to.text,
+                region: region.as_ref().map_or("", RegionName::as_str),
+                route: "",
+                method: first.head.method.as_str(),
+                path: first.head.uri.path(),
+                status: response
+                    .as_ref()
+                    .map_or_else(|reply| reply.reason.status(), |done| done.status().as_u16()),
+                is_from_app: response.is_ok(),
+                is_cache_hit: false,
+                is_edge_error: false,
+                took: started.elapsed(),
+            };
+            // `[[allow]]` treats it as a call, so it must show as one.
+            worker.recorder.count_call(&source.to.text, &request);
+        }
+        let response = response?;
         if directive_of(response.headers()).is_some() {
             return Err(edge_reply(Reason::ReplayLoop));
         }
@@ -144,6 +168,7 @@ async fn send(
             headers::set(&mut outgoing.head.headers, headers::SELECTOR, &instance.to_string());
         }
         let tries = AttemptCounter::new(first_tries.used() + first_tries.left());
+        tries.remote.replace(first_tries.remote.borrow().clone());
         let summaries = || worker.shared.views.load().summaries.of(&target.to.text).cloned();
         let attempts = pin!(async {
             match &candidate {
@@ -153,6 +178,7 @@ async fn send(
         });
         let answered = outgoing.within_limits(Hop::Edge, attempts).await;
         first_tries.remote.swap(&tries.remote);
+        first_tries.spend(tries.used());
         match answered.map(|answered| answered.response) {
             // An older gateway ignores the selector, and does not confirm it.
             Ok(response) if instance.is_some() && !response.headers().contains_key(headers::SELECTOR) => {

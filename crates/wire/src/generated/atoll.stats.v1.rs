@@ -49,6 +49,9 @@ pub struct Tally {
     /// Responses from an edge's cache. Not counted for endpoints.
     #[prost(uint64, tag = "5")]
     pub cache_hits: u64,
+    /// Errors that an edge has made because of the app's settings. Not counted for endpoints.
+    #[prost(uint64, tag = "6")]
+    pub edge_errors: u64,
 }
 /// The connections of one service to one peer since the previous report. They are no LinkStats, whose readers take
 /// every peer for a service.

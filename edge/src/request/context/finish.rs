@@ -93,10 +93,21 @@ impl RequestContext {
                 status,
                 is_from_app,
                 is_cache_hit: is_hit,
+                is_edge_error: matches!(
+                    self.source.refused,
+                    Some((_, Reason::FilterFailed | Reason::FilterLimit | Reason::CheckUnavailable))
+                ),
                 took,
             });
         }
-        Head { status, measured, region, is_from_app, found_no_tunnel: remote.found_no_tunnel }
+        Head {
+            status,
+            measured,
+            region,
+            is_from_app,
+            found_no_tunnel: remote.found_no_tunnel,
+            replay_target: remote.replay_target,
+        }
     }
 
     /// Who has refused the request, or has broken its response off.
@@ -147,6 +158,7 @@ impl RequestContext {
             },
             refused,
             tries: self.source.tries.used(),
+            replay_target: head.replay_target,
             trace: self.log.span.map(|span| span.context).or(self.log.parent),
             outcome: Outcome {
                 status: head.status,

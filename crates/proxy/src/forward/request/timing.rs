@@ -3,6 +3,7 @@
 use crate::http::answer::LocalReply;
 use atoll_model::RegionName;
 use atoll_stats::diagnosis::Place;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The attempts of one request.
@@ -14,6 +15,8 @@ pub struct AttemptLog {
     pub answered: Option<Duration>,
     /// Whether the request found no open tunnel to any region of its service.
     pub found_no_tunnel: bool,
+    /// The service to which an instance has had the request replayed.
+    pub replay_target: Option<Arc<str>>,
     /// The time of failed attempts, with the place that has caused most of it.
     lost: Option<(Place, Duration)>,
     /// When the attempt began that is under way.
@@ -27,6 +30,14 @@ impl AttemptLog {
 
     pub(crate) fn succeed(&mut self, now: Instant) {
         self.answered = self.open.take().map(|since| now - since);
+    }
+
+    /// Notes that the response asks for a replay. The time for it was the first instance's.
+    pub fn replay(&mut self, target: &Arc<str>) {
+        if let Some(time) = self.answered.take() {
+            self.lose(Place::Instance, time);
+        }
+        self.replay_target = Some(Arc::clone(target));
     }
 
     pub(crate) fn fail(&mut self, answer: LocalReply) {
