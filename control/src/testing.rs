@@ -154,6 +154,7 @@ impl Platform {
             context: parts.context.clone(),
             config: parts.config.clone(),
             progresses: parts.progresses.clone(),
+            traffic: parts.traffic.clone(),
             metrics: parts.metrics.clone(),
         };
         tokio::spawn(reconciler.run(self.drain.clone()));

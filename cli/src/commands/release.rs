@@ -72,6 +72,10 @@ async fn order(action: &str, args: ReleaseOfArgs, global: &Global) -> Outcome {
         _ => "is ended: the previous revision gets all requests",
     };
     out::note(&format!("the release of {} {done}", out::harmless(&of)));
+    if action == "abort" {
+        // It says what became of the domains' settings.
+        out::note(&out::harmless(&decode::<ReleaseView>(&answer).note));
+    }
     if global.output == Format::Json {
         out::json(&answer);
     }

@@ -7,7 +7,7 @@ pub(super) use migration::migrate;
 
 use super::object_id;
 use crate::state::store::keys::AppKey;
-use crate::state::store::objects::{App, Checkpoint, Revision, Rollback, Service};
+use crate::state::store::objects::{App, Checkpoint, Release, Revision, Rollback, Service};
 use crate::state::store::{Change, StoreError};
 use atoll_model::{AppName, ObjectId, OrgName, RevisionId, ServiceName};
 use std::collections::BTreeSet;
@@ -37,6 +37,22 @@ pub(super) fn current(change: &Change<'_>, org: &OrgName, app: &AppName, now_ms:
 /// The app's checkpoints, oldest first.
 pub(super) fn checkpoints(change: &Change<'_>, org: &OrgName, app: &AppName) -> Vec<Checkpoint> {
     ids(change, org, app).iter().filter_map(|id| change.get_raw(&Checkpoint::tail(org, app, id))).collect()
+}
+
+/// The app before the deploy that began a release, if the domains had other settings then.
+pub(crate) fn with_other_hosts(
+    change: &Change<'_>,
+    org: &OrgName,
+    app: &AppName,
+    release: &Release,
+) -> Option<Checkpoint> {
+    // A deploy dates its checkpoint and its releases alike.
+    let mut later =
+        checkpoints(change, org, app).into_iter().skip_while(|one| one.replaced_ms != release.started_ms);
+    let before = later.next()?;
+    let now = change.get::<App>(AppKey(org, app))?.hosts;
+    let of_deploy = later.next().map_or_else(|| now.clone(), |next| next.hosts);
+    (before.hosts != of_deploy && of_deploy == now).then_some(before)
 }
 
 fn ids(change: &Change<'_>, org: &OrgName, app: &AppName) -> Vec<ObjectId> {

@@ -3,18 +3,12 @@
 //! A deploy that begins a release leaves the service's target alone. It is done when the new revision has its first share of the
 //! requests; the release goes on by itself. When the new revision takes over, that is a deploy of its own.
 
-use super::pending::unfinished;
-use super::rejection::DeployRejection;
-use super::revision_shares::keep_pages;
-use super::start::{DeployWork, begin};
-use super::{Caller, Context, collect, history, purges, records};
-use crate::state::caller::AuditedRequest;
-use crate::state::store::keys::{AppKey, RevisionKey};
-use crate::state::store::objects::{App, EndedRelease, Release, Revision, Service, ServiceChange, TokenRole};
+use super::{Context, collect, history, purges, records};
+use crate::state::store::keys::RevisionKey;
+use crate::state::store::objects::{EndedRelease, Release, Revision, Service};
 use crate::state::store::{Change, StoreError};
-use atoll_model::{ClusterName, ObjectId, RegionName, RevisionId, Scale, ServiceSpec, Share};
+use atoll_model::{ClusterName, RegionName, RevisionId, Scale, ServiceSpec, Share};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// Counts the time of open pages from the end of the deploy: until then, the previous revision still makes new ones.
 pub(crate) fn begin_pages(service: &mut Service, now_ms: u64) {
@@ -55,76 +49,15 @@ pub(crate) fn scale(
     counted.collect()
 }
 
-fn revision(change: &Change<'_>, service: &Service, id: &RevisionId) -> Option<Revision> {
+pub(super) fn revision(change: &Change<'_>, service: &Service, id: &RevisionId) -> Option<Revision> {
     change.get::<Revision>(RevisionKey(&service.cluster, id))
 }
 
-/// What people and the judge do with a release.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum ReleaseCommand {
-    /// Its step lasts until somebody resumes it.
-    Pause,
-    Resume,
-    /// The instances for the next step start.
-    Advance,
-    /// They serve: the next step begins.
-    Begin,
-    /// The new revision takes over.
-    Promote,
-    /// The new revision gets no more requests.
-    Abort(String),
-    /// It goes on; this is what it waits for.
-    Note(String),
-}
-
-/// Why an order can't be followed.
-#[derive(Debug, Clone, thiserror::Error)]
-pub(crate) enum ReleaseCommandError {
-    #[error("no release of {0} is under way")]
-    None(ClusterName),
-    #[error(transparent)]
-    Deploy(#[from] DeployRejection),
-}
-
-/// Changes a release. `by`: who wants it; `None` for the judge.
-pub(crate) fn follow(
+pub(super) fn publish(
     change: &mut Change<'_>,
     context: &Context,
-    by: Option<&Caller>,
     cluster: &ClusterName,
-    order: ReleaseCommand,
-) -> Result<(), ReleaseCommandError> {
-    let none = || ReleaseCommandError::None(cluster.clone());
-    let mut service = change.get::<Service>(cluster).ok_or_else(none)?;
-    let release = service.release.as_mut().ok_or_else(none)?;
-    match order {
-        ReleaseCommand::Pause => release.paused = true,
-        ReleaseCommand::Resume => release.paused = false,
-        ReleaseCommand::Note(note) => {
-            release.note = note;
-            return change.put(&service).map_err(|error| ReleaseCommandError::Deploy(error.into()));
-        }
-        ReleaseCommand::Advance => release.grows = true,
-        ReleaseCommand::Begin => {
-            release.grows = false;
-            release.step = release.step.map(|step| step + 1);
-            release.step_ms = context.now_ms;
-            release.note.clear();
-            tracing::info!(%cluster, revision = %release.revision, step = ?release.step, "a release goes on");
-        }
-        ReleaseCommand::Promote => {
-            return promote(change, context, by, service).map_err(ReleaseCommandError::Deploy);
-        }
-        ReleaseCommand::Abort(why) => {
-            return abort(change, context, service, why)
-                .map_err(|error| ReleaseCommandError::Deploy(error.into()));
-        }
-    }
-    change.put(&service).map_err(DeployRejection::from)?;
-    publish(change, context, cluster).map_err(|error| ReleaseCommandError::Deploy(error.into()))
-}
-
-fn publish(change: &mut Change<'_>, context: &Context, cluster: &ClusterName) -> Result<(), StoreError> {
+) -> Result<(), StoreError> {
     records::publish(change, context, &cluster.org, &cluster.app).map(|_| ())
 }
 
@@ -134,78 +67,6 @@ pub(crate) fn begin_steps(service: &mut Service, now_ms: u64) {
         release.step = Some(0);
         release.step_ms = now_ms;
     }
-}
-
-/// Deploys the new revision everywhere.
-fn promote(
-    change: &mut Change<'_>,
-    context: &Context,
-    by: Option<&Caller>,
-    mut service: Service,
-) -> Result<(), DeployRejection> {
-    let ClusterName { org, app, service: name } = service.cluster.clone();
-    let stored = change.get::<App>(AppKey(&org, &app));
-    if let Some(running) = stored.and_then(|stored| unfinished(change, &org, &stored.deploy)) {
-        return Err(DeployRejection::Running(running.id));
-    }
-    let Some(release) = service.release.take() else { return Ok(()) };
-    tracing::info!(cluster = %service.cluster, revision = %release.revision, "a release takes over");
-    if let Some(revision) = revision(change, &service, &release.revision) {
-        keep_pages(&mut service, &revision.spec.release);
-    }
-    let from = service.target.replace(release.revision.clone());
-    service.ended = Some(EndedRelease {
-        revision: release.revision.clone(),
-        ended_ms: context.now_ms,
-        promoted: true,
-        why: String::new(),
-    });
-    change.put(&service)?;
-    let change_of = ServiceChange { from, to: Some(release.revision) };
-    let work = DeployWork { services: [(name, change_of)].into(), ..DeployWork::default() };
-    let itself = || Caller {
-        session: None,
-        org: org.clone(),
-        name: "release".to_owned(),
-        token: String::new(),
-        hash: String::new(),
-        role: TokenRole::Deploy,
-        apps: Vec::new(),
-        asked: Arc::new(AuditedRequest::default()),
-    };
-    let caller = by.cloned().unwrap_or_else(itself);
-    begin(change, context, &caller, &app, work).map(|_| ())
-}
-
-/// Ends a release. The previous revision has been running all the time.
-fn abort(
-    change: &mut Change<'_>,
-    context: &Context,
-    mut service: Service,
-    why: String,
-) -> Result<(), StoreError> {
-    let Some(release) = service.release.take() else { return Ok(()) };
-    let ClusterName { org, app, service: name } = service.cluster.clone();
-    let stored = change.get::<App>(AppKey(&org, &app));
-    if let Some(mut deploy) = stored.and_then(|stored| unfinished(change, &org, &stored.deploy))
-        && let Some(changed) =
-            deploy.services.get_mut(&name).filter(|changed| changed.to.as_ref() == Some(&release.revision))
-    {
-        // The deploy that began the release goes on without this service.
-        changed.to.clone_from(&changed.from);
-        change.put(&deploy)?;
-    }
-    tracing::warn!(cluster = %service.cluster, revision = %release.revision, why, "a release was ended");
-    if let Some(mut revision) = revision(change, &service, &release.revision) {
-        revision.failed = true;
-        change.put(&revision)?;
-    }
-    let (revision, ended_ms) = (release.revision, context.now_ms);
-    purges::of_revisions(change, (&org, &app), vec![revision.clone()], false, ended_ms)?;
-    service.ended = Some(EndedRelease { revision, ended_ms, promoted: false, why });
-    change.put(&service)?;
-    publish(change, context, &service.cluster)?;
-    collect(change, &org, &app)
 }
 
 /// Ends a release without a verdict, because other revisions are deployed.
@@ -231,15 +92,6 @@ pub(crate) fn is_released(service: &Service, revision: Option<&RevisionId>) -> b
     service.release.as_ref().is_some_and(|release| Some(&release.revision) == revision)
 }
 
-/// Id of the unfinished deploy that keeps a release from taking over.
-#[must_use]
-pub(crate) const fn waits_for(refusal: &ReleaseCommandError) -> Option<&ObjectId> {
-    match refusal {
-        ReleaseCommandError::Deploy(DeployRejection::Running(deploy)) => Some(deploy),
-        _ => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
@@ -247,7 +99,7 @@ mod tests {
     use super::*;
     use crate::state::store::Store;
     use crate::state::store::objects::{Placement, PlacementState};
-    use atoll_model::{InstanceId, ServiceSpec};
+    use atoll_model::{InstanceId, ObjectId, ServiceSpec};
 
     fn id(number: u64) -> RevisionId {
         RevisionId::from_parts(number, 0)

@@ -165,6 +165,7 @@ impl Wiring {
             context: api.context.clone(),
             config: api.config.clone(),
             progresses: api.progresses.clone(),
+            traffic: api.traffic.clone(),
             metrics: api.metrics.clone(),
         };
         tasks.spawn_vital("control reconciler", reconciler.run(drain.clone()));

@@ -7,7 +7,7 @@ mod file;
 mod live;
 mod state;
 
-pub(crate) use live::Rate;
+pub(crate) use live::{Rate, RequestCounts};
 pub(crate) use state::State;
 
 use crate::state::store::Store;
@@ -97,6 +97,17 @@ impl Traffic {
     /// The requests and failures of each service in the last five minutes.
     pub(crate) fn recent(&self, now_ms: u64) -> Vec<(ClusterName, u64, u64)> {
         self.state().recent(now_ms)
+    }
+
+    /// The requests of clients to a service's whole app: those of the last five minutes, and all that were reported.
+    pub(crate) fn of_clients(&self, service: &ClusterName, now_ms: u64) -> (RequestCounts, RequestCounts) {
+        let (prefix, state) = (format!("{}/{}/", service.org, service.app), self.state());
+        let (mut recent, mut total) = (RequestCounts::default(), RequestCounts::default());
+        for (.., link) in state.links(&prefix).filter(|(_, caller, _)| caller.is_empty()) {
+            link.live.minutes(now_ms).for_each(|counts| recent.add(counts));
+            total.add(link.live.total);
+        }
+        (recent, total)
     }
 
     /// Loads the file, forgets what is old or gone, and saves now and then and at the drain.

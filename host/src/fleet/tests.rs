@@ -117,9 +117,9 @@ async fn a_program_gets_the_signal_that_its_service_names() {
         "import os,signal\ndef end(number, _):\n  open({file:?}, 'w').write(str(number))\n  os._exit(0)\n\
          signal.signal(signal.SIGQUIT, end)\n{LISTENER}"
     );
-    let mut spec = run(&code);
+    let mut spec = bench.spec(run(&code), 30_000);
     spec.stop_signal = Some("SIGQUIT".to_owned());
-    let instance = bench.place(spec, 30_000);
+    let instance = bench.place_spec(spec, Vec::new());
     bench.wait(&instance, |record| record.state() == State::Healthy).await;
     bench.remove(&instance);
     bench.wait_gone(&instance).await;

@@ -35,13 +35,22 @@ pub struct Model {
     /// The versions of `web` that have taken over and were not rolled back, the current one last.
     pub lineage: Vec<Web>,
     history: Vec<Manifest>,
+    /// Whether the last deploy has begun a release and changed the route.
+    canary_has_route: bool,
 }
 
 impl Model {
     /// The state after the first deploy.
     #[must_use]
     pub fn new(now: Manifest) -> Self {
-        Self { now, canary: None, scale: 1, lineage: vec![now.web], history: Vec::new() }
+        Self {
+            now,
+            canary: None,
+            scale: 1,
+            lineage: vec![now.web],
+            history: Vec::new(),
+            canary_has_route: false,
+        }
     }
 
     /// The manifest that was deployed last.
@@ -57,6 +66,7 @@ impl Model {
 
     /// A deploy has succeeded.
     pub fn deployed(&mut self, new: Manifest) {
+        self.canary_has_route = new.web != self.manifest().web && new.route != self.now.route;
         self.history.push(self.now);
         self.history.drain(..self.history.len().saturating_sub(HISTORY_MAX));
         self.now = Manifest { web: self.now.web, ..new };
@@ -90,7 +100,13 @@ impl Model {
         Some(after)
     }
 
-    /// The same for a rollback of `web` alone.
+    /// The model after an abort that takes a route back too; `None` if only the canary ends.
+    #[must_use]
+    pub fn rolled_back_by_abort(&self) -> Option<Self> {
+        self.rolled_back().filter(|_| self.canary.is_some() && self.canary_has_route)
+    }
+
+    /// The model after a rollback of `web` alone.
     #[must_use]
     pub fn web_rolled_back(&self) -> Option<Self> {
         let mut after = self.clone();

@@ -3,7 +3,7 @@
 use crate::api::app_filter::{OfApp, app_name};
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
-use crate::apps::release::{ReleaseCommand, ReleaseCommandError, follow};
+use crate::apps::release_commands::{ReleaseCommand, ReleaseCommandError, follow};
 use crate::apps::revision_shares::share_of;
 use crate::state::caller::Caller;
 use crate::state::store::keys::RevisionKey;

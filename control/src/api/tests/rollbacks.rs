@@ -184,3 +184,24 @@ async fn a_rollback_is_refused_like_a_deploy_if_a_node_is_too_old_for_it() {
         assert!(status == 422 && problem.to_string().contains("too old"), "{problem}");
     }
 }
+
+#[tokio::test]
+async fn an_abort_restores_the_domains_settings_unless_another_deploy_has_followed() {
+    let canary = |text: &str, status: u16| {
+        let mut app = version(text, status);
+        app["services"]["web"]["release"] = json!({ "strategy": "canary", "steps": ["10% 1h"] });
+        app
+    };
+    for (later_status, expected) in [(None, 201), (Some(203), 203)] {
+        let platform = started().await;
+        deploy(&platform, canary("good", 201)).await;
+        deploy(&platform, canary("bad", 202)).await;
+        if let Some(status) = later_status {
+            deploy(&platform, canary("bad", status)).await;
+        }
+        let path = "/v1/apps/shop/services/web/release";
+        let (status, release) = platform.call(Method::POST, path, None, json!({ "action": "abort" })).await;
+        assert_eq!((status, &release["state"]), (200, &json!("aborted")), "{release}");
+        assert_eq!(state(&platform).await, ("good".to_owned(), expected), "{release}");
+    }
+}

@@ -50,20 +50,44 @@ impl Sample {
     }
 }
 
+/// Requests, and the failed ones among them.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct RequestCounts {
+    pub requests: u64,
+    pub failures: u64,
+    /// The failures that the edges have made because of the app's settings.
+    pub edge_errors: u64,
+}
+
+impl RequestCounts {
+    pub(super) const fn add(&mut self, other: Self) {
+        self.requests = self.requests.saturating_add(other.requests);
+        self.failures = self.failures.saturating_add(other.failures);
+        self.edge_errors = self.edge_errors.saturating_add(other.edge_errors);
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct LiveRates {
     samples: VecDeque<Sample>,
-    /// Requests and failures, by the minute since 1970.
-    minutes: BTreeMap<u64, (u64, u64)>,
+    /// By the minute since 1970.
+    minutes: BTreeMap<u64, RequestCounts>,
+    /// Since control has known the link.
+    pub total: RequestCounts,
     /// When the link had requests last.
     pub used_ms: u64,
 }
 
 impl LiveRates {
     pub(super) fn add(&mut self, sample: Sample) {
-        let (requests, failures) = self.minutes.entry(sample.at_ms / MINUTE_MS).or_default();
-        *requests = requests.saturating_add(sample.tally.requests());
-        *failures = failures.saturating_add(sample.tally.failures());
+        let tally = &sample.tally;
+        let counts = RequestCounts {
+            requests: tally.requests(),
+            failures: tally.failures(),
+            edge_errors: tally.edge_errors,
+        };
+        self.minutes.entry(sample.at_ms / MINUTE_MS).or_default().add(counts);
+        self.total.add(counts);
         self.used_ms = sample.at_ms;
         if self.samples.len() >= SAMPLES_MAX {
             self.samples.pop_front();
@@ -80,7 +104,7 @@ impl LiveRates {
             .filter(|(weight, _)| *weight > 0.0)
     }
 
-    pub(super) fn minutes(&self, now_ms: u64) -> impl Iterator<Item = (u64, u64)> {
+    pub(super) fn minutes(&self, now_ms: u64) -> impl Iterator<Item = RequestCounts> {
         self.minutes.range((now_ms / MINUTE_MS + 1).saturating_sub(MINUTES_KEPT)..).map(|(_, counts)| *counts)
     }
 

@@ -1,7 +1,7 @@
 //! The statistics of all links, within their bounds. Pure.
 
 use super::connections::ConnectionLinks;
-use super::live::{LiveRates, Sample};
+use super::live::{LiveRates, RequestCounts, Sample};
 use atoll_model::{AppProtocol, ClusterName, NodeName, SiteName};
 use atoll_stats::history::{HOURS_KEPT, History, ObservedSeconds, hour_of};
 use atoll_stats::paths::{PathLookup, Paths};
@@ -145,7 +145,7 @@ impl State {
     pub(super) fn recent(&self, now_ms: u64) -> Vec<(ClusterName, u64, u64)> {
         let mut all = BTreeMap::<&str, (u64, u64)>::new();
         for (cluster, _, link) in self.links("") {
-            for (requests, failures) in link.live.minutes(now_ms) {
+            for RequestCounts { requests, failures, .. } in link.live.minutes(now_ms) {
                 let sum = all.entry(cluster).or_default();
                 *sum = (sum.0.saturating_add(requests), sum.1.saturating_add(failures));
             }

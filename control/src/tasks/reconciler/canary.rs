@@ -168,7 +168,20 @@ pub(crate) fn decide(release: &Release, spec: &ReleaseSpec, record: &Record, now
     }
 }
 
-/// What speaks against the new revision, and the cohort that was left out because only its requests do. If the new
+/// Judges the errors that the edges have made since a deploy changed the domains' settings. These apply to all requests,
+/// so `edges.old` has the minutes before the deploy.
+pub(crate) fn judge_edges(spec: &ReleaseSpec, edges: &Record, now_ms: u64) -> Option<ReleaseStep> {
+    let rules = spec.abort_if.iter().filter(|rule| matches!(rule.limit, Limit::Errors(_)));
+    let mut broken =
+        rules.filter_map(|rule| match breaks(rule, &edges.last(now_ms, rule.ms)?.0, &edges.old)? {
+            ReleaseStep::Abort(why) => Some(why),
+            _ => None,
+        });
+    let why = is_worse(&edges.new, &edges.old).or_else(|| broken.next())?;
+    Some(ReleaseStep::Abort(format!("in filters or authentication at the edges, {why}")))
+}
+
+/// The objection to the new revision, and the cohort that was left out because only its requests do. If the new
 /// revision `has_all` requests, and they all come from one cohort, that one decides.
 fn judge(
     spec: &ReleaseSpec,
@@ -291,6 +304,14 @@ mod tests {
         let mut latency = vec![0; 73];
         latency[bucket] = requests;
         Counts { requests, failures, latency, cohorts: BTreeMap::new() }
+    }
+
+    #[test]
+    fn errors_of_the_edges_count_unless_they_were_there_before() {
+        let spec = spec(r#"{"strategy":"canary"}"#);
+        let verdict = |new, old| judge_edges(&spec, &record(counts(200, new, 0), counts(200, old, 0)), 2_000);
+        assert!(matches!(verdict(200, 0), Some(ReleaseStep::Abort(why)) if why.contains("at the edges")));
+        assert_eq!((verdict(0, 0), verdict(2, 0), verdict(40, 38)), (None, None, None));
     }
 
     fn record(new: Counts, old: Counts) -> Record {

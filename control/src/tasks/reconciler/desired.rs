@@ -2,6 +2,7 @@
 
 use super::plan::{DesiredService, Load, PlacedInstance, Target};
 use super::scaling::Share;
+use crate::apps::history;
 use crate::apps::{drains, fencing, release};
 use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::Release;
@@ -239,7 +240,13 @@ impl DesiredState {
             let now = service.target.as_ref().and_then(find).map(|target| target.spec.regions.clone());
             let regions = release::scale(&service, release, spec, &now.unwrap_or_default());
             beside.push(target(revision, regions));
-            let releasing = ActiveRelease { release: release.clone(), spec: spec.release.clone() };
+            let before =
+                store.read(|store| history::with_other_hosts(store, &cluster.org, &cluster.app, release));
+            let releasing = ActiveRelease {
+                release: release.clone(),
+                spec: spec.release.clone(),
+                changes_hosts: before.is_some(),
+            };
             self.releasing.insert(cluster.clone(), releasing);
         }
         if let Some(scaled) =
@@ -396,4 +403,6 @@ pub(crate) struct AutoscaledService {
 pub(crate) struct ActiveRelease {
     pub release: Release,
     pub spec: ReleaseSpec,
+    /// Whether its deploy has changed the domains' settings too.
+    pub changes_hosts: bool,
 }

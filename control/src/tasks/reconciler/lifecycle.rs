@@ -9,7 +9,7 @@ mod hosts;
 mod platform;
 mod repair;
 
-use crate::apps::release::{self, ReleaseCommand};
+use crate::apps::release_commands::{self, ReleaseCommand};
 use crate::apps::{self, Context, DeployRejection, RollbackTarget, drains, preview, records, secrets};
 use crate::state::store::Store;
 use crate::state::store::objects::{DrainMarker, DrainRequest, Placement, Secret, VolumeSet};
@@ -246,8 +246,14 @@ impl Trial {
 
     async fn order(&mut self, order: ReleaseCommand) -> bool {
         let followed = self.platform.control.command(move |change, context, caller| {
-            Ok(release::follow(change, context, Some(caller), &"default/shop/web".parse().unwrap(), order)
-                .is_ok())
+            Ok(release_commands::follow(
+                change,
+                context,
+                Some(caller),
+                &"default/shop/web".parse().unwrap(),
+                order,
+            )
+            .is_ok())
         });
         let is_followed = followed.await.unwrap();
         assert_eq!(is_followed, self.model.canary.is_some());
@@ -307,8 +313,13 @@ impl Trial {
             }
             Event::Interrupted(ticks, by) => self.interrupt(ticks, by).await,
             Event::Abort => {
+                let expected = self.model.rolled_back_by_abort();
                 self.order(ReleaseCommand::Abort("it is bad".to_owned())).await;
                 self.model.canary = None;
+                if let Some(expected) = expected {
+                    assert!(self.platform.wait("shop").await);
+                    self.model = expected;
+                }
             }
             Event::Promote => {
                 if self.order(ReleaseCommand::Promote).await {

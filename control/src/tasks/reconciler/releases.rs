@@ -1,9 +1,10 @@
 //! Measures what the revisions of services under release do, and lets the judge decide.
 
-use super::canary::{Counts, Record, ReleaseStep, decide};
-use super::desired::DesiredState;
+use super::canary::{Counts, Record, ReleaseStep, decide, judge_edges};
+use super::desired::{ActiveRelease, DesiredState};
 use super::plan::{DesiredService, Situation, is_at_rest};
 use crate::apps::revision_shares::share_of;
+use crate::health::traffic::{RequestCounts, Traffic};
 use crate::state::attach::AttachedNodes;
 use crate::state::store::objects::Placement;
 use crate::state::world::World;
@@ -26,7 +27,39 @@ const COHORTS_MAX: usize = 16;
 /// Queue capacity for answers on their way to the loop.
 const ANSWERS_MAX: usize = 64;
 
-/// What was measured of a service.
+/// How long reports of edges may still be about the time in which a deploy's instances were starting.
+const EDGE_REPORT_LAG_MS: u64 = 4_000;
+
+/// The edges' errors during a release whose deploy has changed the domains' settings.
+#[derive(Debug, Default)]
+struct EdgeMeasurements {
+    record: Record,
+    /// The previous total; `None` until the deploy's instances serve.
+    last: Option<Counts>,
+}
+
+impl EdgeMeasurements {
+    fn new(before: RequestCounts) -> Self {
+        let mut measurements = Self::default();
+        measurements.record.old = edge_counts(before);
+        measurements
+    }
+
+    fn add(&mut self, releasing: &ActiveRelease, total: RequestCounts, now_ms: u64) {
+        let (release, total) = (&releasing.release, edge_counts(total));
+        let serves = release.step.is_some() && now_ms >= release.step_ms.saturating_add(EDGE_REPORT_LAG_MS);
+        if let Some(last) = &self.last {
+            self.record.add(now_ms, &total.since(last), &Counts::default());
+        }
+        self.last = (serves || self.last.is_some()).then_some(total);
+    }
+}
+
+fn edge_counts(counts: RequestCounts) -> Counts {
+    Counts { requests: counts.requests, failures: counts.edge_errors, ..Counts::default() }
+}
+
+/// The measurements of a service.
 #[derive(Debug, Default)]
 struct ReleaseMeasurements {
     /// The step that the record is about.
@@ -38,6 +71,7 @@ struct ReleaseMeasurements {
     first_ms: Option<u64>,
     asked: Option<Instant>,
     is_asking: bool,
+    edges: Option<EdgeMeasurements>,
 }
 
 type Answer = (ClusterName, Vec<Stats>);
@@ -46,14 +80,15 @@ type Answer = (ClusterName, Vec<Stats>);
 #[derive(Debug)]
 pub(super) struct Releases {
     of: BTreeMap<ClusterName, ReleaseMeasurements>,
+    traffic: Traffic,
     sender: mpsc::Sender<Answer>,
     receiver: mpsc::Receiver<Answer>,
 }
 
 impl Releases {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(traffic: Traffic) -> Self {
         let (sender, receiver) = mpsc::channel(ANSWERS_MAX);
-        Self { of: BTreeMap::new(), sender, receiver }
+        Self { of: BTreeMap::new(), traffic, sender, receiver }
     }
 
     /// Waits for the next answer. Cancel-safe.
@@ -89,7 +124,11 @@ impl Releases {
                 .deploys
                 .values()
                 .any(|deploy| (&deploy.org, &deploy.app) == (&cluster.org, &cluster.app));
-            let next = match decide(&releasing.release, &releasing.spec, &measured.record, now_ms) {
+            let edges = measured.edges.as_ref().filter(|_| releasing.changes_hosts);
+            let objection = edges.and_then(|edges| judge_edges(&releasing.spec, &edges.record, now_ms));
+            let next = objection
+                .unwrap_or_else(|| decide(&releasing.release, &releasing.spec, &measured.record, now_ms));
+            let next = match next {
                 ReleaseStep::Promote if is_busy => {
                     ReleaseStep::Wait("another deploy of the app is under way".to_owned())
                 }
@@ -102,6 +141,13 @@ impl Releases {
             let is_due = measured.asked.is_none_or(|asked| asked.elapsed() >= EVERY);
             if is_due && !measured.is_asking {
                 (measured.asked, measured.is_asking) = (Some(Instant::now()), true);
+                if releasing.changes_hosts {
+                    let (recent, total) = self.traffic.of_clients(cluster, now_ms);
+                    measured
+                        .edges
+                        .get_or_insert_with(|| EdgeMeasurements::new(recent))
+                        .add(releasing, total, now_ms);
+                }
                 ask(attached, world, desired, cluster, self.sender.clone());
             }
         }

@@ -9,7 +9,7 @@ use super::progress::{DeployStatus, DeployStatuses, EdgeStatus};
 use super::releases::Releases;
 use super::verdict::{OUTPUT_LINES_MAX, Verdict, judge, progress, restore_failure};
 use super::view::View;
-use crate::apps::release::{ReleaseCommand, ReleaseCommandError};
+use crate::apps::release_commands::{self, ReleaseCommand, ReleaseCommandError};
 use crate::apps::{self, Context, DeployRejection, advertise, domains, jobs, purges, records, release};
 use crate::config::{Config, Timing};
 use crate::metrics::ControlMetrics;
@@ -72,6 +72,8 @@ pub(crate) struct Reconciler {
     pub config: Arc<Config>,
     /// Publishes the status of running deploys.
     pub progresses: DeployStatuses,
+    /// The reports of edges, whose errors count against a release.
+    pub traffic: crate::health::traffic::Traffic,
     pub metrics: ControlMetrics,
 }
 
@@ -135,7 +137,7 @@ impl Reconciler {
         let mut view = View::default();
         let mut edges = Edges::new();
         let mut outputs = Outputs::new();
-        let mut releases = Releases::new();
+        let mut releases = Releases::new(self.traffic.clone());
         let mut autoscaler = Autoscaler::new();
         // Wait for stored gossip and the nodes' reports first, or running instances would look lost.
         let nothing_runs = self.store.tails::<Placement>("").is_empty();
@@ -496,10 +498,10 @@ fn go_on(
         ReleaseStep::Promote => ReleaseCommand::Promote,
         ReleaseStep::Abort(why) => ReleaseCommand::Abort(why),
     };
-    match release::follow(change, context, None, cluster, order) {
-        Err(refusal) if release::waits_for(&refusal).is_some() => {
+    match release_commands::follow(change, context, None, cluster, order) {
+        Err(refusal) if release_commands::waits_for(&refusal).is_some() => {
             let note = ReleaseCommand::Note("another deploy of the app is under way".to_owned());
-            release::follow(change, context, None, cluster, note).or(Ok(()))
+            release_commands::follow(change, context, None, cluster, note).or(Ok(()))
         }
         Err(ReleaseCommandError::Deploy(DeployRejection::Store(error))) => Err(error),
         // It has ended since the decision.
