@@ -26,8 +26,8 @@ mod spec;
 pub(crate) mod user_ranges;
 mod version;
 
+pub(crate) use carrier::over_memory;
 pub use carrier::{CarrierConfig, carry_container};
-pub(crate) use carrier::{oom_kill_in, over_memory};
 pub(crate) use engine::Engine;
 pub(crate) use exec::exec;
 pub(crate) use session::ExecSession;
@@ -38,7 +38,8 @@ use crate::process::SavedProcess;
 use atoll_bundle_replica::ProgressReporter;
 use atoll_model::{ClusterName, ServiceSpec};
 use atoll_process::Stat;
-use error::{ContainerError, ImageTimeoutError, NoEngineError};
+pub(crate) use error::ContainerError;
+use error::{ImageTimeoutError, NoEngineError};
 use http::Method;
 use image::ImageConfig;
 use kept::ImageUsage;
@@ -68,6 +69,8 @@ pub(crate) struct Containers {
     config: Config,
     kept: ImageUsage,
     pulls: Semaphore,
+    /// Notified when a start has failed in a way that may be the engine's fault.
+    pub(crate) suspicion: tokio::sync::Notify,
     user_ranges: Arc<UserRanges>,
     /// The engine's kind of isolated network. Debian's podman 4 takes seconds to tell its version, so it is asked once.
     isolated_network: tokio::sync::Mutex<Option<&'static str>>,
@@ -132,6 +135,7 @@ impl Containers {
             config: config.clone(),
             kept: ImageUsage::new(data_dir),
             pulls: Semaphore::new(PULLS_MAX),
+            suspicion: tokio::sync::Notify::new(),
             user_ranges: Arc::new(UserRanges::new(data_dir)),
             isolated_network: tokio::sync::Mutex::default(),
         }

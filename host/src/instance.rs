@@ -12,6 +12,7 @@ mod program;
 mod queue;
 mod record;
 mod sidecar;
+mod start_error;
 mod stop;
 mod volume_size;
 mod volumes;

@@ -86,6 +86,12 @@ pub(crate) struct Exit {
     pub at_ms: u64,
     /// Why the program could not be started; empty if it could.
     pub start_error: String,
+    /// The code of `start_error`, as in the instance's record.
+    #[serde(default)]
+    pub start_failure: i32,
+    /// Says that it was killed at its memory limit; empty if it was not.
+    #[serde(default)]
+    pub oom_kill: String,
 }
 
 /// What an earlier run of the host left running.

@@ -152,6 +152,9 @@ pub(crate) struct ContainerArgs {
     /// The signal that stops the container, in place of the image's.
     #[arg(long)]
     pub stop_signal: Option<String>,
+    /// The file to which a kill at the memory limit is reported.
+    #[arg(long)]
+    pub oom_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Subcommand)]

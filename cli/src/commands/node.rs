@@ -96,6 +96,7 @@ fn container(args: ContainerArgs) -> Outcome<ExitCode> {
         memory_bytes: args.memory_bytes,
         disk_bytes: args.disk_bytes,
         stop_signal: args.stop_signal,
+        oom_file: args.oom_file,
     };
     let ended = atoll_host::carry_container(&config);
     ended.map(ExitCode::from).map_err(|error| crate::failure::io("cannot stand for a container", &error))

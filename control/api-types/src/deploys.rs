@@ -110,9 +110,43 @@ impl DeploySource {
     }
 }
 
+/// The kind of a deploy's failure. Later versions add codes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum FailureCode {
+    /// Somebody cancelled the deploy, deleted the app, or started a newer deploy.
+    Cancelled,
+    ReleaseCommand,
+    ScrubCommand,
+    /// A preview's backup was not restored.
+    Restore,
+    /// A region has no host for the instance.
+    NoHost,
+    /// A node does not answer, is drained, or has not applied the change.
+    NodeUnavailable,
+    /// The host's container engine is missing or broken.
+    ContainerEngine,
+    /// The image can't be pulled or loaded.
+    Image,
+    /// The program can't be executed.
+    Program,
+    OutOfMemory,
+    /// The program ended again and again.
+    Exited,
+    /// The program runs, and fails its checks.
+    Unhealthy,
+    /// Another cause, or control is of an earlier version.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
 /// Why a deploy failed.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Cause {
+    /// The kind of failure, for programs.
+    #[serde(default)]
+    pub code: FailureCode,
     /// The reason, in one sentence.
     pub message: String,
     /// The service that failed, if one did.

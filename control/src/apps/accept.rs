@@ -19,6 +19,7 @@ use crate::state::store::objects::{
     App, Cause, Deploy, DeployState, Domain, Release, Revision, Seeding, Service, ServiceChange, TokenRole,
 };
 use crate::state::store::{Change, StoreError};
+use atoll_api_types::deploys::FailureCode;
 use atoll_model::app::CompiledApp;
 use atoll_model::{AppName, ClusterName, ObjectId, OrgName, RevisionId, ServiceName, ServiceSpec};
 use std::collections::{BTreeMap, BTreeSet};
@@ -212,7 +213,11 @@ pub(crate) fn accept_delete(
         jobs::cancel(change, &running)?;
         running.state = DeployState::Failed;
         running.state_ms = context.now_ms;
-        running.cause = Some(Cause { message: "the app was deleted".to_owned(), ..Cause::default() });
+        running.cause = Some(Cause {
+            code: FailureCode::Cancelled,
+            message: "the app was deleted".to_owned(),
+            ..Cause::default()
+        });
         change.put(&running)?;
     }
     let mut changes = BTreeMap::new();

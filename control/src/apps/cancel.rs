@@ -7,6 +7,7 @@ use crate::state::caller::Caller;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{App, Cause, Deploy, DeployState, Revision, Service};
 use crate::state::store::{Change, StoreError};
+use atoll_api_types::deploys::FailureCode;
 use atoll_model::{AppName, HostSpec, ObjectId, OrgName, RevisionId};
 
 /// Makes way for a newer deploy by undoing the unfinished one. An app's removal can't be undone.
@@ -34,7 +35,7 @@ pub(super) fn make_way(
     running.state = DeployState::Failed;
     running.state_ms = context.now_ms;
     let message = "a newer deploy has taken its place".to_owned();
-    running.cause = Some(Cause { message, ..Cause::default() });
+    running.cause = Some(Cause { code: FailureCode::Cancelled, message, ..Cause::default() });
     change.put(&running)?;
     Ok(Some(running.id))
 }
@@ -58,7 +59,11 @@ pub(crate) fn accept_cancel(
     tracing::info!(%app, deploy = %running.id, by = caller.name, "deploy cancelled");
     running.state = DeployState::RolledBack;
     running.state_ms = context.now_ms;
-    running.cause = Some(Cause { message: format!("{} cancelled it", caller.name), ..Cause::default() });
+    running.cause = Some(Cause {
+        code: FailureCode::Cancelled,
+        message: format!("{} cancelled it", caller.name),
+        ..Cause::default()
+    });
     change.put(&running)?;
     collect(change, org, app)?;
     Ok(running.id)

@@ -10,6 +10,7 @@ use crate::state::store::objects::{
 };
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::world::World;
+use atoll_api_types::deploys::FailureCode;
 use atoll_model::spec::BuiltFiles;
 use atoll_model::{
     ClusterName, InstanceId, NodeName, ObjectId, OrgName, Protocol, RegionName, RevisionId, SecretName,
@@ -268,7 +269,14 @@ fn tell_deploy(
         ("", signal) => format!("was ended by signal {signal}"),
         (why, _) => format!("has no result: {why}"),
     };
+    let code = match &job.scrub {
+        // The command may be sound: its host was lost, or somebody stopped it.
+        _ if !end.why.is_empty() => FailureCode::Unknown,
+        Some(_) => FailureCode::ScrubCommand,
+        None => FailureCode::ReleaseCommand,
+    };
     let cause = Cause {
+        code,
         message: format!("its {} command {how}", if job.scrub.is_some() { "scrub" } else { "release" }),
         service: Some(job.cluster.service.clone()),
         output: output.iter().rev().take(CAUSE_LINES).rev().map(|line| line.line.clone()).collect(),

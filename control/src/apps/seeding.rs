@@ -14,6 +14,7 @@ use crate::state::store::objects::{
 };
 use crate::state::store::{Change, StoreError};
 use crate::state::world::World;
+use atoll_api_types::deploys::FailureCode;
 use atoll_model::app::CompiledApp;
 use atoll_model::{
     AppName, ClusterName, ObjectId, OrgName, Protocol, RegionName, Role, ServiceName, ServiceSpec,
@@ -249,7 +250,7 @@ pub(crate) fn advance(
                     context,
                     org,
                     id,
-                    Cause { message, service, ..Cause::default() },
+                    Cause { code: FailureCode::ScrubCommand, message, service, ..Cause::default() },
                     Vec::new(),
                 );
             }

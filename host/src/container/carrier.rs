@@ -43,6 +43,8 @@ pub struct CarrierConfig {
     pub disk_bytes: Option<u64>,
     /// The signal that stops it; `None`: the image's.
     pub stop_signal: Option<String>,
+    /// The file to which a kill at the memory limit is reported.
+    pub oom_file: Option<PathBuf>,
 }
 
 /// Starts a container, and waits for its end. Returns its exit status.
@@ -189,22 +191,17 @@ impl ContainerShim<'_> {
         let Some(limit) = self.config.memory_bytes else { return };
         let is_certain = self.inspect().await.is_ok_and(|facts| facts["State"]["OOMKilled"] == true);
         let likely = if is_certain { "" } else { "most likely " };
-        tell(&over_memory(likely, limit));
+        let cause = over_memory(likely, limit);
+        if let Some(file) = &self.config.oom_file {
+            let _the_output_has_it = tokio::fs::write(file, &cause).await;
+        }
+        tell(&format!("it was killed: {cause}"));
     }
 }
 
 /// Why a program was killed. `likely` comes before what is not certain.
 pub(crate) fn over_memory(likely: &str, limit: u64) -> String {
-    format!("{WAS_KILLED}{likely}{OVER_LIMIT}{}", format_size(limit))
-}
-
-const WAS_KILLED: &str = "it was killed: ";
-const OVER_LIMIT: &str = "it needed more than its limit of ";
-
-/// Finds the cause of [`over_memory`] at the end of a program's output. A carrier has no other way to tell its host.
-pub(crate) fn oom_kill_in(output: &str) -> Option<&str> {
-    let (_, cause) = output.trim_end().lines().last()?.rsplit_once(WAS_KILLED)?;
-    cause.contains(OVER_LIMIT).then_some(cause)
+    format!("{likely}it needed more than its limit of {}", format_size(limit))
 }
 
 /// Passes on the signals that ask a program to do something. The image may name another one than SIGTERM for its end.

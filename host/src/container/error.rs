@@ -38,6 +38,18 @@ pub(crate) enum ContainerError {
     Panicked,
 }
 
+impl ContainerError {
+    /// Whether the engine did not answer, whatever it was asked.
+    pub(crate) const fn is_engine_away(&self) -> bool {
+        matches!(
+            self,
+            Self::Create(EngineError::Away { .. })
+                | Self::Load(TransferError::Engine(EngineError::Away { .. }))
+                | Self::Pull { cause: TransferError::Engine(EngineError::Away { .. }), .. }
+        )
+    }
+}
+
 /// None of the sockets at which an engine may listen exists.
 #[derive(Debug, thiserror::Error)]
 #[error(

@@ -1,5 +1,6 @@
 //! The container of an instance whose service has an image.
 
+use super::start_error::StartError;
 use super::volumes::MountProgress;
 use super::{FILES, INSTANCE_VARIABLE, Instance};
 use crate::container::{self, ContainerEnvironment, LocalImage, Mount};
@@ -23,6 +24,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
+/// The file in which the shim reports a kill at the memory limit. The program can write to the output, but not here.
+pub(super) const OOM_FILE: &str = "oom-kill";
 /// How long the sidecar may take to open its ports in a container.
 const LISTENS_WAIT: Duration = Duration::from_secs(20);
 /// Maximum paths of an image that are reported, and the length of each: the instance's record is small.
@@ -124,6 +127,7 @@ impl Instance {
         if let Some(signal) = &container.stop_signal {
             command.arg("--stop-signal").arg(signal);
         }
+        command.arg("--oom-file").arg(self.folder.join(OOM_FILE));
         command.env_clear().envs(&self.context.runtime.base_environment);
         command.env(INSTANCE_VARIABLE, self.saved.instance.as_str());
         Ok(command)
@@ -176,7 +180,7 @@ impl Plan {
         mut self,
         say: &ProgressReporter,
         mounting: Option<&MountProgress>,
-    ) -> Result<PreparedContainer, String> {
+    ) -> Result<PreparedContainer, StartError> {
         self.first.set(None);
         self.tell();
         let instance = self.instance.clone();
@@ -198,7 +202,7 @@ impl Plan {
         }
         drop(lock);
         let created = containers.create(&name, (&self.spec, &image), around, first_id).await;
-        let created = created.map_err(|error| error.to_string())?;
+        let created = created?;
         let engine = containers.engine().map_err(|error| error.to_string())?;
         let inspected = engine.ask(Method::GET, &format!("/containers/{name}/json"), None).await;
         let ephemeral_paths = ephemeral_paths(&inspected.map_err(|error| error.to_string())?, &self.spec);
@@ -210,7 +214,7 @@ impl Plan {
         Ok(PreparedContainer { plan: self, image, first_id, facts })
     }
 
-    async fn fetch_image(&self, say: &ProgressReporter) -> Result<LocalImage, String> {
+    async fn fetch_image(&self, say: &ProgressReporter) -> Result<LocalImage, StartError> {
         let password = async {
             let image = self.spec.image.as_ref();
             let Some(password) = image.and_then(|image| image.password.as_ref()) else {
@@ -223,7 +227,7 @@ impl Plan {
         };
         let files = self.folder.join(FILES);
         let image = self.context.runtime.containers.fetch_image(&self.spec, &files, password, say).await;
-        let image = image.map_err(|error| error.to_string())?;
+        let image = image?;
         // The engine has the image now.
         let _removed =
             tokio::task::spawn_blocking(move || atoll_bundle::remove_tree(&files.join("blobs"))).await;

@@ -3,6 +3,7 @@
 //! nothing else is missing.
 
 use super::container::ContainerFacts;
+use super::start_error::StartError;
 use super::{FILES, INSTANCE_VARIABLE, Instance};
 use crate::family::kill_strays;
 use crate::supervisor::{Event, Exit};
@@ -11,6 +12,7 @@ use crate::{inspection, secrets, templates};
 use atoll_model::Volume;
 use atoll_model::external::EgressField;
 use atoll_process::clock;
+use atoll_wire::record::exit::StartFailure;
 use atoll_wire::record::instance::Volumes as VolumeState;
 use atoll_wire::sidecar::EgressValue;
 use std::collections::BTreeMap;
@@ -40,7 +42,7 @@ pub(super) struct ProgramInputs {
 
 /// What is being prepared.
 pub(super) struct PreparationStep {
-    done: JoinHandle<Result<Preparation, String>>,
+    done: JoinHandle<Result<Preparation, StartError>>,
     said: watch::Receiver<String>,
     volumes: watch::Receiver<VolumeState>,
     stop: CancellationToken,
@@ -62,7 +64,7 @@ pub(super) struct Preparation {
 /// Progress of the preparation.
 pub(super) enum Files {
     /// The files are complete, or can't be provided.
-    Done(Result<Preparation, String>),
+    Done(Result<Preparation, StartError>),
     /// The status text or the state of the volumes has changed.
     News,
 }
@@ -73,7 +75,7 @@ impl PreparationStep {
         let Some(preparing) = preparing else { return std::future::pending().await };
         tokio::select! {
             done = &mut preparing.done => {
-                Files::Done(done.unwrap_or_else(|_panicked| Err("the host failed".to_owned())))
+                Files::Done(done.unwrap_or_else(|_panicked| Err("the host failed".to_owned().into())))
             }
             Ok(()) = preparing.said.changed() => Files::News,
             Ok(()) = preparing.volumes.changed() => Files::News,
@@ -182,7 +184,7 @@ impl Instance {
         let done = tokio::spawn(async move {
             tokio::select! {
                 done = prepared => done,
-                () = stopped.cancelled() => Err("it was stopped before its files were there".to_owned()),
+                () = stopped.cancelled() => Err("it was stopped before its files were there".to_owned().into()),
             }
         });
         self.inputs.preparing = Some(PreparationStep { done, said, volumes, stop });
@@ -222,7 +224,7 @@ impl Instance {
                 });
                 match done {
                     Ok(()) if self.take_secrets() => self.start_program().await,
-                    Ok(()) => self.start_failed("its secrets can't be read on this host".to_owned()),
+                    Ok(()) => self.start_failed("its secrets can't be read on this host".to_owned().into()),
                     Err(why) => self.start_failed(why),
                 }
             }
@@ -279,12 +281,21 @@ impl Instance {
         is_whole
     }
 
-    pub(super) fn start_failed(&self, start_error: String) -> Event {
+    pub(super) fn start_failed(&self, StartError { code, message: start_error }: StartError) -> Event {
+        if self.has_container() && matches!(code, StartFailure::Engine | StartFailure::Other) {
+            self.context.runtime.containers.suspicion.notify_one();
+        }
         tracing::warn!(instance = %self.saved.instance, cluster = %self.saved.cluster, %start_error, "not started");
         if self.saved.is_job {
             // Nothing follows: who reads the output is told so.
             self.output.log.close();
         }
-        Event::StartFailed(Exit { status: -1, start_error, at_ms: clock::unix_ms(), ..Exit::default() })
+        Event::StartFailed(Exit {
+            status: -1,
+            start_error,
+            start_failure: code.into(),
+            at_ms: clock::unix_ms(),
+            ..Exit::default()
+        })
     }
 }

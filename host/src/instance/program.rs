@@ -1,5 +1,6 @@
 //! Starts an instance's program, and cleans up when it has ended.
 
+use super::start_error::StartError;
 use super::volume_size::SizeWatch;
 use super::{INSTANCE_VARIABLE, Instance, Report};
 use crate::check::Target;
@@ -15,6 +16,7 @@ use crate::supervisor::{Event, Exit, State, View};
 use crate::{procfs, program};
 use atoll_model::{ClusterName, Protocol, Resources};
 use atoll_process::clock;
+use atoll_wire::record::exit::StartFailure;
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -84,7 +86,7 @@ impl Instance {
                 self.watch_volume_sizes();
                 Event::Started { pid, port, at_ms: clock::unix_ms() }
             }
-            Err(why) => self.start_failed(why),
+            Err(message) => self.start_failed(StartError { code: StartFailure::Program, message }),
         }
     }
 
@@ -296,18 +298,24 @@ impl Instance {
         let is_killed = std::mem::take(&mut self.program.is_killed) || is_overdue();
         let grace =
             stop_until.map_or(Duration::ZERO, |until| until.saturating_duration_since(Instant::now()));
+        let oom_file = self.has_container().then(|| self.folder.join(super::container::OOM_FILE));
         let look = move || {
             let known = family.map_or(0, |family| end_strays(&family, grace));
             let strays = known + kill_strays(INSTANCE_VARIABLE, instance.as_str());
             let mut tail = log.tail_since(mark);
             let exceeded = limit.filter(|_| sandboxes.ran_out_of_memory(&instance));
+            let take = |file: PathBuf| {
+                std::fs::read_to_string(&file).and_then(|text| std::fs::remove_file(&file).map(|()| text))
+            };
+            let mut oom_kill = oom_file.and_then(|file| take(file).ok()).unwrap_or_default();
             if let Some(limit) = exceeded {
-                tail.push_str(&over_memory("", limit));
+                oom_kill = over_memory("", limit);
+                tail.push_str(&format!("it was killed: {oom_kill}"));
             }
             sandboxes.remove(&instance);
-            (tail, !was_well && procfs::is_taken(port), strays, exceeded)
+            (tail, !was_well && procfs::is_taken(port), strays, exceeded, oom_kill)
         };
-        let (mut tail, port_taken, strays, exceeded_memory) =
+        let (mut tail, port_taken, strays, exceeded_memory, oom_kill) =
             tokio::task::spawn_blocking(look).await.unwrap_or_default();
         if let Some(full) = self.program.size_watch.take().and_then(|mut watch| watch.try_recv().ok()) {
             tail.push_str(&format!("\natoll: {full}\n"));
@@ -327,6 +335,7 @@ impl Instance {
             status: ended.status,
             signal: ended.signal,
             tail,
+            oom_kill,
             at_ms: clock::unix_ms(),
             ..Exit::default()
         };

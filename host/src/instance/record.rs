@@ -1,7 +1,6 @@
 //! Converts an instance's state into the record that is published.
 
 use super::Instance;
-use crate::container::oom_kill_in;
 use crate::supervisor::{Exit, State, View};
 use atoll_model::Protocol;
 use atoll_wire::record;
@@ -90,6 +89,7 @@ fn exit(exit: &Exit) -> record::Exit {
         output_tail: exit.tail.clone(),
         at_ms: exit.at_ms,
         start_error: exit.start_error.clone(),
-        oom_kill: oom_kill_in(&exit.tail).unwrap_or_default().to_owned(),
+        oom_kill: exit.oom_kill.clone(),
+        start_failure: exit.start_failure,
     }
 }

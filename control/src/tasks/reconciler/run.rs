@@ -21,6 +21,7 @@ use crate::state::store::objects::{
 };
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::world::{NodeSeen, World};
+use atoll_api_types::deploys::FailureCode;
 use atoll_model::{
     ClusterName, InstanceId, Kind, NodeName, ObjectId, OrgName, RegionName, Role, ServiceName,
 };
@@ -286,7 +287,7 @@ impl Reconciler {
             return Some(Step::Fail(
                 deploy.org.clone(),
                 deploy.id.clone(),
-                Cause { message, ..Cause::default() },
+                Cause { code: FailureCode::NodeUnavailable, message, ..Cause::default() },
                 Vec::new(),
             ));
         }

@@ -6,8 +6,10 @@ use crate::state::store::objects::{
     Cause, Deploy, Placement, PlacementState, SeededVolumes, Seeding, VolumeSet,
 };
 use crate::state::world::{InstanceState, ObservedInstance};
+use atoll_api_types::deploys::FailureCode;
 pub(crate) use atoll_api_types::deploys::{AwaitedInstance, Counts};
 use atoll_model::{InstanceId, NodeName, RegionName, ServiceName};
+use atoll_wire::record::exit::StartFailure;
 use std::collections::BTreeMap;
 
 /// Lines of output that a failed deploy shows.
@@ -71,6 +73,7 @@ pub(crate) fn restore_failure(
         };
         let message = format!("its backup was not restored: {why}");
         Some(Cause {
+            code: FailureCode::Restore,
             message,
             service: Some(service.clone()),
             region: Some(region.clone()),
@@ -146,6 +149,7 @@ fn judge_removal(deploy: &Deploy, wanted: &[&DesiredService], situation: &Situat
         situation.memory.watched_for(deploy.started_ms, situation.now_ms) > situation.timing.host_gone_ms;
     match all().find(|(_, program)| is_late && situation.is_unreachable(program.host)) {
         Some((service, Program { id, region, host })) => Verdict::Failed(Cause {
+            code: FailureCode::NodeUnavailable,
             message: fencing::unconfirmed_stop(host),
             service: Some(service.cluster.service.clone()),
             region: Some(region.clone()),
@@ -280,7 +284,7 @@ fn failure(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>)
             && !was_there(deploy, service, placement)
     });
     for placement in of_target {
-        if let Some(message) = instance_failure(service, placement, situation) {
+        if let Some((code, message)) = instance_failure(service, placement, situation) {
             let host = &placement.host;
             let message = match placement
                 .volumes
@@ -293,7 +297,7 @@ fn failure(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>)
                 ),
                 None => message,
             };
-            return Some(cause(message, service, placement, situation));
+            return Some(Cause { code, ..cause(message, service, placement, situation) });
         }
     }
     homeless(deploy, service, situation)
@@ -303,26 +307,36 @@ fn instance_failure(
     service: &DesiredService,
     placement: &Placement,
     situation: &Situation<'_>,
-) -> Option<String> {
+) -> Option<(FailureCode, String)> {
     let healthy = situation.memory.is_healthy(&placement.instance);
     if healthy && situation.is_proven(service, placement) {
         return None;
     }
     let seen = situation.world.instances.get(&placement.instance);
     if let Some(seen) = seen.filter(|seen| seen.lacks_volumes()) {
-        return Some(format!("host {}: {}", placement.host, seen.facts.detail));
+        return Some((FailureCode::Unknown, format!("host {}: {}", placement.host, seen.facts.detail)));
     }
     let exit = seen.and_then(|seen| seen.facts.last_exit.as_ref());
     if let Some(exit) = exit.filter(|exit| !exit.start_error.is_empty()) {
-        return Some(format!("the program could not be started: {}", exit.start_error));
+        let code = match exit.start_failure() {
+            StartFailure::Program => FailureCode::Program,
+            StartFailure::Image => FailureCode::Image,
+            StartFailure::Engine => FailureCode::ContainerEngine,
+            StartFailure::Other => FailureCode::Unknown,
+        };
+        return Some((code, format!("the program could not be started: {}", exit.start_error)));
     }
     if let (Some(seen), Some(exit)) = (seen, exit)
         && failed_starts(placement, seen, situation) >= FAILED_STARTS + u32::from(healthy)
     {
-        return Some(match exit.signal {
-            0 => format!("the instance exited with status {}", exit.status),
-            signal => format!("the instance was ended by signal {signal}"),
-        });
+        let code = if exit.oom_kill.is_empty() { FailureCode::Exited } else { FailureCode::OutOfMemory };
+        return Some((
+            code,
+            match exit.signal {
+                0 => format!("the instance exited with status {}", exit.status),
+                signal => format!("the instance was ended by signal {signal}"),
+            },
+        ));
     }
     // The time that the previous instance takes to drain and stop has a limit of its own.
     if healthy || service.predecessors(placement).any(|old| old.state == PlacementState::Drain) {
@@ -333,7 +347,9 @@ fn instance_failure(
     let waited_ms = situation.memory.waited_for(placement, situation.now_ms).min(since_release_ms);
     let grace_ms = service.target.as_ref().map_or(0, |target| target.grace_ms);
     let deadline_ms = situation.timing.healthy_deadline_ms.max(grace_ms);
-    (waited_ms > deadline_ms).then(|| unhealthy(seen, placement, waited_ms, situation))
+    let is_reported = seen.is_some() && situation.world.hears_from(&placement.host);
+    let code = if is_reported { FailureCode::Unhealthy } else { FailureCode::NodeUnavailable };
+    (waited_ms > deadline_ms).then(|| (code, unhealthy(seen, placement, waited_ms, situation)))
 }
 
 /// Exits that control observed or that the host counted: an exit between two looks shows only in the host's count.
@@ -381,6 +397,7 @@ fn homeless(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>
         instances.map(|old| (&old.region, &old.host)).chain(jobs.map(|job| (&job.region, &job.host)));
     if let Some((region, host)) = fenced.next() {
         return Some(Cause {
+            code: FailureCode::NodeUnavailable,
             message: fencing::singleton(host),
             service: Some(service.cluster.service.clone()),
             region: Some(region.clone()),
@@ -395,6 +412,7 @@ fn homeless(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>
     if let Some(set) = service.volumes.iter().filter(is_away).find(is_missing).filter(|_| target.has_volumes)
     {
         return Some(Cause {
+            code: FailureCode::NodeUnavailable,
             message: format!("host {} has the data of an instance, and takes no instances now", set.host),
             service: Some(service.cluster.service.clone()),
             region: Some(set.region.clone()),
@@ -416,6 +434,7 @@ fn homeless(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>
     };
     let what = if situation.hosts(region).next().is_some() { "a container" } else { "an instance" };
     Some(Cause {
+        code: FailureCode::NoHost,
         message: format!("region {region} has no live host to run {what}{why}"),
         service: Some(service.cluster.service.clone()),
         region: Some(region.clone()),
@@ -445,6 +464,6 @@ fn cause(
             .iter()
             .map(|&line| line.to_owned())
             .collect(),
-        stopped: Vec::new(),
+        ..Cause::default()
     }
 }

@@ -1713,6 +1713,55 @@ pub struct Exit {
     /// Says that it was killed at its memory limit; empty if it was not, and from earlier versions.
     #[prost(string, tag = "6")]
     pub oom_kill: ::prost::alloc::string::String,
+    #[prost(enumeration = "exit::StartFailure", tag = "7")]
+    pub start_failure: i32,
+}
+/// Nested message and enum types in `Exit`.
+pub mod exit {
+    /// The part that has failed, if there is a `start_error`.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum StartFailure {
+        /// Another part, or the host is of an earlier version.
+        Other = 0,
+        Program = 1,
+        Image = 2,
+        Engine = 3,
+    }
+    impl StartFailure {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Other => "OTHER",
+                Self::Program => "PROGRAM",
+                Self::Image => "IMAGE",
+                Self::Engine => "ENGINE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "OTHER" => Some(Self::Other),
+                "PROGRAM" => Some(Self::Program),
+                "IMAGE" => Some(Self::Image),
+                "ENGINE" => Some(Self::Engine),
+                _ => None,
+            }
+        }
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RegionSummary {

@@ -49,6 +49,7 @@ impl From<progress::DeployStatus> for DeployStatus {
 impl From<objects::Cause> for Cause {
     fn from(cause: objects::Cause) -> Self {
         Self {
+            code: cause.code,
             message: cause.message,
             service: cause.service.map(String::from),
             region: cause.region.map(String::from),

@@ -2,6 +2,7 @@
 
 use super::{Rollback, Seeding, SeedingPhase};
 use atoll_api_types::deploys::DeploySource;
+use atoll_api_types::deploys::FailureCode;
 use atoll_model::{AppName, HostSpec, InstanceId, ObjectId, OrgName, RegionName, RevisionId, ServiceName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +43,8 @@ pub(crate) struct ServiceChange {
 /// Why a deploy failed.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Cause {
+    #[serde(default)]
+    pub code: FailureCode,
     /// The reason, in one sentence.
     pub message: String,
     /// The service that failed, if one did.
