@@ -26,8 +26,8 @@ mod spec;
 pub(crate) mod user_ranges;
 mod version;
 
-pub(crate) use carrier::over_memory;
 pub use carrier::{CarrierConfig, carry_container};
+pub(crate) use carrier::{NOT_STARTED, over_memory};
 pub(crate) use engine::Engine;
 pub(crate) use exec::exec;
 pub(crate) use session::ExecSession;

@@ -27,6 +27,8 @@ const LAST_OUTPUT: Duration = Duration::from_secs(5);
 const AGAIN: Duration = Duration::from_millis(500);
 /// How much of the last output is kept, to explain a failure.
 const TAIL_BYTES: usize = 2 << 10;
+/// The status if the container can't be started, as a shell has it for a command that it can't run.
+pub(crate) const NOT_STARTED: u8 = 126;
 /// The status of a program that was killed.
 const KILLED: u8 = 128 + 9;
 
@@ -92,8 +94,7 @@ impl ContainerShim<'_> {
             }
             Err(error) => {
                 tell(&format!("the container can't be started: {error}"));
-                // As a shell says it of a command that it can't run.
-                126
+                NOT_STARTED
             }
         };
         match self.config.disk_bytes.filter(|_| is_over_disk) {

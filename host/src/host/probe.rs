@@ -21,6 +21,10 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const RETRY_MIN: Duration = Duration::from_secs(5);
 const RETRY_MAX: Duration = Duration::from_secs(300);
+/// How often a working engine is asked whether it still answers.
+const PING_EVERY: Duration = Duration::from_secs(20);
+/// Failed starts cause at most one probe in this time, since any tenant can make them.
+const SUSPICION_EVERY: Duration = Duration::from_secs(300);
 const ERROR_LINES_MAX: usize = 3;
 
 /// The state of one ability of the host.
@@ -87,7 +91,8 @@ pub(super) fn before_probe(context: &HostContext) -> ImageSupport {
     ImageSupport { builds: state(builder.is_some()), containers: state(has_engine) }
 }
 
-/// Probes at the start, after a failure, and when the builder or the engine comes or goes. Never returns.
+/// Probes at the start, after a failure, when the engine seems broken, and when it or the builder comes or goes. Never
+/// returns.
 pub(super) async fn run(context: &HostContext, support: &watch::Sender<ImageSupport>) {
     if installed(context).0.is_some()
         && context.config.builds.resources().memory_bytes.is_some()
@@ -97,7 +102,7 @@ pub(super) async fn run(context: &HostContext, support: &watch::Sender<ImageSupp
             "`host.builds.memory_bytes` has no effect, because this machine has no memory controller for control groups"
         );
     }
-    let mut backoff = RETRY_MIN;
+    let (mut backoff, mut trusted_until) = (RETRY_MIN, Instant::now());
     loop {
         let (builder, has_engine) = installed(context);
         let result = probe(context, builder.is_some(), has_engine).await;
@@ -106,14 +111,35 @@ pub(super) async fn run(context: &HostContext, support: &watch::Sender<ImageSupp
             tracing::warn!(error, "this host could not build and run a test image");
         }
         let retry_at = error.map(|_| Instant::now() + backoff);
-        backoff = RETRY_MAX.min(backoff * 2);
+        backoff = if error.is_some() { RETRY_MAX.min(backoff * 2) } else { RETRY_MIN };
+        let runs_containers = result.containers == ProbeResult::Passed;
         support.send_replace(result);
-        while retry_at.is_none_or(|time| Instant::now() < time) {
-            sleep(LOOK_EVERY).await;
-            if installed(context) != (builder, has_engine) {
-                support.send_replace(before_probe(context));
-                break;
+        let changed = async {
+            while retry_at.is_none_or(|time| Instant::now() < time) {
+                sleep(LOOK_EVERY).await;
+                if installed(context) != (builder, has_engine) {
+                    support.send_replace(before_probe(context));
+                    break;
+                }
             }
+        };
+        tokio::select! {
+            () = changed => {}
+            () = engine_is_suspect(context, &mut trusted_until), if runs_containers => {}
+        }
+    }
+}
+
+/// Waits until the engine does not answer, or a container's start has failed in a way that may be its fault.
+async fn engine_is_suspect(context: &HostContext, trusted_until: &mut Instant) {
+    let engine = &context.runtime.containers;
+    loop {
+        tokio::select! {
+            () = engine.suspicion.notified(), if Instant::now() >= *trusted_until => {
+                *trusted_until = Instant::now() + SUSPICION_EVERY;
+                return;
+            }
+            () = sleep(PING_EVERY) => if engine.ping().await.is_err() { return },
         }
     }
 }

@@ -331,6 +331,9 @@ impl Instance {
             instance = %self.saved.instance, cluster = %self.saved.cluster, pid = process.pid(),
             status = ended.status, signal = ended.signal, strays, port_taken, "program ended"
         );
+        if self.has_container() && ended.status == i32::from(crate::container::NOT_STARTED) {
+            self.context.runtime.containers.suspicion.notify_one();
+        }
         let exit = Exit {
             status: ended.status,
             signal: ended.signal,
