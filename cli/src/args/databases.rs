@@ -21,7 +21,7 @@ pub(crate) struct AddArgs {
     /// Give the URL only to this service; can be repeated [default: all but other databases]
     #[arg(long = "for", value_name = "SERVICE")]
     pub clients: Vec<ServiceName>,
-    /// How it runs [default: `image`, or `host` if a host of the region has no container engine]
+    /// How it runs [default: `image`, or `host` if no host of the region has a container engine]
     #[arg(long, value_enum)]
     pub runtime: Option<DatabaseRuntime>,
     /// Use this image in place of the official one, on which it must be based

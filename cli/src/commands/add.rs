@@ -162,7 +162,7 @@ fn note_hosts(service: &DatabaseService, hosts: Option<&RegionReady>, is_detecte
     match &service.image {
         None => {
             let why = if is_detected {
-                format!("a host in {region} has no container engine, so ")
+                format!("no host in {region} has a container engine, so ")
             } else {
                 String::new()
             };
@@ -171,7 +171,7 @@ fn note_hosts(service: &DatabaseService, hosts: Option<&RegionReady>, is_detecte
                 service.database.package()
             ));
         }
-        Some(_) if lacks_engine => out::note(&format!("warning: a host in {region} has no container engine")),
+        Some(_) if lacks_engine => out::note(&format!("warning: no host in {region} has a container engine")),
         Some(_) if hosts.is_none() && is_detected => out::note(&format!(
             "note: no platform said whether the hosts in {region} have a container engine; without one, use `--runtime host`"
         )),

@@ -276,7 +276,7 @@ pub struct RegionReady {
     pub edge: bool,
     pub gateway: bool,
     pub host: bool,
-    /// Whether one of its hosts reports that it has no container engine.
+    /// Whether all of its hosts report that they have no container engine.
     pub lacks_container_engine: bool,
     /// Whether one of its hosts runs programs without private networks.
     pub lacks_private_networks: bool,

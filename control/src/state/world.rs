@@ -179,6 +179,12 @@ impl NodeSeen {
         atoll_doctor::roles::has_failed(&self.facts, role.as_str())
     }
 
+    /// Whether its container engine works, or is still being tested. Hosts of version 0.1 report no features.
+    #[must_use]
+    pub(crate) fn may_have_engine(&self) -> bool {
+        self.facts.host_features.is_none_or(|host| host.container_engine || host.probes_engine)
+    }
+
     /// Whether new instances may be placed here.
     #[must_use]
     pub(crate) fn takes_instances(&self) -> bool {
@@ -216,9 +222,10 @@ impl World {
             return false;
         };
         self.nodes.iter().any(|(name, other)| {
-            let may_have_engine =
-                other.facts.host_features.is_none_or(|host| host.container_engine || host.probes_engine);
-            name != host && other.region == own.region && other.roles.has(Role::Host) && may_have_engine
+            name != host
+                && other.region == own.region
+                && other.roles.has(Role::Host)
+                && other.may_have_engine()
         })
     }
 

@@ -71,8 +71,8 @@ pub(in crate::api) async fn ready(State(api): State<Api>) -> Response {
         region.edge |= seen.serves(Role::Edge) && api.attached.is_attached(name);
         region.gateway |= seen.roles.has(Role::Gateway) && !seen.facts.gateway_address.is_empty();
         region.host |= seen.serves(Role::Host) && api.attached.is_attached(name);
-        region.lacks_container_engine |=
-            seen.facts.host_features.is_some_and(|host| !host.container_engine && !host.probes_engine);
+        // Containers go to a host that has an engine, if the region has one.
+        region.lacks_container_engine |= !seen.may_have_engine() && !world.is_unfit(name, true);
         region.lacks_private_networks |=
             seen.facts.host_egress.is_some_and(|host| shares_network(&host, &defaults));
     }
