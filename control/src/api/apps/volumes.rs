@@ -192,7 +192,8 @@ pub(in crate::api) async fn make_used(
     let (org, now_ms, world) = (request.caller.org.clone(), api.context().now_ms, api.world());
     change(&api, request, move |change| {
         let set = find(change, &org, &id).and_then(at_rest)?;
-        if !world.alive_with(Role::Host).any(|(name, seen)| *name == set.host && seen.takes_instances()) {
+        // A drained host starts the instances whose volumes it has.
+        if !world.alive_with(Role::Host).any(|(name, _)| *name == set.host) {
             let text = format!("host {} has the data, and takes no instances now", set.host);
             return Err(Problem::conflict("no-host", "No host", text));
         }
