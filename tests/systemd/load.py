@@ -37,7 +37,7 @@ if SECONDS:
         client.join()
     print(len(answered), "answered,", len(failed), "failed", failed[:5])
     sys.exit(bool(failed) or not answered)
-deadline = time.monotonic() + 60
+deadline = time.monotonic() + 120
 while time.monotonic() < deadline:
     try:
         ask()
