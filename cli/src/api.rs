@@ -115,19 +115,19 @@ impl Api {
         let status = response.status();
         let body = read_body(PATH, response).await?;
         match serde_json::from_slice::<Value>(&body) {
-            Ok(value) if value["regions"].is_object() => Ok(decode(&value)),
+            Ok(value) if value["regions"].is_object() => Ok(decode(&value)?),
             _ => Err(problem::failure(status, &body)),
         }
     }
 
     /// Reads a response as its type. `-o json` uses [`Self::get`], which keeps the fields that this version doesn't know.
     pub(crate) async fn get_as<T: DeserializeOwned + Default>(&self, path: &str) -> Outcome<T> {
-        Ok(decode(&self.get(path).await?))
+        Ok(decode(&self.get(path).await?)?)
     }
 
     /// Reads all pages of a list, with each item as its type.
     pub(crate) async fn list_as<T: DeserializeOwned + Default>(&self, path: &str) -> Outcome<Vec<T>> {
-        Ok(decode_all(&self.list(path).await?))
+        decode_all(&self.list(path).await?)
     }
 
     /// Reads all pages of a list.
@@ -344,8 +344,8 @@ fn bearer(token: &str) -> Outcome<header::HeaderValue> {
 }
 
 /// Reads each item of a list as its type.
-pub(crate) fn decode_all<T: DeserializeOwned + Default>(items: &[Value]) -> Vec<T> {
-    items.iter().map(decode).collect()
+pub(crate) fn decode_all<T: DeserializeOwned + Default>(items: &[Value]) -> Outcome<Vec<T>> {
+    items.iter().map(|item| Ok(decode(item)?)).collect()
 }
 
 /// Returns the next page from the header `Link` (RFC 8288), if it is on the same API.

@@ -2,6 +2,7 @@
 //! wrong, where, and what to do.
 
 use crate::out::{self, Paint};
+use atoll_api_types::DecodeError;
 use std::fmt;
 
 /// Exit codes. Scripts rely on them: never change what one means.
@@ -46,6 +47,13 @@ pub(crate) struct Failure {
     pub busy: bool,
     /// Control accepts connections but does not respond: retrying at once is useless.
     pub silent: bool,
+}
+
+impl From<DecodeError> for Failure {
+    fn from(error: DecodeError) -> Self {
+        Self::failed(out::harmless(&error.to_string()))
+            .fix("check that the context's address is Atoll's API, and use a CLI of the platform's version")
+    }
 }
 
 impl Failure {

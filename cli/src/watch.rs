@@ -101,7 +101,7 @@ async fn stream(
             Err(_elapsed) => {}
         }
         *away_since = None;
-        let status: DeployStatus = decode(&now);
+        let status: DeployStatus = decode(&now)?;
         if let Some(progress) = progress.as_deref_mut().filter(|_| now.is_object()) {
             for slow in progress.show(&status, std::time::Instant::now()) {
                 note_slow(api, progress, &slow).await;
@@ -256,7 +256,7 @@ mod tests {
     #[test]
     fn a_state_has_its_exit_code() {
         let exit = |state: &str| {
-            outcome(&decode(&json!({ "state": state })), "shop").err().map(|failure| failure.exit)
+            outcome(&decode(&json!({ "state": state })).unwrap(), "shop").err().map(|failure| failure.exit)
         };
         assert_eq!(exit("done"), None);
         assert_eq!(exit("rolled-back"), Some(Exit::RolledBack));
@@ -273,7 +273,7 @@ mod tests {
                 "instances": [{ "service": "db", "revision": revision, "state": state }] })
         };
         for (revision, healthy, expected) in [("r-1", 1, true), ("r-2", 1, false), ("r-1", 0, false)] {
-            let status = decode(&status(revision, healthy));
+            let status = decode(&status(revision, healthy)).unwrap();
             assert_eq!((is_back(&status, "db"), has_service_down(&status)), (expected, healthy == 0));
         }
     }
@@ -284,7 +284,7 @@ mod tests {
             "message": "the program ended", "service": "web", "region": "fra", "instance": "i-1",
             "exit_status": 3, "signal": null, "output": ["boom", "\u{1b}[2J"],
         }});
-        let text = outcome(&decode(&deploy), "shop").unwrap_err().to_string();
+        let text = outcome(&decode(&deploy).unwrap(), "shop").unwrap_err().to_string();
         for part in [
             "the program ended (exit status 3)",
             "service web, region fra, instance i-1",

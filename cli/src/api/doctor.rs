@@ -41,7 +41,7 @@ impl Api {
         let response = self.endpoints.send_to(self.endpoints.current(), request, STEP_TIMEOUT).await;
         let response = response.map_err(|error| self.no_api(&error.cause()))?;
         let clock = clock(response.headers(), asked_ms, unix_ms());
-        let who = match read(WHOAMI, response).await.map(|who| decode::<Whoami>(&who)) {
+        let who = match read(WHOAMI, response).await.map(|who| decode::<Whoami>(&who).unwrap_or_default()) {
             Ok(who) if !who.role.is_empty() => who,
             Ok(_) => return Err(self.no_api("its response is another program's")),
             Err(failure) if failure.exit == Exit::NotAuthorized => return Err(bad_token(&failure.what)),

@@ -95,7 +95,7 @@ impl Api {
         let request = anonymous.request(Method::POST, "/v1/sessions/refresh", Some(&body), None)?;
         let answer = anonymous.while_there(anonymous.transmit(request)).await??;
         let next =
-            StoredSession::new(&session.api, decode(&super::read("a refresh", answer).await?), asked_ms)?;
+            StoredSession::new(&session.api, decode(&super::read("a refresh", answer).await?)?, asked_ms)?;
         session.file.write(&next)?;
         Ok(next)
     }

@@ -20,7 +20,7 @@ pub(super) async fn whoami(global: &Global) -> Outcome {
         out::json(&who);
         return Ok(());
     }
-    let who: Whoami = decode(&who);
+    let who: Whoami = decode(&who)?;
     let lines = [
         ("org", out::cell(&who.org)),
         ("name", out::cell(&who.name)),
@@ -97,7 +97,7 @@ pub(super) async fn api_tokens(command: ApiTokensCommand, global: &Global) -> Ou
             let path = with_org(&format!("/v1/tokens/api/{}", encode(&id)), org.as_deref());
             let revoked = api.change(Method::DELETE, &path, None).await?;
             answer(&revoked, global, &format!("revoked token {}", out::harmless(&id)));
-            let ApiTokenRevoked { invitations, join_tokens, tokens, .. } = decode(&revoked);
+            let ApiTokenRevoked { invitations, join_tokens, tokens, .. } = decode(&revoked)?;
             for (names, text) in [
                 (invitations, "withdrew its unused invitations"),
                 (join_tokens, "withdrew its unused join tokens"),
@@ -126,7 +126,7 @@ async fn create(args: ApiTokenArgs, global: &Global) -> Outcome {
         body["apps"] = json!(args.apps);
     }
     let made = api_to_change(global)?.change(Method::POST, "/v1/tokens/api", Some(&body)).await?;
-    let NewApiToken { token, .. } = decode(&made);
+    let NewApiToken { token, .. } = decode(&made)?;
     match global.output {
         Format::Table if !token.is_empty() => {
             out::data(&token);

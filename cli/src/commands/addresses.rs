@@ -80,10 +80,10 @@ async fn edit(path: &str, verb: &str, mut body: Value, given: &EntriesArgs, glob
         });
         list =
             api.change(Method::POST, path, Some(&body)).await.map_err(|failure| failure.details(so_far))?;
-        change += decode::<AddressListView>(&list).change.unwrap_or(0);
+        change += decode::<AddressListView>(&list)?.change.unwrap_or(0);
     }
     list["change"] = change.into();
-    let AddressListView { name, entries, warning, .. } = decode(&list);
+    let AddressListView { name, entries, warning, .. } = decode(&list)?;
     answer(&list, global, &format!("entries in the list {}: {entries} ({change:+})", out::cell(&name)));
     match (verb, warning.as_deref()) {
         ("remove", _) if change == 0 => {

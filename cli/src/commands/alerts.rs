@@ -40,7 +40,7 @@ async fn list(global: &Global) -> Outcome {
     if items(&answer["alerts"]).is_empty() {
         out::note("no alert fires");
     }
-    let receivers: Vec<ReceiverView> = decode(&answer["receivers"]);
+    let receivers: Vec<ReceiverView> = decode(&answer["receivers"])?;
     if receivers.is_empty() {
         out::note("note: alerts are sent to nobody; `atoll help alerts` shows how to name a receiver");
     }
@@ -55,7 +55,7 @@ async fn test(global: &Global) -> Outcome {
     // An earlier version would only say that the path is unknown.
     read(&api).await?;
     let answer = api.change(Method::POST, "/v1/alerts/test", None).await?;
-    let AlertTestResponse { receivers } = decode(&answer);
+    let AlertTestResponse { receivers } = decode(&answer)?;
     let reached = receivers.iter().filter(|receiver| receiver.error.is_none());
     match global.output {
         Format::Json => out::json(&answer),

@@ -40,7 +40,7 @@ pub(super) async fn run(args: BackupsArgs, global: &Global) -> Outcome {
             let api = api_to_change(global)?;
             let path = format!("/v1/backups/{}", encode(&volumes_of(&api, &volumes).await?));
             let removed = api.change(Method::DELETE, &path, None).await?;
-            out::note(&format!("{} backups are being removed", decode::<BackupsRemoved>(&removed).removed));
+            out::note(&format!("{} backups are being removed", decode::<BackupsRemoved>(&removed)?.removed));
             if global.output == Format::Json {
                 out::json(&removed);
             }
@@ -69,7 +69,7 @@ async fn list(app: Option<String>, global: &Global) -> Outcome {
     }
     lists::for_people(&mut rows);
     for row in &mut rows {
-        let backup: BackupView = decode(row);
+        let backup: BackupView = decode(row)?;
         row["id"] = backup.id.chars().take(SHORT).collect::<String>().into();
         row["bytes"] = format_size(backup.bytes).into();
     }
@@ -82,7 +82,7 @@ async fn create(of: &str, global: &Global) -> Outcome {
     let api = api_to_change(global)?;
     let path = format!("/v1/apps/{}/services/{}/backups", encode(app), encode(service));
     let asked = api.change(Method::POST, &path, None).await?;
-    let BackupResponse { volumes: sets, asked_ms } = decode(&asked);
+    let BackupResponse { volumes: sets, asked_ms } = decode(&asked)?;
     out::note(&match sets.len() {
         1 => "backing up the volumes of 1 instance".to_owned(),
         count => format!("backing up the volumes of {count} instances"),
@@ -108,7 +108,7 @@ async fn create(of: &str, global: &Global) -> Outcome {
 async fn restore(id: &str, global: &Global) -> Outcome {
     let api = api_to_change(global)?;
     let response = api.change(Method::POST, &format!("/v1/backups/{}/restore", encode(id)), None).await?;
-    let VolumesView { id: set, app, host, service, region, .. } = decode(&response);
+    let VolumesView { id: set, app, host, service, region, .. } = decode(&response)?;
     out::note(&format!(
         "host {} gets the data, in new volumes {}",
         out::harmless(&host),
@@ -136,7 +136,7 @@ async fn restore(id: &str, global: &Global) -> Outcome {
     if runs {
         healthy(&api, &app, &set).await?;
     }
-    super::volumes::note_lost_volumes(&api, &decode(&response)).await;
+    super::volumes::note_lost_volumes(&api, &decode(&response)?).await;
     match global.output {
         Format::Json => out::json(&response),
         Format::Table if runs => out::note(

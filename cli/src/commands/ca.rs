@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(300);
 pub(super) async fn run(command: CaCommand, global: &Global) -> Outcome {
     match command {
         CaCommand::Status => {
-            api(global)?.get("/v1/ca").await.map(|state| status::print(&state, global.output))
+            api(global)?.get("/v1/ca").await.and_then(|state| status::print(&state, global.output))
         }
         CaCommand::Check => check(global).await,
         CaCommand::Roots { pin } => roots(pin, global).await,
@@ -45,8 +45,8 @@ async fn check(global: &Global) -> Outcome {
     api.change(Method::POST, "/v1/ca/check", None).await?;
     let have_answered = |state: &CaView| state.nodes.iter().all(|node| node.state != "pending");
     let state = wait_for(&api, PATIENCE, have_answered).await?;
-    print_nodes(&state, global);
-    match decode::<CaView>(&state)
+    print_nodes(&state, global)?;
+    match decode::<CaView>(&state)?
         .nodes
         .iter()
         .filter(|node| node.state != "ok" && node.state != "waiting")
@@ -61,7 +61,7 @@ async fn check(global: &Global) -> Outcome {
 
 async fn roots(wants_pin: bool, global: &Global) -> Outcome {
     let roots = api(global)?.get("/v1/ca/roots").await?;
-    let CaRoots { roots_pem } = decode(&roots);
+    let CaRoots { roots_pem } = decode(&roots)?;
     if wants_pin && !pin(&roots_pem, global).await? {
         return Err(Failure::failed("no context pins the CA of this API")
             .fix("write the output of `atoll ca roots` to a new file, and name that in ATOLL_CA"));
@@ -103,7 +103,7 @@ async fn rotate_root(args: RotateRootArgs, global: &Global) -> Outcome {
     }
     let input = json!({ "step": args.step, "without": args.without });
     let taken: RotationResponse =
-        decode(&api.change(Method::POST, "/v1/ca/rotate-root", Some(&input)).await?);
+        decode(&api.change(Method::POST, "/v1/ca/rotate-root", Some(&input)).await?)?;
     out::note(match args.step {
         RootStep::Start => {
             "there is a new root; give `atoll ca roots` to other clients of the API before you switch"
@@ -132,8 +132,8 @@ async fn follow(api: &Api, without: &[NodeName], patience: Duration, global: &Gl
         out::note("waiting for the nodes; `atoll ca status` shows how far they are");
     }
     let state = wait_for(api, patience, |state| status::awaited(state, &left) == 0).await?;
-    print_nodes(&state, global);
-    if patience.is_zero() || status::awaited(&decode(&state), &left) == 0 {
+    print_nodes(&state, global)?;
+    if patience.is_zero() || status::awaited(&decode(&state)?, &left) == 0 {
         return Ok(());
     }
     Err(Failure::new(Exit::TimedOut, "the step is taken, but not all nodes have followed yet")
@@ -153,12 +153,12 @@ async fn revoke(args: CaRevokeArgs, global: &Global) -> Outcome {
     let input = json!({ "node": args.node, "service": service });
     let revoked = api.change(Method::POST, "/v1/ca/revoke", Some(&input)).await?;
     let are_denied = |state: &CaView| state.revoked.iter().all(|one| one.denied);
-    let state: CaView = decode(&wait_for(&api, PATIENCE, are_denied).await?);
+    let state: CaView = decode(&wait_for(&api, PATIENCE, are_denied).await?)?;
     if !are_denied(&state) {
         return Err(Failure::new(Exit::TimedOut, "control has not told the nodes yet")
             .fix("`atoll ca status` shows when it has; `atoll doctor` checks control"));
     }
-    let CertificatesRevoked { node, services } = decode(&revoked);
+    let CertificatesRevoked { node, services } = decode(&revoked)?;
     for name in services.iter().chain(&node) {
         out::note(&format!("revoked the certificates of {}", out::cell(name)));
     }
@@ -202,7 +202,7 @@ async fn wait_for(api: &Api, patience: Duration, is_wanted: impl Fn(&CaView) -> 
     loop {
         match api.get("/v1/ca").await {
             last if begun.elapsed() >= patience => return last,
-            Ok(state) if is_wanted(&decode(&state)) => return Ok(state),
+            Ok(state) if is_wanted(&decode(&state)?) => return Ok(state),
             Err(failure) if failure.exit != Exit::Unreachable => return Err(failure),
             // Another control node may be taking over.
             _ => tokio::time::sleep(LOOK_EVERY).await,
@@ -210,9 +210,10 @@ async fn wait_for(api: &Api, patience: Duration, is_wanted: impl Fn(&CaView) -> 
     }
 }
 
-fn print_nodes(state: &Value, global: &Global) {
+fn print_nodes(state: &Value, global: &Global) -> Outcome {
     match global.output {
         Format::Json => out::json(state),
-        Format::Table => status::print_nodes(&decode(state)),
+        Format::Table => status::print_nodes(&decode(state)?),
     }
+    Ok(())
 }

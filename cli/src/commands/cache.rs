@@ -46,7 +46,7 @@ async fn purge(args: PurgeArgs, global: &Global) -> Outcome {
     if global.output == Format::Json {
         out::json(&state);
     }
-    let PurgeState { edges, .. } = decode(&state);
+    let PurgeState { edges, .. } = decode(&state)?;
     let behind: Vec<&EdgePurge> = edges.iter().filter(|edge| !edge.applied).collect();
     if behind.is_empty() {
         out::note(&done(&edges));
@@ -69,11 +69,13 @@ fn done(edges: &[EdgePurge]) -> String {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
 
     #[test]
     fn it_says_where_and_how_fast() {
-        let edge = |name: &str, ms: u64| decode(&json!({ "edge": name, "applied": true, "waited_ms": ms }));
+        let edge =
+            |name: &str, ms: u64| decode(&json!({ "edge": name, "applied": true, "waited_ms": ms })).unwrap();
         assert_eq!(done(&[edge("a", 7)]), "purged on 1 edge; a was the last, after 7 ms");
         assert_eq!(done(&[edge("a", 7), edge("b", 9)]), "purged on 2 edges; b was the last, after 9 ms");
         assert!(done(&[]).contains("no edge is alive"));

@@ -41,7 +41,7 @@ async fn delete(api: &Api, app: &str, no_wait: bool, global: &Global) -> Outcome
         out::note(&format!("removal of {shown} accepted"));
     } else {
         let last = wait(api, &watch::deploy_id(&answer)?, app).await?;
-        watch::outcome(&decode(&last), app)?;
+        watch::outcome(&decode(&last)?, app)?;
         out::note(&format!("{shown} is deleted"));
     }
     if global.output == Format::Json {

@@ -65,8 +65,8 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
         .await
         .map_err(|failure| in_file(&manifest, failure))
         .map_err(|failure| busy_fix(failure, manifest.app.as_str()))?;
-    note_unseen_files(&app, &decode(&answer));
-    preview::note_data(&app, &decode(&answer), args.allow_egress);
+    note_unseen_files(&app, &decode(&answer)?);
+    preview::note_data(&app, &decode(&answer)?, args.allow_egress);
     wait_to_the_end(&api, answer, manifest.app.as_str(), args.no_wait, "deployed", global).await
 }
 
@@ -153,8 +153,8 @@ async fn show_plan(
     let mut answer =
         watch::send(&api, &app, &plan_query(service)).await.map_err(|failure| in_file(manifest, failure))?;
     preparation.correct(&mut answer);
-    print_plan(&answer, global);
-    if exit_code && decode::<Plan>(&answer).changes.iter().any(changes_desired_state) {
+    print_plan(&answer, global)?;
+    if exit_code && decode::<Plan>(&answer)?.changes.iter().any(changes_desired_state) {
         Err(Failure::silent(Exit::Changes))
     } else {
         Ok(())

@@ -36,7 +36,7 @@ async fn list(global: &Global) -> Outcome {
         return Ok(());
     }
     for row in &mut rows {
-        row["sets"] = decode::<ZoneView>(row).records.len().into();
+        row["sets"] = decode::<ZoneView>(row)?.records.len().into();
     }
     out::table(
         &[Column("DOMAIN", "domain"), Column("RECORDS", "sets"), Column("NAME SERVERS", "name_servers")],
@@ -48,7 +48,7 @@ async fn list(global: &Global) -> Outcome {
 
 async fn add(domain: &str, global: &Global) -> Outcome {
     let response = api_to_change(global)?.change(Method::PUT, &path(domain), None).await?;
-    let zone: ZoneView = decode(&response);
+    let zone: ZoneView = decode(&response)?;
     let name = out::cell(&zone.domain);
     out::note(&format!("the platform answers for {name}; at your registrar, set these name servers:"));
     if global.output == Format::Json {
@@ -68,7 +68,7 @@ async fn add(domain: &str, global: &Global) -> Outcome {
 
 async fn check(domain: &str, global: &Global) -> Outcome {
     let response = api(global)?.get(&format!("{}/check", path(domain))).await?;
-    let found: ZoneCheck = decode(&response);
+    let found: ZoneCheck = decode(&response)?;
     let problem = found.problem.as_deref().map(out::harmless);
     if global.output == Format::Json {
         out::json(&response);
@@ -116,16 +116,15 @@ async fn records(args: RecordsArgs, global: &Global) -> Outcome {
         }
         Some(RecordsCommand::Import { file }) => import(&api_to_change(global)?, &domain, &file).await?,
     };
-    show(&zone, global);
-    Ok(())
+    show(&zone, global)
 }
 
-fn show(zone: &Value, global: &Global) {
+fn show(zone: &Value, global: &Global) -> Outcome {
     if global.output == Format::Json {
         out::json(&Value::Array(zone["records"].as_array().cloned().unwrap_or_default()));
-        return;
+        return Ok(());
     }
-    let zone: ZoneView = decode(zone);
+    let zone: ZoneView = decode(zone)?;
     let rows = zone.records.iter().flat_map(|set| {
         set.values
             .iter()
@@ -136,6 +135,7 @@ fn show(zone: &Value, global: &Global) {
         &rows.collect::<Vec<_>>(),
         "no records were set; those of apps are added automatically",
     );
+    Ok(())
 }
 
 async fn import(api: &Api, domain: &str, file: &Path) -> Outcome<Value> {

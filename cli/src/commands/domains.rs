@@ -42,7 +42,7 @@ fn of_app(path: &str, app: Option<&String>) -> String {
 
 async fn list(app: Option<String>, global: &Global) -> Outcome {
     let mut rows = api(global)?.list(&of_app("/v1/domains", app.as_ref())).await?;
-    let domains: Vec<DomainView> = decode_all(&rows);
+    let domains: Vec<DomainView> = decode_all(&rows)?;
     warn(&domains);
     if global.output == Format::Json {
         out::json(&Value::Array(rows));

@@ -31,7 +31,7 @@ pub(super) async fn run(args: DrainArgs, global: &Global) -> Outcome {
     let shown = out::harmless(name);
     if args.off {
         let answer = api.change(Method::DELETE, &path, None).await?;
-        match &decode::<DrainResponse>(&answer).with_region {
+        match &decode::<DrainResponse>(&answer)?.with_region {
             Some(region) => out::note(&format!(
                 "{shown} is still drained with its region; `atoll drain {} --off` ends the region's drain",
                 out::harmless(region)
@@ -49,7 +49,7 @@ pub(super) async fn run(args: DrainArgs, global: &Global) -> Outcome {
         let path = format!("/v1/drains/{}/volume-moves", encode(name));
         asked = decode_all(
             moves::request(&api, &path, args.to.as_deref()).await?.as_array().map_or(&[], Vec::as_slice),
-        );
+        )?;
     }
     if args.no_wait {
         out::note(&format!("drain of {shown} accepted; `atoll drain` shows its progress"));
@@ -70,7 +70,7 @@ pub(super) async fn run(args: DrainArgs, global: &Global) -> Outcome {
         out::json(&drained);
     }
     moves::conclude(&asked)?;
-    conclude(&decode(&drained));
+    conclude(&decode(&drained)?);
     Ok(())
 }
 
@@ -112,7 +112,7 @@ async fn wait(
             Err(failure) => return Err(failure),
         };
         if let Some(all) = all {
-            let mut drains = decode_all::<DrainView>(&all).into_iter().zip(all);
+            let mut drains = decode_all::<DrainView>(&all)?.into_iter().zip(all);
             let found = drains.find(|(drain, _)| drain.kind == kind && drain.name == name);
             let Some((drain, response)) = found else {
                 return Err(Failure::failed(format!(
@@ -235,7 +235,7 @@ async fn list(api: &Api, global: &Global) -> Outcome {
         return Ok(());
     }
     let mut rows = Vec::new();
-    for drain in decode_all::<DrainView>(&drains) {
+    for drain in decode_all::<DrainView>(&drains)? {
         for node in &drain.nodes {
             let mut row = serde_json::json!(node);
             row["stay"] = node.stay.len().into();
@@ -265,13 +265,15 @@ async fn list(api: &Api, global: &Global) -> Outcome {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use serde_json::json;
 
     #[test]
     fn records_that_the_platform_does_not_manage_are_named() {
-        let lines =
-            consequences(&decode(&json!({ "roles": ["edge"], "unmanaged_addresses": ["192.0.2.1"] })));
+        let lines = consequences(
+            &decode(&json!({ "roles": ["edge"], "unmanaged_addresses": ["192.0.2.1"] })).unwrap(),
+        );
         assert!(matches!(&lines[..], [line] if line.starts_with("WARNING") && line.contains("192.0.2.1")));
     }
 
@@ -281,30 +283,30 @@ mod tests {
             { "cluster": "default/shop/web", "elsewhere": true },
             { "cluster": "default/blog/web", "elsewhere": false },
         ]});
-        let lines = consequences(&decode(&node));
+        let lines = consequences(&decode(&node).unwrap());
         assert!(lines[0].contains("DNS"));
         assert!(lines[1].starts_with("2 instances stay: region fra"));
         assert!(lines[2].contains("default/blog/web runs nowhere else"));
         let stay = json!([{ "cluster": "default/shop/db", "elsewhere": true, "volumes": "o-1" }]);
-        let lines = consequences(&decode(&json!({ "roles": ["host"], "stay": stay })));
+        let lines = consequences(&decode(&json!({ "roles": ["host"], "stay": stay })).unwrap());
         assert!(matches!(&lines[..], [line] if line.contains("default/shop/db stays with its volumes o-1")));
-        assert!(consequences(&decode(&json!({ "roles": ["gateway"], "stay": [] }))).is_empty());
+        assert!(consequences(&decode(&json!({ "roles": ["gateway"], "stay": [] })).unwrap()).is_empty());
     }
 
     #[test]
     fn progress_is_one_line() {
         assert_eq!(
-            progress(&decode(&json!({ "alive": true, "heard": false }))),
+            progress(&decode(&json!({ "alive": true, "heard": false })).unwrap()),
             "has not received the drain yet"
         );
         assert_eq!(
-            progress(&decode(&json!({ "alive": true, "heard": true, "moving": 2 }))),
+            progress(&decode(&json!({ "alive": true, "heard": true, "moving": 2 })).unwrap()),
             "2 instances move to other hosts"
         );
         assert_eq!(
-            progress(&decode(&json!({ "alive": false, "heard": false, "moving": 0 }))),
+            progress(&decode(&json!({ "alive": false, "heard": false, "moving": 0 })).unwrap()),
             "takes no new work"
         );
-        assert!(progress(&decode(&json!({ "alive": false, "moving": 2 }))).starts_with("is gone"));
+        assert!(progress(&decode(&json!({ "alive": false, "moving": 2 })).unwrap()).starts_with("is gone"));
     }
 }

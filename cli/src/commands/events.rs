@@ -25,7 +25,7 @@ pub(super) async fn run(args: EventsArgs, global: &Global) -> Outcome {
     match global.output {
         Format::Json => out::json(&events.into()),
         _ if events.is_empty() => out::note("no events in this time"),
-        _ => decode_all::<EventView>(&events).iter().for_each(print),
+        _ => decode_all::<EventView>(&events)?.iter().for_each(print),
     }
     Ok(())
 }

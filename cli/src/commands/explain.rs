@@ -121,6 +121,7 @@ fn outcome(explanation: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use serde_json::json;
 
@@ -134,9 +135,12 @@ mod tests {
                 { "region": "was", "verdict": "farther", "health": "full", "share_percent": null },
             ],
         });
-        let lines = lines(&atoll_api_types::decode(
-            &json!({ "edge": "fra1-edge", "site": "fra1", "explanation": explanation }),
-        ));
+        let lines = lines(
+            &atoll_api_types::decode(
+                &json!({ "edge": "fra1-edge", "site": "fra1", "explanation": explanation }),
+            )
+            .unwrap(),
+        );
         assert_eq!(
             lines,
             [

@@ -142,6 +142,7 @@ pub(super) fn rows(services: &[ServiceView]) -> Vec<Value> {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use atoll_api_types::decode;
     use serde_json::json;
@@ -154,6 +155,7 @@ mod tests {
         decode(
             &json!({ "app": "shop", "service": "db", "regions": { "fra": region(fra), "was": region(was) } }),
         )
+        .unwrap()
     }
 
     #[test]
@@ -183,7 +185,8 @@ mod tests {
     #[test]
     fn an_earlier_control_says_nothing_of_endpoints() {
         let earlier =
-            decode(&json!({ "app": "shop", "service": "db", "regions": { "fra": { "healthy": 0 } } }));
+            decode(&json!({ "app": "shop", "service": "db", "regions": { "fra": { "healthy": 0 } } }))
+                .unwrap();
         assert!(lines(&earlier).is_empty() && summary(&earlier).is_none() && !has_failed(&earlier));
     }
 }

@@ -15,7 +15,7 @@ pub(super) async fn run(args: GossipArgs, global: &Global) -> Outcome {
     let (answer, lines) = match args.command {
         None | Some(GossipCommand::Status) => {
             let answer = api(global)?.get("/v1/gossip").await?;
-            let status: GossipView = decode(&answer);
+            let status: GossipView = decode(&answer)?;
             let mut lines = vec![staging(&status.staging, &status.first_sites)];
             lines.extend(findings(&status));
             lines.extend((lines.len() == 1).then(|| "no node reports a problem".to_owned()));

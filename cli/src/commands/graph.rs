@@ -56,7 +56,7 @@ pub(super) async fn run(args: GraphArgs, global: &Global) -> Outcome {
         out::json(&answer);
         return Ok(());
     }
-    let connections: Vec<ConnectionEdge> = decode(&answer["connections"]);
+    let connections: Vec<ConnectionEdge> = decode(&answer["connections"])?;
     let requests = request_rows(&answer["graph"], &connections);
     if args.dot {
         dot_lines(&requests, &connections).iter().for_each(|line| out::data(line));

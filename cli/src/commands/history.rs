@@ -48,7 +48,7 @@ pub(super) async fn run(args: HistoryArgs, global: &Global) -> Outcome {
         ("step_ms", Some(step_ms.to_string())),
     ]);
     let answer = api(global)?.get(&format!("/v1/history{}", query(&parameters))).await?;
-    let history: HistoryView = decode(&answer);
+    let history: HistoryView = decode(&answer)?;
     if args.step.is_some() && history.step_ms != step_ms {
         out::note(&format!(
             "the step is {}: history is kept by the minute for two days, and then by the hour",
@@ -107,14 +107,17 @@ fn for_people(mut row: Value) -> Value {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
 
     #[test]
     fn a_gap_is_no_zero() {
         let answer =
             json!({ "step_ms": MINUTE_MS, "series": [{ "points": [null, { "requests": 0 }, null] }] });
-        let shown: Vec<_> =
-            rows(&decode(&answer)).map(for_people).map(|row| json!([row["time"], row["requests"]])).collect();
+        let shown: Vec<_> = rows(&decode(&answer).unwrap())
+            .map(for_people)
+            .map(|row| json!([row["time"], row["requests"]]))
+            .collect();
         assert_eq!(shown, [json!(["1970-01-01 00:01:00Z", 0]), json!(["1970-01-01 00:02:00Z", "no data"])]);
     }
 }

@@ -35,7 +35,7 @@ pub(super) async fn run(args: RunArgs, global: &Global) -> Outcome<ExitCode> {
     let path = format!("/v1/apps/{}/services/{}/jobs", encode(app), encode(service));
     let input = json!({ "run": args.command, "region": args.region });
     let job = api.change(Method::POST, &path, Some(&input)).await?;
-    let view: JobView = decode(&job);
+    let view: JobView = decode(&job)?;
     warnings::note_overlap(&api, &view).await;
     let id = out::harmless(&view.id);
     if args.detach {
@@ -57,7 +57,7 @@ pub(super) async fn run(args: RunArgs, global: &Global) -> Outcome<ExitCode> {
     if global.output == Format::Json {
         out::json(&ended);
     }
-    let ended: JobView = decode(&ended);
+    let ended: JobView = decode(&ended)?;
     match (ended.status, ended.signal) {
         (Some(status), _) => Ok(ExitCode::from(u8::try_from(status).unwrap_or(1))),
         (None, Some(signal)) => {
@@ -76,7 +76,7 @@ pub(super) async fn follow(api: &Api, app: &str, id: &str, format: Format, as_no
     let mut is_shown = format == Format::Json;
     let mut is_away = false;
     loop {
-        match api.get(&path).await.map(|report| (decode::<JobView>(&report), report)) {
+        match api.get(&path).await.and_then(|report| Ok((decode::<JobView>(&report)?, report))) {
             Err(failure) if failure.exit == Exit::Unreachable => {
                 if !std::mem::replace(&mut is_away, true) {
                     out::note("control can't be reached; the job goes on, and this waits for its end");
@@ -112,7 +112,7 @@ pub(super) async fn jobs(args: JobsArgs, global: &Global) -> Outcome {
                 out::json(&Value::Array(rows));
                 return Ok(());
             }
-            rows.iter_mut().for_each(for_people);
+            rows.iter_mut().try_for_each(for_people)?;
             lists::for_people(&mut rows);
             out::table(&COLUMNS, &rows, "no jobs; `atoll run APP/SERVICE -- COMMAND` starts one");
             Ok(())
@@ -125,10 +125,10 @@ pub(super) async fn jobs(args: JobsArgs, global: &Global) -> Outcome {
                 out::json(&job);
                 return Ok(());
             }
-            for line in decode::<JobReport>(&job).output {
+            for line in decode::<JobReport>(&job)?.output {
                 out::data(&out::written(&line.line));
             }
-            for_people(&mut job);
+            for_people(&mut job)?;
             out::note(&format!("{}  {}", out::cell(&job["command"]), out::cell(&job["state"])));
             Ok(())
         }
@@ -147,7 +147,7 @@ pub(super) async fn jobs(args: JobsArgs, global: &Global) -> Outcome {
 async fn stop(api: &Api, id: &str, force: bool) -> Outcome<Value> {
     let query = if force { "?force=true" } else { "" };
     let mut job = api.change(Method::DELETE, &format!("/v1/jobs/{}{query}", encode(id)), None).await?;
-    let JobView { app, stopping, .. } = decode(&job);
+    let JobView { app, stopping, .. } = decode(&job)?;
     if !stopping {
         out::note(match force {
             true => {
@@ -184,8 +184,8 @@ async fn whole_id(api: &Api, begins: &str) -> Outcome<String> {
 }
 
 /// Adds the command in one line, and how it ended.
-fn for_people(row: &mut Value) {
-    let job: JobView = decode(row);
+fn for_people(row: &mut Value) -> Outcome {
+    let job: JobView = decode(row)?;
     row["command"] = job.run.join(" ").into();
     if job.by.is_empty() {
         row["by"] = "schedule".into();
@@ -196,7 +196,8 @@ fn for_people(row: &mut Value) {
         _ if !job.why.is_empty() => format!("failed: {}", job.why),
         (Some(status), _) if status > 0 => format!("failed: status {status}"),
         (None, Some(signal)) => format!("failed: signal {signal}"),
-        _ => return,
+        _ => return Ok(()),
     };
     row["state"] = how.into();
+    Ok(())
 }

@@ -193,18 +193,21 @@ pub(super) async fn run(list: &List, app: Option<String>, global: &Global) -> Ou
         out::json(&Value::Array(rows));
         return Ok(());
     }
+    let mut warnings = Vec::new();
     match list.enrich {
         Enrichment::Nothing => {}
         Enrichment::Services(_) if rows.is_empty() => {}
-        Enrichment::Services(path) => add_services(&mut rows, &api.list_as(path).await?),
+        Enrichment::Services(path) => add_services(&mut rows, &api.list_as(path).await?)?,
         Enrichment::Revisions => number_revisions(&api, &mut rows).await?,
-        Enrichment::NodeAddresses => rows.iter_mut().for_each(add_node_address),
-        Enrichment::Sites => rows.iter_mut().for_each(shorten_site),
+        Enrichment::NodeAddresses => {
+            warnings = alarms(&decode_all(&rows)?);
+            rows.iter_mut().try_for_each(add_node_address)?;
+        }
+        Enrichment::Sites => rows.iter_mut().try_for_each(shorten_site)?,
     }
-    let alarms = alarms(&decode_all(&rows));
     for_people(&mut rows);
     out::table(list.columns, &rows, list.empty);
-    alarms.iter().for_each(|alarm| out::note(alarm));
+    warnings.iter().for_each(|warning| out::note(warning));
     Ok(())
 }
 
@@ -225,31 +228,32 @@ pub(super) async fn number_revisions(api: &Api, instances: &mut [Value]) -> Outc
         row["number"] = number.map_or(Value::Null, |number| (*number).clone());
     }
     instances.sort_by_cached_key(|row| {
-        let instance: InstanceView = decode(row);
+        let instance: InstanceView = decode(row).unwrap_or_default();
         (instance.app, instance.service, instance.region, instance.placed_ms, instance.id)
     });
     Ok(())
 }
 
 /// Adds the services' health counts and URLs to their apps.
-fn add_services(apps: &mut [Value], services: &[ServiceView]) {
+fn add_services(apps: &mut [Value], services: &[ServiceView]) -> Outcome {
     let mut by_app: BTreeMap<&str, Vec<&ServiceView>> = BTreeMap::new();
     for service in services {
         by_app.entry(&service.app).or_default().push(service);
     }
     for row in apps {
-        let own = by_app.remove(decode::<AppView>(row).app.as_str()).unwrap_or_default();
+        let own = by_app.remove(decode::<AppView>(row)?.app.as_str()).unwrap_or_default();
         let regions = || own.iter().flat_map(|service| service.regions.values());
         let healthy: usize = regions().map(|region| region.healthy).sum();
         let wanted: u64 = regions().map(|region| u64::from(region.wanted)).sum();
         row["health"] = format!("{healthy}/{wanted}").into();
         row["urls"] = own.iter().filter_map(|service| service.url.as_deref()).collect();
     }
+    Ok(())
 }
 
 /// Adds a node's serving address and its clock error.
-fn add_node_address(row: &mut Value) {
-    let node: NodeView = decode(row);
+fn add_node_address(row: &mut Value) -> Outcome {
+    let node: NodeView = decode(row)?;
     // A wildcard says nothing, and behind NAT gossip has the public address.
     let public = node.gossip_address.parse().ok().map(|address: SocketAddr| address.ip());
     let edge =
@@ -270,11 +274,12 @@ fn add_node_address(row: &mut Value) {
         others_ahead @ 1.. => format!("{} behind", off(others_ahead)).into(),
         others_behind => format!("{} ahead", off(others_behind)).into(),
     };
+    Ok(())
 }
 
 /// Turns a site's nodes, with their state if not alive, and its location into texts.
-fn shorten_site(row: &mut Value) {
-    let site: SiteView = decode(row);
+fn shorten_site(row: &mut Value) -> Outcome {
+    let site: SiteView = decode(row)?;
     let node = |node: &SiteNode| match node.state.as_str() {
         "alive" => out::cell(&node.name),
         state => format!("{} ({})", out::cell(&node.name), out::harmless(state)),
@@ -283,6 +288,7 @@ fn shorten_site(row: &mut Value) {
     row["nodes"] = site.nodes.iter().map(node).collect::<Vec<_>>().join(", ").into();
     row["announced"] = if announced.is_empty() { Value::Null } else { announced.join(", ").into() };
     row["place"] = site.latitude.zip(site.longitude).map(|(lat, long)| format!("{lat:.2}, {long:.2}")).into();
+    Ok(())
 }
 
 /// An anycast address of a node, and why the node does not announce it.
@@ -297,13 +303,15 @@ fn announcement(anycast: &AnycastView) -> String {
 pub(super) fn for_people(rows: &mut [Value]) {
     let now = unix_ms();
     for row in rows.iter_mut() {
-        if let Some(summary) = super::external::summary(&decode(row)) {
+        // Rows of other lists are no services.
+        if let Some(summary) = decode(row).ok().and_then(|service| super::external::summary(&service)) {
             row["regions"] = summary.into();
         }
     }
     for row in rows.iter_mut().filter_map(Value::as_object_mut) {
-        if let Some(crash) = row.get("crashing").filter(|crash| crash.is_object()) {
-            let CrashView { restarts, ended, at_ms } = decode(crash);
+        if let Some(Ok(CrashView { restarts, ended, at_ms })) =
+            row.get("crashing").filter(|crash| crash.is_object()).map(decode)
+        {
             let text = format!("{restarts} restarts, {}, {} ago", out::cell(&ended), out::age(now, at_ms));
             row.insert("state".to_owned(), "crashing".into());
             row.insert("detail".to_owned(), text.into());
@@ -330,9 +338,9 @@ pub(super) fn for_people(rows: &mut [Value]) {
 
 /// Formats healthy and wanted instances by region: `fra 2/2, was 1/1`.
 fn counts(regions: &serde_json::Map<String, Value>) -> String {
-    let count = |(region, counts): (&String, &Value)| {
-        let RegionView { healthy, wanted, .. } = decode(counts);
-        format!("{region} {healthy}/{wanted}")
+    let count = |(region, counts): (&String, &Value)| match decode(counts) {
+        Ok(RegionView { healthy, wanted, .. }) => format!("{region} {healthy}/{wanted}"),
+        Err(_) => format!("{region} ?"),
     };
     regions.iter().map(count).collect::<Vec<_>>().join(", ")
 }
@@ -355,6 +363,7 @@ pub(super) fn alarms(nodes: &[NodeView]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use serde_json::json;
 
@@ -365,7 +374,7 @@ mod tests {
             json!({ "name": "fra1-b", "identity_conflict": ["192.0.2.1:7402", "192.0.2.9:7402"] }),
             json!({ "name": "fra1-c" }),
         ];
-        let alarms = alarms(&decode_all(&rows));
+        let alarms = alarms(&decode_all(&rows).unwrap());
         assert_eq!(alarms.len(), 1);
         assert!(alarms[0].starts_with("fra1-b:") && alarms[0].contains("192.0.2.1:7402 and 192.0.2.9:7402"));
     }
@@ -374,7 +383,7 @@ mod tests {
     fn a_wrong_clock_is_shown() {
         let clock = |ms: i64| {
             let mut node = json!({ "clock_correction_ms": ms });
-            add_node_address(&mut node);
+            add_node_address(&mut node).unwrap();
             node["clock"].clone()
         };
         assert_eq!(clock(0), Value::Null);
@@ -390,7 +399,7 @@ mod tests {
                 { "address": "198.51.100.7/32", "state": "withdrawn", "reason": "the node is gone" },
             ] },
         ]});
-        shorten_site(&mut site);
+        shorten_site(&mut site).unwrap();
         assert_eq!((&site["nodes"], &site["place"]), (&json!("a, b (gone)"), &json!("50.11, 8.68")));
         assert_eq!(site["announced"], "198.51.100.7/32, 198.51.100.7/32 (withdrawn: the node is gone)");
     }
@@ -403,7 +412,7 @@ mod tests {
             json!({ "app": "shop", "url": null, "regions": { "was": { "healthy": 1, "wanted": 1 } } }),
             json!({ "app": "other", "url": null, "regions": { "was": { "healthy": 9, "wanted": 9 } } }),
         ];
-        add_services(&mut apps, &decode_all(&services));
+        add_services(&mut apps, &decode_all(&services).unwrap()).unwrap();
         assert_eq!(apps[0], json!({ "app": "shop", "health": "2/3", "urls": ["https://a"] }));
     }
 

@@ -52,7 +52,7 @@ pub(super) async fn login(args: LoginArgs, global: &Global) -> Outcome {
         None if args.device => device::sign_in(&api, org).await?,
         None => browser::sign_in(&api, methods.redirect_port, org).await?,
     };
-    let tokens: SessionTokens = decode(&answer);
+    let tokens: SessionTokens = decode(&answer)?;
     let session = StoredSession::new(&context.api, tokens.clone(), unix_ms())?;
     let (name, replaced) = store::keep(&file, name, &context, &session).await?;
     if let Some(replaced) = replaced {
@@ -86,7 +86,7 @@ fn anonymous(context: &Context) -> Outcome<Api> {
 }
 
 async fn methods(api: &Api) -> Outcome<SignInMethods> {
-    api.get_if_known("/v1/sign-in").await?.as_ref().map(decode).ok_or_else(|| {
+    api.get_if_known("/v1/sign-in").await?.as_ref().map(decode).transpose()?.ok_or_else(|| {
         Failure::failed("nobody can sign in there: it is not Atoll's API, or that of an earlier version")
             .place(api.address())
             .fix("check the address; with an earlier control, use a token and `atoll context add`")

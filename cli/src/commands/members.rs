@@ -35,7 +35,7 @@ pub(super) async fn invite(args: InviteArgs, global: &Global) -> Outcome {
         parse_duration_ms(&args.ttl).map_err(|error| Failure::usage(error.to_string()).place("--ttl"))?;
     let body = json!({ "name": args.name, "role": args.role, "ttl_ms": ttl_ms, "org": args.org });
     let mut made = api_to_change(global)?.change(Method::POST, "/v1/invitations", Some(&body)).await?;
-    let invitation: NewInvitation = decode(&made);
+    let invitation: NewInvitation = decode(&made)?;
     let link = link_of(&invitation, &chosen(global)?.context);
     if global.output == Format::Json {
         made["link"] = link.to_string().into();
@@ -94,7 +94,7 @@ pub(super) async fn run(args: MembersArgs, global: &Global) -> Outcome {
             let api = api_to_change(global)?;
             let path = format!("/v1/members/{}", id_of(&api, &member, org).await?);
             let done = api.change(Method::DELETE, &with_org(&path, org), None).await?;
-            let MemberRemoved { name, sessions, blocked, tokens, .. } = decode(&done);
+            let MemberRemoved { name, sessions, blocked, tokens, .. } = decode(&done)?;
             let until =
                 if blocked { "; the provider can't let them in until `atoll members unblock`" } else { "" };
             answer(&done, global, &harmless(&format!("removed {name} (sessions ended: {sessions}){until}")));

@@ -3,15 +3,17 @@
 use super::policy::window_text;
 use super::warnings::note_warnings;
 use crate::args::Global;
+use crate::failure::Outcome;
 use crate::out::{self, Column, Format};
 use atoll_api_types::decode;
 use atoll_api_types::deploys::Plan;
 use atoll_api_types::policy::TrafficImpact;
 use serde_json::{Value, json};
 
-pub(super) fn print_plan(plan: &Value, global: &Global) {
+pub(super) fn print_plan(plan: &Value, global: &Global) -> Outcome {
     if global.output == Format::Json {
-        return out::json(plan);
+        out::json(plan);
+        return Ok(());
     }
     let columns = [
         Column("ACTION", "action"),
@@ -19,12 +21,13 @@ pub(super) fn print_plan(plan: &Value, global: &Global) {
         Column("NAME", "name"),
         Column("DETAIL", "detail"),
     ];
-    let plan: Plan = decode(plan);
+    let plan: Plan = decode(plan)?;
     let rows: Vec<Value> = plan.changes.iter().map(|change| json!(change)).collect();
     out::table(&columns, &rows, "no changes");
     super::protection::of_plan(&plan).iter().for_each(|line| out::data(line));
     plan.traffic.iter().for_each(print_impact);
     note_warnings(&plan.warnings);
+    Ok(())
 }
 
 fn print_impact(impact: &TrafficImpact) {

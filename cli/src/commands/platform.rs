@@ -48,7 +48,7 @@ pub(super) async fn run(args: PlatformArgs, global: &Global) -> Outcome {
             patch.reset = sections.iter().map(|name| relative(name).to_owned()).collect()
         }
     }
-    let change: SettingsChange = decode(&api.change(Method::POST, PATH, Some(&json!(patch))).await?);
+    let change: SettingsChange = decode(&api.change(Method::POST, PATH, Some(&json!(patch))).await?)?;
     out::note(if change.changed {
         "stored; waiting for control to apply it…"
     } else {
@@ -78,7 +78,7 @@ async fn read(api: &Api) -> Outcome<SettingsView> {
         Failure::failed("control runs an earlier version, which has its settings in files")
             .fix("upgrade it with `atoll upgrade FILE`")
     };
-    Ok(decode(&api.get_if_known(PATH).await?.ok_or_else(too_old)?))
+    Ok(decode(&api.get_if_known(PATH).await?.ok_or_else(too_old)?)?)
 }
 
 async fn wait_until_applied(api: &Api, version: u64) -> Outcome<SettingsView> {

@@ -22,7 +22,7 @@ pub(super) async fn run(command: PolicyCommand, global: &Global) -> Outcome {
     if global.output == Format::Json {
         out::json(&answer);
     } else {
-        manifest_lines(&app, &decode(&answer)).iter().for_each(|line| out::data(line));
+        manifest_lines(&app, &decode(&answer)?).iter().for_each(|line| out::data(line));
     }
     Ok(())
 }

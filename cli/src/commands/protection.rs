@@ -26,7 +26,7 @@ pub(super) async fn run(args: ProtectionArgs, global: &Global) -> Outcome {
         out::json(&Value::Array(edges));
         return Ok(());
     }
-    let edges: Vec<EdgeProtectionView> = decode_all(&edges);
+    let edges: Vec<EdgeProtectionView> = decode_all(&edges)?;
     let mut rules = BTreeMap::<&str, Vec<&Value>>::new();
     for (name, tally) in
         edges.iter().filter_map(|edge| edge.protection.as_ref()?["rules"].as_object()).flatten()

@@ -42,7 +42,7 @@ async fn list(app: Option<String>, global: &Global) -> Outcome {
         return Ok(());
     }
     for row in &mut rows {
-        if let ReleaseView { step: Some(step), steps, .. } = decode(row) {
+        if let ReleaseView { step: Some(step), steps, .. } = decode(row)? {
             row["step"] = format!("{step} of {steps}").into();
         }
     }
@@ -74,7 +74,7 @@ async fn order(action: &str, args: ReleaseOfArgs, global: &Global) -> Outcome {
     out::note(&format!("the release of {} {done}", out::harmless(&of)));
     if action == "abort" {
         // It says what became of the domains' settings.
-        out::note(&out::harmless(&decode::<ReleaseView>(&answer).note));
+        out::note(&out::harmless(&decode::<ReleaseView>(&answer)?.note));
     }
     if global.output == Format::Json {
         out::json(&answer);

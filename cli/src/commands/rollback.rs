@@ -39,11 +39,11 @@ pub(super) async fn run(args: RollbackArgs, global: &Global) -> Outcome {
     let answer =
         api.change(Method::POST, &path, Some(&body)).await.map_err(|failure| busy_fix(failure, app))?;
     if dry_run {
-        print_plan(&answer, global);
+        print_plan(&answer, global)?;
         return Ok(());
     }
     let shown = out::harmless(app);
-    let accepted: AcceptedDeploy = decode(&answer);
+    let accepted: AcceptedDeploy = decode(&answer)?;
     for change in &accepted.changes {
         let [action, object, name] = [&change.action, &change.object, &change.name].map(out::cell);
         let detail = Some(&change.detail).filter(|detail| !detail.is_empty());

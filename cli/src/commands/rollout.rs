@@ -44,7 +44,7 @@ pub(super) async fn wait_to_the_end(
 ) -> Outcome {
     let id = watch::deploy_id(&answer)?;
     let shown = out::harmless(app);
-    let accepted: AcceptedDeploy = decode(&answer);
+    let accepted: AcceptedDeploy = decode(&answer)?;
     if accepted.replaces.is_some() {
         out::note(&format!("this replaces the running deploy of {shown}"));
     }
@@ -70,7 +70,7 @@ pub(super) async fn wait_to_the_end(
         return Ok(());
     }
     let response = wait(api, &id, app).await?;
-    let last: DeployStatus = decode(&response);
+    let last: DeployStatus = decode(&response)?;
     watch::conclude(api, &last, app).await?;
     check_not_aborted(&accepted, &last, &shown)?;
     let started_ms = last.started_ms;

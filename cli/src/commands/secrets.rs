@@ -59,7 +59,7 @@ async fn remove(app: Option<&AppName>, name: &SecretName, global: &Global) -> Ou
     let api = api_to_change(global)?;
     let removed = api.change(Method::DELETE, &path(app, name), None).await?;
     out::note(&format!("removed secret {name}"));
-    let SecretResponse { restarts, .. } = decode(&removed);
+    let SecretResponse { restarts, .. } = decode(&removed)?;
     if !restarts.is_empty() {
         out::note(&format!("the organization's {name} takes its place"));
     }
@@ -125,7 +125,7 @@ async fn set(
     };
     body["restart"] = (!options.no_restart).into();
     let answer = api.change(Method::PUT, &path(app, name), Some(&body)).await?;
-    let SecretResponse { secret, restarts } = decode(&answer);
+    let SecretResponse { secret, restarts } = decode(&answer)?;
     out::note(&format!("set {name}, version {}", secret.version));
     remark.into_iter().for_each(out::note);
     if secret.used_by.is_empty() {

@@ -25,14 +25,14 @@ pub(super) async fn run(args: StatusArgs, global: &Global) -> Outcome {
             if let Some(instances) = status.get_mut("instances").and_then(Value::as_array_mut) {
                 lists::number_revisions(&api, instances).await?;
             }
-            show(&app, status);
+            show(&app, status)?;
         }
     }
     Ok(())
 }
 
-fn show(app: &str, mut response: Value) {
-    let status: AppStatus = decode(&response);
+fn show(app: &str, mut response: Value) -> Outcome {
+    let status: AppStatus = decode(&response)?;
     let warnings = super::warnings::recent(&status);
     out::data(&format!("app     {}", out::harmless(app)));
     out::data(&format!("deploy  {}", out::cell(&status.deploy.as_ref().map(|deploy| &deploy.state))));
@@ -84,6 +84,7 @@ fn show(app: &str, mut response: Value) {
             "note: instances without a private network have no service names, and can bypass `egress`; see `atoll doctor`",
         );
     }
+    Ok(())
 }
 
 /// Says what separates the instances from each other.

@@ -29,7 +29,7 @@ pub(super) async fn tokens(command: TokensCommand, global: &Global) -> Outcome {
 async fn create(args: TokenArgs, global: &Global) -> Outcome {
     let body = token_request(&args)?;
     let made = api_to_change(global)?.change(Method::POST, "/v1/tokens/join", Some(&body)).await?;
-    let NewToken { token, .. } = decode(&made);
+    let NewToken { token, .. } = decode(&made)?;
     match global.output {
         Format::Table if !token.is_empty() => {
             out::data(&token);

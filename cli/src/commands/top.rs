@@ -90,7 +90,7 @@ async fn watch(api: &Api, path: &str, args: &TopArgs, format: Format) -> Outcome
             match format {
                 Format::Json if args.once => out::json(&turn),
                 Format::Json => out::json_line(&turn),
-                Format::Table => out::data(&format!("{}\n", text(&turn, args))),
+                Format::Table => out::data(&format!("{}\n", text(&decode(&turn)?, args))),
             }
             if args.once || out::stdout_gone() {
                 return Ok(());
@@ -105,7 +105,7 @@ async fn watch(api: &Api, path: &str, args: &TopArgs, format: Format) -> Outcome
             () = keys.wait_for(b'q') => return Ok(()),
         };
         let rows = out::size().map_or(24, |(_, rows)| rows);
-        let text = text(&turn, args);
+        let text = text(&decode(&turn)?, args);
         let lines: Vec<&str> = text.lines().take(rows.saturating_sub(2)).collect();
         let foot = out::for_stdout(Paint::Dim, "press q to quit");
         out::raw(&format!("{CLEAR}{}\n\n{foot}", lines.join("\n")));
@@ -142,8 +142,7 @@ impl Drop for Screen {
     }
 }
 
-fn text(turn: &Value, args: &TopArgs) -> String {
-    let turn: TopSample = decode(turn);
+fn text(turn: &TopSample, args: &TopArgs) -> String {
     let mut parts = Vec::new();
     let services: Vec<Value> = turn.services.iter().map(service_row).collect();
     parts.push(match services.as_slice() {
@@ -238,7 +237,7 @@ mod tests {
                 { "region": "fra", "detail": "no answer" }],
         });
         let args = TopArgs { app: None, once: true, interval: "1s".to_owned(), instances: false };
-        let text = text(&turn, &args);
+        let text = text(&decode(&turn).unwrap(), &args);
         let words: Vec<Vec<&str>> = text.lines().map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(
             words[1],

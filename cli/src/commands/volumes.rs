@@ -38,7 +38,7 @@ pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
             out::note(
                 "an instance is being replaced by one that has them; `atoll volumes` shows when it does",
             );
-            note_lost_volumes(&api, &atoll_api_types::decode(&used)).await;
+            note_lost_volumes(&api, &atoll_api_types::decode(&used)?).await;
             if global.output == Format::Json {
                 out::json(&used);
             }
@@ -103,7 +103,7 @@ async fn list(app: Option<String>, all_orgs: bool, global: &Global) -> Outcome {
         out::json(&Value::Array(rows));
         return Ok(());
     }
-    let all: Vec<VolumesView> = decode_all(&rows);
+    let all: Vec<VolumesView> = decode_all(&rows)?;
     lists::for_people(&mut rows);
     for (row, volumes) in rows.iter_mut().zip(&all) {
         row["backup"] = match (volumes.backup_failure.as_str(), volumes.backup_ms) {

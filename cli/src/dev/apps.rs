@@ -19,12 +19,12 @@ pub(super) async fn deploy_quietly(api: &Api, app: &CompiledApp) -> Outcome {
         answer => answer?,
     };
     let last = follow(api, &deploy_id(&answer)?, None).await?;
-    outcome(&decode(&last), app.app.as_str())
+    outcome(&decode(&last)?, app.app.as_str())
 }
 
 /// Deletes an app without output.
 pub(super) async fn delete_quietly(api: &Api, app: &AppName) -> Outcome {
     let answer = api.change(Method::DELETE, &format!("/v1/apps/{app}"), None).await?;
     let last = follow(api, &deploy_id(&answer)?, None).await?;
-    outcome(&decode(&last), app.as_str())
+    outcome(&decode(&last)?, app.as_str())
 }

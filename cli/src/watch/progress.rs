@@ -211,12 +211,13 @@ fn cut(line: &str, width: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use serde_json::json;
 
     macro_rules! status {
         ($json:tt) => {
-            atoll_api_types::decode::<DeployStatus>(&json!($json))
+            atoll_api_types::decode::<DeployStatus>(&json!($json)).unwrap()
         };
     }
 

@@ -8,13 +8,30 @@ use serde::de::{DeserializeOwned, IntoDeserializer, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Error, Value};
 
-/// Reads a response, and never fails. A field that is missing or has another type gets its zero value, unknown fields
-/// are ignored, and an unknown variant of an enum becomes its variant `unknown`.
+/// A response that is not of the expected type.
+#[derive(Debug)]
+pub struct DecodeError {
+    type_name: &'static str,
+    cause: Error,
+}
+
+impl std::fmt::Display for DecodeError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let name = self.type_name.rsplit("::").next().unwrap_or_default().trim_end_matches('>');
+        write!(f, "the API's response is no valid {name}: {}", self.cause)
+    }
+}
+
+impl std::error::Error for DecodeError {}
+
+/// Reads a response. A field that is missing or null gets its zero value, unknown fields are ignored, and an unknown
+/// variant of an enum becomes its variant `unknown`, which every enum in `T` must have.
 ///
-/// So every enum in `T` needs that variant, and no field may validate its text: otherwise all of `T` is the default.
-#[must_use]
-pub fn decode<T: DeserializeOwned + Default>(response: &Value) -> T {
-    T::deserialize(Lenient(response)).unwrap_or_default()
+/// # Errors
+/// When a field has another type.
+pub fn decode<T: DeserializeOwned>(response: &Value) -> Result<T, DecodeError> {
+    T::deserialize(Lenient(response))
+        .map_err(|cause| DecodeError { type_name: std::any::type_name::<T>(), cause })
 }
 
 /// For a field with `#[serde(flatten)]`, which serde reads from a buffer of its own. The fields beside it need
@@ -22,12 +39,19 @@ pub fn decode<T: DeserializeOwned + Default>(response: &Value) -> T {
 pub(crate) fn flattened<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,
-    T: DeserializeOwned + Default,
+    T: DeserializeOwned,
 {
-    Ok(decode(&Value::deserialize(deserializer)?))
+    T::deserialize(Lenient(&Value::deserialize(deserializer)?)).map_err(serde::de::Error::custom)
 }
 
 struct Lenient<'de>(&'de Value);
+
+impl Lenient<'_> {
+    fn check(&self, is_expected: fn(&Value) -> bool, expected: &str) -> Result<(), Error> {
+        let is_valid = self.0.is_null() || is_expected(self.0);
+        is_valid.then_some(()).ok_or_else(|| serde::de::Error::custom(format!("expected {expected}")))
+    }
+}
 
 impl<'de> IntoDeserializer<'de, Error> for Lenient<'de> {
     type Deserializer = Self;
@@ -40,8 +64,7 @@ impl<'de> IntoDeserializer<'de, Error> for Lenient<'de> {
 macro_rules! integers {
     ($($method:ident $visit:ident),+) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-            let number = self.0.as_number().and_then(serde_json::Number::as_i128);
-            visitor.$visit(number.and_then(|number| number.try_into().ok()).unwrap_or(0))
+            if self.0.is_null() { visitor.$visit(0) } else { self.0.$method(visitor) }
         }
     )+};
 }
@@ -63,15 +86,15 @@ impl<'de> Deserializer<'de> for Lenient<'de> {
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_bool(self.0.as_bool().unwrap_or(false))
+        if self.0.is_null() { visitor.visit_bool(false) } else { self.0.deserialize_bool(visitor) }
     }
 
     fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_f64(self.0.as_f64().unwrap_or(0.0))
+        if self.0.is_null() { visitor.visit_f64(0.0) } else { self.0.deserialize_f64(visitor) }
     }
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_str(self.0.as_str().unwrap_or_default())
+        if self.0.is_null() { visitor.visit_str("") } else { self.0.deserialize_string(visitor) }
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -79,10 +102,12 @@ impl<'de> Deserializer<'de> for Lenient<'de> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.check(Value::is_array, "an array")?;
         visitor.visit_seq(SeqDeserializer::new(self.0.as_array().into_iter().flatten().map(Lenient)))
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.check(Value::is_object, "an object")?;
         let members = self.0.as_object().into_iter().flatten();
         visitor.visit_map(MapDeserializer::new(members.map(|(key, value)| (key.as_str(), Lenient(value)))))
     }
@@ -93,6 +118,7 @@ impl<'de> Deserializer<'de> for Lenient<'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
+        self.check(Value::is_object, "an object")?;
         // Indexing gives null for a member that is missing.
         visitor.visit_map(MapDeserializer::new(fields.iter().map(|field| (*field, Lenient(&self.0[field])))))
     }
@@ -103,6 +129,7 @@ impl<'de> Deserializer<'de> for Lenient<'de> {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
+        self.check(Value::is_string, "a string")?;
         let variant = self.0.as_str().filter(|variant| variants.contains(variant));
         visitor.visit_enum(variant.unwrap_or("unknown").into_deserializer())
     }
@@ -110,6 +137,7 @@ impl<'de> Deserializer<'de> for Lenient<'de> {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use crate::apps::{AppStatus, EndpointState};
     use crate::domains::{DomainDetail, DomainResponse};
@@ -121,6 +149,21 @@ mod tests {
     use crate::traffic::TopSample;
     use serde_json::json;
 
+    fn decode<T: DeserializeOwned>(response: &Value) -> T {
+        super::decode(response).unwrap()
+    }
+
+    #[test]
+    fn a_value_of_another_type_is_an_error() {
+        let services = json!({ "services": [{ "public": "mostly" }] });
+        for response in
+            [json!({ "created_ms": -1 }), json!({ "instances": {} }), services, json!([]), json!("ok")]
+        {
+            let error = super::decode::<AppStatus>(&response).unwrap_err().to_string();
+            assert!(error.starts_with("the API's response is no valid AppStatus: "), "{error}");
+        }
+    }
+
     #[test]
     fn fields_that_an_earlier_control_lacks_have_their_zero_value() {
         let status: AppStatus =
@@ -131,10 +174,10 @@ mod tests {
     }
 
     #[test]
-    fn what_a_later_control_adds_or_changes_does_not_affect_the_other_fields() {
+    fn what_a_later_control_adds_does_not_affect_the_other_fields() {
         let endpoints = json!([{ "state": "dancing", "region": "fra" }, { "state": "failed" }]);
-        let service = json!({ "service": "db", "public": "mostly", "endpoints": endpoints });
-        let status: AppStatus = decode(&json!({ "created_ms": -1, "new": [1], "services": [service] }));
+        let service = json!({ "service": "db", "endpoints": endpoints });
+        let status: AppStatus = decode(&json!({ "new": [1], "services": [service] }));
         let endpoints = &status.services[0].endpoints;
         assert_eq!((endpoints[0].state, endpoints[0].region.as_str()), (EndpointState::Unknown, "fra"));
         assert_eq!(endpoints[1].state, EndpointState::Failed);

@@ -33,4 +33,4 @@ pub mod volumes;
 
 mod decode;
 
-pub use decode::decode;
+pub use decode::{DecodeError, decode};

@@ -118,7 +118,7 @@ async fn send(api: &Api, app: &str, request: &BuildRequest, options: BuildOption
     let path =
         format!("/v1/apps/{}/builds{}", encode(app), if options.is_preview { "?preview=true" } else { "" });
     match api.change(Method::POST, &path, Some(&json!(request))).await {
-        Ok(view) => Ok(decode(&view)),
+        Ok(view) => Ok(decode(&view)?),
         Err(failure) if failure.exit == Exit::Unreachable => Err(failure),
         Err(failure) => match api.get("/v1/openapi.json").await {
             Ok(described) if described["paths"].get("/v1/apps/{app}/builds").is_none() => Ok(BuildView {
@@ -134,7 +134,7 @@ async fn follow(api: &Api, app: &str, service: &ServiceName, job: &str) -> Outco
     out::note(&format!("{service}  building, job {job}"));
     let began = Instant::now();
     let report: JobReport = tokio::select! {
-        ended = jobs::follow(api, app, job, Format::Table, true) => decode(&ended?),
+        ended = jobs::follow(api, app, job, Format::Table, true) => decode(&ended?)?,
         _ = tokio::signal::ctrl_c() => {
             out::note(&format!("\ndetached; the build continues, and nothing is deployed. `atoll deploy` picks it up, \
                                 `atoll deploy --cancel {app}` cancels it"));

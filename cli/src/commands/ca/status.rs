@@ -5,12 +5,15 @@ use atoll_api_types::ca::{CaView, NodeCertificates};
 use atoll_api_types::decode;
 use serde_json::Value;
 
-pub(super) fn print(status: &Value, format: Format) {
-    let (Format::Table, Value::Object(fields)) = (format, status) else { return out::json(status) };
+pub(super) fn print(status: &Value, format: Format) -> crate::failure::Outcome {
+    let (Format::Table, Value::Object(fields)) = (format, status) else {
+        out::json(status);
+        return Ok(());
+    };
     let is_line =
         |(key, value): &(&String, &Value)| !(key.ends_with("_pem") || value.is_array() || value.is_null());
     let mut rows: Vec<(String, String)> = fields.iter().filter(is_line).map(shown).collect();
-    let status: CaView = decode(status);
+    let status: CaView = decode(status)?;
     for revoked in &status.revoked {
         let (service, by) = (out::cell(&revoked.service), out::cell(&revoked.by));
         let at = out::date(revoked.at_ms);
@@ -22,6 +25,7 @@ pub(super) fn print(status: &Value, format: Format) {
     }
     out::data("");
     print_nodes(&status);
+    Ok(())
 }
 
 /// Formats one line of the table: times as dates, lifetimes with their unit.
@@ -74,6 +78,7 @@ pub(super) fn awaited(status: &CaView, left: &[String]) -> usize {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use serde_json::json;
 
@@ -85,7 +90,7 @@ mod tests {
             { "name": "a", "state": "waiting", "waits_for": ["off"] },
             { "name": "b", "state": "waiting", "waits_for": ["control", "off"] },
         ] });
-        let status = decode(&status);
+        let status = decode(&status).unwrap();
         assert_eq!((awaited(&status, &[]), awaited(&status, &["off".to_owned()])), (3, 1));
     }
 }

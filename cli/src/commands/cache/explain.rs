@@ -37,7 +37,7 @@ pub(in crate::commands) async fn ask_edges(
         return Ok(());
     }
     // The cache's explanation has the same members.
-    let RequestExplanation { edges, .. } = decode(&answer);
+    let RequestExplanation { edges, .. } = decode(&answer)?;
     if edges.is_empty() {
         out::note("no edge is alive; `atoll nodes` shows the state of the nodes");
     }
@@ -113,6 +113,7 @@ fn stored(stored: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use serde_json::json;
 
@@ -122,8 +123,9 @@ mod tests {
             "fields": 7, "vary": ["accept-language"], "tags": ["red", "p-1"], "purged": "softly" });
         let explanation = json!({ "would": "hit", "why": "it is fresh for 42 s more", "cache_status": "Atoll; hit; ttl=42",
             "status": 304, "stored": kept });
-        let lines =
-            lines(&decode(&json!({ "edge": "fra1-edge", "site": "fra1", "explanation": explanation })));
+        let lines = lines(
+            &decode(&json!({ "edge": "fra1-edge", "site": "fra1", "explanation": explanation })).unwrap(),
+        );
         assert_eq!(
             lines,
             [
@@ -139,7 +141,7 @@ mod tests {
     #[test]
     fn what_a_later_edge_says_is_shown_harmlessly() {
         let explanation = json!({ "would": "dance\u{1b}[2J", "why": "x", "reason": "not-cached" });
-        let lines = lines(&decode(&json!({ "edge": "a", "site": "b", "explanation": explanation })));
+        let lines = lines(&decode(&json!({ "edge": "a", "site": "b", "explanation": explanation })).unwrap());
         assert_eq!(lines[0], "a (b): dance\\u{1b}[2J");
         assert_eq!(lines[2], "  reason   not-cached (`atoll help not-cached` says more)");
     }

@@ -30,7 +30,7 @@ pub(super) async fn run(args: CacheStatsArgs, global: &Global) -> Outcome {
         out::json(&answer);
         return Ok(());
     }
-    let CacheStatsView { edges, total } = decode(&answer);
+    let CacheStatsView { edges, total } = decode(&answer)?;
     let mut rows: Vec<Value> = edges.iter().map(row).collect();
     if rows.len() > 1 {
         rows.push(counted("all", "", Some(&total.requests)));
@@ -82,6 +82,7 @@ fn counted(edge: &str, site: &str, requests: Option<&BTreeMap<String, u64>>) -> 
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
 
     #[test]
@@ -90,7 +91,7 @@ mod tests {
         let own = json!({ "entries": 8, "bytes": 2048 });
         let stats =
             json!({ "apps": [app(3), app(10)], "organization": own, "bytes": 4096, "bytes_max": 8192 });
-        let row = row(&decode(&json!({ "edge": "fra1-edge", "site": "fra1", "stats": stats })));
+        let row = row(&decode(&json!({ "edge": "fra1-edge", "site": "fra1", "stats": stats })).unwrap());
         assert_eq!(
             row,
             json!({
@@ -103,11 +104,13 @@ mod tests {
     #[test]
     fn what_is_not_known_is_left_out() {
         let silent =
-            row(&decode(&json!({ "edge": "a", "site": "b", "stats": null, "why_not": "it is away" })));
+            row(&decode(&json!({ "edge": "a", "site": "b", "stats": null, "why_not": "it is away" }))
+                .unwrap());
         assert_eq!(silent, json!({ "edge": "a", "site": "b", "memory": null, "whole": null }));
         let idle = row(&decode(
             &json!({ "edge": "a", "site": "b", "stats": { "apps": [], "bytes": 0, "bytes_max": 0 } }),
-        ));
+        )
+        .unwrap());
         assert_eq!(
             (&idle["hits"], &idle["hit_ratio"], &idle["whole"]),
             (&json!(0), &Value::Null, &json!("no cache"))

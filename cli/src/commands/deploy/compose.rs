@@ -180,7 +180,7 @@ impl Preparation {
             out::note(&format!("{name}/{service}  starts first, because others depend on it"));
             let answer = watch::send(api, app, &format!("?{}", of_service(service))).await;
             let id = watch::deploy_id(&answer.map_err(|failure| in_file(manifest, failure))?)?;
-            watch::conclude(api, &decode(&rollout::wait(api, &id, name).await?), name).await?;
+            watch::conclude(api, &decode(&rollout::wait(api, &id, name).await?)?, name).await?;
         }
         Ok(())
     }

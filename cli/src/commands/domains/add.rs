@@ -44,7 +44,7 @@ pub(super) async fn add(args: DomainArgs, global: &Global) -> Outcome {
         let domain = set.map_err(|failure| in_files(failure, &args))?;
         out::note(&format!(
             "edges at {site} use this certificate for {}",
-            out::cell(&decode::<DomainView>(&domain).domain)
+            out::cell(&decode::<DomainView>(&domain)?.domain)
         ));
         if global.output == Format::Json {
             out::json(&domain);
@@ -53,7 +53,7 @@ pub(super) async fn add(args: DomainArgs, global: &Global) -> Outcome {
     }
     let response =
         api.change(Method::PUT, &path, Some(&body)).await.map_err(|failure| in_files(failure, &args))?;
-    let taken: DomainResponse = decode(&response);
+    let taken: DomainResponse = decode(&response)?;
     let domain = out::cell(&taken.domain.domain);
     let is_managed = args.cert.is_none();
     if !taken.replaced || is_managed {
@@ -119,7 +119,7 @@ fn summary(args: &DomainArgs, taken: &DomainResponse, domain: &str) -> String {
 /// `atoll domains check`: what a CA and clients find.
 pub(super) async fn check(domain: &str, global: &Global) -> Outcome {
     let response = api(global)?.get(&format!("/v1/domains/{}/check", encode(domain))).await?;
-    let found: DomainCheck = decode(&response);
+    let found: DomainCheck = decode(&response)?;
     let problem = found.problem.as_deref().map(out::harmless);
     if global.output == Format::Json {
         out::json(&response);

@@ -46,7 +46,7 @@ pub(super) async fn sign_in(api: &Api, port: u16, org: Option<OrgName>) -> Outco
     let code_challenge = BASE64URL_NOPAD.encode(digest(&SHA256, code_verifier.as_bytes()).as_ref());
     let request = json!(AuthorizationRequest { port, state: state.clone(), code_challenge });
     let AuthorizationPage { url } =
-        decode(&api.change(Method::POST, "/v1/sign-in/browser", Some(&request)).await?);
+        decode(&api.change(Method::POST, "/v1/sign-in/browser", Some(&request)).await?)?;
     // The desktop would open anything else with some other program.
     if !url.starts_with("https://") && !url.starts_with("http://") {
         return Err(Failure::failed(format!("the provider's page `{}` is no web page", harmless(&url))));

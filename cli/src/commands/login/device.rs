@@ -15,7 +15,7 @@ const SLOW_DOWN: Duration = Duration::from_secs(5);
 
 /// Returns the session's tokens.
 pub(super) async fn sign_in(api: &Api, org: Option<OrgName>) -> Outcome<Value> {
-    let code: DeviceCode = decode(&api.change(Method::POST, "/v1/sign-in/device", None).await?);
+    let code: DeviceCode = decode(&api.change(Method::POST, "/v1/sign-in/device", None).await?)?;
     out::note(&format!("open {}\nand confirm the code {}", harmless(&code.url), harmless(&code.user_code)));
     let until = Instant::now() + Duration::from_secs(code.expires_in_s.min(3_600));
     let mut pause = Duration::from_secs(code.interval_s.clamp(1, 60));
@@ -23,7 +23,7 @@ pub(super) async fn sign_in(api: &Api, org: Option<OrgName>) -> Outcome<Value> {
         tokio::time::sleep(pause).await;
         match begin(api, SignInProof::DeviceCode(code.device_code.clone()), org.clone()).await {
             Ok(answer) if answer["access_token"].is_string() => return Ok(answer),
-            Ok(answer) if decode::<SignInPending>(&answer).slow_down => pause += SLOW_DOWN,
+            Ok(answer) if decode::<SignInPending>(&answer)?.slow_down => pause += SLOW_DOWN,
             Ok(_pending) => {}
             Err(failure) if failure.exit == Exit::Unreachable => {
                 out::note(&format!("{}; trying again", failure.what));

@@ -83,7 +83,7 @@ pub(super) async fn follow(api: &Api, restarts: &BTreeMap<String, String>, wait:
             out::note(&format!("{shown} gets new instances; `atoll status {shown}` shows its progress"));
             continue;
         }
-        let last: DeployStatus = decode(&rollout::wait(api, id, app).await?);
+        let last: DeployStatus = decode(&rollout::wait(api, id, app).await?)?;
         watch::conclude(api, &last, app).await.map_err(|failure| {
             if last.cause.as_ref().is_some_and(|cause| !cause.stopped.is_empty()) {
                 // Its new instances have the new value too, and the failure says whether they run.

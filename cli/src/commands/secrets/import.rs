@@ -29,7 +29,7 @@ pub(super) async fn run(
     announce(api, app, &values.keys().collect::<Vec<_>>(), options).await?;
     let body = json!({ "values": values, "restart": !options.no_restart });
     let answer = api.change(Method::PATCH, &collection(app), Some(&body)).await?;
-    let SecretsResponse { secrets, restarts } = decode(&answer);
+    let SecretsResponse { secrets, restarts } = decode(&answer)?;
     for secret in &secrets {
         out::note(&format!("set {}, version {}", out::harmless(&secret.name), secret.version));
     }

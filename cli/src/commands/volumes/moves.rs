@@ -22,8 +22,8 @@ pub(super) async fn run(api: &Api, id: &str, args: &VolumeMoveArgs, global: &Glo
         .map_err(|error| Failure::usage(error.to_string()).place("--timeout"))?;
     let (path, shown) = (format!("/v1/volumes/{}/move", encode(id)), out::harmless(id));
     let mut now: VolumeMoveView = match args.cancel {
-        true => decode(&api.change(Method::DELETE, &path, None).await?),
-        false => decode(&request(api, &path, args.to.as_deref()).await?),
+        true => decode(&api.change(Method::DELETE, &path, None).await?)?,
+        false => decode(&request(api, &path, args.to.as_deref()).await?)?,
     };
     if args.cancel {
         out::note(&format!("the move is cancelled; {shown} stays on {}", out::cell(&now.from)));

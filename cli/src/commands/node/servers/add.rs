@@ -161,7 +161,7 @@ pub(super) async fn create_token(
 ) -> Outcome<(String, String)> {
     let body = json!({ "roles": roles, "site": site, "region": region });
     let NewToken { id, addressed, .. } =
-        decode(&api.change(Method::POST, "/v1/tokens/join", Some(&body)).await?);
+        decode(&api.change(Method::POST, "/v1/tokens/join", Some(&body)).await?)?;
     let token = addressed.ok_or_else(|| {
         Failure::failed("control does not say where nodes reach it")
             .fix("upgrade it, and give `control.api_listen` and `control.node_plane_listen` fixed ports")

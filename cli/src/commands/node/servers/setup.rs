@@ -236,7 +236,8 @@ async fn stored_settings(running: &NodeConfig, args: &SetupArgs) -> Vec<SettingV
             .await
     };
     // This command also repairs a control that does not answer, and asks again afterwards.
-    let view: SettingsView = atoll_api_types::decode(&fetch.await.ok().flatten().unwrap_or_default());
+    let view: SettingsView =
+        atoll_api_types::decode(&fetch.await.ok().flatten().unwrap_or_default()).unwrap_or_default();
     view.settings.into_iter().filter(|setting| setting.source == "store").collect()
 }
 
