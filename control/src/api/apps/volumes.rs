@@ -193,8 +193,16 @@ pub(in crate::api) async fn make_used(
     change(&api, request, move |change| {
         let set = find(change, &org, &id).and_then(at_rest)?;
         // A drained host starts the instances whose volumes it has.
-        if !world.alive_with(Role::Host).any(|(name, _)| *name == set.host) {
+        let host = world.nodes.get(&set.host).filter(|seen| seen.serves(Role::Host) && world.hears_from(&set.host));
+        let Some(host) = host else {
             let text = format!("host {} has the data, and takes no instances now", set.host);
+            return Err(Problem::conflict("no-host", "No host", text));
+        };
+        if host.region != set.region {
+            let text = format!(
+                "host {} has left region {} for {}, where these volumes can't be used: restore a backup instead",
+                set.host, set.region, host.region
+            );
             return Err(Problem::conflict("no-host", "No host", text));
         }
         if has_image(change, &set.cluster) == Some(true) && world.lacks_engine(&set.host) {
