@@ -4,6 +4,7 @@ use super::volumes::{OfApp, has_image, view};
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
 use crate::apps::records;
+use crate::apps::volumes::give_up;
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::objects::{Backups, RestoreInProgress, VolumeSet};
@@ -116,14 +117,17 @@ pub(in crate::api) async fn restore(
         let is_on_its_way = |set: &&VolumeSet| {
             !set.removing && set.restoring.as_ref().is_some_and(|restoring| restoring.of == backups.set)
         };
-        if let Some(set) = sets.iter().find(is_on_its_way) {
+        if let Some(set) = sets.iter().find(is_on_its_way).filter(|set| !world.hears_from(&set.host)) {
+            // Its host is lost, and it has no data of its own: this restore takes its place.
+            give_up(change, set.clone())?;
+        } else if let Some(set) = sets.iter().find(is_on_its_way) {
             let text =
                 format!("volumes {} get another backup of the same ones: wait, or remove them", set.id);
             return Err(Problem::conflict("restoring", "A backup is being restored", text));
         }
         let now_at = sets.iter().find(|set| set.id == backups.set).map_or(&backups.host, |set| &set.host);
         let takes = |region: &RegionName| {
-            let hosts = world.alive_with(Role::Host).filter(|(_, seen)| seen.takes_instances());
+            let hosts = world.alive_with(Role::Host).filter(|(name, seen)| seen.takes_instances() && world.hears_from(name));
             hosts
                 .filter(|(_, seen)| seen.region == *region)
                 .map(|(name, _)| name.clone())
