@@ -148,21 +148,33 @@ impl Platform {
         })
     }
 
-    /// A gateway that has joined and is gone has a finding of its own.
+    /// A gateway that is gone has a finding of its own, unless it was drained.
     fn regions_without_gateway(&self) -> impl Iterator<Item = Finding> {
         let in_use = self.nodes.iter().filter(|node| node.instances > 0 && !node.is_drained);
-        let mut regions: BTreeSet<_> = in_use.map(|host| &host.region).collect();
-        for gateway in self.nodes.iter().filter(|node| node.roles.has(Role::Gateway)) {
-            regions.remove(&gateway.region);
-        }
-        regions.into_iter().map(|region| {
-            let advice =
+        let regions: BTreeSet<_> = in_use.map(|host| &host.region).collect();
+        regions.into_iter().filter_map(|region| {
+            let gateways =
+                || self.nodes.iter().filter(|node| node.region == *region && node.roles.has(Role::Gateway));
+            let is_stopped =
+                |node: &Node| if node.is_alive() { !node.facts.runs(Role::Gateway) } else { node.is_drained };
+            let join =
                 format!("join one: `atoll tokens create --role gateway --region {region} --site SITE`");
-            Check::Tunnel.warning(
-                &format!("region {region}"),
-                "it has no gateway, so edges can't reach its instances",
-                &advice,
-            )
+            let subject = format!("region {region}");
+            match gateways().next() {
+                None => Some(Check::Tunnel.warning(
+                    &subject,
+                    "it has no gateway, so edges can't reach its instances",
+                    &join,
+                )),
+                Some(node) => gateways().all(is_stopped).then(|| {
+                    let advice = format!("start the gateway of {}, or {join}", node.name);
+                    Check::Tunnel.error(
+                        &subject,
+                        "none of its gateways runs, so edges can't reach its instances",
+                        &advice,
+                    )
+                }),
+            }
         })
     }
 

@@ -134,8 +134,11 @@ impl DrainSnapshot {
         let volume_moves: Vec<_> = self.volumes.iter().filter(leaves).filter_map(move_view).collect();
         // An anycast address is withdrawn, and its records stay right.
         let unmanaged = seen.filter(|seen| !self.manages_dns && seen.facts.anycast.is_empty());
-        let stays =
-            |role| self.world.alive_with(role).any(|(name, seen)| seen.region == node.region && takes(name));
+        let stays = |role| {
+            self.world
+                .alive_with(role)
+                .any(|(name, seen)| seen.region == node.region && seen.facts.runs(role) && takes(name))
+        };
         DrainedNode {
             last_gateway: node.roles.has(Role::Gateway) && stays(Role::Host) && !stays(Role::Gateway),
             unmanaged_addresses: unmanaged

@@ -185,3 +185,16 @@ fn the_clock_of_the_minority_is_wrong() {
     assert_eq!(ahead_from(GATEWAY), "warning clock gateway, warning clock host");
     assert_eq!(ahead_from(EDGE), "warning clock control");
 }
+
+#[test]
+fn a_region_in_use_needs_a_gateway_that_runs() {
+    let stopped = after(|platform| {
+        platform.nodes[HOST].instances = 1;
+        (platform.nodes[GATEWAY].is_drained, platform.nodes[GATEWAY].contact) = (true, NodeQueryResult::Gone);
+    });
+    let unconfigured = after(|platform| {
+        platform.nodes[HOST].instances = 1;
+        platform.nodes[GATEWAY].facts.roles = vec!["host".to_owned()];
+    });
+    assert_eq!([stopped, unconfigured], ["error tunnel region fra"; 2]);
+}

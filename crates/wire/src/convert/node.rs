@@ -1,7 +1,7 @@
 //! Reads where a node can be reached, and which features it has.
 
 use crate::record::NodeFacts;
-use atoll_model::Feature;
+use atoll_model::{Feature, Role};
 use std::net::{IpAddr, SocketAddr};
 
 /// Maximum addresses that are accepted for one node.
@@ -22,6 +22,12 @@ impl NodeFacts {
             _ => false,
         };
         has_field || self.features.iter().any(|name| name == feature.0)
+    }
+
+    /// Whether the node has started a role. Its certificate may permit more.
+    #[must_use]
+    pub fn runs(&self, role: Role) -> bool {
+        self.roles.is_empty() || self.roles.iter().any(|name| name == role.as_str())
     }
 
     /// The addresses where clients reach an edge. Edges of earlier versions only report where they listen for HTTPS.
