@@ -34,6 +34,11 @@ pub(super) fn explain(service: &ServiceName, report: &JobReport) -> Failure {
         Some((_, file, command)) => {
             format!("{file} does not match the dependencies: run `{command}`, and deploy again")
         }
+        None if lines.iter().any(|line| line.contains("copier: stat:") && line.contains("no such file")) => {
+            "if that file exists here, `.gitignore` or `.dockerignore` leaves it out of the build: a line such as \
+             `!dist/` in `.atollignore` includes it"
+                .to_owned()
+        }
         None => {
             format!("nothing was deployed; `atoll jobs show {}` has the end of the output", report.job.id)
         }
