@@ -128,7 +128,13 @@ impl Wiring {
         api_tls: Option<SocketAddr>,
     ) {
         let Self { api, handles, tasks, drain } = self;
-        let observer = observer::run(handles.gossip.clone(), handles.name.clone(), world, drain.clone());
+        let observer = observer::run(
+            handles.gossip.clone(),
+            handles.name.clone(),
+            api.attached.clone(),
+            world,
+            drain.clone(),
+        );
         tasks.spawn_vital("control observer", observer);
         let (sign_again, signing_requests) = mpsc::channel(1);
         let ca = CaUpkeep {

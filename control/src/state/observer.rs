@@ -1,10 +1,12 @@
 //! Builds the [`World`], control's view of nodes and instances, from gossip's records and membership.
 
+use crate::state::attach::AttachedNodes;
 use crate::state::world::{EndpointReport, Instances, NodeSeen, ObservedInstance, World};
 use atoll_gossip::{Entry, Gossip, Members, Owner, Scope};
 use atoll_model::{InstanceId, Kind, NodeName, Role};
 use atoll_process::Drain;
 use atoll_wire::record::{self, NodeFacts};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -12,8 +14,17 @@ use tokio::sync::watch;
 /// How long changes are gathered before the world is updated: they come in bursts.
 const GATHER: Duration = Duration::from_millis(10);
 
+/// How often the connections of hosts are looked at.
+const CONNECTIONS_EVERY: Duration = Duration::from_millis(250);
+
 /// Follows gossip until the drain starts or gossip ends.
-pub(crate) async fn run(gossip: Gossip, own: NodeName, sender: watch::Sender<Arc<World>>, drain: Drain) {
+pub(crate) async fn run(
+    gossip: Gossip,
+    own: NodeName,
+    attached: AttachedNodes,
+    sender: watch::Sender<Arc<World>>,
+    drain: Drain,
+) {
     let kinds = [Kind::NODE, Kind::REGION_NODE, Kind::INSTANCE, Kind::JOB_STATE, Kind::OUTSIDE];
     let mut records = gossip.subscribe(&kinds);
     let mut members = gossip.members();
@@ -26,11 +37,22 @@ pub(crate) async fn run(gossip: Gossip, own: NodeName, sender: watch::Sender<Arc
                 Some(entries) => entries.iter().for_each(|entry| apply(&mut world, entry)),
             },
             changed = members.changed() => if changed.is_err() { return },
+            () = tokio::time::sleep(CONNECTIONS_EVERY) => if detached(&world, &attached) == world.detached { continue },
         }
         set_alive(&mut world, &members.borrow_and_update(), &own);
+        world.detached = detached(&world, &attached);
         sender.send_replace(Arc::new(world.clone()));
         tokio::time::sleep(GATHER).await;
     }
+}
+
+fn detached(world: &World, attached: &AttachedNodes) -> BTreeSet<NodeName> {
+    world
+        .alive_with(Role::Host)
+        .map(|(name, _)| name)
+        .filter(|name| !attached.is_attached(name))
+        .cloned()
+        .collect()
 }
 
 pub(crate) fn set_alive(world: &mut World, members: &Members, own: &NodeName) {

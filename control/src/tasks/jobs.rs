@@ -64,10 +64,11 @@ fn next(job: &Job, world: &World, since_ms: u64, now_ms: u64, chance: u64, has_i
         let takes = |region: &RegionName| {
             let hosts = world.alive_with(Role::Host).filter(|(_, seen)| seen.takes_instances());
             let hosts = hosts.filter(|(_, seen)| seen.region == *region).map(|(name, _)| name);
-            hosts
+            let (detached, attached): (Vec<_>, Vec<_>) = hosts
                 .filter(|host| job.volumes().is_none_or(|volumes| volumes.host == **host))
                 .filter(|host| !world.is_unfit(host, has_image))
-                .collect::<Vec<_>>()
+                .partition(|host| world.detached.contains(*host));
+            if attached.is_empty() { detached } else { attached }
         };
         let found =
             job.regions.iter().map(|region| (region, takes(region))).find(|(_, hosts)| !hosts.is_empty());

@@ -181,9 +181,7 @@ fn plan_service(
     });
     let must_wait = (stops_first && has_old) || !service.jobs.is_empty();
     // Without hosts for the new ones, the old ones stay.
-    let has_hosts = regions
-        .iter()
-        .all(|(region, want)| *want == 0 || situation.hosts_for(service, region).next().is_some());
+    let has_hosts = regions.iter().all(|(region, want)| *want == 0 || situation.can_start(service, region));
     let mut actions = data::confirmations(service, situation);
     for (region, want, here) in sorted {
         here.end_what_is_over(&mut actions);
@@ -425,6 +423,11 @@ impl Situation<'_> {
         self.hosts(region).filter(move |host| !self.world.is_unfit(host, has_image))
     }
 
+    /// Whether a region has a host for the service that can also fetch its secrets and files.
+    pub(super) fn can_start(&self, service: &DesiredService, region: &RegionName) -> bool {
+        self.hosts_for(service, region).any(|host| !self.world.detached.contains(host))
+    }
+
     /// Whether a missing or failed instance can be replaced on the host that has its volumes. A drain does not prevent
     /// that, since the instance has no other place.
     pub(super) fn can_repair_on(&self, host: &NodeName) -> bool {
@@ -567,7 +570,9 @@ impl PlannedLoad<'_> {
         region: &RegionName,
         situation: &Situation<'_>,
     ) -> Option<NodeName> {
-        let rank = |host: &&NodeName| self.rank(&service.cluster, &target.revision, host);
+        let rank = |host: &&NodeName| {
+            (situation.world.detached.contains(*host), self.rank(&service.cluster, &target.revision, host))
+        };
         let host = situation.hosts_for(service, region).min_by_key(rank)?;
         self.more.add(&service.cluster, &target.revision, host);
         Some(host.clone())

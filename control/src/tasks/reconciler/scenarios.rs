@@ -498,6 +498,20 @@ fn of_some_programs_only_one_revision_runs() {
 }
 
 #[test]
+fn a_singleton_is_not_stopped_for_a_host_that_can_t_fetch_its_secrets() {
+    let mut simulation = deployed(&[("fra", 1)]);
+    simulation.stops_first = true;
+    simulation.world.detached = ["fra1-host", "fra2-host"].map(|name| name.parse().unwrap()).into();
+    simulation.target = Some((2, regions(&[("fra", 1)])));
+    let start = simulation.now_ms;
+    simulation.until(120_000, |s| matches!(s.verdict(Some(2), start), Verdict::Failed(_)));
+    assert_eq!((simulation.placements.len(), simulation.healthy("fra", 1)), (1, 1));
+    simulation.world.detached.pop_last();
+    simulation.until(30_000, |s| s.settled(2));
+    assert!(simulation.placements.values().all(|placement| placement.host.as_str() == "fra2-host"));
+}
+
+#[test]
 fn nothing_stops_first_where_no_host_takes_what_follows() {
     let mut simulation = deployed(&[("fra", 1), ("was", 1)]);
     simulation.stops_first = true;

@@ -347,8 +347,14 @@ fn instance_failure(
     let waited_ms = situation.memory.waited_for(placement, situation.now_ms).min(since_release_ms);
     let grace_ms = service.target.as_ref().map_or(0, |target| target.grace_ms);
     let deadline_ms = situation.timing.healthy_deadline_ms.max(grace_ms);
-    let is_reported = seen.is_some() && situation.world.hears_from(&placement.host);
-    let code = if is_reported { FailureCode::Unhealthy } else { FailureCode::NodeUnavailable };
+    let is_reached =
+        situation.world.hears_from(&placement.host) && !situation.world.detached.contains(&placement.host);
+    let code = match seen.filter(|_| is_reached) {
+        None => FailureCode::NodeUnavailable,
+        // Its program has not run yet.
+        Some(seen) if seen.facts.pid == 0 && exit.is_none() => FailureCode::Unknown,
+        Some(_) => FailureCode::Unhealthy,
+    };
     (waited_ms > deadline_ms).then(|| (code, unhealthy(seen, placement, waited_ms, situation)))
 }
 
@@ -425,8 +431,19 @@ fn homeless(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>
         let needed =
             if only_scales(deploy, service) { *want as usize } else { want.min(&1).to_owned() as usize };
         // With a host, an instance is being placed: a restart may have been asked for in the midst of the deploy.
-        (placed < needed && situation.hosts_for(service, region).next().is_none()).then_some(region)
+        (placed < needed && !situation.can_start(service, region)).then_some(region)
     })?;
+    if let Some(host) = situation.hosts_for(service, region).next() {
+        return Some(Cause {
+            code: FailureCode::NodeUnavailable,
+            message: format!(
+                "host {host} is not connected to control, so it could not fetch secrets or files"
+            ),
+            service: Some(service.cluster.service.clone()),
+            region: Some(region.clone()),
+            ..Cause::default()
+        });
+    }
     let drained: Vec<&str> = situation.drained_hosts(region).map(NodeName::as_str).collect();
     let why = match drained.as_slice() {
         [] => String::new(),
