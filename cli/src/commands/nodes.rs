@@ -56,8 +56,8 @@ fn note_volumes(shown: &str, volumes: &[Value]) {
     }
     if !volumes.is_empty() {
         out::note(&format!(
-            "their instances wait until {shown} joins again with its disk, or until their owners run `atoll backups restore \
-             BACKUP`, or `atoll volumes remove ID --lost` to begin without data"
+            "instances that use them wait until {shown} joins again with its disk, or until their owners run \
+             `atoll backups restore BACKUP`, or `atoll volumes remove ID --lost` to begin without data"
         ));
     }
 }
