@@ -165,8 +165,14 @@ export type ApiKeyAuth = {
 /** A token that was revoked. */
 export type ApiTokenRevoked = {
   id: string;
+  /** The people whose unused invitations it had created. These are withdrawn. */
+  invitations: string[];
+  /** The ids of the unused join tokens that it had created. These are withdrawn. */
+  join_tokens: string[];
   name: string;
   revoked: boolean;
+  /** The names of the API tokens that it had created. These stay valid. */
+  tokens: string[];
 };
 
 /** A token, without its text. */
@@ -2250,6 +2256,8 @@ export type RecentRequest = {
   reason?: string | null;
   /** The region that was asked last. */
   region?: string | null;
+  /** The `app/service` to which the first instance has had it replayed. `instance` is then that service's. */
+  replay?: string | null;
   revision?: string | null;
   route?: string | null;
   service?: string | null;
@@ -2308,7 +2316,7 @@ export type RegionReady = {
   edge: boolean;
   gateway: boolean;
   host: boolean;
-  /** Whether one of its hosts reports that it has no container engine. */
+  /** Whether all of its hosts report that they have no container engine. */
   lacks_container_engine: boolean;
   /** Whether one of its hosts runs programs without private networks. */
   lacks_private_networks: boolean;
@@ -2765,6 +2773,8 @@ export type ServiceSpec = {
   site?: StaticSite | null;
   /** Time without requests after which instances sleep, in regions whose `min` is 0, ms. */
   sleep_after_ms?: number | null;
+  /** The signal that stops a program without an image, in place of SIGTERM. A container's is in `container`. */
+  stop_signal?: string | null;
   /** Time between SIGTERM and SIGKILL, ms. Default: the host's default. */
   stop_timeout_ms?: number | null;
   /** The app's own collector. A change replaces no instance. */
