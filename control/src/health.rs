@@ -3,4 +3,3 @@
 pub(crate) mod alerts;
 pub(crate) mod doctor;
 pub(crate) mod external;
-pub(crate) mod traffic;

@@ -11,4 +11,5 @@ pub(crate) mod steady_clock;
 pub(crate) mod store;
 pub(crate) mod timeline;
 pub(crate) mod tokens;
+pub(crate) mod traffic;
 pub(crate) mod world;

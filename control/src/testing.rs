@@ -109,7 +109,7 @@ impl Platform {
         let parts = Api::new(Parts {
             settings: Arc::new(settings.unwrap().0),
             accounts: crate::usage::Accounts::default(),
-            traffic: crate::health::traffic::Traffic::default(),
+            traffic: crate::state::traffic::Traffic::default(),
             history: History::new(Archive::new(folder.path(), &config, &Metrics::new()), &Metrics::new()),
             store: store.clone(),
             world: world_out,

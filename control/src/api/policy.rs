@@ -2,12 +2,12 @@
 
 use super::app_filter::app_name;
 use super::{Api, Problem};
-use crate::health::traffic::Traffic;
 use crate::policy::{self, ObservedCalls, ObservedTraffic};
 use crate::state::caller::Caller;
 use crate::state::store::Store;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{App, Revision, Service};
+use crate::state::traffic::Traffic;
 use atoll_api_types::policy::{PolicySuggestion, TrafficImpact};
 use atoll_model::app::CompiledApp;
 use atoll_model::{AppName, ClusterName, OrgName};

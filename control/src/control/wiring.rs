@@ -15,7 +15,6 @@ use crate::domains::domain_dns::DomainDns;
 use crate::etcd::{EtcdNode, EtcdUpkeep};
 use crate::events::EventRecorder;
 use crate::health::alerts::{self, AlertState};
-use crate::health::traffic::{self, Traffic};
 use crate::history::{Archive, History};
 use crate::metrics::{
     AcmeMetrics, BackupMetrics, CaMetrics, ControlMetrics, EtcdMetrics, MoveMetrics, NodePlaneMetrics,
@@ -30,6 +29,7 @@ use crate::state::observer;
 use crate::state::steady_clock::SteadyClock;
 use crate::state::store::seal::Sealer;
 use crate::state::store::{DesiredFeed, Leader, Store};
+use crate::state::traffic::{self, Traffic};
 use crate::state::world::World;
 use crate::tasks::acme::{Orders, RetryTriggers};
 use crate::tasks::backups::{BackupLoop, Repositories};

@@ -4,7 +4,6 @@ pub(crate) mod apps;
 pub(crate) mod dns;
 pub(crate) mod paths;
 
-use super::traffic::Traffic;
 use crate::apps::drains::drained_nodes;
 use crate::config::Config;
 use crate::domains::domain_dns::DomainDns;
@@ -13,6 +12,7 @@ use crate::state::attach::AskError;
 use crate::state::attach::AttachedNodes;
 use crate::state::store::Store;
 use crate::state::store::objects::{CertificateOrder, PlatformDefaults};
+use crate::state::traffic::Traffic;
 use crate::state::world::World;
 use crate::tasks::ca::LeadingCa;
 use crate::tasks::ca::survey::CertificateStatus;

@@ -2,10 +2,10 @@
 
 use super::placed::placed_on;
 use super::secrets::collector_of;
-use crate::health::traffic::Traffic;
 use crate::history::History;
 use crate::state::store::Store;
 use crate::state::store::objects::{Node, Service};
+use crate::state::traffic::Traffic;
 use atoll_model::{ClusterName, RegionName, Role};
 use atoll_stats::connections::{ConnectionLink, Peer};
 use atoll_wire::stats::report::What;

@@ -2,9 +2,9 @@
 
 use crate::api::platform::sites;
 use crate::api::{Api, Problem};
-use crate::health::traffic::Rate;
 use crate::state::caller::Caller;
 use crate::state::store::objects::App;
+use crate::state::traffic::Rate;
 use atoll_api_types::traffic::{ConnectionEdge, Flow, GraphEdge, MapSite, Rates, TrafficView};
 use atoll_model::AppName;
 use atoll_process::clock::unix_ms;

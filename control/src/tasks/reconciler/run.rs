@@ -74,7 +74,7 @@ pub(crate) struct Reconciler {
     /// Publishes the status of running deploys.
     pub progresses: DeployStatuses,
     /// The reports of edges, whose errors count against a release.
-    pub traffic: crate::health::traffic::Traffic,
+    pub traffic: crate::state::traffic::Traffic,
     pub metrics: ControlMetrics,
 }
 

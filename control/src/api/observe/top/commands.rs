@@ -1,6 +1,6 @@
 //! The live rates of database commands. Gateways see none, so they come from the hosts' reports.
 
-use crate::health::traffic::{Rate, State};
+use crate::state::traffic::{Rate, State};
 use atoll_api_types::traffic::CommandTop;
 use atoll_stats::latency::round;
 use std::collections::BTreeMap;
