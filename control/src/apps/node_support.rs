@@ -1,4 +1,4 @@
-//! Refuses settings that a live node would ignore or could not enforce. Deploys, plans, rollbacks and jobs all ask here.
+//! Refuses settings that a live node would ignore or could not enforce, in deploys, plans, rollbacks and jobs.
 
 use super::effect::standing;
 use super::fault::Fault;

@@ -157,7 +157,8 @@ pub(in crate::api) async fn remove(
         asked.concern(&token.org);
         asked.note(&format!("token {} of {}", token.name, token.org));
         tracing::info!(token = token.id(), name = token.name, org = %token.org, by, "API token revoked");
-        Ok((StatusCode::OK, ApiTokenRevoked { id: token.id().to_owned(), name: token.name, revoked: true, invitations, join_tokens, tokens }))
+        let (id, name) = (token.id().to_owned(), token.name);
+        Ok((StatusCode::OK, ApiTokenRevoked { id, name, revoked: true, invitations, join_tokens, tokens }))
     })
     .await?;
     if is_of_admin && let Err(error) = api.admin_token.refresh(&api.store) {

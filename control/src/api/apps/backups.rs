@@ -127,8 +127,9 @@ pub(in crate::api) async fn restore(
         }
         let now_at = sets.iter().find(|set| set.id == backups.set).map_or(&backups.host, |set| &set.host);
         let takes = |region: &RegionName| {
-            let hosts = world.alive_with(Role::Host).filter(|(name, seen)| seen.takes_instances() && world.hears_from(name));
+            let hosts = world.alive_with(Role::Host).filter(|(_, seen)| seen.takes_instances());
             hosts
+                .filter(|(name, _)| world.hears_from(name) && !world.detached.contains(*name))
                 .filter(|(_, seen)| seen.region == *region)
                 .map(|(name, _)| name.clone())
                 .collect::<Vec<NodeName>>()

@@ -193,7 +193,7 @@ pub(in crate::api) async fn make_used(
     change(&api, request, move |change| {
         let set = find(change, &org, &id).and_then(at_rest)?;
         // A drained host starts the instances whose volumes it has.
-        let host = world.nodes.get(&set.host).filter(|seen| seen.serves(Role::Host) && world.hears_from(&set.host));
+        let host = world.nodes.get(&set.host).filter(|seen| seen.serves(Role::Host) && world.hears_from(&set.host) && !world.detached.contains(&set.host));
         let Some(host) = host else {
             let text = format!("host {} has the data, and takes no instances now", set.host);
             return Err(Problem::conflict("no-host", "No host", text));

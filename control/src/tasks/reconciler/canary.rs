@@ -168,8 +168,8 @@ pub(crate) fn decide(release: &Release, spec: &ReleaseSpec, record: &Record, now
     }
 }
 
-/// Judges the errors that the edges have made since a deploy changed the domains' settings. These apply to all requests,
-/// so `edges.old` has the minutes before the deploy.
+/// Judges the errors that the edges have made since a deploy changed the domains' settings. These apply to all
+/// requests, so `edges.old` has the minutes before the deploy.
 pub(crate) fn judge_edges(spec: &ReleaseSpec, edges: &Record, now_ms: u64) -> Option<ReleaseStep> {
     let rules = spec.abort_if.iter().filter(|rule| matches!(rule.limit, Limit::Errors(_)));
     let mut broken =
