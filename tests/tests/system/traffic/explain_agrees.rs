@@ -1,4 +1,5 @@
-//! For generated routes, `atoll explain URL` names the route, service and region that real requests reach.
+//! For generated routes and traffic policies, `atoll explain URL` names the route, service and region that real
+//! requests reach.
 
 use super::routes::APP;
 use atoll_testkit::{Edge, Options, Platform, require};
@@ -75,6 +76,16 @@ const TARGETS: &[&str] = &[
 ];
 const HEADERS: &[&str] = &["x-other: 1", "x-beta: 1", "X-Beta: 2", "cookie: a=b; tier=gold"];
 
+/// One for each manifest. With each, all requests of an edge go to one region.
+const POLICIES: [&str; MANIFESTS as usize] = [
+    "",
+    "[traffic]\npolicy = \"fixed\"\nfixed = { was = 100 }\n",
+    "",
+    "[traffic]\npolicy = \"nearest\"\n",
+    "[traffic]\npolicy = \"fixed\"\nfixed = { fra = 100 }\n",
+    "",
+];
+
 fn manifest(random: &mut StdRng) -> String {
     let mut text = SERVICES.to_owned();
     for number in 0..ROUTES {
@@ -130,7 +141,7 @@ fn explain_names_what_requests_reach() {
     let (edges, mut seen) = (platform.edges(), BTreeSet::new());
     for seed in 0..MANIFESTS {
         let mut random = StdRng::seed_from_u64(seed);
-        let text = manifest(&mut random);
+        let text = manifest(&mut random) + POLICIES[seed as usize];
         let folder = platform.manifest("shop", &text);
         std::fs::write(folder.join("app.py"), APP).unwrap();
         platform.deploy(&folder);

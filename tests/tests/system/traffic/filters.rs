@@ -47,6 +47,24 @@ fn filters_run_within_their_limits_and_deploy_like_routes() {
     deploys(&platform);
 }
 
+#[test]
+fn a_filter_that_fails_ends_the_canary_of_its_deploy_and_is_taken_back() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let canary = "regions.cdg.min = 1\n[service.web]\nSERVER\npublic = true\n\
+                  release = { strategy = \"canary\", steps = [\"5% 1h\"] }\n";
+    platform.deploy(&app(&platform, "shop", canary));
+    let broken =
+        format!("{canary}env = {{ VERSION = \"2\" }}\n[[host]]\n[[host.filter]]\nwasm = \"scripted.wasm\"\n");
+    let folder = app(&platform, "shop", &broken);
+    fs::write(folder.join("scripted.wasm"), module("x-did")).unwrap();
+    platform.deploy(&folder);
+    assert_reason(&ask(&platform, "/", "trap").run(), "filter-failed");
+    wait_until("the filter is gone", SOON, || ask(&platform, "/", "trap").run().status == 200);
+    let status = platform.atoll().run(&["release", "status", "shop"]).expect_code(0).stdout;
+    assert!(status.contains("aborted") && status.contains("at the edges"), "{status}");
+}
+
 pub(super) fn module(header: &str) -> Vec<u8> {
     wat::parse_str(PLUGIN.replace("x-did", header)).unwrap()
 }

@@ -45,6 +45,7 @@ fn requests_are_replayed_once_and_writes_go_to_their_region() {
         at_was(&platform, "/").run().json()["region"] == "was"
     });
     targets(&platform);
+    observers(&platform);
     bodies(&platform);
     refusals(&platform);
     routes(&platform);
@@ -86,6 +87,18 @@ fn targets(platform: &Platform) {
         assert!(answer.json()["service"] == "admin" && !is_hit(&answer), "{answer:?}");
     }
     assert_eq!(at_was(platform, "/cached").run().json()["service"], "web");
+}
+
+/// `explain` names the replay, and suggested rules permit it.
+fn observers(platform: &Platform) {
+    let answer = replayed(platform, "/observed", "service=admin").run();
+    let id = answer.header("x-request-id").unwrap();
+    wait_until("the edge has recorded the request", SOON, || {
+        platform.atoll().run(&["explain", id]).stdout.contains("replay    shop/admin")
+    });
+    wait_until("the replay counts as a call", SOON, || {
+        platform.atoll().run(&["policy", "suggest", "shop"]).stdout.contains("\"admin\"")
+    });
 }
 
 fn bodies(platform: &Platform) {

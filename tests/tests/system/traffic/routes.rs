@@ -246,8 +246,8 @@ errors = { 5xx = "sorry.html" }
 fn other_origins(platform: &Platform) {
     deploy(
         platform,
-        "[[host]]\n[[host.route]]\nmatch = { path = \"/api/**\", methods = [\"PUT\"] }\nto = \"api\"\n\
-         cors = { origins = [\"https://*.example.com\"], credentials = true, max_age = \"1h\" }\n",
+        "[[host]]\n[[host.route]]\nmatch = { path = \"/api/**\", methods = [\"PUT\"], headers = { x-a = \"1\" } }\n\
+         to = \"api\"\ncors = { origins = [\"https://*.example.com\"], credentials = true, max_age = \"1h\" }\n",
     );
     let ask = |origin: &str| {
         let curl = curl(platform, "/api/a").method("OPTIONS").header(&format!("Origin: {origin}"));
@@ -261,7 +261,11 @@ fn other_origins(platform: &Platform) {
     assert_eq!(asked.header("access-control-allow-headers"), Some("x-a"));
     assert_eq!(asked.header("access-control-max-age"), Some("3600"));
     assert_eq!(ask("https://evil.example").header("access-control-allow-origin"), None);
-    let put = curl(platform, "/api/a").method("PUT").header("Origin: https://app.example.com").run();
+    let put = curl(platform, "/api/a")
+        .method("PUT")
+        .header("X-A: 1")
+        .header("Origin: https://app.example.com")
+        .run();
     assert_eq!((goes(&put).as_str(), put.header("access-control-allow-credentials")), ("api", Some("true")));
     assert!(put.header("vary").is_some_and(|vary| vary.contains("Origin")));
 }
