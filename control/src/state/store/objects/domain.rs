@@ -32,7 +32,7 @@ pub(crate) struct Domain {
     /// How the CA is to validate the domain; `None`: as its DNS allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub way: Option<ChallengeKind>,
-    /// What the app's manifest says about its certificates.
+    /// The manifest's settings for its certificates.
     #[serde(default, skip_serializing_if = "CertificateWish::is_none")]
     pub wish: CertificateWish,
     /// An RSA certificate beside the other one, for clients that know no ECDSA.

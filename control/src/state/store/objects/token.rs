@@ -96,7 +96,7 @@ const TOKEN_ID_CHARS: usize = 16;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JoinToken {
     pub org: OrgName,
-    /// What the token permits, and who used it.
+    /// The token's grant, and its use.
     #[serde(flatten)]
     pub record: TokenRecord,
     #[serde(flatten)]
