@@ -162,12 +162,13 @@ fn a_manifest_may_be_saved_by_windows(platform: &Platform) {
         std::fs::write(folder.join("atoll.toml"), bytes).unwrap();
         platform.atoll().run_in(&folder, &["plan", "-o", "json"])
     };
-    let expected = plan(text.into()).expect_code(0).json();
+    let expected = plan(text.into()).expect_code(0).json()["changes"].take();
+    assert!(expected.to_string().contains("größe"), "{expected}");
     let utf16 = |unit: fn(u16) -> [u8; 2]| {
         "\u{feff}".encode_utf16().chain(text.encode_utf16()).flat_map(unit).collect()
     };
     for bytes in [utf16(u16::to_le_bytes), utf16(u16::to_be_bytes), format!("\u{feff}{text}").into()] {
-        assert_eq!(plan(bytes).expect_code(0).json(), expected);
+        assert_eq!(plan(bytes).expect_code(0).json()["changes"], expected);
     }
     let latin = text.chars().map(|c| u8::try_from(u32::from(c)).unwrap()).collect();
     let refused = plan(latin).expect_code(2).stderr;
