@@ -59,8 +59,7 @@ pub(super) async fn take(
     Ok(ReportReply { pause_ms: traffic.pause_ms(&node.name, rows) })
 }
 
-/// Edges report public requests and replays, and hosts the calls of what is placed on them and the commands to their
-/// databases.
+/// Edges report public requests and replays, and hosts the calls and database commands of their instances.
 fn may_report(store: &Store, node: &Node, link: &LinkStats) -> bool {
     let Some(called) = store.get_raw::<Service>(&link.cluster) else { return false };
     let has_commands = link

@@ -91,8 +91,8 @@ pub(super) fn before_probe(context: &HostContext) -> ImageSupport {
     ImageSupport { builds: state(builder.is_some()), containers: state(has_engine) }
 }
 
-/// Probes at the start, after a failure, when the engine seems broken, and when it or the builder comes or goes. Never
-/// returns.
+/// Probes at the start, after a failure, when the engine seems broken, and when it or the builder comes or goes.
+/// Never returns.
 pub(super) async fn run(context: &HostContext, support: &watch::Sender<ImageSupport>) {
     if installed(context).0.is_some()
         && context.config.builds.resources().memory_bytes.is_some()

@@ -20,7 +20,7 @@ pub struct ServiceKey {
     /// The fields whose change leaves the instances running.
     pub adjusts: Fields,
     /// The features without which a node would ignore the key.
-    pub needs: &'static [Need],
+    pub needs: &'static [Requirement],
 }
 
 impl ServiceKey {
@@ -53,7 +53,7 @@ impl Fields {
 
 /// A feature that a key needs.
 #[derive(Debug)]
-pub struct Need {
+pub struct Requirement {
     /// Nodes announce every feature that a key names.
     pub feature: Feature,
     /// The nodes that must have it.
@@ -69,9 +69,9 @@ pub struct Need {
 pub enum Scope {
     /// The hosts in the service's regions.
     OwnHosts,
-    /// All hosts.
+    /// The hosts of every region, also those that run only its callers.
     Hosts,
-    /// All edges.
+    /// The edges of every site, since a client may reach any.
     Edges,
     /// All edges, gateways and hosts.
     DataPlane,

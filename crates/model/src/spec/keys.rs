@@ -1,7 +1,7 @@
 //! The keys of a service. The manual's table, the JSON Schema, the parser's list of keys, the plan, the choice between
 //! a restart and an adjustment, and the check for older nodes all read this table (decision 101).
 
-use super::key::{Need, Scope, ServiceKey, fields, service_keys};
+use super::key::{Requirement, Scope, ServiceKey, fields, service_keys};
 use crate::feature::Feature;
 use crate::protocol::AppProtocol;
 use std::collections::BTreeSet;
@@ -59,7 +59,7 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
         text: "The signal that asks it to stop: SIGTERM, SIGINT, SIGQUIT, SIGHUP, SIGUSR1, SIGUSR2, SIGWINCH or \
             SIGKILL. A program in a microVM can only have SIGTERM",
         restarts: fields!(stop_signal, container.stop_signal),
-        needs: &[Need {
+        needs: &[Requirement {
             feature: Feature("program-stop-signal"),
             scope: Scope::OwnHosts,
             field: "stop_signal",
@@ -87,7 +87,7 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
         text: "The folder of a [static site](../guides/apps/static-sites.md), which the edges serve. The service \
             has no instances, and none of their keys",
         restarts: fields!(site => |spec| spec.site.is_some()),
-        needs: &[Need {
+        needs: &[Requirement {
             feature: Feature::STATIC_SITES,
             scope: Scope::Edges,
             field: "static",
@@ -121,7 +121,7 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
         text: "[Further ports](../guides/traffic/private-networks.md#several-ports) by name, at most eight. The \
             protocol is `\"tcp\"` unless it is given",
         restarts: fields!(ports),
-        needs: &[Need {
+        needs: &[Requirement {
             feature: Feature::NAMED_PORTS,
             scope: Scope::DataPlane,
             field: "ports",
@@ -148,12 +148,12 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
             accepts no connections. `\"redis\"` and `\"postgres\"` are TCP with [statistics by \
             command](../guides/observe/database-commands.md)",
         restarts: fields!(protocol, app_protocol),
-        needs: &[Need {
+        needs: &[Requirement {
             feature: Feature::APP_PROTOCOLS,
             scope: Scope::Hosts,
             field: "protocol",
             is_used: |spec| spec.app_protocol.is_some(),
-        }, Need {
+        }, Requirement {
             feature: Feature::APP_PROTOCOLS,
             scope: Scope::Edges,
             field: "protocol",
@@ -174,7 +174,7 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
         default: "`false`",
         text: "The sidecar [serves xDS](../guides/traffic/xds.md) to the instance",
         restarts: fields!(xds),
-        needs: &[Need {
+        needs: &[Requirement {
             feature: Feature::XDS,
             scope: Scope::Hosts,
             field: "xds",
@@ -193,7 +193,7 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
         text: "External hosts that it may connect to through its sidecar, optionally with limits on methods and \
             paths, and a credential that the sidecar adds. See [egress](../guides/traffic/egress.md)",
         restarts: fields!(egress, egress_inspected, egress_fields),
-        needs: &[Need {
+        needs: &[Requirement {
             feature: Feature::EGRESS_INSPECTION,
             scope: Scope::OwnHosts,
             field: "egress",
@@ -389,7 +389,7 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
         default: "none",
         text: "A [folder](../guides/apps/volumes.md) that outlives the instance",
         restarts: fields!(volumes),
-        needs: &[Need {
+        needs: &[Requirement {
             feature: Feature::VOLUME_SIZES,
             scope: Scope::OwnHosts,
             field: "volumes",
@@ -401,7 +401,7 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
         default: "daily, if the platform keeps backups",
         text: "Whether its volumes are backed up, or `[service.NAME.backup]`",
         adjusts: fields!(backup),
-        needs: &[Need {
+        needs: &[Requirement {
             feature: Feature::BACKUP_EXCLUDE,
             scope: Scope::OwnHosts,
             field: "backup.exclude",

@@ -22,8 +22,8 @@ pub(crate) struct Domain {
     /// Whether it uses the [`ZoneCertificate`], which has the chain and the key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
-    /// Whether it is a custom domain. Unless it is `managed`, its certificate was uploaded, so the platform can't renew
-    /// it.
+    /// Whether it is a custom domain. Unless it is `managed`, its certificate was uploaded, so the platform
+    /// can't renew it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub own: bool,
     /// Whether the platform gets certificates for it from the ACME CA, although it is a custom domain.
