@@ -65,4 +65,4 @@ pub use platform::{Edge, Node, Options, Platform};
 pub use ports::free_port;
 pub use probe::{Ran, probe_words, write_probe};
 pub use turn::Turn;
-pub use wait::{wait_for, wait_until};
+pub use wait::{wait_for, wait_until, wait_until_equal};

@@ -1,5 +1,6 @@
 //! Waits for conditions, with a deadline.
 
+use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
 /// A condition may start a process each time it is checked. On few cores, that must not distort what is measured.
@@ -46,6 +47,23 @@ fn poll<T>(what: &str, timeout: Duration, mut condition: impl FnMut() -> Option<
 /// When it does not hold after `timeout`.
 pub fn wait_until(what: &str, timeout: Duration, mut condition: impl FnMut() -> bool) {
     wait_for(what, timeout, || condition().then_some(()));
+}
+
+/// Waits until `actual` returns `expected`, and prints each other value that it returns on the way.
+///
+/// # Panics
+/// When they still differ after `timeout`.
+pub fn wait_until_equal<T: PartialEq + Debug>(what: &str, timeout: Duration, expected: &T, mut actual: impl FnMut() -> T) {
+    let mut previous = None;
+    wait_until(what, timeout, || {
+        let value = actual();
+        let is_equal = value == *expected;
+        if !is_equal && previous.as_ref() != Some(&value) {
+            println!("{what}: {value:?} is not yet {expected:?}");
+        }
+        previous = Some(value);
+        is_equal
+    });
 }
 
 #[cfg(test)]

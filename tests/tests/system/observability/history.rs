@@ -1,6 +1,6 @@
 //! After a bad deploy, a crash, a lost region and a restart of control, the CLI still finds each cause.
 
-use atoll_testkit::{Options, Platform, require, wait_for, wait_until};
+use atoll_testkit::{Options, Platform, require, wait_for, wait_until, wait_until_equal};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::path::Path;
@@ -87,7 +87,7 @@ fn an_incident_can_be_read_afterwards() {
     }
     let sums =
         || ["requests", "errors", "cache_hits"].map(|field| history(&platform, field).iter().sum::<u64>());
-    wait_until("the requests are counted", SOON, || sums() == [5, 1, 2]);
+    wait_until_equal("the requests are counted", SOON, &[5, 1, 2], sums);
     wait_until("memory is measured", SOON, || {
         history(&platform, "memory_bytes").iter().any(|bytes| *bytes > 32 << 20)
     });
@@ -95,7 +95,7 @@ fn an_incident_can_be_read_afterwards() {
     let _failed = atoll.run_in(&platform.manifest("night", &manifest("broken")), &["deploy"]).expect_code(3);
     platform.deploy(&platform.manifest("night", &manifest("two")));
     assert_eq!(platform.curl(edge, "night", "/").arguments(["-d", "x"]).run().status, 502);
-    wait_until("the crash is counted", SOON, || sums() == [6, 2, 2]);
+    wait_until_equal("the crash is counted", SOON, &[6, 2, 2], sums);
     let region = ["was1-gateway", "was1-host"].map(|node| platform.hold_down(node, Signal::KILL));
     wait_for_event(&platform, "failover", "region was is unreachable");
     platform.restart("cdg1-control", Signal::TERM);
