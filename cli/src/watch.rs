@@ -10,6 +10,7 @@ use crate::watch::progress::{Progress, SlowService};
 use atoll_api_types::apps::{AppStatus, InstanceView};
 use atoll_api_types::decode;
 use atoll_api_types::deploys::DeployStatus;
+use atoll_api_types::states::{DeployState, InstanceState};
 use atoll_model::app::CompiledApp;
 use http::Method;
 use serde_json::Value;
@@ -38,11 +39,11 @@ pub(crate) enum DeployOutcome {
 }
 
 /// Returns how a deploy ended; `None` if it is still running.
-pub(crate) fn ended(deploy: &DeployStatus) -> Option<DeployOutcome> {
-    match deploy.state.as_str() {
-        "done" => Some(DeployOutcome::Done),
-        "rolled-back" => Some(DeployOutcome::RolledBack),
-        "failed" => Some(DeployOutcome::Failed),
+pub(crate) const fn ended(deploy: &DeployStatus) -> Option<DeployOutcome> {
+    match deploy.state {
+        DeployState::Done => Some(DeployOutcome::Done),
+        DeployState::RolledBack => Some(DeployOutcome::RolledBack),
+        DeployState::Failed => Some(DeployOutcome::Failed),
         _ => None,
     }
 }
@@ -196,7 +197,7 @@ fn is_back(status: &AppStatus, name: &str) -> bool {
         let wanted: u64 = service.regions.values().map(|region| u64::from(region.wanted)).sum();
         let serves = |one: &&InstanceView| {
             let is_current = one.service == name && Some(&one.revision) == service.revision.as_ref();
-            is_current && one.state == "healthy" && !one.draining
+            is_current && one.state == InstanceState::Healthy && !one.draining
         };
         status.instances.iter().filter(serves).count() as u64 >= wanted
     })

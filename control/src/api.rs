@@ -27,6 +27,7 @@ mod problem;
 mod public;
 mod router;
 mod server;
+mod states;
 mod token_usage;
 
 pub(crate) use problem::Problem;
@@ -136,7 +137,7 @@ pub(crate) fn sweep(change: &mut Change<'_>, now_ms: u64) -> Result<(), StoreErr
     crate::state::audit::sweep(change, now_ms)
 }
 
-/// The name that serde gives a variant of an enum. Responses hold states as strings, so that clients can show new ones.
+/// The name that serde gives a variant of an enum.
 fn variant_name(variant: impl serde::Serialize) -> String {
     serde_json::json!(variant).as_str().unwrap_or_default().to_owned()
 }

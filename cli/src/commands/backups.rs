@@ -7,6 +7,7 @@ use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_api_types::apps::InstanceView;
 use atoll_api_types::decode;
+use atoll_api_types::states::{InstanceState, VolumeState};
 use atoll_api_types::volumes::{BackupResponse, BackupView, BackupsRemoved, VolumesView};
 use atoll_model::size::format_size;
 use http::Method;
@@ -118,14 +119,14 @@ async fn restore(id: &str, global: &Global) -> Outcome {
     let all: Vec<VolumesView> = api.list_as(&format!("/v1/volumes?app={}", encode(&app))).await?;
     // Also an instance that waits for missing data gets the new volumes.
     let runs = all.iter().any(|other| other.instance.is_some() && is_sibling(other));
-    let restored = wait(&api, &app, &set, async |volumes| match volumes.state.as_str() {
-        "restoring" if volumes.backup_failure.is_empty() => None,
-        "restoring" => Some(Err(volumes.backup_failure.clone())),
-        "replaced" => {
+    let restored = wait(&api, &app, &set, async |volumes| match volumes.state {
+        VolumeState::Restoring if volumes.backup_failure.is_empty() => None,
+        VolumeState::Restoring => Some(Err(volumes.backup_failure.clone())),
+        VolumeState::Replaced => {
             Some(Err("an attempt has failed, so the restored volumes were not attached".to_owned()))
         }
         // The service's next instance gets them.
-        "free" if runs => None,
+        VolumeState::Free if runs => None,
         _ => Some(Ok(())),
     });
     restored.await.map_err(|failure| {
@@ -153,7 +154,7 @@ async fn healthy(api: &Api, app: &str, set: &str) -> Outcome {
     wait(api, app, set, async |volumes| {
         let instances: Vec<InstanceView> = api.list_as(&path).await.unwrap_or_default();
         let instance = instances.iter().find(|instance| Some(&instance.id) == volumes.instance.as_ref());
-        instance.filter(|instance| instance.state == "healthy").map(|_| Ok(()))
+        instance.filter(|instance| instance.state == InstanceState::Healthy).map(|_| Ok(()))
     })
     .await
 }

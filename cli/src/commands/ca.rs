@@ -11,6 +11,7 @@ use crate::out::{self, Format};
 use atoll_api_types::ca::{CaRoots, CaView, CertificatesRevoked, RotationResponse};
 use atoll_api_types::decode;
 use atoll_api_types::nodes::NodeView;
+use atoll_api_types::states::CertificateState;
 use atoll_model::duration::parse_duration_ms;
 use atoll_model::{ClusterName, NodeName, OrgName};
 use http::Method;
@@ -43,13 +44,14 @@ pub(super) async fn run(command: CaCommand, global: &Global) -> Outcome {
 async fn check(global: &Global) -> Outcome {
     let api = api(global)?;
     api.change(Method::POST, "/v1/ca/check", None).await?;
-    let have_answered = |state: &CaView| state.nodes.iter().all(|node| node.state != "pending");
+    let have_answered =
+        |state: &CaView| state.nodes.iter().all(|node| node.state != CertificateState::Pending);
     let state = wait_for(&api, PATIENCE, have_answered).await?;
     print_nodes(&state, global)?;
     match decode::<CaView>(&state)?
         .nodes
         .iter()
-        .filter(|node| node.state != "ok" && node.state != "waiting")
+        .filter(|node| node.state != CertificateState::Ok && node.state != CertificateState::Waiting)
         .count()
     {
         0 => Ok(()),
@@ -162,7 +164,7 @@ async fn revoke(args: CaRevokeArgs, global: &Global) -> Outcome {
     for name in services.iter().chain(&node) {
         out::note(&format!("revoked the certificates of {}", out::cell(name)));
     }
-    for node in state.nodes.iter().filter(|node| node.state == "outdated") {
+    for node in state.nodes.iter().filter(|node| node.state == CertificateState::Outdated) {
         out::note(&format!(
             "{} runs an earlier version, which ignores revocations of services: upgrade it",
             out::cell(&node.name)

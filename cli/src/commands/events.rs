@@ -7,6 +7,7 @@ use crate::args::{EventsArgs, Global};
 use crate::failure::Outcome;
 use crate::out::{self, Format, Paint};
 use atoll_api_types::history::EventView;
+use atoll_api_types::states::EventLevel;
 
 const DEFAULT_LIMIT: u32 = 50;
 const COMMIT_CHARS: usize = 8;
@@ -32,9 +33,9 @@ pub(super) async fn run(args: EventsArgs, global: &Global) -> Outcome {
 
 fn print(event: &EventView) {
     let kind = format!("{:<13}", out::harmless(&event.kind));
-    let kind = match event.level.as_str() {
-        "error" => out::for_stdout(Paint::Error, &kind),
-        "warning" => out::for_stdout(Paint::Warning, &kind),
+    let kind = match event.level {
+        EventLevel::Error => out::for_stdout(Paint::Error, &kind),
+        EventLevel::Warning => out::for_stdout(Paint::Warning, &kind),
         _ => kind,
     };
     let place = match (&event.service, &event.region) {
@@ -58,7 +59,10 @@ fn details(event: &EventView) -> impl Iterator<Item = String> {
     let repeats =
         (event.count > 1).then(|| format!("{} times until {}", event.count, out::date(event.last_ms)));
     let command = if event.kind == "job" { "atoll jobs show" } else { "atoll logs" };
-    let output =
-        event.instance.as_ref().filter(|_| event.level != "info").map(|id| format!("{command} {id}"));
+    let output = event
+        .instance
+        .as_ref()
+        .filter(|_| event.level != EventLevel::Info)
+        .map(|id| format!("{command} {id}"));
     [source, repeats, output].into_iter().flatten()
 }

@@ -7,6 +7,7 @@ use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_api_types::decode;
 use atoll_api_types::jobs::{JobReport, JobView};
+use atoll_api_types::states::JobState;
 use http::Method;
 use serde_json::{Value, json};
 use std::process::ExitCode;
@@ -83,7 +84,7 @@ pub(super) async fn follow(api: &Api, app: &str, id: &str, format: Format, as_no
                 }
             }
             Err(failure) => return Err(failure),
-            Ok((job, _)) if job.state != "waiting" && !is_shown => {
+            Ok((job, _)) if job.state != JobState::Waiting && !is_shown => {
                 is_shown = true;
                 if let Err(failure) = logs::follow_job(api, app, id, as_notes).await {
                     let why = out::harmless(&failure.what);

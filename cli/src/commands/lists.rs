@@ -9,6 +9,7 @@ use crate::out::{self, Column, Format};
 use atoll_api_types::apps::{AppView, CrashView, InstanceView, RegionView, ServiceView};
 use atoll_api_types::decode;
 use atoll_api_types::nodes::{AnycastView, NodeView, SiteNode, SiteView};
+use atoll_api_types::states::{AnycastState, NodeState};
 use atoll_os::clock::unix_ms;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -280,9 +281,9 @@ fn add_node_address(row: &mut Value) -> Outcome {
 /// Turns a site's nodes, with their state if not alive, and its location into texts.
 fn shorten_site(row: &mut Value) -> Outcome {
     let site: SiteView = decode(row)?;
-    let node = |node: &SiteNode| match node.state.as_str() {
-        "alive" => out::cell(&node.name),
-        state => format!("{} ({})", out::cell(&node.name), out::harmless(state)),
+    let node = |node: &SiteNode| match &node.state {
+        NodeState::Alive => out::cell(&node.name),
+        state => format!("{} ({})", out::cell(&node.name), out::cell(state)),
     };
     let announced: Vec<String> = site.nodes.iter().flat_map(|node| &node.anycast).map(announcement).collect();
     row["nodes"] = site.nodes.iter().map(node).collect::<Vec<_>>().join(", ").into();
@@ -294,7 +295,7 @@ fn shorten_site(row: &mut Value) -> Outcome {
 /// An anycast address of a node, and why the node does not announce it.
 fn announcement(anycast: &AnycastView) -> String {
     let address = out::cell(&anycast.address);
-    let state = Some(anycast.state.as_str()).filter(|state| *state != "announced");
+    let state = (anycast.state != AnycastState::Announced).then_some(anycast.state.as_str());
     let notes: Vec<_> = state.into_iter().chain(anycast.reason.as_deref()).map(out::harmless).collect();
     if notes.is_empty() { address } else { format!("{address} ({})", notes.join(": ")) }
 }

@@ -6,6 +6,7 @@ use crate::args::{Global, HeldArgs, HeldCommand, NodesArgs, NodesCommand};
 use crate::failure::{Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_api_types::nodes::NodeView;
+use atoll_api_types::states::NodeState;
 use http::Method;
 use serde_json::{Value, json};
 use std::io::{BufRead, IsTerminal};
@@ -73,7 +74,7 @@ fn confirm(shown: &str, node: &NodeView) -> Outcome {
     out::note(&format!(
         "{shown} ({roles}) is {state}; once removed, it must join again with a new token to come back"
     ));
-    if state != "drained" && state != "gone" {
+    if !matches!(node.state, NodeState::Drained | NodeState::Gone) {
         out::note(&format!(
             "this cuts off its requests and instances; run `atoll drain {shown}` first to move them"
         ));

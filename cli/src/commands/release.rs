@@ -7,6 +7,7 @@ use crate::failure::{Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_api_types::decode;
 use atoll_api_types::deploys::ReleaseView;
+use atoll_api_types::states::ReleaseState;
 use http::Method;
 use serde_json::{Value, json};
 
@@ -86,7 +87,8 @@ async fn order(action: &str, args: ReleaseOfArgs, global: &Global) -> Outcome {
 async fn the_only_one(api: &crate::api::Api, app: Option<String>) -> Outcome<String> {
     let app = app.ok_or_else(|| Failure::usage("which service?").fix("name it, such as shop/web"))?;
     let rows: Vec<ReleaseView> = api.list_as(&format!("/v1/releases?app={}", encode(&app))).await?;
-    let is_under_way = |row: &&ReleaseView| !matches!(row.state.as_str(), "promoted" | "aborted");
+    let is_under_way =
+        |row: &&ReleaseView| !matches!(row.state, ReleaseState::Promoted | ReleaseState::Aborted);
     let services: Vec<&str> = rows.iter().filter(is_under_way).map(|row| row.service.as_str()).collect();
     match services.as_slice() {
         [only] => Ok(format!("{app}/{only}")),
@@ -101,7 +103,7 @@ pub(super) async fn note_under_way(api: &crate::api::Api, app: &str) {
     let Ok(rows) = api.list_as::<ReleaseView>(&format!("/v1/releases?app={}", encode(app))).await else {
         return;
     };
-    for row in rows.iter().filter(|row| row.state == "running") {
+    for row in rows.iter().filter(|row| row.state == ReleaseState::Running) {
         let (app, service) = (out::harmless(app), out::cell(&row.service));
         let (share, number) = (out::cell(&row.share), out::cell(&row.number));
         out::note(&format!(

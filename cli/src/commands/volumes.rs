@@ -8,6 +8,7 @@ use crate::api::{Api, encode};
 use crate::args::{Global, VolumesArgs, VolumesCommand};
 use crate::failure::{Failure, Outcome};
 use crate::out::{self, Column, Format};
+use atoll_api_types::states::{MoveState, VolumeState};
 use atoll_api_types::volumes::VolumesView;
 use atoll_os::clock::unix_ms;
 use http::Method;
@@ -82,7 +83,7 @@ pub(super) async fn note_lost_volumes(api: &Api, new: &VolumesView) {
         .list_as::<VolumesView>(&format!("/v1/volumes?app={}", encode(&new.app)))
         .await
         .unwrap_or_default();
-    let is_replaced = |old: &&VolumesView| old.state == "replaced" && old.service == new.service;
+    let is_replaced = |old: &&VolumesView| old.state == VolumeState::Replaced && old.service == new.service;
     for old in all.iter().filter(is_replaced).filter(|old| old.host_lost) {
         out::note(&out::harmless(&format!(
             "warning: control has lost contact with host {}, so the previous instance may still run there. Connections that \
@@ -115,10 +116,12 @@ async fn list(app: Option<String>, all_orgs: bool, global: &Global) -> Outcome {
     }
     let columns: Vec<Column> = all_orgs.then_some(Column("ORG", "org")).into_iter().chain(COLUMNS).collect();
     out::table(&columns, &rows, "no volumes; `[[service.NAME.volume]]` in atoll.toml makes one");
-    for now in all.iter().filter_map(|row| row.latest_move.as_ref()).filter(|now| now.state != "done") {
+    for now in
+        all.iter().filter_map(|row| row.latest_move.as_ref()).filter(|now| now.state != MoveState::Done)
+    {
         out::note(&format!("the move of {}: {}", out::cell(&now.volumes), moves::describe(now)));
     }
-    for row in all.iter().filter(|row| row.state == "missing") {
+    for row in all.iter().filter(|row| row.state == VolumeState::Missing) {
         out::note(&format!("error: {}; {}", out::cell(&row.detail), missing_advice(&out::cell(&row.app))));
     }
     Ok(())

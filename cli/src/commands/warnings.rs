@@ -5,6 +5,7 @@ use crate::api::{Api, encode};
 use crate::out;
 use atoll_api_types::apps::AppStatus;
 use atoll_api_types::jobs::JobView;
+use atoll_api_types::states::InstanceState;
 use atoll_os::clock::unix_ms;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,7 +26,7 @@ pub(super) async fn note_after_deploy(api: &Api, app: &str, since_ms: u64) {
 pub(super) async fn note_lost_hosts(api: &Api, app: &str) {
     // The change itself reports an app that does not exist, or a control that does not answer.
     let status = api.get_as::<AppStatus>(&format!("/v1/status/{}", encode(app))).await.unwrap_or_default();
-    let lost = status.instances.iter().filter(|instance| instance.state == "unknown");
+    let lost = status.instances.iter().filter(|instance| instance.state == InstanceState::Unknown);
     for (host, service) in BTreeSet::from_iter(lost.map(|instance| (&instance.host, &instance.service))) {
         out::note(&format!(
             "warning: control has lost contact with host {}, so `{}` may run there until that is back",

@@ -4,6 +4,7 @@
 
 use crate::out;
 use atoll_api_types::deploys::{self, DeployStatus};
+use atoll_api_types::states::DeployState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -152,7 +153,8 @@ fn rows(deploy: &DeployStatus) -> impl Iterator<Item = Row<'_>> {
 
 /// Returns how many edges serve the deploy, once its instances are ready.
 fn edges(deploy: &DeployStatus) -> Option<String> {
-    let edges = Some(&deploy.edges).filter(|edges| deploy.state == "serving" && !edges.is_empty())?;
+    let edges =
+        Some(&deploy.edges).filter(|edges| deploy.state == DeployState::Serving && !edges.is_empty())?;
     let ready = edges.values().filter(|edge| edge.serves).count();
     Some(format!("edges that serve it: {ready}/{}", edges.len()))
 }

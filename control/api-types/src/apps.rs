@@ -1,6 +1,7 @@
 //! Apps, their services, revisions and instances.
 
 use crate::deploys::DeployStatus;
+use crate::states::{DeployState, InstanceState};
 use atoll_doctor::external::RegionHealth;
 use atoll_model::{HostSpec, ServiceSpec};
 use serde::{Deserialize, Serialize};
@@ -20,7 +21,8 @@ pub struct AppSummary {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct DeploySummary {
     /// `running`, `serving`, `done`, `rolled-back` or `failed`.
-    pub state: String,
+    #[schema(value_type = String)]
+    pub state: DeployState,
     /// Whether the deploy removes the app.
     pub delete: bool,
     pub started_ms: u64,
@@ -129,7 +131,8 @@ pub struct InstanceView {
     pub host: String,
     /// `placed` (its host has not reported it), `starting`, `healthy`, `unhealthy`, `draining`, `exited`,
     /// `stopped`, or `unknown` (its host is not alive).
-    pub state: String,
+    #[schema(value_type = String)]
+    pub state: InstanceState,
     /// Whether it is being drained.
     pub draining: bool,
     pub placed_ms: u64,

@@ -1,5 +1,6 @@
 //! The mesh's certificate authority.
 
+use crate::states::{CertificateState, RotationPhase};
 use atoll_model::{ClusterName, NodeName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -21,7 +22,8 @@ pub struct CaView {
     /// All trusted roots.
     pub roots_pem: String,
     /// `idle`: there is one root; `trusting`: there are two, and the old one issues; `issuing`: the new one does.
-    pub phase: String,
+    #[schema(value_type = String)]
+    pub phase: RotationPhase,
     pub phase_since_ms: u64,
     /// The root that is trusted and does not issue; null unless the root is being rotated.
     pub other_root_fingerprint: Option<String>,
@@ -38,7 +40,8 @@ pub struct NodeCertificates {
     pub name: String,
     /// `ok`; `pending` (it is being asked); `waiting` (for records under the new root); `failing`; `unreachable`;
     /// `outdated` (its version can't check).
-    pub state: String,
+    #[schema(value_type = String)]
+    pub state: CertificateState,
     /// Why it is not `ok`.
     pub reason: Option<String>,
     /// The nodes whose records it is `waiting` for; `control` stands for desired state.
@@ -67,7 +70,8 @@ pub struct CaRoots {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = StepTaken)]
 pub struct RotationResponse {
-    pub phase: String,
+    #[schema(value_type = String)]
+    pub phase: RotationPhase,
     pub root_fingerprint: String,
     pub intermediate_fingerprint: String,
     pub roots_pem: String,

@@ -1,6 +1,7 @@
 //! Deploys, plans, rollbacks and staged releases.
 
 use crate::protection::LimitBound;
+use crate::states::{DeployState, ReleaseState};
 use crate::volumes::BackupView;
 use atoll_model::{RegionName, ServiceName};
 use serde::{Deserialize, Serialize};
@@ -54,7 +55,8 @@ pub struct DeployStatus {
     /// The app that it changes.
     pub app: String,
     /// `running`, `serving`, `done`, `rolled-back` or `failed`.
-    pub state: String,
+    #[schema(value_type = String)]
+    pub state: DeployState,
     /// Whether the deploy removes the app.
     pub delete: bool,
     /// When it was accepted, ms since 1970.
@@ -298,7 +300,8 @@ pub struct ReleaseView {
     pub app: String,
     pub service: String,
     /// `starting`, `running`, `paused`, `promoted` or `aborted`.
-    pub state: String,
+    #[schema(value_type = String)]
+    pub state: ReleaseState,
     pub revision: String,
     /// The revision's number; null if it is not kept any more.
     pub number: Option<u64>,

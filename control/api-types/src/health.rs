@@ -1,5 +1,6 @@
 //! Alerts, and the findings of `atoll doctor`.
 
+use crate::states::FindingSeverity;
 use atoll_doctor::Finding;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -47,4 +48,20 @@ pub struct DoctorReport {
     pub version: String,
     /// The problems, worst first; then one finding for each check that found none.
     pub findings: Vec<Finding>,
+}
+
+/// Doctor's report as a client reads it.
+#[derive(Debug, Clone, Default, Deserialize)]
+pub struct ReportView {
+    pub findings: Vec<FindingView>,
+}
+
+/// A [`Finding`] as a client reads it: a later control has more checks than this version knows.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct FindingView {
+    pub check: String,
+    pub severity: FindingSeverity,
+    pub subject: String,
+    pub summary: String,
+    pub advice: Option<String>,
 }

@@ -1,6 +1,7 @@
 //! The past of an app: its metrics, and its events.
 
 use crate::deploys::DeploySource;
+use crate::states::EventLevel;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -57,7 +58,8 @@ pub struct EventView {
     /// `kill`, `health`, `failover`, `certificate`, `job` or `control`.
     pub kind: String,
     /// `info`, `warning` or `error`.
-    pub level: String,
+    #[schema(value_type = String)]
+    pub level: EventLevel,
     /// What happened, as text for people.
     pub message: String,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,5 +1,6 @@
 //! One-off and scheduled jobs.
 
+use crate::states::JobState;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -13,7 +14,8 @@ pub struct JobView {
     pub revision: Option<u64>,
     pub run: Vec<String>,
     /// `waiting`, `running`, `done` or `failed`.
-    pub state: String,
+    #[schema(value_type = String)]
+    pub state: JobState,
     /// The region where it runs; null until a host has taken it.
     pub region: Option<String>,
     /// The name of the token that started it; empty for a schedule.

@@ -4,8 +4,8 @@
 //! Doc comments here are published in `/v1/openapi.json`, and so are the names of the types: `#[schema(as = …)]` keeps
 //! a published name when its type is renamed.
 //!
-//! Requests hold validated names, and refuse unknown fields. Responses that the CLI reads hold names, ids and states as
-//! strings, so that it can show those of a newer control.
+//! Requests hold validated names, and refuse unknown fields. Responses that the CLI reads hold names and ids as
+//! strings, and states as the open enums of [`states`], so that it can show those of a newer control.
 
 pub mod apps;
 pub mod browser;
@@ -26,6 +26,7 @@ pub mod policy;
 pub mod protection;
 pub mod secrets;
 pub mod settings;
+pub mod states;
 pub mod tokens;
 pub mod traffic;
 pub mod usage;

@@ -1,5 +1,6 @@
 //! Nodes, sites, drains and join tokens.
 
+use crate::states::{AnycastState, JoinTokenState, NodeState, SiteHealth};
 use atoll_model::{NodeName, RegionName, Roles, SiteName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,8 @@ pub struct NodeView {
     /// operator); `draining` (it is stopping, or has not followed the operator yet); `stale` (it has not applied the
     /// latest desired state); `detached` (gossip reaches it, but it has no connection to control); `gone`
     /// (unreachable); `degraded` (it could not start a role, which `apply_errors` names); `removed`.
-    pub state: String,
+    #[schema(value_type = String)]
+    pub state: NodeState,
     /// Whether gossip considers it alive.
     pub alive: bool,
     /// Whether it is connected to control.
@@ -98,7 +100,8 @@ pub struct AnycastView {
     /// With the length of the announced prefix.
     pub address: String,
     /// `announced`; `backup`: by a route that routers take only if there is no other; or `withdrawn`.
-    pub state: String,
+    #[schema(value_type = String)]
+    pub state: AnycastState,
     /// Why it is not announced by an ordinary route; null if it is.
     pub reason: Option<String>,
 }
@@ -125,7 +128,8 @@ pub struct SiteView {
     pub nodes: Vec<SiteNode>,
     /// `healthy` (every node is), `degraded`, `gone` (no node is reachable), `drained` (every node is), or `empty` (no
     /// node has joined).
-    pub health: String,
+    #[schema(value_type = String)]
+    pub health: SiteHealth,
 }
 
 /// A node at a site.
@@ -133,7 +137,8 @@ pub struct SiteView {
 pub struct SiteNode {
     pub name: String,
     /// The node's state, as in `/v1/nodes`.
-    pub state: String,
+    #[schema(value_type = String)]
+    pub state: NodeState,
     /// The addresses that it shares with other edges; empty if there are none.
     pub anycast: Vec<AnycastView>,
 }
@@ -254,7 +259,8 @@ pub struct TokenView {
     #[schema(value_type = Option<String>)]
     pub used_by: Option<NodeName>,
     /// `valid`, `used` or `expired`.
-    pub state: String,
+    #[schema(value_type = String)]
+    pub state: JoinTokenState,
 }
 
 /// Whether the platform can serve requests.
@@ -280,4 +286,12 @@ pub struct RegionReady {
     pub lacks_container_engine: bool,
     /// Whether one of its hosts runs programs without private networks.
     pub lacks_private_networks: bool,
+}
+
+/// The fields of a [`TokenView`] that say whether a node has used it.
+#[derive(Debug, Clone, Default, Deserialize)]
+pub struct TokenUse {
+    pub id: String,
+    pub used_by: Option<String>,
+    pub state: JoinTokenState,
 }

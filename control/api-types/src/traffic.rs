@@ -1,5 +1,6 @@
 //! Request rates, latencies and resource usage.
 
+use crate::states::{InstanceState, SiteHealth};
 use atoll_stats::diagnosis::{Place, RecentRequest, Verdict};
 use atoll_stats::unusual::Unusual;
 use serde::{Deserialize, Serialize};
@@ -67,7 +68,8 @@ pub struct InstanceTop {
     pub service: String,
     pub region: String,
     pub host: String,
-    pub state: String,
+    #[schema(value_type = String)]
+    pub state: InstanceState,
     pub program: Option<Load>,
     pub sidecar: Option<Load>,
 }
@@ -153,7 +155,8 @@ pub struct MapSite {
     pub latitude: Option<f64>,
     pub longitude: Option<f64>,
     /// As in `/v1/sites`.
-    pub health: String,
+    #[schema(value_type = String)]
+    pub health: SiteHealth,
     pub has_edge: bool,
     pub has_gateway: bool,
 }

@@ -1,5 +1,6 @@
 //! Volumes and their backups.
 
+use crate::states::{MoveState, VolumeState};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -17,7 +18,8 @@ pub struct VolumesView {
     /// The instance that uses them; `null` if there is none.
     pub instance: Option<String>,
     /// `used`, `free`, `missing` if their host does not have the data or was removed, `removing`, `moving`, `restoring` while a backup is written into them, or `replaced` by restored ones.
-    pub state: String,
+    #[schema(value_type = String)]
+    pub state: VolumeState,
     /// Whether control has lost contact with their host, which may still run an instance with them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
@@ -52,7 +54,8 @@ pub struct VolumeMoveView {
     /// The region of the manifest whose instance runs there instead; `null` if the manifest lists that region.
     pub manifest_region: Option<String>,
     /// `queued`, `copying`, `switching`, `starting` and `done`; or `reverting` and `failed`; or `refused`.
-    pub state: String,
+    #[schema(value_type = String)]
+    pub state: MoveState,
     pub asked_ms: u64,
     /// What has been sent, over all passes.
     pub sent_bytes: u64,
@@ -67,8 +70,8 @@ pub struct VolumeMoveView {
 impl VolumeMoveView {
     /// Whether it has ended, for better or worse.
     #[must_use]
-    pub fn is_over(&self) -> bool {
-        matches!(self.state.as_str(), "done" | "failed" | "refused")
+    pub const fn is_over(&self) -> bool {
+        matches!(self.state, MoveState::Done | MoveState::Failed | MoveState::Refused)
     }
 }
 

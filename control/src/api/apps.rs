@@ -91,7 +91,7 @@ fn view(api: &Api, app: App) -> AppView {
 fn summary(api: &Api, app: App) -> AppSummary {
     let deploy = api.store.get::<Deploy>(DeployKey(&app.org, &app.deploy));
     let last_deploy = deploy.map(|deploy| DeploySummary {
-        state: super::variant_name(deploy.state),
+        state: deploy.state.into(),
         delete: deploy.delete,
         started_ms: deploy.started_ms,
         ended_ms: deploy.state.is_final().then_some(deploy.state_ms),

@@ -292,7 +292,11 @@ mod tests {
                 all.into_iter().try_fold(set, |set, event| advance(change, &context, set, event))
             });
             let set = moved.await.unwrap().0;
-            let mut text = format!("{} at {}", set.latest_move.unwrap().phase.as_str(), set.host);
+            let mut text = format!(
+                "{} at {}",
+                atoll_api_types::states::MoveState::from(set.latest_move.unwrap().phase),
+                set.host
+            );
             for copy in &set.stale_copies {
                 let kept = copy
                     .kept_as

@@ -95,21 +95,6 @@ pub(crate) enum InstanceState {
     Stopped,
 }
 
-impl InstanceState {
-    /// The name in the API.
-    #[must_use]
-    pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Starting => "starting",
-            Self::Healthy => "healthy",
-            Self::Unhealthy => "unhealthy",
-            Self::Draining => "draining",
-            Self::Exited => "exited",
-            Self::Stopped => "stopped",
-        }
-    }
-}
-
 /// An instance, as its host reports it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ObservedInstance {

@@ -3,6 +3,7 @@
 use crate::out::{self, Column, Format};
 use atoll_api_types::ca::{CaView, NodeCertificates};
 use atoll_api_types::decode;
+use atoll_api_types::states::{CertificateState, RotationPhase};
 use serde_json::Value;
 
 pub(super) fn print(status: &Value, format: Format) -> crate::failure::Outcome {
@@ -41,11 +42,14 @@ fn shown((key, value): (&String, &Value)) -> (String, String) {
 pub(super) fn print_nodes(status: &CaView) {
     let nodes = &status.nodes;
     // An earlier control does not check its nodes.
-    if status.phase.is_empty() {
+    if status.phase == RotationPhase::default() {
         return;
     }
-    let others: Vec<Value> =
-        nodes.iter().filter(|node| node.state != "ok").map(|node| serde_json::json!(node)).collect();
+    let others: Vec<Value> = nodes
+        .iter()
+        .filter(|node| node.state != CertificateState::Ok)
+        .map(|node| serde_json::json!(node))
+        .collect();
     out::data(&format!(
         "{} of {} nodes are up to date, and their certificates pass",
         nodes.len() - others.len(),
@@ -58,19 +62,23 @@ pub(super) fn print_nodes(status: &CaView) {
             "",
         );
     }
-    match status.phase.as_str() {
-        "trusting" => out::note("both roots are trusted; next: `atoll ca rotate-root switch`, or `abort`"),
-        "issuing" => out::note("the new root issues; next: `atoll ca rotate-root finish`, or `abort`"),
+    match status.phase {
+        RotationPhase::Trusting => {
+            out::note("both roots are trusted; next: `atoll ca rotate-root switch`, or `abort`")
+        }
+        RotationPhase::Issuing => {
+            out::note("the new root issues; next: `atoll ca rotate-root finish`, or `abort`")
+        }
         _ => {}
     }
 }
 
 /// The number of nodes that have yet to follow, not counting those that are `left` behind, nor their records.
 pub(super) fn awaited(status: &CaView, left: &[String]) -> usize {
-    let is_awaited = |node: &&NodeCertificates| match node.state.as_str() {
+    let is_awaited = |node: &&NodeCertificates| match node.state {
         _ if left.contains(&node.name) => false,
-        "ok" | "outdated" => false,
-        "waiting" => node.waits_for.iter().any(|owner| !left.contains(owner)),
+        CertificateState::Ok | CertificateState::Outdated => false,
+        CertificateState::Waiting => node.waits_for.iter().any(|owner| !left.contains(owner)),
         _ => true,
     };
     status.nodes.iter().filter(is_awaited).count()

@@ -6,6 +6,7 @@ use crate::commands::interrupted;
 use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Format};
 use atoll_api_types::decode;
+use atoll_api_types::states::MoveState;
 use atoll_api_types::volumes::{VolumeMoveView, VolumesView};
 use atoll_model::duration::parse_duration_ms;
 use atoll_model::size::format_size;
@@ -103,19 +104,19 @@ impl MoveProgress {
 
 pub(super) fn describe(now: &VolumeMoveView) -> String {
     let (from, to, sent) = (&now.from, &now.to, format_size(now.sent_bytes));
-    out::harmless(&match (now.state.as_str(), now.pause_ms) {
-        ("queued", _) => format!("waits for its turn to move to {to}"),
-        ("copying", _) => format!("copying from {from} to {to}, {sent} sent"),
-        ("switching", _) => format!("switching to {to}"),
-        ("starting", _) => format!("verified; starting on {to}"),
-        ("done", Some(pause_ms)) => {
+    out::harmless(&match (&now.state, now.pause_ms) {
+        (MoveState::Queued, _) => format!("waits for its turn to move to {to}"),
+        (MoveState::Copying, _) => format!("copying from {from} to {to}, {sent} sent"),
+        (MoveState::Switching, _) => format!("switching to {to}"),
+        (MoveState::Starting, _) => format!("verified; starting on {to}"),
+        (MoveState::Done, Some(pause_ms)) => {
             format!(
                 "moved {} to {to}, with a pause of {:.1} s",
                 format_size(now.total_bytes),
                 Duration::from_millis(pause_ms).as_secs_f64()
             )
         }
-        ("done", None) => format!("moved {} to {to}", format_size(now.total_bytes)),
+        (MoveState::Done, None) => format!("moved {} to {to}", format_size(now.total_bytes)),
         (state, _) => format!("{state}: {}", now.failure),
     })
 }
@@ -124,7 +125,7 @@ pub(super) fn describe(now: &VolumeMoveView) -> String {
 pub(in crate::commands) fn conclude(all: &[VolumeMoveView]) -> Outcome {
     for (now, listed) in all
         .iter()
-        .filter(|now| now.state == "done")
+        .filter(|now| now.state == MoveState::Done)
         .filter_map(|now| Some((now, now.manifest_region.as_ref()?)))
     {
         let VolumeMoveView { cluster, region, .. } = now;
@@ -132,7 +133,7 @@ pub(in crate::commands) fn conclude(all: &[VolumeMoveView]) -> Outcome {
             "note: {cluster} runs in {region} in place of {listed}; change that in its atoll.toml, so that its jobs follow"
         )));
     }
-    let failed = all.iter().filter(|now| now.is_over() && now.state != "done");
+    let failed = all.iter().filter(|now| now.is_over() && now.state != MoveState::Done);
     let lines: Vec<String> = failed
         .map(|now| format!("volumes {} of {} were not moved: {}", now.volumes, now.cluster, now.failure))
         .collect();

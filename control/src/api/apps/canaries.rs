@@ -9,6 +9,7 @@ use crate::state::caller::Caller;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Revision, Service};
 use atoll_api_types::deploys::{Action, ReleaseRequest, ReleaseView};
+use atoll_api_types::states::ReleaseState;
 use atoll_model::{ClusterName, NameError, RevisionId, ServiceName};
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
@@ -20,7 +21,7 @@ fn view(api: &Api, service: &Service) -> Option<ReleaseView> {
     let of = |revision: &RevisionId| ReleaseView {
         app: service.cluster.app.to_string(),
         service: service.cluster.service.to_string(),
-        state: "starting".to_owned(),
+        state: ReleaseState::Starting,
         revision: revision.to_string(),
         number: find(revision).map(|revision| revision.number),
         share: "0%".to_owned(),
@@ -33,11 +34,10 @@ fn view(api: &Api, service: &Service) -> Option<ReleaseView> {
         let spec = find(&release.revision)?.spec.release;
         return Some(ReleaseView {
             state: match (release.step, release.paused) {
-                (None, _) => "starting",
-                (Some(_), true) => "paused",
-                (Some(_), false) => "running",
-            }
-            .to_owned(),
+                (None, _) => ReleaseState::Starting,
+                (Some(_), true) => ReleaseState::Paused,
+                (Some(_), false) => ReleaseState::Running,
+            },
             share: share_of(release, &spec).to_string(),
             step: release.step.map(|step| step + 1),
             steps: spec.steps().len(),
@@ -47,15 +47,10 @@ fn view(api: &Api, service: &Service) -> Option<ReleaseView> {
         });
     }
     let ended = service.ended.as_ref()?;
-    let (state, share) = if ended.promoted { ("promoted", "100%") } else { ("aborted", "0%") };
+    let (state, share) =
+        if ended.promoted { (ReleaseState::Promoted, "100%") } else { (ReleaseState::Aborted, "0%") };
     let (since_ms, note) = (ended.ended_ms, ended.why.clone());
-    Some(ReleaseView {
-        state: state.to_owned(),
-        share: share.to_owned(),
-        since_ms,
-        note,
-        ..of(&ended.revision)
-    })
+    Some(ReleaseView { state, share: share.to_owned(), since_ms, note, ..of(&ended.revision) })
 }
 
 /// Lists the canary and blue-green releases

@@ -10,6 +10,7 @@ use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Job, JobOutput, KeptLine, PlatformDefaults, Revision};
 use crate::tasks::reconciler::last_output;
 use atoll_api_types::jobs::{JobLine, JobReport, JobView, NewJob};
+use atoll_api_types::states::JobState;
 use atoll_model::{ClusterName, InstanceId, NameError, OrgName, RegionName, ServiceName};
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
@@ -24,10 +25,10 @@ const COMMAND_BYTES_MAX: usize = 16 * 1024;
 fn view(job: &Job, revision: Option<&Revision>) -> JobView {
     let end = job.end.as_ref();
     let state = match (&job.place, end) {
-        (None, None) => "waiting",
-        (Some(_), None) => "running",
-        (_, Some(end)) if end.status == 0 && end.signal == 0 => "done",
-        _ => "failed",
+        (None, None) => JobState::Waiting,
+        (Some(_), None) => JobState::Running,
+        (_, Some(end)) if end.status == 0 && end.signal == 0 => JobState::Done,
+        _ => JobState::Failed,
     };
     JobView {
         id: job.id.to_string(),
@@ -39,7 +40,7 @@ fn view(job: &Job, revision: Option<&Revision>) -> JobView {
             Some(revision) if job.run.is_empty() => job.command_in(&revision.spec).to_vec(),
             _ => job.run.clone(),
         },
-        state: state.to_owned(),
+        state,
         region: job.place.as_ref().map(|place| place.region.to_string()),
         by: job.by.clone(),
         due_ms: job.due_ms,

@@ -8,8 +8,9 @@ use crate::apps::{fencing, jobs};
 use crate::health::external::regions_of;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Domain, Job, Kill, Placement, PlacementState, Revision, Service};
-use crate::state::world::ObservedInstance;
+use crate::state::world::{self, ObservedInstance};
 use atoll_api_types::apps::{CrashView, ExitView, InstanceView, RegionView, RevisionView, ServiceView};
+use atoll_api_types::states::InstanceState;
 use atoll_process::clock::unix_ms;
 use atoll_wire::record;
 use axum::Extension;
@@ -58,7 +59,8 @@ fn service_view(api: &Api) -> impl FnMut(Service) -> ServiceView {
             let seen = world.instances.get(&placement.instance);
             region.placed += 1;
             region.healthy += usize::from(
-                seen.is_some_and(|seen| seen.state.as_str() == "healthy") && world.is_alive(&placement.host),
+                seen.is_some_and(|seen| seen.state == world::InstanceState::Healthy)
+                    && world.is_alive(&placement.host),
             );
         }
         let mut endpoints = Vec::new();
@@ -117,9 +119,9 @@ fn placement_view(api: &Api) -> impl FnMut(Placement) -> InstanceView {
     move |placement: Placement| {
         let seen = world.instances.get(&placement.instance).filter(|seen| seen.host == placement.host);
         let state = match seen {
-            _ if !world.hears_from(&placement.host) => "unknown",
-            None => "placed",
-            Some(seen) => seen.state.as_str(),
+            _ if !world.hears_from(&placement.host) => InstanceState::Unknown,
+            None => InstanceState::Placed,
+            Some(seen) => seen.state.into(),
         };
         let cause = fencing::of_placement(&store, &world, &placement);
         let view = instance_view(placement, seen, state);
@@ -127,7 +129,11 @@ fn placement_view(api: &Api) -> impl FnMut(Placement) -> InstanceView {
     }
 }
 
-fn instance_view(placement: Placement, seen: Option<&ObservedInstance>, state: &'static str) -> InstanceView {
+fn instance_view(
+    placement: Placement,
+    seen: Option<&ObservedInstance>,
+    state: InstanceState,
+) -> InstanceView {
     let facts = seen.map(|seen| &seen.facts);
     let exit = facts.and_then(|facts| facts.last_exit.as_ref());
     InstanceView {
@@ -137,7 +143,7 @@ fn instance_view(placement: Placement, seen: Option<&ObservedInstance>, state: &
         revision: placement.revision.to_string(),
         region: placement.region.to_string(),
         host: placement.host.to_string(),
-        state: state.to_owned(),
+        state,
         draining: placement.state == PlacementState::Drain,
         placed_ms: placement.placed_ms,
         started_ms: facts.map(|facts| facts.started_ms),

@@ -8,6 +8,7 @@ use crate::apps::volume_moves::{self, MoveEvent};
 use crate::apps::{drains, records};
 use crate::state::store::Change;
 use crate::state::store::objects::{DrainMarker, DrainRequest, Service, VolumeSet};
+use atoll_api_types::states::MoveState;
 use atoll_api_types::volumes::VolumeMoveView;
 use atoll_model::Role;
 use axum::extract::{Path, Query, State};
@@ -103,7 +104,7 @@ pub(in crate::api) async fn create_for_drain(
             }
             let (under_way, subject) = (set.active_move().and_then(|_| move_view(&set)), move_subject(&set));
             let refused = |why: MoveRefusal| VolumeMoveView {
-                state: "refused".to_owned(),
+                state: MoveState::Refused,
                 failure: why.to_string(),
                 ..subject
             };

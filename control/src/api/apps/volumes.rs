@@ -12,6 +12,7 @@ use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Backups, Placement, Revision, Service, VolumeSet};
 use crate::state::world::ObservedInstance;
 use crate::tasks::backups::take_over;
+use atoll_api_types::states::VolumeState;
 use atoll_api_types::volumes::{VolumeMoveView, VolumesView};
 use atoll_model::{ClusterName, OrgName, Role};
 use axum::extract::{Path, Query, State};
@@ -58,15 +59,14 @@ pub(in crate::api) fn view(
         host: set.host.to_string(),
         volumes: set.names.iter().map(ToString::to_string).collect(),
         state: match &instance {
-            _ if set.removing => "removing",
-            _ if set.restoring.is_some() => "restoring",
-            _ if set.active_move().is_some() => "moving",
-            _ if set.replaced => "replaced",
-            _ if missing.is_some() => "missing",
-            Some(_) => "used",
-            None => "free",
-        }
-        .to_owned(),
+            _ if set.removing => VolumeState::Removing,
+            _ if set.restoring.is_some() => VolumeState::Restoring,
+            _ if set.active_move().is_some() => VolumeState::Moving,
+            _ if set.replaced => VolumeState::Replaced,
+            _ if missing.is_some() => VolumeState::Missing,
+            Some(_) => VolumeState::Used,
+            None => VolumeState::Free,
+        },
         latest_move: move_view(&set),
         host_lost: false,
         detail: missing.unwrap_or_default(),
@@ -93,7 +93,7 @@ pub(in crate::api) fn move_view(set: &VolumeSet) -> Option<VolumeMoveView> {
         to: now.to.host.to_string(),
         region: now.to.region.to_string(),
         manifest_region: now.to.manifest_region.as_ref().map(ToString::to_string),
-        state: now.phase.as_str().to_owned(),
+        state: now.phase.into(),
         asked_ms: now.asked_ms,
         sent_bytes: now.sent_bytes,
         total_bytes: now.total_bytes,

@@ -75,7 +75,7 @@ fn view(event: Event) -> EventView {
         last_ms: event.last_ms,
         count: event.count,
         kind: variant_name(event.kind),
-        level: variant_name(event.level),
+        level: event.level.into(),
         message: event.message,
         service: event.service.map(String::from),
         region: event.region.map(String::from),

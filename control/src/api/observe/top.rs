@@ -10,6 +10,7 @@ use crate::api::problem::too_many;
 use crate::api::{Api, Problem, auth};
 use crate::state::attach::{FanOutPermit, ReadingPermit};
 use crate::state::caller::Caller;
+use atoll_api_types::states::InstanceState;
 use atoll_api_types::tokens::TokenRole;
 use atoll_api_types::traffic::{InstanceTop, Load, MissingSample, NodeTop, ServiceTop, TopSample};
 use atoll_model::{NodeName, RegionName, Role};
@@ -168,7 +169,7 @@ impl Watcher {
             let key = (placed.app.clone(), placed.service.clone(), placed.region.clone());
             let of_service = services.entry(key).or_default();
             of_service.instances += 1;
-            of_service.healthy += u32::from(placed.state == "healthy");
+            of_service.healthy += u32::from(placed.state == InstanceState::Healthy);
             let (program, sidecar) = now.instances.get(&placed.id).copied().unwrap_or_default();
             for load in program.into_iter().chain(sidecar) {
                 of_service.cpu = Some(round(of_service.cpu.unwrap_or(0.0) + load.cpu));
@@ -180,7 +181,7 @@ impl Watcher {
                 service: placed.service,
                 region: placed.region,
                 host: placed.host,
-                state: placed.state.to_owned(),
+                state: placed.state,
                 program,
                 sidecar,
             });

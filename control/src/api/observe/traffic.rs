@@ -105,7 +105,7 @@ pub(in crate::api) async fn show(
             region: site.region,
             latitude: site.latitude,
             longitude: site.longitude,
-            health: site.health.to_owned(),
+            health: site.health,
         });
     let first_hour = hour_of(at_ms).saturating_sub(1);
     Ok(Json(TrafficView {

@@ -97,7 +97,7 @@ async fn take_step(api: &Api, request: ChangeRequest, input: RotationRequest) ->
         asked.note(&format!("{:?}: root {root}, intermediate {intermediate}", input.step).to_lowercase());
         input.without.iter().for_each(|node| asked.note(&format!("without {node}")));
         let taken = RotationResponse {
-            phase: crate::api::variant_name(next.phase()),
+            phase: crate::api::states::rotation_phase(next.phase()),
             root_fingerprint: root,
             intermediate_fingerprint: intermediate,
             roots_pem: pem_certificates(&next.roots()),

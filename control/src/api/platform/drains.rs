@@ -8,7 +8,7 @@ use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{
     DrainMarker, DrainRequest, Job, Node, Placement, PlacementState, Revision, VolumeSet,
 };
-use crate::state::world::World;
+use crate::state::world::{InstanceState, World};
 use atoll_api_types::nodes::{DrainResponse, DrainView, DrainedNode, RemainingInstance};
 use atoll_model::{InstanceId, NameError, NodeName, OrgName, RegionName, Role, Roles};
 use atoll_process::clock::unix_ms;
@@ -79,7 +79,7 @@ impl DrainSnapshot {
                 continue;
             }
             let seen = world.instances.get(&placement.instance);
-            let healthy = seen.is_some_and(|seen| seen.state.as_str() == "healthy");
+            let healthy = seen.is_some_and(|seen| seen.state == InstanceState::Healthy);
             if placement.state == PlacementState::Run && healthy && world.is_alive(&placement.host) {
                 elsewhere.insert(placement.cluster.to_string());
             }

@@ -6,6 +6,7 @@ use crate::apps::Caller;
 use crate::apps::regions::REGIONS_MAX;
 use crate::state::store::objects::{JoinToken, Node};
 use atoll_api_types::nodes::{JoinTokenRequest, NewToken, TokenRemoved, TokenView};
+use atoll_api_types::states::JoinTokenState;
 use atoll_mesh_ca::token::{self, AddressedToken, TokenGrant};
 use atoll_model::{RegionName, Role};
 use atoll_process::clock::unix_ms;
@@ -27,11 +28,10 @@ pub(in crate::api) async fn list(
     let now_ms = unix_ms();
     let view = |JoinToken { record, .. }: JoinToken| TokenView {
         state: match &record.used_by {
-            Some(_) => "used",
-            None if now_ms >= record.expires_ms => "expired",
-            None => "valid",
-        }
-        .to_owned(),
+            Some(_) => JoinTokenState::Used,
+            None if now_ms >= record.expires_ms => JoinTokenState::Expired,
+            None => JoinTokenState::Valid,
+        },
         id: record.id,
         roles: record.roles,
         site: record.site,

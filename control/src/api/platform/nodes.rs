@@ -6,6 +6,7 @@ use crate::apps::{Caller, drains, records};
 use crate::state::store::objects::{DrainMarker, Node, VolumeSet};
 use crate::state::store::{Change, StoreError};
 use atoll_api_types::nodes::{AnycastView, ControlView, DrainedBy, HostAbilities, NodeView};
+use atoll_api_types::states::{AnycastState, NodeState};
 use atoll_identity::{SpiffeId, TrustDomain};
 use atoll_model::{NodeName, RegionName, Role, Roles};
 use atoll_wire::record::anycast_address::Announcement;
@@ -18,16 +19,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 fn anycast_view(said: &AnycastAddress, alive: bool) -> AnycastView {
     let (state, reason) = match said.announcement() {
-        _ if !alive => ("withdrawn", Some("the node is gone".to_owned())),
-        Announcement::Withdrawn => ("withdrawn", Some(said.why.clone())),
-        Announcement::Backup => ("backup", Some(said.why.clone())),
-        Announcement::Announced => ("announced", Some(said.why.clone())),
+        _ if !alive => (AnycastState::Withdrawn, Some("the node is gone".to_owned())),
+        Announcement::Withdrawn => (AnycastState::Withdrawn, Some(said.why.clone())),
+        Announcement::Backup => (AnycastState::Backup, Some(said.why.clone())),
+        Announcement::Announced => (AnycastState::Announced, Some(said.why.clone())),
     };
-    AnycastView {
-        address: said.address.clone(),
-        state: state.to_owned(),
-        reason: reason.filter(|why| !why.is_empty()),
-    }
+    AnycastView { address: said.address.clone(), state, reason: reason.filter(|why| !why.is_empty()) }
 }
 
 /// Lists the nodes
@@ -89,7 +86,7 @@ pub(in crate::api) fn views(api: &Api) -> Vec<NodeView> {
                 image_builds: features.image_builds,
             }),
             labels: facts.labels.clone(),
-            state: is.in_one_word(attached, roles).to_owned(),
+            state: is.state(attached, roles),
             drained: drained.get(name).map(|input| DrainedBy {
                 by: input.by.clone(),
                 since_ms: input.since_ms,
@@ -150,18 +147,18 @@ struct States {
 }
 
 impl States {
-    fn in_one_word(&self, attached: bool, roles: Roles) -> &'static str {
+    fn state(&self, attached: bool, roles: Roles) -> NodeState {
         let needs_line = roles.has(Role::Edge) || roles.has(Role::Host);
         match () {
-            () if self.removed => "removed",
-            () if self.conflict => "conflict",
-            () if !self.alive => "gone",
-            () if self.drained && self.draining => "drained",
-            () if self.drained || self.draining => "draining",
-            () if self.degraded => "degraded",
-            () if self.stale => "stale",
-            () if needs_line && !attached => "detached",
-            () => "alive",
+            () if self.removed => NodeState::Removed,
+            () if self.conflict => NodeState::Conflict,
+            () if !self.alive => NodeState::Gone,
+            () if self.drained && self.draining => NodeState::Drained,
+            () if self.drained || self.draining => NodeState::Draining,
+            () if self.degraded => NodeState::Degraded,
+            () if self.stale => NodeState::Stale,
+            () if needs_line && !attached => NodeState::Detached,
+            () => NodeState::Alive,
         }
     }
 }
@@ -256,9 +253,9 @@ mod tests {
             (States { degraded: true, stale: true, ..well() }, "degraded"),
             (States { stale: true, ..well() }, "stale"),
         ] {
-            assert_eq!(is.in_one_word(true, edge), expected);
+            assert_eq!(is.state(true, edge).as_str(), expected);
         }
-        assert_eq!(well().in_one_word(false, edge), "detached");
-        assert_eq!(well().in_one_word(false, Roles::NONE.with(Role::Gateway)), "alive");
+        assert_eq!(well().state(false, edge).as_str(), "detached");
+        assert_eq!(well().state(false, Roles::NONE.with(Role::Gateway)).as_str(), "alive");
     }
 }

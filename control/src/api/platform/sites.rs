@@ -3,6 +3,7 @@
 use super::nodes::views;
 use crate::api::Api;
 use atoll_api_types::nodes::{NodeView, SiteNode, SiteView};
+use atoll_api_types::states::{NodeState, SiteHealth};
 use axum::Json;
 use axum::extract::State;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,13 +19,13 @@ pub(in crate::api) fn all(api: &Api) -> Vec<SiteView> {
     for (site, region) in &api.config.sites {
         sites.insert(site.to_string(), empty(site.to_string(), region.to_string()));
     }
-    for node in views(api).into_iter().filter(|node| node.state != "removed") {
+    for node in views(api).into_iter().filter(|node| node.state != NodeState::Removed) {
         let site =
             sites.entry(node.site.clone()).or_insert_with(|| empty(node.site.clone(), node.region.clone()));
         take(site, node);
     }
     let rate = |mut site: SiteView| {
-        site.health = health(site.nodes.iter().map(|node| node.state.as_str())).to_owned();
+        site.health = health(site.nodes.iter().map(|node| &node.state));
         site
     };
     sites.into_values().map(rate).collect()
@@ -38,7 +39,7 @@ fn empty(site: String, region: String) -> SiteView {
         longitude: None,
         roles: BTreeSet::new(),
         nodes: Vec::new(),
-        health: "empty".to_owned(),
+        health: SiteHealth::Empty,
     }
 }
 
@@ -46,35 +47,36 @@ fn take(site: &mut SiteView, node: NodeView) {
     site.latitude = site.latitude.or(node.latitude);
     site.longitude = site.longitude.or(node.longitude);
     site.roles.extend(node.roles.iter().cloned());
-    site.nodes.push(SiteNode { name: node.name, state: node.state.to_owned(), anycast: node.anycast });
+    site.nodes.push(SiteNode { name: node.name, state: node.state, anycast: node.anycast });
 }
 
-fn health<'a>(states: impl Iterator<Item = &'a str> + Clone) -> &'static str {
-    let all = |wanted: &[&str]| states.clone().all(|state| wanted.contains(&state));
+fn health<'a>(states: impl Iterator<Item = &'a NodeState> + Clone) -> SiteHealth {
+    let all = |wanted: NodeState| states.clone().all(|state| *state == wanted);
     match () {
-        () if states.clone().next().is_none() => "empty",
-        () if all(&["alive"]) => "healthy",
-        () if all(&["gone"]) => "gone",
-        () if all(&["drained"]) => "drained",
-        () => "degraded",
+        () if states.clone().next().is_none() => SiteHealth::Empty,
+        () if all(NodeState::Alive) => SiteHealth::Healthy,
+        () if all(NodeState::Gone) => SiteHealth::Gone,
+        () if all(NodeState::Drained) => SiteHealth::Drained,
+        () => SiteHealth::Degraded,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use NodeState::{Alive, Drained, Gone, Stale};
 
     #[test]
     fn a_site_is_as_well_as_its_nodes() {
         for (states, expected) in [
             (&[][..], "empty"),
-            (&["alive", "alive"], "healthy"),
-            (&["alive", "stale"], "degraded"),
-            (&["gone"], "gone"),
-            (&["drained", "drained"], "drained"),
-            (&["drained", "alive"], "degraded"),
+            (&[Alive, Alive], "healthy"),
+            (&[Alive, Stale], "degraded"),
+            (&[Gone], "gone"),
+            (&[Drained, Drained], "drained"),
+            (&[Drained, Alive], "degraded"),
         ] {
-            assert_eq!(health(states.iter().copied()), expected, "{states:?}");
+            assert_eq!(health(states.iter()).as_str(), expected, "{states:?}");
         }
     }
 }

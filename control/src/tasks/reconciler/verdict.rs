@@ -8,6 +8,7 @@ use crate::state::store::objects::{
 use crate::state::world::{InstanceState, ObservedInstance};
 use atoll_api_types::deploys::FailureCode;
 pub(crate) use atoll_api_types::deploys::{AwaitedInstance, Counts};
+use atoll_api_types::states;
 use atoll_model::{InstanceId, NodeName, RegionName, ServiceName};
 use atoll_wire::record::exit::StartFailure;
 use std::collections::BTreeMap;
@@ -378,7 +379,9 @@ fn unhealthy(
     let detail = match seen {
         _ if !situation.world.hears_from(&placement.host) => host_is_lost(placement),
         None => format!("host {} has not reported it", placement.host),
-        Some(seen) if seen.facts.detail.is_empty() => format!("it is {}", seen.state.as_str()),
+        Some(seen) if seen.facts.detail.is_empty() => {
+            format!("it is {}", states::InstanceState::from(seen.state))
+        }
         Some(seen) => seen.facts.detail.clone(),
     };
     format!("the instance was not healthy after {} s: {detail}", waited_ms / 1000)

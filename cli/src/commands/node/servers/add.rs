@@ -9,7 +9,8 @@ use crate::commands::{api_to_change, chosen};
 use crate::failure::{Failure, Outcome};
 use crate::out::{self, Format};
 use atoll_api_types::decode;
-use atoll_api_types::nodes::{NewToken, NodeView};
+use atoll_api_types::nodes::{NewToken, NodeView, TokenUse};
+use atoll_api_types::states::JoinTokenState;
 use atoll_model::{RegionName, Role, SiteName};
 use http::Method;
 use serde_json::json;
@@ -46,9 +47,8 @@ pub(in crate::commands) async fn run(mut args: AddNodeArgs, global: &Global) -> 
         if args.wait {
             let node = wait_for_join(&api, &id).await?;
             check_joined(&api, &node, &args, global).await.map_err(|failure| {
-                // This command would wait for a new token, which a server that has joined does not use.
-                let fix = failure.fix.clone().filter(|fix| !fix.contains("this command again"));
-                let fix = fix.unwrap_or_else(|| "follow the findings above".into());
+                // Repeating this command would wait for a new token, which a server that has joined does not use.
+                let fix = failure.fix.clone().unwrap_or_else(|| "follow the findings above".into());
                 failure.fix(format!("{fix}; then repeat the checks with `atoll doctor --self-test`"))
             })?;
             out::note(&format!("{} is ready", out::harmless(&node.name)));
@@ -81,7 +81,8 @@ async fn check_joined(api: &Api, node: &NodeView, args: &AddNodeArgs, global: &G
         return Err(Failure::failed(format!("{name} has joined, but is drained, and so takes no work"))
             .fix("find the drain with `atoll drain`, and end it with `--off`"));
     }
-    verify::platform(api, &name, node.control.as_ref().is_some_and(|control| control.etcd.is_some())).await?;
+    verify::node_health(api, &name, node.control.as_ref().is_some_and(|control| control.etcd.is_some()))
+        .await?;
     if !args.roles.contains(&Role::Host) {
         return Ok(());
     }
@@ -122,11 +123,11 @@ async fn wait_for_use(api: &Api, id: &str) -> Outcome<String> {
     };
     // The outer error is tried again, and the inner one is final.
     let used_by = async || {
-        let tokens = api.list("/v1/tokens/join").await?;
-        match tokens.iter().find(|token| token["id"] == id) {
+        let tokens = api.list_as::<TokenUse>("/v1/tokens/join").await?;
+        match tokens.iter().find(|token| token.id == id) {
             None => Ok(Err(unused("was revoked"))),
-            Some(token) if token["state"] != "valid" => {
-                Ok(token["used_by"].as_str().map(out::harmless).ok_or_else(|| unused("has expired")))
+            Some(token) if token.state != JoinTokenState::Valid => {
+                Ok(token.used_by.as_deref().map(out::harmless).ok_or_else(|| unused("has expired")))
             }
             Some(_) => Err(unused("has expired")),
         }

@@ -9,7 +9,10 @@ use crate::args::{Global, UpgradeArgs};
 use crate::commands::api_to_change;
 use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Format};
+use atoll_api_types::health::FindingView;
 use atoll_api_types::nodes::NodeView;
+use atoll_api_types::states::FindingSeverity;
+use atoll_doctor::Check;
 use atoll_model::duration::parse_duration_ms;
 use atoll_process::network::is_local;
 use package::Package;
@@ -22,8 +25,15 @@ const SCRIPT: &str = include_str!("upgrade.sh");
 const NEW: &str = "/var/lib/atoll-upgrade/new";
 const HEALTHY_WITHIN: Duration = Duration::from_secs(90);
 /// Tenants cause these at any time.
-const IGNORED_CHECKS: [&str; 7] =
-    ["certificate", "certificate-order", "dns", "discovery", "endpoints", "backup", "room"];
+const IGNORED_CHECKS: [Check; 7] = [
+    Check::Certificate,
+    Check::CertificateOrder,
+    Check::Dns,
+    Check::Discovery,
+    Check::Endpoints,
+    Check::Backup,
+    Check::Room,
+];
 
 /// A machine, and the nodes on it.
 struct Server {
@@ -147,14 +157,15 @@ fn servers(args: &UpgradeArgs, mut nodes: Vec<NodeView>, package: &Package) -> O
 }
 
 /// Each error's check and subject, and its summary.
-fn errors(findings: &[Value]) -> impl Iterator<Item = (String, String)> {
-    let counts = |finding: &&Value| {
-        finding["severity"] == "error" && IGNORED_CHECKS.iter().all(|check| finding["check"] != *check)
+fn errors(findings: &[FindingView]) -> impl Iterator<Item = (String, String)> {
+    let counts = |finding: &&FindingView| {
+        finding.severity == FindingSeverity::Error
+            && IGNORED_CHECKS.iter().all(|check| finding.check != check.code())
     };
     findings.iter().filter(counts).map(|finding| {
         (
-            format!("{} {}", out::cell(&finding["check"]), out::cell(&finding["subject"])),
-            out::cell(&finding["summary"]),
+            format!("{} {}", out::cell(&finding.check), out::cell(&finding.subject)),
+            out::cell(&finding.summary),
         )
     })
 }

@@ -6,7 +6,10 @@ use crate::commands::doctor::{findings, self_test};
 use crate::contexts::SelectedContext;
 use crate::failure::{Failure, Outcome};
 use crate::out;
+use atoll_api_types::decode;
+use atoll_api_types::health::{FindingView, ReportView};
 use atoll_api_types::nodes::NodeView;
+use atoll_api_types::states::{FindingSeverity, NodeState};
 use atoll_doctor::Check;
 use atoll_host::{ImageSupport, ProbeResult};
 use atoll_http_client::{Client, Limits};
@@ -157,12 +160,12 @@ pub(super) async fn images_of(api: &Api, name: &str) -> Outcome<bool> {
     if host.containers && host.image_builds {
         return Ok(true);
     }
-    let is_failure = |finding: &&Value| {
+    let is_failure = |finding: &&FindingView| {
         let checks = [Check::Containers, Check::ImageBuilds];
-        finding["subject"] == name && checks.iter().any(|check| finding["check"] == check.code())
+        finding.subject == name && checks.iter().any(|check| finding.check == check.code())
     };
     if let Some(finding) = doctor(api).await?.iter().find(is_failure) {
-        return Err(Failure::failed(format!("{name} has joined, but {}", out::cell(&finding["summary"])))
+        return Err(Failure::failed(format!("{name} has joined, but {}", out::cell(&finding.summary)))
             .fix("remove the cause on the server, restart podman.service, and repeat its `atoll join`"));
     }
     let lack = if host.containers { "builds no images" } else { "runs no containers" };
@@ -187,7 +190,7 @@ pub(super) fn node_problem(nodes: &[NodeView], name: &str) -> Option<String> {
     let Some(node) = nodes.iter().find(|node| node.name == name) else {
         return Some(format!("control does not list {name}"));
     };
-    if !["alive", "drained"].contains(&node.state.as_str()) {
+    if !matches!(node.state, NodeState::Alive | NodeState::Drained) {
         let errors: String = node.apply_errors.iter().map(|error| format!("; {error}")).collect();
         return Some(format!("{name} is {}{errors}", node.state));
     }
@@ -204,8 +207,17 @@ fn etcd_problem(nodes: &[NodeView]) -> Option<String> {
     (all_work && members != (true, true)).then(|| format!("etcd has {voters} of {wanted} voters"))
 }
 
-/// Waits until control sees the node healthy, and prints what doctor finds. `joins_etcd`: it is a further control node.
+/// Like [`node_health`], for a command that checks again when it is repeated.
 pub(super) async fn platform(api: &Api, name: &str, joins_etcd: bool) -> Outcome {
+    node_health(api, name, joins_etcd).await.map_err(|failure| match failure.fix {
+        None => failure
+            .fix("follow the findings above, and run this command again; `atoll doctor` repeats the checks"),
+        Some(_) => failure,
+    })
+}
+
+/// Waits until control sees the node healthy, and prints what doctor finds. `joins_etcd`: it is a further control node.
+pub(super) async fn node_health(api: &Api, name: &str, joins_etcd: bool) -> Outcome {
     out::note("checking the platform…");
     let healthy = async || {
         let nodes = api.list_as::<NodeView>("/v1/nodes").await?;
@@ -216,24 +228,21 @@ pub(super) async fn platform(api: &Api, name: &str, joins_etcd: bool) -> Outcome
     let mut problems = Vec::new();
     let examine = async || {
         problems = doctor(api).await?;
-        let is_its = |finding: &Value| {
+        let is_its = |finding: &FindingView| {
             // An app's problem may name its host, and is no fault of the node.
-            let is_of_app = finding["subject"].as_str().is_some_and(|subject| subject.contains('/'));
-            finding["subject"] == name
-                || !is_of_app && finding["summary"].as_str().is_some_and(|text| mentions(text, name))
+            let is_of_app = finding.subject.contains('/');
+            finding.subject == name || !is_of_app && mentions(&finding.summary, name)
         };
-        match problems.iter().any(|finding| finding["severity"] == "error" && is_its(finding)) {
+        match problems.iter().any(|finding| finding.severity == FindingSeverity::Error && is_its(finding)) {
             true => Err(Failure::failed(format!("{name} runs, but does not work yet"))),
             false => Ok(()),
         }
     };
     let examined = until(DOCTOR_WITHIN, examine).await;
-    problems.iter().for_each(findings::note);
-    healthy.and(examined).map_err(|failure| match failure.fix {
-        None => failure
-            .fix("follow the findings above, and run this command again; `atoll doctor` repeats the checks"),
-        Some(_) => failure,
-    })
+    for finding in &problems {
+        findings::note(&serde_json::json!(finding));
+    }
+    healthy.and(examined)
 }
 
 /// Whether a text has a node's name as a whole word: `web1` is not `web10`.
@@ -242,15 +251,10 @@ fn mentions(text: &str, name: &str) -> bool {
 }
 
 /// Doctor's warnings and errors.
-pub(super) async fn doctor(api: &Api) -> Outcome<Vec<Value>> {
-    let report = api.get_if_known("/v1/doctor").await?.unwrap_or_default();
-    Ok(report["findings"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter(|finding| finding["severity"] != "ok")
-        .cloned()
-        .collect())
+pub(super) async fn doctor(api: &Api) -> Outcome<Vec<FindingView>> {
+    let ReportView { mut findings } = decode(&api.get_if_known("/v1/doctor").await?.unwrap_or_default())?;
+    findings.retain(|finding| finding.severity != FindingSeverity::Ok);
+    Ok(findings)
 }
 
 #[cfg(test)]

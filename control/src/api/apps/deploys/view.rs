@@ -1,6 +1,5 @@
 //! Converts deploys to the API's types, which hold names and ids as strings.
 
-use crate::api::variant_name;
 use crate::apps;
 use crate::state::store::objects;
 use crate::tasks::reconciler::progress;
@@ -30,7 +29,7 @@ impl From<progress::DeployStatus> for DeployStatus {
         Self {
             id: status.id.into(),
             app: status.app.into(),
-            state: variant_name(status.state),
+            state: status.state.into(),
             delete: status.delete,
             started_ms: status.started_ms,
             ended_ms: status.ended_ms,

@@ -1,9 +1,11 @@
 //! The mesh CA as the API shows it.
 
-use crate::api::{Api, variant_name};
+use crate::api::Api;
+use crate::api::states::rotation_phase;
 use crate::state::store::objects::{Node, Revocation};
 use crate::tasks::ca::survey::CertificateStatus;
 use atoll_api_types::ca::{CaView, NodeCertificates, RevokedView};
+use atoll_api_types::states::CertificateState;
 use atoll_identity::material::pem_certificates;
 use atoll_process::clock::unix_ms;
 
@@ -26,7 +28,7 @@ pub(super) fn ca_view(api: &Api) -> CaView {
         node_lifetime_s: lifetimes.node.as_secs(),
         workload_lifetime_s: lifetimes.workload.as_secs(),
         roots_pem: pem_certificates(&state.roots()),
-        phase: variant_name(state.phase()),
+        phase: rotation_phase(state.phase()),
         phase_since_ms: state.phase_since_ms(),
         other_root_not_after_ms: other.as_ref().map(|root| root.not_after_ms),
         other_root_fingerprint: other.map(|root| root.fingerprint),
@@ -39,12 +41,12 @@ pub(super) fn ca_view(api: &Api) -> CaView {
 fn node_certificates((node, standing): (Node, CertificateStatus)) -> NodeCertificates {
     let reason = standing.obstacle(&[]);
     let state = match standing {
-        CertificateStatus::Pending => "pending",
-        CertificateStatus::Unreachable => "unreachable",
-        CertificateStatus::Outdated => "outdated",
-        CertificateStatus::Answered { .. } if standing.is_failing() => "failing",
-        CertificateStatus::Answered { .. } if reason.is_some() => "waiting",
-        CertificateStatus::Answered { .. } => "ok",
+        CertificateStatus::Pending => CertificateState::Pending,
+        CertificateStatus::Unreachable => CertificateState::Unreachable,
+        CertificateStatus::Outdated => CertificateState::Outdated,
+        CertificateStatus::Answered { .. } if standing.is_failing() => CertificateState::Failing,
+        CertificateStatus::Answered { .. } if reason.is_some() => CertificateState::Waiting,
+        CertificateStatus::Answered { .. } => CertificateState::Ok,
     };
     let (checked_ms, answer) = match standing {
         CertificateStatus::Answered { at_ms, answer } => (Some(at_ms), answer),
@@ -52,7 +54,7 @@ fn node_certificates((node, standing): (Node, CertificateStatus)) -> NodeCertifi
     };
     NodeCertificates {
         name: node.name.to_string(),
-        state: state.to_owned(),
+        state,
         reason,
         waits_for: answer.stale_signers,
         checked_ms,

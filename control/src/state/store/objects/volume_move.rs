@@ -68,19 +68,6 @@ pub(crate) enum MovePhase {
 }
 
 impl MovePhase {
-    /// The name in the API.
-    pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Queued => "queued",
-            Self::Copying => "copying",
-            Self::Switching => "switching",
-            Self::Starting => "starting",
-            Self::Recalling | Self::Reverting => "reverting",
-            Self::Done => "done",
-            Self::Failed => "failed",
-        }
-    }
-
     pub(crate) const fn is_over(self) -> bool {
         matches!(self, Self::Done | Self::Failed)
     }
