@@ -68,12 +68,12 @@ async fn list(app: Option<String>, global: &Global) -> Outcome {
         out::json(&Value::Array(rows));
         return Ok(());
     }
-    lists::for_people(&mut rows);
     for row in &mut rows {
         let backup: BackupView = decode(row)?;
         row["id"] = backup.id.chars().take(SHORT).collect::<String>().into();
         row["bytes"] = format_size(backup.bytes).into();
     }
+    lists::for_people(&mut rows);
     out::table(&COLUMNS, &rows, "no backups yet; `atoll backups create APP/SERVICE` makes one now");
     Ok(())
 }

@@ -300,7 +300,7 @@ fn announcement(anycast: &AnycastView) -> String {
     if notes.is_empty() { address } else { format!("{address} ({})", notes.join(": ")) }
 }
 
-/// Formats rows for tables: times as ages, counts by region as text.
+/// Formats rows for tables: times as ages, counts by region as text. After that, they no longer decode as API types.
 pub(super) fn for_people(rows: &mut [Value]) {
     let now = unix_ms();
     for row in rows.iter_mut() {

@@ -40,6 +40,8 @@ fn backups_bring_data_back_after_mistakes_and_losses() {
     run(&["backups", "create", "diary/web"], 0);
     let first = newest(&platform);
     assert_eq!((first["files"].as_u64(), first["bytes"].as_u64()), (Some(1), Some(12)));
+    let table = run(&["backups", "diary"], 0).stdout;
+    assert!(table.contains(&first["id"].as_str().unwrap()[..8]), "{table}");
 
     assert_eq!(visit(&platform, &edge), "3");
     restore(&platform, &first);
