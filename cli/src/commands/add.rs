@@ -111,11 +111,7 @@ fn check_names(
         return Err(unchanged(manifest, &format!("it already has a service `{name}`"))
             .fix("choose another with --name"));
     }
-    if manifest
-        .services
-        .values()
-        .flat_map(ServiceSpec::variable_secrets)
-        .any(|(used, _)| used.as_str() == secret)
+    if manifest.services.values().flat_map(ServiceSpec::variable_secrets).any(|used| used.as_str() == secret)
     {
         return Err(unchanged(manifest, &format!("it already uses the secret `{secret}`"))
             .fix("choose another service name with --name"));

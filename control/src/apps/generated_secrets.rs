@@ -22,7 +22,7 @@ pub(super) fn pending<'a>(
     app: &'a CompiledApp,
 ) -> Vec<(&'a SecretName, &'a GeneratedSecret)> {
     let used: BTreeSet<&SecretName> =
-        app.services.values().flat_map(|spec| spec.variable_secrets().map(|(name, _)| name)).collect();
+        app.services.values().flat_map(atoll_model::ServiceSpec::variable_secrets).collect();
     let is_missing =
         |name: &SecretName| change.get::<Secret>(&Secret::tail(org, Some(&app.app), name)).is_none();
     app.generated_secrets.iter().filter(|(name, _)| used.contains(name) && is_missing(name)).collect()

@@ -4,6 +4,7 @@ use super::edge_secrets::{self, EdgeUsers};
 use crate::state::store::objects::{Revision, Secret, Service};
 use crate::state::store::{Change, Store};
 use atoll_model::protection::SecretFormat;
+use atoll_model::spec::secrets::SecretField;
 use atoll_model::{AppName, ClusterName, OrgName, SecretName};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -103,14 +104,11 @@ fn service_users(services: Vec<Service>, find: impl Fn(&str) -> Option<Revision>
         let running: BTreeSet<_> = running.collect();
         let revisions = running.into_iter().filter_map(|id| find(&Revision::tail(&service.cluster, id)));
         for Revision { spec, .. } in revisions {
-            let variables = spec.variable_secrets().map(|(name, needs_text)| (name, needs_text, true));
-            let further = spec.further_secrets().map(|(_, name)| (name, true, true));
-            let collector = spec.collector_secret().map(|(_, name)| (name, true, false));
-            for (name, needs_text, restarts) in variables.chain(further).chain(collector) {
+            for (field, name) in spec.secret_references() {
                 let usage =
                     users.entry(name.clone()).or_default().entry(service.cluster.clone()).or_default();
-                usage.needs_text |= needs_text;
-                usage.restarts |= restarts;
+                usage.needs_text |= field != SecretField::File;
+                usage.restarts |= field != SecretField::Collector;
             }
         }
     }

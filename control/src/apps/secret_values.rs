@@ -5,6 +5,7 @@ use crate::state::store::Change;
 use crate::state::store::objects::Secret;
 use crate::state::store::seal::{Sealer, UnsealError};
 use atoll_model::app::CompiledApp;
+use atoll_model::spec::secrets::SecretField;
 use atoll_model::{AppName, OrgName, SecretName, ServiceName, ServiceSpec};
 
 /// Maximum secrets of one app, and of the organization itself.
@@ -85,8 +86,18 @@ pub(crate) fn faults(
     let referenced = spec.templates.iter().flat_map(|(variable, template)| {
         template.secrets().map(move |name| (format!("templates.{variable}"), name, true))
     });
-    let further = spec.further_secrets().chain(spec.collector_secret());
-    let further = further.map(|(field, name)| (field.to_owned(), name, false));
+    let further = spec.secret_references().filter_map(|(field, name)| {
+        let path = match field {
+            // The path of a variable has its name, so these are checked above.
+            SecretField::Variable | SecretField::File => return None,
+            SecretField::Registry => "image",
+            SecretField::Egress => "egress_fields",
+            SecretField::Catalog => "catalogs",
+            SecretField::EndpointTls => "endpoint_tls",
+            SecretField::Collector => "telemetry.headers",
+        };
+        Some((path.to_owned(), name, false))
+    });
     let further = referenced.chain(further).filter_map(|(field, name, is_in_variable)| {
         let message = match is_text(name, is_in_variable) {
             None => missing(&app.app, name),

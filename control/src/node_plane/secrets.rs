@@ -25,10 +25,8 @@ pub(super) fn of_instance(
     let revision = store.get::<Revision>(RevisionKey(cluster, &placement.revision));
     let revision =
         revision.ok_or_else(|| Status::not_found("the instance's revision is not kept any more"))?;
-    let spec = &revision.spec;
-    let variables = spec.variable_secrets().map(|(name, _)| name);
     // The host alone has the password of its image's registry, and the sidecar what it adds to requests.
-    values(store, sealer, cluster, variables.chain(spec.further_secrets().map(|(_, secret)| secret)))
+    values(store, sealer, cluster, revision.spec.instance_secrets())
 }
 
 /// Returns the values with which the gateways of a region reach an external service.
@@ -42,10 +40,7 @@ pub(super) fn of_gateway(
     let revision = service.and_then(|service| service.target);
     let revision = revision.and_then(|id| store.get::<Revision>(RevisionKey(cluster, &id)));
     match revision.filter(|revision| revision.spec.regions.contains_key(region)) {
-        Some(revision) => {
-            let names = revision.spec.gateway_secrets().map(|(_, secret)| secret);
-            values(store, sealer, cluster, names)
-        }
+        Some(revision) => values(store, sealer, cluster, revision.spec.gateway_secrets()),
         None => Err(Status::permission_denied("the gateways of that region do not reach the service")),
     }
 }

@@ -17,9 +17,8 @@ pub(super) fn read(
     // A service with an error is left out of `services`, and with it what it uses.
     let knows_all_users = problems.is_empty();
     let Some(section) = root.table("secrets", problems) else { return secrets };
-    let is_used = |name: &SecretName| {
-        services.values().any(|spec| spec.variable_secrets().any(|(used, _)| used == name))
-    };
+    let is_used =
+        |name: &SecretName| services.values().any(|spec| spec.variable_secrets().any(|used| used == name));
     for (key, at) in section.keys_with_spans() {
         let path = section.path_of(key);
         match key.parse::<SecretName>() {

@@ -4,6 +4,7 @@ pub mod container;
 pub mod key;
 pub mod keys;
 pub mod port;
+pub mod secrets;
 
 use self::container::ContainerSpec;
 use self::key::ServiceKey;
@@ -17,7 +18,7 @@ use crate::image::{Image, Resources, Volume};
 use crate::limits::RequestLimits;
 use crate::listener::Listener;
 use crate::mesh::{AllowRule, CallTarget};
-use crate::names::{PortName, RegionName, SecretName};
+use crate::names::{PortName, RegionName};
 use crate::protocol::{AppProtocol, Protocol};
 use crate::release::ReleaseSpec;
 use crate::scaling::Scaling;
@@ -334,39 +335,6 @@ impl ServiceSpec {
     pub const MIN_HEALTHY_MS_MAX: u64 = 600_000;
     /// The maximum of [`Self::stop_timeout_ms`].
     pub const STOP_TIMEOUT_MS_MAX: u64 = 3_600_000;
-
-    /// The secrets in its variables, each with whether it is given as text rather than in a file.
-    pub fn variable_secrets(&self) -> impl Iterator<Item = (&SecretName, bool)> {
-        let referenced = self.templates.values().flat_map(VariableTemplate::secrets).map(|name| (name, true));
-        self.secrets.values().map(|used| (&used.secret, !used.file)).chain(referenced)
-    }
-
-    /// Whether the variable's value contains a secret, so that no command line may have it.
-    #[must_use]
-    pub fn is_secret_value(&self, variable: &str) -> bool {
-        self.secrets.get(variable).is_some_and(|used| !used.file)
-            || self.templates.get(variable).is_some_and(VariableTemplate::has_secrets)
-    }
-
-    /// The secrets that are in no variable, each with the field that names it.
-    pub fn further_secrets(&self) -> impl Iterator<Item = (&'static str, &SecretName)> {
-        let password = self.image.iter().flat_map(|image| &image.password).map(|secret| ("image", secret));
-        let fields = self.egress_fields.iter().map(|field| ("egress_fields", &field.secret));
-        password.chain(fields).chain(self.gateway_secrets())
-    }
-
-    /// The secret with which nodes reach the app's collector. Instances don't depend on it.
-    #[must_use]
-    pub fn collector_secret(&self) -> Option<(&'static str, &SecretName)> {
-        Some(("telemetry.headers", self.telemetry.as_ref()?.headers.as_ref()?))
-    }
-
-    /// The secrets with which gateways reach it.
-    pub fn gateway_secrets(&self) -> impl Iterator<Item = (&'static str, &SecretName)> {
-        let catalogs = self.catalogs.iter().flat_map(Catalog::secrets).map(|secret| ("catalogs", secret));
-        let tls = self.endpoint_tls.iter().flat_map(EndpointTls::secrets);
-        catalogs.chain(tls.map(|secret| ("endpoint_tls", secret)))
-    }
 
     /// Whether Atoll does not run it, but knows where it is.
     #[must_use]

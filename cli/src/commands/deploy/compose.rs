@@ -121,7 +121,7 @@ impl Preparation {
             // A preview never gets the app's secrets.
             *self = Self::default();
         } else if let Some(spec) = service.and_then(|service| manifest.services.get(service)) {
-            self.secrets.0.retain(|name, _| spec.variable_secrets().any(|(used, _)| used.as_str() == name));
+            self.secrets.0.retain(|name, _| spec.variable_secrets().any(|used| used.as_str() == name));
             self.start_first.clear();
         }
     }

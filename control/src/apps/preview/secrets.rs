@@ -4,7 +4,8 @@ use crate::state::store::Change;
 use crate::state::store::objects::Secret;
 use atoll_model::app::CompiledApp;
 use atoll_model::build::BuildRecipe;
-use atoll_model::{AppName, OrgName, SecretName, ServiceSpec, VariableTemplate};
+use atoll_model::spec::secrets::SecretField;
+use atoll_model::{AppName, OrgName, SecretName, ServiceSpec};
 use std::collections::BTreeSet;
 
 /// Secrets whose names begin with this and a dot are for all previews.
@@ -47,16 +48,14 @@ pub(crate) fn resolve_build(
 
 /// Every secret that a service names.
 fn references(spec: &mut ServiceSpec) -> impl Iterator<Item = (&mut SecretName, Fallback)> {
-    let variables = spec.secrets.values_mut().map(|used| &mut used.secret);
-    let templates = spec.templates.values_mut().flat_map(VariableTemplate::secrets_mut);
-    let collector = spec.telemetry.iter_mut().flat_map(|telemetry| &mut telemetry.headers);
-    let egress = spec.egress_fields.iter_mut().map(|field| &mut field.secret);
-    let catalogs = spec.catalogs.iter_mut().flat_map(|catalog| [&mut catalog.ca, &mut catalog.secret]);
-    let tls = spec.endpoint_tls.iter_mut().flat_map(|tls| [&mut tls.ca, &mut tls.cert, &mut tls.key]);
-    let registry = spec.image.iter_mut().flat_map(|image| &mut image.password);
-    (variables.chain(templates).chain(collector).map(|name| (name, Fallback::None)))
-        .chain(egress.chain(catalogs.chain(tls).flatten()).map(|name| (name, Fallback::Warning)))
-        .chain(registry.map(|name| (name, Fallback::Silent)))
+    spec.secret_references_mut().map(|(field, name)| {
+        let fallback = match field {
+            SecretField::Variable | SecretField::File | SecretField::Collector => Fallback::None,
+            SecretField::Egress | SecretField::Catalog | SecretField::EndpointTls => Fallback::Warning,
+            SecretField::Registry => Fallback::Silent,
+        };
+        (name, fallback)
+    })
 }
 
 /// Chooses the preview's own `NAME`, or the organization's `APP.NAME`, or its `preview.NAME`.
@@ -154,7 +153,7 @@ mod tests {
         assert_eq!(
             app.matches("live").count(),
             fields + 1,
-            "add the new field to `app`, and to `references`"
+            "add the new field to `app`, and to the `references!` of the model"
         );
         assert_eq!((app.matches("preview.live").count(), warnings.len()), (fields + 1, 0), "{app}");
     }

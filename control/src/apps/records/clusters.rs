@@ -137,7 +137,7 @@ fn site_of(current: Option<&Revision>, target: &Revision) -> Option<record::Site
 /// Where the service is, if no host runs it.
 fn external_of(change: &Change<'_>, revision: &Revision, service: &Service) -> Option<record::Outside> {
     let spec = &revision.spec;
-    let version = |(_, name): (&str, &SecretName)| {
+    let version = |name: &SecretName| {
         let secret =
             Secret::of_app(&service.cluster.org, &service.cluster.app, name, |tail| change.get_raw(tail));
         // The versions of an app's secret begin at 1 again, and must differ from those of the organization's.

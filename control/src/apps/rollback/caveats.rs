@@ -73,11 +73,8 @@ fn folder_warning(revision: &Revision, newer: &[Revision]) -> Result<String, Dep
 }
 
 fn secrets_of(plan: &RollbackPlan) -> BTreeSet<&SecretName> {
-    let of_services = plan.revisions.values().flat_map(|Revision { spec, .. }| {
-        let further = spec.further_secrets().chain(spec.collector_secret()).map(|(_, name)| name);
-        spec.variable_secrets().map(|(name, _)| name).chain(further)
-    });
+    let of_services = plan.revisions.values().flat_map(|Revision { spec, .. }| spec.secret_references());
     let hosts = plan.checkpoint.iter().flat_map(|(checkpoint, _)| &checkpoint.hosts);
     let of_edges = hosts.flat_map(|host| host.protection.secrets()).map(|(name, _)| name);
-    of_services.chain(of_edges).collect()
+    of_services.map(|(_, name)| name).chain(of_edges).collect()
 }
