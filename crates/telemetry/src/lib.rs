@@ -4,6 +4,7 @@
 //! Sidecars don't use this crate: their host passes their spans and counts on.
 
 mod app_lanes;
+mod calls;
 mod client;
 mod config;
 mod connections;

@@ -1,5 +1,6 @@
 //! Gathers the counts of an edge's workers and of a host's sidecars.
 
+use crate::calls::CallTables;
 use crate::connections::PendingConnections;
 use crate::lock;
 use crate::report::PendingReport;
@@ -13,18 +14,10 @@ use atoll_wire::stats::{ConnectionStats, LinkStats, ResourceStats, UsageAmounts}
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::counter::Counter;
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 /// The size of a worker's table: about 8 MiB if it is full.
 const TABLE_SIZE_MAX: usize = 32_768;
-
-/// The callers for which an edge counts calls, and the size of the table of each.
-const CALLERS_MAX: usize = 256;
-const CALLER_TABLE_SIZE_MAX: usize = 256;
-
-/// The calls that an edge has made for services, by caller.
-type CallTables = Arc<Mutex<BTreeMap<Box<str>, Table>>>;
 
 /// A node's request statistics. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -34,7 +27,7 @@ pub struct Stats(Arc<Inner>);
 struct Inner {
     tables: Mutex<Vec<Arc<Mutex<Table>>>>,
     usage: Mutex<Vec<Arc<Mutex<UsageTable>>>>,
-    calls: CallTables,
+    calls: Mutex<Vec<Arc<Mutex<CallTables>>>>,
     series: Mutex<Series>,
     series_max: usize,
     pending: Mutex<PendingReport>,
@@ -49,7 +42,7 @@ struct Inner {
 pub struct Recorder {
     table: Arc<Mutex<Table>>,
     usage: Arc<Mutex<UsageTable>>,
-    calls: CallTables,
+    calls: Arc<Mutex<CallTables>>,
     dropped: Counter,
 }
 
@@ -66,10 +59,7 @@ impl Recorder {
 
     /// Counts a request that the edge has made for a service, such as a replay.
     pub fn count_call(&self, caller: &str, request: &CountedRequest<'_>) {
-        let mut tables = lock(&self.calls);
-        let has_room = tables.len() < CALLERS_MAX || tables.contains_key(caller);
-        let new = || Table::new(CALLER_TABLE_SIZE_MAX);
-        if !(has_room && tables.entry(caller.into()).or_insert_with(new).count(request)) {
+        if !lock(&self.calls).count(caller, request) {
             self.dropped.inc();
         }
     }
@@ -108,7 +98,9 @@ impl Stats {
         lock(&self.0.tables).push(Arc::clone(&table));
         let usage = Arc::default();
         lock(&self.0.usage).push(Arc::clone(&usage));
-        Recorder { table, usage, calls: Arc::clone(&self.0.calls), dropped: self.0.dropped.clone() }
+        let calls = Arc::default();
+        lock(&self.0.calls).push(Arc::clone(&calls));
+        Recorder { table, usage, calls, dropped: self.0.dropped.clone() }
     }
 
     /// Moves the usage that the workers have counted into a ledger.
@@ -155,14 +147,10 @@ impl Stats {
             let links = lock(table).take(now_ms);
             links.into_iter().for_each(|link| self.add(link));
         }
-        let mut calls = Vec::new();
-        lock(&self.0.calls).retain(|caller, table| {
-            calls.extend(
-                table.take(now_ms).into_iter().map(|link| LinkStats { caller: caller.to_string(), ..link }),
-            );
-            !table.is_empty()
-        });
-        calls.into_iter().for_each(|link| self.add(link));
+        for tables in lock(&self.0.calls).iter() {
+            let links = lock(tables).take(now_ms);
+            links.into_iter().for_each(|link| self.add(link));
+        }
         lock(&self.0.series).expire(now_ms);
     }
 
