@@ -7,11 +7,12 @@ use crate::state::store::Store;
 use crate::state::store::objects::{App, Org};
 use atoll_model::{AppName, OrgName};
 use atoll_process::files::{private_dir, write_atomic};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio::process::{Child, Command};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -40,7 +41,8 @@ pub(crate) struct Repositories {
     api: String,
     ca: Option<PathBuf>,
     places: Arc<Semaphore>,
-    preparing: Arc<tokio::sync::Mutex<()>>,
+    /// The locks of the repositories that requests are preparing.
+    locks: Arc<Mutex<BTreeMap<PathBuf, Weak<tokio::sync::Mutex<()>>>>>,
 }
 
 /// A request of git, and who sent it.
@@ -91,7 +93,7 @@ impl Repositories {
         };
         let host = if host.contains(':') { format!("[{host}]") } else { host };
         let api = format!("{scheme}://{host}:{}", api.port());
-        Ok(Self { folder, api, ca, places: Arc::new(Semaphore::new(PUSHES_MAX)), preparing: Arc::default() })
+        Ok(Self { folder, api, ca, places: Arc::new(Semaphore::new(PUSHES_MAX)), locks: Arc::default() })
     }
 
     /// Replaces the roots by which the hook verifies the API.
@@ -125,7 +127,7 @@ impl Repositories {
 
     /// Creates a repository unless the organization has one. That of a removed one with the same name is replaced.
     async fn prepare(&self, repository: &Path, owner: Option<&Org>) -> io::Result<()> {
-        let _only_one = self.preparing.lock().await;
+        let _only_one = self.lock_of(repository).lock_owned().await;
         if repository.exists() && owner.is_some_and(|owner| !is_of(repository, owner)) {
             tokio::fs::remove_dir_all(repository).await?;
         }
@@ -138,6 +140,15 @@ impl Repositories {
         }
         let status = self.git().args(["init", "--quiet", "--bare"]).arg(repository).status().await?;
         status.success().then_some(()).ok_or_else(|| io::Error::other("git could not make a repository"))
+    }
+
+    /// One lock for each repository: removing a large one must not delay the pushes of other tenants.
+    fn lock_of(&self, repository: &Path) -> Arc<tokio::sync::Mutex<()>> {
+        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = locks.get(repository).and_then(Weak::upgrade).unwrap_or_default();
+        locks.insert(repository.to_owned(), Arc::downgrade(&lock));
+        lock
     }
 
     /// git with our settings alone.
