@@ -5,10 +5,10 @@ use super::fault::Fault;
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, PlatformDefaults, Service};
-use crate::state::world::World;
+use crate::state::world::{NodeSeen, World};
 use atoll_model::app::CompiledApp;
 use atoll_model::protection::FirewallMode;
-use atoll_model::spec::key::Scope;
+use atoll_model::spec::key::{Requirement, Scope};
 use atoll_model::spec::keys;
 use atoll_model::{ClientTag, Feature, HostSpec, NodeName, OrgName, Role, ServiceName, ServiceSpec};
 use atoll_wire::record::HostEgress;
@@ -41,7 +41,7 @@ pub(crate) fn of_service(
         let all = scope.roles().iter().flat_map(move |role| world.alive_with(*role));
         all.filter(move |(_, seen)| scope != Scope::OwnHosts || spec.regions.contains_key(&seen.region))
     };
-    for need in keys::all().flat_map(|key| key.needs).filter(|need| (need.is_used)(spec)) {
+    for need in requirements(spec) {
         if let Some((node, _)) = nodes(need.scope).find(|(_, seen)| !seen.facts.has(need.feature)) {
             return Some(fault(need.field, too_old(node)));
         }
@@ -55,6 +55,15 @@ pub(crate) fn of_service(
          `host.network = \"isolated\"` (`atoll dev --isolate`)"
     );
     Some(fault("egress", message))
+}
+
+/// Whether a host knows all settings of a service. One of an earlier version may have joined since the deploy.
+pub(crate) fn is_supported_on(host: &NodeSeen, spec: &ServiceSpec) -> bool {
+    requirements(spec).all(|need| !need.scope.roles().contains(&Role::Host) || host.facts.has(need.feature))
+}
+
+fn requirements(spec: &ServiceSpec) -> impl Iterator<Item = &'static Requirement> {
+    keys::all().flat_map(|key| key.needs).filter(|need| (need.is_used)(spec))
 }
 
 fn of_host(world: &World, index: usize, host: &HostSpec) -> Option<Fault> {

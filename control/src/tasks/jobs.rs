@@ -4,6 +4,7 @@
 
 use crate::apps::builds::{self, HostChoice};
 use crate::apps::jobs::{self, JobParameters, JobRefusal};
+use crate::apps::node_support::is_supported_on;
 use crate::apps::{Caller, Context, DeployRejection, accept_delete, fencing};
 use crate::state::attach::AttachedNodes;
 use crate::state::steady_clock::{SteadyClock, is_of_wrong_clock};
@@ -14,7 +15,7 @@ use crate::state::store::objects::{
 use crate::state::store::{Change, Store, StoreError, StoredObject};
 use crate::state::world::{InstanceState, World};
 use crate::tasks::reconciler::last_output;
-use atoll_model::{ClusterName, InstanceId, NodeName, RegionName, Role, Schedule};
+use atoll_model::{ClusterName, InstanceId, NodeName, RegionName, Role, Schedule, ServiceSpec};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,12 +58,21 @@ enum JobAction {
 }
 
 /// Decides about a job that has not ended. `since_ms` is the time from which its host was silent or its place was missing.
-/// `chance` chooses among the hosts.
-fn next(job: &Job, world: &World, since_ms: u64, now_ms: u64, chance: u64, has_image: bool) -> JobAction {
+/// `chance` chooses among the hosts that support `spec`, which is needed only until the job has a host.
+fn next(
+    job: &Job,
+    world: &World,
+    since_ms: u64,
+    now_ms: u64,
+    chance: u64,
+    spec: Option<&ServiceSpec>,
+) -> JobAction {
     let waited_ms = now_ms.saturating_sub(since_ms);
     let Some(place) = &job.place else {
+        let has_image = spec.is_some_and(|spec| spec.image.is_some());
         let takes = |region: &RegionName| {
             let hosts = world.alive_with(Role::Host).filter(|(_, seen)| seen.takes_instances());
+            let hosts = hosts.filter(|(_, seen)| spec.is_none_or(|spec| is_supported_on(seen, spec)));
             let hosts = hosts.filter(|(_, seen)| seen.region == *region).map(|(name, _)| name);
             let (detached, attached): (Vec<_>, Vec<_>) = hosts
                 .filter(|host| job.volumes().is_none_or(|volumes| volumes.host == **host))
@@ -387,9 +397,8 @@ impl Jobs {
                 .then_some("an instance replaces its schedule"),
             });
         let revision = || self.store.get::<Revision>(RevisionKey(&job.cluster, &job.revision));
-        let has_image =
-            job.place.is_none() && revision().is_some_and(|revision| revision.spec.image.is_some());
-        match next(job, world, since_ms, now_ms, rand::random(), has_image) {
+        let spec = job.place.is_none().then(revision).flatten().map(|revision| revision.spec);
+        match next(job, world, since_ms, now_ms, rand::random(), spec.as_ref()) {
             JobAction::Wait if is_host_removed => {
                 JobAction::GiveUp("its host was removed; it may have done some of its work".to_owned())
             }

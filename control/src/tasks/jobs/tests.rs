@@ -29,7 +29,8 @@ fn job(due_ms: Option<u64>) -> Job {
 }
 
 fn next(job: &Job, world: &World, since_ms: u64, now_ms: u64, chance: u64) -> JobAction {
-    super::next(job, world, since_ms, now_ms, chance, true)
+    let spec = ServiceSpec { image: Some(Default::default()), ..ServiceSpec::default() };
+    super::next(job, world, since_ms, now_ms, chance, Some(&spec))
 }
 
 fn placed(job: Job) -> Job {
@@ -61,6 +62,15 @@ fn a_job_goes_to_the_first_region_with_a_host() {
         panic!("it waits")
     };
     assert_eq!(why, "no host in fra, was takes it");
+}
+
+#[test]
+fn a_scheduled_job_avoids_hosts_that_would_ignore_a_setting() {
+    let spec = ServiceSpec { app_protocol: Some(atoll_model::AppProtocol::Redis), ..ServiceSpec::default() };
+    let (world, plain) = (world(), ServiceSpec::default());
+    let next = |spec| super::next(&job(Some(0)), &world, 0, 0, 0, Some(spec));
+    assert_eq!(next(&spec), JobAction::Wait);
+    assert!(matches!(next(&plain), JobAction::Place(_)));
 }
 
 #[test]
