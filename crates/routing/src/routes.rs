@@ -7,7 +7,7 @@ mod cors;
 mod fill;
 mod split;
 
-pub use cors::{Preflight, cors_fields, preflight};
+pub use cors::{PREFLIGHT_STATUS, Preflight, RoutingView, cors_fields, preflight};
 pub use fill::{TemplateContext, restored};
 pub use split::{Seed, Split, Target};
 
@@ -356,6 +356,12 @@ impl Route {
                 && cors::test_announced(test, facts).may_hold()
         };
         (!holds && !may_follow()).then_some(MismatchReason::Test(test))
+    }
+
+    /// Whether the request is a preflight that the edge answers, in place of the route's action.
+    #[must_use]
+    pub fn answers_preflight(&self, facts: &impl RequestAttributes) -> bool {
+        self.spec.as_ref().is_some_and(|spec| spec.cors.is_some()) && preflight(facts).is_some()
     }
 
     /// The named parts of a path that the route takes.

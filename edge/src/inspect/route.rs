@@ -10,7 +10,9 @@ use atoll_model::Reason;
 use atoll_process::clock::unix_ms;
 use atoll_proxy::forward::regions;
 use atoll_routing::hosts::{HostMatch, VirtualHost, normalize_host};
-use atoll_routing::routes::{Action, MismatchReason, Route, Split, Target, TemplateContext};
+use atoll_routing::routes::{
+    Action, MismatchReason, PREFLIGHT_STATUS, Route, Split, Target, TemplateContext,
+};
 use atoll_routing::sample::SampleRequest;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
@@ -120,6 +122,11 @@ impl Inspector {
                 say("debug", debug::signed(key, unix_ms()).into());
                 match decided {
                     RouteDecision::Answer(route) => explain_answer(&route, &request),
+                    RouteDecision::Forward(RouteTarget { route_match: Some(taken), .. })
+                        if taken.route.answers_preflight(&request) =>
+                    {
+                        explain_answer(&taken.route, &request)
+                    }
                     RouteDecision::Forward(routed) => explain_forward(shared, &snapshot, &routed, &request),
                 }
             }
@@ -159,6 +166,10 @@ pub(super) fn resolve<'s>(
 fn explain_answer(route: &Route, request: &SampleRequest) -> Value {
     let mut answer = json!({ "route": { "name": &*route.name } });
     match &route.action {
+        _ if route.answers_preflight(request) => {
+            answer["answer"] = "responded".into();
+            answer["status"] = PREFLIGHT_STATUS.into();
+        }
         Action::Redirect(redirect) => {
             answer["answer"] = "redirected".into();
             answer["status"] = redirect.code.into();

@@ -15,7 +15,9 @@ use atoll_proxy::http::headers;
 use atoll_routing::condition::RequestAttributes;
 use atoll_routing::fields::are_alike;
 use atoll_routing::path::normalize;
-use atoll_routing::routes::{Action, Route, TemplateContext, cors_fields, preflight, restored};
+use atoll_routing::routes::{
+    Action, PREFLIGHT_STATUS, Route, TemplateContext, cors_fields, preflight, restored,
+};
 use http::header::{HeaderMap, HeaderName, HeaderValue, LOCATION, SET_COOKIE, VARY};
 use http::{Response, StatusCode, header, request};
 use std::sync::Arc;
@@ -385,7 +387,7 @@ pub(super) fn answer_preflight(route: &Route, facts: &RequestFacts<'_>) -> Optio
     let cors = route.spec.as_ref()?.cors.as_ref()?;
     let asked = preflight(facts)?;
     let mut response = Response::new(Body::empty());
-    *response.status_mut() = StatusCode::NO_CONTENT;
+    *response.status_mut() = StatusCode::from_u16(PREFLIGHT_STATUS).ok()?;
     for (name, value) in cors_fields(cors, facts, Some(asked)) {
         headers::set(response.headers_mut(), HeaderName::from_static(name), &value);
     }

@@ -21,7 +21,7 @@ use atoll_proxy::{Body, Exchange};
 use atoll_routing::condition::{self, RequestAttributes};
 use atoll_routing::hashing::key_of_client;
 use atoll_routing::hosts::{HostMatch, VirtualHost};
-use atoll_routing::routes::{Action, MismatchReason, Route, Subset, preflight};
+use atoll_routing::routes::{Action, MismatchReason, Route, RoutingView, Subset};
 use http::header::{HeaderMap, HeaderValue};
 use http::{Request, Uri};
 use std::borrow::Cow;
@@ -145,8 +145,6 @@ pub(crate) struct RequestFacts<'a> {
     virtual_host: &'a VirtualHost,
     pub(crate) client: IpAddr,
     pub(crate) shared: &'a EdgeState,
-    /// The method of the request to come, if this is a browser's question about it.
-    asked_method: Option<String>,
 }
 
 impl<'a> RequestFacts<'a> {
@@ -161,13 +159,7 @@ impl<'a> RequestFacts<'a> {
         host: &'a str,
     ) -> Self {
         let client = shared.client_of(exchange);
-        Self { request: &exchange.request, host, virtual_host, client, shared, asked_method: None }
-    }
-
-    /// Makes a preflight take the route of the request that it asks about.
-    fn into_asked(self) -> Self {
-        let asked_method = preflight(&self).map(|asked| asked.method.to_owned());
-        Self { asked_method, ..self }
+        Self { request: &exchange.request, host, virtual_host, client, shared }
     }
 }
 
@@ -181,7 +173,7 @@ impl RequestAttributes for RequestFacts<'_> {
     }
 
     fn method(&self) -> &str {
-        self.asked_method.as_deref().unwrap_or_else(|| self.request.method().as_str())
+        self.request.method().as_str()
     }
 
     fn path(&self) -> &str {
@@ -213,10 +205,6 @@ impl RequestAttributes for RequestFacts<'_> {
     fn edge_site(&self) -> &str {
         self.shared.site.name.as_str()
     }
-
-    fn is_preflight(&self) -> bool {
-        self.asked_method.is_some()
-    }
 }
 
 /// The port that the request names in `Host`, or else its scheme's.
@@ -232,9 +220,7 @@ pub(crate) fn decide(
     host: &HostMatch<'_>,
     exchange: &Exchange,
 ) -> Result<RouteDecision, LocalReply> {
-    let has_routes = host.virtual_host().settings().is_some_and(|settings| !settings.routes.is_empty());
     let facts = RequestFacts::of(shared, exchange, host);
-    let facts = if has_routes { facts.into_asked() } else { facts };
     decide_by(
         snapshot,
         host,
@@ -254,6 +240,7 @@ pub(crate) fn decide_by(
     mut on_missed: impl FnMut(&Route, MismatchReason<'_>),
 ) -> Result<RouteDecision, LocalReply> {
     if let Some(settings) = host.virtual_host().settings().filter(|settings| !settings.routes.is_empty()) {
+        let facts = &RoutingView::of(facts);
         let mut is_by_request = false;
         let missed = |route: &Route, why: MismatchReason<'_>| {
             is_by_request |= matches!(why, MismatchReason::Test(_));

@@ -3,7 +3,7 @@
 use super::table::{Case, ExpectedOutcome};
 use atoll_manifest::Manifest;
 use atoll_routing::hosts::{normalize_host, wildcard_of};
-use atoll_routing::routes::{Action, Routes, Subset, Target, TemplateContext};
+use atoll_routing::routes::{Action, PREFLIGHT_STATUS, Routes, RoutingView, Subset, Target, TemplateContext};
 use atoll_routing::sample::SampleRequest;
 use std::collections::BTreeSet;
 
@@ -31,12 +31,16 @@ pub(super) fn decide(manifest: &Manifest, case: &Case) -> Result<Vec<ExpectedOut
     let wildcard = wildcard_of(&host)
         .filter(|wildcard| !named.contains(host.as_str()) && named.contains(wildcard.as_str()));
     let domain = wildcard.unwrap_or_else(|| host.clone());
-    let Some(route) = routes.find(&domain, request.port, &request, |_, _| {}) else {
+    let view = RoutingView::of(&request);
+    let Some(route) = routes.find(&domain, request.port, &view, |_, _| {}) else {
         return Ok(vec![of_domain(manifest, &host)]);
     };
     Ok(match &route.action {
+        _ if route.answers_preflight(&request) => {
+            vec![ExpectedOutcome::Answered { status: PREFLIGHT_STATUS, location: None }]
+        }
         Action::Forward(target) => vec![to(target)],
-        Action::Split(split) => split.possible(&request).into_iter().map(to).collect(),
+        Action::Split(split) => split.possible(&view).into_iter().map(to).collect(),
         Action::Redirect(redirect) => {
             let location = TemplateContext::new(route, &request, "").location(redirect);
             vec![ExpectedOutcome::Answered { status: redirect.code, location: Some(location) }]

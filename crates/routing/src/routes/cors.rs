@@ -1,8 +1,13 @@
 //! Tells browsers which pages of other origins may use a response (Fetch standard, section 3.3).
 
 use crate::condition::{self, Outcome, RequestAttributes};
+use atoll_model::ClientTag;
 use atoll_model::condition::{Expression, Fields, Operand};
 use atoll_model::route::Cors;
+use std::net::IpAddr;
+
+/// The status with which an edge answers a preflight.
+pub const PREFLIGHT_STATUS: u16 = 204;
 
 /// A question of a browser that comes before the request itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,12 +24,73 @@ fn text<'f>(facts: &'f impl RequestAttributes, name: &'f str) -> Option<&'f str>
 
 /// Whether the request is a preflight.
 pub fn preflight(facts: &impl RequestAttributes) -> Option<Preflight<'_>> {
-    let method = text(facts, "access-control-request-method")?;
-    let is_one = facts.method() == "OPTIONS" && text(facts, "origin").is_some();
-    is_one.then(|| Preflight {
-        method,
+    if facts.method() != "OPTIONS" || text(facts, "origin").is_none() {
+        return None;
+    }
+    Some(Preflight {
+        method: text(facts, "access-control-request-method")?,
         headers: text(facts, "access-control-request-headers").unwrap_or_default(),
     })
+}
+
+/// A request as routes match it: a preflight takes the route of the request that it asks about.
+#[derive(Debug)]
+pub struct RoutingView<'f, F> {
+    facts: &'f F,
+    asked_method: Option<&'f str>,
+}
+
+impl<'f, F: RequestAttributes> RoutingView<'f, F> {
+    /// Any other request than a preflight stays as it is.
+    pub fn of(facts: &'f F) -> Self {
+        Self { facts, asked_method: preflight(facts).map(|asked| asked.method) }
+    }
+}
+
+impl<F: RequestAttributes> RequestAttributes for RoutingView<'_, F> {
+    fn header<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
+        self.facts.header(name)
+    }
+
+    fn header_names(&self) -> impl Iterator<Item = &str> {
+        self.facts.header_names()
+    }
+
+    fn method(&self) -> &str {
+        self.asked_method.unwrap_or_else(|| self.facts.method())
+    }
+
+    fn path(&self) -> &str {
+        self.facts.path()
+    }
+
+    fn query(&self) -> &str {
+        self.facts.query()
+    }
+
+    fn host(&self) -> &str {
+        self.facts.host()
+    }
+
+    fn client(&self) -> IpAddr {
+        self.facts.client()
+    }
+
+    fn has_tag(&self, tag: &ClientTag) -> bool {
+        self.facts.has_tag(tag)
+    }
+
+    fn edge_region(&self) -> &str {
+        self.facts.edge_region()
+    }
+
+    fn edge_site(&self) -> &str {
+        self.facts.edge_site()
+    }
+
+    fn is_preflight(&self) -> bool {
+        self.asked_method.is_some()
+    }
 }
 
 /// Tests the request that a preflight asks about. The value of a header that it announces may be any.
