@@ -222,10 +222,14 @@ pub struct RecentRequest {
     pub region: Option<String>,
     pub instance: Option<String>,
     pub revision: Option<String>,
+    /// All attempts: the first, retries, hedges and those of a replay.
     pub tries: u8,
     /// The `app/service` to which the first instance has had it replayed. `instance` is then that service's.
     #[serde(default)]
     pub replay: Option<String>,
+    /// The gateway that relayed the last attempt, because the direct link to the region was down or slower.
+    #[serde(default)]
+    pub relay: Option<String>,
     pub trace_id: Option<String>,
     /// Until the end of the response. Unlike `hops`, this includes the time in which the app streams its body.
     pub duration_ms: f64,

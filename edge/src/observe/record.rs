@@ -1,5 +1,6 @@
 //! What the edge keeps of a request.
 
+use atoll_model::NodeName;
 use atoll_model::{Hop, Reason, RegionName};
 use atoll_proxy::http::trace::{TraceContext, clipped};
 use atoll_stats::diagnosis::{Outcome, RecentRequest};
@@ -70,6 +71,8 @@ pub(crate) struct Record {
     pub(crate) tries: u8,
     /// The service to which its first instance has had it replayed.
     pub(crate) replay_target: Option<Arc<str>>,
+    /// The gateway that relayed its last attempt.
+    pub(crate) relay: Option<NodeName>,
     pub(crate) trace: Option<TraceContext>,
     pub(crate) outcome: Outcome,
 }
@@ -115,6 +118,7 @@ impl Record {
             revision: known(self.texts.get(Text::Revision)),
             tries: self.tries,
             replay: self.replay_target.as_deref().and_then(|cluster| known(cluster.split_once('/')?.1)),
+            relay: self.relay.as_ref().map(ToString::to_string),
             trace_id: self.trace.as_ref().map(TraceContext::trace_id_text),
             duration_ms: self.duration_us as f64 / 1e3,
             hops: self.outcome.times.listed(),
@@ -137,6 +141,7 @@ impl Record {
             refused: None,
             tries: 1,
             replay_target: None,
+            relay: None,
             trace: None,
             outcome: Outcome {
                 status,

@@ -38,8 +38,8 @@ fn describe(request: &Value) -> Vec<String> {
         format!("  from      {client} over {protocol}, at {edge}"),
     ];
     for key in [
-        "app", "service", "route", "cache", "replay", "region", "instance", "revision", "reason", "tries",
-        "trace_id",
+        "app", "service", "route", "cache", "replay", "region", "relay", "instance", "revision", "reason",
+        "tries", "trace_id",
     ] {
         if request[key].as_str().is_some_and(|text| !text.is_empty()) || request[key].as_u64() > Some(1) {
             lines.push(format!("  {:<9} {}", key.trim_end_matches("_id"), cell(&request[key])));

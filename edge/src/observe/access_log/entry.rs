@@ -100,6 +100,7 @@ fields! { |entry, record|
     Hop, "atoll.hop" => text(record.refused?.0.as_str());
     Tries, "atoll.tries" => number(record.tries);
     Replay, "atoll.replay" => text(record.replay_target.as_deref()?);
+    Relay, "atoll.relay" => text(record.relay.as_ref()?.as_str());
     HeadUs, "atoll.head_us" => number(entry.head_us?);
     GatewayUs, "atoll.gateway_us" => number(entry.behind_us[0]?);
     SidecarUs, "atoll.sidecar_us" => number(entry.behind_us[1]?);

@@ -107,6 +107,7 @@ impl RequestContext {
             is_from_app,
             found_no_tunnel: remote.found_no_tunnel,
             replay_target: remote.replay_target,
+            relay: remote.relay,
         }
     }
 
@@ -159,6 +160,7 @@ impl RequestContext {
             refused,
             tries: self.source.tries.used(),
             replay_target: head.replay_target,
+            relay: head.relay,
             trace: self.log.span.map(|span| span.context).or(self.log.parent),
             outcome: Outcome {
                 status: head.status,

@@ -93,6 +93,8 @@ impl TunnelState {
 pub struct Tunnel {
     peer: MeshPeer,
     state: Arc<ArcSwap<TunnelState>>,
+    /// As in the state. It never changes, so a request need not load that.
+    relay: Option<Rc<NodeName>>,
 }
 
 impl Tunnel {
@@ -109,7 +111,8 @@ impl Tunnel {
         connector: MeshConnector,
         metrics: ProxyMetrics,
     ) -> Self {
-        let state = Arc::new(ArcSwap::from_pointee(TunnelState { relay, ..TunnelState::default() }));
+        let state =
+            Arc::new(ArcSwap::from_pointee(TunnelState { relay: relay.clone(), ..TunnelState::default() }));
         let shared = Rc::new(Shared {
             node: config.node,
             region: config.region,
@@ -126,7 +129,7 @@ impl Tunnel {
             Box::pin(async move { control(shared, connection).await })
         });
         let peer = MeshPeer::open_with_hook(config.peer, connector, metrics, Some(hook));
-        Self { peer, state }
+        Self { peer, state, relay: relay.map(Rc::new) }
     }
 
     /// Returns the current state.
@@ -139,6 +142,11 @@ impl Tunnel {
     #[must_use]
     pub fn shared_state(&self) -> Arc<ArcSwap<TunnelState>> {
         Arc::clone(&self.state)
+    }
+
+    /// The gateway that carries its bytes; `None` for a direct tunnel.
+    pub(crate) fn relay(&self) -> Option<&NodeName> {
+        self.relay.as_deref()
     }
 
     /// Connections to the gateway.
