@@ -6,8 +6,9 @@ use crate::{Platform, curl::Curl, processes, wait_until};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// How long a node may take to end, and to be ready again. `atoll dev` restarts a node that ended early after up to ten
@@ -68,7 +69,8 @@ impl OwnNode {
         let _reaped = self.child.wait();
         // The log then contains only the output from now on.
         fs::write(&self.log, "").unwrap();
-        self.child = spawn_node(platform, &self.held, &self.log, environment);
+        self.child =
+            node_command(platform, &self.held, &self.log).envs(environment.iter().copied()).spawn().unwrap();
     }
 
     /// Whether the node is running.
@@ -195,9 +197,20 @@ impl Platform {
     /// When the node can't be started.
     #[must_use]
     pub fn run_in_place_of(&self, name: &str, environment: &[(&str, &str)]) -> OwnNode {
+        self.run_own(name, |command| command.envs(environment.iter().copied()))
+    }
+
+    /// Like [`Self::run_in_place_of`], in a group by which a packet filter can tell its sockets from those of other nodes.
+    #[must_use]
+    pub fn run_in_group(&self, name: &str, group: u32) -> OwnNode {
+        self.run_own(name, |command| command.gid(group))
+    }
+
+    fn run_own(&self, name: &str, adjust: impl FnOnce(&mut Command) -> &mut Command) -> OwnNode {
         let held = self.hold_down(name, Signal::KILL);
         let log = self.scratch("own-nodes").join(format!("{name}.log"));
-        OwnNode { child: spawn_node(self, &held, &log, environment), log, held }
+        let child = adjust(&mut node_command(self, &held, &log)).spawn().unwrap();
+        OwnNode { child, log, held }
     }
 
     /// Returns a value from a node's `/metrics`, summed over all labels; 0 if it is absent.
@@ -270,12 +283,12 @@ fn aside(config: &Path) -> PathBuf {
     config.with_extension("aside")
 }
 
-fn spawn_node(platform: &Platform, held: &HeldDown, log: &Path, environment: &[(&str, &str)]) -> Child {
+fn node_command(platform: &Platform, held: &HeldDown, log: &Path) -> Command {
     let output = fs::File::options().create(true).append(true).open(log).unwrap();
     let mut command = platform.anonymous().command();
-    command.arg("node").arg("--config").arg(&held.aside).envs(environment.iter().copied());
+    command.arg("node").arg("--config").arg(&held.aside);
     command.stdin(Stdio::null()).stdout(output.try_clone().unwrap()).stderr(output);
-    command.spawn().unwrap()
+    command
 }
 
 /// Returns an instance's id, as the API lists it.

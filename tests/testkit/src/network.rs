@@ -73,6 +73,21 @@ impl BlackHole {
         ));
         Self { _private: () }
     }
+
+    /// Drops the TCP packets that processes of one group send to a port. Others still reach it, as when one link is cut.
+    ///
+    /// # Panics
+    /// As [`Self::around`].
+    #[must_use]
+    pub fn between(group: u32, port: u16) -> Self {
+        assert!(std::env::var_os(INSIDE).is_some(), "this would break the machine's network");
+        nft(&format!(
+            "add table inet atoll_hole\n\
+             add chain inet atoll_hole out {{ type filter hook output priority 0; }}\n\
+             add rule inet atoll_hole out meta skgid {group} tcp dport {port} drop"
+        ));
+        Self { _private: () }
+    }
 }
 
 impl Drop for BlackHole {

@@ -40,6 +40,8 @@ class Handler(BaseHTTPRequestHandler):
         fails = not self.path.startswith("/once") and next(count) % int(os.environ.get("FAIL_EVERY", 1 << 60)) == 0
         self.send_response(500 if fails else 200)
         self.send_header("Server", "old")
+        if "X-Replay" in self.headers and "Atoll-Replay-Src" not in self.headers:
+            self.send_header("Atoll-Replay", self.headers["X-Replay"])
         self.send_header("Cache-Control", "max-age=60" if self.path.startswith("/cached") else "no-store")
         self.send_header("Content-Type", "text/html" if self.path.startswith("/page") else "application/json")
         self.send_header("Location", "/login")
