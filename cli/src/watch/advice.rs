@@ -20,6 +20,9 @@ pub(super) fn for_cause(cause: &Cause, app: &str) -> String {
         (ReleaseCommand, _) => format!("make `service.{service}.release_command` exit with 0"),
         (ScrubCommand, _) => format!("make `service.{service}.scrub_command` exit with 0"),
         (Restore, _) => format!("check the backup with `atoll backups {app}`"),
+        (EdgeErrors, _) => format!(
+            "check its `[[host.filter]]` and `[[host.auth]]`; `atoll explain -a {app}` lists failed requests"
+        ),
         (NoHost, _) => {
             "choose a region with a host from `atoll regions`, or add one with `atoll nodes add`".to_owned()
         }

@@ -137,6 +137,8 @@ pub enum FailureCode {
     Exited,
     /// The program runs, and fails its checks.
     Unhealthy,
+    /// Its filters or authentication failed most requests at the edges.
+    EdgeErrors,
     /// Another cause, or control is of an earlier version.
     #[default]
     #[serde(other)]

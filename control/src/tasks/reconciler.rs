@@ -6,6 +6,7 @@
 pub(crate) mod autoscale;
 pub(crate) mod canary;
 mod desired;
+mod filter_watch;
 pub(crate) mod memory;
 mod output;
 pub(crate) mod plan;

@@ -60,6 +60,10 @@ pub(crate) struct RequestCounts {
 }
 
 impl RequestCounts {
+    fn of(tally: &Tally) -> Self {
+        Self { requests: tally.requests(), failures: tally.failures(), edge_errors: tally.edge_errors }
+    }
+
     pub(super) const fn add(&mut self, other: Self) {
         self.requests = self.requests.saturating_add(other.requests);
         self.failures = self.failures.saturating_add(other.failures);
@@ -80,12 +84,7 @@ pub(crate) struct LiveRates {
 
 impl LiveRates {
     pub(super) fn add(&mut self, sample: Sample) {
-        let tally = &sample.tally;
-        let counts = RequestCounts {
-            requests: tally.requests(),
-            failures: tally.failures(),
-            edge_errors: tally.edge_errors,
-        };
+        let counts = RequestCounts::of(&sample.tally);
         self.minutes.entry(sample.at_ms / MINUTE_MS).or_default().add(counts);
         self.total.add(counts);
         self.used_ms = sample.at_ms;
@@ -102,6 +101,13 @@ impl LiveRates {
             .iter()
             .map(move |sample| (sample.weight(now_ms), sample))
             .filter(|(weight, _)| *weight > 0.0)
+    }
+
+    /// The counts of the samples whose interval began after `from_ms`.
+    pub(super) fn since(&self, from_ms: u64) -> impl Iterator<Item = RequestCounts> {
+        let samples =
+            self.samples.iter().filter(move |one| one.at_ms.saturating_sub(one.interval_ms) >= from_ms);
+        samples.map(|sample| RequestCounts::of(&sample.tally))
     }
 
     pub(super) fn minutes(&self, now_ms: u64) -> impl Iterator<Item = RequestCounts> {

@@ -3,6 +3,7 @@
 use super::autoscale::Autoscaler;
 use super::canary::ReleaseStep;
 use super::desired::DesiredState;
+use super::filter_watch::FilterWatches;
 use super::output::Outputs;
 use super::plan::{Action, Situation};
 use super::progress::{DeployStatus, DeployStatuses, EdgeStatus};
@@ -73,7 +74,7 @@ pub(crate) struct Reconciler {
     pub config: Arc<Config>,
     /// Publishes the status of running deploys.
     pub progresses: DeployStatuses,
-    /// The reports of edges, whose errors count against a release.
+    /// The reports of edges, whose errors count against a deploy and a release.
     pub traffic: crate::state::traffic::Traffic,
     pub metrics: ControlMetrics,
 }
@@ -140,6 +141,7 @@ impl Reconciler {
         let mut outputs = Outputs::new();
         let mut releases = Releases::new(self.traffic.clone());
         let mut autoscaler = Autoscaler::new();
+        let mut watches = FilterWatches::default();
         // Wait for stored gossip and the nodes' reports first, or running instances would look lost.
         let nothing_runs = self.store.tails::<Placement>("").is_empty();
         let warm_up_ms = if nothing_runs { 0 } else { self.config.timing.warm_up_ms };
@@ -151,7 +153,7 @@ impl Reconciler {
         loop {
             revisions.mark_unchanged();
             self.world.mark_unchanged();
-            let parts = (&mut releases, &mut autoscaler);
+            let parts = (&mut releases, &mut autoscaler, &mut watches);
             let wait = match self.look(&mut clock, &mut view, &mut edges, &mut outputs, parts).await {
                 Ok(true) => PAUSE,
                 Ok(false) if view.desired.is_busy() => BUSY_TICK,
@@ -185,7 +187,7 @@ impl Reconciler {
         view: &mut View,
         edges: &mut Edges,
         outputs: &mut Outputs,
-        (releases, autoscaler): (&mut Releases, &mut Autoscaler),
+        (releases, autoscaler, watches): (&mut Releases, &mut Autoscaler, &mut FilterWatches),
     ) -> Result<bool, StoreError> {
         let now_ms = unix_ms();
         if let Some(by_ms) = clock.set_by(now_ms) {
@@ -200,7 +202,7 @@ impl Reconciler {
         let timing: &Timing = &self.config.timing;
         let situation = view.situation(timing, now_ms);
         self.report(&view.desired, &situation, edges);
-        let mut steps = self.steps(&view.desired, &situation, edges, outputs);
+        let mut steps = self.steps(&view.desired, &situation, edges, outputs, watches);
         let decided = releases.look(&view.desired, &situation, &self.attached);
         steps.extend(decided.into_iter().map(|(cluster, next)| Step::Release(cluster, next)));
         let scaled = autoscaler.look(&view.desired, &view.world, &self.attached, now_ms);
@@ -235,7 +237,9 @@ impl Reconciler {
         situation: &Situation<'_>,
         edges: &mut Edges,
         outputs: &mut Outputs,
+        watches: &mut FilterWatches,
     ) -> Vec<Step> {
+        watches.forget_all_but(&desired.deploys);
         edges.forget_all_but(&desired.deploys);
         outputs.forget_all_but(&desired.deploys);
         let of = |deploy: &Deploy| match deploy.state {
@@ -243,6 +247,13 @@ impl Reconciler {
                 Step::Fail(org, id, cause, _) => {
                     let output = outputs.of(&self.attached, situation.world, deploy, &cause)?;
                     Some(Step::Fail(org, id, with_output(cause, &output), output))
+                }
+                Step::Promote(org, id) => {
+                    match watches.judge(&self.store, &self.traffic, deploy, situation.now_ms) {
+                        Verdict::Failed(cause) => Some(Step::Fail(org, id, cause, Vec::new())),
+                        Verdict::Settled => Some(Step::Promote(org, id)),
+                        Verdict::Underway => None,
+                    }
                 }
                 step => Some(step),
             },

@@ -65,6 +65,31 @@ fn a_filter_that_fails_ends_the_canary_of_its_deploy_and_is_taken_back() {
     assert!(status.contains("aborted") && status.contains("at the edges"), "{status}");
 }
 
+#[test]
+fn a_filter_that_fails_most_requests_fails_its_deploy() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let plain = "regions.cdg.min = 1\n[service.web]\nSERVER\npublic = true\n";
+    platform.deploy(&app(&platform, "shop", plain));
+    let folder =
+        app(&platform, "shop", &format!("{plain}[[host]]\n[[host.filter]]\nwasm = \"scripted.wasm\"\n"));
+    let trap = r#"(module (memory (export "memory") 1)
+        (func (export "proxy_abi_version_0_2_1"))
+        (func (export "proxy_on_memory_allocate") (param i32) (result i32) (i32.const 1024))
+        (func (export "proxy_on_request_headers") (param i32 i32 i32) (result i32) unreachable))"#;
+    fs::write(folder.join("scripted.wasm"), wat::parse_str(trap).unwrap()).unwrap();
+    let load = Load::start(platform.load_targets("shop", "/"), 10);
+    wait_until("control knows of the traffic", SOON, || {
+        let history = platform.atoll().run(&["history", "shop", "-o", "json"]).json();
+        let points = history["series"][0]["points"].as_array().into_iter().flatten();
+        points.filter_map(|point| point["requests"].as_u64()).sum::<u64>() >= 30
+    });
+    let failed = platform.atoll().run_in(&folder, &["deploy", "-o", "json"]).expect_code(3);
+    assert_eq!(failed.json()["cause"]["code"], "edge-errors", "{failed:?}");
+    wait_until("the filter is gone", SOON, || ask(&platform, "/", "x").run().status == 200);
+    assert!(!load.stop().failures.is_empty());
+}
+
 pub(super) fn module(header: &str) -> Vec<u8> {
     wat::parse_str(PLUGIN.replace("x-did", header)).unwrap()
 }
