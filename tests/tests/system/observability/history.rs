@@ -26,9 +26,11 @@ class Handler(http.server.BaseHTTPRequestHandler):
 http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
 "#;
 
+/// Both regions are equally near on loopback, so only the policy keeps the counted requests in cdg.
 fn manifest(version: &str) -> String {
     format!(
         "manifest = 1\napp = \"night\"\n[regions]\ncdg = {{ min = 1 }}\nwas = {{ min = 1 }}\n\
+         [traffic]\npolicy = \"local-only\"\n\
          [service.web]\nrun = [\"/usr/bin/python3\", \"-c\", {WEB:?}]\npublic = true\nenv.VERSION = \"{version}\"\n"
     )
 }
