@@ -250,11 +250,11 @@ impl Config {
         own.into_iter().chain(["/run/podman/podman.sock", "/run/docker.sock"].map(PathBuf::from)).collect()
     }
 
-    /// Whether the socket of a container engine exists.
+    /// The first socket of a container engine that exists. Its engine may have been stopped.
     #[must_use]
-    pub fn has_engine(&self) -> bool {
+    pub fn engine_socket(&self) -> Option<PathBuf> {
         let sockets = self.engine_sockets(std::env::var_os("XDG_RUNTIME_DIR").map(Into::into));
-        sockets.iter().any(|socket| socket.exists())
+        sockets.into_iter().find(|socket| socket.exists())
     }
 
     /// Where [`Self::shared_port`] is opened.

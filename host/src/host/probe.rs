@@ -81,7 +81,7 @@ fn installed(context: &HostContext) -> (Option<BuildProgram>, bool) {
     let may_build = context.config.builds.enabled
         && context.runtime.network.isolates(true)
         && rustix::process::geteuid().is_root();
-    (may_build.then(BuildProgram::find).flatten(), context.config.has_engine())
+    (may_build.then(BuildProgram::find).flatten(), context.config.engine_socket().is_some())
 }
 
 /// The state in which only the abilities that are not installed are known.

@@ -10,6 +10,7 @@ use std::path::Path;
 
 pub(super) const CONFIG_FILE: &str = "/etc/containers/containers.conf.d/50-atoll.conf";
 const CONFIG: &str = "# With crun and AppArmor, the processes of a container can't signal each other.\n[engine]\nruntime = \"runc\"\n";
+const PODMAN_SOCKET: &str = "/run/podman/podman.sock";
 const PODMAN_MAJOR_MIN: u32 = 4;
 pub(super) const DECLINE: &str = "for a server without containers and image builds, add --no-containers";
 /// Each program with its package. One that exists is kept, since Docker and the initramfs bring their own.
@@ -83,7 +84,7 @@ pub(super) async fn install(
     // Podman's socket would take precedence, and the node would lose sight of its containers in Docker.
     let has_instances =
         config.data_dir.join("instances").read_dir().is_ok_and(|mut found| found.next().is_some());
-    let keeps_engine = config.host.has_engine()
+    let keeps_engine = config.host.engine_socket().is_some_and(|socket| socket != Path::new(PODMAN_SOCKET))
         && has_instances
         && output(&["systemctl", "is-active", "podman.socket"]).is_err();
     if keeps_engine {
