@@ -46,6 +46,7 @@ mod start;
 mod start_order;
 pub(crate) mod validate;
 pub(crate) mod volume_moves;
+pub(crate) mod volume_warnings;
 pub(crate) mod volumes;
 
 pub(crate) use crate::state::caller::Caller;

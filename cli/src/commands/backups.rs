@@ -109,7 +109,7 @@ async fn create(of: &str, global: &Global) -> Outcome {
 async fn restore(id: &str, global: &Global) -> Outcome {
     let api = api_to_change(global)?;
     let response = api.change(Method::POST, &format!("/v1/backups/{}/restore", encode(id)), None).await?;
-    let VolumesView { id: set, app, host, service, region, .. } = decode(&response)?;
+    let VolumesView { id: set, app, host, service, region, detail, .. } = decode(&response)?;
     out::note(&format!(
         "host {} gets the data, in new volumes {}",
         out::harmless(&host),
@@ -143,6 +143,9 @@ async fn restore(id: &str, global: &Global) -> Outcome {
         Format::Table if runs => out::note(
             "done: an instance runs with them. The previous volumes stay as `replaced`, until `atoll volumes remove`",
         ),
+        Format::Table if !detail.is_empty() => {
+            out::note(&format!("warning: the data is restored, but {}", out::harmless(&detail)));
+        }
         Format::Table => out::note("done: the service's next instance gets them"),
     }
     Ok(())

@@ -224,6 +224,9 @@ pub(super) async fn deploy(
         crate::apps::fencing::rename_warning(&api.store, &caller.org, &compiled)
             .filter(|_| options.service.is_none()),
     );
+    warnings.extend(api.store.read(|store| {
+        crate::apps::volume_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())
+    }));
     warnings.extend(ports::missing_at_present(&api.store, &caller.org, &compiled));
     if options.dry_run {
         let org = caller.org.clone();

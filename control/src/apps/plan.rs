@@ -106,6 +106,11 @@ fn service_change(effect: Effect, old: Option<&ServiceSpec>, new: &ServiceSpec) 
             ("create", format!("regions {}{image}", regions(new)))
         }
         Effect::Keep => ("keep", "unchanged; its instances keep running".to_owned()),
+        Effect::Adjust
+            if old.is_some_and(|old| old.regions.keys().any(|region| !new.regions.contains_key(region))) =>
+        {
+            ("update", format!("{}; its instances stop in the regions that it leaves", changed()))
+        }
         Effect::Adjust => ("update", format!("{}; its instances keep running", changed())),
         Effect::Restart(why) => ("restart", format!("new instances: {why}")),
         Effect::Replace => ("replace", changed()),

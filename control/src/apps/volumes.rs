@@ -84,8 +84,14 @@ pub(crate) fn why_missing(
     users: &[Placement],
 ) -> Option<String> {
     let host = store.get::<Node>(&format!("{}/{}", OrgName::default_org(), set.host));
-    if host.is_some_and(|host| host.removed) {
+    if host.as_ref().is_some_and(|host| host.removed) {
         return Some(format!("host {}, which has the data of volumes {}, was removed", set.host, set.id));
+    }
+    if let Some(host) = host.filter(|host| host.region != set.region) {
+        return Some(format!(
+            "host {}, which has the data, has left {} for {}: `atoll volumes move {} --to REGION` takes it to another host",
+            set.host, set.region, host.region, set.id
+        ));
     }
     let seen = world.instances.get(&users.first()?.instance).filter(|seen| seen.lacks_volumes())?;
     Some(format!("host {}: {}", set.host, seen.facts.detail))

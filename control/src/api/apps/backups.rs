@@ -166,7 +166,8 @@ pub(in crate::api) async fn restore(
         if set.manifest_region.is_some() {
             records::publish(change, &context, &set.cluster.org, &set.cluster.app)?;
         }
-        Ok((StatusCode::ACCEPTED, view(set, None, None, None)))
+        let detail = crate::apps::volume_warnings::of_attachment(change, &set).unwrap_or_default();
+        Ok((StatusCode::ACCEPTED, VolumesView { detail, ..view(set, None, None, None) }))
     })
     .await
 }

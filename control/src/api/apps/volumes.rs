@@ -4,8 +4,8 @@ use crate::api::auth::has_app;
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::pages::check_all_orgs;
 use crate::api::{Api, Problem};
-use crate::apps::records;
 use crate::apps::volumes::{give_up, users, why_missing};
+use crate::apps::{records, volume_warnings};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
@@ -192,6 +192,9 @@ pub(in crate::api) async fn make_used(
     let (org, now_ms, world) = (request.caller.org.clone(), api.context().now_ms, api.world());
     change(&api, request, move |change| {
         let set = find(change, &org, &id).and_then(at_rest)?;
+        if let Some(text) = volume_warnings::of_attachment(change, &set) {
+            return Err(Problem::conflict("volumes-not-usable", "The service can't use the volumes", text));
+        }
         // A drained host starts the instances whose volumes it has.
         let host = world.nodes.get(&set.host).filter(|seen| seen.serves(Role::Host) && world.hears_from(&set.host) && !world.detached.contains(&set.host));
         let Some(host) = host else {
@@ -200,8 +203,8 @@ pub(in crate::api) async fn make_used(
         };
         if host.region != set.region {
             let text = format!(
-                "host {} has left region {} for {}, where these volumes can't be used: restore a backup instead",
-                set.host, set.region, host.region
+                "host {} has left region {} for {}, where these volumes can't be used: move them with `atoll volumes move {}`",
+                set.host, set.region, host.region, set.id
             );
             return Err(Problem::conflict("no-host", "No host", text));
         }

@@ -206,3 +206,29 @@ fn a_restore_of_control_rolls_instances_and_finds_younger_volumes() {
     platform.deploy(&diary);
     assert_eq!(visit(&platform, &edge), "2");
 }
+
+#[test]
+fn data_that_a_service_leaves_behind_is_named() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
+    let (manifest, folder) = deploy_diary(&platform);
+    let run = |words: &[&str], code: i32| platform.atoll().run_in(&folder, words).expect_code(code);
+    let id = volumes_in(&platform, "used")[0]["id"].as_str().unwrap().to_owned();
+    run(&["backups", "create", "diary/web"], 0);
+    let warnings = |text: &str| {
+        drop(platform.manifest("diary", text));
+        run(&["plan", "-o", "json"], 0).json()["warnings"].to_string()
+    };
+    assert!(!warnings(&manifest).contains(&id));
+    assert!(warnings(&manifest.replace("name = \"data\"", "name = \"files\"")).contains(&id));
+    assert!(warnings(&manifest.replace("service.web", "service.site")).contains(&id));
+    assert!(warnings(&manifest.replace("cdg =", "was =")).contains(&id));
+
+    assert!(run(&["deploy"], 0).stderr.contains("leaves cdg without its data"));
+    wait_until("the old volumes are free", PATIENCE, || volumes_in(&platform, "free").len() == 1);
+    assert!(run(&["volumes", "use", &id], 1).stderr.contains("does not run in cdg"));
+    let backups = platform.api("/v1/backups");
+    let backup = backups.as_array().unwrap().iter().find(|one| one["volumes_id"] == id.as_str()).unwrap();
+    let said = run(&["backups", "restore", backup["id"].as_str().unwrap()], 0).stderr;
+    assert!(said.contains("no instance gets these volumes") && !said.contains("done"), "{said}");
+}

@@ -62,6 +62,11 @@ pub(crate) struct RestoreInProgress {
 }
 
 impl VolumeSet {
+    /// Whether a service with this specification runs where they are.
+    pub(crate) fn is_in_region_of(&self, spec: &atoll_model::ServiceSpec) -> bool {
+        self.manifest_region.iter().chain([&self.region]).any(|region| spec.regions.contains_key(region))
+    }
+
     /// Volumes whose data is on `host`.
     #[must_use]
     pub(crate) fn existing(
