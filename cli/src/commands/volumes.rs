@@ -84,11 +84,12 @@ pub(super) async fn note_lost_volumes(api: &Api, new: &VolumesView) {
         .await
         .unwrap_or_default();
     let is_replaced = |old: &&VolumesView| old.state == VolumeState::Replaced && old.service == new.service;
-    for old in all.iter().filter(is_replaced).filter(|old| old.host_lost) {
+    let lost = all.iter().filter(is_replaced).filter(|old| old.host_lost);
+    for host in lost.map(|old| &old.host).collect::<std::collections::BTreeSet<_>>() {
         out::note(&out::harmless(&format!(
-            "warning: control has lost contact with host {}, so the previous instance may still run there. Connections that \
-             are open to it would write to the replaced volumes {}: restart the clients, or have that host turned off",
-            old.host, old.id
+            "warning: control has lost contact with host {host}, so the previous instance may still run there. Until that \
+             host hears of this change, clients that reach it, also with new connections through its own site, write to the \
+             replaced volumes: have that host turned off"
         )));
     }
 }
