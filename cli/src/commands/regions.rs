@@ -33,9 +33,26 @@ pub(super) fn rows(readiness: &Ready) -> Vec<Value> {
     rows.collect()
 }
 
-/// The regions for a new app: those with a live host, or all of them while none has one.
+/// The regions for a new app: those with a live host, or all of them while none has one. Those that run
+/// containers come first, because a manifest is written for the first.
 pub(super) fn for_new_app(readiness: &Ready) -> Vec<RegionName> {
     let has_hosts = readiness.regions.values().any(|region| region.host);
-    let usable = readiness.regions.iter().filter(|(_, region)| region.host == has_hosts);
-    usable.filter_map(|(name, _)| name.parse().ok()).collect()
+    let mut usable: Vec<_> =
+        readiness.regions.iter().filter(|(_, region)| region.host == has_hosts).collect();
+    usable.sort_by_key(|(_, region)| region.lacks_container_engine);
+    usable.into_iter().filter_map(|(name, _)| name.parse().ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_new_app_goes_to_a_region_that_runs_containers() {
+        let regions = json!({ "asia": { "host": true, "lacks_container_engine": true }, "cdg": {}, "fra": { "host": true } });
+        let readiness = atoll_api_types::decode(&json!({ "regions": regions })).unwrap();
+        assert_eq!(json!(for_new_app(&readiness)), json!(["fra", "asia"]));
+    }
 }
