@@ -1,6 +1,7 @@
 //! Connections to nodes: control asks over the stream that each node holds open, and the node answers.
 
 mod health;
+mod liveness;
 mod streams;
 mod volumes;
 
@@ -94,6 +95,7 @@ struct NodeConnection {
     number: u64,
     to_node: mpsc::Sender<Result<ControlMessage, Status>>,
     asks: Mutex<PendingQuestions>,
+    liveness: Mutex<liveness::Liveness>,
 }
 
 #[derive(Debug, Default)]
@@ -158,7 +160,12 @@ impl AttachedNodes {
         let (to_node, receiver) = mpsc::channel(TO_NODE_MAX);
         let mut lines = lock(&self.0);
         lines.next += 1;
-        let line = Arc::new(NodeConnection { number: lines.next, to_node, asks: Mutex::default() });
+        let line = Arc::new(NodeConnection {
+            number: lines.next,
+            to_node,
+            asks: Mutex::default(),
+            liveness: Mutex::default(),
+        });
         if let Some(before) = lines.lines.insert(node.clone(), line.clone()) {
             lock(&before.asks).open.clear();
             let displaced = lines.displaced.entry(node.clone()).or_default();
@@ -372,6 +379,7 @@ impl AttachedNodes {
 impl LineEnd {
     /// Passes an answer on to the reader that asked.
     pub(crate) fn deliver(&self, message: NodeMessage) {
+        lock(&self.line.liveness).note_message(std::time::Instant::now());
         let (id, last) = (message.id, message.last);
         let mut asks = lock(&self.line.asks);
         let Some(sender) = asks.open.get(&id) else { return };

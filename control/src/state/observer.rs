@@ -50,7 +50,7 @@ fn detached(world: &World, attached: &AttachedNodes) -> BTreeSet<NodeName> {
     world
         .alive_with(Role::Host)
         .map(|(name, _)| name)
-        .filter(|name| !attached.is_attached(name))
+        .filter(|name| !attached.is_responsive(name))
         .cloned()
         .collect()
 }

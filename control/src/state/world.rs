@@ -21,7 +21,7 @@ pub(crate) struct World {
     /// Hosts that other regions reach, but control does not. Reports of instances stay within a region's scope, so no
     /// other region passes them on.
     pub cut_off: BTreeSet<NodeName>,
-    /// Live hosts without a connection to control. Gossip brings them placements, but no secrets or files.
+    /// Live hosts without a working connection to control. Gossip brings them placements, but no secrets or files.
     pub detached: BTreeSet<NodeName>,
 }
 

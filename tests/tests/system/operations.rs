@@ -6,6 +6,7 @@ pub(crate) mod control_backup;
 pub(crate) mod control_failover;
 mod control_gone;
 mod crowd;
+mod cut_link;
 mod disks;
 mod drain;
 pub(crate) mod hot_restart;

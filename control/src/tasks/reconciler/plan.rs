@@ -99,6 +99,9 @@ pub(crate) enum Action {
     },
 }
 
+/// The reason of a drain that leaves its service without instances until the new ones serve.
+pub(super) const STOPS_FIRST: &str = "it stops before the new ones start";
+
 /// Everything that a decision depends on.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Situation<'a> {
@@ -337,7 +340,7 @@ impl<'a> InRegion<'a> {
     }
 
     fn stop_old(&self, actions: &mut Vec<Action>) {
-        let why = "it stops before the new ones start";
+        let why = STOPS_FIRST;
         actions
             .extend(self.old.iter().map(|placement| Action::Drain { placement: (*placement).clone(), why }));
     }

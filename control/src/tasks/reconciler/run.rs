@@ -5,7 +5,7 @@ use super::canary::ReleaseStep;
 use super::desired::DesiredState;
 use super::filter_watch::FilterWatches;
 use super::output::Outputs;
-use super::plan::{Action, Situation};
+use super::plan::{Action, STOPS_FIRST, Situation};
 use super::progress::{DeployStatus, DeployStatuses, EdgeStatus};
 use super::releases::Releases;
 use super::verdict::{OUTPUT_LINES_MAX, Verdict, judge, progress, restore_failure};
@@ -214,6 +214,7 @@ impl Reconciler {
         let changing = steps.iter().filter_map(|step| view.desired.deploys.get(step.deploy()?));
         let changing = changing.map(|deploy| (deploy.org.clone(), deploy.app.clone())).collect();
         let mut actions = view.plan(timing, now_ms, &changing);
+        actions.retain(|action| !self.awaits_hosts(action, view));
         actions.truncate(ACTIONS_MAX);
         steps.extend(actions.iter().filter_map(|action| kill_before(action, &view.world)));
         self.metrics.services_looked_at.inc_by(view.looked_at as u64);
@@ -229,6 +230,19 @@ impl Reconciler {
         self.store.change(move |change| apply(change, &context, steps, actions)).await?;
         self.metrics.deploys_failed.inc_by(failed as u64);
         Ok(true)
+    }
+
+    /// Whether an action would stop a singleton although the hosts for its successor have not just answered. A cut link
+    /// goes unnoticed for 20 s otherwise, and behind it the successor gets no secrets or files.
+    fn awaits_hosts(&self, action: &Action, view: &View) -> bool {
+        let Action::Drain { placement, why: STOPS_FIRST } = action else { return false };
+        let target = view.desired.services.get(&placement.cluster).and_then(|one| one.target.as_ref());
+        let Some(target) = target else { return false };
+        let hosts = view.world.alive_with(Role::Host).filter(|(name, seen)| {
+            target.regions.contains_key(&seen.region) && !view.world.detached.contains(*name)
+        });
+        // Counted, so that all of them are pinged at once.
+        hosts.filter(|(name, _)| self.attached.awaits_ping(name)).count() > 0
     }
 
     fn steps(

@@ -1,0 +1,73 @@
+//! Finds out sooner than the connection's keep-alive whether a node still answers.
+
+use super::{AttachedNodes, lock};
+use atoll_model::NodeName;
+use atoll_wire::node::ControlMessage;
+use std::time::{Duration, Instant};
+
+/// How long a message proves that its node answers, and how long a ping may go unanswered.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The last signs of life on one connection.
+#[derive(Debug, Default)]
+pub(super) struct Liveness {
+    heard_at: Option<Instant>,
+    /// When the ping was sent that no message has followed yet.
+    pinged_at: Option<Instant>,
+}
+
+impl Liveness {
+    pub(super) const fn note_message(&mut self, now: Instant) {
+        (self.heard_at, self.pinged_at) = (Some(now), None);
+    }
+
+    fn is_confirmed(&self, now: Instant) -> bool {
+        self.heard_at.is_some_and(|at| now - at < PING_TIMEOUT)
+    }
+
+    fn is_silent(&self, now: Instant) -> bool {
+        self.pinged_at.is_some_and(|at| now - at >= PING_TIMEOUT)
+    }
+}
+
+impl AttachedNodes {
+    /// Whether the node is connected, and has left no ping unanswered.
+    pub(crate) fn is_responsive(&self, node: &NodeName) -> bool {
+        let line = lock(&self.0).lines.get(node).cloned();
+        line.is_some_and(|line| !lock(&line.liveness).is_silent(Instant::now()))
+    }
+
+    /// Whether a connected node has not answered in the last moments. It is then pinged, so a later call can tell.
+    pub(crate) fn awaits_ping(&self, node: &NodeName) -> bool {
+        let Some(line) = lock(&self.0).lines.get(node).cloned() else { return false };
+        let (mut liveness, now) = (lock(&line.liveness), Instant::now());
+        if liveness.is_confirmed(now) {
+            return false;
+        }
+        if liveness.pinged_at.is_none() {
+            liveness.pinged_at = Some(now);
+            // Nodes of every version answer an empty question. A full queue has questions that they answer, too.
+            let _full = line.to_node.try_send(Ok(ControlMessage { id: 0, ask: None })).is_err();
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use atoll_wire::node::NodeMessage;
+
+    #[test]
+    fn a_node_is_pinged_once_and_is_silent_until_it_answers() {
+        let (attached, name) = (AttachedNodes::default(), "cdg1-host".parse::<NodeName>().unwrap());
+        let (end, mut questions) = attached.attach(name.clone());
+        assert!(attached.awaits_ping(&name) && attached.awaits_ping(&name));
+        assert!(questions.try_recv().is_ok() && questions.try_recv().is_err());
+        let is_silent_later = || lock(&end.line.liveness).is_silent(Instant::now() + PING_TIMEOUT);
+        assert!(is_silent_later());
+        end.deliver(NodeMessage { id: 0, answer: None, last: true });
+        assert!(!is_silent_later() && attached.is_responsive(&name));
+    }
+}
