@@ -133,6 +133,7 @@ impl Instance {
             kill_in_ms,
             program: program.as_ref().map(|process| (process.pid(), saved.port, saved.started_ms)),
             healthy: saved.healthy,
+            failing: saved.failing,
             sidecar: sidecar.as_ref().map(|process| (process.pid(), saved.sidecar_address.clone())),
             restarts: saved.restarts,
             last_exit: saved.last_exit.clone(),

@@ -67,6 +67,9 @@ pub(crate) struct InstanceRecord {
     pub started_ms: u64,
     /// Whether its checks passed.
     pub healthy: bool,
+    /// Whether one of them failed, after its grace time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub failing: bool,
     pub sidecar: Option<SavedProcess>,
     /// The address on which the sidecar listens.
     pub sidecar_address: String,
@@ -146,6 +149,7 @@ impl InstanceRecord {
             ip: loopback(),
             started_ms: 0,
             healthy: false,
+            failing: false,
             sidecar: None,
             sidecar_address: String::new(),
             restarts: 0,
@@ -202,7 +206,7 @@ fn after_boot(mut saved: InstanceRecord) -> InstanceRecord {
         saved.program = None;
         saved.sidecar = None;
         saved.container = None;
-        saved.healthy = false;
+        (saved.healthy, saved.failing) = (false, false);
     }
     saved
 }

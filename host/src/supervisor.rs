@@ -104,6 +104,9 @@ pub(crate) struct AdoptedProcesses {
     /// Whether the program was healthy. It counts as healthy until a check fails; otherwise, each restart of the host
     /// would take its instances out of service.
     pub healthy: bool,
+    /// Whether a check was failing. It gets no new grace time: unlike one that starts, an unhealthy instance still gets
+    /// requests if there is no other.
+    pub failing: bool,
     /// The sidecar's pid and address.
     pub sidecar: Option<(u32, String)>,
     /// How many times the program was restarted.
@@ -211,7 +214,7 @@ impl Supervisor {
         if let Some((pid, port, started_ms)) = left.program {
             (core.run, core.judged) = (1, u32::from(left.healthy));
             core.started_ms = started_ms;
-            let health = Health::new(&core.policy.checks, now, left.healthy);
+            let health = Health::new(&core.policy.checks, now, left.healthy).with_failure(left.failing);
             let running = RunningProgram { pid, port, health };
             core.program = match left.kill_in_ms {
                 Some(ms) => Program::Stopping { running, kill_at: now + ms },
@@ -232,6 +235,12 @@ impl Supervisor {
     /// Sets how long a check may get no answer before the program is restarted.
     pub(crate) fn set_liveness_timeout(&mut self, timeout_ms: Option<Millis>) {
         self.liveness.timeout_ms = timeout_ms.filter(|_| !self.policy.once);
+    }
+
+    /// Whether a check of the running program fails.
+    #[must_use]
+    pub(crate) fn checks_fail(&self) -> bool {
+        matches!(&self.program, Program::Running(running) if running.health.verdict() == Some(false))
     }
 
     /// Why the program is being stopped, if that is because it hangs.

@@ -136,7 +136,8 @@ impl Instance {
         self.saved.program = saved_process(self.program.process.as_ref());
         self.saved.sidecar = saved_process(self.sidecar.process.as_ref());
         self.saved.sidecar_address.clone_from(&view.sidecar_address);
-        self.saved.healthy = self.supervisor.checks_pass();
+        (self.saved.healthy, self.saved.failing) =
+            (self.supervisor.checks_pass(), self.supervisor.checks_fail());
         self.saved.sleep = self.supervisor.sleep();
         self.saved.takes_over = self.supervisor.takes_over();
         if let Some(target) = &self.program.target {
@@ -187,7 +188,7 @@ impl Instance {
             // The instance is still placed here and restarts with the host, so its output stays readable.
             self.saved.program = None;
             self.saved.sidecar = None;
-            self.saved.healthy = false;
+            (self.saved.healthy, self.saved.failing) = (false, false);
             self.keep().await;
             return;
         }

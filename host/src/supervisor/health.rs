@@ -76,6 +76,12 @@ impl Health {
         Self { grace_ms, ..self }
     }
 
+    /// Lets all checks count as failed until they pass, if `has_failed`.
+    pub(super) fn with_failure(mut self, has_failed: bool) -> Self {
+        self.checks.iter_mut().filter(|_| has_failed).for_each(|check| check.passes = Some(false));
+        self
+    }
+
     /// The checks to run now. Each is due again only after its result.
     pub(super) fn due(&mut self, now: Millis) -> Vec<usize> {
         let due = |(index, check): (usize, &mut Check)| {

@@ -324,6 +324,7 @@ fn an_adopted_instance_stays_healthy_unless_a_check_says_otherwise() {
         program: Some((7, 4000, 1)),
         kill_in_ms: None,
         healthy: true,
+        failing: false,
         sidecar: Some((8, "127.0.0.1:7000".to_owned())),
         restarts: 2,
         last_exit: None,
@@ -336,6 +337,15 @@ fn an_adopted_instance_stays_healthy_unless_a_check_says_otherwise() {
     assert_eq!((world.starts, world.core.view().pid, world.core.view().restarts), (0, 7, 2));
     world.pass(4_000);
     assert_eq!(world.state(), State::Unhealthy);
+}
+
+#[test]
+fn an_adopted_instance_that_was_unhealthy_does_not_count_as_starting() {
+    for (failing, state) in [(true, State::Unhealthy), (false, State::Starting)] {
+        let (program, sidecar) = (Some((7, 4000, 1)), Some((8, "127.0.0.1:7000".to_owned())));
+        let left = AdoptedProcesses { program, sidecar, failing, ..AdoptedProcesses::default() };
+        assert_eq!(Supervisor::adopt(policy(), DesiredState::Run, 0, left).view().state, state);
+    }
 }
 
 #[test]
