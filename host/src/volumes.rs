@@ -22,7 +22,7 @@ use tokio::sync::{Mutex as Lock, OwnedMutexGuard, watch};
 
 /// How often to look whether an instance has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// A file in the data folder that says that the volumes of version 0.1 have got their identities.
+/// COMPAT(bc98f79): a file in the data folder that says that the volumes of version 0.1 have got their identities.
 const UPGRADED: &str = "volumes-have-identities";
 /// Maximum sets that are reported to control.
 const LISTED_MAX: usize = 4_096;
@@ -118,8 +118,8 @@ impl Volumes {
         }
     }
 
-    /// Gives the volumes of version 0.1 their identities, once. A failure is logged, and the next use tries again.
-    /// Blocks.
+    /// COMPAT(bc98f79): gives the volumes of version 0.1 their identities, once. A failure is logged, and the next use
+    /// tries again. Blocks.
     pub(crate) fn upgrade(&self) {
         let _alone = self.identities.lock().unwrap_or_else(PoisonError::into_inner);
         let identify_all = || {

@@ -266,7 +266,7 @@ impl MeshCa {
         may_recover(peer.not_after_ms, now_ms, keys.is_none())?;
         // A former root may have been replaced because it was stolen, so its signature proves nothing.
         let is_on_record = |key: String| match keys.unwrap_or_default().as_slice() {
-            // Earlier versions noted keys only in the log.
+            // COMPAT(7e089ae): earlier versions noted keys only in the log.
             [] => self.folder.audit.owner_of(&key).is_some_and(|owner| *owner == *peer.id.as_str()),
             keys => keys.contains(&key),
         };

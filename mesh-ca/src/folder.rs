@@ -124,7 +124,7 @@ impl Folder {
         Ok(certificate)
     }
 
-    /// The intermediates that an earlier version has replaced, newest first.
+    /// COMPAT(7e089ae): the intermediates that an earlier version has replaced, newest first.
     pub(crate) fn retired(&self) -> Result<Vec<CertificateDer<'static>>, CaError> {
         let path = self.path(RETIRED_FILE);
         let pem = match std::fs::read(&path) {

@@ -98,7 +98,7 @@ impl KeyFile {
                     self.take(reply.into_inner().key);
                     KEY_EVERY
                 }
-                // Control is of an earlier version.
+                // COMPAT(7e089ae): control is of an earlier version.
                 Err(status) if status.code() == Code::Unimplemented => KEY_EVERY,
                 Err(status) => {
                     tracing::debug!(message = status.message(), "control gives no key for DNS; trying again");

@@ -82,7 +82,7 @@ async fn ask(context: &NodeContext, control: &ControlAddresses) -> Option<bool> 
         let asking = async move {
             match client.check_removal(request).await {
                 Ok(reply) => Ok(reply.into_inner().is_removed),
-                // Control is of an earlier version.
+                // COMPAT(3a0bc0ae): control is of an earlier version.
                 Err(status) if status.code() == Code::Unimplemented => Ok(false),
                 Err(status) => Err(status),
             }

@@ -137,7 +137,7 @@ pub(crate) fn serving(state: &SidecarState) -> Result<InboundConfig, StateError>
     })
 }
 
-/// A host of an earlier version sends no protocol, which means HTTP.
+/// COMPAT(7e089ae): a host of an earlier version sends no protocol, which means HTTP.
 fn protocol(name: &str) -> Result<Protocol, StateError> {
     match name {
         "" => Ok(Protocol::Http),

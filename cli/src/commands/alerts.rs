@@ -52,7 +52,7 @@ async fn list(global: &Global) -> Outcome {
 
 async fn test(global: &Global) -> Outcome {
     let api = api_to_change(global)?;
-    // An earlier version would only say that the path is unknown.
+    // COMPAT(7e089ae): an earlier version would only say that the path is unknown.
     read(&api).await?;
     let answer = api.change(Method::POST, "/v1/alerts/test", None).await?;
     let AlertTestResponse { receivers } = decode(&answer)?;

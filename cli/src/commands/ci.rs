@@ -57,7 +57,7 @@ async fn trust(args: CiTrustArgs, global: &Global) -> Outcome {
         "provider": args.provider, "repository": args.repository, "branch": args.branch, "role": args.role,
         "app": args.app,
     });
-    // Older control nodes refuse a field that they don't know.
+    // COMPAT(bc98f79): older control nodes refuse a field that they don't know.
     if args.any_event {
         input["any_event"] = true.into();
     }

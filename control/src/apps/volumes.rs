@@ -39,7 +39,7 @@ pub(crate) fn confirm(change: &mut Change<'_>, placement: &Placement) -> Result<
     Ok(())
 }
 
-/// Tells hosts that the volumes of instances that version 0.1 has placed exist.
+/// COMPAT(bc98f79): tells hosts that the volumes of instances that version 0.1 has placed exist.
 pub(crate) fn upgrade_placements(change: &mut Change<'_>) {
     let placements = change.list::<Placement>("");
     placements.iter().filter(|one| one.volumes.is_some()).for_each(|one| records::republish(change, one));

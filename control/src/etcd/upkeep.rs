@@ -122,7 +122,7 @@ impl EtcdUpkeep {
             roster
                 .save(&data_dir)
                 .or_else(|error| if super::has_store(&data_dir) { Ok(()) } else { Err(error) })?;
-            // The roster decides. This only keeps an earlier version from using the outdated file.
+            // COMPAT(bc98f79): the roster decides. This only keeps an earlier version from using the outdated file.
             let file = data_dir.join("control.redb");
             let _stays = std::fs::rename(&file, file.with_added_extension("moved"));
             Ok(())

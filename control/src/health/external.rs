@@ -13,7 +13,7 @@ use std::net::IpAddr;
 /// Most entries for a service in one region.
 const SHOWN_MAX: usize = 32;
 const DETAIL_BYTES_MAX: usize = 420;
-/// How a gateway of an earlier version says [`FaultKind::Pending`].
+/// COMPAT(bc98f79): how a gateway of an earlier version says [`FaultKind::Pending`].
 const NOT_ANSWERED: &str = "it has not answered yet";
 
 /// An external service in one region.
@@ -67,7 +67,7 @@ fn region_of(
             endpoints.push(entry(EndpointState::Unknown, "no gateway has reported it"));
             continue;
         };
-        // A gateway of an earlier version does not say which settings its report is about.
+        // COMPAT(bc98f79): a gateway of an earlier version does not say which settings its report is about.
         let is_earlier = report.fingerprint == 0;
         if !is_earlier && (report.fingerprint != fingerprint || report.awaits_secrets) {
             endpoints

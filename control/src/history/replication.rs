@@ -27,7 +27,7 @@ pub(crate) async fn follow(archive: &Archive, leader: Channel) -> Infallible {
         match exchange(archive, &mut leader, generation).await {
             Ok(next) => (generation, has_failed) = (next, false),
             Err(status) => {
-                // A leader of an earlier version keeps no history.
+                // COMPAT(bc98f79): a leader of an earlier version keeps no history.
                 if status.code() != Code::Unimplemented && !std::mem::replace(&mut has_failed, true) {
                     archive
                         .note_error("cannot copy the history of the leading control node", &status.message());

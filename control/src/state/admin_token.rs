@@ -53,7 +53,7 @@ impl AdminTokenFile {
             |text: &String| current.as_ref().is_some_and(|token| token.hash == hash(text.as_bytes()));
         let text = match self.read()? {
             None => new_token(&OrgName::default_org())?,
-            // A leader of an earlier version may have made it the current one again.
+            // COMPAT(3a0bc0ae): a leader of an earlier version may have made it the current one again.
             Some(text) if history.revoked.contains(&hash(text.as_bytes())) => self.unseal(&history)?,
             Some(text) if is_current(&text) => return Ok(text),
             Some(text) if current.as_ref().is_some_and(|token| self.is_older_than(token, &history)) => {
@@ -114,7 +114,8 @@ impl AdminTokenFile {
         store.get::<ApiToken>(&key).map_or(Ok(()), |_| self.write(&text))
     }
 
-    /// Earlier versions kept no history, so only the file's age shows that they have replaced its token.
+    /// COMPAT(3a0bc0ae): earlier versions kept no history, so only the file's age shows that they have
+    /// replaced its token.
     fn is_older_than(&self, token: &ApiToken, history: &AdminTokenHistory) -> bool {
         let created = UNIX_EPOCH + Duration::from_millis(token.created_ms);
         let modified = self.path.metadata().and_then(|metadata| metadata.modified());

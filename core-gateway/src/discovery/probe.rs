@@ -107,7 +107,7 @@ fn points_of(
         });
     let is_stale = |point: &&EndpointAddress| {
         let is_confirmed = || found.addresses.iter().any(|one| one.address == point.address);
-        // The record of a gateway of an earlier version has no hosts.
+        // COMPAT(bc98f79): the record of a gateway of an earlier version has no hosts.
         let may_be_meant = before.checked.is_none() && found.has_unresolved();
         point.endpoint == *name && (found.is_unconfirmed(&point.host) || may_be_meant) && !is_confirmed()
     };

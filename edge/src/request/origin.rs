@@ -295,7 +295,7 @@ fn split_internal_fields(mut response: Response<Body>) -> OriginResponse {
 fn split_fields_of_edge(mut response: Response<Body>) -> OriginResponse {
     let last_purge = last_purge_of(response.headers());
     if response.headers().get(headers::CACHE).is_some_and(CacheStatus::is_of_another_request) {
-        // Edges of version 0.1 store some responses together with the cookie that they set.
+        // COMPAT(bc98f79): edges of version 0.1 store some responses together with the cookie that they set.
         response.headers_mut().remove(SET_COOKIE);
     }
     let is_replayed = response.headers().contains_key(headers::REPLAY_SOURCE);

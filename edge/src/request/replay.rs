@@ -180,7 +180,7 @@ async fn send(
         first_tries.remote.swap(&tries.remote);
         first_tries.spend(tries.used());
         match answered.map(|answered| answered.response) {
-            // An older gateway ignores the selector, and does not confirm it.
+            // COMPAT(bc98f79): an older gateway ignores the selector, and does not confirm it.
             Ok(response) if instance.is_some() && !response.headers().contains_key(headers::SELECTOR) => {
                 break;
             }

@@ -84,7 +84,7 @@ impl TicketKeys {
                     // Control has just started, and creates the first one.
                     if keys.is_empty() { RETRY_AFTER } else { FETCH_EVERY }
                 }
-                // Control is of an earlier version.
+                // COMPAT(7e089ae): control is of an earlier version.
                 Ok(Err(status)) if status.code() == Code::Unimplemented => FETCH_EVERY,
                 Ok(Err(status)) => {
                     debug!(message = status.message(), "control gives no ticket keys; trying again");

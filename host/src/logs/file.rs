@@ -87,7 +87,7 @@ impl LogFile {
     /// appended.
     #[must_use]
     pub(crate) fn new(path: PathBuf, bytes_max: u64) -> Self {
-        // Earlier versions of the host kept older output in this file.
+        // COMPAT(7e089ae): earlier versions of the host kept older output in this file.
         let _absent = std::fs::remove_file(path.with_added_extension("1"));
         let (times, base) = TimesFile::open(times_path(&path));
         let base = base.unwrap_or(0);

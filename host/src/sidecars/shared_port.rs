@@ -24,7 +24,7 @@ const RELAYS_MAX: usize = 4_096;
 #[derive(Debug, Clone)]
 pub(crate) enum Route {
     Pass(mpsc::Sender<std::net::TcpStream>),
-    /// For sidecars of earlier versions. Their connections end with the host's process.
+    /// COMPAT(bc98f79): for sidecars of earlier versions. Their connections end with the host's process.
     Relay(SocketAddr),
 }
 

@@ -41,7 +41,7 @@ fn shown((key, value): (&String, &Value)) -> (String, String) {
 /// Names the nodes that need attention, and the next step.
 pub(super) fn print_nodes(status: &CaView) {
     let nodes = &status.nodes;
-    // An earlier control does not check its nodes.
+    // COMPAT(7e089ae): an earlier control does not check its nodes.
     if status.phase == RotationPhase::default() {
         return;
     }

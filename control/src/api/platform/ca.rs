@@ -197,7 +197,8 @@ pub(in crate::api) async fn revoke(
     Ok(response)
 }
 
-/// A host of an earlier version would keep the revoked certificate for up to a day, and its instances would be refused.
+/// COMPAT(7e089ae): a host of an earlier version would keep the revoked certificate for up to a day, and its instances
+/// would be refused.
 fn check_hosts_renew(
     change: &Change<'_>,
     clusters: &BTreeSet<ClusterName>,

@@ -72,7 +72,8 @@ fn conflict(detail: String) -> Problem {
     Problem::conflict("settings-conflict", "The settings were not changed", detail)
 }
 
-/// Refuses while a control node of an earlier version could become the leader, which would ignore the store's settings.
+/// COMPAT(3a0bc0ae): refuses while a control node of an earlier version could become the leader, which would ignore
+/// the store's settings.
 fn check_control_nodes(api: &Api) -> Result<(), Problem> {
     let world = api.world();
     let is_old = |node: &Node| {

@@ -1,4 +1,4 @@
-//! Rebuilds the history of an app that version 0.1 deployed, from the deploys that are kept.
+//! COMPAT(bc98f79): rebuilds the history of an app that version 0.1 deployed, from the deploys that are kept.
 
 use super::{CHECKPOINTS_KEPT, current, revert_newer};
 use crate::apps::object_id;

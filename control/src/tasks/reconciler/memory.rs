@@ -245,7 +245,8 @@ impl ObservationHistory {
 fn is_prepared(seen: &ObservedInstance) -> bool {
     match seen.facts.volumes() {
         Volumes::Prepared | Volumes::Mounted => true,
-        // A host of version 0.1 fetches files only once it has the volumes, so there is nothing to wait for.
+        // COMPAT(bc98f79): a host of version 0.1 fetches files only once it has the volumes, so there is
+        // nothing to wait for.
         Volumes::Unreported => matches!(seen.state, InstanceState::Starting | InstanceState::Healthy),
         Volumes::Preparing | Volumes::Missing => seen.state == InstanceState::Healthy,
     }

@@ -51,7 +51,7 @@ impl Inventory {
 }
 
 async fn ask(store: Store, attached: AttachedNodes, host: Node) {
-    // A host of version 0.1 does not know the question.
+    // COMPAT(bc98f79): a host of version 0.1 does not know the question.
     let Ok(listed) = attached.list_volumes(&host.name, ANSWER_WAIT).await else { return };
     let mut unknown: Vec<VolumeSet> =
         listed.into_iter().take(SETS_MAX).filter_map(|listed| set_of(listed, &host, unix_ms())).collect();

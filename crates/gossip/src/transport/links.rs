@@ -122,7 +122,8 @@ impl Pair {
 #[derive(Debug, Default)]
 pub(super) struct Links {
     pairs: Mutex<HashMap<NodeName, Pair>>,
-    /// The source addresses of nodes that report no usable address: earlier versions may send `0.0.0.0`.
+    /// COMPAT(7e089ae): the source addresses of nodes that report no usable address: earlier versions
+    /// may send `0.0.0.0`.
     came_from: Mutex<HashMap<NodeName, IpAddr>>,
 }
 

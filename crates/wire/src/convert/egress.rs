@@ -5,7 +5,8 @@ use crate::record;
 use atoll_model::ServiceSpec;
 use atoll_model::egress::InspectedEgress;
 
-/// A kind of check that no host runs. Older hosts ignore unknown fields, but refuse a placement with an unknown check.
+/// COMPAT(bc98f79): a kind of check that no host runs. Older hosts ignore unknown fields, but refuse a placement with
+/// an unknown check.
 pub(super) const MARKER: &str = "inspected-egress";
 
 /// Keeps a service with inspected rules off the hosts that would ignore them.

@@ -239,7 +239,7 @@ impl Journal {
         DomainCertificate::decode(&*opened).ok()
     }
 
-    /// Reads what an earlier version kept in a folder. `None` if there is no folder.
+    /// COMPAT(7e089ae): reads what an earlier version kept in a folder. `None` if there is no folder.
     fn read_folder(&self, folder: &Path) -> Option<Vec<DomainCertificate>> {
         let certificate = |file: std::fs::DirEntry| {
             let name = file.file_name().to_string_lossy().into_owned();

@@ -13,7 +13,7 @@ pub(super) const MASKED: &str = "/etc/atoll/etcd-unit-masked";
 /// Refuses an etcd of another minor version than the leader's, whose member would never start.
 pub(super) async fn check_version(of_leader: &str, journal: &Journal) -> Outcome {
     let candidate = || apt::candidate(PACKAGE, journal).map(|(major, minor)| format!("{major}.{minor}"));
-    // A leader of an earlier version names none.
+    // COMPAT(3a0bc0ae): a leader of an earlier version names none.
     let own =
         check_etcd().await.ok().or_else(candidate).filter(|own| !of_leader.is_empty() && own != of_leader);
     let (Some(own), wanted) = (own, out::harmless(of_leader)) else { return Ok(()) };

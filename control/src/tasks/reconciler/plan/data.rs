@@ -116,7 +116,7 @@ impl InRegion<'_> {
 pub(super) fn confirmations(service: &DesiredService, situation: &Situation<'_>) -> Vec<Action> {
     let has_created = |placement: &&Placement| {
         let facts = situation.world.instances.get(&placement.instance).map(|seen| &seen.facts);
-        // A host of version 0.1 says only that the program runs.
+        // COMPAT(bc98f79): a host of version 0.1 says only that the program runs.
         let has_run =
             facts.is_some_and(|facts| facts.pid != 0) || situation.memory.is_healthy(&placement.instance);
         has_run || facts.is_some_and(|facts| matches!(facts.volumes(), Volumes::Prepared | Volumes::Mounted))
