@@ -5,7 +5,7 @@ use super::{Context, edge_secrets};
 use crate::state::store::Change;
 use crate::state::store::objects::App;
 use atoll_model::app::CompiledApp;
-use atoll_model::protection::{FilterRule, SecretFormat};
+use atoll_model::protection::{AuthRule, FilterRule, SecretFormat};
 use atoll_model::{AppName, HostSpec, OrgName};
 use std::collections::BTreeMap;
 
@@ -58,4 +58,10 @@ pub(super) fn limit_fault(change: &Change<'_>, org: &OrgName, app: &CompiledApp)
         ORG_BYTES_MAX >> 20
     );
     (sizes.into_values().fold(0, u64::saturating_add) > ORG_BYTES_MAX).then_some(Fault { field, message })
+}
+
+/// The settings of an app's domains that can fail requests at the edges.
+pub(crate) fn edge_rules(hosts: &[HostSpec]) -> Vec<(&[FilterRule], &[AuthRule])> {
+    let rules = hosts.iter().map(|host| (&host.protection.filters[..], &host.protection.auth[..]));
+    rules.filter(|(filters, auth)| !filters.is_empty() || !auth.is_empty()).collect()
 }

@@ -1,88 +1,104 @@
-//! Watches the edges' errors at the end of a deploy that changes filters or authentication. These run for all requests,
-//! and no health check of an instance notices when they fail.
+//! Holds a deploy that changes filters or authentication until the edges have tried these on real requests. They run for
+//! all requests, and no health check of an instance notices when they fail. No new instance starts meanwhile: a failure
+//! takes the new protections away, and new code must not serve without them.
 
-use super::verdict::Verdict;
+use crate::apps::filters::edge_rules;
 use crate::state::store::Store;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Cause, Deploy};
 use crate::state::traffic::{RequestCounts, Traffic};
 use atoll_api_types::deploys::FailureCode;
-use atoll_model::{HostSpec, ObjectId};
+use atoll_model::ObjectId;
 use std::collections::BTreeMap;
 
 /// The requests that a verdict needs. An app that had fewer in the last seconds is not watched.
 const REQUESTS_MIN: u64 = 10;
-/// Workers are read every other second, so a report can have requests from before its interval.
-const COLLECTION_LAG_MS: u64 = 2_000;
-/// Maximum wait for those requests.
+/// Edges need a moment for new settings, and a report can have requests from two seconds before its interval.
+const REPORT_LAG_MS: u64 = 3_000;
+/// Maximum time for which a deploy is held.
 const WATCH_MS_MAX: u64 = 20_000;
 
-/// The deploys under watch, each with the time at which its instances were first as wanted, ms since 1970.
+/// The running deploys, each with the start of its watch in ms since 1970; `None` if it may go on.
 #[derive(Debug, Default)]
-pub(super) struct FilterWatches(BTreeMap<ObjectId, u64>);
+pub(super) struct FilterWatches(BTreeMap<ObjectId, Option<u64>>);
+
+#[derive(Debug, PartialEq, Eq)]
+enum FilterVerdict {
+    Pass,
+    Fail,
+    Pending,
+}
 
 impl FilterWatches {
     pub(super) fn forget_all_but(&mut self, deploys: &BTreeMap<ObjectId, Deploy>) {
         self.0.retain(|id, _| deploys.contains_key(id));
     }
 
-    /// Judges a deploy whose instances are as wanted. Earlier errors don't count: a filter may call those instances.
-    pub(super) fn judge(
-        &mut self,
-        store: &Store,
-        traffic: &Traffic,
-        deploy: &Deploy,
-        now_ms: u64,
-    ) -> Verdict {
-        let since = |from_ms| traffic.of_clients_since(&deploy.org, &deploy.app, from_ms);
-        if !self.0.contains_key(&deploy.id)
-            && (!changes_filters(store, deploy) || since(0).requests < REQUESTS_MIN)
-        {
-            return Verdict::Settled;
+    /// The deploys that get no new instances yet.
+    pub(super) fn held(&self) -> impl Iterator<Item = &ObjectId> {
+        self.0.iter().filter_map(|(id, began_ms)| began_ms.map(|_| id))
+    }
+
+    /// Whether a running deploy is held. The first call for it decides whether it is watched.
+    pub(super) fn holds(&mut self, store: &Store, traffic: &Traffic, deploy: &Deploy, now_ms: u64) -> bool {
+        let is_busy = || traffic.of_clients_since(&deploy.org, &deploy.app, 0).requests >= REQUESTS_MIN;
+        let begin = || (can_try_filters(store, deploy) && is_busy()).then_some(now_ms);
+        self.0.entry(deploy.id.clone()).or_insert_with(begin).is_some()
+    }
+
+    /// Judges a deploy that is held, and lets it go on if its filters work.
+    pub(super) fn failure(&mut self, traffic: &Traffic, deploy: &Deploy, now_ms: u64) -> Option<Cause> {
+        let watch = self.0.get_mut(&deploy.id)?;
+        let began_ms = (*watch)?;
+        let counts = traffic.of_clients_since(&deploy.org, &deploy.app, began_ms + REPORT_LAG_MS);
+        let verdict = judge(counts, now_ms.abs_diff(began_ms));
+        if verdict == FilterVerdict::Pass {
+            *watch = None;
         }
-        let began_ms = *self.0.entry(deploy.id.clone()).or_insert(now_ms);
-        verdict(since(began_ms + COLLECTION_LAG_MS), now_ms.abs_diff(began_ms))
+        (verdict == FilterVerdict::Fail).then(|| Cause {
+            code: FailureCode::EdgeErrors,
+            message: format!(
+                "its filters or authentication failed {} of {} requests at the edges",
+                counts.edge_errors, counts.requests
+            ),
+            ..Cause::default()
+        })
     }
 }
 
-fn changes_filters(store: &Store, deploy: &Deploy) -> bool {
-    let of = |hosts: &[HostSpec]| -> Vec<_> {
-        let protections = hosts.iter().map(|host| &host.protection);
-        let used = protections.filter(|one| !one.filters.is_empty() || !one.auth.is_empty());
-        used.map(|one| (one.filters.clone(), one.auth.clone())).collect()
-    };
+/// Whether a deploy changes filters or authentication, and adds no service that these may need.
+fn can_try_filters(store: &Store, deploy: &Deploy) -> bool {
     let Some(before) = &deploy.hosts_before else { return false };
-    let now = store.get::<App>(AppKey(&deploy.org, &deploy.app)).map(|app| of(&app.hosts));
-    now.is_some_and(|now| !now.is_empty() && now != of(before))
+    let Some(app) = store.get::<App>(AppKey(&deploy.org, &deploy.app)) else { return false };
+    let now = edge_rules(&app.hosts);
+    !now.is_empty()
+        && now != edge_rules(before)
+        && deploy.services.values().all(|change| change.from.is_some())
 }
 
 /// Only a majority fails the deploy, so that a few odd requests of a stranger can't.
-fn verdict(counts: RequestCounts, watched_ms: u64) -> Verdict {
+const fn judge(counts: RequestCounts, watched_ms: u64) -> FilterVerdict {
     let RequestCounts { requests, edge_errors, .. } = counts;
     match requests >= REQUESTS_MIN {
-        true if edge_errors > requests / 2 => Verdict::Failed(Cause {
-            code: FailureCode::EdgeErrors,
-            message: format!(
-                "its filters or authentication failed {edge_errors} of {requests} requests at the edges"
-            ),
-            ..Cause::default()
-        }),
-        false if watched_ms < WATCH_MS_MAX => Verdict::Underway,
-        _ => Verdict::Settled,
+        true if edge_errors > requests / 2 => FilterVerdict::Fail,
+        true if edge_errors == 0 => FilterVerdict::Pass,
+        _ if watched_ms < WATCH_MS_MAX => FilterVerdict::Pending,
+        _ => FilterVerdict::Pass,
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::FilterVerdict::{Fail, Pass, Pending};
     use super::*;
 
     #[test]
     fn a_deploy_fails_only_if_most_of_enough_requests_do() {
-        let of = |requests, edge_errors, watched_ms| {
-            verdict(RequestCounts { requests, failures: requests, edge_errors }, watched_ms)
-        };
-        assert!(matches!(of(10, 6, 0), Verdict::Failed(cause) if cause.code == FailureCode::EdgeErrors));
-        assert_eq!(of(10, 5, 0), Verdict::Settled);
-        assert_eq!([of(9, 9, 0), of(9, 9, WATCH_MS_MAX)], [Verdict::Underway, Verdict::Settled]);
+        for (requests, edge_errors, expected) in
+            [(10, 6, [Fail, Fail]), (10, 5, [Pending, Pass]), (10, 0, [Pass, Pass]), (9, 9, [Pending, Pass])]
+        {
+            let counts = RequestCounts { requests, failures: requests, edge_errors };
+            assert_eq!([0, WATCH_MS_MAX].map(|watched_ms| judge(counts, watched_ms)), expected, "{counts:?}");
+        }
     }
 }

@@ -211,7 +211,8 @@ impl Reconciler {
         steps.extend(over.map(|(cluster, _)| Step::EndPages(cluster.clone())));
         // The next look handles the rest.
         steps.truncate(STEPS_MAX);
-        let changing = steps.iter().filter_map(|step| view.desired.deploys.get(step.deploy()?));
+        let changing = steps.iter().filter_map(Step::deploy).chain(watches.held());
+        let changing = changing.filter_map(|id| view.desired.deploys.get(id));
         let changing = changing.map(|deploy| (deploy.org.clone(), deploy.app.clone())).collect();
         let mut actions = view.plan(timing, now_ms, &changing);
         actions.retain(|action| !self.awaits_hosts(action, view));
@@ -257,17 +258,14 @@ impl Reconciler {
         edges.forget_all_but(&desired.deploys);
         outputs.forget_all_but(&desired.deploys);
         let of = |deploy: &Deploy| match deploy.state {
+            DeployState::Running if watches.holds(&self.store, &self.traffic, deploy, situation.now_ms) => {
+                let cause = watches.failure(&self.traffic, deploy, situation.now_ms)?;
+                Some(Step::Fail(deploy.org.clone(), deploy.id.clone(), cause, Vec::new()))
+            }
             DeployState::Running => match running_step(deploy, desired, situation)? {
                 Step::Fail(org, id, cause, _) => {
                     let output = outputs.of(&self.attached, situation.world, deploy, &cause)?;
                     Some(Step::Fail(org, id, with_output(cause, &output), output))
-                }
-                Step::Promote(org, id) => {
-                    match watches.judge(&self.store, &self.traffic, deploy, situation.now_ms) {
-                        Verdict::Failed(cause) => Some(Step::Fail(org, id, cause, Vec::new())),
-                        Verdict::Settled => Some(Step::Promote(org, id)),
-                        Verdict::Underway => None,
-                    }
                 }
                 step => Some(step),
             },

@@ -71,8 +71,12 @@ fn a_filter_that_fails_most_requests_fails_its_deploy() {
     let platform = Platform::start(Options::regions(&["cdg"]));
     let plain = "regions.cdg.min = 1\n[service.web]\nSERVER\npublic = true\n";
     platform.deploy(&app(&platform, "shop", plain));
-    let folder =
-        app(&platform, "shop", &format!("{plain}[[host]]\n[[host.filter]]\nwasm = \"scripted.wasm\"\n"));
+    let before = platform.instance_ids("shop");
+    let folder = app(
+        &platform,
+        "shop",
+        &format!("{plain}env.VERSION = \"2\"\n[[host]]\n[[host.filter]]\nwasm = \"scripted.wasm\"\n"),
+    );
     let trap = r#"(module (memory (export "memory") 1)
         (func (export "proxy_abi_version_0_2_1"))
         (func (export "proxy_on_memory_allocate") (param i32) (result i32) (i32.const 1024))
@@ -86,6 +90,7 @@ fn a_filter_that_fails_most_requests_fails_its_deploy() {
     });
     let failed = platform.atoll().run_in(&folder, &["deploy", "-o", "json"]).expect_code(3);
     assert_eq!(failed.json()["cause"]["code"], "edge-errors", "{failed:?}");
+    assert_eq!(platform.instance_ids("shop"), before);
     wait_until("the filter is gone", SOON, || ask(&platform, "/", "x").run().status == 200);
     assert!(!load.stop().failures.is_empty());
 }
