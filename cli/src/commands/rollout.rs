@@ -71,15 +71,16 @@ pub(super) async fn wait_to_the_end(
     }
     let response = wait(api, &id, app).await?;
     let last: DeployStatus = decode(&response)?;
-    watch::conclude(api, &last, app).await?;
+    let outcome = watch::conclude(api, &last, app).await;
+    if global.output == Format::Json {
+        out::json(&response);
+    }
+    outcome?;
     check_not_aborted(&accepted, &last, &shown)?;
     let started_ms = last.started_ms;
     super::warnings::note_after_deploy(api, app, started_ms).await;
     note_warnings(&shortfalls(&last, &accepted.unchanged, &shown));
     let services = super::external::note_endpoints(api, app, started_ms).await;
-    if global.output == Format::Json {
-        out::json(&response);
-    }
     // A restart or a change of scale has nothing to do with external services.
     let is_deployed = |service: &str| done == "deployed" && accepted.revisions.contains_key(service);
     if let Some(failure) = super::external::discovery_failure(&services, is_deployed) {
