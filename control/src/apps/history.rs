@@ -5,6 +5,7 @@ mod migration;
 
 pub(super) use migration::migrate;
 
+use super::filters::edge_rules;
 use super::object_id;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Checkpoint, Release, Revision, Rollback, Service};
@@ -39,7 +40,8 @@ pub(super) fn checkpoints(change: &Change<'_>, org: &OrgName, app: &AppName) -> 
     ids(change, org, app).iter().filter_map(|id| change.get_raw(&Checkpoint::tail(org, app, id))).collect()
 }
 
-/// The app before the deploy that began a release, if the domains had other settings then.
+/// The app before the deploy that began a release, if that deploy changed the domains' settings and these still apply:
+/// all of them, or its filters and authentication.
 pub(crate) fn with_other_hosts(
     change: &Change<'_>,
     org: &OrgName,
@@ -52,7 +54,9 @@ pub(crate) fn with_other_hosts(
     let before = later.next()?;
     let now = change.get::<App>(AppKey(org, app))?.hosts;
     let of_deploy = later.next().map_or_else(|| now.clone(), |next| next.hosts);
-    (before.hosts != of_deploy && of_deploy == now).then_some(before)
+    let rules = edge_rules(&of_deploy);
+    let keeps_rules = rules != edge_rules(&before.hosts) && rules == edge_rules(&now);
+    (keeps_rules || (before.hosts != of_deploy && of_deploy == now)).then_some(before)
 }
 
 fn ids(change: &Change<'_>, org: &OrgName, app: &AppName) -> Vec<ObjectId> {

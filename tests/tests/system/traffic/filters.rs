@@ -47,22 +47,41 @@ fn filters_run_within_their_limits_and_deploy_like_routes() {
     deploys(&platform);
 }
 
+/// Begins a canary whose deploy adds a filter. Returns the manifest's text.
+fn canary_with_filter(platform: &Platform) -> String {
+    let canary = "regions.cdg.min = 1\n[service.web]\nSERVER\npublic = true\n\
+                  release = { strategy = \"canary\", steps = [\"5% 1h\"] }\n";
+    platform.deploy(&app(platform, "shop", canary));
+    let broken =
+        format!("{canary}env = {{ VERSION = \"2\" }}\n[[host]]\n[[host.filter]]\nwasm = \"scripted.wasm\"\n");
+    let folder = app(platform, "shop", &broken);
+    fs::write(folder.join("scripted.wasm"), module("x-did")).unwrap();
+    platform.deploy(&folder);
+    broken
+}
+
 #[test]
 fn a_filter_that_fails_ends_the_canary_of_its_deploy_and_is_taken_back() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));
-    let canary = "regions.cdg.min = 1\n[service.web]\nSERVER\npublic = true\n\
-                  release = { strategy = \"canary\", steps = [\"5% 1h\"] }\n";
-    platform.deploy(&app(&platform, "shop", canary));
-    let broken =
-        format!("{canary}env = {{ VERSION = \"2\" }}\n[[host]]\n[[host.filter]]\nwasm = \"scripted.wasm\"\n");
-    let folder = app(&platform, "shop", &broken);
-    fs::write(folder.join("scripted.wasm"), module("x-did")).unwrap();
-    platform.deploy(&folder);
+    canary_with_filter(&platform);
     assert_reason(&ask(&platform, "/", "trap").run(), "filter-failed");
     wait_until("the filter is gone", SOON, || ask(&platform, "/", "trap").run().status == 200);
     let status = platform.atoll().run(&["release", "status", "shop"]).expect_code(0).stdout;
     assert!(status.contains("aborted") && status.contains("at the edges"), "{status}");
+}
+
+#[test]
+fn a_later_deploy_of_a_route_does_not_end_the_analysis_of_a_filter() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let manifest = canary_with_filter(&platform);
+    let route = "[[host.route]]\nmatch = { path = \"/teapot\" }\nrespond = 418\n";
+    platform.deploy(&app(&platform, "shop", &format!("{manifest}{route}")));
+    wait_until("the release has ended", SOON, || {
+        assert_reason(&ask(&platform, "/", "trap").run(), "filter-failed");
+        platform.atoll().run(&["release", "status", "shop"]).stdout.contains("another deploy has followed")
+    });
 }
 
 #[test]
