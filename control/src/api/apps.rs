@@ -227,6 +227,7 @@ pub(super) async fn deploy(
     warnings.extend(api.store.read(|store| {
         crate::apps::volume_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())
     }));
+    warnings.extend(protection::missing_authorizers(&api.store, &caller.org, &compiled));
     warnings.extend(ports::missing_at_present(&api.store, &caller.org, &compiled));
     if options.dry_run {
         let org = caller.org.clone();
