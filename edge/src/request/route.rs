@@ -349,13 +349,17 @@ impl RouteTarget {
     /// What keeps a client in the region of its write, or a sticky one in that of its instance.
     pub(super) fn affinity(&self) -> Option<RegionAffinity> {
         if self.written_region.is_some() {
-            return Some(RegionAffinity { key: rand::random(), region: self.written_region.clone() });
+            return Some(RegionAffinity {
+                key: rand::random(),
+                region: self.written_region.clone(),
+                is_for_write: true,
+            });
         }
         let route_match = self.route_match.as_ref().filter(|route_match| route_match.is_by_instance())?;
         let region = self
             .pin()
             .and_then(|pin| self.regions().iter().find(|region| tag(region.as_str()) == pin.region));
-        Some(RegionAffinity { key: route_match.session.seed.0, region: region.cloned() })
+        Some(RegionAffinity { key: route_match.session.seed.0, region: region.cloned(), is_for_write: false })
     }
 
     pub(super) const fn is_for_canary(&self) -> bool {

@@ -407,6 +407,8 @@ pub struct RegionAffinity {
     pub key: u64,
     /// The region of the client's instance. It gets the request as long as it can serve.
     pub region: Option<RegionName>,
+    /// Whether only that region has the client's last write. It then outranks the traffic policy and a degraded link.
+    pub is_for_write: bool,
 }
 
 #[cfg(test)]

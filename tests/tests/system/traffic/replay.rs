@@ -140,6 +140,12 @@ fn routes(platform: &Platform) {
     assert!(own.json()["region"] == "cdg" && !is_hit(&own), "{own:?}");
     assert!(is_hit(&at_was(platform, "/cached/page").header("cookie: atoll-region=cdg.forged").run()));
 
+    let everywhere =
+        SHOP.replace("regions = { cdg = { min = 2 } }", "regions = { cdg = { min = 2 }, was = { min = 1 } }");
+    platform.deploy(&app(platform, "shop", &format!("{everywhere}[traffic]\npolicy = \"local-only\"\n")));
+    assert_eq!(at_was(platform, "/").run().json()["region"], "was");
+    assert_eq!(at_was(platform, "/").header(&format!("cookie: {cookie}")).run().json()["region"], "cdg");
+
     let folder = app(platform, "shop", &SHOP.replace("region = \"cdg\"", "region = \"sin\""));
     let refused = platform.atoll().run_in(&folder, &["deploy"]).expect_code(2);
     assert!(refused.stderr.contains("`web` does not run in `sin`"), "{refused:?}");

@@ -70,6 +70,13 @@ pub(super) struct TriedGateways {
     pub(super) regions: Vec<RegionName>,
 }
 
+impl TriedGateways {
+    /// See [`RegionAffinity::is_for_write`].
+    pub(super) fn is_for_write(&self) -> bool {
+        self.affinity.as_ref().is_some_and(|affinity| affinity.is_for_write)
+    }
+}
+
 /// Destination of one try.
 #[derive(Debug)]
 pub(super) struct Target {
@@ -144,7 +151,8 @@ impl ChoiceCache {
         let serves = |view: &RegionView| view.health != Health::None && !refused.contains(&view.region);
         if let Some(region) = pinned.filter(|_| tried.gateways.is_empty())
             && regions.iter().any(|view| view.region == *region && serves(view))
-            && let Some((gateway, tunnel, EndpointState::Healthy)) = tunnels.pick(region, &[], rand::random())
+            && let Some((gateway, tunnel, state)) = tunnels.pick(region, &[], rand::random())
+            && (state == EndpointState::Healthy || tried.is_for_write())
         {
             return Some(Target { region: region.clone(), gateway, tunnel });
         }

@@ -78,7 +78,10 @@ impl Regions {
         let mut last: Option<LocalReply> = None;
         let mut sent_any = false;
         let mut held = false;
-        let among = eligible(&outgoing.to, &self.tunnels.facts().region, among);
+        let among = match tried.is_for_write() {
+            true => among,
+            false => eligible(&outgoing.to, &self.tunnels.facts().region, among),
+        };
         // Whether the last attempt has left a silent connection.
         let has_left = Cell::new(false);
         for _ in 0..ATTEMPTS_MAX {
@@ -269,7 +272,7 @@ fn affinity_of(outgoing: &UpstreamRequest) -> Option<RegionAffinity> {
     outgoing.affinity.as_deref().cloned().or_else(|| {
         let is_by_source = outgoing.to.rules.balance.algorithm == Algorithm::Source;
         let address = is_by_source.then(|| outgoing.field(headers::CLIENT_IP))??;
-        Some(RegionAffinity { key: key_of(address), region: None })
+        Some(RegionAffinity { key: key_of(address), region: None, is_for_write: false })
     })
 }
 
