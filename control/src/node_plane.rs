@@ -52,12 +52,11 @@ pub(crate) async fn serve(
         .add_service(NodePlaneServer::new(service).max_decoding_message_size(MESSAGE_BYTES_MAX))
         .serve_with_incoming_shutdown(ReceiverStream::new(accepted), async move { ended.draining().await });
     let serving = async {
-        // Streams stay open for as long as nodes live, so the drain does not wait for them.
         tokio::select! {
             served = serving => if let Err(error) = served {
                 tracing::error!(%error, "the node plane ended");
             },
-            () = async { drain.draining().await; tokio::time::sleep(Duration::from_millis(500)).await } => {}
+            () = tls::closing(drain.clone()) => {}
         }
     };
     tokio::join!(accept, serving);

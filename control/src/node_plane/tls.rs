@@ -20,6 +20,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum lifetime of a connection without a client certificate. Joining and recovering are quick, so such clients
 /// can't occupy connections.
 const ANONYMOUS_LIFE: Duration = Duration::from_secs(30);
+/// How long connections may finish their calls after the drain has started.
+const DRAIN_TIME: Duration = Duration::from_millis(500);
 /// Maximum connections, including those in a handshake.
 const CONNECTIONS_MAX: usize = 4096;
 
@@ -30,7 +32,7 @@ pub(super) struct Peer {
     pub(super) address: SocketAddr,
 }
 
-/// A TLS connection that is cut when its peer is denied, or its peer's root is dropped.
+/// A TLS connection that is cut when its peer is denied, its peer's root is dropped, or control drains.
 pub(super) struct MeshStream {
     stream: CutStream<TlsStream<TcpStream>>,
     peer: Peer,
@@ -41,6 +43,13 @@ impl std::fmt::Debug for MeshStream {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("MeshStream").field("peer", &self.peer).finish_non_exhaustive()
     }
+}
+
+/// Resolves when open connections must end. Their streams last as long as nodes do, and a process that drains for its
+/// edge's clients would keep these nodes from its successor.
+pub(super) async fn closing(drain: Drain) {
+    drain.draining().await;
+    tokio::time::sleep(DRAIN_TIME).await;
 }
 
 /// Accepts connections until the drain starts.
@@ -73,9 +82,12 @@ pub(super) async fn accept(
             }
         };
         let (acceptor, identity, accepted) = (acceptor.clone(), identity.clone(), accepted.clone());
+        let drain = drain.clone();
         tokio::spawn(async move {
-            let handshake =
-                tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake(stream, address, acceptor, identity));
+            let handshake = tokio::time::timeout(
+                HANDSHAKE_TIMEOUT,
+                handshake(stream, address, acceptor, identity, drain),
+            );
             match handshake.await {
                 Ok(Ok((stream, peer))) => {
                     let stream = MeshStream { stream, peer, _permit: permit };
@@ -94,6 +106,7 @@ async fn handshake(
     address: SocketAddr,
     acceptor: TlsAcceptor,
     identity: Identity,
+    drain: Drain,
 ) -> io::Result<(CutStream<TlsStream<TcpStream>>, Peer)> {
     stream.set_nodelay(true)?;
     let tls = acceptor.accept(stream).await?;
@@ -108,6 +121,7 @@ async fn handshake(
     let cut = async move {
         tokio::select! {
             () = guard.cut() => {}
+            () = closing(drain) => {}
             () = identity.trust().distrusts(&chain) => {}
         }
     };
