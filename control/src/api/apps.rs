@@ -13,6 +13,7 @@ pub(super) mod lists;
 mod ports;
 mod preview_data;
 pub(super) mod redeploys;
+mod rule_warnings;
 pub(super) mod secrets;
 pub(super) mod status;
 pub(super) mod streams;
@@ -227,7 +228,9 @@ pub(super) async fn deploy(
     warnings.extend(api.store.read(|store| {
         crate::apps::volume_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())
     }));
-    warnings.extend(protection::missing_authorizers(&api.store, &caller.org, &compiled));
+    if options.service.is_none() {
+        warnings.extend(rule_warnings::of_deploy(&api.store, &caller.org, &compiled));
+    }
     warnings.extend(ports::missing_at_present(&api.store, &caller.org, &compiled));
     if options.dry_run {
         let org = caller.org.clone();

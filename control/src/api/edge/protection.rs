@@ -6,11 +6,9 @@ use crate::api::{Api, Problem};
 use crate::apps::records::domain_of;
 use crate::apps::rejection::DeployRejection;
 use crate::state::caller::Caller;
-use crate::state::store::Store;
-use crate::state::store::objects::{App, Service};
+use crate::state::store::objects::App;
 use crate::state::world::World;
 use atoll_api_types::protection::{EdgeProtectionView, LimitBound};
-use atoll_model::OrgName;
 use atoll_model::app::CompiledApp;
 use atoll_model::protection::{LimitRule, LimitScope};
 use atoll_model::route::{RouteMatch, RoutePath};
@@ -21,7 +19,6 @@ use atoll_wire::node::ask_cache::What;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use std::collections::BTreeMap;
-use std::collections::BTreeSet;
 
 /// What an app's protections have refused, at each edge
 #[utoipa::path(get, path = "/v1/apps/{app}/protection", params(("app" = String, Path,)),
@@ -130,22 +127,6 @@ pub(in crate::api) fn unprotected(app: &CompiledApp, zone: &str) -> Vec<String> 
         .into_values()
         .filter(|domain| !protected.is_empty() && is_open(domain))
         .collect()
-}
-
-/// Warns of `forward` to a service that does not run yet, in an app that has clients already.
-pub(in crate::api) fn missing_authorizers(store: &Store, org: &OrgName, app: &CompiledApp) -> Vec<String> {
-    let services = store.list::<Service>(&format!("{org}/{}/", app.app));
-    let running: BTreeSet<_> =
-        services.iter().filter(|one| one.current.is_some()).map(|one| &one.cluster.service).collect();
-    let rules = app.hosts.iter().flat_map(|host| &host.protection.auth);
-    let asked: BTreeSet<_> = rules.filter_map(|rule| Some(&rule.forward.as_ref()?.to)).collect();
-    let warning = |service| {
-        format!(
-            "`{service}` does not run yet, so the requests that it decides about get 503 until it does; to avoid that, \
-             deploy it before its `[[host.auth]]`"
-        )
-    };
-    asked.difference(&running).filter(|_| !running.is_empty()).map(warning).collect()
 }
 
 #[cfg(test)]

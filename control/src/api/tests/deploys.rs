@@ -173,3 +173,19 @@ async fn a_newer_deploy_takes_the_place_of_one_that_is_under_way() {
     assert_eq!((&back["replaces"], platform.ended(&back).await.as_str()), (&fourth["deploy"], "done"));
     assert!(before.is_subset(&instances(&platform, "web")), "what ran before the change goes on");
 }
+
+#[tokio::test]
+async fn rules_that_come_with_the_instances_that_they_depend_on_get_a_warning() {
+    let platform = Platform::start().await;
+    let mut app = three();
+    platform.reconcile(healthy);
+    assert_eq!(platform.ended(&put(&platform, "", &app).await).await, "done");
+    let warnings = async |app: &Value| put(&platform, "?dry_run=true", app).await["warnings"].to_string();
+    app["hosts"] = json!([{ "protection": { "auth": [{ "forward": { "to": "api" } }] } }]);
+    assert!(!warnings(&app).await.contains("auth"));
+    app["services"]["web"]["env"] = json!({ "VERSION": "2" });
+    assert!(warnings(&app).await.contains("deploy the rules first"));
+    app["services"]["gate"] = app["services"]["api"].clone();
+    app["hosts"][0]["protection"]["auth"][0]["forward"]["to"] = json!("gate");
+    assert!(warnings(&app).await.contains("`gate` does not run yet"));
+}
