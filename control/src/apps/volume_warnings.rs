@@ -33,8 +33,8 @@ fn abandonment(set: &VolumeSet, next: Option<&ServiceSpec>) -> Option<String> {
     };
     if !set.is_in_region_of(next) {
         return Some(format!(
-            "`{service}` leaves {region} without its data, which stays in the volumes {id} on {host}; in a new region, it \
-             starts with empty volumes. To take the data along, deploy it in {region}, and run `atoll volumes move {id} \
+            "`{service}` leaves {region} without its data, which stays in the volumes {id} on {host}; in a region \
+             where it has no volumes, it starts with empty ones. To take the data along, deploy it in {region}, and run `atoll volumes move {id} \
              --to REGION` before you change the region"
         ));
     }

@@ -45,6 +45,8 @@ pub(super) fn check(
         let scope = app.map(|app| format!(" --app {app}")).unwrap_or_default();
         warnings.push(format!("the secret `{name}` was set since, and keeps its new value: `atoll secrets set {name}{scope}` changes it"));
     }
+    let only = plan.revisions.keys().next().filter(|_| plan.checkpoint.is_none());
+    warnings.extend(crate::apps::volume_warnings::of_deploy(change, org, &plan.app, only));
     let app = &plan.app.app;
     let has_hosts = change.get::<App>(AppKey(org, app)).is_some_and(|stored| !stored.hosts.is_empty());
     if plan.checkpoint.is_none() && has_hosts {

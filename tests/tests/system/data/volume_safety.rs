@@ -231,4 +231,5 @@ fn data_that_a_service_leaves_behind_is_named() {
     let backup = backups.as_array().unwrap().iter().find(|one| one["volumes_id"] == id.as_str()).unwrap();
     let said = run(&["backups", "restore", backup["id"].as_str().unwrap()], 0).stderr;
     assert!(said.contains("no instance gets these volumes") && !said.contains("done"), "{said}");
+    assert!(run(&["rollback", "diary"], 0).stderr.contains("leaves was without its data"));
 }
