@@ -115,6 +115,15 @@ pub fn instances(cluster: &ClusterName, placed: u64, failing: u64, remedy: Optio
     Check::Instances.graded(grade(failing > 0, failing >= placed), &cluster.to_string(), &summary, &advice)
 }
 
+/// A service that should run, in regions that have no live host.
+#[must_use]
+pub fn without_host(cluster: &ClusterName, regions: &[&str]) -> Finding {
+    let summary =
+        format!("it has no instance, because there is no live host in {}", crate::words::listed(regions));
+    let advice = "add a host there with `atoll nodes add`, or deploy it to a region from `atoll regions`";
+    Check::Instances.error(&cluster.to_string(), &summary, advice)
+}
+
 /// A service's recent requests: a warning if `percent_max` of them fail, and an error if also half of them do.
 /// `lost_hosts` have instances of the service, and are not reached.
 #[must_use]

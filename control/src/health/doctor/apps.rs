@@ -11,11 +11,11 @@ use crate::state::store::objects::{
     VolumeSet,
 };
 use crate::state::store::{Store, StoredObject};
-use crate::state::world::InstanceState;
+use crate::state::world::{InstanceState, World};
 use crate::tasks::backups::unshared_folder;
 use atoll_doctor::Finding;
 use atoll_doctor::apps::{self as judge, Certificate};
-use atoll_model::{ClusterName, NodeName};
+use atoll_model::{ClusterName, NodeName, RegionName, Role};
 use atoll_process::clock::unix_ms;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,6 +55,17 @@ pub(crate) async fn examine(sources: &Sources, prefix: String) -> Apps {
     });
     // It is cancelled only when the process ends.
     examined.await.unwrap_or_default()
+}
+
+/// The finding for a service without placements, if it has run before and no host could take it now.
+fn without_host(store: &Store, world: &World, service: &Service) -> Option<Finding> {
+    let target = service.target.as_ref().filter(|_| service.current.is_some())?;
+    let Revision { spec, .. } = store.get(RevisionKey(&service.cluster, target))?;
+    let has_instances = !spec.is_external() && spec.site.is_none() && spec.schedule.is_none();
+    let wanted = spec.regions.keys().filter(|region| has_instances && service.wanted(region, &spec) > 0);
+    let regions: Vec<&str> = wanted.map(RegionName::as_str).collect();
+    let has_host = world.alive_with(Role::Host).any(|(_, seen)| regions.contains(&seen.region.as_str()));
+    (!regions.is_empty() && !has_host).then(|| judge::without_host(&service.cluster, &regions))
 }
 
 impl Apps {
@@ -135,6 +146,9 @@ impl Apps {
             *failing += u64::from(fails || is_fenced || !world.is_alive(&placement.host));
             *self.on_hosts.entry(placement.host).or_default() += 1;
         }
+        let unplaced =
+            each::<Service>(&sources.store, prefix).filter(|one| !services.contains_key(&one.cluster));
+        self.findings.extend(unplaced.filter_map(|service| without_host(&sources.store, &world, &service)));
         self.findings.extend(services.iter().map(|(cluster, (placed, failing))| {
             judge::instances(cluster, *placed, *failing, fenced.remove(cluster))
         }));

@@ -1,6 +1,7 @@
 //! A singleton or a scheduled job runs once, whatever becomes of its host.
 
 use crate::support::extra_host::ExtraHost;
+use crate::support::scripted::app;
 use atoll_testkit::{Options, Platform, processes, require, wait_for, wait_until};
 use serde_json::Value;
 use std::fs;
@@ -74,6 +75,17 @@ fn a_removed_host_runs_no_singleton() {
     wait_until("the singleton is started once more", SOON, || starts() >= 4);
     assert_ne!(healthy_on(&platform, "second")["id"], replacement["id"]);
     assert_eq!(fs::read_to_string(&ledger).unwrap(), "started\nstarted\njob\nstarted\n");
+}
+
+#[test]
+fn doctor_names_a_service_whose_last_host_was_removed() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    platform.deploy(&app(&platform, "shop", "regions.cdg.min = 1\n[service.web]\nSERVER\n"));
+    let _removed = platform.operator().run(&["nodes", "remove", "cdg1-host", "--yes"]).expect_code(0);
+    wait_until("the service is named", SOON, || {
+        platform.atoll().run(&["doctor"]).stdout.contains("no live host in cdg")
+    });
 }
 
 const STATEFUL_APP: &str = r#"manifest = 1
