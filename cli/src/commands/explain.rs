@@ -70,9 +70,8 @@ fn lines(edge: &EdgeExplanation) -> Vec<String> {
             .as_u64()
             .filter(|_| explanation["regions"].as_array().is_some_and(|all| all.len() > 1));
         let share = share.map(|percent| format!("; got {percent} % of the latest requests"));
-        let mut gateways = region["gateways"].as_array().into_iter().flatten();
-        let relay = gateways.find_map(|gateway| gateway["relay"].as_str());
-        let relay = relay.map(|relay| format!(", relayed by {}", out::harmless(relay)));
+        let relay =
+            region["relay"].as_str().map(|relay| format!(", relayed through {}", out::harmless(relay)));
         let text = format!(
             "{}: {}; instances: {}{}{}{}",
             cell(&region["region"]),

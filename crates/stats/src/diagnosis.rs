@@ -227,7 +227,7 @@ pub struct RecentRequest {
     /// The `app/service` to which the first instance has had it replayed. `instance` is then that service's.
     #[serde(default)]
     pub replay: Option<String>,
-    /// The gateway that relayed the last attempt, because the direct link to the region was down or slower.
+    /// The region whose gateway relayed the last attempt, because the direct link was down or slower.
     #[serde(default)]
     pub relay: Option<String>,
     pub trace_id: Option<String>,

@@ -1,6 +1,5 @@
 //! What the edge keeps of a request.
 
-use atoll_model::NodeName;
 use atoll_model::{Hop, Reason, RegionName};
 use atoll_proxy::http::trace::{TraceContext, clipped};
 use atoll_stats::diagnosis::{Outcome, RecentRequest};
@@ -71,8 +70,8 @@ pub(crate) struct Record {
     pub(crate) tries: u8,
     /// The service to which its first instance has had it replayed.
     pub(crate) replay_target: Option<Arc<str>>,
-    /// The gateway that relayed its last attempt.
-    pub(crate) relay: Option<NodeName>,
+    /// The region that relayed its last attempt.
+    pub(crate) relay: Option<RegionName>,
     pub(crate) trace: Option<TraceContext>,
     pub(crate) outcome: Outcome,
 }

@@ -12,7 +12,6 @@ use crate::state::views::pages::PageCookie;
 use atoll_auth::User;
 use atoll_cache::key::Key;
 use atoll_cache::status::{CacheStatus, ForwardReason, local_reply};
-use atoll_model::NodeName;
 use atoll_model::{Hop, Reason, RegionName};
 use atoll_proxy::http::answer;
 use atoll_proxy::http::answer::LocalReply;
@@ -122,7 +121,7 @@ struct Head {
     is_from_app: bool,
     found_no_tunnel: bool,
     replay_target: Option<Arc<str>>,
-    relay: Option<NodeName>,
+    relay: Option<RegionName>,
 }
 
 impl RequestContext {

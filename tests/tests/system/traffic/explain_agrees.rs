@@ -155,7 +155,7 @@ impl Scene {
 
     fn destination(&self, edge: &Edge, service: String, region: String) -> Destination {
         let is_relayed = self.is_link_cut && edge.site == "fra1" && region == "was";
-        Destination { service, region, relay: is_relayed.then(|| "fra1-gateway".to_owned()) }
+        Destination { service, region, relay: is_relayed.then(|| "fra".to_owned()) }
     }
 
     /// Sends a request, and compares the edge's record with where it ended. Also returns whether it was replayed.
@@ -208,7 +208,7 @@ impl Scene {
             Destination {
                 service: text(&said["cluster"]).replace("globex/shop/", ""),
                 region: text(&said["chosen"]),
-                relay: chosen.unwrap()["gateways"][0]["relay"].as_str().map(str::to_owned),
+                relay: chosen.unwrap()["relay"].as_str().map(str::to_owned),
             }
         });
         (

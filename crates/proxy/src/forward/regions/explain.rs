@@ -34,6 +34,7 @@ pub fn explain(
     let mut split = RegionSplit::default();
     split.decide(&to.rules, home, &views, &decision, Duration::ZERO);
     let (parts, shares): (Vec<_>, _) = (split.percents().collect(), shares.of(cluster));
+    let relays = states.relays();
     let region = |(view, verdict): (&RegionView, &CandidateStatus)| {
         let part = parts.iter().find(|(region, _)| *region == view.region).map(|(_, percent)| *percent);
         let is_nearest = decision.chosen.is_some_and(|index| views[index].region == view.region);
@@ -50,6 +51,7 @@ pub fn explain(
             "health": text(view.health),
             "rtt_us": view.rtt.map(|rtt| u64::try_from(rtt.as_micros()).unwrap_or(u64::MAX)),
             "tunnel_up": view.tunnel_up,
+            "relay": relays.get(view.region.as_str()),
             "draining": view.draining,
             "verdict": verdict,
             "policy_percent": part.unwrap_or(0),

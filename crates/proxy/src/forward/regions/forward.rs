@@ -118,7 +118,7 @@ impl Regions {
                 None => break,
             };
             let Some(body) = outgoing.body.body() else { break };
-            tries.remote.borrow_mut().begin(&target.region, target.tunnel.relay(), now);
+            tries.remote.borrow_mut().begin(&target.region, target.tunnel.relay_region(), now);
             has_left.set(false);
             let failover = |delivery| {
                 let is_other = |gateway: &Gateway, state: &TunnelState| {
@@ -193,7 +193,7 @@ impl Regions {
             && let Some((gateway, tunnel, _)) = self.tunnels.pick(region, &tried, rand::random())
             && let Some(body) = outgoing.body.body()
         {
-            tries.remote.borrow_mut().begin(region, tunnel.relay(), Instant::now());
+            tries.remote.borrow_mut().begin(region, tunnel.relay_region(), Instant::now());
             let failed = match ask_gateway(
                 hop,
                 TO_REGION,

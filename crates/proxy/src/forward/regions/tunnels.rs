@@ -142,7 +142,7 @@ impl Tunnels {
             activity: self.activity.clone(),
         };
         Tunnel::open_via(
-            relay.map(|relay| relay.gateway.name.clone()),
+            relay.map(|relay| (relay.gateway.name.clone(), relay.gateway.region.clone())),
             config,
             connector,
             facts.metrics.clone(),

@@ -1,7 +1,7 @@
 //! What a request's attempts through tunnels say about where its time went.
 
 use crate::http::answer::LocalReply;
-use atoll_model::{NodeName, RegionName};
+use atoll_model::RegionName;
 use atoll_stats::diagnosis::Place;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 pub struct AttemptLog {
     /// The region that was asked last.
     pub region: Option<RegionName>,
-    /// The gateway through which that attempt went, if its tunnel was relayed.
-    pub relay: Option<NodeName>,
+    /// The region through which that attempt went, if its tunnel was relayed.
+    pub relay: Option<RegionName>,
     /// How long the attempt took that got a response.
     pub answered: Option<Duration>,
     /// Whether the request found no open tunnel to any region of its service.
@@ -26,7 +26,7 @@ pub struct AttemptLog {
 }
 
 impl AttemptLog {
-    pub(crate) fn begin(&mut self, region: &RegionName, relay: Option<&NodeName>, now: Instant) {
+    pub(crate) fn begin(&mut self, region: &RegionName, relay: Option<&RegionName>, now: Instant) {
         (self.region, self.relay, self.open) = (Some(region.clone()), relay.cloned(), Some(now));
     }
 

@@ -11,7 +11,7 @@ use crate::http::client::{
 use crate::http::downstream::Downstream;
 use crate::metrics::ProxyMetrics;
 use arc_swap::ArcSwap;
-use atoll_model::NodeName;
+use atoll_model::{NodeName, RegionName};
 use atoll_routing::link::LinkHealth;
 use atoll_wire::tunnel::{ClusterHeadroom, Headroom, Hello, Ping, frame::Frame};
 use http::{Method, Request, Response, header};
@@ -93,8 +93,7 @@ impl TunnelState {
 pub struct Tunnel {
     peer: MeshPeer,
     state: Arc<ArcSwap<TunnelState>>,
-    /// As in the state. It never changes, so a request need not load that.
-    relay: Option<Rc<NodeName>>,
+    relay_region: Option<Rc<RegionName>>,
 }
 
 impl Tunnel {
@@ -106,13 +105,13 @@ impl Tunnel {
 
     /// Like [`Self::open`], with a connector that goes through `relay`.
     pub(crate) fn open_via(
-        relay: Option<NodeName>,
+        relay: Option<(NodeName, RegionName)>,
         config: TunnelConfig,
         connector: MeshConnector,
         metrics: ProxyMetrics,
     ) -> Self {
-        let state =
-            Arc::new(ArcSwap::from_pointee(TunnelState { relay: relay.clone(), ..TunnelState::default() }));
+        let (relay, relay_region) = relay.unzip();
+        let state = Arc::new(ArcSwap::from_pointee(TunnelState { relay, ..TunnelState::default() }));
         let shared = Rc::new(Shared {
             node: config.node,
             region: config.region,
@@ -129,7 +128,7 @@ impl Tunnel {
             Box::pin(async move { control(shared, connection).await })
         });
         let peer = MeshPeer::open_with_hook(config.peer, connector, metrics, Some(hook));
-        Self { peer, state, relay: relay.map(Rc::new) }
+        Self { peer, state, relay_region: relay_region.map(Rc::new) }
     }
 
     /// Returns the current state.
@@ -144,9 +143,9 @@ impl Tunnel {
         Arc::clone(&self.state)
     }
 
-    /// The gateway that carries its bytes; `None` for a direct tunnel.
-    pub(crate) fn relay(&self) -> Option<&NodeName> {
-        self.relay.as_deref()
+    /// The region of the gateway that carries its bytes; `None` for a direct tunnel.
+    pub(crate) fn relay_region(&self) -> Option<&RegionName> {
+        self.relay_region.as_deref()
     }
 
     /// Connections to the gateway.
