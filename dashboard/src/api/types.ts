@@ -2256,6 +2256,8 @@ export type RecentRequest = {
   reason?: string | null;
   /** The region that was asked last. */
   region?: string | null;
+  /** The region whose gateway relayed the last attempt, because the direct link was down or slower. */
+  relay?: string | null;
   /** The `app/service` to which the first instance has had it replayed. `instance` is then that service's. */
   replay?: string | null;
   revision?: string | null;
@@ -2264,6 +2266,7 @@ export type RecentRequest = {
   site: string;
   status: number;
   trace_id?: string | null;
+  /** All attempts: the first, retries, hedges and those of a replay. */
   tries: number;
   verdict: Verdict;
 };
@@ -3344,7 +3347,7 @@ export type VolumesView = {
   /** When the last attempt to back them up was begun. */
   backup_tried_ms?: number | null;
   created_ms: number;
-  /** Why they are missing; empty if they are not. */
+  /** Why they are missing, or in the response to a restore, why no instance will get them; otherwise empty. */
   detail: string;
   host: string;
   /** Whether control has lost contact with their host, which may still run an instance with them. */
