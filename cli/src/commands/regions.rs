@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn a_new_app_goes_to_a_region_that_runs_containers() {
-        let regions = json!({ "asia": { "host": true, "lacks_container_engine": true }, "cdg": {}, "fra": { "host": true } });
+        let asia = json!({ "host": true, "lacks_container_engine": true });
+        let regions = json!({ "asia": asia, "cdg": {}, "fra": { "host": true } });
         let readiness = atoll_api_types::decode(&json!({ "regions": regions })).unwrap();
         assert_eq!(json!(for_new_app(&readiness)), json!(["fra", "asia"]));
     }

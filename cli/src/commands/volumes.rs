@@ -87,9 +87,9 @@ pub(super) async fn note_lost_volumes(api: &Api, new: &VolumesView) {
     let lost = all.iter().filter(is_replaced).filter(|old| old.host_lost);
     for host in lost.map(|old| &old.host).collect::<std::collections::BTreeSet<_>>() {
         out::note(&out::harmless(&format!(
-            "warning: control has lost contact with host {host}, so the previous instance may still run there. Until that \
-             host hears of this change, clients that reach it, also with new connections through its own site, write to the \
-             replaced volumes: have that host turned off"
+            "warning: control has lost contact with host {host}, so the previous instance may still run there. Until \
+             that host hears of this change, clients that reach it, also with new connections through its own site, \
+             write to the replaced volumes: have that host turned off"
         )));
     }
 }

@@ -134,9 +134,11 @@ fn abort(
         Some(Err(refusal)) => {
             format!("the domains keep the settings of its deploy, which can't be rolled back: {refusal}")
         }
-        None => "the domains keep the settings of its deploy, because another deploy has followed: if these fail requests, \
-                 deploy a manifest without them"
-            .to_owned(),
+        None => {
+            "the domains keep the settings of its deploy, because another deploy has followed: if these fail \
+             requests, deploy a manifest without them"
+                .to_owned()
+        }
     };
     let Some(mut service) = change.get::<Service>(&cluster) else { return Ok(()) };
     service.ended.iter_mut().for_each(|ended| ended.why = format!("{}; {outcome}", ended.why));

@@ -28,14 +28,15 @@ fn abandonment(set: &VolumeSet, next: Option<&ServiceSpec>) -> Option<String> {
     let service = &set.cluster.service;
     let Some(next) = next else {
         return Some(format!(
-            "`{service}` is removed. Its data stays in the volumes {id} on {host}, and no service of another name gets it"
+            "`{service}` is removed. Its data stays in the volumes {id} on {host}, and no service of another \
+             name gets it"
         ));
     };
     if !set.is_in_region_of(next) {
         return Some(format!(
             "`{service}` leaves {region} without its data, which stays in the volumes {id} on {host}; in a region \
-             where it has no volumes, it starts with empty ones. To take the data along, deploy it in {region}, and run `atoll volumes move {id} \
-             --to REGION` before you change the region"
+             where it has no volumes, it starts with empty ones. To take the data along, deploy it in {region}, and \
+             run `atoll volumes move {id} --to REGION` before you change the region"
         ));
     }
     let dropped = set.names.iter().find(|name| next.volumes.iter().all(|volume| volume.name != **name))?;
@@ -55,7 +56,8 @@ pub(crate) fn of_attachment(change: &Change<'_>, set: &VolumeSet) -> Option<Stri
             Some(format!("`{service}` has no volumes now, so no instance gets these"))
         }
         () if !set.is_in_region_of(&spec) => Some(format!(
-            "`{service}` does not run in {region} now, so no instance gets these volumes until its manifest lists that region"
+            "`{service}` does not run in {region} now, so no instance gets these volumes until its manifest \
+             lists that region"
         )),
         () => None,
     }

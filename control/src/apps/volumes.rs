@@ -89,7 +89,8 @@ pub(crate) fn why_missing(
     }
     if let Some(host) = host.filter(|host| host.region != set.region) {
         return Some(format!(
-            "host {}, which has the data, has left {} for {}: `atoll volumes move {} --to REGION` takes it to another host",
+            "host {}, which has the data, has left {} for {}: `atoll volumes move {} --to REGION` takes it \
+             to another host",
             set.host, set.region, host.region, set.id
         ));
     }

@@ -200,7 +200,8 @@ impl Platform {
         self.run_own(name, |command| command.envs(environment.iter().copied()))
     }
 
-    /// Like [`Self::run_in_place_of`], in a group by which a packet filter can tell its sockets from those of other nodes.
+    /// Like [`Self::run_in_place_of`], in a group by which a packet filter can tell its sockets from those
+    /// of other nodes.
     #[must_use]
     pub fn run_in_group(&self, name: &str, group: u32) -> OwnNode {
         self.run_own(name, |command| command.gid(group))

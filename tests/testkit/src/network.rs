@@ -74,7 +74,8 @@ impl BlackHole {
         Self { _private: () }
     }
 
-    /// Drops the TCP packets that processes of one group send to a port. Others still reach it, as when one link is cut.
+    /// Drops the TCP packets that processes of one group send to a port. Others still reach it, as when one
+    /// link is cut.
     ///
     /// # Panics
     /// As [`Self::around`].

@@ -53,7 +53,12 @@ pub fn wait_until(what: &str, timeout: Duration, mut condition: impl FnMut() -> 
 ///
 /// # Panics
 /// When they still differ after `timeout`.
-pub fn wait_until_equal<T: PartialEq + Debug>(what: &str, timeout: Duration, expected: &T, mut actual: impl FnMut() -> T) {
+pub fn wait_until_equal<T: PartialEq + Debug>(
+    what: &str,
+    timeout: Duration,
+    expected: &T,
+    mut actual: impl FnMut() -> T,
+) {
     let mut previous = None;
     wait_until(what, timeout, || {
         let value = actual();

@@ -12,8 +12,8 @@ pub(super) fn of_deploy(store: &Store, org: &OrgName, app: &CompiledApp) -> Vec<
     missing_authorizers(store, org, app).into_iter().chain(rules_with_new_code(store, org, app)).collect()
 }
 
-/// Warns if new code comes with new rules for who may come in. A failure takes the rules back at once, and the instances
-/// only later.
+/// Warns if new code comes with new rules for who may come in. A failure takes the rules back at once, and the
+/// instances only later.
 fn rules_with_new_code(store: &Store, org: &OrgName, app: &CompiledApp) -> Option<String> {
     let stored = store.get::<App>(AppKey(org, &app.app))?;
     let is_new = |host: &HostSpec| {
@@ -31,8 +31,9 @@ fn rules_with_new_code(store: &Store, org: &OrgName, app: &CompiledApp) -> Optio
     };
     let replaces = || store.list::<Service>(&format!("{org}/{}/", app.app)).iter().any(is_replaced);
     (app.hosts.iter().any(is_new) && replaces()).then(|| {
-        "this deploy has new code and new `auth` or `access` rules. If it fails or is cancelled, the rules are taken back \
-         at once, while the new code serves until the previous instances are back; to be safe, deploy the rules first"
+        "this deploy has new code and new `auth` or `access` rules. If it fails or is cancelled, the rules are \
+         taken back at once, while the new code serves until the previous instances are back; to be safe, deploy \
+         the rules first"
             .to_owned()
     })
 }

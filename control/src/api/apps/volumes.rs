@@ -196,14 +196,17 @@ pub(in crate::api) async fn make_used(
             return Err(Problem::conflict("volumes-not-usable", "The service can't use the volumes", text));
         }
         // A drained host starts the instances whose volumes it has.
-        let host = world.nodes.get(&set.host).filter(|seen| seen.serves(Role::Host) && world.hears_from(&set.host) && !world.detached.contains(&set.host));
+        let host = world.nodes.get(&set.host).filter(|seen| {
+            seen.serves(Role::Host) && world.hears_from(&set.host) && !world.detached.contains(&set.host)
+        });
         let Some(host) = host else {
             let text = format!("host {} has the data, and takes no instances now", set.host);
             return Err(Problem::conflict("no-host", "No host", text));
         };
         if host.region != set.region {
             let text = format!(
-                "host {} has left region {} for {}, where these volumes can't be used: move them with `atoll volumes move {}`",
+                "host {} has left region {} for {}, where these volumes can't be used: move them with `atoll \
+                 volumes move {}`",
                 set.host, set.region, host.region, set.id
             );
             return Err(Problem::conflict("no-host", "No host", text));

@@ -36,8 +36,8 @@ pub(super) fn explain(service: &ServiceName, report: &JobReport) -> Failure {
         }
         None if lines.iter().any(|line| line.contains("copier: stat:") && line.contains("no such file")) => {
             "if that file exists here, `.gitignore` or `.dockerignore` leaves it out of the build: a line such as \
-             `!dist/` in `.atollignore` includes it. `.git`, `.env` and virtual environments never go into a build; for \
-             the values of `.env`, use `atoll secrets import`"
+             `!dist/` in `.atollignore` includes it. `.git`, `.env` and virtual environments never go into a build; \
+             for the values of `.env`, use `atoll secrets import`"
                 .to_owned()
         }
         None => {
