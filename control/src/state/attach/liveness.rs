@@ -5,7 +5,7 @@ use atoll_model::NodeName;
 use atoll_wire::node::ControlMessage;
 use std::time::{Duration, Instant};
 
-/// How long a message proves that its node answers, and how long a ping may go unanswered.
+/// How long a ping may go unanswered, and the longest time for which a message proves that its node answers.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The last signs of life on one connection.
@@ -21,8 +21,8 @@ impl Liveness {
         (self.heard_at, self.pinged_at) = (Some(now), None);
     }
 
-    fn is_confirmed(&self, now: Instant) -> bool {
-        self.heard_at.is_some_and(|at| now - at < PING_TIMEOUT)
+    fn is_confirmed(&self, now: Instant, within: Duration) -> bool {
+        self.heard_at.is_some_and(|at| now - at < within.min(PING_TIMEOUT))
     }
 
     fn is_silent(&self, now: Instant) -> bool {
@@ -37,11 +37,11 @@ impl AttachedNodes {
         line.is_some_and(|line| !lock(&line.liveness).is_silent(Instant::now()))
     }
 
-    /// Whether a connected node has not answered in the last moments. It is then pinged, so a later call can tell.
-    pub(crate) fn awaits_ping(&self, node: &NodeName) -> bool {
+    /// Whether a connected node has not answered `within` the last moments. It is then pinged for a later call.
+    pub(crate) fn awaits_ping(&self, node: &NodeName, within: Duration) -> bool {
         let Some(line) = lock(&self.0).lines.get(node).cloned() else { return false };
         let (mut liveness, now) = (lock(&line.liveness), Instant::now());
-        if liveness.is_confirmed(now) {
+        if liveness.is_confirmed(now, within) {
             return false;
         }
         if liveness.pinged_at.is_none() {
@@ -63,11 +63,15 @@ mod tests {
     fn a_node_is_pinged_once_and_is_silent_until_it_answers() {
         let (attached, name) = (AttachedNodes::default(), "cdg1-host".parse::<NodeName>().unwrap());
         let (end, mut questions) = attached.attach(name.clone());
-        assert!(attached.awaits_ping(&name) && attached.awaits_ping(&name));
+        assert!((0..2).all(|_| attached.awaits_ping(&name, Duration::MAX)));
         assert!(questions.try_recv().is_ok() && questions.try_recv().is_err());
         let is_silent_later = || lock(&end.line.liveness).is_silent(Instant::now() + PING_TIMEOUT);
         assert!(is_silent_later());
         end.deliver(NodeMessage { id: 0, answer: None, last: true });
         assert!(!is_silent_later() && attached.is_responsive(&name));
+        assert!(
+            attached.awaits_ping(&name, Duration::ZERO),
+            "an answer from before the deploy proves nothing"
+        );
     }
 }

@@ -242,8 +242,13 @@ impl Reconciler {
         let hosts = view.world.alive_with(Role::Host).filter(|(name, seen)| {
             target.regions.contains_key(&seen.region) && !view.world.detached.contains(*name)
         });
+        // Only an answer from after the deploy's start counts: the link may have been cut just before.
+        let ClusterName { org, app, .. } = &placement.cluster;
+        let deploy = view.desired.deploys.values().find(|deploy| (&deploy.org, &deploy.app) == (org, app));
+        let age =
+            deploy.map_or(Duration::MAX, |one| Duration::from_millis(unix_ms().abs_diff(one.started_ms)));
         // Counted, so that all of them are pinged at once.
-        hosts.filter(|(name, _)| self.attached.awaits_ping(name)).count() > 0
+        hosts.filter(|(name, _)| self.attached.awaits_ping(name, age)).count() > 0
     }
 
     fn steps(
