@@ -20,7 +20,8 @@ run = [PYTHON, "server.py"]
 files = ["server.py"]
 protocol = "grpc"
 drain = "5s"
-check = [{ kind = "exec", run = ["test", "!", "-e", "sick"], every = "1s", timeout = "1s" }]
+# The command alone would pass before the server listens.
+check = [{ kind = "tcp" }, { kind = "exec", run = ["test", "!", "-e", "sick"], every = "1s", timeout = "1s" }]
 [service.far]
 run = [PYTHON, "server.py"]
 files = ["server.py"]
