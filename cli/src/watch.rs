@@ -7,7 +7,7 @@ use crate::api::{Api, encode};
 use crate::failure::{Exit, Failure, Outcome};
 use crate::out;
 use crate::watch::progress::{Progress, SlowService};
-use atoll_api_types::apps::{AppStatus, InstanceView};
+use atoll_api_types::apps::{AppStatus, InstanceView, ServiceStatus};
 use atoll_api_types::decode;
 use atoll_api_types::deploys::DeployStatus;
 use atoll_api_types::states::{DeployState, InstanceState};
@@ -147,7 +147,7 @@ pub(crate) fn deploy_id(answer: &Value) -> Outcome<String> {
     id.as_str().map(str::to_owned).ok_or_else(|| Failure::failed("the API's response does not name a deploy"))
 }
 
-/// Like [`outcome`]. If the deploy had stopped instances to make room, waits until they run again: the exit status says
+/// Like [`outcome`]. If the deploy had stopped or replaced instances, waits until they run again: the exit status says
 /// whether they do.
 pub(crate) async fn conclude(api: &Api, deploy: &DeployStatus, app: &str) -> Outcome {
     let Err(mut failure) = outcome(deploy, app) else { return Ok(()) };
@@ -158,6 +158,14 @@ pub(crate) async fn conclude(api: &Api, deploy: &DeployStatus, app: &str) -> Out
     let Some(stopped) =
         deploy.cause.as_ref().map(|cause| &cause.stopped).filter(|stopped| !stopped.is_empty())
     else {
+        let remaining = wait_for_previous_code(api, &path, deploy).await;
+        if !remaining.is_empty() {
+            failure.exit = Exit::NotRolledBack;
+            return Err(failure.fix(format!(
+                "the failed deploy still serves {remaining}, until the previous revision runs again; \
+                 `atoll status {app}` shows why it does not"
+            )));
+        }
         // It may have been cancelled in the midst of a handover, or the service was down before.
         return Err(match api.get_as(&path).await.is_ok_and(|status| has_service_down(&status)) {
             true => {
@@ -183,6 +191,40 @@ pub(crate) async fn conclude(api: &Api, deploy: &DeployStatus, app: &str) -> Out
     Err(failure.fix(format!(
         "{names} was stopped, and its previous revision does not run again yet; `atoll status {app}` shows why"
     )))
+}
+
+/// Waits until no instance of an undone deploy gets requests. Returns the services in which some still do.
+async fn wait_for_previous_code(api: &Api, status_path: &str, deploy: &DeployStatus) -> String {
+    let (started, mut remaining, mut is_said) = (Instant::now(), String::new(), false);
+    while started.elapsed() < RESTART_WAIT {
+        if let Ok(status) = api.get_as(status_path).await {
+            remaining = served_by(deploy, &status).join(", ");
+        }
+        if remaining.is_empty() {
+            break;
+        }
+        // Instances that replaced nothing go within a moment.
+        if started.elapsed() >= 3 * PAUSE && !std::mem::replace(&mut is_said, true) {
+            out::note(&format!(
+                "the failed deploy still serves {remaining}; waiting for the previous revision"
+            ));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    remaining
+}
+
+/// The services in which instances of an undone deploy get requests.
+fn served_by(deploy: &DeployStatus, status: &AppStatus) -> Vec<String> {
+    let is_served = |service: &&ServiceStatus| {
+        let undone = deploy.services.get(&service.service).filter(|undone| **undone != service.revision);
+        status.instances.iter().any(|one| {
+            let is_of_deploy =
+                one.placed_ms >= deploy.started_ms && undone.and_then(Option::as_ref) == Some(&one.revision);
+            is_of_deploy && one.state == InstanceState::Healthy && !one.draining
+        })
+    };
+    status.services.iter().filter(is_served).map(|service| out::cell(&service.service)).collect()
 }
 
 /// Whether a service has no healthy instance in a region where it should run.

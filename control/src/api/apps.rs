@@ -229,7 +229,7 @@ pub(super) async fn deploy(
         crate::apps::volume_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())
     }));
     if options.service.is_none() {
-        warnings.extend(rule_warnings::of_deploy(&api.store, &caller.org, &compiled));
+        warnings.extend(rule_warnings::missing_authorizers(&api.store, &caller.org, &compiled));
     }
     warnings.extend(ports::missing_at_present(&api.store, &caller.org, &compiled));
     if options.dry_run {

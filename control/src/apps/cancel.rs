@@ -2,7 +2,7 @@
 
 use super::pending::unfinished;
 use super::rejection::DeployRejection;
-use super::{Context, collect, history, jobs, purges, records, release};
+use super::{Context, collect, history, jobs, purges, records, release, undone_rules};
 use crate::state::caller::Caller;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{App, Cause, Deploy, DeployState, Revision, Service};
@@ -116,6 +116,7 @@ pub(super) fn undo(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), Store
     let purges_all =
         deploy.hosts_before.as_ref().is_some_and(|before| has_applied(deploy, before, &stored.hosts));
     purges::of_revisions(change, app, revisions, purges_all, deploy.state_ms)?;
+    undone_rules::keep(&mut stored, deploy);
     if let Some(before) = &deploy.hosts_before {
         stored.hosts.clone_from(before);
     }

@@ -8,7 +8,7 @@ pub(crate) use clusters::publish_region_clusters;
 pub(crate) use hosts::{certificate_version, host_version};
 pub(crate) use placements::{displace, displace_job, drain, drain_job, place, place_job, republish};
 
-use super::{Context, edge_secrets, routes};
+use super::{Context, edge_secrets, routes, undone_rules};
 use crate::state::store::keys::{AppKey, DeployKey, RevisionKey};
 use crate::state::store::objects::{App, Deploy, Domain, Revision, Service};
 use crate::state::store::{Change, StoreError};
@@ -93,6 +93,7 @@ pub(crate) fn publish(
         }
     }
     let names = domain_of(app, &specs, &context.zone);
+    undone_rules::prune(change, org, app)?;
     let hosts = routes::hosts_of(change, org, app);
     let (published, reached) = (hosts.published(), hosts.reached());
     let cookie_key = routes::cookie_key(change, &hosts, org, app)?;

@@ -18,6 +18,8 @@ pub(crate) struct Hosts {
     pub(crate) now: Vec<HostSpec>,
     /// The hosts whose routes apply. Until the instances of a deploy serve, these are the previous ones.
     pub(crate) routing: Vec<HostSpec>,
+    /// The protections of each undone deploy whose instances have not ended, newest first.
+    pub(crate) undone: Vec<Vec<HostSpec>>,
 }
 
 impl Hosts {
@@ -27,12 +29,19 @@ impl Hosts {
         let before = deploy
             .filter(|deploy| deploy.state == DeployState::Running)
             .and_then(|deploy| deploy.hosts_before);
-        Self { routing: before.unwrap_or_else(|| app.hosts.clone()), now: app.hosts.clone() }
+        let undone = app.undone_rules.iter().map(|rules| rules.hosts.clone()).collect();
+        Self { routing: before.unwrap_or_else(|| app.hosts.clone()), now: app.hosts.clone(), undone }
+    }
+
+    /// The hosts of each deploy whose code may get requests, newest first.
+    pub(crate) fn by_deploy(&self) -> impl Iterator<Item = &[HostSpec]> {
+        let running = Some(&self.now).filter(|now| **now != self.routing);
+        running.into_iter().chain(&self.undone).chain([&self.routing]).map(Vec::as_slice)
     }
 
     /// The hosts that apply now, or once the deploy has ended either way.
     pub(crate) fn all(&self) -> impl Iterator<Item = &HostSpec> {
-        self.now.iter().chain(&self.routing)
+        self.by_deploy().flatten()
     }
 
     /// Services that edges send requests to: by routes, or to ask who may come in.

@@ -183,6 +183,7 @@ pub(super) fn start(
         past: Vec::new(),
         history: Some(Vec::new()),
         hosts: Vec::new(),
+        undone_rules: Vec::new(),
         cookie_key: String::new(),
         expires_ms: None,
         data: seeding.as_ref().map(|seeding| PreviewData { from: seeding.from.clone(), is_ready: false }),

@@ -457,7 +457,8 @@ impl Bundles {
 /// The bundles of an organization's revisions and filters, with those that a rollback would need.
 fn referenced(store: &ControlStore, org: &OrgName) -> HashSet<Digest> {
     let prefix = format!("{org}/");
-    let hosts: Vec<HostSpec> = (store.list::<App>(&prefix).into_iter().flat_map(|app| app.hosts))
+    let of_app = |app: App| app.undone_rules.into_iter().flat_map(|rules| rules.hosts).chain(app.hosts);
+    let hosts: Vec<HostSpec> = (store.list::<App>(&prefix).into_iter().flat_map(of_app))
         .chain(store.list::<Checkpoint>(&prefix).into_iter().flat_map(|checkpoint| checkpoint.hosts))
         .chain(store.list::<Deploy>(&prefix).into_iter().filter_map(|deploy| deploy.hosts_before).flatten())
         .collect();

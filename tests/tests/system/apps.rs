@@ -30,3 +30,4 @@ pub(crate) mod static_sites;
 pub(crate) mod stock_images;
 pub(crate) mod templates;
 mod under_load;
+mod undone_deploys;

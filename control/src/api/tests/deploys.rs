@@ -175,7 +175,7 @@ async fn a_newer_deploy_takes_the_place_of_one_that_is_under_way() {
 }
 
 #[tokio::test]
-async fn rules_that_come_with_the_instances_that_they_depend_on_get_a_warning() {
+async fn a_rule_that_comes_with_the_service_that_it_asks_gets_a_warning() {
     let platform = Platform::start().await;
     let mut app = three();
     platform.reconcile(healthy);
@@ -183,8 +183,6 @@ async fn rules_that_come_with_the_instances_that_they_depend_on_get_a_warning() 
     let warnings = async |app: &Value| put(&platform, "?dry_run=true", app).await["warnings"].to_string();
     app["hosts"] = json!([{ "protection": { "auth": [{ "forward": { "to": "api" } }] } }]);
     assert!(!warnings(&app).await.contains("auth"));
-    app["services"]["web"]["env"] = json!({ "VERSION": "2" });
-    assert!(warnings(&app).await.contains("deploy the rules first"));
     app["services"]["gate"] = app["services"]["api"].clone();
     app["hosts"][0]["protection"]["auth"][0]["forward"]["to"] = json!("gate");
     assert!(warnings(&app).await.contains("`gate` does not run yet"));

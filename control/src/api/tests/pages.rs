@@ -42,6 +42,7 @@ async fn filled() -> Platform {
                 past: vec![],
                 history: None,
                 hosts: vec![],
+                undone_rules: vec![],
                 cookie_key: String::new(),
                 expires_ms: None,
                 data: None,

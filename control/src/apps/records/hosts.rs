@@ -91,7 +91,9 @@ fn virtual_host(
     let host_routes = routes::host_routes(&hosts.routing, &domains);
     let has_routes = !host_routes.is_empty();
     let (protection, is_restricted) = protections(hosts, &domains);
-    let hosts = hosts.now.as_slice();
+    // An undone deploy's demand for client certificates is one of its protections.
+    let hosts: Vec<HostSpec> = hosts.undone.iter().flatten().chain(&hosts.now).cloned().collect();
+    let hosts = hosts.as_slice();
     let all =
         record::Route { name: "all".to_owned(), path_prefix: "/".to_owned(), cluster: cluster.to_string() };
     let mut body = record::VirtualHost {
@@ -123,15 +125,15 @@ fn virtual_host(
 /// The protections of these domains, and whether some clients must stay out. As with routes, hosts that name a domain come
 /// first.
 ///
-/// Both revisions serve during a deploy. The new rules apply at once, and the previous ones still close what no new rule
-/// is about.
+/// Both revisions serve during a deploy, and after one that was undone. The new rules apply at once, and the previous
+/// ones still close what no new rule is about.
 fn protections(hosts: &routes::Hosts, domains: &[String]) -> (Vec<record::HostProtection>, bool) {
     let (mut sections, mut is_restricted) = (Vec::new(), false);
-    for (of, previous) in [(&hosts.now, false), (&hosts.routing, true)] {
+    for (age, of) in hosts.by_deploy().enumerate() {
         let (of_all, of_named): (Vec<_>, Vec<_>) = of.iter().partition(|host| host.domains.is_empty());
-        for host in of_named.into_iter().chain(of_all).filter(|_| !previous || hosts.now != hosts.routing) {
+        for host in of_named.into_iter().chain(of_all) {
             let mut rules = host.protection.clone();
-            if previous {
+            if age > 0 {
                 rules = Protection { access: rules.access, auth: rules.auth, ..Protection::default() };
             }
             let named: Vec<String> =

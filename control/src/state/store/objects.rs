@@ -32,7 +32,7 @@ pub(crate) use certificates::{
 };
 pub(crate) use checkpoint::{Checkpoint, Rollback};
 pub(crate) use defaults::PlatformDefaults;
-pub(crate) use deploy::{Cause, Deploy, DeployState, KeptLine, ServiceChange};
+pub(crate) use deploy::{Cause, Deploy, DeployState, KeptLine, ServiceChange, UndoneRules};
 pub(crate) use domain::{DnsZone, Domain, DomainClaim, ZoneKey};
 pub(crate) use event::{Event, EventKind, EventLevel, Outage, Outages, RetiredInstance};
 pub(crate) use job::{Job, JobBuild, JobEnd, JobOutput, JobPlace};
@@ -81,6 +81,9 @@ pub(crate) struct App {
     /// The settings of its domains.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<HostSpec>,
+    /// The protections of undone deploys whose instances have not ended yet, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub undone_rules: Vec<UndoneRules>,
     /// Signs the cookies of its routes, in base64. Empty until one needs it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cookie_key: String,

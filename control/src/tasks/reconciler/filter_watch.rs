@@ -1,6 +1,6 @@
 //! Holds a deploy that changes filters or authentication until the edges have tried these on real requests. They run
-//! for all requests, and no health check of an instance notices when they fail. No new instance starts meanwhile: a
-//! failure takes the new protections away, and new code must not serve without them.
+//! for all requests, and no health check of an instance notices when they fail. No new instance starts meanwhile,
+//! so that a failure can take the new protections away at once.
 
 use crate::apps::filters::edge_rules;
 use crate::state::store::Store;

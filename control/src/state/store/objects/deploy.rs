@@ -72,6 +72,15 @@ pub(crate) struct KeptLine {
     pub line: String,
 }
 
+/// The protections of a deploy that was undone. They stay in force while its code may get requests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UndoneRules {
+    /// Its hosts, each with only its protections and a demand for client certificates.
+    pub hosts: Vec<HostSpec>,
+    /// The revisions that it introduced.
+    pub revisions: BTreeSet<RevisionId>,
+}
+
 /// One deploy of an app.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Deploy {
