@@ -2,12 +2,14 @@
 
 x-reply: NAME: VALUE    a response header, unless the request was replayed; the body is then read only with x-read
 x-always                the same for replayed requests too
+x-delay: SECONDS        the response waits this long
 """
 
 import hashlib
 import json
 import os
 import sys
+import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 
@@ -24,6 +26,7 @@ class Handler(BaseHTTPRequestHandler):
         return body
 
     def do_GET(self) -> None:
+        time.sleep(float(self.headers["x-delay"] or 0))
         reply = self.headers["x-always"] or (not self.headers["atoll-replay-src"] and self.headers["x-reply"])
         body = self.read() if not reply or self.headers["x-read"] else b""
         said = {name: os.environ.get(f"ATOLL_{name.upper()}") for name in ("app", "service", "region", "instance")}

@@ -34,7 +34,7 @@ pub struct CountedRequest<'a> {
     pub is_from_app: bool,
     /// Whether the edge answered from its cache.
     pub is_cache_hit: bool,
-    /// Whether the edge failed it because of the app's settings, as when a filter traps.
+    /// Whether the edge failed it because of the app's settings, as when a filter traps or a route's deadline passes.
     pub is_edge_error: bool,
     /// The time to the response's head.
     pub took: Duration,

@@ -66,6 +66,8 @@ struct RoutingInfo {
     /// Names the app's owner if the request is routed to none of its services.
     virtual_host: Option<Arc<VirtualHost>>,
     route: Option<Arc<str>>,
+    /// The route's limit for the whole request.
+    total_ms: Option<u64>,
 }
 
 /// How the response came about.
@@ -251,6 +253,7 @@ impl RequestContext {
     /// Notes the route of the app that takes the request.
     pub(crate) fn note_route(&mut self, route: &Route) {
         self.routing.route = Some(Arc::clone(&route.name));
+        self.routing.total_ms = route.spec.as_ref().and_then(|spec| spec.limits.total_ms);
     }
 
     /// Notes the service, whose app may have a collector of its own.

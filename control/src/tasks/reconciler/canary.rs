@@ -178,7 +178,7 @@ pub(crate) fn judge_edges(spec: &ReleaseSpec, edges: &Record, now_ms: u64) -> Op
             _ => None,
         });
     let why = is_worse(&edges.new, &edges.old).or_else(|| broken.next())?;
-    Some(ReleaseStep::Abort(format!("in filters or authentication at the edges, {why}")))
+    Some(ReleaseStep::Abort(format!("in filters, authentication or route timeouts at the edges, {why}")))
 }
 
 /// The objection to the new revision, and the cohort that was left out because only its requests do. If the new

@@ -41,8 +41,8 @@ impl FilterWatches {
 
     /// Whether a running deploy is held. The first call for it decides whether it is watched.
     pub(super) fn holds(&mut self, store: &Store, traffic: &Traffic, deploy: &Deploy, now_ms: u64) -> bool {
-        let is_busy = || traffic.of_clients_since(&deploy.org, &deploy.app, 0).requests >= REQUESTS_MIN;
-        let begin = || (can_try_filters(store, deploy) && is_busy()).then_some(now_ms);
+        let has_baseline = || is_baseline(traffic.of_clients_since(&deploy.org, &deploy.app, 0));
+        let begin = || (can_try_filters(store, deploy) && has_baseline()).then_some(now_ms);
         self.0.entry(deploy.id.clone()).or_insert_with(begin).is_some()
     }
 
@@ -76,6 +76,11 @@ fn can_try_filters(store: &Store, deploy: &Deploy) -> bool {
         && deploy.services.values().all(|change| change.from.is_some())
 }
 
+/// Whether the requests before a deploy allow a verdict. If the edges failed most of them, the deploy may be the repair.
+const fn is_baseline(before: RequestCounts) -> bool {
+    before.requests >= REQUESTS_MIN && before.edge_errors <= before.requests / 2
+}
+
 /// Only a majority fails the deploy, so that a few odd requests of a stranger can't.
 const fn judge(counts: RequestCounts, watched_ms: u64) -> FilterVerdict {
     let RequestCounts { requests, edge_errors, .. } = counts;
@@ -91,6 +96,12 @@ const fn judge(counts: RequestCounts, watched_ms: u64) -> FilterVerdict {
 mod tests {
     use super::FilterVerdict::{Fail, Pass, Pending};
     use super::*;
+
+    #[test]
+    fn an_app_that_is_quiet_or_fails_already_is_not_watched() {
+        let before = |(requests, edge_errors)| RequestCounts { requests, failures: requests, edge_errors };
+        assert_eq!([(10, 5), (10, 6), (9, 0)].map(before).map(is_baseline), [true, false, false]);
+    }
 
     #[test]
     fn a_deploy_fails_only_if_most_of_enough_requests_do() {

@@ -93,10 +93,7 @@ impl RequestContext {
                 status,
                 is_from_app,
                 is_cache_hit: is_hit,
-                is_edge_error: matches!(
-                    self.source.refused,
-                    Some((_, Reason::FilterFailed | Reason::FilterLimit | Reason::CheckUnavailable))
-                ),
+                is_edge_error: self.is_edge_error(took),
                 took,
             });
         }
@@ -108,6 +105,19 @@ impl RequestContext {
             found_no_tunnel: remote.found_no_tunnel,
             replay_target: remote.replay_target,
             relay: remote.relay,
+        }
+    }
+
+    /// Whether the settings of the app's domains have failed the request, which no sidecar counts.
+    fn is_edge_error(&self, took: Duration) -> bool {
+        match self.source.refused {
+            Some((_, Reason::FilterFailed | Reason::FilterLimit | Reason::CheckUnavailable)) => true,
+            // A client can miss a deadline at will, by a shorter one of its own or by a slow upload.
+            Some((_, Reason::DeadlineExceeded)) => {
+                self.log.uploaded.is_none()
+                    && self.routing.total_ms.is_some_and(|ms| took >= Duration::from_millis(ms))
+            }
+            _ => false,
         }
     }
 

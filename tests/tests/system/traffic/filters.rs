@@ -9,6 +9,8 @@ use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
 const PLUGIN: &str = include_str!("../../../../edge/wasm/tests/scripted.wat");
+const CANARY: &str = "regions.cdg.min = 1\n[service.web]\nSERVER\npublic = true\n\
+                      release = { strategy = \"canary\", steps = [\"5% 1h\"] }\n";
 const SHOP: &str = r#"regions.cdg.min = 1
 [service.web]
 SERVER
@@ -49,11 +51,9 @@ fn filters_run_within_their_limits_and_deploy_like_routes() {
 
 /// Begins a canary whose deploy adds a filter. Returns the manifest's text.
 fn canary_with_filter(platform: &Platform) -> String {
-    let canary = "regions.cdg.min = 1\n[service.web]\nSERVER\npublic = true\n\
-                  release = { strategy = \"canary\", steps = [\"5% 1h\"] }\n";
-    platform.deploy(&app(platform, "shop", canary));
+    platform.deploy(&app(platform, "shop", CANARY));
     let broken =
-        format!("{canary}env = {{ VERSION = \"2\" }}\n[[host]]\n[[host.filter]]\nwasm = \"scripted.wasm\"\n");
+        format!("{CANARY}env = {{ VERSION = \"2\" }}\n[[host]]\n[[host.filter]]\nwasm = \"scripted.wasm\"\n");
     let folder = app(platform, "shop", &broken);
     fs::write(folder.join("scripted.wasm"), module("x-did")).unwrap();
     platform.deploy(&folder);
@@ -67,6 +67,20 @@ fn a_filter_that_fails_ends_the_canary_of_its_deploy_and_is_taken_back() {
     canary_with_filter(&platform);
     assert_reason(&ask(&platform, "/", "trap").run(), "filter-failed");
     wait_until("the filter is gone", SOON, || ask(&platform, "/", "trap").run().status == 200);
+    let status = platform.atoll().run(&["release", "status", "shop"]).expect_code(0).stdout;
+    assert!(status.contains("aborted") && status.contains("at the edges"), "{status}");
+}
+
+#[test]
+fn a_route_whose_timeout_is_too_short_ends_the_canary_of_its_deploy() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    platform.deploy(&app(&platform, "shop", CANARY));
+    let route = "[[host]]\n[[host.route]]\nto = \"web\"\ntimeout = { total = \"100ms\" }\n";
+    platform.deploy(&app(&platform, "shop", &format!("{CANARY}env.VERSION = \"2\"\n{route}")));
+    let slow = || ask(&platform, "/", "x").header("x-delay: 0.3").run();
+    assert_reason(&slow(), "deadline-exceeded");
+    wait_until("the route is gone", SOON, || slow().status == 200);
     let status = platform.atoll().run(&["release", "status", "shop"]).expect_code(0).stdout;
     assert!(status.contains("aborted") && status.contains("at the edges"), "{status}");
 }
