@@ -15,7 +15,6 @@ use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio::process::{Child, Command};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The folder with the repositories, in control's data folder.
 const FOLDER: &str = "git";
@@ -28,19 +27,16 @@ const CHECKOUT: &str = "pushed-";
 const GIT_LEAST: (u32, u32) = (2, 31);
 /// Maximum size of one push.
 const PUSH_BYTES_MAX: u64 = 1 << 30;
-/// Maximum pushes at a time. Each packs the files of an app.
-const PUSHES_MAX: usize = 8;
 /// How long a repository is kept without its app: the first push creates both.
 const WITHOUT_APP: Duration = Duration::from_secs(24 * 3_600);
 
-/// The repositories of apps. Clones share the limit.
+/// The repositories of apps. Clones share the locks.
 #[derive(Debug, Clone)]
 pub(crate) struct Repositories {
     folder: PathBuf,
     /// The API's address, as `ATOLL_API`, and its CA, if it speaks TLS.
     api: String,
     ca: Option<PathBuf>,
-    places: Arc<Semaphore>,
     /// The locks of the repositories that requests are preparing.
     locks: Arc<Mutex<BTreeMap<PathBuf, Weak<tokio::sync::Mutex<()>>>>>,
 }
@@ -93,17 +89,12 @@ impl Repositories {
         };
         let host = if host.contains(':') { format!("[{host}]") } else { host };
         let api = format!("{scheme}://{host}:{}", api.port());
-        Ok(Self { folder, api, ca, places: Arc::new(Semaphore::new(PUSHES_MAX)), locks: Arc::default() })
+        Ok(Self { folder, api, ca, locks: Arc::default() })
     }
 
     /// Replaces the roots by which the hook verifies the API.
     pub(crate) fn trust(&self, roots_pem: &str) -> io::Result<()> {
         self.ca.as_ref().map_or(Ok(()), |path| atoll_process::files::keep(path, roots_pem.as_bytes(), 0o600))
-    }
-
-    /// A place for one more request; `None` if there are too many.
-    pub(crate) fn place(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.places).try_acquire_owned().ok()
     }
 
     /// Starts git for a request, as a web server does (RFC 3875): the body goes to its input, and the answer is its output.

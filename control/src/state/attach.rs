@@ -35,10 +35,10 @@ const UNKNOWN: &str = "this node does not know the question";
 /// Maximum size of an edge's answer about its cache.
 const CACHE_ANSWER_BYTES_MAX: usize = 512 * 1024;
 
-/// Reads that question many nodes on behalf of one client. Their number is limited, in total and for each organization,
-/// so that no organization takes every place.
+/// A kind of costly request. Their number is limited, in total and for each organization, so that no organization takes
+/// every place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum FanOutPermit {
+pub(crate) enum RequestPool {
     /// Each one may hold lines of many instances.
     Logs,
     /// Each one asks every node repeatedly.
@@ -53,13 +53,15 @@ pub(crate) enum FanOutPermit {
     Platform,
     /// Examinations of apps, which look up domains. Tenants can't take the operator's places.
     Apps,
+    /// Each one runs git, and packs the files of an app.
+    Pushes,
 }
 
-impl FanOutPermit {
+impl RequestPool {
     const fn streams_max(self) -> usize {
         match self {
             Self::Logs | Self::Cache | Self::Top => 32,
-            Self::Platform | Self::Apps => 8,
+            Self::Platform | Self::Apps | Self::Pushes => 8,
             Self::Purges => 64,
             Self::Streams => 256,
         }
@@ -76,7 +78,7 @@ pub(crate) struct AttachedNodes(Arc<Mutex<NodeConnections>>);
 
 /// A place for one read; returned when dropped.
 #[derive(Debug)]
-pub(crate) struct ReadingPermit(AttachedNodes, FanOutPermit, OrgName);
+pub(crate) struct PoolPermit(AttachedNodes, RequestPool, OrgName);
 
 #[derive(Debug, Default)]
 struct NodeConnections {
@@ -85,7 +87,7 @@ struct NodeConnections {
     /// have displaced the original, which has no reason to reconnect when the copy stops.
     displaced: BTreeMap<NodeName, Vec<Arc<NodeConnection>>>,
     next: u64,
-    reading: BTreeMap<FanOutPermit, BTreeMap<OrgName, usize>>,
+    reading: BTreeMap<RequestPool, BTreeMap<OrgName, usize>>,
     /// Streams that hosts were asked to open, by their tickets.
     expected: BTreeMap<u64, streams::ExpectedStream>,
 }
@@ -348,7 +350,7 @@ impl AttachedNodes {
 
     /// Reserves a place for one more read of the organization; `None` if its limit or the total is reached.
     #[must_use]
-    pub(crate) fn place(&self, reading: FanOutPermit, org: &OrgName) -> Option<ReadingPermit> {
+    pub(crate) fn place(&self, reading: RequestPool, org: &OrgName) -> Option<PoolPermit> {
         let mut lines = lock(&self.0);
         let places = lines.reading.entry(reading).or_default();
         let (all, own) = (places.values().sum::<usize>(), places.get(org).copied().unwrap_or(0));
@@ -356,7 +358,7 @@ impl AttachedNodes {
             return None;
         }
         places.insert(org.clone(), own + 1);
-        Some(ReadingPermit(self.clone(), reading, org.clone()))
+        Some(PoolPermit(self.clone(), reading, org.clone()))
     }
 
     /// Asks a node for its statistics.
@@ -453,7 +455,7 @@ impl Drop for Answers {
     }
 }
 
-impl Drop for ReadingPermit {
+impl Drop for PoolPermit {
     fn drop(&mut self) {
         let Self(attached, reading, org) = self;
         let mut lines = lock(&attached.0);
@@ -524,11 +526,11 @@ mod tests {
     fn an_organization_that_reads_much_leaves_places_to_others() {
         let attached = AttachedNodes::default();
         let (much, other): (OrgName, OrgName) = ("much".parse().unwrap(), "other".parse().unwrap());
-        let take = |org| attached.place(FanOutPermit::Top, org);
-        let mut taken: Vec<ReadingPermit> = std::iter::from_fn(|| take(&much)).collect();
-        assert_eq!(taken.len(), FanOutPermit::Top.of_org_max());
-        let others: Vec<ReadingPermit> = std::iter::from_fn(|| take(&other)).collect();
-        assert_eq!(taken.len() + others.len(), FanOutPermit::Top.streams_max());
+        let take = |org| attached.place(RequestPool::Top, org);
+        let mut taken: Vec<PoolPermit> = std::iter::from_fn(|| take(&much)).collect();
+        assert_eq!(taken.len(), RequestPool::Top.of_org_max());
+        let others: Vec<PoolPermit> = std::iter::from_fn(|| take(&other)).collect();
+        assert_eq!(taken.len() + others.len(), RequestPool::Top.streams_max());
         taken.pop();
         assert!(take(&other).is_some());
         assert!(take(&much).is_some(), "a place is given back");

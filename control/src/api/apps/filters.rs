@@ -8,7 +8,7 @@ use crate::api::{Api, Problem};
 use crate::apps::fault::Fault;
 use crate::apps::{DeployRejection, filters, plan_changes};
 use crate::artifacts::bundles::Bundles;
-use crate::state::attach::FanOutPermit;
+use crate::state::attach::RequestPool;
 use atoll_model::app::CompiledApp;
 use atoll_model::protection::FilterRule;
 use atoll_model::{OrgName, Role};
@@ -31,7 +31,7 @@ pub(super) async fn check(
     if options.service.is_some() || app.hosts.iter().all(|host| host.protection.filters.is_empty()) {
         return Ok(());
     }
-    let _place = api.attached.place(FanOutPermit::Cache, org).ok_or_else(too_many)?;
+    let _place = api.attached.place(RequestPool::Cache, org).ok_or_else(too_many)?;
     for (field, filter, trial) in trials(api, org.clone(), options.clone(), app.clone()).await? {
         let (bundles, org, path) = (api.bundles.clone(), org.clone(), filter.wasm.clone());
         let fault = match blocking(move || Ok(module_of(&bundles, &org, &filter))).await? {

@@ -5,6 +5,7 @@ use crate::api::Api;
 use crate::api::auth::token_of;
 use crate::artifacts::git::Call;
 use crate::people::ClientKind;
+use crate::state::attach::RequestPool;
 use crate::state::store::objects::Org;
 use atoll_api_types::tokens::TokenRole;
 use axum::body::{Body, Bytes};
@@ -83,7 +84,7 @@ async fn answer(api: &Api, app: &str, what: &str, request: Request) -> Result<Re
         tracing::warn!(%org, %app, by, token, "a push was refused: the token may not deploy this app");
         return Err((StatusCode::FORBIDDEN, format!("the token `{by}` may not deploy {app}")));
     }
-    let Some(place) = repositories.place() else {
+    let Some(place) = api.attached.place(RequestPool::Pushes, &token.org) else {
         return refuse(StatusCode::SERVICE_UNAVAILABLE, "too many pushes at this moment: try again");
     };
     let (head, body) = request.into_parts();

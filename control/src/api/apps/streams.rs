@@ -6,7 +6,7 @@ mod relay;
 
 use crate::api::app_filter::app_name;
 use crate::api::{Api, Problem, auth};
-use crate::state::attach::{AskError, FanOutPermit, Link, ReadingPermit};
+use crate::state::attach::{AskError, Link, PoolPermit, RequestPool};
 use crate::state::caller::Caller;
 use crate::state::store::objects::{Placement, Service};
 use atoll_model::{ClusterName, NameError, ServiceName};
@@ -72,7 +72,7 @@ pub(in crate::api) async fn open(
     let upgrade = request.extensions_mut().remove::<OnUpgrade>();
     let (upgrade, accept) = upgrade.zip(handshake(request.headers())).ok_or_else(no_websocket)?;
     let place =
-        api.attached.place(FanOutPermit::Streams, &caller.org).ok_or_else(crate::api::problem::too_many)?;
+        api.attached.place(RequestPool::Streams, &caller.org).ok_or_else(crate::api::problem::too_many)?;
     tokio::spawn(async move {
         match upgrade.await {
             Ok(upgraded) => {
@@ -111,7 +111,7 @@ fn no_websocket() -> Problem {
 }
 
 /// Serves a client from its first message to the end.
-async fn serve(api: &Api, caller: &Caller, cluster: &ClusterName, mut socket: Socket, _place: ReadingPermit) {
+async fn serve(api: &Api, caller: &Caller, cluster: &ClusterName, mut socket: Socket, _place: PoolPermit) {
     let opened = match tokio::time::timeout(WISH_WAIT, socket.next()).await {
         Ok(Some(Ok(Message::Text(input)))) => connect(api, caller, cluster, input.as_str()).await,
         Ok(Some(Ok(_))) => Err(Problem::bad_request("the first message must be text: what the client wants")),

@@ -7,7 +7,7 @@ use crate::api::app_filter::app_name;
 use crate::api::auth::has_app;
 use crate::api::problem::too_many;
 use crate::api::{Api, Problem};
-use crate::state::attach::{AskError, FanOutPermit};
+use crate::state::attach::{AskError, RequestPool};
 use crate::state::caller::Caller;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Domain};
@@ -200,7 +200,7 @@ pub(in crate::api) enum EdgeAnswerError {
 
 /// Asks all live edges concurrently.
 pub(in crate::api) async fn ask(api: &Api, org: &OrgName, what: What) -> Result<Vec<EdgeAnswer>, Problem> {
-    let _place = api.attached.place(FanOutPermit::Cache, org).ok_or_else(too_many)?;
+    let _place = api.attached.place(RequestPool::Cache, org).ok_or_else(too_many)?;
     let world = api.world();
     let alive = world.alive_with(Role::Edge).map(|(name, seen)| (name.clone(), seen.facts.site.clone()));
     let alive: Vec<(NodeName, String)> = alive.collect();

@@ -8,7 +8,7 @@ use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::problem::too_many;
 use crate::api::{Api, Problem};
 use crate::apps::purges;
-use crate::state::attach::FanOutPermit;
+use crate::state::attach::RequestPool;
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::objects::{App, AppPurges, Purged};
@@ -80,7 +80,7 @@ pub(in crate::api) async fn show(
     if !known {
         return Err(Problem::not_found(format!("there is no purge {seq} of an app `{app}`")));
     }
-    let _place = api.attached.place(FanOutPermit::Purges, &caller.org).ok_or_else(too_many)?;
+    let _place = api.attached.place(RequestPool::Purges, &caller.org).ok_or_else(too_many)?;
     let alive: Vec<NodeName> = api.world().alive_with(Role::Edge).map(|(name, _)| name.clone()).collect();
     let asked = stream::iter(alive).map(|edge| ask(&api, edge, &key, seq)).buffer_unordered(ASKED_MAX);
     let mut edges: Vec<EdgePurge> = asked.collect().await;

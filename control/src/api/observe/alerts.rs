@@ -4,7 +4,7 @@ use super::doctor::place;
 use crate::api::{Api, Problem};
 use crate::apps::Caller;
 use crate::health::alerts::{HOW_TO_SET, Receiver};
-use crate::state::attach::FanOutPermit;
+use crate::state::attach::RequestPool;
 use atoll_api_types::health::{AlertTestResponse, AlertView, AlertsView, ReceiverView};
 use atoll_doctor::Finding;
 use atoll_doctor::alerts::Alert;
@@ -46,7 +46,7 @@ pub(in crate::api) async fn test(
             format!("alerts have no receiver: {HOW_TO_SET}"),
         ));
     }
-    let _place = place(&api, FanOutPermit::Platform, &caller)?;
+    let _place = place(&api, RequestPool::Platform, &caller)?;
     let receivers =
         join_all(api.alerting.receivers.iter().map(|receiver| try_one(receiver, &api.config.zone))).await;
     Ok(Json(AlertTestResponse { receivers }))

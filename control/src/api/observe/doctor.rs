@@ -4,7 +4,7 @@ use crate::api::app_filter::app_name;
 use crate::api::{Api, Problem};
 use crate::apps::Caller;
 use crate::health::doctor::{self, VERSION, dns};
-use crate::state::attach::{FanOutPermit, ReadingPermit};
+use crate::state::attach::{PoolPermit, RequestPool};
 use atoll_api_types::health::DoctorReport;
 use atoll_doctor::Report;
 use axum::extract::{Query, State};
@@ -23,7 +23,7 @@ pub(in crate::api) async fn platform(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<DoctorReport>, Problem> {
-    let _place = place(&api, FanOutPermit::Platform, &caller)?;
+    let _place = place(&api, RequestPool::Platform, &caller)?;
     let (mut report, names) = doctor::examine(&api.sources()).await;
     let sources = api.sources();
     let (of_names, of_paths) = tokio::join!(dns::examine(&sources, names), doctor::paths::examine(&sources));
@@ -44,18 +44,14 @@ pub(in crate::api) async fn apps(
         Some(app) => format!("{}/{}", caller.org, app_name(&app)?),
         None => caller.org.to_string(),
     };
-    let _place = place(&api, FanOutPermit::Apps, &caller)?;
+    let _place = place(&api, RequestPool::Apps, &caller)?;
     let apps = doctor::apps::examine(&api.sources(), format!("{whole}/")).await;
     let mut report = Report { findings: apps.findings, ..Report::default() };
     report.findings.extend(dns::examine(&api.sources(), apps.names).await);
     Ok(Json(DoctorReport { version: VERSION.to_owned(), findings: report.summary(&whole) }))
 }
 
-pub(in crate::api) fn place(
-    api: &Api,
-    reading: FanOutPermit,
-    caller: &Caller,
-) -> Result<ReadingPermit, Problem> {
+pub(in crate::api) fn place(api: &Api, reading: RequestPool, caller: &Caller) -> Result<PoolPermit, Problem> {
     api.attached.place(reading, &caller.org).ok_or_else(|| {
         let detail = "too many checks are running; try again in a few seconds";
         Problem::new(StatusCode::TOO_MANY_REQUESTS, "too-many-checks", "Too many checks", detail)

@@ -5,7 +5,7 @@ mod reader;
 
 use crate::api::problem::too_many;
 use crate::api::{Api, Problem};
-use crate::state::attach::FanOutPermit;
+use crate::state::attach::RequestPool;
 use crate::state::caller::Caller;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Deploy, Job, KeptLine, Kill, Placement, RetiredInstance, Service};
@@ -141,7 +141,7 @@ pub(in crate::api) async fn read(
         return Ok(Sse::new(events).keep_alive(KeepAlive::default()));
     }
     let asked = asked(&api, &caller, options)?;
-    let place = api.attached.place(FanOutPermit::Logs, &caller.org).ok_or_else(too_many)?;
+    let place = api.attached.place(RequestPool::Logs, &caller.org).ok_or_else(too_many)?;
     let reader = Reader::start(api, caller, asked, place);
     let events = stream::unfold(reader, |mut reader| async move {
         let said = reader.next().await?;

@@ -8,7 +8,7 @@ use super::traffic::prefix_of;
 use crate::api::apps::lists::instances_of;
 use crate::api::problem::too_many;
 use crate::api::{Api, Problem, auth};
-use crate::state::attach::{FanOutPermit, ReadingPermit};
+use crate::state::attach::{PoolPermit, RequestPool};
 use crate::state::caller::Caller;
 use atoll_api_types::states::InstanceState;
 use atoll_api_types::tokens::TokenRole;
@@ -70,7 +70,7 @@ pub(in crate::api) async fn read(
     }
     let mut ticks = interval(Duration::from_millis(interval_ms));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let place = api.attached.place(FanOutPermit::Top, &caller.org).ok_or_else(too_many)?;
+    let place = api.attached.place(RequestPool::Top, &caller.org).ok_or_else(too_many)?;
     let watcher = Watcher {
         api,
         caller,
@@ -100,7 +100,7 @@ struct Watcher {
     began: Instant,
     ticks: Interval,
     asked_before: bool,
-    _place: ReadingPermit,
+    _place: PoolPermit,
 }
 
 impl Watcher {

@@ -3,7 +3,7 @@
 use super::LogQuery;
 use super::merge::Merge;
 use crate::api::{Api, auth};
-use crate::state::attach::{Answers, AskError, ReadingPermit};
+use crate::state::attach::{Answers, AskError, PoolPermit};
 use crate::state::caller::Caller;
 use crate::state::store::objects::{Kill, Placement};
 use atoll_model::{ClusterName, InstanceId};
@@ -85,11 +85,11 @@ pub(super) struct Reader {
     kills: VecDeque<(ClusterName, Kill)>,
     look: Interval,
     ended: bool,
-    _place: ReadingPermit,
+    _place: PoolPermit,
 }
 
 impl Reader {
-    pub(super) fn start(api: Api, caller: Caller, asked: LogQuery, place: ReadingPermit) -> Self {
+    pub(super) fn start(api: Api, caller: Caller, asked: LogQuery, place: PoolPermit) -> Self {
         let mut look = interval(LOOK_EVERY);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         look.reset();
