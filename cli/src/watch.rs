@@ -7,7 +7,7 @@ use crate::api::{Api, encode};
 use crate::failure::{Exit, Failure, Outcome};
 use crate::out;
 use crate::watch::progress::{Progress, SlowService};
-use atoll_api_types::apps::{AppStatus, InstanceView, ServiceStatus};
+use atoll_api_types::apps::{AppStatus, InstanceView, ServiceView};
 use atoll_api_types::decode;
 use atoll_api_types::deploys::DeployStatus;
 use atoll_api_types::states::{DeployState, InstanceState};
@@ -216,7 +216,7 @@ async fn wait_for_previous_code(api: &Api, status_path: &str, deploy: &DeploySta
 
 /// The services in which instances of an undone deploy get requests.
 fn served_by(deploy: &DeployStatus, status: &AppStatus) -> Vec<String> {
-    let is_served = |service: &&ServiceStatus| {
+    let is_served = |service: &&ServiceView| {
         let undone = deploy.services.get(&service.service).filter(|undone| **undone != service.revision);
         status.instances.iter().any(|one| {
             let is_of_deploy =

@@ -90,6 +90,8 @@ pub(crate) enum Action {
         placement: Placement,
         /// The reason, for the log.
         why: &'static str,
+        /// Whether the service has no instance from now on until the new ones serve.
+        leaves_gap: bool,
     },
     /// Remove a placement whose instance has ended or must end.
     Remove {
@@ -99,8 +101,12 @@ pub(crate) enum Action {
     },
 }
 
-/// The reason of a drain that leaves its service without instances until the new ones serve.
-pub(super) const STOPS_FIRST: &str = "it stops before the new ones start";
+impl Action {
+    /// Drains an instance whose requests others take.
+    fn drain(placement: &Placement, why: &'static str) -> Self {
+        Self::Drain { placement: placement.clone(), why, leaves_gap: false }
+    }
+}
 
 /// Everything that a decision depends on.
 #[derive(Debug, Clone, Copy)]
@@ -298,14 +304,12 @@ impl<'a> InRegion<'a> {
             self.over.iter().map(|(placement, why)| Action::Remove { placement: (*placement).clone(), why }),
         );
         let why = "it will not take over the volumes";
-        actions.extend(
-            self.superseded.iter().map(|placement| Action::Drain { placement: (*placement).clone(), why }),
-        );
+        actions.extend(self.superseded.iter().map(|placement| Action::drain(placement, why)));
     }
 
     fn drain_all(&self, actions: &mut Vec<Action>) {
         for placement in self.new.iter().chain(&self.old) {
-            actions.push(Action::Drain { placement: (*placement).clone(), why: "not wanted in this region" });
+            actions.push(Action::drain(placement, "not wanted in this region"));
         }
     }
 
@@ -340,9 +344,9 @@ impl<'a> InRegion<'a> {
     }
 
     fn stop_old(&self, actions: &mut Vec<Action>) {
-        let why = STOPS_FIRST;
-        actions
-            .extend(self.old.iter().map(|placement| Action::Drain { placement: (*placement).clone(), why }));
+        let why = "it stops before the new ones start";
+        let stop = |old: &&Placement| Action::Drain { placement: (*old).clone(), why, leaves_gap: true };
+        actions.extend(self.old.iter().map(stop));
     }
 
     fn drain_old(
@@ -360,7 +364,7 @@ impl<'a> InRegion<'a> {
         let drain = |placement: &Placement| {
             let moves = situation.moves(service, placement);
             let why = if moves { "its host is drained" } else { "a new instance takes its place" };
-            Action::Drain { placement: placement.clone(), why }
+            Action::drain(placement, why)
         };
         if settled >= want {
             actions.extend(self.old.iter().map(|placement| drain(placement)));
@@ -400,7 +404,7 @@ impl<'a> InRegion<'a> {
             return;
         }
         for placement in candidates {
-            actions.push(Action::Drain { placement: placement.clone(), why: "more than wanted" });
+            actions.push(Action::drain(placement, "more than wanted"));
         }
     }
 }

@@ -5,7 +5,7 @@ use super::canary::ReleaseStep;
 use super::desired::DesiredState;
 use super::filter_watch::FilterWatches;
 use super::output::Outputs;
-use super::plan::{Action, STOPS_FIRST, Situation};
+use super::plan::{Action, Situation};
 use super::progress::{DeployStatus, DeployStatuses, EdgeStatus};
 use super::releases::Releases;
 use super::verdict::{OUTPUT_LINES_MAX, Verdict, judge, progress, restore_failure};
@@ -238,7 +238,7 @@ impl Reconciler {
     /// Whether an action would stop a singleton although the hosts for its successor have not just answered. A cut link
     /// goes unnoticed for 20 s otherwise, and behind it the successor gets no secrets or files.
     fn awaits_hosts(&self, action: &Action, view: &View) -> bool {
-        let Action::Drain { placement, why: STOPS_FIRST } = action else { return false };
+        let Action::Drain { placement, leaves_gap: true, .. } = action else { return false };
         let target = view.desired.services.get(&placement.cluster).and_then(|one| one.target.as_ref());
         let Some(target) = target else { return false };
         let hosts = view.world.alive_with(Role::Host).filter(|(name, seen)| {
@@ -586,7 +586,7 @@ fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(),
             undone_rules::review(change, context, &placement.cluster)
         }
         Action::ConfirmVolumes { placement } => apps::volumes::confirm(change, &placement),
-        Action::Drain { placement, why } => {
+        Action::Drain { placement, why, .. } => {
             let Some(placement) = change.get::<Placement>(&placement.tail()) else { return Ok(()) };
             tracing::info!(instance = %placement.instance, cluster = %placement.cluster, why, "draining an instance");
             records::drain(change, placement, context.now_ms)

@@ -280,7 +280,7 @@ impl Simulation {
                 let own = self.volumes.iter_mut().filter(|set| Some(&set.id) == placement.volumes.as_ref());
                 own.for_each(|set| set.is_new = false);
             }
-            Action::Drain { placement, why } => {
+            Action::Drain { placement, why, .. } => {
                 self.log
                     .push((self.now_ms, format!("drain {} {}: {why}", placement.region, placement.revision)));
                 let placement = self.placements.get_mut(&placement.instance).unwrap();

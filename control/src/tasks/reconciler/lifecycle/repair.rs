@@ -189,7 +189,7 @@ fn describe(action: &Action) -> String {
     let (verb, placement, why) = match action {
         Action::Place { cluster, host, .. } => return format!("place {} on {host}", cluster.app),
         Action::ConfirmVolumes { placement } => ("confirm", placement, &"it has volumes"),
-        Action::Drain { placement, why } => ("drain", placement, why),
+        Action::Drain { placement, why, .. } => ("drain", placement, why),
         Action::Remove { placement, why } => ("remove", placement, why),
     };
     format!("{verb} {} on {}: {why}", placement.cluster.app, placement.host)

@@ -61,7 +61,6 @@ impl InRegion<'_> {
         actions: &mut Vec<Action>,
     ) {
         let Some(target) = &service.target else { return };
-        let drain = |placement: &Placement, why| Action::Drain { placement: placement.clone(), why };
         let is_usable =
             |old: &Placement| service.volumes.iter().any(|set| Some(&set.id) == old.volumes.as_ref());
         let mut left = Vec::new();
@@ -74,11 +73,11 @@ impl InRegion<'_> {
                         situation.timing.settle_ms,
                     ) =>
                 {
-                    actions.push(drain(old, "a new instance takes its place, and its data"));
+                    actions.push(Action::drain(old, "a new instance takes its place, and its data"));
                 }
                 Some(_) => {}
                 None if old.volumes.is_some() && !is_usable(old) => {
-                    actions.push(drain(old, "its volumes are replaced"))
+                    actions.push(Action::drain(old, "its volumes are replaced"))
                 }
                 None => left.push(old),
             }
@@ -88,7 +87,8 @@ impl InRegion<'_> {
         let new_ones_run = self.settled(situation) == self.new.len() && self.is_proven(service, situation);
         let may_go_on = !is_busy && (self.new.is_empty() || new_ones_run);
         if self.new.len() >= want {
-            actions.extend(left.iter().filter(|_| may_go_on).map(|old| drain(old, "more than wanted")));
+            actions
+                .extend(left.iter().filter(|_| may_go_on).map(|old| Action::drain(old, "more than wanted")));
             return;
         }
         let is_healthy = |placement: &Placement| situation.memory.is_healthy(&placement.instance);

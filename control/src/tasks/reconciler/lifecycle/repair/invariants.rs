@@ -41,7 +41,7 @@ impl Invariants {
                 && last_ms.is_some_and(|ms| region.now_ms() - ms <= within_ms)
         };
         for action in actions {
-            let (Action::Drain { placement, why } | Action::Remove { placement, why }) = action else {
+            let (Action::Drain { placement, why, .. } | Action::Remove { placement, why }) = action else {
                 continue;
             };
             // The revision of a failed deploy must go, whatever else serves.
