@@ -2,14 +2,12 @@
 
 use super::error::Problems;
 use super::section::Section;
+use crate::keys;
 use atoll_model::balance::{Algorithm, BalanceSpec, BreakerSpec, OutlierSpec, WhenAllBad};
 use atoll_model::share::Share;
 use atoll_model::spelling::nearest;
 use toml::de::DeValue;
 
-pub(super) const OUTLIER_KEYS: &[&str] =
-    &["consecutive_errors", "success_rate", "times_median", "max_ejected", "when_all_bad"];
-pub(super) const BREAKER_KEYS: &[&str] = &["connections", "pending", "requests"];
 const SUCCESS_RATE_KEYS: &[&str] = &["below_mean_by_sigma", "min_requests"];
 
 /// Reads how the requests to a service divide among its instances.
@@ -19,11 +17,11 @@ pub(super) fn read(service: &Section<'_, '_>, problems: &mut Problems<'_>) -> Ba
         algorithm: name_of(service, "balance", &Algorithm::NAMES, problems),
         slow_start_ms: slow_start_ms.unwrap_or_default(),
         outlier: service.table("outlier", problems).map_or_else(OutlierSpec::default, |table| {
-            table.check_keys(OUTLIER_KEYS, problems);
+            table.check_keys(keys::service::OUTLIER.names, problems);
             read_outlier(&table, problems)
         }),
         breaker: service.table("breaker", problems).map_or_else(BreakerSpec::default, |table| {
-            table.check_keys(BREAKER_KEYS, problems);
+            table.check_keys(keys::service::BREAKER.names, problems);
             let mut number = |key: &str, least| {
                 table.integer(key, least, BalanceSpec::NUMBER_MAX, problems).map(|(number, _)| number)
             };

@@ -4,25 +4,13 @@ mod dockerfile;
 
 use super::error::Problems;
 use super::section::Section;
+use crate::keys;
 use atoll_model::SecretName;
 use atoll_model::build::{BuildRecipe, PATH_RULE, VARIABLE_RULE, is_inside, is_variable};
 use atoll_model::runtime::{Runtime, VersionRange};
 use atoll_model::spec::BuiltFiles;
 use std::collections::BTreeMap;
 
-pub(super) const KEYS: &[&str] = &[
-    "context",
-    "dockerfile",
-    "args",
-    "target",
-    "secrets",
-    "runtime",
-    "install",
-    "install_files",
-    "command",
-    "path",
-    "image",
-];
 /// With one of these keys, the manifest describes the build. Without any, a Dockerfile does.
 const COMMAND_KEYS: &[&str] = &["runtime", "install", "command"];
 const ARGUMENTS_MAX: usize = 256;
@@ -102,7 +90,7 @@ pub(super) fn read(service: &Section<'_, '_>, problems: &mut Problems<'_>) -> Op
         return service.string("build", problems).map(|(context, _)| Build { context, ..Build::default() });
     }
     let table = service.table("build", problems)?;
-    table.check_keys(KEYS, problems);
+    table.check_keys(keys::service::BUILD.names, problems);
     check_combination(&table, problems);
     let [context, dockerfile, target, install, command, image] =
         ["context", "dockerfile", "target", "install", "command", "image"].map(|key| {

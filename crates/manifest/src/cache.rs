@@ -2,6 +2,7 @@
 
 use super::error::Problems;
 use super::section::Section;
+use crate::keys;
 use atoll_model::cache::{
     CacheRule, CacheRuleError, LIFETIME_S_MAX, QUERY_NAMES_MAX, QueryKey, Tier, check_query_name,
     check_tags_field,
@@ -11,27 +12,13 @@ use atoll_model::pattern::{PathPattern, PatternError};
 use atoll_model::spelling::nearest;
 use toml::de::DeValue;
 
-pub(super) const KEYS: &[&str] = &[
-    "match",
-    "off",
-    "ttl",
-    "force",
-    "browser_ttl",
-    "key",
-    "tags",
-    "stale_while_revalidate",
-    "stale_if_error",
-    "tier",
-    "bypass",
-    "compress",
-];
 const MATCH_KEYS: &[&str] = &["path"];
 const KEY_KEYS: &[&str] = &["query", "ignore_query", "sort_query"];
 const TAGS_KEYS: &[&str] = &["field", "show"];
 
 /// Parses one rule.
 pub(super) fn read(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<CacheRule> {
-    table.check_keys(KEYS, problems);
+    table.check_keys(keys::host::CACHE.names, problems);
     let path = read_path(table, problems);
     if table.boolean("off", problems) == Some(true) {
         refuse_beside_off(table, problems);
@@ -82,7 +69,7 @@ fn read_path(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<Pat
 
 fn refuse_beside_off(table: &Section<'_, '_>, problems: &mut Problems<'_>) {
     for (key, at) in table.keys_with_spans() {
-        if KEYS.contains(&key) && key != "match" && key != "off" {
+        if keys::host::CACHE.names.contains(&key) && key != "match" && key != "off" {
             let what = format!("`{key}` has no meaning beside `off = true`");
             problems.add(at, &table.path_of(key), what);
         }

@@ -3,12 +3,11 @@
 use super::error::Problems;
 use super::port_name;
 use super::section::Section;
+use crate::keys;
 use atoll_model::spec::{Check, CheckKind, HttpCheck};
 use std::ops::RangeInclusive;
 use toml::de::DeValue;
 
-pub(super) const KEYS: &[&str] =
-    &["kind", "port", "path", "status", "body", "service", "run", "every", "timeout", "grace", "up", "down"];
 const KINDS: &str = "\"http\", \"http2\", \"grpc\", \"tcp\" or \"exec\"";
 const ARGUMENTS_MAX: usize = 256;
 
@@ -26,7 +25,7 @@ pub(super) fn read_checks(table: &Section<'_, '_>, problems: &mut Problems<'_>) 
 }
 
 fn read_check(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<Check> {
-    table.check_keys(KEYS, problems);
+    table.check_keys(keys::service::CHECK.names, problems);
     let kind = read_check_kind(table, problems);
     let mut duration = |key: &str, usual: u64, bounds: RangeInclusive<u64>| {
         table.duration_ms(key, usual, *bounds.start(), *bounds.end(), problems)

@@ -3,13 +3,12 @@
 use super::catalog::read_secret;
 use super::error::Problems;
 use super::section::Section;
+use crate::keys;
 use atoll_model::egress::{EgressEntry, EgressRules, InspectedEgress};
 use atoll_model::external::{EGRESS_MAX, EgressField, EgressRule};
 use atoll_model::mesh::{ENTRIES_MAX, HttpPermit};
 use std::ops::Range;
 use toml::de::DeValue;
-
-pub(super) const KEYS: &[&str] = &["to", "http", "inspect", "bearer", "headers"];
 
 /// The egress rules of a service.
 #[derive(Debug, Default)]
@@ -91,7 +90,7 @@ pub(super) fn read(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Egre
 
 /// Reads `{ to = "https://api.example.com", bearer = { secret = "key" } }`.
 fn read_way(way: &Section<'_, '_>, egress: &mut Egress, problems: &mut Problems<'_>) {
-    way.check_keys(KEYS, problems);
+    way.check_keys(keys::service::EGRESS.names, problems);
     let Some((text, at)) = way.string("to", problems) else {
         if way.get("to").is_none() {
             problems.add(

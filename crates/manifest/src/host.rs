@@ -7,25 +7,11 @@ use super::protection;
 use super::route::{Reader, RouteFile};
 use super::section::Section;
 use super::tls;
+use crate::keys;
 use atoll_model::cache::{CACHE_RULES_MAX, HOST_DOMAINS_MAX, HOSTS_MAX, HostSpec};
 use atoll_model::domain::normalize_domain_and_port;
 use atoll_model::route::ROUTES_MAX;
 
-pub(super) const KEYS: &[&str] = &[
-    "domains",
-    "advertise",
-    "https",
-    "http3",
-    "tls",
-    "route",
-    "cache",
-    "access",
-    "limit",
-    "auth",
-    "firewall",
-    "filter",
-    "adaptive",
-];
 /// Keys that have no meaning for a port alone.
 const NOT_BY_PORT: &[&str] = &[
     "advertise",
@@ -64,7 +50,7 @@ pub(super) fn read(root: &Section<'_, '_>, siblings: &[&str], problems: &mut Pro
     let mut routes = Reader { siblings, files: Vec::new(), at: (0, 0) };
     let (mut routes_read, mut route_positions) = (0, Vec::new());
     for (number, table) in tables.into_iter().enumerate() {
-        table.check_keys(KEYS, problems);
+        table.check_keys(keys::host::HOST.names, problems);
         let at = table.get("domains").map_or_else(|| table.span(), toml::Spanned::span);
         positions.push(problems.position(at.start));
         let domains = read_domains(&table, problems);

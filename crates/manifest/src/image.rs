@@ -2,14 +2,13 @@
 
 use super::error::Problems;
 use super::section::Section;
+use crate::keys;
 use atoll_model::image::{Image, Resources, Volume};
 use atoll_model::names::{SecretName, VolumeName};
 use atoll_model::size::parse_size;
 use std::ops::Range;
 use toml::de::DeValue;
 
-pub(super) const RESOURCE_KEYS: &[&str] = &["cpu", "memory", "processes", "disk", "shm"];
-pub(super) const VOLUME_KEYS: &[&str] = &["name", "path", "size"];
 const IMAGE_KEYS: &[&str] = &["name", "user", "password"];
 
 /// Whether the service runs in a container.
@@ -91,7 +90,7 @@ pub(super) fn read_port(service: &Section<'_, '_>, problems: &mut Problems<'_>) 
 /// Reads what an instance may use of its host.
 pub(super) fn read_resources(service: &Section<'_, '_>, problems: &mut Problems<'_>) -> Resources {
     let Some(table) = service.table("resources", problems) else { return Resources::default() };
-    table.check_keys(RESOURCE_KEYS, problems);
+    table.check_keys(keys::service::RESOURCES.names, problems);
     let memory = table.string("memory", problems).and_then(|(text, at)| {
         parse_size(&text).map_err(|what| problems.add(at, &table.path_of("memory"), what)).ok()
     });
@@ -142,7 +141,7 @@ pub(super) fn read_volumes(service: &Section<'_, '_>, problems: &mut Problems<'_
     }
     let mut volumes: Vec<Volume> = Vec::new();
     for table in &tables {
-        table.check_keys(VOLUME_KEYS, problems);
+        table.check_keys(keys::service::VOLUME.names, problems);
         if table.get("name").is_none() {
             problems.add(table.span(), &table.path_of("name"), "`name` is missing, such as \"data\"");
         }

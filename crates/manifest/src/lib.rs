@@ -18,6 +18,7 @@ mod external;
 mod files;
 mod host;
 mod image;
+mod keys;
 mod limits;
 mod listener;
 mod mesh;
@@ -57,22 +58,6 @@ use toml::de::{DeTable, DeValue};
 
 /// Maximum size of a manifest, in bytes.
 pub const MANIFEST_BYTES_MAX: usize = 1024 * 1024;
-
-const ROOT_KEYS: &[&str] = &[
-    "manifest",
-    "app",
-    "regions",
-    "traffic",
-    "telemetry",
-    "env",
-    "secrets",
-    "service",
-    "allow",
-    "host",
-    "tcp",
-    "udp",
-];
-const SCALE_KEYS: &[&str] = &["min", "max"];
 
 /// A manifest that passed all checks that need only its text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -162,7 +147,7 @@ fn pasted_character(text: &str, at: usize) -> Option<String> {
 }
 
 fn read_root(root: &Section<'_, '_>, base_dir: &Path, problems: &mut Problems<'_>) -> Option<Manifest> {
-    root.check_keys(ROOT_KEYS, problems);
+    root.check_keys(keys::app::ROOT.names, problems);
     check_version(root, problems);
     let app = read_app(root, problems);
     let defaults = service::Defaults {
@@ -385,7 +370,7 @@ fn read_regions(
 }
 
 fn read_scale(table: &Section<'_, '_>, least: u32, problems: &mut Problems<'_>) -> Option<Scale> {
-    table.check_keys(SCALE_KEYS, problems);
+    table.check_keys(keys::app::REGION.names, problems);
     if table.get("min").is_none() {
         problems.add(
             table.span(),

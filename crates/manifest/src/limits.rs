@@ -2,14 +2,12 @@
 
 use super::error::Problems;
 use super::section::Section;
+use crate::keys;
 use atoll_model::limits::{Concurrency, RequestLimits};
 use atoll_model::protocol::Protocol;
 use atoll_model::size::parse_size;
 use std::ops::RangeInclusive;
 
-pub(super) const TIMEOUT_KEYS: &[&str] = &["connect", "headers", "total", "idle", "websocket", "event_ping"];
-pub(super) const LIMIT_KEYS: &[&str] = &["request_body"];
-pub(super) const CONCURRENCY_KEYS: &[&str] = &["unit", "soft", "hard", "queue", "auto"];
 const QUEUE_KEYS: &[&str] = &["max", "wait"];
 /// How long a request waits if the manifest gives no time.
 const QUEUE_WAIT_DEFAULT_MS: u64 = 5_000;
@@ -25,8 +23,8 @@ pub(super) fn read(
         read_timeout(&timeout, protocol, &mut limits, problems);
     }
     if let Some(sizes) = service.table("limits", problems) {
-        sizes.check_keys(LIMIT_KEYS, problems);
-        refuse_for_tcp(&sizes, LIMIT_KEYS, protocol, problems);
+        sizes.check_keys(keys::service::LIMITS.names, problems);
+        refuse_for_tcp(&sizes, keys::service::LIMITS.names, protocol, problems);
         limits.request_body_bytes = read_size(&sizes, "request_body", problems);
     }
     if let Some(value) = service.get("concurrency").filter(|value| value.get_ref().is_str()) {
@@ -47,7 +45,7 @@ fn read_timeout(
     limits: &mut RequestLimits,
     problems: &mut Problems<'_>,
 ) {
-    table.check_keys(TIMEOUT_KEYS, problems);
+    table.check_keys(keys::service::TIMEOUT.names, problems);
     refuse_for_tcp(table, &["headers", "total", "websocket", "event_ping"], protocol, problems);
     let mut time = |key: &str, range: RangeInclusive<u64>| {
         table.get(key)?;
@@ -86,7 +84,7 @@ fn read_concurrency(
     protocol: Protocol,
     problems: &mut Problems<'_>,
 ) -> Option<Concurrency> {
-    table.check_keys(CONCURRENCY_KEYS, problems);
+    table.check_keys(keys::service::CONCURRENCY.names, problems);
     check_unit(table, protocol, problems);
     let mut number = |key: &str| table.integer(key, 1, Concurrency::MAX, problems).map(|(number, _)| number);
     let (soft, hard) = (number("soft"), number("hard"));

@@ -4,14 +4,12 @@ use super::advertise;
 use super::error::Problems;
 use super::port_name;
 use super::section::Section;
+use crate::keys;
 use atoll_model::listener::{LISTENERS_MAX, Listener, NAMES_MAX, ProxyVersion};
 use atoll_model::names::ServiceName;
 use atoll_model::spec::ServiceSpec;
 use std::collections::BTreeMap;
 
-pub(super) const TCP_KEYS: &[&str] =
-    &["name", "listen", "to", "port", "sni", "other_names", "idle", "proxy_protocol", "advertise"];
-pub(super) const UDP_KEYS: &[&str] = &["name", "listen", "to", "port", "flow", "advertise"];
 const FLOW_KEYS: &[&str] = &["idle", "key"];
 
 /// Reads the ports, and gives each to its service.
@@ -25,7 +23,7 @@ pub(super) fn read(
     let tcp = root.tables("tcp", problems).into_iter().map(|table| (table, false));
     let udp = root.tables("udp", problems).into_iter().map(|table| (table, true));
     for (table, is_udp) in tcp.chain(udp) {
-        table.check_keys(if is_udp { UDP_KEYS } else { TCP_KEYS }, problems);
+        table.check_keys(if is_udp { keys::app::UDP.names } else { keys::app::TCP.names }, problems);
         let Some((to, listener)) = read_one(&table, is_udp, siblings, problems) else { continue };
         if let Some(other) = known.iter().find(|other| other.conflicts(&listener)) {
             let hint = if is_udp { "" } else { ": only different `sni` can share it" };

@@ -3,6 +3,7 @@
 use super::env::Environment;
 use super::error::Problems;
 use super::section::Section;
+use crate::keys;
 use atoll_model::mesh::{AllowFrom, AllowRule, CallTarget, GrpcPermit, HttpPermit};
 use atoll_model::mesh::{CALLS_MAX, ENTRIES_MAX, RULES_MAX};
 use atoll_model::names::ServiceName;
@@ -11,8 +12,6 @@ use atoll_model::spec::ServiceSpec;
 use atoll_model::spelling::nearest;
 use std::collections::BTreeMap;
 use std::ops::Range;
-
-pub(super) const RULE_KEYS: &[&str] = &["from", "to", "http", "grpc"];
 
 /// Parses `calls`.
 pub(super) fn read_calls(
@@ -60,7 +59,7 @@ pub(super) fn read_allow(
         return;
     }
     for table in tables {
-        table.check_keys(RULE_KEYS, problems);
+        table.check_keys(keys::app::ALLOW.names, problems);
         let rule = read_rule(&table, siblings, problems);
         let Some((to, at)) = read_to(&table, siblings, problems) else { continue };
         // A service that failed to parse has its own error.

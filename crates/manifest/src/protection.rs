@@ -8,6 +8,7 @@ use super::limits::read_size;
 use super::route::{parsed, place, read_match};
 use super::section::Section;
 use super::tls::choice;
+use crate::keys;
 use atoll_model::duration::DURATION_MS_MAX;
 use atoll_model::protection::{
     AccessRule, Adaptive, AuthRule, FilterRule, FirewallMode, FirewallRule, LimitRule, LimitScope, Protection,
@@ -17,12 +18,6 @@ use std::fmt;
 use std::str::FromStr;
 use toml::de::DeValue;
 
-pub(super) const ACCESS_KEYS: &[&str] = &["match", "allow", "deny"];
-pub(super) const LIMIT_KEYS: &[&str] =
-    &["name", "match", "key", "ipv6_prefix", "rate", "burst", "scope", "tarpit", "dry_run"];
-pub(super) const FIREWALL_KEYS: &[&str] =
-    &["match", "mode", "paranoia", "threshold", "except", "body", "whole_body"];
-pub(super) const ADAPTIVE_KEYS: &[&str] = &["learn", "factor", "floor", "challenge", "dry_run"];
 /// Most entries of a list.
 const ENTRIES_MAX: usize = 256;
 
@@ -66,7 +61,7 @@ fn checked<'a, 'i: 'a, R>(
 }
 
 fn read_access(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<AccessRule> {
-    table.check_keys(ACCESS_KEYS, problems);
+    table.check_keys(keys::protection::ACCESS.names, problems);
     let (allow, deny) = (several(table, "allow", problems), several(table, "deny", problems));
     if let Some(at) = table.span_of("allow").filter(|_| allow.is_empty() && problems.is_empty()) {
         problems.add(at, &table.path_of("allow"), "`allow` is empty: name who may come in, or leave it out");
@@ -75,7 +70,7 @@ fn read_access(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<A
 }
 
 fn read_limit(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<LimitRule> {
-    table.check_keys(LIMIT_KEYS, problems);
+    table.check_keys(keys::protection::LIMIT.names, problems);
     let scopes = [("node", LimitScope::Node), ("region", LimitScope::Region), ("global", LimitScope::Global)];
     Some(LimitRule {
         name: parsed(table, "name", problems),
@@ -91,7 +86,7 @@ fn read_limit(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<Li
 }
 
 fn read_firewall(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<FirewallRule> {
-    table.check_keys(FIREWALL_KEYS, problems);
+    table.check_keys(keys::protection::FIREWALL.names, problems);
     let modes =
         [("block", FirewallMode::Block), ("detect", FirewallMode::Detect), ("off", FirewallMode::Off)];
     let default = FirewallRule::default();
@@ -107,7 +102,7 @@ fn read_firewall(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option
 }
 
 fn read_adaptive(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<Adaptive> {
-    table.check_keys(ADAPTIVE_KEYS, problems);
+    table.check_keys(keys::protection::ADAPTIVE.names, problems);
     let default = Adaptive::default();
     Some(Adaptive {
         learn_ms: duration_ms(table, "learn", problems).unwrap_or(default.learn_ms),

@@ -1,125 +1,95 @@
-//! `docs/reference/manifest.md` and the parser know the same keys, and the page's examples and defaults are true.
+//! Generates the tables of `docs/reference/manifest.md` and the JSON Schema, and checks that their examples and
+//! defaults are true.
 
 mod forms;
 mod page;
 mod schema;
 pub(crate) mod schema_tests;
 
-use super::{
-    CompiledApp, ROOT_KEYS, SCALE_KEYS, balance, cache, check, host, image, limits, listener, mesh, parse,
-    protection, release, route, scaling, service, telemetry, traffic,
-};
-use crate::protection::auth;
-use crate::service::backup;
-use page::{SERVICE, rows, section};
-use std::collections::BTreeSet;
+use super::{CompiledApp, parse};
+use crate::keys::{self, KeyTable, Row};
+use atoll_model::spec::key::ServiceKey;
+use page::section;
 use std::path::Path;
 
-/// A table of the page: its heading, the parser's keys, and the least manifest with a place for a line `@` of it. Lines
-/// of the same key as the one that is put there give way to it.
-const TABLES: &[(&str, &[&str], &str)] = &[
-    ("The app", ROOT_KEYS, "@\nmanifest = 1\napp = \"shop\"\n"),
-    ("`[regions]`", SCALE_KEYS, "[regions.was]\n@\nmin = 1\n"),
-    ("`[traffic]`", traffic::KEYS, "[regions]\nfra = { min = 1 }\nwas = { min = 1 }\n[traffic]\n@\n"),
-    ("`[telemetry]`", telemetry::KEYS, "[telemetry]\n@\nendpoint = \"https://a.example\"\n"),
+/// Stands for the table whose rows are in `atoll_model::spec::keys`.
+const SERVICE: KeyTable = KeyTable { names: &[], heading: "`[service.NAME]`", rows: &[] };
+
+/// Each table, and the least manifest with a place for a line `@` of it. Lines of the same key as the one that is put
+/// there give way to it.
+const TABLES: &[(KeyTable, &str)] = &[
+    (keys::app::ROOT, "@\nmanifest = 1\napp = \"shop\"\n"),
+    (keys::app::REGION, "[regions.was]\n@\nmin = 1\n"),
+    (keys::app::TRAFFIC, "[regions]\nfra = { min = 1 }\nwas = { min = 1 }\n[traffic]\n@\n"),
+    (keys::app::TELEMETRY, "[telemetry]\n@\nendpoint = \"https://a.example\"\n"),
     (
-        "`[[tcp]]`",
-        listener::TCP_KEYS,
+        keys::app::TCP,
         "[service.db]\nrun = [\"./db\"]\nprotocol = \"tcp\"\n[[tcp]]\n@\nlisten = 5432\nto = \"db\"\n",
     ),
     (
-        "`[[udp]]`",
-        listener::UDP_KEYS,
+        keys::app::UDP,
         "[service.dns]\nrun = [\"./dns\"]\nprotocol = \"udp\"\n[[udp]]\n@\nlisten = 53\nto = \"dns\"\n",
     ),
-    // Its rows and its keys both come from `atoll_model::spec::keys`.
-    (SERVICE, &[], "[service.web]\n@\nrun = [\"./web\"]\n"),
+    (SERVICE, "[service.web]\n@\nrun = [\"./web\"]\n"),
+    (keys::service::BUILD, "[service.web]\nrun = [\"./web\"]\n[service.web.build]\n@\n"),
+    (keys::service::CHECK, "[[service.api.check]]\n@\nkind = \"http\"\npath = \"/\"\n"),
+    (keys::service::TIMEOUT, "[service.web]\nrun = [\"./web\"]\n[service.web.timeout]\n@\n"),
+    (keys::service::LIMITS, "[service.web]\nrun = [\"./web\"]\n[service.web.limits]\n@\n"),
     (
-        "`[service.NAME.build]`",
-        super::build::KEYS,
-        "[service.web]\nrun = [\"./web\"]\n[service.web.build]\n@\n",
-    ),
-    ("`[[service.NAME.check]]`", check::KEYS, "[[service.api.check]]\n@\nkind = \"http\"\npath = \"/\"\n"),
-    (
-        "`[service.NAME.timeout]`",
-        limits::TIMEOUT_KEYS,
-        "[service.web]\nrun = [\"./web\"]\n[service.web.timeout]\n@\n",
-    ),
-    (
-        "`[service.NAME.limits]`",
-        limits::LIMIT_KEYS,
-        "[service.web]\nrun = [\"./web\"]\n[service.web.limits]\n@\n",
-    ),
-    (
-        "`[service.NAME.concurrency]`",
-        limits::CONCURRENCY_KEYS,
+        keys::service::CONCURRENCY,
         "[service.web]\nrun = [\"./web\"]\n[service.web.concurrency]\n@\nhard = 60\n",
     ),
+    (keys::service::OUTLIER, "[service.web]\nrun = [\"./web\"]\n[service.web.outlier]\n@\n"),
+    (keys::service::BREAKER, "[service.web]\nrun = [\"./web\"]\n[service.web.breaker]\n@\n"),
     (
-        "`[service.NAME.outlier]`",
-        balance::OUTLIER_KEYS,
-        "[service.web]\nrun = [\"./web\"]\n[service.web.outlier]\n@\n",
-    ),
-    (
-        "`[service.NAME.breaker]`",
-        balance::BREAKER_KEYS,
-        "[service.web]\nrun = [\"./web\"]\n[service.web.breaker]\n@\n",
-    ),
-    (
-        "`[service.NAME.release]`",
-        release::KEYS,
+        keys::service::RELEASE,
         "[service.web]\nrun = [\"./web\"]\n[service.web.release]\n@\nstrategy = \"canary\"\n",
     ),
+    (keys::service::SCALE, "[service.web]\nrun = [\"./web\"]\n[service.web.scale]\n@\n"),
     (
-        "`[service.NAME.scale]`",
-        scaling::SCALE_KEYS,
-        "[service.web]\nrun = [\"./web\"]\n[service.web.scale]\n@\n",
-    ),
-    (
-        "`[service.NAME.sleep]`",
-        scaling::SLEEP_KEYS,
+        keys::service::SLEEP,
         "[service.web]\nrun = [\"./web\"]\nregions = { fra = { min = 0, max = 1 } }\n[service.web.sleep]\n@\n",
     ),
+    (keys::service::RESOURCES, "[service.web]\nimage = \"a.b/c\"\n[service.web.resources]\n@\n"),
+    (keys::service::VOLUME, "[service.web]\nimage = \"a.b/c\"\n[[service.web.volume]]\n@\nname = \"data\"\n"),
     (
-        "`[service.NAME.resources]`",
-        image::RESOURCE_KEYS,
-        "[service.web]\nimage = \"a.b/c\"\n[service.web.resources]\n@\n",
-    ),
-    (
-        "`[[service.NAME.volume]]`",
-        image::VOLUME_KEYS,
-        "[service.web]\nimage = \"a.b/c\"\n[[service.web.volume]]\n@\nname = \"data\"\n",
-    ),
-    (
-        "`[[service.NAME.mount]]`",
-        service::container::MOUNT_KEYS,
+        keys::service::MOUNT,
         "[service.web]\nimage = \"a.b/c\"\n[[service.web.mount]]\n@\nsource = \"a\"\npath = \"/a\"\n",
     ),
     (
-        "`[service.NAME.backup]`",
-        backup::KEYS,
+        keys::service::BACKUP,
         "[service.web]\nrun = [\"./web\"]\n[[service.web.volume]]\nname = \"data\"\n[service.web.backup]\n@\n",
     ),
     (
-        "`[[service.NAME.egress]]`",
-        super::egress::KEYS,
+        keys::service::EGRESS,
         "[service.web]\nrun = [\"./web\"]\n[[service.web.egress]]\n@\nto = \"https://a.example\"\n",
     ),
-    ("`[[allow]]`", mesh::RULE_KEYS, "[[allow]]\n@\nfrom = [\"web\"]\nto = \"api\"\n"),
-    ("`[[host]]`", host::KEYS, "[[host]]\n@\n"),
-    ("`[[host.route]]`", route::KEYS, "[[host]]\n[[host.route]]\n@\nto = \"web\"\n"),
-    ("`[[host.access]]`", protection::ACCESS_KEYS, "[[host]]\n[[host.access]]\n@\ndeny = [\"a\"]\n"),
-    ("`[[host.limit]]`", protection::LIMIT_KEYS, "[[host]]\n[[host.limit]]\n@\nrate = \"1/s\"\n"),
-    ("`[[host.auth]]`", auth::KEYS, "[[host]]\n[[host.auth]]\n@\nclient_cert = true\n"),
-    (
-        "`[[host.filter]]`",
-        protection::filter::KEYS,
-        "[[host]]\n[[host.filter]]\n@\nwasm = \"a.wasm\"\nresponse_body = \"1KiB\"\n",
-    ),
-    ("`[[host.firewall]]`", protection::FIREWALL_KEYS, "[[host]]\n[[host.firewall]]\n@\n"),
-    ("`[host.adaptive]`", protection::ADAPTIVE_KEYS, "[[host]]\n[host.adaptive]\n@\n"),
-    ("`[[host.cache]]`", cache::KEYS, "[[host]]\n[[host.cache]]\n@\nmatch = { path = \"/a/**\" }\n"),
+    (keys::app::ALLOW, "[[allow]]\n@\nfrom = [\"web\"]\nto = \"api\"\n"),
+    (keys::host::HOST, "[[host]]\n@\n"),
+    (keys::host::ROUTE, "[[host]]\n[[host.route]]\n@\nto = \"web\"\n"),
+    (keys::protection::ACCESS, "[[host]]\n[[host.access]]\n@\ndeny = [\"a\"]\n"),
+    (keys::protection::LIMIT, "[[host]]\n[[host.limit]]\n@\nrate = \"1/s\"\n"),
+    (keys::protection::AUTH, "[[host]]\n[[host.auth]]\n@\nclient_cert = true\n"),
+    (keys::protection::FILTER, "[[host]]\n[[host.filter]]\n@\nwasm = \"a.wasm\"\nresponse_body = \"1KiB\"\n"),
+    (keys::protection::FIREWALL, "[[host]]\n[[host.firewall]]\n@\n"),
+    (keys::protection::ADAPTIVE, "[[host]]\n[host.adaptive]\n@\n"),
+    (keys::host::CACHE, "[[host]]\n[[host.cache]]\n@\nmatch = { path = \"/a/**\" }\n"),
 ];
+
+/// The rows of the table with this heading.
+fn rows(heading: &str) -> Vec<Row> {
+    if heading == SERVICE.heading {
+        let row = |key: &ServiceKey| Row {
+            key: key.name,
+            example: key.example,
+            default: key.default,
+            text: key.text,
+        };
+        return atoll_model::spec::keys::OF_TABLE.iter().map(row).collect();
+    }
+    let found = TABLES.iter().find(|(table, _)| table.heading == heading);
+    found.unwrap_or_else(|| panic!("no table {heading}")).0.rows.to_vec()
+}
 
 /// The whole manifest around one line of a table.
 fn compiled(place: &str, key: &str, line: &str) -> Result<CompiledApp, String> {
@@ -157,23 +127,11 @@ fn with_ports(place: &str) -> String {
 }
 
 #[test]
-fn the_page_lists_the_parser_s_keys() {
-    for (heading, keys, _) in TABLES.iter().filter(|(heading, ..)| *heading != SERVICE) {
-        let documented: BTreeSet<String> = rows(heading).into_iter().map(|row| row.key).collect();
-        let known: BTreeSet<String> = keys.iter().map(|key| (*key).to_owned()).collect();
-        assert_eq!(
-            documented, known,
-            "docs/reference/manifest.md, {heading}: left the page's keys, right the parser's"
-        );
-    }
-}
-
-#[test]
 fn each_example_is_taken_and_each_default_is_what_holds_without_the_key() {
-    for (heading, _, place) in TABLES {
+    for (KeyTable { heading, .. }, place) in TABLES {
         for row in rows(heading).iter().filter(|row| !row.example.starts_with('[')) {
             // `force` asks for a lifetime, a check of tcp has no path, and one that runs a command is of its own kind.
-            let place = match row.key.as_str() {
+            let place = match row.key {
                 "force" => place.replace('@', "@\nttl = \"1h\""),
                 "read_your_writes" => place.replace('@', "@\nregion = \"fra\""),
                 "kind" => place.replace("path = \"/\"\n", ""),
@@ -203,15 +161,15 @@ fn each_example_is_taken_and_each_default_is_what_holds_without_the_key() {
                 "time_zone" => place.replace('@', "@\nschedule = \"0 0 * * *\""),
                 _ => (*place).to_owned(),
             };
-            compiled(&place, &row.key, &row.example).unwrap_or_else(|why| panic!("{}: {why}", row.example));
+            compiled(&place, row.key, row.example).unwrap_or_else(|why| panic!("{}: {why}", row.example));
             let Some(default) = row.default.strip_prefix('`').and_then(|text| text.strip_suffix('`')) else {
                 continue;
             };
             if default.contains('`') || row.default == "as `min`" {
                 continue;
             }
-            let said = compiled(&place, &row.key, &format!("{} = {default}", row.key));
-            assert_eq!(said, compiled(&place, &row.key, ""), "the default of {}", row.example);
+            let said = compiled(&place, row.key, &format!("{} = {default}", row.key));
+            assert_eq!(said, compiled(&place, row.key, ""), "the default of {}", row.example);
         }
     }
 }

@@ -2,13 +2,11 @@
 
 use super::error::Problems;
 use super::section::Section;
+use crate::keys;
 use atoll_model::names::RegionName;
 use atoll_model::release::{AbortRule, RULES_MAX, ReleaseSpec, STEP_MS_MAX, STEPS_MAX, Step, Strategy};
 use atoll_model::spec::Scale;
 use std::collections::BTreeMap;
-
-pub(super) const KEYS: &[&str] =
-    &["strategy", "steps", "promote", "abort_if", "first_region", "keep", "open_pages"];
 
 /// Reads how a service's new revisions take over. `regions` are those where it runs.
 pub(super) fn read(
@@ -17,7 +15,7 @@ pub(super) fn read(
     problems: &mut Problems<'_>,
 ) -> ReleaseSpec {
     let Some(table) = service.table("release", problems) else { return ReleaseSpec::default() };
-    table.check_keys(KEYS, problems);
+    table.check_keys(keys::service::RELEASE.names, problems);
     let time = |key: &str, problems: &mut Problems<'_>| {
         table.get(key)?;
         table.duration_ms(key, 0, 1_000, STEP_MS_MAX, problems)

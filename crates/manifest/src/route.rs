@@ -6,6 +6,7 @@ use super::limits::read_size;
 use super::mesh::no_service;
 use super::port_name;
 use super::section::Section;
+use crate::keys;
 use atoll_model::condition::{Condition, ConditionError};
 use atoll_model::limits::RequestLimits;
 use atoll_model::names::ServiceName;
@@ -21,34 +22,6 @@ use std::ops::Range;
 use std::str::FromStr;
 use toml::de::DeValue;
 
-pub(super) const KEYS: &[&str] = &[
-    "name",
-    "match",
-    "to",
-    "port",
-    "select",
-    "region",
-    "read_your_writes",
-    "split",
-    "sticky",
-    "redirect",
-    "respond",
-    "rewrite",
-    "set_request_headers",
-    "add_request_headers",
-    "remove_request_headers",
-    "set_response_headers",
-    "add_response_headers",
-    "remove_response_headers",
-    "timeout",
-    "limits",
-    "retry",
-    "buffer",
-    "cors",
-    "mirror",
-    "fault",
-    "errors",
-];
 pub(super) const MATCH_KEYS: &[&str] =
     &["path", "regex", "methods", "headers", "query", "cookies", "clients", "tags", "edge_regions", "when"];
 const SPLIT_KEYS: &[&str] = &["to", "select", "weight", "when", "strength"];
@@ -96,7 +69,7 @@ pub(super) struct Reader<'r> {
 impl Reader<'_> {
     /// Parses one route.
     pub(super) fn read(&mut self, table: &Section<'_, '_>, problems: &mut Problems<'_>) -> RouteSpec {
-        table.check_keys(KEYS, problems);
+        table.check_keys(keys::host::ROUTE.names, problems);
         let had_none = problems.is_empty();
         let direction = |which: &str, problems: &mut Problems<'_>| HeaderChanges {
             remove: list::<String>(table, &format!("remove_{which}_headers"), problems)

@@ -2,6 +2,7 @@
 
 use super::error::Problems;
 use super::section::Section;
+use crate::keys;
 use atoll_model::limits::RequestLimits;
 use atoll_model::names::RegionName;
 use atoll_model::scaling::{Queue, Scaling};
@@ -10,15 +11,13 @@ use atoll_model::spec::Scale;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-pub(super) const SCALE_KEYS: &[&str] = &["cpu", "queue"];
-pub(super) const SLEEP_KEYS: &[&str] = &["after", "hold"];
 const QUEUE_KEYS: &[&str] = &["length", "each"];
 const WORDS_MAX: usize = 256;
 
 /// Reads what decides about the number of instances.
 pub(super) fn read_scale(service: &Section<'_, '_>, problems: &mut Problems<'_>) -> Scaling {
     let Some(table) = service.table("scale", problems) else { return Scaling::default() };
-    table.check_keys(SCALE_KEYS, problems);
+    table.check_keys(keys::service::SCALE.names, problems);
     let cpu = table.string("cpu", problems).and_then(|(text, at)| match text.parse::<Share>() {
         Ok(share) => Some(share),
         Err(error) => {
@@ -65,7 +64,7 @@ pub(super) fn read_sleep(
     let times = match service.table("sleep", problems) {
         None => Some((Scaling::SLEEP_AFTER_DEFAULT_MS, Scaling::HOLD_DEFAULT_MS)),
         Some(table) => {
-            table.check_keys(SLEEP_KEYS, problems);
+            table.check_keys(keys::service::SLEEP.names, problems);
             if !has_port {
                 let what = "nothing could wake it: no request reaches a service that listens nowhere";
                 problems.add(table.span(), table.path(), what);

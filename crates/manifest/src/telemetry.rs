@@ -4,15 +4,14 @@ use super::balance::name_of;
 use super::catalog::read_secret;
 use super::error::Problems;
 use super::section::Section;
+use crate::keys;
 use atoll_model::share::Share;
 use atoll_model::telemetry::{OtlpProtocol, Signal, TelemetrySpec};
-
-pub(super) const KEYS: &[&str] = &["endpoint", "protocol", "headers", "signals", "sample", "slow"];
 
 /// Reads the app's own collector.
 pub(super) fn read(root: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<Box<TelemetrySpec>> {
     let table = root.table("telemetry", problems)?;
-    table.check_keys(KEYS, problems);
+    table.check_keys(keys::app::TELEMETRY.names, problems);
     if table.get("endpoint").is_none() {
         let what = "`endpoint` is missing: name the collector, such as \"https://otlp.example.com:4318\"";
         problems.add(table.span(), table.path(), what);

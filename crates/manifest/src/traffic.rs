@@ -3,12 +3,11 @@
 use super::balance::name_of;
 use super::error::Problems;
 use super::section::Section;
+use crate::keys;
 use atoll_model::names::RegionName;
 use atoll_model::share::Share;
 use atoll_model::traffic::{Policy, TrafficSpec};
 use std::collections::BTreeMap;
-
-pub(super) const KEYS: &[&str] = &["policy", "spill_at", "return_at", "order", "fixed"];
 
 /// Reads how requests divide among the app's regions, which are `known`.
 pub(super) fn read(
@@ -18,7 +17,7 @@ pub(super) fn read(
 ) -> TrafficSpec {
     let usual = TrafficSpec::default();
     let Some(table) = root.table("traffic", problems) else { return usual };
-    table.check_keys(KEYS, problems);
+    table.check_keys(keys::app::TRAFFIC.names, problems);
     let mut share = |key: &str, usual: Share| {
         let Some((text, at)) = table.string(key, problems) else { return usual };
         text.parse::<Share>().unwrap_or_else(|error| {

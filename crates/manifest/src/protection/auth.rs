@@ -2,18 +2,17 @@
 
 use super::{duration_ms, matched, needed, several};
 use crate::error::Problems;
+use crate::keys;
 use crate::mesh::no_service;
 use crate::route::parsed;
 use crate::section::Section;
 use atoll_model::protection::{ApiKeyAuth, AuthRule, BasicAuth, Claims, ForwardAuth, JwtAuth, OidcAuth};
 
-pub(crate) const KEYS: &[&str] =
-    &["match", "open", "basic", "api_key", "jwt", "oidc", "client_cert", "forward"];
 const ISSUER: &str = "the provider's URL, such as \"https://id.example.com\"";
 
 /// Reads one rule. `siblings` are the app's services.
 pub(crate) fn read(table: &Section<'_, '_>, siblings: &[&str], problems: &mut Problems<'_>) -> AuthRule {
-    table.check_keys(KEYS, problems);
+    table.check_keys(keys::protection::AUTH.names, problems);
     let client_cert = match table.get("client_cert").and_then(|value| value.get_ref().as_bool()) {
         Some(any) => Vec::from_iter(any.then(|| "*".to_owned())),
         None => several(table, "client_cert", problems),

@@ -2,6 +2,7 @@
 
 use super::{matched, needed};
 use crate::error::Problems;
+use crate::keys;
 use crate::limits::read_size;
 use crate::route::parsed;
 use crate::section::Section;
@@ -9,12 +10,10 @@ use atoll_model::protection::FilterRule;
 use serde_json::{Number, Value};
 use toml::de::DeValue;
 
-pub(crate) const KEYS: &[&str] =
-    &["wasm", "match", "config", "secrets", "request_body", "response_body", "response_types", "fail_open"];
 const TYPES_MAX: usize = 16;
 
 pub(super) fn read(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<FilterRule> {
-    table.check_keys(KEYS, problems);
+    table.check_keys(keys::protection::FILTER.names, problems);
     let secrets = table.table("secrets", problems).map(|secrets| {
         secrets.keys().filter_map(|name| Some((name.to_owned(), parsed(&secrets, name, problems)?))).collect()
     });

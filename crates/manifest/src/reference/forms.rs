@@ -1,6 +1,6 @@
 //! The schemas of keys whose example does not show them: inline tables, choices, and keys with several forms.
 
-use super::page::Row;
+use crate::keys::Row;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ const CHOICES: &[&str] = &[
 /// `section` returns the schema of the manual's table with this heading.
 pub(super) fn of(path: &str, row: &Row, section: impl Fn(&str) -> Value) -> Option<Value> {
     if CHOICES.contains(&path) {
-        let cells = [&row.example, &row.default, &row.meaning];
+        let cells = [row.example, row.default, row.text];
         let quoted: BTreeSet<&str> =
             cells.iter().flat_map(|cell| cell.split('"').skip(1).step_by(2)).collect();
         return Some(choice(&Vec::from_iter(quoted)));

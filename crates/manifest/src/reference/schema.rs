@@ -1,8 +1,9 @@
-//! Generates the manifest's JSON Schema from the keys of a service and the manual's other tables. A key has the type of
-//! its example, unless `forms` says more.
+//! Generates the manifest's JSON Schema from the tables of keys. A key has the type of its example, unless
+//! `forms` says more.
 
 use super::forms::{self, list, map, table};
-use super::page::{Row, rows};
+use super::rows;
+use crate::keys::Row;
 use serde_json::{Value, json};
 
 pub(super) fn generate() -> Value {
@@ -18,27 +19,27 @@ fn of_section(heading: &str, prefix: &str) -> Value {
     let mut schema = table(&[]);
     // `image`, `build` or `static` can take the place of `run`.
     let is_required = |row: &Row| row.default == "required" && row.key != "run";
-    let required: Vec<String> = rows(heading).into_iter().filter(is_required).map(|row| row.key).collect();
+    let required: Vec<&str> = rows(heading).into_iter().filter(is_required).map(|row| row.key).collect();
     if !required.is_empty() {
         schema["required"] = required.into();
     }
     // Of several rows for one key, the first describes it.
     for row in rows(heading).iter().rev() {
-        schema["properties"][&row.key] = of_row(row, &format!("{prefix}{}", row.key));
+        schema["properties"][row.key] = of_row(row, &format!("{prefix}{}", row.key));
     }
     schema
 }
 
 fn of_row(row: &Row, path: &str) -> Value {
     let below = |heading: &str| of_section(&format!("`{heading}`"), &format!("{path}."));
-    let example = value(&row.example, &row.key).filter(|_| !row.example.starts_with('['));
+    let example = value(row.example, row.key).filter(|_| !row.example.starts_with('['));
     let mut schema = forms::of(path, row, below).unwrap_or_else(|| match &example {
         Some(example) => type_of(example),
-        None if row.example.starts_with("[[") => list(below(&row.example)),
-        None => below(&row.example),
+        None if row.example.starts_with("[[") => list(below(row.example)),
+        None => below(row.example),
     });
     let default = if row.default.starts_with("required") { "It is" } else { "Default:" };
-    schema["description"] = without_links(&format!("{}.\n\n{default} {}.", row.meaning, row.default)).into();
+    schema["description"] = without_links(&format!("{}.\n\n{default} {}.", row.text, row.default)).into();
     if let Some(example) = example {
         schema["examples"] = json!([example]);
     }

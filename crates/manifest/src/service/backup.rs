@@ -2,11 +2,10 @@
 
 use super::{Variables, read_cron, read_run};
 use crate::error::Problems;
+use crate::keys;
 use crate::section::Section;
 use atoll_model::backup::BackupSpec;
 use toml::de::DeValue;
-
-pub(crate) const KEYS: &[&str] = &["schedule", "time_zone", "keep", "before", "exclude"];
 
 /// Reads how the volumes of a service are backed up.
 pub(crate) fn read(
@@ -23,7 +22,7 @@ pub(crate) fn read(
         return BackupSpec { off: !is_on, ..BackupSpec::default() };
     }
     let Some(table) = service.table("backup", problems) else { return BackupSpec::default() };
-    table.check_keys(KEYS, problems);
+    table.check_keys(keys::service::BACKUP.names, problems);
     let (least, most) = (*BackupSpec::KEEP.start(), *BackupSpec::KEEP.end());
     let before = table.get("before").and_then(|_| read_run(&table, "before", variables, problems));
     let mut exclude = Vec::new();

@@ -3,12 +3,12 @@
 use super::{Variables, read_run};
 use crate::error::Problems;
 use crate::image::is_container;
+use crate::keys;
 use crate::section::Section;
 use atoll_model::container::{ContainerSpec, FileMount};
 use atoll_model::size::parse_size;
 use atoll_model::{ServiceSpec, Volume};
 
-pub(crate) const MOUNT_KEYS: &[&str] = &["source", "path"];
 const KEYS: &[&str] = &["entrypoint", "args", "read_only", "user", "working_dir", "init", "mount"];
 const RESOURCE_KEYS: &[&str] = &["disk", "shm"];
 
@@ -66,8 +66,8 @@ fn without_last_slash(path: String) -> String {
 }
 
 fn read_mount(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<FileMount> {
-    table.check_keys(MOUNT_KEYS, problems);
-    if MOUNT_KEYS.iter().any(|key| table.get(key).is_none()) {
+    table.check_keys(keys::service::MOUNT.names, problems);
+    if keys::service::MOUNT.names.iter().any(|key| table.get(key).is_none()) {
         let what = "a mount needs both keys, such as `source = \"./nginx.conf\"` and `path = \"/etc/nginx/nginx.conf\"`";
         problems.add(table.span(), table.path(), what);
     }
