@@ -166,7 +166,12 @@ fn look_into_cache(edge: &Inspector, question: &AskCache) -> Result<String, Stri
         }
         Some(What::Explain(asked)) => {
             let fields = asked.fields.iter().map(|field| (field.name.clone(), field.value.clone()));
-            edge.cache_explain(&asked.app, &asked.host, &asked.target, &fields.collect::<Vec<_>>())
+            serde_json::json!(edge.cache_explain(
+                &asked.app,
+                &asked.host,
+                &asked.target,
+                &fields.collect::<Vec<_>>()
+            ))
         }
         Some(What::Recent(asked)) => serde_json::json!(edge.recent(asked)),
         Some(What::Filter(trial)) => serde_json::json!({ "error": Inspector::try_filter(trial).err() }),
@@ -178,7 +183,7 @@ fn look_into_cache(edge: &Inspector, question: &AskCache) -> Result<String, Stri
                 |request: SampleRequest, field: &CacheField| request.with_header(&field.name, &field.value);
             let request = asked.fields.iter().fold(request, add);
             let client = asked.client.parse().unwrap_or(request.client);
-            edge.explain_of(&asked.app, &asked.host, SampleRequest { client, ..request })
+            serde_json::json!(edge.explain_of(&asked.app, &asked.host, SampleRequest { client, ..request }))
         }
         None => return Err("this node does not know the question".to_owned()),
     };

@@ -130,7 +130,7 @@ impl Roles {
         };
         let path = asked.get("path").map_or("/", String::as_str);
         Some(match path.starts_with('/') {
-            true => Ok(edge.explain(host, path)),
+            true => Ok(serde_json::json!(edge.explain(host, path))),
             false => Err(format!("`path` must begin with a slash; {path:?} does not")),
         })
     }

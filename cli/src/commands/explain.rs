@@ -6,9 +6,8 @@ use super::cache::ask_edges;
 use crate::api::query;
 use crate::args::{ExplainArgs, Global};
 use crate::failure::{Failure, Outcome};
-use crate::out::{self, cell};
-use atoll_api_types::cache::EdgeExplanation;
-use serde_json::Value;
+use crate::out::cell;
+use atoll_model::explanation::{RegionCandidate, RouteExplanation};
 
 pub(super) async fn run(args: ExplainArgs, global: &Global) -> Outcome {
     let ExplainArgs { subject, app, region, method, headers, client, edge } = args;
@@ -31,94 +30,82 @@ pub(super) async fn run(args: ExplainArgs, global: &Global) -> Outcome {
 }
 
 /// Describes what one edge would do, step by step.
-fn lines(edge: &EdgeExplanation) -> Vec<String> {
-    let explanation = edge.explanation.as_ref().unwrap_or(&Value::Null);
-    let mut lines = vec![format!("{} ({}): {}", cell(&edge.edge), cell(&edge.site), outcome(explanation))];
+fn lines(explanation: &RouteExplanation) -> Vec<String> {
+    let mut lines = vec![outcome(explanation)];
     let mut add = |name: &str, text: String| lines.push(format!("  {name:<8} {text}"));
-    if explanation["tags"].get(0).is_some() {
-        add("tags", cell(&explanation["tags"]));
+    if !explanation.tags.is_empty() {
+        add("tags", cell(&explanation.tags));
     }
-    for step in explanation["protection"].as_array().into_iter().flatten() {
-        add("rule", format!("{}: {}", cell(&step["rule"]), cell(&step["verdict"])));
+    for step in explanation.protection.iter().flatten() {
+        add("rule", format!("{}: {}", cell(&step.rule), cell(&step.verdict)));
     }
-    let missed = explanation["routes"].as_array().into_iter().flatten();
-    for route in missed {
-        add("not by", format!("route {}: {}", cell(&route["name"]), cell(&route["verdict"])));
+    for route in &explanation.routes {
+        add("not by", format!("route {}: {}", cell(&route.name), cell(&route.verdict)));
     }
-    if explanation["route"].is_object() {
-        add("route", cell(&explanation["route"]["name"]));
+    if let Some(route) = &explanation.route {
+        add("route", cell(&route.name));
     }
-    if explanation["split"].is_object() {
-        for part in explanation["split"]["parts"].as_array().into_iter().flatten() {
-            let select = part["select"].as_str().map(|select| format!(" ({})", out::harmless(select)));
-            let taken = if part["taken"] == true { ", taken" } else { "" };
-            add("part", format!("{}{}{taken}", cell(&part["cluster"]), select.unwrap_or_default()));
+    if let Some(split) = &explanation.split {
+        for part in &split.parts {
+            let select = part.select.as_ref().map(|select| format!(" ({})", cell(select)));
+            let taken = if part.taken { ", taken" } else { "" };
+            add("part", format!("{}{}{taken}", cell(&part.cluster), select.unwrap_or_default()));
         }
-        add("by", cell(&explanation["split"]["by"]));
+        add("by", cell(&split.by));
     }
-    if explanation["cluster"].is_string() {
-        let revisions = match explanation["select"].as_str() {
-            Some(select) => format!(", revisions with {}", out::harmless(select)),
-            None => String::new(),
-        };
-        add("service", format!("{}{revisions}", cell(&explanation["cluster"])));
+    if let Some(cluster) = &explanation.cluster {
+        let revisions =
+            explanation.select.as_ref().map(|select| format!(", revisions with {}", cell(select)));
+        add("service", format!("{}{}", cell(cluster), revisions.unwrap_or_default()));
     }
-    for region in explanation["regions"].as_array().into_iter().flatten() {
-        let rtt = region["rtt_us"].as_u64().map(|us| format!(", {:.1} ms away", us as f64 / 1000.0));
-        // Without other regions, the share says nothing.
-        let share = region["share_percent"]
-            .as_u64()
-            .filter(|_| explanation["regions"].as_array().is_some_and(|all| all.len() > 1));
-        let share = share.map(|percent| format!("; got {percent} % of the latest requests"));
-        let relay =
-            region["relay"].as_str().map(|relay| format!(", relayed through {}", out::harmless(relay)));
-        let text = format!(
-            "{}: {}; instances: {}{}{}{}",
-            cell(&region["region"]),
-            cell(&region["verdict"]),
-            cell(&region["health"]),
-            rtt.unwrap_or_default(),
-            relay.unwrap_or_default(),
-            share.unwrap_or_default()
-        );
-        add("region", text);
+    for candidate in &explanation.regions {
+        add("region", region(candidate, explanation.regions.len() == 1));
     }
-    if explanation["tls"].is_string() {
-        add("TLS", cell(&explanation["tls"]));
+    if let Some(tls) = &explanation.tls {
+        add("TLS", cell(tls));
     }
-    if explanation["debug"].is_string() {
-        add(
-            "debug",
-            format!("for an hour, responses say the same to `Atoll-Debug: {}`", cell(&explanation["debug"])),
-        );
+    if let Some(debug) = &explanation.debug {
+        add("debug", format!("for an hour, responses say the same to `Atoll-Debug: {}`", cell(debug)));
     }
     lines
 }
 
-fn outcome(explanation: &Value) -> String {
-    if let Some(step) =
-        explanation["protection"].as_array().into_iter().flatten().find(|step| step["refuses"].is_string())
-    {
-        return format!("refuses with `{}`, by {}", cell(&step["refuses"]), cell(&step["rule"]));
+fn region(region: &RegionCandidate, is_only: bool) -> String {
+    let rtt = region.rtt_us.map(|us| format!(", {:.1} ms away", us as f64 / 1000.0));
+    let relay = region.relay.as_ref().map(|relay| format!(", relayed through {}", cell(relay)));
+    // Without other regions, the share says nothing.
+    let share = region.share_percent.filter(|_| !is_only);
+    let share = share.map(|percent| format!("; got {percent} % of the latest requests"));
+    let details: String = [rtt, relay, share].into_iter().flatten().collect();
+    format!(
+        "{}: {}; instances: {}{details}",
+        cell(&region.region),
+        cell(&region.verdict),
+        cell(&region.health)
+    )
+}
+
+fn outcome(explanation: &RouteExplanation) -> String {
+    if let Some(step) = explanation.protection.iter().flatten().find(|step| step.refuses.is_some()) {
+        return format!("refuses with `{}`, by {}", cell(&step.refuses), cell(&step.rule));
     }
-    match explanation["answer"].as_str().unwrap_or("unknown") {
-        "forwarded" => {
-            let regions = explanation["regions"].as_array().into_iter().flatten();
-            let parts: Vec<String> = regions
-                .filter(|region| region["policy_percent"].as_u64() > Some(0))
-                .map(|region| format!("{} ({} %)", cell(&region["region"]), cell(&region["policy_percent"])))
+    match explanation.answer.as_str() {
+        RouteExplanation::FORWARDED => {
+            let used = explanation.regions.iter().filter(|region| region.policy_percent > 0);
+            let parts: Vec<String> = used
+                .map(|region| format!("{} ({} %)", cell(&region.region), region.policy_percent))
                 .collect();
             match parts.len() {
-                0 | 1 => format!("goes to region {}", cell(&explanation["chosen"])),
+                0 | 1 => format!("goes to region {}", cell(&explanation.chosen)),
                 _ => format!("goes to regions {}", parts.join(", ")),
             }
         }
-        "redirected" => {
-            format!("redirects with {} to {}", cell(&explanation["status"]), cell(&explanation["location"]))
+        RouteExplanation::REDIRECTED => {
+            format!("redirects with {} to {}", cell(&explanation.status), cell(&explanation.location))
         }
-        "static" => "answers from the files of a static site".to_owned(),
-        "responded" => format!("answers with {}", cell(&explanation["status"])),
-        reason => format!("refuses with `{}`: {}", out::harmless(reason), cell(&explanation["why"])),
+        RouteExplanation::STATIC => "answers from the files of a static site".to_owned(),
+        RouteExplanation::RESPONDED => format!("answers with {}", cell(&explanation.status)),
+        reason => format!("refuses with `{}`: {}", cell(reason), cell(&explanation.why)),
     }
 }
 
@@ -138,16 +125,11 @@ mod tests {
                 { "region": "was", "verdict": "farther", "health": "full", "share_percent": null },
             ],
         });
-        let lines = lines(
-            &atoll_api_types::decode(
-                &json!({ "edge": "fra1-edge", "site": "fra1", "explanation": explanation }),
-            )
-            .unwrap(),
-        );
+        let lines = lines(&atoll_api_types::decode(&explanation).unwrap());
         assert_eq!(
             lines,
             [
-                "fra1-edge (fra1): goes to region fra",
+                "goes to region fra",
                 "  not by   route /blog/**: the path does not match",
                 "  route    /api/**",
                 "  service  default/shop/api",

@@ -1,7 +1,8 @@
 //! Request rates, latencies and resource usage.
 
 use crate::states::{InstanceState, SiteHealth};
-use atoll_stats::diagnosis::{Place, RecentRequest, Verdict};
+use atoll_stats::diagnosis::Place;
+pub use atoll_stats::diagnosis::{RecentRequest, Verdict};
 use atoll_stats::unusual::Unusual;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -238,7 +239,7 @@ pub struct LatencyBucket {
 }
 
 /// The requests with an id.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct FoundRequests {
     /// Newest first. There are several if a client has used its own id again.
     pub requests: Vec<RecentRequest>,
@@ -247,7 +248,7 @@ pub struct FoundRequests {
 }
 
 /// Where the problem is, by the latest requests of the last five minutes.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Diagnosis {
     /// How many were looked at.
     pub requests: u64,
@@ -262,7 +263,7 @@ pub struct Diagnosis {
 }
 
 /// The requests at one place.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct HopView {
     pub hop: Place,
     /// The median of their time there, without the places behind it.

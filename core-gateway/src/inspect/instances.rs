@@ -134,9 +134,9 @@ fn calls(shared: &Shared, snapshot: &Snapshot, name: &str, cluster: &Cluster) ->
         &cluster.regions,
         &cluster.to,
     );
-    let far_healthy = far["answer"] == "forwarded" && far["panic"] == false;
+    let far_healthy = far.chosen.is_some() && !far.panic;
     let order = order(false, best, || far_healthy);
-    let served = best.is_some() || far["answer"] == "forwarded";
+    let served = best.is_some() || far.chosen.is_some();
     json!({
         "answer": if served { "forwarded" } else { "no-region" },
         "order": format!("{order}"),

@@ -45,6 +45,7 @@ pub mod condition;
 pub mod domain;
 pub mod duration;
 pub mod egress;
+pub mod explanation;
 pub mod external;
 pub mod feature;
 pub mod files;

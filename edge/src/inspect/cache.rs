@@ -20,6 +20,7 @@ use atoll_cache::rfc9111::freshness::Usability;
 use atoll_cache::serve::{usable, why_validate};
 use atoll_cache::status::{CacheStatus, ForwardReason};
 use atoll_cache::{Cache, is_for_cache};
+use atoll_model::explanation::{CacheDecision, CacheKey, StoredResponse};
 use atoll_model::{CacheRule, Reason};
 use atoll_process::clock::unix_ms;
 use atoll_proxy::Body;
@@ -28,7 +29,7 @@ use atoll_routing::hosts::normalize_host;
 use atoll_routing::sample::SampleRequest;
 use http::header::{ETAG, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, Request, Uri};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -62,26 +63,25 @@ impl Inspector {
 
     /// Explains what the cache would do with a GET that has these fields. `host` is as clients write it, with a port if
     /// they do, and `target` is the path with query. Hosts of other apps are not explained.
-    ///
-    /// `would` is `hit`, `validate`, `miss`, `pass` (like a miss, but others don't wait for its response), `bypass`
-    /// (the cache is not asked), `refuse` (Atoll makes the response: `reason`) or `unknown`. `cache_status` is what the
-    /// client would read first. `stored` describes the stored response for such a request, whether it is used or not.
     #[must_use]
-    pub fn cache_explain(&self, app: &str, host: &str, target: &str, fields: &[(String, String)]) -> Value {
+    pub fn cache_explain(
+        &self,
+        app: &str,
+        host: &str,
+        target: &str,
+        fields: &[(String, String)],
+    ) -> CacheDecision {
         let Some(cache) = &self.shared.cache.store else {
             return would("pass", "this edge has no cache: `edge.cache_bytes_max` is 0");
         };
         match resolve_request(&self.shared.views.load(), app, host, target, fields) {
-            Err(refused) => refused,
+            Err(refused) => *refused,
             Ok(resolved) => {
                 let key = Key::resource(&resolved.key_host, host, &resolved.target);
-                let mut answer = explain(cache, &key, &resolved, &as_forwarded(fields), unix_ms());
-                answer["key"] =
-                    json!({ "virtual_host": resolved.virtual_host, "host": host, "target": resolved.target });
-                if let Some(rule) = &resolved.rule {
-                    answer["rule"] = json!(**rule);
-                }
-                answer
+                let decision = explain(cache, &key, &resolved, &as_forwarded(fields), unix_ms());
+                let ResolvedRequest { virtual_host, target, rule, .. } = resolved;
+                let key = Some(CacheKey { virtual_host, host: host.to_owned(), target });
+                CacheDecision { key, rule: rule.as_deref().cloned(), ..decision }
             }
         }
     }
@@ -110,7 +110,7 @@ fn resolve_request(
     host: &str,
     target: &str,
     fields: &[(String, String)],
-) -> Result<ResolvedRequest, Value> {
+) -> Result<ResolvedRequest, Box<CacheDecision>> {
     let name = normalize_host(host).ok_or_else(|| refused(Reason::BadRequest, "that is no host name"))?;
     let uri: Uri = target.parse().map_err(|_| refused(Reason::BadRequest, "that is no path with query"))?;
     let mut sample =
@@ -120,21 +120,22 @@ fn resolve_request(
         sample = sample.with_header(name, value);
     }
     let (_, decided) = resolve(snapshot, &sample, |_, _| {})
-        .map_err(|ResolveError { reason, why, .. }| refused(reason, &why))?;
+        .map_err(|ResolveError { reason, why }| refused(reason, &why))?;
     let routed = match decided {
         RouteDecision::Forward(routed) => routed,
         RouteDecision::Answer(route) => {
-            return Err(would("refuse", &format!("route `{}` answers at the edge", route.name)));
+            return Err(would("refuse", &format!("route `{}` answers at the edge", route.name)).into());
         }
     };
     if *routed.cluster.app != *app {
-        return Err(would("unknown", &format!("here the address is not of {app}, or not yet")));
+        return Err(would("unknown", &format!("here the address is not of {app}, or not yet")).into());
     }
     if routed.cluster.site.is_some() {
         return Err(would(
             "static",
             "a static site's files are cached by their content, not by their address",
-        ));
+        )
+        .into());
     }
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let target = app_rules::target(&format!("{}{query}", sample.path), routed.rule.as_deref()).into_owned();
@@ -161,7 +162,13 @@ fn as_forwarded(fields: &[(String, String)]) -> HeaderMap {
 }
 
 /// Explains what the cache would do with a GET for this key.
-fn explain(cache: &Cache, key: &Key, resolved: &ResolvedRequest, fields: &HeaderMap, now_ms: u64) -> Value {
+fn explain(
+    cache: &Cache,
+    key: &Key,
+    resolved: &ResolvedRequest,
+    fields: &HeaderMap,
+    now_ms: u64,
+) -> CacheDecision {
     let rule = resolved.rule.as_deref();
     let request = request(&resolved.target, fields);
     if !rule_allows_cache(rule, &resolved.sample) {
@@ -206,14 +213,14 @@ fn explain(cache: &Cache, key: &Key, resolved: &ResolvedRequest, fields: &Header
         ),
         LookupResult::Object(object) => stored(cache, object, fields, rule, &directives, now_ms),
     };
-    if directives.only_if_cached && answer["would"] != "hit" {
+    if directives.only_if_cached && answer.would != "hit" {
         answer = refused(
             Reason::NotCached,
             "the request says `only-if-cached`, and there is nothing that it can have",
         );
     }
     if let LookupResult::Object(object) = &found {
-        answer["stored"] = described(cache, object, key, now_ms);
+        answer.stored = Some(described(cache, object, key, now_ms));
     }
     answer
 }
@@ -225,7 +232,7 @@ fn request(target: &str, fields: &HeaderMap) -> Request<Body> {
     request
 }
 
-fn absent(why: ForwardReason, text: &str) -> Value {
+fn absent(why: ForwardReason, text: &str) -> CacheDecision {
     with_status(would("miss", text), CacheStatus::forwarded(why))
 }
 
@@ -236,7 +243,7 @@ fn stored(
     rule: Option<&CacheRule>,
     directives: &RequestDirectives,
     now_ms: u64,
-) -> Value {
+) -> CacheDecision {
     let freshness = &object.head.freshness;
     let ttl_s = freshness.ttl_s(now_ms);
     let used = usable(cache, object, directives, now_ms);
@@ -267,9 +274,8 @@ fn stored(
     let view = RequestView { method: &Method::GET, headers: fields, accepted, rule, is_edge: false, now_ms };
     match from_object(object, view) {
         Some(response) => {
-            let mut answer = with_status(would("hit", &why), CacheStatus::hit(ttl_s));
-            answer["status"] = response.status().as_u16().into();
-            answer
+            let hit = with_status(would("hit", &why), CacheStatus::hit(ttl_s));
+            CacheDecision { status: Some(response.status().as_u16()), ..hit }
         }
         None => {
             let status =
@@ -279,50 +285,45 @@ fn stored(
     }
 }
 
-/// Describes a stored response without its fields and its body: they are the app's, and may be large.
-fn described(cache: &Cache, object: &Object, key: &Key, now_ms: u64) -> Value {
+fn described(cache: &Cache, object: &Object, key: &Key, now_ms: u64) -> StoredResponse {
     let head = &object.head;
     let freshness = &head.freshness;
-    json!({
-        "status": head.status.as_u16(),
-        "age_s": freshness.age_s(now_ms),
-        "ttl_s": freshness.ttl_s(now_ms),
-        "lifetime_s": freshness.lifetime_s,
-        "lifetime_guessed": freshness.heuristic,
-        "always_validated": freshness.always_validate,
-        "stale_while_revalidate_s": freshness.while_revalidate_s,
-        "stale_if_error_s": freshness.if_error_s,
-        "vary": head.vary.iter().map(HeaderName::as_str).collect::<Vec<_>>(),
-        "tags": head.tags,
-        "fields": head.headers.len(),
-        "etag": head.headers.get(ETAG).and_then(|tag| tag.to_str().ok()),
-        "body_bytes": object.body.length,
-        "encoded_bytes": object.codings().map(|(coding, bytes)| (coding.token(), bytes)).collect::<HashMap<_, _>>(),
-        "bytes": object.weight(key.bytes()),
-        "purged": match object.fate(&cache.purges.load()) {
-            PurgeEffect::Kept => "no",
-            PurgeEffect::Stale => "softly",
-            PurgeEffect::Gone => "yes",
-        },
-    })
+    let purged = match object.fate(&cache.purges.load()) {
+        PurgeEffect::Kept => "no",
+        PurgeEffect::Stale => "softly",
+        PurgeEffect::Gone => "yes",
+    };
+    StoredResponse {
+        status: head.status.as_u16(),
+        age_s: freshness.age_s(now_ms),
+        ttl_s: freshness.ttl_s(now_ms),
+        lifetime_s: freshness.lifetime_s,
+        lifetime_guessed: freshness.heuristic,
+        always_validated: freshness.always_validate,
+        stale_while_revalidate_s: freshness.while_revalidate_s,
+        stale_if_error_s: freshness.if_error_s,
+        vary: head.vary.iter().map(ToString::to_string).collect(),
+        tags: head.tags.iter().map(ToString::to_string).collect(),
+        fields: head.headers.len(),
+        etag: head.headers.get(ETAG).and_then(|tag| tag.to_str().ok()).map(str::to_owned),
+        body_bytes: object.body.length,
+        encoded_bytes: object.codings().map(|(coding, bytes)| (coding.token().to_owned(), bytes)).collect(),
+        bytes: object.weight(key.bytes()),
+        purged: purged.to_owned(),
+    }
 }
 
-fn refused(reason: Reason, why: &str) -> Value {
-    let mut answer = would("refuse", why);
-    answer["reason"] = reason.code().into();
-    answer
+fn refused(reason: Reason, why: &str) -> CacheDecision {
+    CacheDecision { reason: Some(reason.code().to_owned()), ..would("refuse", why) }
 }
 
-fn with_status(mut answer: Value, status: CacheStatus) -> Value {
-    answer["cache_status"] = String::from_utf8_lossy(status.to_value(None).as_bytes()).into();
-    answer
+fn with_status(decision: CacheDecision, status: CacheStatus) -> CacheDecision {
+    let text = String::from_utf8_lossy(status.to_value(None).as_bytes()).into_owned();
+    CacheDecision { cache_status: Some(text), ..decision }
 }
 
-fn would(would: &str, why: &str) -> Value {
-    let mut answer = Map::new();
-    answer.insert("would".to_owned(), would.into());
-    answer.insert("why".to_owned(), why.into());
-    Value::Object(answer)
+fn would(would: &str, why: &str) -> CacheDecision {
+    CacheDecision { would: would.to_owned(), why: why.to_owned(), ..CacheDecision::default() }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use crate::request::route::{RouteDecision, RouteTarget, decide_by, port_of};
 use crate::state::EdgeState;
 use crate::state::views::Snapshot;
 use atoll_model::Reason;
+use atoll_model::explanation::{MatchedRoute, RouteExplanation, RouteMismatch, SplitExplanation, SplitPart};
 use atoll_process::clock::unix_ms;
 use atoll_proxy::forward::regions;
 use atoll_routing::hosts::{HostMatch, VirtualHost, normalize_host};
@@ -14,7 +15,6 @@ use atoll_routing::routes::{
     Action, MismatchReason, PREFLIGHT_STATUS, Route, Split, Target, TemplateContext,
 };
 use atoll_routing::sample::SampleRequest;
-use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
 /// Most routes that are listed with the reason why they don't take a request.
@@ -23,30 +23,30 @@ const MISSED_MAX: usize = 50;
 impl Inspector {
     /// Explains what would happen to a GET for `path` on `host` (as clients write it); see [`Self::explain_request`].
     #[must_use]
-    pub fn explain(&self, host: &str, path: &str) -> Value {
-        let Some(name) = normalize_host(host) else {
-            return json!({ "host": clipped(host), "answer": "bad-request", "why": "that is no host name" });
-        };
+    pub fn explain(&self, host: &str, path: &str) -> RouteExplanation {
+        let Some(name) = normalize_host(host) else { return bad_host(host) };
         match SampleRequest::get(&name, path) {
             Ok(request) => self.explain_request(SampleRequest { port: port_of(host, true), ..request }),
-            Err(why) => {
-                let snapshot = self.shared.views.load();
-                let mut answer =
-                    json!({ "host": name, "path": clipped(path), "answer": Reason::AmbiguousPath.code() });
-                answer["why"] = why.to_string().into();
-                answer["virtual_host"] =
-                    snapshot.hosts.find_normal(&name).map(|host| host.id.to_string()).into();
-                answer
+            Err(why) => RouteExplanation {
+                virtual_host: self
+                    .shared
+                    .views
+                    .load()
+                    .hosts
+                    .find_normal(&name)
+                    .map(|host| host.id.to_string()),
+                host: name.into_owned(),
+                path: clipped(path),
+                ..RouteExplanation::default()
             }
+            .with_refusal(Reason::AmbiguousPath, why.to_string()),
         }
     }
 
     /// Like [`Self::explain_request`], for a host as clients write it. Hosts of other apps are not explained.
     #[must_use]
-    pub fn explain_of(&self, app: &str, host: &str, request: SampleRequest) -> Value {
-        let Some(name) = normalize_host(host) else {
-            return json!({ "answer": "bad-request", "why": "that is no host name" });
-        };
+    pub fn explain_of(&self, app: &str, host: &str, request: SampleRequest) -> RouteExplanation {
+        let Some(name) = normalize_host(host) else { return bad_host(host) };
         let request = SampleRequest { host: name.into_owned(), port: port_of(host, true), ..request };
         let snapshot = self.shared.views.load();
         let found = snapshot.hosts.find_normal(&request.host);
@@ -57,9 +57,8 @@ impl Inspector {
         };
         match found.filter(is_its) {
             Some(_) => self.explain_request(request),
-            None => {
-                json!({ "answer": "unknown-host", "status": 404, "why": format!("here the address is not of {app}, or not yet") })
-            }
+            None => RouteExplanation::default()
+                .with_refusal(Reason::UnknownHost, format!("here the address is not of {app}, or not yet")),
         }
     }
 
@@ -67,7 +66,7 @@ impl Inspector {
     /// would be chosen, with the reasons against the others. The decision is made afresh: a worker's last choice, and
     /// the refusals that it has seen in the last second, are its own.
     #[must_use]
-    pub fn explain_request(&self, request: SampleRequest) -> Value {
+    pub fn explain_request(&self, request: SampleRequest) -> RouteExplanation {
         let shared = &self.shared;
         let snapshot = shared.views.load();
         let found = snapshot.hosts.find_normal(&request.host);
@@ -79,68 +78,52 @@ impl Inspector {
             edge_site: shared.site.name.to_string(),
             ..request
         };
-        let name = &request.host;
-        let mut explained = Map::new();
-        let mut say = |key: &str, value: Value| drop(explained.insert(key.to_owned(), value));
-        let certificate = shared.tls.certificates.find(name).map(|found| found.fingerprint_hex());
-        say("host", json!(name));
-        say("path", clipped(&request.path).into());
-        say("edge", json!(shared.site.name));
-        say("desired_version", json!(snapshot.desired.1));
-        if certificate.is_none() {
-            say("tls", json!("refused: no certificate for this name is loaded"));
-        }
-        say("certificate", json!(certificate));
-        say("tags", json!(request.tags));
-        say(
-            "protection",
-            json!(found.map(|found| protection::explain(
-                &snapshot.protection,
-                &shared.protections,
-                found,
-                &request
-            ))),
-        );
-        let mut missed = Vec::new();
+        let certificate = shared.tls.certificates.find(&request.host).map(|found| found.fingerprint_hex());
+        let mut routes = Vec::new();
         let resolved = resolve(&snapshot, &request, |route, why| {
-            missed.push(json!({ "name": &*route.name, "verdict": why.to_string() }));
+            routes.push(RouteMismatch { name: route.name.to_string(), verdict: why.to_string() });
         });
-        missed.truncate(MISSED_MAX);
-        say("routes", missed.into());
-        let routing = match resolved {
-            Err(ResolveError { host, reason, why }) => {
-                let mut answer = json!({ "answer": reason.code(), "status": reason.status(), "why": why });
-                if let Some(host) = host {
-                    answer["virtual_host"] = json!(*host.id);
-                }
-                answer
-            }
-            Ok((host, decided)) => {
-                say("virtual_host", json!(*host.id));
-                say("domains", host.domains().iter().map(|domain| &**domain).collect());
-                let key = host.settings().map_or(&[][..], |settings| &settings.cookie_key);
-                say("debug", debug::signed(key, unix_ms()).into());
-                match decided {
-                    RouteDecision::Answer(route) => explain_answer(&route, &request),
-                    RouteDecision::Forward(RouteTarget { route_match: Some(taken), .. })
-                        if taken.route.answers_preflight(&request) =>
-                    {
-                        explain_answer(&taken.route, &request)
-                    }
-                    RouteDecision::Forward(routed) => explain_forward(shared, &snapshot, &routed, &request),
-                }
-            }
+        routes.truncate(MISSED_MAX);
+        let rules = |found| protection::explain(&snapshot.protection, &shared.protections, found, &request);
+        let mut explanation = RouteExplanation {
+            host: request.host.clone(),
+            path: clipped(&request.path),
+            edge: shared.site.name.to_string(),
+            desired_version: snapshot.desired.1,
+            tls: certificate.is_none().then(|| "refused: no certificate for this name is loaded".to_owned()),
+            certificate,
+            tags: request.tags.iter().map(ToString::to_string).collect(),
+            protection: found.map(Arc::as_ref).map(rules),
+            routes,
+            virtual_host: found.map(|host| host.id.to_string()),
+            ..RouteExplanation::default()
         };
-        if let Value::Object(routing) = routing {
-            explained.extend(routing);
+        let (host, decision) = match resolved {
+            Ok(resolved) => resolved,
+            Err(ResolveError { reason, why }) => return explanation.with_refusal(reason, why),
+        };
+        explanation.domains = host.domains().iter().map(ToString::to_string).collect();
+        let key = host.settings().map_or(&[][..], |settings| &settings.cookie_key);
+        explanation.debug = debug::signed(key, unix_ms());
+        match decision {
+            RouteDecision::Answer(route) => with_answer(explanation, &route, &request),
+            RouteDecision::Forward(RouteTarget { route_match: Some(taken), .. })
+                if taken.route.answers_preflight(&request) =>
+            {
+                with_answer(explanation, &taken.route, &request)
+            }
+            RouteDecision::Forward(routed) => with_target(explanation, shared, &snapshot, &routed, &request),
         }
-        Value::Object(explained)
     }
 }
 
+fn bad_host(host: &str) -> RouteExplanation {
+    RouteExplanation { host: clipped(host), ..RouteExplanation::default() }
+        .with_refusal(Reason::BadRequest, "that is no host name")
+}
+
 /// Why an address can't be resolved.
-pub(super) struct ResolveError<'s> {
-    pub(super) host: Option<&'s Arc<VirtualHost>>,
+pub(super) struct ResolveError {
     pub(super) reason: Reason,
     pub(super) why: String,
 }
@@ -150,9 +133,9 @@ pub(super) fn resolve<'s>(
     snapshot: &'s Snapshot,
     request: &SampleRequest,
     on_missed: impl FnMut(&Route, MismatchReason<'_>),
-) -> Result<(&'s Arc<VirtualHost>, RouteDecision), ResolveError<'s>> {
+) -> Result<(&'s Arc<VirtualHost>, RouteDecision), ResolveError> {
     let host = snapshot.hosts.find_normal(&request.host);
-    let unresolved = |reason, why: &str| ResolveError { host, reason, why: why.to_owned() };
+    let unresolved = |reason, why: &str| ResolveError { reason, why: why.to_owned() };
     let found = host.ok_or_else(|| unresolved(Reason::UnknownHost, "no virtual host has this name"))?;
     let decided =
         decide_by(snapshot, &HostMatch::new(found, &request.host), request, request.port, on_missed);
@@ -163,90 +146,90 @@ pub(super) fn resolve<'s>(
     Ok((found, decided))
 }
 
-fn explain_answer(route: &Route, request: &SampleRequest) -> Value {
-    let mut answer = json!({ "route": { "name": &*route.name } });
-    match &route.action {
-        _ if route.answers_preflight(request) => {
-            answer["answer"] = "responded".into();
-            answer["status"] = PREFLIGHT_STATUS.into();
-        }
-        Action::Redirect(redirect) => {
-            answer["answer"] = "redirected".into();
-            answer["status"] = redirect.code.into();
-            answer["location"] = TemplateContext::new(route, request, "").location(redirect).into();
-        }
-        Action::Respond(respond) => {
-            answer["answer"] = "responded".into();
-            answer["status"] = respond.status.into();
-        }
-        Action::Forward(_) | Action::Split(_) => {}
-    }
-    answer
+fn matched(route: &Route) -> MatchedRoute {
+    MatchedRoute { name: route.name.to_string(), path_prefix: None }
 }
 
-fn explain_forward(
+/// Adds the answer that a route gives by itself.
+fn with_answer(explanation: RouteExplanation, route: &Route, request: &SampleRequest) -> RouteExplanation {
+    let (answer, status, location) = match &route.action {
+        _ if route.answers_preflight(request) => (RouteExplanation::RESPONDED, Some(PREFLIGHT_STATUS), None),
+        Action::Redirect(redirect) => {
+            let location = TemplateContext::new(route, request, "").location(redirect);
+            (RouteExplanation::REDIRECTED, Some(redirect.code), Some(location))
+        }
+        Action::Respond(respond) => (RouteExplanation::RESPONDED, Some(respond.status), None),
+        Action::Forward(_) | Action::Split(_) => (RouteExplanation::FORWARDED, None, None),
+    };
+    RouteExplanation {
+        answer: answer.to_owned(),
+        status,
+        location,
+        route: Some(matched(route)),
+        ..explanation
+    }
+}
+
+/// Adds the service that gets the request, and its region.
+fn with_target(
+    mut explanation: RouteExplanation,
     shared: &EdgeState,
     snapshot: &Snapshot,
     routed: &RouteTarget,
     request: &SampleRequest,
-) -> Value {
+) -> RouteExplanation {
     let name = &routed.cluster.to.text;
-    let mut explained = match &routed.route_match {
+    explanation.cluster = Some(name.to_string());
+    match &routed.route_match {
         None => {
-            let own = routed.host.route(&request.path);
-            let route = own
-                .map(|route| json!({ "name": route.name, "path_prefix": format!("{}/", route.path_prefix) }));
-            json!({ "route": route })
+            explanation.route = routed.host.route(&request.path).map(|route| MatchedRoute {
+                name: route.name.clone(),
+                path_prefix: Some(format!("{}/", route.path_prefix)),
+            });
         }
         Some(route_match) => {
-            let mut found = json!({ "route": { "name": &*route_match.route.name } });
+            explanation.route = Some(matched(&route_match.route));
             if let Some(subset) = &route_match.subset {
-                found["select"] = json!(subset.select);
-                found["revisions"] = subset.revisions.split(',').collect::<Vec<_>>().into();
+                explanation.select = Some(subset.select.to_string());
+                explanation.revisions = Some(subset.revisions.split(',').map(str::to_owned).collect());
             }
             if let Action::Split(split) = &route_match.route.action {
-                found["split"] = explain_split(split, request, route_match.part(), route_match.is_random());
+                explanation.split =
+                    Some(explain_split(split, request, route_match.part(), route_match.is_random()));
             }
-            found
         }
-    };
-    explained["cluster"] = json!(&**name);
+    }
     if let Some(slot) = &routed.cluster.site {
         let is_served = slot.served.load().is_some();
-        explained["answer"] = if is_served { "static" } else { Reason::SiteUnavailable.code() }.into();
-        explained["why"] = json!(slot.check().err());
-        return explained;
+        let answer = if is_served { RouteExplanation::STATIC } else { Reason::SiteUnavailable.code() };
+        return RouteExplanation { answer: answer.to_owned(), why: slot.check().err(), ..explanation };
     }
     let (home, summaries) = (&shared.tunnel_facts.region, snapshot.summaries.of(name));
     let summaries = summaries.map_or(&[][..], |all| &all[..]);
-    let chosen = regions::explain(
+    explanation.with_choice(regions::explain(
         &shared.tunnels,
         &shared.tunnel_facts.shares,
         home,
         summaries,
         routed.regions(),
         &routed.cluster.to,
-    );
-    if let (Value::Object(explained), Value::Object(chosen)) = (&mut explained, chosen) {
-        explained.extend(chosen);
-    }
-    explained
+    ))
 }
 
-fn explain_split(split: &Split, request: &SampleRequest, taken: usize, is_random: bool) -> Value {
+fn explain_split(split: &Split, request: &SampleRequest, taken: usize, is_random: bool) -> SplitExplanation {
     let possible = split.possible(request);
-    let part = |(number, target): (usize, &Target)| {
-        json!({
-            "possible": possible.iter().any(|one| std::ptr::eq(*one, target)),
-            "cluster": &*target.cluster,
-            "select": target.subset.as_ref().map(|subset| subset.select.as_str()),
-            "taken": number == taken,
-        })
+    let part = |(number, target): (usize, &Target)| SplitPart {
+        possible: possible.iter().any(|one| std::ptr::eq(*one, target)),
+        cluster: target.cluster.to_string(),
+        select: target.subset.as_ref().map(|subset| subset.select.as_str().to_owned()),
+        taken: number == taken,
     };
-    json!({
-        "parts": split.targets().iter().enumerate().map(part).collect::<Vec<_>>(),
-        "by": if is_random { "chance: the next request may take another part" } else { "the client or a condition" },
-    })
+    let by = if is_random {
+        "chance: the next request may take another part"
+    } else {
+        "the client or a condition"
+    };
+    SplitExplanation { parts: split.targets().iter().enumerate().map(part).collect(), by: by.to_owned() }
 }
 
 fn clipped(text: &str) -> String {

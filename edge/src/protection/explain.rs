@@ -6,23 +6,15 @@ use super::firewall::Firewall;
 use super::rules::HostRules;
 use super::{Protections, Tables};
 use atoll_model::Reason;
+use atoll_model::explanation::RuleVerdict;
 use atoll_model::protection::{LimitRule, LimitScope};
 use atoll_routing::hosts::VirtualHost;
 use atoll_routing::sample::SampleRequest;
 use http::header::{ACCEPT, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
-use serde::Serialize;
 
-/// What one rule would do.
-#[derive(Debug, Serialize)]
-pub(crate) struct Step {
-    rule: String,
-    verdict: String,
-    /// The reason code, if the rule would certainly refuse the request.
-    refuses: Option<&'static str>,
-}
-
-fn step(rule: &str, (verdict, refuses): (impl Into<String>, Option<Reason>)) -> Step {
-    Step { rule: rule.to_owned(), verdict: verdict.into(), refuses: refuses.map(Reason::code) }
+fn step(rule: &str, (verdict, refuses): (impl Into<String>, Option<Reason>)) -> RuleVerdict {
+    let refuses = refuses.map(|reason| reason.code().to_owned());
+    RuleVerdict { rule: rule.to_owned(), verdict: verdict.into(), refuses }
 }
 
 /// The rules that apply. The request must have its client's tags.
@@ -31,7 +23,7 @@ pub(crate) fn explain(
     own: &Protections,
     found: &VirtualHost,
     request: &SampleRequest,
-) -> Vec<Step> {
+) -> Vec<RuleVerdict> {
     let denial = Client::new(tables, own, found.org(), request.client)
         .denial()
         .filter(|_| !request.client.is_unspecified());
@@ -52,7 +44,7 @@ fn of_rules(
     own: &Protections,
     domain: &str,
     request: &SampleRequest,
-    steps: &mut Vec<Step>,
+    steps: &mut Vec<RuleVerdict>,
 ) {
     steps.extend(rules.access.matching(domain, request).map(|rule| match objection(&rule.does, request) {
         _ if request.client.is_unspecified() => {

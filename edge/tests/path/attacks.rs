@@ -88,7 +88,7 @@ async fn what_could_be_smuggled_is_refused_and_the_connection_closed() {
         assert!(output.contains("details=\"ambiguous-path\""), "{path}: {output}");
         assert!(output.contains("GET /next"), "the connection stays: {path}: {output}");
     }
-    assert_eq!(edge.serving.explain(DOMAIN, "/a/..;/b")["answer"], "ambiguous-path");
+    assert_eq!(edge.serving.explain(DOMAIN, "/a/..;/b").answer, "ambiguous-path");
 
     // A16: trailers reach the instance, those that pretend to be the head's do not.
     let trailing =
@@ -119,13 +119,13 @@ async fn ipv6_is_served_and_an_instance_that_is_silent_is_a_504_that_says_who_wa
     assert!(answer.contains("atoll-client-ip: ::1\n") && answer.contains("for=\"[::1]\""), "{answer}");
 
     // explain names what the request went by.
-    let explained = edge.serving.explain("SHOP.localhost:443", "/a");
+    let explained = serde_json::json!(edge.serving.explain("SHOP.localhost:443", "/a"));
     assert_eq!(explained["cluster"], CLUSTER, "{explained}");
     assert_eq!(explained["chosen"], "fra", "{explained}");
     assert!(explained["regions"][0]["verdict"].as_str().unwrap().starts_with("chosen"), "{explained}");
     assert!(explained["certificate"].is_string(), "{explained}");
-    assert_eq!(edge.serving.explain("nobody.localhost", "/")["answer"], "unknown-host");
-    assert_eq!(edge.serving.explain("no host", "/")["answer"], "bad-request");
+    assert_eq!(edge.serving.explain("nobody.localhost", "/").answer, "unknown-host");
+    assert_eq!(edge.serving.explain("no host", "/").answer, "bad-request");
     let explained = gateway.explain(CLUSTER);
     assert_eq!(explained["instances"][0]["instance"], "fra1-host/i-1", "{explained}");
     assert_eq!(explained["instances"][0]["eligible"], true, "{explained}");

@@ -5,10 +5,11 @@ use crate::args::{CacheExplainArgs, Global};
 use crate::commands::api;
 use crate::failure::{Failure, Outcome};
 use crate::out::{self, Format, cell};
-use atoll_api_types::cache::{EdgeExplanation, RequestExplanation};
+use atoll_api_types::cache::RequestExplanation;
 use atoll_api_types::decode;
+use atoll_model::explanation::{CacheDecision, StoredResponse};
 use atoll_model::size::format_size;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
 pub(super) async fn run(args: CacheExplainArgs, global: &Global) -> Outcome {
     let CacheExplainArgs { url, headers } = args;
@@ -16,11 +17,12 @@ pub(super) async fn run(args: CacheExplainArgs, global: &Global) -> Outcome {
     ask_edges(path, headers, lines, global).await
 }
 
-/// Asks the edges about a request with these header fields, and prints what each one says, as `lines` puts it.
-pub(in crate::commands) async fn ask_edges(
+/// Asks the edges about a request with these header fields, and prints what each one says, as `lines` puts it:
+/// the first line follows the edge's name.
+pub(in crate::commands) async fn ask_edges<T: DeserializeOwned>(
     mut path: String,
     headers: Vec<String>,
-    lines: impl Fn(&EdgeExplanation) -> Vec<String>,
+    lines: impl Fn(&T) -> Vec<String>,
     global: &Global,
 ) -> Outcome {
     for header in headers {
@@ -41,34 +43,32 @@ pub(in crate::commands) async fn ask_edges(
     if edges.is_empty() {
         out::note("no edge is alive; `atoll nodes` shows the state of the nodes");
     }
-    for edge in edges.iter().filter(|edge| edge.explanation.as_ref().is_some_and(Value::is_object)) {
-        lines(edge).iter().for_each(|line| out::data(line));
+    for edge in &edges {
+        if let Some(explanation) = &edge.explanation {
+            let text = lines(&decode(explanation)?).join("\n");
+            out::data(&format!("{} ({}): {text}", cell(&edge.edge), cell(&edge.site)));
+        }
     }
     super::note_unanswered(edges.iter().map(|edge| (&edge.edge, &edge.why_not)));
     Ok(())
 }
 
 /// Describes what one edge would do.
-fn lines(edge: &EdgeExplanation) -> Vec<String> {
-    let explanation = edge.explanation.as_ref().unwrap_or(&Value::Null);
-    let would = explanation["would"].as_str().unwrap_or("unknown");
-    let mut lines = vec![
-        format!("{} ({}): {}", cell(&edge.edge), cell(&edge.site), in_words(would)),
-        format!("  because  {}", cell(&explanation["why"])),
-    ];
+fn lines(decision: &CacheDecision) -> Vec<String> {
+    let mut lines = vec![in_words(&decision.would), format!("  because  {}", cell(&decision.why))];
     let mut add = |name: &str, text: String| lines.push(format!("  {name:<8} {text}"));
-    if let Some(reason) = explanation["reason"].as_str() {
+    if let Some(reason) = &decision.reason {
         let reason = out::harmless(reason);
         add("reason", format!("{reason} (`atoll help {reason}` says more)"));
     }
-    if !explanation["cache_status"].is_null() {
-        add("field", format!("Cache-Status: {}", cell(&explanation["cache_status"])));
+    if let Some(status) = &decision.cache_status {
+        add("field", format!("Cache-Status: {}", cell(status)));
     }
-    if !explanation["status"].is_null() {
-        add("answer", cell(&explanation["status"]));
+    if let Some(status) = decision.status {
+        add("answer", status.to_string());
     }
-    if explanation["stored"].is_object() {
-        add("stored", stored(&explanation["stored"]));
+    if let Some(response) = &decision.stored {
+        add("stored", stored(response));
     }
     lines
 }
@@ -89,23 +89,22 @@ fn in_words(would: &str) -> String {
     .to_owned()
 }
 
-fn stored(stored: &Value) -> String {
-    let seconds = |name: &str| format!("{} s", cell(&stored[name]));
-    let guessed = if stored["lifetime_guessed"] == true { " (guessed)" } else { "" };
+fn stored(stored: &StoredResponse) -> String {
+    let guessed = if stored.lifetime_guessed { " (guessed)" } else { "" };
     let mut parts = vec![
-        format!("status {}", cell(&stored["status"])),
-        format!("{} old, fresh for {}{guessed}", seconds("age_s"), seconds("lifetime_s")),
-        format!("body of {}", stored["body_bytes"].as_u64().map_or_else(|| "?".to_owned(), format_size)),
-        format!("{} fields", cell(&stored["fields"])),
+        format!("status {}", stored.status),
+        format!("{} s old, fresh for {} s{guessed}", stored.age_s, stored.lifetime_s),
+        format!("body of {}", format_size(stored.body_bytes)),
+        format!("{} fields", stored.fields),
     ];
-    for (member, name) in [("vary", "varies by"), ("tags", "tags")] {
-        if stored[member].as_array().is_some_and(|names| !names.is_empty()) {
-            parts.push(format!("{name} {}", cell(&stored[member])));
+    for (names, label) in [(&stored.vary, "varies by"), (&stored.tags, "tags")] {
+        if !names.is_empty() {
+            parts.push(format!("{label} {}", cell(names)));
         }
     }
-    match stored["purged"].as_str() {
-        Some("yes") => parts.push("purged".to_owned()),
-        Some("softly") => parts.push("purged softly".to_owned()),
+    match stored.purged.as_str() {
+        "yes" => parts.push("purged".to_owned()),
+        "softly" => parts.push("purged softly".to_owned()),
         _ => {}
     }
     parts.join(", ")
@@ -123,13 +122,11 @@ mod tests {
             "fields": 7, "vary": ["accept-language"], "tags": ["red", "p-1"], "purged": "softly" });
         let explanation = json!({ "would": "hit", "why": "it is fresh for 42 s more", "cache_status": "Atoll; hit; ttl=42",
             "status": 304, "stored": kept });
-        let lines = lines(
-            &decode(&json!({ "edge": "fra1-edge", "site": "fra1", "explanation": explanation })).unwrap(),
-        );
+        let lines = lines(&decode(&explanation).unwrap());
         assert_eq!(
             lines,
             [
-                "fra1-edge (fra1): answers from memory",
+                "answers from memory",
                 "  because  it is fresh for 42 s more",
                 "  field    Cache-Status: Atoll; hit; ttl=42",
                 "  answer   304",
@@ -141,8 +138,8 @@ mod tests {
     #[test]
     fn what_a_later_edge_says_is_shown_harmlessly() {
         let explanation = json!({ "would": "dance\u{1b}[2J", "why": "x", "reason": "not-cached" });
-        let lines = lines(&decode(&json!({ "edge": "a", "site": "b", "explanation": explanation })).unwrap());
-        assert_eq!(lines[0], "a (b): dance\\u{1b}[2J");
+        let lines = lines(&decode(&explanation).unwrap());
+        assert_eq!(lines[0], "dance\\u{1b}[2J");
         assert_eq!(lines[2], "  reason   not-cached (`atoll help not-cached` says more)");
     }
 }

@@ -4,9 +4,11 @@ use crate::api::{encode, query};
 use crate::args::Global;
 use crate::commands::api;
 use crate::failure::Outcome;
-use crate::out::{self, Column, Format, cell, millis};
+use crate::out::{self, Column, Format, cell};
+use atoll_api_types::decode;
+use atoll_api_types::traffic::{Diagnosis, FoundRequests, HopView, RecentRequest, Verdict};
 use atoll_os::clock::unix_ms;
-use serde_json::{Value, json};
+use serde_json::json;
 
 const BAR_WIDTH: f64 = 30.0;
 const EXAMPLES_SHOWN: usize = 5;
@@ -19,41 +21,49 @@ pub(super) async fn request(id: &str, app: Option<String>, global: &Global) -> O
     })?;
     match global.output {
         Format::Json => out::json(&found),
-        Format::Table => out::data(
-            &each(&found["requests"]).map(|one| describe(one).join("\n")).collect::<Vec<_>>().join("\n\n"),
-        ),
+        Format::Table => {
+            let FoundRequests { requests, .. } = decode(&found)?;
+            out::data(&requests.iter().map(|one| describe(one).join("\n")).collect::<Vec<_>>().join("\n\n"));
+        }
     }
     Ok(())
 }
 
-fn describe(request: &Value) -> Vec<String> {
-    let [method, host, path, status, client, protocol, edge] =
-        ["method", "host", "path", "status", "client", "protocol", "edge"].map(|key| cell(&request[key]));
+fn describe(request: &RecentRequest) -> Vec<String> {
+    let RecentRequest { method, host, path, status, client, protocol, edge, .. } = request;
+    let [method, host, path, client, protocol, edge] = [method, host, path, client, protocol, edge].map(cell);
+    let took = millis(Some(request.duration_ms));
     let mut lines = vec![
-        format!(
-            "{method} {host}{path}: {status} in {}, {} ago",
-            millis(&request["duration_ms"]),
-            ago(request)
-        ),
+        format!("{method} {host}{path}: {status} in {took}, {} ago", ago(request)),
         format!("  from      {client} over {protocol}, at {edge}"),
     ];
-    for key in [
-        "app", "service", "route", "cache", "replay", "region", "relay", "instance", "revision", "reason",
-        "tries", "trace_id",
+    let (app, tries) = (Some(request.app.clone()), (request.tries > 1).then(|| request.tries.to_string()));
+    for (label, value) in [
+        ("app", &app),
+        ("service", &request.service),
+        ("route", &request.route),
+        ("cache", &request.cache),
+        ("replay", &request.replay),
+        ("region", &request.region),
+        ("relay", &request.relay),
+        ("instance", &request.instance),
+        ("revision", &request.revision),
+        ("reason", &request.reason),
+        ("tries", &tries),
+        ("trace", &request.trace_id),
     ] {
-        if request[key].as_str().is_some_and(|text| !text.is_empty()) || request[key].as_u64() > Some(1) {
-            lines.push(format!("  {:<9} {}", key.trim_end_matches("_id"), cell(&request[key])));
-        }
+        lines.extend(
+            value.iter().filter(|text| !text.is_empty()).map(|text| format!("  {label:<9} {}", cell(text))),
+        );
     }
     lines.push(String::new());
-    let total: f64 = each(&request["hops"]).filter_map(|hop| hop["ms"].as_f64()).sum();
-    for hop in each(&request["hops"]) {
-        let width = (hop["ms"].as_f64().unwrap_or(0.0) / total * BAR_WIDTH).round().clamp(0.0, BAR_WIDTH);
-        let line =
-            format!("  {:<9} {:>9}  {}", cell(&hop["hop"]), millis(&hop["ms"]), "#".repeat(width as usize));
+    let total: f64 = request.hops.iter().map(|hop| hop.ms).sum();
+    for hop in &request.hops {
+        let bar = "#".repeat((hop.ms / total * BAR_WIDTH).round().clamp(0.0, BAR_WIDTH) as usize);
+        let line = format!("  {:<9} {:>9}  {bar}", cell(&hop.hop), millis(Some(hop.ms)));
         lines.push(line.trim_end().to_owned());
     }
-    lines.push(verdict(&request["verdict"]));
+    lines.push(verdict(&request.verdict));
     lines
 }
 
@@ -65,9 +75,9 @@ pub(super) async fn diagnosis(app: Option<String>, region: Option<String>, globa
         out::json(&found);
         return Ok(());
     }
-    out::data(&format!("The latest {} requests of {of}:\n", cell(&found["requests"])));
-    let hop =
-        |hop: &Value| json!({ "of": hop, "p50": millis(&hop["p50_ms"]), "p99": millis(&hop["p99_ms"]) });
+    let found: Diagnosis = decode(&found)?;
+    out::data(&format!("The latest {} requests of {of}:\n", found.requests));
+    let hop = |hop: &HopView| json!({ "of": hop, "p50": millis(hop.p50_ms), "p99": millis(hop.p99_ms) });
     let columns = [
         Column("HOP", "of.hop"),
         Column("P50", "p50"),
@@ -75,9 +85,10 @@ pub(super) async fn diagnosis(app: Option<String>, region: Option<String>, globa
         Column("FAILED", "of.failures"),
         Column("SLOW", "of.slow"),
     ];
-    out::table(&columns, &each(&found["hops"]).map(hop).collect::<Vec<_>>(), "");
-    let example = |one: &Value| json!({ "of": one, "age": ago(one), "took": millis(&one["duration_ms"]) });
-    let examples: Vec<_> = each(&found["examples"]).take(EXAMPLES_SHOWN).map(example).collect();
+    out::table(&columns, &found.hops.iter().map(hop).collect::<Vec<_>>(), "");
+    let example =
+        |one: &RecentRequest| json!({ "of": one, "age": ago(one), "took": millis(Some(one.duration_ms)) });
+    let examples: Vec<_> = found.examples.iter().take(EXAMPLES_SHOWN).map(example).collect();
     if !examples.is_empty() {
         out::data("");
         let columns = [
@@ -90,23 +101,23 @@ pub(super) async fn diagnosis(app: Option<String>, region: Option<String>, globa
         ];
         out::table(&columns, &examples, "");
     }
-    out::data(&verdict(&found["verdict"]));
-    if found["missing"].get(0).is_some() {
-        out::note(&format!("note: without the requests of {}", cell(&found["missing"])));
+    out::data(&verdict(&found.verdict));
+    if !found.missing.is_empty() {
+        out::note(&format!("note: without the requests of {}", cell(&found.missing)));
     }
     Ok(())
 }
 
-fn verdict(verdict: &Value) -> String {
-    let place = verdict["hop"].as_str().map(|hop| format!("Problem: {}. ", out::harmless(hop)));
-    let advice = verdict["advice"].as_str().map(|advice| format!("\n{}", out::harmless(advice)));
-    format!("\n{}{}{}", place.unwrap_or_default(), cell(&verdict["summary"]), advice.unwrap_or_default())
+fn verdict(verdict: &Verdict) -> String {
+    let place = verdict.hop.map(|hop| format!("Problem: {}. ", cell(&hop)));
+    let advice = verdict.advice.as_ref().map(|advice| format!("\n{}", out::harmless(advice)));
+    format!("\n{}{}{}", place.unwrap_or_default(), cell(&verdict.summary), advice.unwrap_or_default())
 }
 
-fn ago(request: &Value) -> String {
-    out::age(unix_ms(), request["at_ms"].as_u64().unwrap_or(0))
+fn ago(request: &RecentRequest) -> String {
+    out::age(unix_ms(), request.at_ms)
 }
 
-fn each(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
+fn millis(ms: Option<f64>) -> String {
+    out::millis(&ms.into())
 }

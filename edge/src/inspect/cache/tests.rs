@@ -73,7 +73,7 @@ fn asked(rule: Option<CacheRule>) -> ResolvedRequest {
 }
 
 fn would(cache: &Cache, lines: &[(&str, &str)], after_s: u64) -> (String, Value) {
-    let answer = explain(cache, &key(), &asked(None), &fields(lines), NOW_MS + after_s * 1000);
+    let answer = json!(explain(cache, &key(), &asked(None), &fields(lines), NOW_MS + after_s * 1000));
     (answer["would"].as_str().unwrap().to_owned(), answer)
 }
 
@@ -145,9 +145,9 @@ fn nothing_is_said_of_what_is_another_apps() {
     let of = |app, host, target| resolve_request(&snapshot, app, host, target, &[]);
     let found = of("o/shop", "Shop.Example:8443", "/a/../p?x=%2f").unwrap();
     assert_eq!((found.virtual_host.as_str(), found.target.as_str()), ("id", "/p?x=%2f"));
-    assert_eq!(of("o/other", "shop.example", "/p").err().unwrap()["would"], "unknown");
-    assert_eq!(of("o/shop", "else.example", "/p").err().unwrap()["reason"], "unknown-host");
-    assert_eq!(of("o/shop", "shop.example", "/..%2fp").err().unwrap()["reason"], "ambiguous-path");
+    assert_eq!(of("o/other", "shop.example", "/p").err().unwrap().would, "unknown");
+    assert_eq!(of("o/shop", "else.example", "/p").err().unwrap().reason.unwrap(), "unknown-host");
+    assert_eq!(of("o/shop", "shop.example", "/..%2fp").err().unwrap().reason.unwrap(), "ambiguous-path");
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn what_a_rule_keeps_out_is_said() {
         for (name, value) in lines {
             asked.sample = asked.sample.with_header(name, value);
         }
-        explain(&cache, &key(), &asked, &fields(lines), NOW_MS + 1)["would"].as_str().unwrap().to_owned()
+        explain(&cache, &key(), &asked, &fields(lines), NOW_MS + 1).would
     };
     assert_eq!(of(&|rule| rule.off = true, &[]), "bypass");
     let session = |rule: &mut CacheRule| {

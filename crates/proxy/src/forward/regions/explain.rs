@@ -7,15 +7,14 @@ use super::tunnel_states::TunnelStates;
 use super::view::{RegionView, region_views};
 use crate::forward::request::Destination;
 use crate::forward::tunnel::TunnelState;
-use atoll_model::RegionName;
+use atoll_model::explanation::{GatewayStatus, RegionCandidate, RegionChoice, RouteExplanation};
+use atoll_model::{Reason, RegionName};
 use atoll_routing::region::{CandidateStatus, Health};
-use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Describes each region for a request to `to`, and the one that would be chosen. Uses the same functions as requests
-/// do, but decides anew: the last choice and the refusals that a worker remembers are its own. `policy_percent` is
-/// each region's part by that decision, and `share_percent` its part of the latest requests.
+/// do, but decides anew: the last choice and the refusals that a worker remembers are its own.
 #[must_use]
 pub fn explain(
     states: &TunnelStates,
@@ -24,7 +23,7 @@ pub fn explain(
     summaries: &[RegionHealth],
     among: &[RegionName],
     to: &Destination,
-) -> Value {
+) -> RegionChoice {
     let (cluster, among) = (&*to.text, eligible(to, home, among));
     let entries = states.sample();
     let tunnels: Vec<(&Gateway, Arc<TunnelState>)> =
@@ -46,44 +45,45 @@ pub fn explain(
         let share =
             shares.iter().find(|(region, _)| *region == view.region).map_or(0, |(_, percent)| *percent);
         let gateways = tunnels.iter().filter(|(gateway, _)| gateway.region == view.region);
-        json!({
-            "region": view.region,
-            "health": text(view.health),
-            "rtt_us": view.rtt.map(|rtt| u64::try_from(rtt.as_micros()).unwrap_or(u64::MAX)),
-            "tunnel_up": view.tunnel_up,
-            "relay": relays.get(view.region.as_str()),
-            "draining": view.draining,
-            "verdict": verdict,
-            "policy_percent": part.unwrap_or(0),
-            "share_percent": (!shares.is_empty()).then_some(share),
-            "gateways": gateways.map(|(gateway, state)| gateway_of(gateway, state, cluster)).collect::<Vec<_>>(),
-        })
+        RegionCandidate {
+            region: view.region.to_string(),
+            health: text(view.health).to_owned(),
+            rtt_us: view.rtt.map(micros),
+            tunnel_up: view.tunnel_up,
+            relay: relays.get(view.region.as_str()).cloned(),
+            draining: view.draining,
+            verdict,
+            policy_percent: part.unwrap_or(0).into(),
+            share_percent: (!shares.is_empty()).then_some(share.into()),
+            gateways: gateways.map(|(gateway, state)| gateway_of(gateway, state, cluster)).collect(),
+        }
     };
-    let all: Vec<Value> = views.iter().zip(&decision.verdicts).map(region).collect();
-    let unseen: Vec<&RegionName> =
-        among.iter().filter(|region| !views.iter().any(|view| view.region == **region)).collect();
-    let chosen = parts.iter().rev().max_by_key(|(_, percent)| *percent).map(|(region, _)| region);
-    let answer = if chosen.is_some() { "forwarded" } else { "no-region" };
-    json!({
-        "answer": answer,
-        "chosen": chosen,
-        "panic": decision.panic,
-        "regions": all,
-        "regions_without_gateway": unseen,
-    })
+    let unseen = among.iter().filter(|region| !views.iter().any(|view| view.region == **region));
+    let chosen = parts.iter().rev().max_by_key(|(_, percent)| *percent).map(|(region, _)| region.to_string());
+    RegionChoice {
+        answer: if chosen.is_some() { RouteExplanation::FORWARDED } else { Reason::NoRegion.code() },
+        chosen,
+        panic: decision.panic,
+        regions: views.iter().zip(&decision.verdicts).map(region).collect(),
+        regions_without_gateway: unseen.map(ToString::to_string).collect(),
+    }
 }
 
-fn gateway_of(gateway: &Gateway, state: &TunnelState, cluster: &str) -> Value {
-    json!({
-        "name": gateway.name,
-        "address": gateway.address,
-        "connected": state.connected,
-        "degraded": state.degraded,
-        "relay": state.relay,
-        "draining": gateway.draining || state.draining,
-        "rtt_us": state.rtt.map(|rtt| u64::try_from(rtt.as_micros()).unwrap_or(u64::MAX)),
-        "healthy_instances": state.headroom.get(cluster).map(|told| told.healthy),
-    })
+fn gateway_of(gateway: &Gateway, state: &TunnelState, cluster: &str) -> GatewayStatus {
+    GatewayStatus {
+        name: gateway.name.to_string(),
+        address: gateway.address.to_string(),
+        connected: state.connected,
+        degraded: state.degraded,
+        relay: state.relay.as_ref().map(ToString::to_string),
+        draining: gateway.draining || state.draining,
+        rtt_us: state.rtt.map(micros),
+        healthy_instances: state.headroom.get(cluster).map(|told| told.healthy.into()),
+    }
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
 const fn text(health: Health) -> &'static str {
