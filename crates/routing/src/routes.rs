@@ -15,6 +15,7 @@ use crate::condition::{self, RequestAttributes};
 use crate::matcher::Matcher;
 use crate::path::{as_read, has_other_readings};
 use atoll_model::condition::Expression;
+use atoll_model::route::Cors;
 use atoll_model::route::{DirectResponse, PathRegex, Redirect, RoutePath, RouteSpec};
 use atoll_model::{RegionName, Selector, ServiceName};
 use std::fmt;
@@ -358,10 +359,16 @@ impl Route {
         (!holds && !may_follow()).then_some(MismatchReason::Test(test))
     }
 
-    /// Whether the request is a preflight that the edge answers, in place of the route's action.
+    /// The request as a preflight that the edge answers in place of the route's action, and the policy for that answer.
+    #[must_use]
+    pub fn own_preflight<'f>(&self, facts: &'f impl RequestAttributes) -> Option<(&Cors, Preflight<'f>)> {
+        Some((self.spec.as_ref()?.cors.as_ref()?, preflight(facts)?))
+    }
+
+    /// Whether the request is [such a preflight](Self::own_preflight).
     #[must_use]
     pub fn answers_preflight(&self, facts: &impl RequestAttributes) -> bool {
-        self.spec.as_ref().is_some_and(|spec| spec.cors.is_some()) && preflight(facts).is_some()
+        self.own_preflight(facts).is_some()
     }
 
     /// The named parts of a path that the route takes.

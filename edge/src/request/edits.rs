@@ -15,9 +15,7 @@ use atoll_proxy::http::headers;
 use atoll_routing::condition::RequestAttributes;
 use atoll_routing::fields::are_alike;
 use atoll_routing::path::normalize;
-use atoll_routing::routes::{
-    Action, PREFLIGHT_STATUS, Route, TemplateContext, cors_fields, preflight, restored,
-};
+use atoll_routing::routes::{Action, PREFLIGHT_STATUS, Route, TemplateContext, cors_fields, restored};
 use http::header::{HeaderMap, HeaderName, HeaderValue, LOCATION, SET_COOKIE, VARY};
 use http::{Response, StatusCode, header, request};
 use std::sync::Arc;
@@ -384,8 +382,7 @@ fn with_cors(
 /// Answers the question of a browser that comes before a request from another origin. `None` if it is none, or the instance is to
 /// answer.
 pub(super) fn answer_preflight(route: &Route, facts: &RequestFacts<'_>) -> Option<Response<Body>> {
-    let cors = route.spec.as_ref()?.cors.as_ref()?;
-    let asked = preflight(facts)?;
+    let (cors, asked) = route.own_preflight(facts)?;
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::from_u16(PREFLIGHT_STATUS).ok()?;
     for (name, value) in cors_fields(cors, facts, Some(asked)) {
