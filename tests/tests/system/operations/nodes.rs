@@ -2,6 +2,7 @@
 
 mod clones;
 mod failing_roles;
+mod leader_restart;
 mod nat;
 mod regions;
 
@@ -14,15 +15,16 @@ use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(90);
 
-/// Answers with its region; `/call` adds what the service `api` answers.
+/// Answers with its region; `/call` adds what the service `api` answers, and `/hold` never ends.
 const SERVER: &str = r#"
-import http.server, os, urllib.request
+import http.server, os, time, urllib.request
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         body = os.environ["ATOLL_REGION"].encode()
         if self.path == "/call":
             body += b" " + urllib.request.urlopen(os.environ["API_URL"]).read()
         self.send_response(200); self.send_header("Cache-Control", "no-store"); self.end_headers(); self.wfile.write(body)
+        time.sleep(900 if self.path == "/hold" else 0)
 http.server.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
 "#;
 
@@ -174,26 +176,18 @@ impl Network {
         self.atoll(&["deploy"]);
     }
 
+    /// A request for the app at a machine's edge.
+    fn curl(&self, n: usize, path: &str) -> Command {
+        let mut curl = self.machine(n).command("curl");
+        curl.args(["-sN", "--noproxy", "*", "--cacert"]).arg(self.path(1, "/public-ca.pem"));
+        curl.args(["--resolve", &format!("shop.apps.test:443:{}", ip(n))]);
+        curl.arg(format!("https://shop.apps.test{path}"));
+        curl
+    }
+
     /// The body with which a machine's edge answers for the app.
     fn get(&self, n: usize, path: &str) -> String {
-        let (ca, resolve) = (self.path(1, "/public-ca.pem"), format!("shop.apps.test:443:{}", ip(n)));
-        let url = format!("https://shop.apps.test{path}");
-        self.run(
-            n,
-            "curl",
-            &[
-                "-s",
-                "-m",
-                "10",
-                "--noproxy",
-                "*",
-                "--cacert",
-                ca.to_str().unwrap(),
-                "--resolve",
-                &resolve,
-                &url,
-            ],
-        )
+        String::from_utf8(self.curl(n, path).args(["-m", "10"]).output().unwrap().stdout).unwrap()
     }
 
     /// A page of a node's admin socket.
