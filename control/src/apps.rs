@@ -38,6 +38,7 @@ pub(crate) mod removal_guard;
 pub(crate) mod revision_shares;
 mod rollback;
 pub(crate) mod routes;
+pub(crate) mod rule_warnings;
 pub(crate) mod secret_users;
 pub(crate) mod secret_values;
 pub(crate) mod secrets;

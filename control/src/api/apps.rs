@@ -13,7 +13,6 @@ pub(super) mod lists;
 mod ports;
 mod preview_data;
 pub(super) mod redeploys;
-mod rule_warnings;
 pub(super) mod secrets;
 pub(super) mod status;
 pub(super) mod streams;
@@ -29,7 +28,7 @@ use super::{Api, Problem, policy};
 use crate::apps::declared::DeclaredApp;
 use crate::apps::validate::{ineffective_settings, unused_hosts};
 use crate::apps::{Caller, DeployRejection, accept, accept_delete, plan_changes};
-use crate::apps::{Context, advertise, effect, preview, seeding};
+use crate::apps::{Context, advertise, effect, preview, rule_warnings, seeding};
 use crate::artifacts::images::PinContext;
 use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, DeployKey};
@@ -229,7 +228,9 @@ pub(super) async fn deploy(
         crate::apps::volume_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())
     }));
     if options.service.is_none() {
-        warnings.extend(rule_warnings::missing_authorizers(&api.store, &caller.org, &compiled));
+        warnings.extend(
+            api.store.read(|store| rule_warnings::missing_authorizers(store, &caller.org, &compiled)),
+        );
     }
     warnings.extend(ports::missing_at_present(&api.store, &caller.org, &compiled));
     if options.dry_run {

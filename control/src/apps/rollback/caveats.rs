@@ -47,6 +47,9 @@ pub(super) fn check(
     }
     let only = plan.revisions.keys().next().filter(|_| plan.checkpoint.is_none());
     warnings.extend(crate::apps::volume_warnings::of_deploy(change, org, &plan.app, only));
+    if only.is_none() {
+        warnings.extend(crate::apps::rule_warnings::missing_authorizers(change, org, &plan.app));
+    }
     let app = &plan.app.app;
     let has_hosts = change.get::<App>(AppKey(org, app)).is_some_and(|stored| !stored.hosts.is_empty());
     if plan.checkpoint.is_none() && has_hosts {

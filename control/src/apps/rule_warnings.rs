@@ -1,14 +1,14 @@
 //! Warns of `auth` rules that would apply before the service that they ask.
 
-use crate::state::store::Store;
+use crate::state::store::Change;
 use crate::state::store::objects::Service;
 use atoll_model::OrgName;
 use atoll_model::app::CompiledApp;
 use std::collections::BTreeSet;
 
 /// Warns of `forward` to a service that does not run yet, in an app that has clients already.
-pub(super) fn missing_authorizers(store: &Store, org: &OrgName, app: &CompiledApp) -> Vec<String> {
-    let services = store.list::<Service>(&format!("{org}/{}/", app.app));
+pub(crate) fn missing_authorizers(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Vec<String> {
+    let services = change.list::<Service>(&format!("{org}/{}/", app.app));
     let running: BTreeSet<_> =
         services.iter().filter(|one| one.current.is_some()).map(|one| &one.cluster.service).collect();
     let rules = app.hosts.iter().flat_map(|host| &host.protection.auth);
