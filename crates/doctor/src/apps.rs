@@ -174,10 +174,10 @@ pub fn volumes(cluster: &ClusterName, missing: Option<&str>) -> Finding {
     )
 }
 
-/// Volumes in use whose host is gone. Their data is probably still there, so the advice gives nothing up.
+/// Volumes in use whose host is gone or cut off. Their data is probably still there, so the advice gives nothing up.
 #[must_use]
 pub fn unreachable_volumes(cluster: &ClusterName, host: &str) -> Finding {
-    let summary = format!("its volumes are on host {host}, which is gone");
+    let summary = format!("its volumes are on host {host}, with which control has lost contact");
     let advice = format!(
         "bring that host back; if it is lost for good, run `atoll nodes remove {host}` and restore a backup (`atoll \
          backups {}`)",
@@ -191,7 +191,9 @@ pub fn unreachable_volumes(cluster: &ClusterName, host: &str) -> Finding {
 pub fn schedule(cluster: &ClusterName, lost_host: Option<&str>) -> Finding {
     let subject = cluster.to_string();
     let Some(host) = lost_host else { return Check::Schedule.pass(&subject) };
-    let summary = format!("no job starts, because host {host} is gone and may still run the last one");
+    let summary = format!(
+        "no job starts, because control has lost contact with host {host}, which may still run the last one"
+    );
     let advice =
         format!("bring that host back, or make sure that it stays off and run `atoll nodes remove {host}`");
     Check::Schedule.warning(&subject, &summary, &advice)
