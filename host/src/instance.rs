@@ -134,6 +134,7 @@ impl Instance {
             program: program.as_ref().map(|process| (process.pid(), saved.port, saved.started_ms)),
             healthy: saved.healthy,
             failing: saved.failing,
+            was_healthy: saved.was_healthy,
             sidecar: sidecar.as_ref().map(|process| (process.pid(), saved.sidecar_address.clone())),
             restarts: saved.restarts,
             last_exit: saved.last_exit.clone(),

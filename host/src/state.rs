@@ -70,6 +70,9 @@ pub(crate) struct InstanceRecord {
     /// Whether one of them failed, after its grace time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub failing: bool,
+    /// Whether they have passed since its program started.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_healthy: bool,
     pub sidecar: Option<SavedProcess>,
     /// The address on which the sidecar listens.
     pub sidecar_address: String,
@@ -150,6 +153,7 @@ impl InstanceRecord {
             started_ms: 0,
             healthy: false,
             failing: false,
+            was_healthy: false,
             sidecar: None,
             sidecar_address: String::new(),
             restarts: 0,

@@ -107,6 +107,8 @@ pub(crate) struct AdoptedProcesses {
     /// Whether a check was failing. It gets no new grace time: unlike one that starts, an unhealthy instance still gets
     /// requests if there is no other.
     pub failing: bool,
+    /// Whether the program has been healthy since its start, so that it is restarted if it hangs.
+    pub was_healthy: bool,
     /// The sidecar's pid and address.
     pub sidecar: Option<(u32, String)>,
     /// How many times the program was restarted.
@@ -214,7 +216,9 @@ impl Supervisor {
         if let Some((pid, port, started_ms)) = left.program {
             (core.run, core.judged) = (1, u32::from(left.healthy));
             core.started_ms = started_ms;
-            let health = Health::new(&core.policy.checks, now, left.healthy).with_failure(left.failing);
+            let health = Health::new(&core.policy.checks, now, left.healthy)
+                .with_failure(left.failing)
+                .with_history(left.was_healthy);
             let running = RunningProgram { pid, port, health };
             core.program = match left.kill_in_ms {
                 Some(ms) => Program::Stopping { running, kill_at: now + ms },
@@ -241,6 +245,12 @@ impl Supervisor {
     #[must_use]
     pub(crate) fn checks_fail(&self) -> bool {
         matches!(&self.program, Program::Running(running) if running.health.verdict() == Some(false))
+    }
+
+    /// Whether the running program has been healthy since its start.
+    #[must_use]
+    pub(crate) fn was_healthy(&self) -> bool {
+        matches!(&self.program, Program::Running(running) if running.health.was_healthy())
     }
 
     /// Why the program is being stopped, if that is because it hangs.

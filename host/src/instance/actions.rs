@@ -138,6 +138,7 @@ impl Instance {
         self.saved.sidecar_address.clone_from(&view.sidecar_address);
         (self.saved.healthy, self.saved.failing) =
             (self.supervisor.checks_pass(), self.supervisor.checks_fail());
+        self.saved.was_healthy = self.supervisor.was_healthy();
         self.saved.sleep = self.supervisor.sleep();
         self.saved.takes_over = self.supervisor.takes_over();
         if let Some(target) = &self.program.target {

@@ -82,6 +82,15 @@ impl Health {
         self
     }
 
+    /// Notes whether the program was healthy before the host adopted it.
+    pub(super) fn with_history(self, was_healthy: bool) -> Self {
+        Self { was_healthy: self.was_healthy || was_healthy, ..self }
+    }
+
+    pub(super) const fn was_healthy(&self) -> bool {
+        self.was_healthy
+    }
+
     /// The checks to run now. Each is due again only after its result.
     pub(super) fn due(&mut self, now: Millis) -> Vec<usize> {
         let due = |(index, check): (usize, &mut Check)| {

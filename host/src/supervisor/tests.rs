@@ -325,6 +325,7 @@ fn an_adopted_instance_stays_healthy_unless_a_check_says_otherwise() {
         kill_in_ms: None,
         healthy: true,
         failing: false,
+        was_healthy: true,
         sidecar: Some((8, "127.0.0.1:7000".to_owned())),
         restarts: 2,
         last_exit: None,
@@ -615,5 +616,28 @@ fn only_a_program_that_has_stopped_answering_is_restarted_and_ever_later() {
         assert!(!stops(&world), "it has not been healthy since its start");
         world.well = true;
         world.pass(2_000);
+    }
+}
+
+#[test]
+fn a_program_that_hangs_is_restarted_also_by_the_host_that_adopts_it() {
+    for was_healthy in [true, false] {
+        let left = AdoptedProcesses {
+            program: Some((7, 4000, 1)),
+            kill_in_ms: None,
+            healthy: false,
+            failing: true,
+            was_healthy,
+            sidecar: Some((8, "127.0.0.1:7000".to_owned())),
+            restarts: 0,
+            last_exit: None,
+            sleep: Sleep::default(),
+            takes_over: false,
+        };
+        let mut world = World::of(Supervisor::adopt(policy(), DesiredState::Run, 0, left));
+        world.core.set_liveness_timeout(Some(60_000));
+        (world.well, world.hangs) = (false, true);
+        world.pass(62_000);
+        assert_eq!(world.core.restart_cause().is_some(), was_healthy);
     }
 }
