@@ -19,9 +19,7 @@ use std::process::ExitCode;
 #[must_use]
 pub fn run() -> ExitCode {
     #[cfg(feature = "node")]
-    if let Some(ended) =
-        atoll_process::relay::run_if_asked().or_else(atoll_process::network::launcher::run_if_asked)
-    {
+    if let Some(ended) = atoll_process::run_helper_if_asked() {
         return ended;
     }
     // Answers a shell that asks for completions, and exits.

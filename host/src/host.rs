@@ -200,7 +200,7 @@ impl Host {
                 base_environment,
                 launcher: handles.launcher,
                 network: network.clone(),
-                network_launcher: handles.relay_program.clone(),
+                helper_program: handles.relay_program.clone(),
                 ports: Ports::default(),
                 containers,
                 sandboxes: Arc::clone(&sandboxes),

@@ -6,6 +6,7 @@ mod calls;
 mod container;
 mod context;
 mod files;
+mod job_exit;
 mod network;
 mod output;
 mod program;
@@ -121,6 +122,7 @@ impl Instance {
             .inc_by(u64::from(program.is_some()) + u64::from(sidecar.is_some()));
         if program.is_none() && saved.program.is_some() {
             saved.program_was_lost();
+            saved.last_exit = saved.last_exit.take().map(|exit| job_exit::as_recorded(&folder, exit));
         }
         let policy = policy_of(&saved, &checks, &context.config);
         // The clock may have been set back.

@@ -15,9 +15,7 @@ const USAGE: &str = "usage: atoll-sidecar sidecar --socket PATH --instance ID [-
                      A host starts this program for each of its instances.";
 
 fn main() -> ExitCode {
-    if let Some(ended) =
-        atoll_process::relay::run_if_asked().or_else(atoll_process::network::launcher::run_if_asked)
-    {
+    if let Some(ended) = atoll_process::run_helper_if_asked() {
         return ended;
     }
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();

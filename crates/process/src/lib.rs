@@ -6,6 +6,7 @@
 pub mod admin;
 pub mod deferred_env;
 pub mod drain;
+pub mod exit_record;
 pub mod files;
 pub mod hot_restart;
 pub mod listen;
@@ -31,3 +32,9 @@ pub use network::NetworkNamespace;
 pub use sockets::Sockets;
 pub use stat::Stat;
 pub use tasks::Tasks;
+
+/// If this process was started as one of the small helpers of an instance, does that work.
+#[must_use]
+pub fn run_helper_if_asked() -> Option<std::process::ExitCode> {
+    relay::run_if_asked().or_else(network::launcher::run_if_asked).or_else(exit_record::run_if_asked)
+}

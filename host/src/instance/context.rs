@@ -73,8 +73,8 @@ pub(crate) struct Runtime {
     pub(crate) base_environment: BTreeMap<String, String>,
     pub(crate) launcher: PathBuf,
     pub(crate) network: crate::network::NetworkSupport,
-    /// Puts programs into network namespaces.
-    pub(crate) network_launcher: PathBuf,
+    /// Puts programs into network namespaces, and records the exits of jobs.
+    pub(crate) helper_program: PathBuf,
     pub(crate) ports: Ports,
     pub(crate) containers: Containers,
     /// Isolates programs without a container.

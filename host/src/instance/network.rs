@@ -24,7 +24,7 @@ impl Instance {
 
     /// `None` unless it is an isolated program without a container.
     pub(super) fn network_launcher(&self) -> Option<NetworkLauncher> {
-        let launcher = || NetworkLauncher::new(&self.context.runtime.network_launcher, &self.folder);
+        let launcher = || NetworkLauncher::new(&self.context.runtime.helper_program, &self.folder);
         (self.saved.is_isolated && !self.has_container()).then(launcher)
     }
 

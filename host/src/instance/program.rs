@@ -2,7 +2,7 @@
 
 use super::start_error::StartError;
 use super::volume_size::SizeWatch;
-use super::{INSTANCE_VARIABLE, Instance, Report};
+use super::{INSTANCE_VARIABLE, Instance, Report, job_exit};
 use crate::check::Target;
 use crate::container::over_memory;
 use crate::family::{ProcessFamily, end_strays, kill_strays};
@@ -92,8 +92,12 @@ impl Instance {
 
     async fn try_start_program(&mut self) -> Result<Process, String> {
         let instance = self.saved.instance.clone();
+        let recorder = self.exit_recorder();
         if self.has_container() {
             let (mut command, output) = (self.carrier()?, self.output.log.path().to_owned());
+            if let Some(recorder) = recorder {
+                command = recorder.wrap(&command);
+            }
             let start = move || Process::start(&mut command, &output);
             let started = tokio::task::spawn_blocking(start).await.map_err(|cause| cause.to_string())?;
             return started.map_err(|cause| format!("the host can't start its container: {cause}"));
@@ -144,6 +148,9 @@ impl Instance {
             };
             if let Some(door) = &door {
                 command = door.of_program(&command);
+            }
+            if let Some(recorder) = recorder {
+                command = recorder.wrap(&command);
             }
             let program = PathBuf::from(command.get_program());
             let (mut input, mut launcher) = (Stdio::null(), None);
@@ -345,6 +352,11 @@ impl Instance {
         if self.saved.build.is_some() {
             return self.finish_build(exit, exceeded_memory);
         }
-        Event::Exited { exit, port_taken }
+        if !self.saved.is_job {
+            return Event::Exited { exit, port_taken };
+        }
+        let (folder, unrecorded) = (self.folder.clone(), exit.clone());
+        let recorded = tokio::task::spawn_blocking(move || job_exit::as_recorded(&folder, exit)).await;
+        Event::Exited { exit: recorded.unwrap_or(unrecorded), port_taken }
     }
 }

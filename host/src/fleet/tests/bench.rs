@@ -164,7 +164,7 @@ impl Bench {
                 base_environment: base_environment(),
                 launcher: python().into(),
                 network: crate::network::NetworkSupport::default(),
-                network_launcher: python().into(),
+                helper_program: python().into(),
                 ports: Ports::default(),
                 containers: Containers::new(&self.config, &data_dir),
                 sandboxes: Arc::new(Sandboxes::open(&self.config, &data_dir, Path::new("")).unwrap()),

@@ -2,8 +2,10 @@
 
 use atoll_testkit::{CliOutput, Options, Platform, require, wait_for, wait_until};
 use atoll_tests::program_manifest;
+use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(30);
@@ -36,6 +38,39 @@ fn jobs_run_to_their_end() {
     hosts_forget_them(&platform);
     a_release_command_comes_first(&platform);
     let _deleted = platform.atoll().run(&["delete", "work"]).expect_code(0);
+}
+
+#[test]
+fn a_job_keeps_its_exit_status_when_its_node_restarts() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    platform.set("cdg1-host", "host", "stop_instances_on_exit", "false");
+    platform.restart("cdg1-host", Signal::KILL);
+    let serve = ["python3", "-m", "http.server", "--bind", "127.0.0.1", "$PORT"];
+    let folder = platform.manifest("work", &program_manifest("work", "cdg", &serve));
+    let _deployed = platform.deploy(&folder);
+    let start = |status: u8| {
+        let script = format!("until [ -e end-{status} ]; do sleep 0.1; done; exit {status}");
+        let run = ["run", "work/web", "--detach", "--", "sh", "-c", &script];
+        let path = format!("/v1/jobs/{}", platform.atoll().run(&run).expect_code(0).stdout.trim());
+        wait_until("it runs", SOON, || platform.api(&path)["state"] == "running");
+        path
+    };
+    let jobs = [start(0), start(7)];
+    let held = platform.hold_down("cdg1-host", Signal::TERM);
+    fs::write(folder.join("end-0"), "").unwrap();
+    drop(held);
+    wait_until("the first job is done", SOON, || platform.api(&jobs[0])["state"] == "done");
+    fs::write(folder.join("end-7"), "").unwrap();
+    let second = wait_for("the second has ended", SOON, || {
+        Some(platform.api(&jobs[1])).filter(|job| job["state"] != "running")
+    });
+    assert_eq!(second["status"], 7, "{second}");
+
+    fs::write(folder.join("script"), "#!/absent\n").unwrap();
+    fs::set_permissions(folder.join("script"), fs::Permissions::from_mode(0o755)).unwrap();
+    let failed = run(&platform, &["./script"]);
+    assert!(failed.stderr.contains("its first line names `/absent`"), "{failed:?}");
 }
 
 fn a_release_command_comes_first(platform: &Platform) {
