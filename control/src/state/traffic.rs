@@ -99,11 +99,19 @@ impl Traffic {
         self.state().recent(now_ms)
     }
 
-    /// The requests of clients to a service's whole app: those of the last five minutes, and all that were reported.
-    pub(crate) fn of_clients(&self, service: &ClusterName, now_ms: u64) -> (RequestCounts, RequestCounts) {
+    /// The requests of clients to a service, or to its whole app: those of the last five minutes, and all that were
+    /// reported.
+    pub(crate) fn of_clients(
+        &self,
+        service: &ClusterName,
+        is_of_app: bool,
+        now_ms: u64,
+    ) -> (RequestCounts, RequestCounts) {
         let (prefix, state) = (format!("{}/{}/", service.org, service.app), self.state());
         let (mut recent, mut total) = (RequestCounts::default(), RequestCounts::default());
-        for (.., link) in state.links(&prefix).filter(|(_, caller, _)| caller.is_empty()) {
+        let own = service.to_string();
+        let counts = |cluster: &str, caller: &str| caller.is_empty() && (is_of_app || cluster == own);
+        for (.., link) in state.links(&prefix).filter(|(cluster, caller, _)| counts(cluster, caller)) {
             link.live.minutes(now_ms).for_each(|counts| recent.add(counts));
             total.add(link.live.total);
         }

@@ -168,8 +168,8 @@ pub(crate) fn decide(release: &Release, spec: &ReleaseSpec, record: &Record, now
     }
 }
 
-/// Judges the errors that the edges have made since a deploy changed the domains' settings. These apply to all
-/// requests, so `edges.old` has the minutes before the deploy.
+/// Judges the errors that the edges have made during a release. Edges don't count by revision, so `edges.old` has the
+/// minutes before the deploy.
 pub(crate) fn judge_edges(spec: &ReleaseSpec, edges: &Record, now_ms: u64) -> Option<ReleaseStep> {
     let rules = spec.abort_if.iter().filter(|rule| matches!(rule.limit, Limit::Errors(_)));
     let mut broken =
@@ -178,7 +178,7 @@ pub(crate) fn judge_edges(spec: &ReleaseSpec, edges: &Record, now_ms: u64) -> Op
             _ => None,
         });
     let why = is_worse(&edges.new, &edges.old).or_else(|| broken.next())?;
-    Some(ReleaseStep::Abort(format!("in filters, authentication or route timeouts at the edges, {why}")))
+    Some(ReleaseStep::Abort(format!("in filters, authentication or timeouts at the edges, {why}")))
 }
 
 /// The objection to the new revision, and the cohort that was left out because only its requests do. If the new

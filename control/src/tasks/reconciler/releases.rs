@@ -30,17 +30,19 @@ const ANSWERS_MAX: usize = 64;
 /// How long reports of edges may still be about the time in which a deploy's instances were starting.
 const EDGE_REPORT_LAG_MS: u64 = 4_000;
 
-/// The edges' errors during a release whose deploy has changed the domains' settings.
+/// The edges' errors during a release.
 #[derive(Debug, Default)]
 struct EdgeMeasurements {
     record: Record,
     /// The previous total; `None` until the deploy's instances serve.
     last: Option<Counts>,
+    /// Whether all services of the app count, because the deploy has changed the domains' settings.
+    is_of_app: bool,
 }
 
 impl EdgeMeasurements {
-    fn new(before: RequestCounts) -> Self {
-        let mut measurements = Self::default();
+    fn new(before: RequestCounts, is_of_app: bool) -> Self {
+        let mut measurements = Self { is_of_app, ..Self::default() };
         measurements.record.old = edge_counts(before);
         measurements
     }
@@ -124,7 +126,7 @@ impl Releases {
                 .deploys
                 .values()
                 .any(|deploy| (&deploy.org, &deploy.app) == (&cluster.org, &cluster.app));
-            let edges = measured.edges.as_ref().filter(|_| releasing.changes_hosts);
+            let edges = measured.edges.as_ref();
             let objection = edges.and_then(|edges| judge_edges(&releasing.spec, &edges.record, now_ms));
             let next = objection
                 .unwrap_or_else(|| decide(&releasing.release, &releasing.spec, &measured.record, now_ms));
@@ -141,13 +143,11 @@ impl Releases {
             let is_due = measured.asked.is_none_or(|asked| asked.elapsed() >= EVERY);
             if is_due && !measured.is_asking {
                 (measured.asked, measured.is_asking) = (Some(Instant::now()), true);
-                if releasing.changes_hosts {
-                    let (recent, total) = self.traffic.of_clients(cluster, now_ms);
-                    measured
-                        .edges
-                        .get_or_insert_with(|| EdgeMeasurements::new(recent))
-                        .add(releasing, total, now_ms);
-                }
+                let (recent, total) = self.traffic.of_clients(cluster, releasing.changes_hosts, now_ms);
+                let is_same = |edges: &EdgeMeasurements| edges.is_of_app == releasing.changes_hosts;
+                let edges = measured.edges.take().filter(is_same);
+                let edges = edges.unwrap_or_else(|| EdgeMeasurements::new(recent, releasing.changes_hosts));
+                measured.edges.insert(edges).add(releasing, total, now_ms);
                 ask(attached, world, desired, cluster, self.sender.clone());
             }
         }

@@ -108,14 +108,15 @@ impl RequestContext {
         }
     }
 
-    /// Whether the settings of the app's domains have failed the request, which no sidecar counts.
+    /// Whether the app's settings have made the edge fail the request, which no sidecar counts.
     fn is_edge_error(&self, took: Duration) -> bool {
         match self.source.refused {
             Some((_, Reason::FilterFailed | Reason::FilterLimit | Reason::CheckUnavailable)) => true,
             // A client can miss a deadline at will, by a shorter one of its own or by a slow upload.
             Some((_, Reason::DeadlineExceeded)) => {
-                self.log.uploaded.is_none()
-                    && self.routing.total_ms.is_some_and(|ms| took >= Duration::from_millis(ms))
+                let of_service = || self.routing.cluster.as_ref()?.to.rules.limits.total();
+                let total = self.routing.total_ms.map(Duration::from_millis).or_else(of_service);
+                self.log.uploaded.is_none() && total.is_some_and(|total| took >= total)
             }
             _ => false,
         }

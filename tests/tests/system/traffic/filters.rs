@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
 const PLUGIN: &str = include_str!("../../../../edge/wasm/tests/scripted.wat");
-const CANARY: &str = "regions.cdg.min = 1\n[service.web]\nSERVER\npublic = true\n\
+pub(crate) const CANARY: &str = "regions.cdg.min = 1\n[service.web]\nSERVER\npublic = true\n\
                       release = { strategy = \"canary\", steps = [\"5% 1h\"] }\n";
 const SHOP: &str = r#"regions.cdg.min = 1
 [service.web]
@@ -72,17 +72,18 @@ fn a_filter_that_fails_ends_the_canary_of_its_deploy_and_is_taken_back() {
 }
 
 #[test]
-fn a_route_whose_timeout_is_too_short_ends_the_canary_of_its_deploy() {
+fn a_canary_ends_when_the_edges_time_its_requests_out() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));
-    platform.deploy(&app(&platform, "shop", CANARY));
     let route = "[[host]]\n[[host.route]]\nto = \"web\"\ntimeout = { total = \"100ms\" }\n";
+    platform.deploy(&app(&platform, "shop", &format!("{CANARY}{route}")));
     platform.deploy(&app(&platform, "shop", &format!("{CANARY}env.VERSION = \"2\"\n{route}")));
     let slow = || ask(&platform, "/", "x").header("x-delay: 0.3").run();
-    assert_reason(&slow(), "deadline-exceeded");
-    wait_until("the route is gone", SOON, || slow().status == 200);
-    let status = platform.atoll().run(&["release", "status", "shop"]).expect_code(0).stdout;
-    assert!(status.contains("aborted") && status.contains("at the edges"), "{status}");
+    wait_until("the release is aborted", SOON, || {
+        assert_reason(&slow(), "deadline-exceeded");
+        let status = platform.atoll().run(&["release", "status", "shop"]).expect_code(0).stdout;
+        status.contains("aborted") && status.contains("at the edges")
+    });
 }
 
 #[test]
@@ -128,7 +129,7 @@ fn a_filter_that_fails_most_requests_fails_its_deploy() {
     assert!(!load.stop().failures.is_empty());
 }
 
-pub(super) fn module(header: &str) -> Vec<u8> {
+pub(crate) fn module(header: &str) -> Vec<u8> {
     wat::parse_str(PLUGIN.replace("x-did", header)).unwrap()
 }
 
