@@ -40,8 +40,13 @@ pub(crate) fn accept(
     let undone = undone_deploy(change, org, &app.app);
     let replaces = make_way(change, context, org, &app.app)?;
     let before = history::current(change, org, &app.app, context.now_ms);
+    let services = change.list::<Service>(&format!("{org}/{}/", app.app));
+    let is_superseded = |name| released_spec(change, org, app, name).as_ref() != app.services.get(name);
+    let superseded = services.iter().filter(|service| is_superseded(&service.cluster.service));
+    let releases = superseded.filter_map(|service| service.release.as_ref());
+    let proven = history::before_releases(change, (org, &app.app), releases, context.now_ms);
     let mut changes = BTreeMap::new();
-    for stored in change.list::<Service>(&format!("{org}/{}/", app.app)) {
+    for stored in &services {
         // Services that the deploy leaves out are removed only after the rest has settled: see `promote`.
         let gone = ServiceChange { from: stored.target.clone(), to: None };
         changes.insert(stored.cluster.service.clone(), gone);
@@ -77,6 +82,7 @@ pub(crate) fn accept(
     }
     let is_changed = changes.values().any(|service| service.from != service.to);
     let before = before.filter(|before| is_changed || before.hosts != app.hosts);
+    let before = before.map(|before| proven.unwrap_or(before));
     let mut work = DeployWork {
         history: before.map(|before| history::push(change, &before)).transpose()?,
         needs: start_order::needs(org, app, &commands.keys().cloned().collect(), &unreachable),

@@ -59,6 +59,20 @@ pub(crate) fn with_other_hosts(
     (keeps_rules || (before.hosts != of_deploy && of_deploy == now)).then_some(before)
 }
 
+/// The state to which a deploy returns that replaces these releases, if their own deploy has changed the domains'
+/// settings and was the last one. Those settings never proved themselves, so they are no state to return to.
+pub(super) fn before_releases<'r>(
+    change: &Change<'_>,
+    (org, app): (&OrgName, &AppName),
+    mut releases: impl Iterator<Item = &'r Release>,
+    now_ms: u64,
+) -> Option<Checkpoint> {
+    let latest = checkpoints(change, org, app).pop()?;
+    releases
+        .any(|release| with_other_hosts(change, org, app, release).as_ref() == Some(&latest))
+        .then(|| Checkpoint { id: object_id(now_ms), replaced_ms: now_ms, ..latest })
+}
+
 fn ids(change: &Change<'_>, org: &OrgName, app: &AppName) -> Vec<ObjectId> {
     change.get::<App>(AppKey(org, app)).and_then(|stored| stored.history).unwrap_or_default()
 }
