@@ -19,6 +19,7 @@ pub(crate) mod fencing;
 pub(crate) mod filters;
 pub(crate) mod gateway_selection;
 mod generated_secrets;
+mod guards;
 pub(crate) mod history;
 pub(crate) mod jobs;
 pub(crate) mod node_support;
@@ -108,6 +109,7 @@ fn new_service(cluster: ClusterName, now_ms: u64) -> Service {
         release: None,
         ended: None,
         scheduled_ms: None,
+        withdraws_assets: None,
         last_kill: None,
     }
 }
@@ -144,6 +146,10 @@ pub(crate) fn promote(
             }
             change.put(&stored)?;
         }
+    }
+    let hosts = change.get::<App>(AppKey(org, &deploy.app)).map(|app| app.hosts).unwrap_or_default();
+    if deploy.hosts_before.as_ref().is_some_and(|before| guards::lacks_any(&hosts, before)) {
+        guards::withdraw_earlier_revisions(change, org, &deploy.app)?;
     }
     deploy.state = DeployState::Serving;
     deploy.state_ms = context.now_ms;

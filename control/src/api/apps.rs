@@ -227,11 +227,10 @@ pub(super) async fn deploy(
     warnings.extend(api.store.read(|store| {
         crate::apps::volume_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())
     }));
-    if options.service.is_none() {
-        warnings.extend(
-            api.store.read(|store| rule_warnings::missing_authorizers(store, &caller.org, &compiled)),
-        );
-    }
+    warnings.extend(
+        api.store
+            .read(|store| rule_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())),
+    );
     warnings.extend(ports::missing_at_present(&api.store, &caller.org, &compiled));
     if options.dry_run {
         let org = caller.org.clone();

@@ -156,6 +156,7 @@ mod tests {
                 release: None,
                 ended: None,
                 scheduled_ms: None,
+                withdraws_assets: None,
                 last_kill: None,
             };
             Ok::<_, StoreError>(shares(change, &service))

@@ -1,13 +1,76 @@
-//! Warns of `auth` rules that would apply before the service that they ask.
+//! Warns of rules that would apply at another time than the code that they belong to, or not at all.
 
+use super::{guards, history};
 use crate::state::store::Change;
-use crate::state::store::objects::Service;
-use atoll_model::OrgName;
+use crate::state::store::keys::{AppKey, DeployKey};
+use crate::state::store::objects::{App, Deploy, Revision, Service};
 use atoll_model::app::CompiledApp;
+use atoll_model::route::RouteSpec;
+use atoll_model::{HostSpec, OrgName, ServiceName};
 use std::collections::BTreeSet;
 
+/// The warnings for a deploy of `app`. With `only`, just that service is deployed.
+pub(crate) fn of_deploy(
+    change: &Change<'_>,
+    org: &OrgName,
+    app: &CompiledApp,
+    only: Option<&ServiceName>,
+) -> Vec<String> {
+    let Some(stored) = change.get::<App>(AppKey(org, &app.app)) else { return Vec::new() };
+    let Some(service) = only else {
+        let late = late_refusal(change, &stored, app);
+        return missing_authorizers(change, org, app).into_iter().chain(late).collect();
+    };
+    let warning = format!(
+        "`{service}` is deployed without the protections of the manifest that the app does not have yet; to apply \
+         them, deploy the whole app"
+    );
+    Vec::from_iter(guards::lacks_any(&stored.hosts, &app.hosts).then_some(warning))
+}
+
+/// Warns if a revision that is deployed alone once ran behind guards that are gone.
+pub(super) fn of_revision(change: &Change<'_>, stored: &App, revision: &Revision) -> Option<String> {
+    let checkpoints = history::checkpoints(change, &stored.org, &stored.app).into_iter();
+    let replaced = checkpoints.filter(|one| one.services.values().any(|id| *id == revision.id));
+    let deploys = stored.past.iter().chain([&stored.deploy]);
+    let deploys = deploys.filter_map(|id| change.get::<Deploy>(DeployKey(&stored.org, id)));
+    let has_reverted = |deploy: &Deploy| {
+        deploy.rollback.iter().flat_map(|rollback| &rollback.reverted).any(|(_, id)| *id == revision.id)
+    };
+    let reverted = deploys.filter(has_reverted).filter_map(|deploy| deploy.hosts_before);
+    let mut former = replaced.map(|checkpoint| checkpoint.hosts).chain(reverted);
+    former.any(|hosts| guards::lacks_any(&stored.hosts, &hosts)).then(|| {
+        format!(
+            "revision {} came with protections that the app no longer has; to restore them, deploy its manifest",
+            revision.number
+        )
+    })
+}
+
+/// Warns if new code comes with a new route that refuses requests: the code serves before the route applies.
+fn late_refusal(change: &Change<'_>, stored: &App, app: &CompiledApp) -> Option<String> {
+    fn refusals(hosts: &[HostSpec]) -> Vec<&RouteSpec> {
+        let routes = hosts.iter().flat_map(|host| &host.routes);
+        routes
+            .filter(|route| route.respond.as_ref().is_some_and(|own| (401..=404).contains(&own.status)))
+            .collect()
+    }
+    let before = refusals(&stored.hosts);
+    let is_replaced = |service: &Service| {
+        let (old, new) =
+            (super::records::target_of(change, service), app.services.get(&service.cluster.service));
+        old.zip(new).is_some_and(|(old, new)| !old.spec.runs_like(new))
+    };
+    let replaces = || change.list::<Service>(&format!("{}/{}/", stored.org, app.app)).iter().any(is_replaced);
+    (refusals(&app.hosts).iter().any(|route| !before.contains(route)) && replaces()).then(|| {
+        "a new route refuses requests, but routes apply only once all new instances serve; to keep clients from the \
+         new code meanwhile, deploy the route first, or use `[[host.access]]`"
+            .to_owned()
+    })
+}
+
 /// Warns of `forward` to a service that does not run yet, in an app that has clients already.
-pub(crate) fn missing_authorizers(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Vec<String> {
+fn missing_authorizers(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Vec<String> {
     let services = change.list::<Service>(&format!("{org}/{}/", app.app));
     let running: BTreeSet<_> =
         services.iter().filter(|one| one.current.is_some()).map(|one| &one.cluster.service).collect();

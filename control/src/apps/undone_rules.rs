@@ -32,7 +32,7 @@ pub(super) fn keep(app: &mut App, deploy: &Deploy) {
 fn protections(hosts: &[HostSpec]) -> Vec<HostSpec> {
     let reduce = |host: &HostSpec| HostSpec {
         domains: host.domains.clone(),
-        tls: host.tls.clone().filter(|tls| tls.client.is_some()),
+        tls: host.tls.clone(),
         protection: host.protection.clone(),
         ..HostSpec::default()
     };

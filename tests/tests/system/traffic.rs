@@ -11,7 +11,7 @@ mod distances;
 pub(crate) mod egress_rules;
 pub(crate) mod explain_agrees;
 mod extensions;
-mod filters;
+pub(crate) mod filters;
 pub(crate) mod grpc_service;
 mod hops;
 pub(crate) mod http3;

@@ -175,7 +175,7 @@ async fn a_newer_deploy_takes_the_place_of_one_that_is_under_way() {
 }
 
 #[tokio::test]
-async fn a_rule_that_comes_with_the_service_that_it_asks_gets_a_warning() {
+async fn rules_that_come_with_the_instances_that_they_depend_on_get_a_warning() {
     let platform = Platform::start().await;
     let mut app = three();
     platform.reconcile(healthy);
@@ -186,4 +186,8 @@ async fn a_rule_that_comes_with_the_service_that_it_asks_gets_a_warning() {
     app["services"]["gate"] = app["services"]["api"].clone();
     app["hosts"][0]["protection"]["auth"][0]["forward"]["to"] = json!("gate");
     assert!(warnings(&app).await.contains("`gate` does not run yet"));
+    app["hosts"] = json!([{ "routes": [{ "respond": { "status": 403 } }] }]);
+    assert!(!warnings(&app).await.contains("deploy the route first"));
+    app["services"]["web"]["env"] = json!({ "VERSION": "2" });
+    assert!(warnings(&app).await.contains("deploy the route first"));
 }

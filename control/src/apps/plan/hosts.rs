@@ -111,6 +111,10 @@ fn counted(host: &HostSpec) -> String {
     };
     let rules =
         protections(&Protection::default(), &host.protection).fold(rules, |all, one| format!("{all}; {one}"));
+    let rules = match host.tls.as_ref().is_some_and(|tls| tls.client.is_some()) {
+        true => format!("{rules}; client certificates"),
+        false => rules,
+    };
     match host.routes.len() {
         0 => rules,
         1 => format!("1 route; {rules}"),

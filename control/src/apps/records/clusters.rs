@@ -69,7 +69,7 @@ pub(super) fn cluster(
             .app_protocol
             .map(|protocol| protocol.as_str().to_owned())
             .unwrap_or_default(),
-        site: site_of(current_of(change, service).as_ref(), revision),
+        site: site_of(service, current_of(change, service).as_ref(), revision),
         listeners: listeners_of(change, zone, revision, service).iter().map(record::Listener::from).collect(),
         egress: match revision.spec.egress_by_gateway {
             true => revision.spec.egress_destinations().map(ToString::to_string).collect(),
@@ -118,7 +118,7 @@ pub(super) fn region_cluster(
 }
 
 /// The files that edges serve. They change when a deploy is promoted, together with the app's other services.
-fn site_of(current: Option<&Revision>, target: &Revision) -> Option<record::Site> {
+fn site_of(service: &Service, current: Option<&Revision>, target: &Revision) -> Option<record::Site> {
     let files = |revision: &Revision| {
         let Bundle { digest, size } =
             revision.spec.bundle.clone().filter(|_| revision.spec.site.is_some())?;
@@ -130,7 +130,10 @@ fn site_of(current: Option<&Revision>, target: &Revision) -> Option<record::Site
         next: files(target).filter(|next| Some(next) != bundle.as_ref()),
         bundle,
         spa: site.spa,
-        keep_assets_ms: site.keep_assets_ms.unwrap_or(StaticSite::KEEP_ASSETS_MS_DEFAULT),
+        keep_assets_ms: match service.withdraws_assets.as_ref() == Some(&served.id) {
+            true => 0,
+            false => site.keep_assets_ms.unwrap_or(StaticSite::KEEP_ASSETS_MS_DEFAULT),
+        },
     })
 }
 

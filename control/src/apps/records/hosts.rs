@@ -1,11 +1,13 @@
 //! The records of virtual hosts, and of the certificates that their domains have.
 
-use crate::apps::{Context, routes};
+use crate::apps::{Context, guards, routes};
 use crate::domains::certificates::client_ca::client_ca;
 use crate::state::store::objects::{CertificateWish, Domain, Service, StoredCertificate};
 use crate::state::store::{Change, Store, StoreError};
 use atoll_acme::ChallengeKind;
-use atoll_model::{AcmeChallenge, ClientAuthMode, ClusterName, HostSpec, Kind, Protection, TlsVersion};
+use atoll_model::{
+    AcmeChallenge, ClientAuthMode, ClusterName, HostSpec, HostTls, Kind, Protection, TlsVersion,
+};
 use atoll_wire::record;
 use aws_lc_rs::digest::{SHA256, digest};
 use std::collections::BTreeMap;
@@ -91,17 +93,16 @@ fn virtual_host(
     let host_routes = routes::host_routes(&hosts.routing, &domains);
     let has_routes = !host_routes.is_empty();
     let (protection, is_restricted) = protections(hosts, &domains);
-    // An undone deploy's demand for client certificates is one of its protections.
-    let hosts: Vec<HostSpec> = hosts.undone.iter().flatten().chain(&hosts.now).cloned().collect();
-    let hosts = hosts.as_slice();
+    let (without_http3, tls) = (without_http3(hosts, &domains), tls_settings(hosts, &domains));
+    let hosts = hosts.now.as_slice();
     let all =
         record::Route { name: "all".to_owned(), path_prefix: "/".to_owned(), cluster: cluster.to_string() };
     let mut body = record::VirtualHost {
         org: cluster.org.to_string(),
         app: cluster.app.to_string(),
         cache: cache_rules(hosts, &domains),
-        without_http3: without_http3(hosts, &domains),
-        tls: tls_settings(hosts, &domains),
+        without_http3,
+        tls,
         plain_http: plain_http(hosts, &domains),
         advertise: advertised(hosts, &domains),
         extensions: record::HostExtensions::of(hosts, &domains),
@@ -134,7 +135,11 @@ fn protections(hosts: &routes::Hosts, domains: &[String]) -> (Vec<record::HostPr
         for host in of_named.into_iter().chain(of_all) {
             let mut rules = host.protection.clone();
             if age > 0 {
-                rules = Protection { access: rules.access, auth: rules.auth, ..Protection::default() };
+                let newer =
+                    || hosts.by_deploy().take(age).flatten().flat_map(|host| &host.protection.filters);
+                let Protection { access, auth, mut filters, .. } = rules;
+                filters.retain(|filter| guards::is_unreplaced(filter, newer()));
+                rules = Protection { access, auth, filters, ..Protection::default() };
             }
             let named: Vec<String> =
                 host.domains.iter().filter(|domain| domains.contains(domain)).cloned().collect();
@@ -190,20 +195,26 @@ fn advertised(hosts: &[HostSpec], domains: &[String]) -> Vec<record::Advertise> 
 }
 
 /// The domains on which HTTP/3 is not announced.
-fn without_http3(hosts: &[HostSpec], domains: &[String]) -> Vec<String> {
+fn without_http3(hosts: &routes::Hosts, domains: &[String]) -> Vec<String> {
     let is_off = |domain: &&String| {
         // Over QUIC, edges ask no client for a certificate.
-        let asks = setting(hosts, domain, |host| host.tls.as_ref()).is_some_and(|tls| tls.client.is_some());
-        asks || setting(hosts, domain, |host| host.http3) == Some(false)
+        let asks = tls_of(hosts, domain).is_some_and(|tls| tls.client.is_some());
+        asks || setting(&hosts.now, domain, |host| host.http3) == Some(false)
     };
     domains.iter().filter(is_off).cloned().collect()
 }
 
+/// A domain's TLS settings. Like an auth rule, a demand for client certificates lasts as long as its deploy's code.
+fn tls_of<'h>(hosts: &'h routes::Hosts, domain: &str) -> Option<&'h HostTls> {
+    let of = |hosts: &'h [HostSpec]| setting(hosts, domain, |host| host.tls.as_ref());
+    hosts.by_deploy().filter_map(of).find(|tls| tls.client.is_some()).or_else(|| of(&hosts.now))
+}
+
 /// The TLS settings of these domains. Those that have the same ones are together.
-fn tls_settings(hosts: &[HostSpec], domains: &[String]) -> Vec<record::HostTls> {
+fn tls_settings(hosts: &routes::Hosts, domains: &[String]) -> Vec<record::HostTls> {
     let mut all: Vec<record::HostTls> = Vec::new();
     for domain in domains {
-        let Some(tls) = setting(hosts, domain, |host| host.tls.as_ref()) else { continue };
+        let Some(tls) = tls_of(hosts, domain) else { continue };
         let client = tls.client.as_ref();
         let settings = record::HostTls {
             domains: Vec::new(),
@@ -319,7 +330,8 @@ mod tests {
     #[test]
     fn a_stored_ca_that_cannot_be_read_does_not_let_everybody_in() {
         let host = serde_json::json!({ "tls": { "client": { "ca": "no certificate" } } });
-        let hosts = [serde_json::from_value(host).expect("a host")];
+        let now = vec![serde_json::from_value(host).expect("a host")];
+        let hosts = routes::Hosts { now, ..routes::Hosts::default() };
         let settings = tls_settings(&hosts, &["shop.example".to_owned()]);
         assert!(matches!(&settings[..], [tls] if !tls.client_ca.is_empty() && !tls.client_optional));
     }

@@ -2,6 +2,7 @@
 
 use super::RollbackPlan;
 use crate::apps::rejection::DeployRejection;
+use crate::apps::rule_warnings;
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Revision, Secret};
@@ -47,11 +48,13 @@ pub(super) fn check(
     }
     let only = plan.revisions.keys().next().filter(|_| plan.checkpoint.is_none());
     warnings.extend(crate::apps::volume_warnings::of_deploy(change, org, &plan.app, only));
-    if only.is_none() {
-        warnings.extend(crate::apps::rule_warnings::missing_authorizers(change, org, &plan.app));
-    }
+    warnings.extend(rule_warnings::of_deploy(change, org, &plan.app, only));
     let app = &plan.app.app;
-    let has_hosts = change.get::<App>(AppKey(org, app)).is_some_and(|stored| !stored.hosts.is_empty());
+    let stored = change.get::<App>(AppKey(org, app));
+    let alone = stored.as_ref().zip(only.and_then(|name| plan.revisions.get(name)));
+    warnings
+        .extend(alone.and_then(|(stored, revision)| rule_warnings::of_revision(change, stored, revision)));
+    let has_hosts = stored.is_some_and(|stored| !stored.hosts.is_empty());
     if plan.checkpoint.is_none() && has_hosts {
         warnings.push(format!("routes, cache rules and protections stay as they are; `atoll rollback {app}` restores the whole app"));
     }

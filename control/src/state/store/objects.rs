@@ -127,6 +127,9 @@ pub(crate) struct Service {
     /// Previous revisions that are kept for their open pages, the newest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pages: Vec<OpenPages>,
+    /// The revision of a static site beside which no assets of earlier ones are served.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub withdraws_assets: Option<RevisionId>,
     /// A new revision that is to take over, and has a share of the requests until then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<Release>,

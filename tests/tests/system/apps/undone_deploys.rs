@@ -1,6 +1,7 @@
-//! A deploy that is undone after some of its instances have taken over.
+//! Code keeps its guards when its deploy is undone, rolled back or replaced.
 
 use crate::support::scripted::app;
+use crate::traffic::filters::{self, CANARY};
 use atoll_testkit::{Options, Platform, require, wait_until};
 use std::fs;
 use std::time::Duration;
@@ -59,4 +60,69 @@ fn new_code_keeps_its_rules_until_the_previous_code_is_back() {
     });
     wait_until("the rule is gone", SOON, || status_of("/admin") == 200);
     assert_eq!(web(), old);
+}
+
+const ACCESS: &str = "[[host]]\naccess = [{ match = { path = \"/admin/**\" }, allow = \"192.0.2.0/24\" }]\n";
+
+#[test]
+fn a_rollback_keeps_a_filter_until_the_previous_code_serves() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let gate = platform.scratch("signals").join("gate");
+    fs::write(&gate, "").unwrap();
+    let old = manifest(&platform, false);
+    platform.deploy(&app(&platform, "shop", &old));
+    let filter = "[[host]]\n[[host.filter]]\nwasm = \"scripted.wasm\"\n";
+    let folder = app(&platform, "shop", &(old.replace("false", "true") + filter));
+    fs::write(folder.join("scripted.wasm"), filters::module("x-did")).unwrap();
+    platform.deploy(&folder);
+    let trapped = || platform.curl(&platform.edges()[0], "shop", "/").header("x-do: trap").run().status;
+
+    fs::remove_file(&gate).unwrap();
+    let _started = platform.atoll().run(&["rollback", "shop", "--no-wait"]).expect_code(0);
+    let _purged = platform.atoll().run(&["cache", "purge", "--app", "shop", "--all"]).expect_code(0);
+    assert_eq!(trapped(), 500);
+    fs::write(&gate, "").unwrap();
+    wait_until("the filter is gone", SOON, || trapped() == 200);
+}
+
+#[test]
+fn a_static_site_s_guarded_assets_go_with_their_rule() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let site = "regions.cdg.min = 1\n[service.web]\nstatic = \"dist\"\npublic = true\n";
+    let status_of = |path| platform.curl(&platform.edges()[0], "shop", path).run().status;
+    let folder = app(&platform, "shop", site);
+    fs::create_dir_all(folder.join("dist/admin")).unwrap();
+    fs::write(folder.join("dist/index.html"), "public").unwrap();
+    platform.deploy(&folder);
+    fs::write(folder.join("dist/admin/app.js"), "private").unwrap();
+    let folder = app(&platform, "shop", &format!("{site}{ACCESS}"));
+    let alone = platform.atoll().run_in(&folder, &["deploy", "--service", "web", "--dry-run"]).expect_code(0);
+    assert!(alone.stderr.contains("without the protections of the manifest"), "{alone:?}");
+    platform.deploy(&folder);
+    assert_eq!(status_of("/admin/app.js"), 403);
+
+    let _rolled_back = platform.atoll().run(&["rollback", "shop"]).expect_code(0);
+    assert_eq!((status_of("/admin/app.js"), status_of("/")), (404, 200));
+    let again = platform.atoll().run(&["deploy", "--revision", "2", "shop/web", "--dry-run"]).expect_code(0);
+    assert!(again.stderr.contains("came with protections that the app no longer has"), "{again:?}");
+}
+
+#[test]
+fn the_abort_of_a_second_canary_restores_the_rules_from_before_the_first() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let deploy = |version: u32, rules: &str| {
+        platform.deploy(&app(&platform, "shop", &format!("{CANARY}env.VERSION = \"{version}\"\n{rules}")));
+    };
+    let status = || platform.curl(&platform.edges()[0], "shop", "/admin/users").run().status;
+    deploy(1, "");
+    for (version, rules) in [(2, ""), (4, ACCESS)] {
+        deploy(version, ACCESS);
+        deploy(version + 1, rules);
+        let _aborted = platform.atoll().run(&["release", "abort", "shop/web"]).expect_code(0);
+        wait_until("no deploy runs", SOON, || platform.api("/v1/status/shop")["deploy"]["state"] == "done");
+        assert_eq!(status(), 200, "after {rules:?}");
+    }
 }

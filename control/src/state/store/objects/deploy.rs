@@ -75,7 +75,7 @@ pub(crate) struct KeptLine {
 /// The protections of a deploy that was undone. They stay in force while its code may get requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UndoneRules {
-    /// Its hosts, each with only its protections and a demand for client certificates.
+    /// Its hosts, each with only its protections and its TLS settings.
     pub hosts: Vec<HostSpec>,
     /// The revisions that it introduced.
     pub revisions: BTreeSet<RevisionId>,

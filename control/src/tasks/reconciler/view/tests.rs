@@ -147,6 +147,7 @@ impl Platform {
                         release: None,
                         ended: None,
                         scheduled_ms: None,
+                        withdraws_assets: None,
                         last_kill: None,
                     });
                     stored.target = Some(revision(service, number));
@@ -341,6 +342,7 @@ async fn one_change_among_many_services_is_one_service_looked_at() {
                     release: None,
                     ended: None,
                     scheduled_ms: None,
+                    withdraws_assets: None,
                     last_kill: None,
                 })?;
                 change.put(&revision)?;
