@@ -1,7 +1,7 @@
 //! Chooses the secrets of a preview, for every use. A secret of the real app may open its data.
 
 use crate::state::store::Change;
-use crate::state::store::objects::Secret;
+use crate::state::store::objects::{PlatformDefaults, Secret};
 use atoll_model::app::CompiledApp;
 use atoll_model::build::BuildRecipe;
 use atoll_model::spec::secrets::SecretField;
@@ -18,7 +18,7 @@ const NAME_MAX: usize = 56;
 enum Fallback {
     /// Nothing: the deploy is rejected.
     None,
-    /// The organization's value, with a warning. Released versions gave previews that value.
+    /// COMPAT(3a0bc0ae): the organization's value, with a warning, on a platform whose previews used to get it.
     Warning,
     /// The organization's value. A registry's password only fetches the image.
     Silent,
@@ -66,6 +66,7 @@ fn resolve<'a>(
     references: impl Iterator<Item = (&'a mut SecretName, Fallback)>,
 ) -> Vec<String> {
     let exists = |app, name: &SecretName| change.get::<Secret>(&Secret::tail(org, app, name)).is_some();
+    let defaults: PlatformDefaults = change.get(PlatformDefaults::TAIL).unwrap_or_default();
     let mut warnings = BTreeSet::new();
     for (name, fallback) in references.filter(|(name, _)| !exists(Some(app), name)) {
         let short: String = name.as_str().chars().take(NAME_MAX).collect();
@@ -73,9 +74,12 @@ fn resolve<'a>(
         let own = prefixed(app.as_str()).filter(|own| exists(None, own));
         // The second one is always a name: with the dot, it has 64 characters at most.
         let Some(chosen) = own.or_else(|| prefixed(FOR_ALL)) else { continue };
-        if fallback == Fallback::None || exists(None, &chosen) || !exists(None, name) {
+        let is_for_all = name.as_str().starts_with(&format!("{FOR_ALL}."));
+        let warns = fallback == Fallback::Warning && !is_for_all;
+        let is_denied = fallback == Fallback::None || (warns && defaults.isolate_previews);
+        if is_denied || exists(None, &chosen) || !exists(None, name) {
             *name = chosen;
-        } else if fallback == Fallback::Warning && !name.as_str().starts_with(&format!("{FOR_ALL}.")) {
+        } else if warns {
             warnings.insert(format!(
                 "this preview uses the organization's secret `{name}`, as the real app does; give previews a value of \
                  their own with `atoll secrets set {chosen}`"

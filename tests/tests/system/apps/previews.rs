@@ -63,15 +63,15 @@ build.secrets.DB = "db"
 "#;
 
 #[test]
-fn the_build_of_a_preview_gets_its_secret_or_a_warning() {
+fn the_build_of_a_preview_gets_only_a_secret_for_previews() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));
     let (atoll, folder) = (platform.atoll(), platform.manifest("docs", BUILT_SITE));
-    for (name, value, warns) in [("db", "real", true), ("preview.db", "test", false)] {
-        let _set = atoll.run_with(&["secrets", "set", name], value.as_bytes()).expect_code(0);
-        let deployed = atoll.run_in(&folder, &["deploy", "--preview", "pr"]).expect_code(0);
-        assert_eq!(deployed.stderr.contains("`atoll secrets set preview.db`"), warns, "{deployed:?}");
-        let page = platform.curl(&platform.edges()[0], "docs-pr", "/").run();
-        assert_eq!(page.text().trim(), value, "{page:?}");
-    }
+    let _set = atoll.run_with(&["secrets", "set", "db"], b"real").expect_code(0);
+    let refused = atoll.run_in(&folder, &["deploy", "--preview", "pr"]).expect_code(2);
+    assert!(refused.stderr.contains("atoll secrets set preview.db"), "{refused:?}");
+    let _set = atoll.run_with(&["secrets", "set", "preview.db"], b"test").expect_code(0);
+    let _deployed = atoll.run_in(&folder, &["deploy", "--preview", "pr"]).expect_code(0);
+    let page = platform.curl(&platform.edges()[0], "docs-pr", "/").run();
+    assert_eq!(page.text().trim(), "test", "{page:?}");
 }

@@ -12,6 +12,8 @@ pub(crate) struct PlatformDefaults {
     pub isolate_networks: bool,
     /// Whether a sign-in leaves it to the provider to ask for consent.
     pub optional_consent: bool,
+    /// Whether a preview's builds, egress rules and external services are denied the organization's secrets.
+    pub isolate_previews: bool,
 }
 
 impl PlatformDefaults {
@@ -21,9 +23,8 @@ impl PlatformDefaults {
     /// Stores today's defaults if the store has never been used.
     pub(crate) async fn initialize(store: &Store) -> Result<(), StoreError> {
         if store.tails::<Node>("").is_empty() && store.tails::<ApiToken>("").is_empty() {
-            store
-                .change(|change| change.put(&Self { isolate_networks: true, optional_consent: true }))
-                .await?;
+            let defaults = Self { isolate_networks: true, optional_consent: true, isolate_previews: true };
+            store.change(move |change| change.put(&defaults)).await?;
         }
         Ok(())
     }
