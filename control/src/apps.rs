@@ -46,7 +46,7 @@ pub(crate) mod secrets;
 pub(crate) mod seeding;
 mod start;
 mod start_order;
-pub(crate) mod undone_rules;
+mod undone_rules;
 pub(crate) mod validate;
 pub(crate) mod volume_moves;
 pub(crate) mod volume_warnings;

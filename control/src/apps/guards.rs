@@ -54,7 +54,8 @@ mod tests {
     #[test]
     fn only_the_loss_of_a_guard_counts() {
         let hosts = |host: Value| vec![serde_json::from_value::<HostSpec>(host).unwrap()];
-        let filter = |wasm, fail_open| json!({ "protection": { "filters": [{ "wasm": wasm, "fail_open": fail_open }] } });
+        let filter =
+            |wasm, open| json!({ "protection": { "filters": [{ "wasm": wasm, "fail_open": open }] } });
         for (host, is_guard) in [
             (json!({ "protection": { "auth": [{ "forward": { "to": "gate" } }] } }), true),
             (json!({ "protection": { "auth": [{ "open": true }] } }), false),

@@ -12,7 +12,7 @@ use super::{Context, edge_secrets, routes, undone_rules};
 use crate::state::store::keys::{AppKey, DeployKey, RevisionKey};
 use crate::state::store::objects::{App, Deploy, Domain, Revision, Service};
 use crate::state::store::{Change, StoreError};
-use atoll_model::{AppName, Kind, NodeName, OrgName, RegionName, ServiceName, ServiceSpec};
+use atoll_model::{AppName, ClusterName, Kind, NodeName, OrgName, RegionName, ServiceName, ServiceSpec};
 use atoll_wire::record::Denial;
 use clusters::{cluster, is_open, region_cluster};
 use hosts::{OfRoutes, certificate, certificate_wish, forget_virtual_hosts, virtual_hosts};
@@ -157,6 +157,18 @@ pub(crate) fn publish(
     }
     unused.iter().for_each(|key| change.undesire(Kind::EDGE_SECRET, "", key));
     Ok(PublishedVersions { global: newest, regions })
+}
+
+/// Publishes an app anew after a change of its instances, if the rules of an undone deploy may have ended with it.
+pub(crate) fn review_undone_rules(
+    change: &mut Change<'_>,
+    context: &Context,
+    ClusterName { org, app, .. }: &ClusterName,
+) -> Result<(), StoreError> {
+    if change.get::<App>(AppKey(org, app)).is_some_and(|stored| !stored.undone_rules.is_empty()) {
+        publish(change, context, org, app)?;
+    }
+    Ok(())
 }
 
 fn latest_deploy(change: &Change<'_>, org: &OrgName, app: &AppName) -> Option<Deploy> {

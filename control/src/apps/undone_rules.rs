@@ -2,13 +2,12 @@
 //! ones are back, and their code may rely on the rules that came with it.
 
 use super::pending::unfinished;
-use super::{Context, records};
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{
     App, Deploy, DeployState, Placement, PlacementState, Revision, Service, UndoneRules,
 };
 use crate::state::store::{Change, StoreError};
-use atoll_model::{AppName, ClusterName, HostSpec, OrgName, RevisionId};
+use atoll_model::{AppName, HostSpec, OrgName, RevisionId};
 use std::collections::BTreeSet;
 
 /// Maximum deploys whose rules are kept: all of them must fit into one record of a virtual host.
@@ -65,17 +64,4 @@ fn is_wanted(change: &Change<'_>, placement: &Placement) -> bool {
     let released = service.release.as_ref().map(|release| &release.revision);
     let wanted = service.target.iter().chain(&service.kept).chain(released);
     wanted.filter_map(spec).any(|wanted| wanted.runs_like(&own))
-}
-
-/// Publishes an app anew after a change of its instances, if rules may have ended with it.
-pub(crate) fn review(
-    change: &mut Change<'_>,
-    context: &Context,
-    cluster: &ClusterName,
-) -> Result<(), StoreError> {
-    let ClusterName { org, app, .. } = cluster;
-    if change.get::<App>(AppKey(org, app)).is_some_and(|stored| !stored.undone_rules.is_empty()) {
-        records::publish(change, context, org, app)?;
-    }
-    Ok(())
 }

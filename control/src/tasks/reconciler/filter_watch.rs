@@ -76,7 +76,7 @@ fn can_try_filters(store: &Store, deploy: &Deploy) -> bool {
         && deploy.services.values().all(|change| change.from.is_some())
 }
 
-/// Whether the requests before a deploy allow a verdict. If the edges failed most of them, the deploy may be the repair.
+/// Whether the requests before a deploy allow a verdict. If the edges failed most, the deploy may be the repair.
 const fn is_baseline(before: RequestCounts) -> bool {
     before.requests >= REQUESTS_MIN && before.edge_errors <= before.requests / 2
 }

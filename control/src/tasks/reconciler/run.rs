@@ -11,9 +11,7 @@ use super::releases::Releases;
 use super::verdict::{OUTPUT_LINES_MAX, Verdict, judge, progress, restore_failure};
 use super::view::View;
 use crate::apps::release_commands::{self, ReleaseCommand, ReleaseCommandError};
-use crate::apps::{
-    self, Context, DeployRejection, advertise, domains, jobs, purges, records, release, undone_rules,
-};
+use crate::apps::{self, Context, DeployRejection, advertise, domains, jobs, purges, records, release};
 use crate::config::{Config, Timing};
 use crate::metrics::ControlMetrics;
 use crate::state::attach::AttachedNodes;
@@ -583,7 +581,7 @@ fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(),
             };
             records::place(change, &placement, &stored.spec)?;
             // Its predecessor may have been removed together with lost volumes.
-            undone_rules::review(change, context, &placement.cluster)
+            records::review_undone_rules(change, context, &placement.cluster)
         }
         Action::ConfirmVolumes { placement } => apps::volumes::confirm(change, &placement),
         Action::Drain { placement, why, .. } => {
@@ -599,7 +597,7 @@ fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(),
             if let Some(id) = &placement.volumes {
                 apps::volumes::released(change, &placement.cluster, id, context.now_ms)?;
             }
-            undone_rules::review(change, context, &placement.cluster)?;
+            records::review_undone_rules(change, context, &placement.cluster)?;
             apps::collect(change, &placement.cluster.org, &placement.cluster.app)
         }
     }
