@@ -55,7 +55,12 @@ pub(crate) async fn follow(api: &Api, id: &str, mut progress: Option<&mut Progre
         let failure = match stream(api, id, &mut progress, &mut away_since).await {
             Ok(Some(deploy)) => return Ok(deploy),
             Ok(None) => None,
-            Err(failure) if failure.exit == Exit::Unreachable && !failure.silent => Some(failure),
+            // A control that restarts closes its connections first, and is silent until its store is open.
+            Err(failure)
+                if failure.exit == Exit::Unreachable && (!failure.silent || away_since.is_some()) =>
+            {
+                Some(failure)
+            }
             Err(failure) if failure.silent => {
                 return Err(failure
                     .fix("the deploy continues when control does; `atoll status` then shows its progress"));

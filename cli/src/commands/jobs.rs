@@ -75,6 +75,7 @@ pub(super) async fn follow(api: &Api, app: &str, id: &str, format: Format, as_no
     let path = format!("/v1/jobs/{}", encode(id));
     // The report has the output too.
     let mut is_shown = format == Format::Json;
+    let mut has_printed = is_shown;
     let mut is_away = false;
     loop {
         match api.get(&path).await.and_then(|report| Ok((decode::<JobView>(&report)?, report))) {
@@ -86,7 +87,9 @@ pub(super) async fn follow(api: &Api, app: &str, id: &str, format: Format, as_no
             Err(failure) => return Err(failure),
             Ok((job, _)) if job.state != JobState::Waiting && !is_shown => {
                 is_shown = true;
-                if let Err(failure) = logs::follow_job(api, app, id, as_notes).await {
+                let outcome;
+                (has_printed, outcome) = logs::follow_job(api, app, id, as_notes).await;
+                if let Err(failure) = outcome {
                     let why = out::harmless(&failure.what);
                     out::note(&format!(
                         "its output can't be followed: {why}; `atoll jobs show {id}` has the end of it"
@@ -94,7 +97,14 @@ pub(super) async fn follow(api: &Api, app: &str, id: &str, format: Format, as_no
                 }
                 continue;
             }
-            Ok((job, report)) if job.ended_ms.is_some() => return Ok(report),
+            Ok((job, report)) if job.ended_ms.is_some() => {
+                // Its host may have forgotten it while control was away.
+                for line in decode::<JobReport>(&report)?.output.iter().filter(|_| !has_printed) {
+                    let text = out::written(&line.line);
+                    if as_notes { out::note(&format!("  {text}")) } else { out::data(&text) }
+                }
+                return Ok(report);
+            }
             Ok(_) => is_away = false,
         }
         tokio::time::sleep(ASK_EVERY).await;

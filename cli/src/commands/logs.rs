@@ -57,7 +57,11 @@ pub(super) async fn run(mut args: LogsArgs, global: &Global) -> Outcome {
         as_notes: false,
     };
     let all = async {
-        if asked.follow { follow(&api, &asked, view).await } else { show(&api, &asked, view).await }
+        if asked.follow {
+            follow(&api, &asked, view, &mut LogProgress::default()).await
+        } else {
+            show(&api, &asked, view).await
+        }
     };
     tokio::select! {
         ended = all => ended,
@@ -65,8 +69,8 @@ pub(super) async fn run(mut args: LogsArgs, global: &Global) -> Outcome {
     }
 }
 
-/// Prints what a job writes, until it has ended.
-pub(super) async fn follow_job(api: &Api, app: &str, id: &str, as_notes: bool) -> Outcome {
+/// Prints what a job writes, until it has ended. Also returns whether it has printed anything.
+pub(super) async fn follow_job(api: &Api, app: &str, id: &str, as_notes: bool) -> (bool, Outcome) {
     let asked = LogOptions {
         app: Some(app.to_owned()),
         instance: Some(id.to_owned()),
@@ -74,8 +78,11 @@ pub(super) async fn follow_job(api: &Api, app: &str, id: &str, as_notes: bool) -
         follow: true,
         ..LogOptions::default()
     };
-    follow(api, &asked, View { format: Format::Table, labelled: false, times: false, ends: false, as_notes })
-        .await
+    let view = View { format: Format::Table, labelled: false, times: false, ends: false, as_notes };
+    // Control has just told of the job.
+    let mut seen = LogProgress { was_connected: true, ..LogProgress::default() };
+    let outcome = follow(api, &asked, view, &mut seen).await;
+    (seen.lines > 0, outcome)
 }
 
 impl LogOptions {
@@ -173,6 +180,8 @@ struct LogProgress {
     errors: u64,
     /// Number of instances, from the event `end`.
     instances: Option<u64>,
+    /// Whether control has answered before, so that it is worth waiting for.
+    was_connected: bool,
 }
 
 /// Prints existing lines.
@@ -207,18 +216,15 @@ async fn show(api: &Api, asked: &LogOptions, view: View) -> Outcome {
 
 /// Prints existing and new lines, including those of instances that start later. Reconnects when
 /// control restarts.
-async fn follow(api: &Api, asked: &LogOptions, view: View) -> Outcome {
-    let (mut seen, mut asked) = (LogProgress::default(), asked.clone());
-    let (mut backoff, mut connected) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), false);
+async fn follow(api: &Api, asked: &LogOptions, view: View, seen: &mut LogProgress) -> Outcome {
+    let (mut backoff, mut asked) = (Backoff::new(PAUSE_MIN, PAUSE_MAX), asked.clone());
     loop {
         let before = seen.lines;
-        let why = match read(api, &asked, view, &mut seen).await {
+        let why = match read(api, &asked, view, seen).await {
             Ok(true) => return Ok(()),
             _ if out::stdout_gone() => return Ok(()),
             Ok(false) => "control closed the stream".to_owned(),
-            Err(failure) if failure.exit == Exit::Unreachable && (connected || seen.lines > 0) => {
-                failure.what
-            }
+            Err(failure) if failure.exit == Exit::Unreachable && seen.was_connected => failure.what,
             Err(failure) => return Err(failure),
         };
         if seen.lines > before {
@@ -227,7 +233,6 @@ async fn follow(api: &Api, asked: &LogOptions, view: View) -> Outcome {
         if backoff.attempts() == 0 {
             out::note(&out::for_stderr(Paint::Dim, &format!("{}; reconnecting", out::harmless(&why))));
         }
-        connected = true;
         tokio::time::sleep(backoff.without_jitter()).await;
         if seen.at_ms > 0 {
             let away = atoll_os::clock::unix_ms().saturating_sub(seen.at_ms);
@@ -242,6 +247,7 @@ async fn follow(api: &Api, asked: &LogOptions, view: View) -> Outcome {
 /// Prints a stream's lines. Returns whether the stream ended properly.
 async fn read(api: &Api, asked: &LogOptions, view: View, seen: &mut LogProgress) -> Outcome<bool> {
     let mut events = api.events(&asked.path()).await?;
+    seen.was_connected = true;
     while let Some(Event { name, data, .. }) = events.next().await? {
         let fields: Value = serde_json::from_str(&data).map_err(|error| {
             Failure::failed(format!("the API sent an event that is not valid JSON: {error}"))

@@ -223,9 +223,7 @@ pub(crate) fn end(
     let at_ms = end.at_ms;
     job.end = Some(end.clone());
     change.put(&job)?;
-    if !output.is_empty() {
-        change.put(&JobOutput { job: job.tail(), lines: output.clone() })?;
-    }
+    keep_output(change, &job, output.clone())?;
     if job.volumes().is_some() {
         // An instance waits for them.
         leave_host(change, &job)?;
@@ -245,6 +243,18 @@ pub(crate) fn end(
         (ended.len() + 1).saturating_sub(if job.build.is_some() { BUILDS_KEPT } else { ENDED_KEPT });
     ended.iter().take(surplus).for_each(|job| remove(change, job));
     Ok(())
+}
+
+/// Stores the last lines of a job, unless it has none or was removed meanwhile.
+pub(crate) fn keep_output(
+    change: &mut Change<'_>,
+    job: &Job,
+    lines: Vec<KeptLine>,
+) -> Result<(), StoreError> {
+    if lines.is_empty() || change.get::<Job>(&job.tail()).is_none() {
+        return Ok(());
+    }
+    change.put(&JobOutput { job: job.tail(), lines })
 }
 
 /// Tells the deploy that waits for a job how that ended.

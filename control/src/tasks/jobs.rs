@@ -2,6 +2,8 @@
 //!
 //! [`next`] decides about one job, [`due_ms`] about a service's schedule. [`Jobs`] is the loop around them.
 
+mod output;
+
 use crate::apps::builds::{self, HostChoice};
 use crate::apps::jobs::{self, JobParameters, JobRefusal};
 use crate::apps::node_support::is_supported_on;
@@ -14,15 +16,14 @@ use crate::state::store::objects::{
 };
 use crate::state::store::{Change, Store, StoreError, StoredObject};
 use crate::state::world::{InstanceState, World};
-use crate::tasks::reconciler::last_output;
 use atoll_model::{ClusterName, InstanceId, NodeName, RegionName, Role, Schedule, ServiceSpec};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
+use output::OutputReads;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 /// How often it looks for what is due, if nothing changes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -38,8 +39,6 @@ const AWAY_MS_MAX: u64 = 5 * 60_000;
 const RUNS_MS_MAX: u64 = 24 * 3_600_000;
 /// The same for a release command: nothing else happens to the app meanwhile.
 const RELEASE_MS_MAX: u64 = 3_600_000;
-/// How many seconds to wait for the connection of a host whose job has ended.
-const ATTACH_TRIES: u32 = 10;
 /// How long a host keeps a job after its end, for those who read its output.
 const LINGER_MS: u64 = 15_000;
 
@@ -280,8 +279,8 @@ enum Step {
     End(Job, JobEnd, Vec<KeptLine>),
     /// It ends without a result, for this reason.
     Stop(Job, String),
-    /// Its host may forget it.
-    Release(Job),
+    /// Its host may forget it. The lines are those of a job that was stopped.
+    Release(Job, Vec<KeptLine>),
     /// The time of a preview is over.
     Expire(String),
 }
@@ -304,7 +303,7 @@ impl Jobs {
     pub(crate) async fn run(mut self, drain: Drain) {
         let mut revisions = self.store.revisions();
         let mut check = tokio::time::interval(LOOK_EVERY);
-        let (mut known, mut ending) = (JobSnapshot::default(), EndedJobs::default());
+        let (mut known, mut ending) = (JobSnapshot::default(), OutputReads::default());
         let mut silence = SilentJobs::default();
         loop {
             let ended = tokio::select! {
@@ -312,10 +311,12 @@ impl Jobs {
                 _ = check.tick() => None,
                 Ok(()) = revisions.changed() => None,
                 Ok(()) = self.world.changed(), if !known.open.is_empty() => None,
-                Some(Ok(ended)) = ending.reading.join_next() => Some(ended),
+                Some(Ok(ended)) = ending.tasks.join_next() => Some(ended),
             };
-            let mut steps: Vec<Step> =
-                ended.into_iter().map(|(job, end, output)| Step::End(job, end, output)).collect();
+            let mut steps = Vec::from_iter(ended.map(|(job, end, output)| match end {
+                Some(end) => Step::End(job, end, output),
+                None => Step::Release(job, output),
+            }));
             let (now_ms, earliest_ms) = (self.clock.now_ms(), self.clock.earliest_ms());
             known.refresh(&self.store, now_ms);
             let world = self.world.borrow_and_update().clone();
@@ -328,9 +329,10 @@ impl Jobs {
                 match self.decide(job, (&known, &world), &mut silence, &mut building, now_ms) {
                     JobAction::Wait => {}
                     JobAction::Place(place) => steps.push(Step::Place(job.clone(), place)),
-                    JobAction::Ended(end) => ending.read(&self.attached, job, end),
+                    JobAction::Ended(end) => ending.start(&self.attached, job, Some(end)),
                     JobAction::GiveUp(why) => steps.push(Step::Stop(job.clone(), why)),
-                    JobAction::Release => steps.push(Step::Release(job.clone())),
+                    JobAction::Release if job.is_stopping => ending.start(&self.attached, job, None),
+                    JobAction::Release => steps.push(Step::Release(job.clone(), Vec::new())),
                 }
             }
             let due = known.due.iter().filter(|(_, due_ms)| **due_ms <= now_ms);
@@ -430,8 +432,8 @@ impl SilentJobs {
 impl Step {
     fn ended(&self) -> Option<InstanceId> {
         match self {
-            Self::End(job, ..) => Some(job.id.clone()),
-            Self::Start(..) | Self::Place(..) | Self::Stop(..) | Self::Release(_) | Self::Expire(_) => None,
+            Self::End(job, ..) | Self::Release(job, _) => Some(job.id.clone()),
+            Self::Start(..) | Self::Place(..) | Self::Stop(..) | Self::Expire(_) => None,
         }
     }
 }
@@ -441,7 +443,10 @@ fn apply(change: &mut Change<'_>, context: &Context, step: Step) -> Result<(), S
         Step::Place(job, place) => jobs::place(change, context, &job, place),
         Step::End(job, end, output) => jobs::end(change, context, &job, end, output),
         Step::Stop(job, why) => jobs::stop(change, context, &job, why, Vec::new()),
-        Step::Release(job) => jobs::release(change, &job),
+        Step::Release(job, output) => {
+            jobs::keep_output(change, &job, output)?;
+            jobs::release(change, &job)
+        }
         Step::Expire(tail) => expire(change, context, &tail),
         Step::Start(cluster, due_ms) => {
             let wish = JobParameters { due_ms: Some(due_ms), ..JobParameters::default() };
@@ -466,32 +471,6 @@ fn expire(change: &mut Change<'_>, context: &Context, tail: &str) -> Result<(), 
     match accept_delete(change, context, &caller, &app.app) {
         Err(DeployRejection::Store(error)) => Err(error),
         Ok(_) | Err(_) => Ok(()),
-    }
-}
-
-/// Jobs that have ended, and whose output is being read before their host removes it.
-#[derive(Debug, Default)]
-struct EndedJobs {
-    of: BTreeSet<InstanceId>,
-    reading: JoinSet<(Job, JobEnd, Vec<KeptLine>)>,
-}
-
-impl EndedJobs {
-    fn read(&mut self, attached: &AttachedNodes, job: &Job, end: JobEnd) {
-        let host: Option<NodeName> = job.place.as_ref().map(|place| place.host.clone());
-        let (attached, job) = (attached.clone(), job.clone());
-        self.of.insert(job.id.clone());
-        self.reading.spawn(async move {
-            let Some(host) = host else { return (job, end, Vec::new()) };
-            // After a restart of control, gossip can be faster than the host's connection.
-            let mut tries = 0;
-            while !attached.is_attached(&host) && tries < ATTACH_TRIES {
-                tries += 1;
-                tokio::time::sleep(LOOK_EVERY).await;
-            }
-            let output = last_output(&attached, &host, &job.id).await;
-            (job, end, output)
-        });
     }
 }
 

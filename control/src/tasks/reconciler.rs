@@ -17,7 +17,7 @@ mod scaling;
 pub(crate) mod verdict;
 mod view;
 
-pub(crate) use output::last_output;
+pub(crate) use output::{last_output, read_output};
 pub(crate) use run::Reconciler;
 
 #[cfg(test)]

@@ -74,21 +74,38 @@ pub(crate) async fn last_output(
     host: &NodeName,
     instance: &InstanceId,
 ) -> Vec<KeptLine> {
-    let ask = ReadLogs { instance: instance.to_string(), tail_lines: LINES_MAX, ..ReadLogs::default() };
-    let mut lines = Vec::new();
-    if let Ok(answers) = attached.read_logs(host, ask) {
-        let _late = tokio::time::timeout(READ_WITHIN, read(answers, &mut lines)).await;
-    }
-    last(lines)
+    read_output(attached, host, instance, READ_WITHIN).await.unwrap_or_else(|incomplete| incomplete)
 }
 
-async fn read(mut answers: Answers, lines: &mut Vec<LogLine>) {
-    while let Some(NodeMessage { answer: Some(Answer::LogLines(some)), last, .. }) = answers.next().await {
-        lines.extend(some.lines);
+/// Reads the last output of an instance. An error has the lines that came before its host failed to answer.
+pub(crate) async fn read_output(
+    attached: &AttachedNodes,
+    host: &NodeName,
+    instance: &InstanceId,
+    within: Duration,
+) -> Result<Vec<KeptLine>, Vec<KeptLine>> {
+    let ask = ReadLogs { instance: instance.to_string(), tail_lines: LINES_MAX, ..ReadLogs::default() };
+    let Ok(answers) = attached.read_logs(host, ask) else { return Err(Vec::new()) };
+    let mut lines = Vec::new();
+    match tokio::time::timeout(within, read(answers, &mut lines)).await {
+        Ok(true) => Ok(last(lines)),
+        Ok(false) | Err(_) => Err(last(lines)),
+    }
+}
+
+/// Returns whether all lines came.
+async fn read(mut answers: Answers, lines: &mut Vec<LogLine>) -> bool {
+    while let Some(NodeMessage { answer, last, .. }) = answers.next().await {
+        match answer {
+            Some(Answer::LogLines(some)) => lines.extend(some.lines),
+            None if last => {}
+            _ => return false,
+        }
         if last {
-            return;
+            return true;
         }
     }
+    false
 }
 
 fn last(lines: Vec<LogLine>) -> Vec<KeptLine> {

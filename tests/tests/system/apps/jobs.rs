@@ -73,6 +73,33 @@ fn a_job_keeps_its_exit_status_when_its_node_restarts() {
     assert!(failed.stderr.contains("its first line names `/absent`"), "{failed:?}");
 }
 
+#[test]
+fn a_job_s_output_outlasts_a_restart_of_control_and_includes_its_stop() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let serve = ["python3", "-m", "http.server", "--bind", "127.0.0.1", "$PORT"];
+    let folder = platform.manifest("work", &program_manifest("work", "cdg", &serve));
+    let _deployed = platform.deploy(&folder);
+    let script = "touch started; until [ -e end ]; do sleep 0.1; done; echo result; touch ended";
+    std::thread::scope(|scope| {
+        let attached = scope.spawn(|| run(&platform, &["sh", "-c", script]));
+        wait_until("it runs", SOON, || folder.join("started").exists());
+        let held = platform.hold_down("cdg1-control", Signal::TERM);
+        fs::write(folder.join("end"), "").unwrap();
+        wait_until("it has ended", SOON, || folder.join("ended").exists());
+        drop(held);
+        assert_eq!(attached.join().unwrap().expect_code(0).stdout, "result\n");
+    });
+    assert_eq!(report(&platform, &jobs(&platform)[0])["output"][0]["line"], "result");
+
+    let script = "trap 'echo cleaned; exit' TERM; touch trapping; while :; do sleep 1 & wait; done";
+    let started =
+        platform.atoll().run(&["run", "work/web", "--detach", "--", "sh", "-c", script]).expect_code(0);
+    wait_until("it runs", SOON, || folder.join("trapping").exists());
+    let _stopped = platform.atoll().run(&["jobs", "stop", started.stdout.trim()]).expect_code(0);
+    assert_eq!(report(&platform, &jobs(&platform)[0])["output"][0]["line"], "cleaned");
+}
+
 fn a_release_command_comes_first(platform: &Platform) {
     let serve = ["sh", "-c", "test -e migrated && exec python3 -m http.server --bind 127.0.0.1 $$PORT"];
     let manifest = |command: &str, version: u32| {
