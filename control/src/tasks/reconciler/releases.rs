@@ -30,6 +30,9 @@ const ANSWERS_MAX: usize = 64;
 /// How long reports of edges may still be about the time in which a deploy's instances were starting.
 const EDGE_REPORT_LAG_MS: u64 = 4_000;
 
+/// An app that had fewer requests before its domains' settings changed is judged as if it had had this many good ones.
+const ASSUMED_REQUESTS: u64 = 200;
+
 /// The edges' errors during a release.
 #[derive(Debug, Default)]
 struct EdgeMeasurements {
@@ -44,6 +47,9 @@ impl EdgeMeasurements {
     fn new(before: RequestCounts, is_of_app: bool) -> Self {
         let mut measurements = Self { is_of_app, ..Self::default() };
         measurements.record.old = edge_counts(before);
+        if is_of_app && before.edge_errors == 0 {
+            measurements.record.old.requests = before.requests.max(ASSUMED_REQUESTS);
+        }
         measurements
     }
 
