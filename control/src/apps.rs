@@ -148,7 +148,8 @@ pub(crate) fn promote(
         }
     }
     let hosts = change.get::<App>(AppKey(org, &deploy.app)).map(|app| app.hosts).unwrap_or_default();
-    if deploy.hosts_before.as_ref().is_some_and(|before| guards::lacks_any(&hosts, before)) {
+    let removes_guards = deploy.hosts_before.as_ref().is_some_and(|before| guards::lacks_any(&hosts, before));
+    if removes_guards {
         guards::withdraw_earlier_revisions(change, org, &deploy.app)?;
     }
     deploy.state = DeployState::Serving;
@@ -156,15 +157,21 @@ pub(crate) fn promote(
     // The app's new routes apply from now on: what they lead to serves.
     change.put(&deploy)?;
     let published = records::publish(change, context, &deploy.org, &deploy.app)?;
-    let purged = purge_replaced(change, &deploy, context.now_ms)?;
+    let purged = purge_replaced(change, &deploy, removes_guards, context.now_ms)?;
     (deploy.version, deploy.region_versions) = (published.global.max(purged), published.regions);
     tracing::info!(app = %deploy.app, deploy = %deploy.id, version = deploy.version, "instances are as wanted");
     change.put(&deploy)
 }
 
 /// Purges what a rollback has taken back, and what a release has taken over from: its clients have had the new responses,
-/// and must not return to the old ones. Other deploys leave the cache alone. Returns the version that edges must have.
-fn purge_replaced(change: &mut Change<'_>, deploy: &Deploy, now_ms: u64) -> Result<u64, StoreError> {
+/// and must not return to the old ones. Responses that were stored behind a guard go with it. Other deploys leave the
+/// cache alone. Returns the version that edges must have.
+fn purge_replaced(
+    change: &mut Change<'_>,
+    deploy: &Deploy,
+    removes_guards: bool,
+    now_ms: u64,
+) -> Result<u64, StoreError> {
     let reverted = deploy.rollback.iter().flat_map(|rollback| &rollback.reverted);
     let mut revisions: Vec<RevisionId> = reverted.map(|(_, id)| id.clone()).collect();
     for (name, service) in deploy.services.iter().filter(|(_, service)| service.from != service.to) {
@@ -178,7 +185,7 @@ fn purge_replaced(change: &mut Change<'_>, deploy: &Deploy, now_ms: u64) -> Resu
         }
     }
     // Routes and cache rules decide what is stored under a URL, whichever revision made it.
-    let all = deploy.rollback.is_some() && deploy.hosts_before.is_some();
+    let all = removes_guards || (deploy.rollback.is_some() && deploy.hosts_before.is_some());
     purges::of_revisions(change, (&deploy.org, &deploy.app), revisions, all, now_ms)
 }
 

@@ -10,18 +10,19 @@ use super::pending::{free, unfinished};
 use super::rejection::DeployRejection;
 use super::start::{DeployWork, StartedDeploy, begin, restart, start};
 use super::validate::all_faults;
-use super::{Context, generated_secrets, history, records, release, routes, start_order};
+use super::{Context, generated_secrets, guards, history, records, release, routes, start_order};
 use crate::apps::quotas;
 use crate::apps::removal_guard::must_confirm;
 use crate::state::caller::Caller;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{
-    App, Cause, Deploy, DeployState, Domain, Release, Revision, Seeding, Service, ServiceChange, TokenRole,
+    App, Cause, Checkpoint, Deploy, DeployState, Domain, Release, Revision, Seeding, Service, ServiceChange,
+    TokenRole,
 };
 use crate::state::store::{Change, StoreError};
 use atoll_api_types::deploys::FailureCode;
 use atoll_model::app::CompiledApp;
-use atoll_model::{AppName, ClusterName, ObjectId, OrgName, RevisionId, ServiceName, ServiceSpec};
+use atoll_model::{AppName, ClusterName, HostSpec, ObjectId, OrgName, RevisionId, ServiceName, ServiceSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Accepts a deploy. The reconciler places its instances later.
@@ -82,11 +83,13 @@ pub(crate) fn accept(
     }
     let is_changed = changes.values().any(|service| service.from != service.to);
     let before = before.filter(|before| is_changed || before.hosts != app.hosts);
-    let before = before.map(|before| proven.unwrap_or(before));
+    let before = before.map(|before| return_to(change, before, proven)).transpose()?;
+    let (hosts, hosts_after_release) = staged_hosts(change, org, app);
     let mut work = DeployWork {
         history: before.map(|before| history::push(change, &before)).transpose()?,
         needs: start_order::needs(org, app, &commands.keys().cloned().collect(), &unreachable),
-        hosts: Some(app.hosts.clone()),
+        hosts: Some(hosts),
+        hosts_after_release,
         services: changes,
         restart_before,
         commands,
@@ -101,6 +104,36 @@ pub(crate) fn accept(
     let accepted = begin(change, context, caller, &app.app, work)?;
     add_domains(change, context, caller, app)?;
     Ok(StartedDeploy { replaces, version: change.revision(), ..accepted })
+}
+
+/// Chooses a deploy's checkpoint. If only the releases that it ends came with the app's hosts, those go with them, also
+/// when the deploy fails.
+fn return_to(
+    change: &mut Change<'_>,
+    now: Checkpoint,
+    proven: Option<Checkpoint>,
+) -> Result<Checkpoint, StoreError> {
+    let Some(proven) = proven else { return Ok(now) };
+    let stored = change.get::<App>(AppKey(&now.org, &now.app));
+    if let Some(stored) = stored.filter(|_| proven.services == now.services) {
+        change.put(&App { hosts: proven.hosts.clone(), ..stored })?;
+    }
+    Ok(proven)
+}
+
+/// The hosts that a deploy applies, and those that must wait for its releases: the previous code keeps serving beside a
+/// release, and alone if that ends in any other way than by its promotion.
+fn staged_hosts(
+    change: &Change<'_>,
+    org: &OrgName,
+    app: &CompiledApp,
+) -> (Vec<HostSpec>, Option<Vec<HostSpec>>) {
+    let services = change.list::<Service>(&format!("{org}/{}/", app.app));
+    let stored = change.get::<App>(AppKey(org, &app.app));
+    let before = stored.filter(|_| services.iter().any(|service| service.release.is_some()));
+    let hosts = guards::with_previous(app, &before.map(|stored| stored.hosts).unwrap_or_default());
+    let later = (hosts != app.hosts).then(|| app.hosts.clone());
+    (hosts, later)
 }
 
 /// The services that a release command could not call as they are now: new ones, and those that only get other rules for

@@ -117,6 +117,7 @@ pub(super) fn undo(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), Store
         deploy.hosts_before.as_ref().is_some_and(|before| has_applied(deploy, before, &stored.hosts));
     purges::of_revisions(change, app, revisions, purges_all, deploy.state_ms)?;
     undone_rules::keep(&mut stored, deploy);
+    stored.hosts_after_release = None;
     if let Some(before) = &deploy.hosts_before {
         stored.hosts.clone_from(before);
     }

@@ -3,14 +3,15 @@
 
 use crate::state::store::objects::Service;
 use crate::state::store::{Change, StoreError};
+use atoll_model::app::CompiledApp;
 use atoll_model::protection::FilterRule;
-use atoll_model::{AppName, HostSpec, OrgName};
+use atoll_model::tls::ClientAuth;
+use atoll_model::{AppName, HostSpec, OrgName, Protection};
 
 /// Whether `after` lacks a guard of `before`. A rule that has changed counts as lacking.
 pub(super) fn lacks_any(after: &[HostSpec], before: &[HostSpec]) -> bool {
     before.iter().any(|old| {
         let new = || after.iter().filter(|new| new.domains == old.domains);
-        let client = |host: &HostSpec| host.tls.as_ref().and_then(|tls| tls.client.clone());
         let rules = &old.protection;
         rules.access.iter().any(|rule| new().all(|new| !new.protection.access.contains(rule)))
             || rules
@@ -21,8 +22,46 @@ pub(super) fn lacks_any(after: &[HostSpec], before: &[HostSpec]) -> bool {
                 .filters
                 .iter()
                 .any(|one| is_unreplaced(one, new().flat_map(|new| &new.protection.filters)))
-            || (client(old).is_some() && new().all(|new| client(new) != client(old)))
+            || (client_of(old).is_some() && new().all(|new| client_of(new) != client_of(old)))
     })
+}
+
+/// An app's hosts, with those guards of `before` that no guard for the same requests replaces. A rule that asks a
+/// service which the app no longer has would refuse everybody, and is left out.
+pub(super) fn with_previous(app: &CompiledApp, before: &[HostSpec]) -> Vec<HostSpec> {
+    let mut hosts = app.hosts.clone();
+    for old in before {
+        let new = || app.hosts.iter().filter(|new| new.domains == old.domains);
+        let rules = || new().map(|new| &new.protection);
+        let Protection { mut access, mut auth, mut filters, .. } = old.protection.clone();
+        access.retain(|rule| rules().flat_map(|new| &new.access).all(|new| new.matched != rule.matched));
+        auth.retain(|rule| {
+            rule.forward.as_ref().is_none_or(|forward| app.services.contains_key(&forward.to))
+                && rules().flat_map(|new| &new.auth).all(|new| new.matched != rule.matched)
+        });
+        // Open rules only make exceptions from the rules after them.
+        auth.truncate(auth.iter().rposition(|rule| !rule.open).map_or(0, |last| last + 1));
+        filters.retain(|filter| is_unreplaced(filter, rules().flat_map(|new| &new.filters)));
+        let protection = Protection { access, auth, filters, ..Protection::default() };
+        let client = client_of(old).filter(|_| new().all(|new| client_of(new).is_none()));
+        if let Some(client) = client {
+            match hosts.iter_mut().find(|host| host.domains == old.domains && host.tls.is_some()) {
+                Some(host) => host.tls.iter_mut().for_each(|tls| tls.client = Some(client.clone())),
+                None => {
+                    let (domains, tls) = (old.domains.clone(), old.tls.clone());
+                    hosts.insert(0, HostSpec { domains, tls, ..HostSpec::default() });
+                }
+            }
+        }
+        if !protection.is_empty() {
+            hosts.push(HostSpec { domains: old.domains.clone(), protection, ..HostSpec::default() });
+        }
+    }
+    hosts
+}
+
+fn client_of(host: &HostSpec) -> Option<&ClientAuth> {
+    host.tls.as_ref()?.client.as_ref()
 }
 
 /// Whether a filter may keep clients out, and none of `newer` takes its place.
@@ -67,6 +106,12 @@ mod tests {
             let hosts = hosts(host);
             assert_eq!(lacks_any(&[], &hosts), is_guard, "{hosts:?}");
             assert!(!lacks_any(&hosts, &hosts) && !lacks_any(&hosts, &[]));
+            let services = json!({ "gate": atoll_model::ServiceSpec::default() });
+            let mut app: CompiledApp =
+                serde_json::from_value(json!({ "app": "a", "services": services })).unwrap();
+            assert_eq!(with_previous(&app, &hosts), if is_guard { hosts.clone() } else { Vec::new() });
+            app.hosts.clone_from(&hosts);
+            assert_eq!(with_previous(&app, &hosts), hosts);
         }
         assert!(!lacks_any(&hosts(filter("b.wasm", false)), &hosts(filter("a.wasm", false))));
     }

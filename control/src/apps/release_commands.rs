@@ -85,7 +85,7 @@ fn promote(
 ) -> Result<(), DeployRejection> {
     let ClusterName { org, app, service: name } = service.cluster.clone();
     let stored = change.get::<App>(AppKey(&org, &app));
-    if let Some(running) = stored.and_then(|stored| unfinished(change, &org, &stored.deploy)) {
+    if let Some(running) = stored.as_ref().and_then(|stored| unfinished(change, &org, &stored.deploy)) {
         return Err(DeployRejection::Running(running.id));
     }
     let Some(release) = service.release.take() else { return Ok(()) };
@@ -102,7 +102,10 @@ fn promote(
     });
     change.put(&service)?;
     let change_of = ServiceChange { from, to: Some(release.revision) };
-    let work = DeployWork { services: [(name, change_of)].into(), ..DeployWork::default() };
+    let is_last =
+        change.list::<Service>(&format!("{org}/{app}/")).iter().all(|other| other.release.is_none());
+    let hosts = stored.and_then(|stored| stored.hosts_after_release).filter(|_| is_last);
+    let work = DeployWork { services: [(name, change_of)].into(), hosts, ..DeployWork::default() };
     let caller = by.cloned().unwrap_or_else(|| Caller::platform(org.clone(), "release"));
     begin(change, context, &caller, &app, work).map(|_| ())
 }
@@ -155,6 +158,10 @@ fn end(
     let Some(release) = service.release.take() else { return Ok(()) };
     let ClusterName { org, app, service: name } = service.cluster.clone();
     let stored = change.get::<App>(AppKey(&org, &app));
+    if let Some(stored) = stored.clone() {
+        // The previous code stays, and with it its guards.
+        change.put(&App { hosts_after_release: None, ..stored })?;
+    }
     if let Some(mut deploy) = stored.and_then(|stored| unfinished(change, &org, &stored.deploy))
         && let Some(changed) =
             deploy.services.get_mut(&name).filter(|changed| changed.to.as_ref() == Some(&release.revision))

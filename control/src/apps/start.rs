@@ -134,6 +134,8 @@ pub(super) struct DeployWork {
     pub(super) scale_before: BTreeMap<ServiceName, BTreeMap<RegionName, u32>>,
     /// The new hosts; `None` keeps the current ones.
     pub(super) hosts: Option<Vec<HostSpec>>,
+    /// With `hosts`: those that replace them once the app's releases are promoted.
+    pub(super) hosts_after_release: Option<Vec<HostSpec>>,
     /// The previous restart of each service that is restarted.
     pub(super) restart_before: BTreeMap<ServiceName, Option<ObjectId>>,
     /// The new revisions whose release commands come first.
@@ -164,6 +166,7 @@ pub(super) fn start(
         delete,
         scale_before,
         hosts,
+        hosts_after_release,
         restart_before,
         commands: _,
         needs,
@@ -183,6 +186,7 @@ pub(super) fn start(
         past: Vec::new(),
         history: Some(Vec::new()),
         hosts: Vec::new(),
+        hosts_after_release: None,
         undone_rules: Vec::new(),
         cookie_key: String::new(),
         expires_ms: None,
@@ -194,6 +198,9 @@ pub(super) fn start(
     while stored.past.len() > DEPLOYS_KEPT {
         let oldest = stored.past.remove(0);
         change.remove::<Deploy>(DeployKey(org, &oldest));
+    }
+    if hosts.is_some() {
+        stored.hosts_after_release = hosts_after_release;
     }
     let hosts_before =
         hosts.filter(|hosts| *hosts != stored.hosts).map(|hosts| std::mem::replace(&mut stored.hosts, hosts));

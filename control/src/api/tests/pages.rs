@@ -43,6 +43,7 @@ async fn filled() -> Platform {
                 past: vec![],
                 history: None,
                 hosts: vec![],
+                hosts_after_release: None,
                 undone_rules: vec![],
                 cookie_key: String::new(),
                 expires_ms: None,

@@ -81,6 +81,9 @@ pub(crate) struct App {
     /// The settings of its domains.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<HostSpec>,
+    /// The settings that apply once its releases are promoted. Until then, `hosts` keeps the guards that they remove.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hosts_after_release: Option<Vec<HostSpec>>,
     /// The protections of undone deploys whose instances have not ended yet, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub undone_rules: Vec<UndoneRules>,

@@ -1,6 +1,6 @@
 //! Code keeps its guards when its deploy is undone, rolled back or replaced.
 
-use crate::support::scripted::app;
+use crate::support::scripted::{app, is_hit};
 use crate::traffic::filters::{self, CANARY};
 use atoll_testkit::{Options, Platform, require, wait_until};
 use std::fs;
@@ -125,4 +125,32 @@ fn the_abort_of_a_second_canary_restores_the_rules_from_before_the_first() {
         wait_until("no deploy runs", SOON, || platform.api("/v1/status/shop")["deploy"]["state"] == "done");
         assert_eq!(status(), 200, "after {rules:?}");
     }
+}
+
+#[test]
+fn a_guard_that_a_canary_removes_stays_until_that_is_promoted() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let folder = |version: u32, rules: &str| {
+        app(&platform, "shop", &format!("{CANARY}env.VERSION = \"{version}\"\n{rules}"))
+    };
+    let from = |client: &str| {
+        platform.curl(&platform.edges()[0], "shop", "/admin/cached").arguments(["--interface", client]).run()
+    };
+    platform.deploy(&folder(1, &ACCESS.replace("192.0.2.0/24", "127.0.0.9")));
+    wait_until("the response is stored", SOON, || is_hit(&from("127.0.0.9")));
+    platform.deploy(&folder(2, ""));
+    assert_eq!(from("127.0.0.1").status, 403);
+
+    let crashing = folder(3, "");
+    fs::write(crashing.join("server.py"), "raise SystemExit(1)").unwrap();
+    let _failed = platform.atoll().run_in(&crashing, &["deploy"]).expect_code(3);
+    let _purged = platform.atoll().run(&["cache", "purge", "--app", "shop", "--tag", "none"]).expect_code(0);
+    assert_eq!(from("127.0.0.1").status, 403);
+
+    platform.deploy(&folder(4, ""));
+    let _promoted = platform.atoll().run(&["release", "promote", "shop/web"]).expect_code(0);
+    wait_until("no deploy runs", SOON, || platform.api("/v1/status/shop")["deploy"]["state"] == "done");
+    let open = from("127.0.0.1");
+    assert!(open.status == 200 && !is_hit(&open), "{open:?}");
 }
