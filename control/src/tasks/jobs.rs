@@ -113,7 +113,7 @@ fn next(
         let hours = most_ms / 3_600_000;
         return JobAction::GiveUp(format!("it was ended after {hours} h, the longest time for such a job"));
     }
-    if !world.is_alive(host) {
+    if !world.hears_from(host) {
         return match waited_ms > AWAY_MS_MAX {
             true => JobAction::GiveUp(format!("its host {host} is gone; it may have done some of its work")),
             false => JobAction::Wait,
@@ -414,18 +414,26 @@ impl Jobs {
 
 /// Since when nothing has been heard of jobs, in ms since 1970. After control's start, gossip tells of them a bit later.
 #[derive(Debug, Default)]
-struct SilentJobs(BTreeMap<InstanceId, (Option<NodeName>, u64)>);
+struct SilentJobs(BTreeMap<InstanceId, Silence>);
+
+#[derive(Debug)]
+struct Silence {
+    host: Option<NodeName>,
+    was_host_away: bool,
+    since_ms: u64,
+}
 
 impl SilentJobs {
     fn since(&mut self, job: &Job, world: &World, now_ms: u64) -> u64 {
         let host = job.place.as_ref().map(|place| place.host.clone());
+        let is_away = host.as_ref().is_some_and(|host| !world.hears_from(host));
         let is_heard =
             host.as_ref().is_some_and(|host| world.is_alive(host) && world.jobs.get(&job.id).is_some());
-        let since = self.0.entry(job.id.clone()).or_insert_with(|| (host.clone(), now_ms));
-        if is_heard || since.0 != host {
-            *since = (host, now_ms);
-        }
-        since.1
+        // A host that is back needs its time to take the job, or to report it.
+        let goes_on = |known: &&Silence| !is_heard && known.host == host && (is_away || !known.was_host_away);
+        let since_ms = self.0.get(&job.id).filter(goes_on).map_or(now_ms, |known| known.since_ms);
+        self.0.insert(job.id.clone(), Silence { host, was_host_away: is_away, since_ms });
+        since_ms
     }
 }
 

@@ -120,6 +120,17 @@ fn silence_of_the_host_has_an_end() {
 }
 
 #[test]
+fn a_job_waits_for_a_host_that_is_cut_off_and_for_its_return() {
+    let (job, mut silence) = (placed(job(None)), SilentJobs::default());
+    let cut = World { cut_off: ["was1-host".parse().unwrap()].into(), ..world() };
+    let mut at = |world: &World, now_ms| next(&job, world, silence.since(&job, world, now_ms), now_ms, 0);
+    for (world, now_ms) in [(&world(), 0), (&cut, 10_000), (&cut, MINUTE_MS), (&world(), 2 * MINUTE_MS)] {
+        assert_eq!(at(world, now_ms), JobAction::Wait, "{now_ms}");
+    }
+    assert!(matches!(at(&world(), 3 * MINUTE_MS), JobAction::GiveUp(_)));
+}
+
+#[test]
 fn a_schedule_skips_what_passes_during_a_job_and_makes_up_for_an_outage_once() {
     let schedule = Schedule { cron: "*/5 * * * *".to_owned(), time_zone: "UTC".to_owned() };
     let due =
