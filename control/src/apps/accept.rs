@@ -5,8 +5,7 @@ use super::domains::{self, Certificate, DomainAuthorization, DomainRefusal};
 use super::effect::{Effect, effect, standing};
 use super::fault::Fault;
 use super::jobs;
-use super::pending::gives_way;
-use super::pending::{free, unfinished};
+use super::pending::{free, replacing_instances, unfinished};
 use super::rejection::DeployRejection;
 use super::start::{DeployWork, StartedDeploy, begin, restart, start};
 use super::validate::all_faults;
@@ -149,7 +148,7 @@ fn unreachable_services(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -
 
 /// The deploy that a newer one is about to undo.
 pub(super) fn undone_deploy(change: &Change<'_>, org: &OrgName, app: &AppName) -> Option<Deploy> {
-    gives_way(change, org, &change.get::<App>(AppKey(org, app))?)
+    replacing_instances(change, org, &change.get::<App>(AppKey(org, app))?)
 }
 
 /// Gives a new deploy what the undone one leaves. Its restarts are still needed, since a secret may have changed, and the

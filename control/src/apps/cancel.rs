@@ -2,7 +2,7 @@
 
 use super::pending::unfinished;
 use super::rejection::DeployRejection;
-use super::{Context, collect, history, jobs, purges, records, release, undone_rules};
+use super::{Context, collect, guards, history, jobs, purges, records, release, undone_rules};
 use crate::state::caller::Caller;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{App, Cause, Deploy, DeployState, Revision, Service};
@@ -72,6 +72,9 @@ pub(crate) fn accept_cancel(
 /// Restores the desired state of every service and domain from before the deploy.
 pub(super) fn undo(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), StoreError> {
     jobs::cancel(change, deploy)?;
+    if deploy.is_irreversible() {
+        return keep_changes(change, deploy);
+    }
     for (name, service) in &deploy.services {
         let tail = format!("{}/{}/{name}", deploy.org, deploy.app);
         let Some(mut stored) = change.get_raw::<Service>(&tail) else { continue };
@@ -116,7 +119,12 @@ pub(super) fn undo(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), Store
     let purges_all =
         deploy.hosts_before.as_ref().is_some_and(|before| has_applied(deploy, before, &stored.hosts));
     purges::of_revisions(change, app, revisions, purges_all, deploy.state_ms)?;
-    undone_rules::keep(&mut stored, deploy);
+    if let Some(before) = &deploy.hosts_before {
+        let replaced = deploy.services.values().filter(|one| one.from.is_some() && one.to != one.from);
+        // A service that the deploy added loses its routes at once.
+        let revisions = replaced.filter_map(|one| one.to.clone()).collect();
+        undone_rules::keep(&mut stored.undone_rules, (&stored.hosts, revisions), before);
+    }
     stored.hosts_after_release = None;
     if let Some(before) = &deploy.hosts_before {
         stored.hosts.clone_from(before);
@@ -125,6 +133,26 @@ pub(super) fn undo(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), Store
         stored.history = Some(before.clone());
     }
     change.put(&stored)
+}
+
+/// Ends a deploy that can't be undone. Its instances are still replaced, and those that go keep their rules until then.
+fn keep_changes(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), StoreError> {
+    let changed = || deploy.services.iter().filter(|(_, one)| one.to.is_some() && one.to != one.from);
+    for (name, service) in changed() {
+        if let Some(stored) = change.get_raw::<Service>(&format!("{}/{}/{name}", deploy.org, deploy.app)) {
+            change.put(&Service { current: service.to.clone(), ..stored })?;
+        }
+    }
+    let app = (&deploy.org, &deploy.app);
+    let (Some(mut stored), Some(before)) = (change.get::<App>(AppKey(app.0, app.1)), &deploy.hosts_before)
+    else {
+        return Ok(());
+    };
+    let revisions = changed().filter_map(|(_, one)| one.from.clone()).collect();
+    undone_rules::keep(&mut stored.undone_rules, (before, revisions), &stored.hosts);
+    change.put(&stored)?;
+    guards::withdraw_earlier_revisions(change, app.0, app.1)?;
+    purges::of_revisions(change, app, Vec::new(), true, deploy.state_ms).map(drop)
 }
 
 /// Whether a deploy's hosts have decided what edges stored. Cache rules apply at once, routes when its instances serve.

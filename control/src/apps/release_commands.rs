@@ -131,7 +131,11 @@ fn abort(
         is_latest.then(|| plan_rollback(change, context, &caller, app, None, RollbackTarget::Previous));
     let outcome = match plan {
         Some(Ok(plan)) => {
-            accept_rollback(change, context, &caller, plan)?;
+            let started = accept_rollback(change, context, &caller, plan)?;
+            if let Some(mut deploy) = unfinished(change, org, &started.deploy) {
+                deploy.rollback.iter_mut().for_each(|rollback| rollback.is_final = true);
+                change.put(&deploy)?;
+            }
             "its deploy changed the domains' settings too, so the whole app is rolled back".to_owned()
         }
         Some(Err(refusal)) => {

@@ -4,7 +4,7 @@
 use super::pending::unfinished;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{
-    App, Deploy, DeployState, Placement, PlacementState, Revision, Service, UndoneRules,
+    App, DeployState, Placement, PlacementState, Revision, Service, UndoneRules,
 };
 use crate::state::store::{Change, StoreError};
 use atoll_model::{AppName, HostSpec, OrgName, RevisionId};
@@ -13,19 +13,20 @@ use std::collections::BTreeSet;
 /// Maximum deploys whose rules are kept: all of them must fit into one record of a virtual host.
 const DEPLOYS_MAX: usize = 2;
 
-/// Notes the protections of a deploy that is being undone. `app` still has that deploy's hosts.
-pub(super) fn keep(app: &mut App, deploy: &Deploy) {
-    let hosts = protections(&app.hosts);
-    if hosts.is_empty() || deploy.hosts_before.as_ref().is_none_or(|before| protections(before) == hosts) {
+/// Notes the hosts that some revisions came with, if the `restored` hosts have other protections.
+pub(super) fn keep(
+    undone: &mut Vec<UndoneRules>,
+    (hosts, mut revisions): (&[HostSpec], BTreeSet<RevisionId>),
+    restored: &[HostSpec],
+) {
+    let hosts = protections(hosts);
+    if hosts.is_empty() || revisions.is_empty() || hosts == protections(restored) {
         return;
     }
-    // A service that the deploy added loses its routes at once.
-    let replaced = deploy.services.values().filter(|one| one.from.is_some() && one.to != one.from);
-    let mut revisions: BTreeSet<RevisionId> = replaced.filter_map(|one| one.to.clone()).collect();
     // Beyond the limit, the newest rules guard the oldest code too.
-    let kept = app.undone_rules.len().min(DEPLOYS_MAX - 1);
-    revisions.extend(app.undone_rules.drain(kept..).flat_map(|oldest| oldest.revisions));
-    app.undone_rules.insert(0, UndoneRules { hosts, revisions });
+    let kept = undone.len().min(DEPLOYS_MAX - 1);
+    revisions.extend(undone.drain(kept..).flat_map(|oldest| oldest.revisions));
+    undone.insert(0, UndoneRules { hosts, revisions });
 }
 
 fn protections(hosts: &[HostSpec]) -> Vec<HostSpec> {

@@ -154,3 +154,30 @@ fn a_guard_that_a_canary_removes_stays_until_that_is_promoted() {
     let open = from("127.0.0.1");
     assert!(open.status == 200 && !is_hit(&open), "{open:?}");
 }
+
+#[test]
+fn a_deploy_that_fails_just_after_an_abort_does_not_bring_the_aborted_rules_back() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let gate = platform.scratch("signals").join("gate");
+    // The rollback lasts until `side` has started again.
+    let folder = |version: u32, rules: &str| {
+        let run =
+            format!("until [ -e {} ]; do sleep 0.1; done; exec python3 server.py $PORT", gate.display());
+        let side = format!("[service.side]\nrun = [\"sh\", \"-c\", \"{run}\"]\nfiles = [\"server.py\"]\n");
+        app(&platform, "shop", &format!("env.VERSION = \"{version}\"\n{CANARY}{side}{rules}"))
+    };
+    fs::write(&gate, "").unwrap();
+    platform.deploy(&folder(1, ACCESS));
+    platform.deploy(&folder(2, &ACCESS.replace("192.0.2.0/24", "127.0.0.0/8")));
+    fs::remove_file(&gate).unwrap();
+    let atoll = platform.atoll();
+    let _aborted = atoll.run(&["release", "abort", "shop/web"]).expect_code(0);
+    let _replacing = atoll.run_in(&folder(3, ACCESS), &["deploy", "--no-wait"]).expect_code(0);
+    let _cancelled = atoll.run_in(&folder(3, ACCESS), &["deploy", "--cancel"]).expect_code(0);
+    fs::write(&gate, "").unwrap();
+    wait_until("the first version is back", SOON, || {
+        let plan = atoll.run_in(&folder(1, ACCESS), &["plan", "--exit-code"]);
+        plan.code == 0 && platform.curl(&platform.edges()[0], "shop", "/admin/users").run().status == 403
+    });
+}

@@ -42,4 +42,7 @@ pub(crate) struct Rollback {
     pub reverted: Vec<(ServiceName, RevisionId)>,
     /// The revisions that were taken back before, and run again.
     pub restored: Vec<(ServiceName, RevisionId)>,
+    /// Whether it belongs to the abort of a release. That code is gone, so its rules must never come back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_final: bool,
 }

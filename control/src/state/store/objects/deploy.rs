@@ -149,6 +149,12 @@ impl Deploy {
         !self.state.is_final() && (!self.waits_for.is_empty() || self.seeding.is_some())
     }
 
+    /// Whether its changes stay even if it fails, is cancelled or is replaced.
+    #[must_use]
+    pub(crate) fn is_irreversible(&self) -> bool {
+        self.rollback.as_ref().is_some_and(|rollback| rollback.is_final)
+    }
+
     /// Whether its seeding waits for nothing, and can take its next step.
     #[must_use]
     pub(crate) fn can_advance_seeding(&self) -> bool {
