@@ -289,7 +289,7 @@ pub(super) async fn deploy(
         let unprotected = protection::unprotected(&compiled, &context.zone).into_iter().map(|domain| {
             format!("the app also answers at {domain}, without the rules of its other domains: name it in `domains`, or leave `domains` out")
         });
-        let warnings = warnings.into_iter().chain(unprotected).chain(data.warnings).collect();
+        let warnings = warnings.into_iter().chain(unprotected).chain(data.warnings).chain(accepted.warnings.clone()).collect();
         Ok((StatusCode::ACCEPTED, AcceptedDeploy { warnings, restores, ..accepted.into() }))
     })
     .await

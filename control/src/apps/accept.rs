@@ -24,6 +24,9 @@ use atoll_model::app::CompiledApp;
 use atoll_model::{AppName, ClusterName, HostSpec, ObjectId, OrgName, RevisionId, ServiceName, ServiceSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
+const GUARDS_STAY: &str = "the rules, filters or client certificates that this deploy removes stay in force until its \
+    release is promoted; if they fail requests, run `atoll release promote` now";
+
 /// Accepts a deploy. The reconciler places its instances later.
 pub(crate) fn accept(
     change: &mut Change<'_>,
@@ -84,6 +87,7 @@ pub(crate) fn accept(
     let before = before.filter(|before| is_changed || before.hosts != app.hosts);
     let before = before.map(|before| return_to(change, before, proven)).transpose()?;
     let (hosts, hosts_after_release) = staged_hosts(change, org, app);
+    let warnings = Vec::from_iter(hosts_after_release.is_some().then(|| GUARDS_STAY.to_owned()));
     let mut work = DeployWork {
         history: before.map(|before| history::push(change, &before)).transpose()?,
         needs: start_order::needs(org, app, &commands.keys().cloned().collect(), &unreachable),
@@ -102,7 +106,7 @@ pub(crate) fn accept(
     inherit(change, context, undone, &mut work)?;
     let accepted = begin(change, context, caller, &app.app, work)?;
     add_domains(change, context, caller, app)?;
-    Ok(StartedDeploy { replaces, version: change.revision(), ..accepted })
+    Ok(StartedDeploy { replaces, warnings, version: change.revision(), ..accepted })
 }
 
 /// Chooses a deploy's checkpoint. If only the releases that it ends came with the app's hosts, those go with them, also

@@ -139,7 +139,8 @@ fn a_guard_that_a_canary_removes_stays_until_that_is_promoted() {
     };
     platform.deploy(&folder(1, &ACCESS.replace("192.0.2.0/24", "127.0.0.9")));
     wait_until("the response is stored", SOON, || is_hit(&from("127.0.0.9")));
-    platform.deploy(&folder(2, ""));
+    let canary = platform.deploy(&folder(2, ""));
+    assert!(canary.stderr.contains("stay in force until its release is promoted"), "{canary:?}");
     assert_eq!(from("127.0.0.1").status, 403);
 
     let crashing = folder(3, "");
