@@ -37,6 +37,8 @@ pub struct Model {
     history: Vec<Manifest>,
     /// Whether the last deploy has begun a release and changed the route.
     canary_has_route: bool,
+    /// The state before such a deploy, if the one that has begun ends its release.
+    proven: Option<Manifest>,
 }
 
 impl Model {
@@ -50,6 +52,7 @@ impl Model {
             lineage: vec![now.web],
             history: Vec::new(),
             canary_has_route: false,
+            proven: None,
         }
     }
 
@@ -59,15 +62,21 @@ impl Model {
         Manifest { web: self.canary.unwrap_or(self.now.web), ..self.now }
     }
 
-    /// Another version of `web` ends a release, even if its deploy fails.
+    /// Another version of `web` ends a release, even if its deploy fails. A route that came with nothing else goes too.
     pub fn begin(&mut self, new: Manifest) {
+        let ends_release = self.canary.is_some_and(|canary| canary != new.web);
+        self.proven = self.history.last().copied().filter(|_| ends_release && self.canary_has_route);
+        if let Some(proven) = self.proven.filter(|proven| proven.db == self.now.db) {
+            self.now.route = proven.route;
+        }
         self.canary = self.canary.filter(|canary| *canary == new.web);
     }
 
     /// A deploy has succeeded.
     pub fn deployed(&mut self, new: Manifest) {
-        self.canary_has_route = new.web != self.manifest().web && new.route != self.now.route;
-        self.history.push(self.now);
+        let before = self.proven.take().unwrap_or(self.now);
+        self.canary_has_route = new.web != self.manifest().web && new.route != before.route;
+        self.history.push(before);
         self.history.drain(..self.history.len().saturating_sub(HISTORY_MAX));
         self.now = Manifest { web: self.now.web, ..new };
         if new.web != self.now.web {
