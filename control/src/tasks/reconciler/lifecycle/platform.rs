@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 const TICK_MS: u64 = 250;
 /// Longer than any wait of the reconciler or a host, but for the deadline of a deploy.
-const QUIET_TICKS: u32 = 12;
+const QUIET_TICKS: u32 = 48;
 const TICKS_MAX: u32 = 400;
 
 pub(super) fn compile(app: &str, manifest: Manifest, crashes: &str) -> CompiledApp {
