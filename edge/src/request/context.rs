@@ -28,7 +28,7 @@ use http_body::Body as _;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
 
@@ -66,8 +66,8 @@ struct RoutingInfo {
     /// Names the app's owner if the request is routed to none of its services.
     virtual_host: Option<Arc<VirtualHost>>,
     route: Option<Arc<str>>,
-    /// The route's limit for the whole request.
-    total_ms: Option<u64>,
+    /// The app's limit for the whole request, once that is forwarded.
+    total: Option<Duration>,
 }
 
 /// How the response came about.
@@ -253,7 +253,11 @@ impl RequestContext {
     /// Notes the route of the app that takes the request.
     pub(crate) fn note_route(&mut self, route: &Route) {
         self.routing.route = Some(Arc::clone(&route.name));
-        self.routing.total_ms = route.spec.as_ref().and_then(|spec| spec.limits.total_ms);
+    }
+
+    /// Notes how long the app allows the whole exchange to take.
+    pub(crate) const fn note_total(&mut self, total: Option<Duration>) {
+        self.routing.total = total;
     }
 
     /// Notes the service, whose app may have a collector of its own.

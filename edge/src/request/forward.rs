@@ -109,7 +109,7 @@ impl ClientRequests {
     ) -> Result<Response<Body>, LocalReply> {
         let shared = &self.worker.shared;
         let resource = routed.resource_of(exchange, host);
-        self.prepare(exchange, &routed, edits).await?;
+        self.prepare(exchange, &routed, edits, context).await?;
         normalize_accept_encoding(exchange.request.headers_mut(), accepted);
         context.pass_trace_on(exchange.request.headers_mut());
         let tries = Rc::clone(context.tries());
@@ -151,7 +151,7 @@ impl ClientRequests {
         let changes = !matches!(*exchange.request.method(), Method::GET | Method::HEAD);
         let client = context.client();
         let changed = changes.then(|| routed.resource_of(exchange, host));
-        self.prepare(exchange, &routed, edits).await?;
+        self.prepare(exchange, &routed, edits, context).await?;
         context.pass_trace_on(exchange.request.headers_mut());
         let (tries, interim) = (Rc::clone(context.tries()), exchange.interim.clone());
         let origin = RegionalOrigin::new(&self.worker, &routed, tries, TierRequester::Client, interim);
@@ -190,6 +190,7 @@ impl ClientRequests {
         exchange: &mut Exchange,
         routed: &RouteTarget,
         edits: Option<Box<RequestEdits>>,
+        context: &mut RequestContext,
     ) -> Result<(), LocalReply> {
         let shared = &self.worker.shared;
         let client = shared.client_of(exchange);
@@ -200,7 +201,9 @@ impl ClientRequests {
             buffer::read_ahead(&self.worker, routed, exchange).await?;
             mirror::copy_of(routed, exchange).await
         };
-        let copy = match routed.total() {
+        let total = routed.total();
+        context.note_total(total);
+        let copy = match total {
             None => reads.await?,
             Some(total) => {
                 let late = |_| edge_reply(Reason::DeadlineExceeded);

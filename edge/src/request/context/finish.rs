@@ -114,9 +114,7 @@ impl RequestContext {
             Some((_, Reason::FilterFailed | Reason::FilterLimit | Reason::CheckUnavailable)) => true,
             // A client can miss a deadline at will, by a shorter one of its own or by a slow upload.
             Some((_, Reason::DeadlineExceeded)) => {
-                let of_service = || self.routing.cluster.as_ref()?.to.rules.limits.total();
-                let total = self.routing.total_ms.map(Duration::from_millis).or_else(of_service);
-                self.log.uploaded.is_none() && total.is_some_and(|total| took >= total)
+                self.log.uploaded.is_none() && self.routing.total.is_some_and(|total| took >= total)
             }
             _ => false,
         }
