@@ -7,7 +7,9 @@ use crate::api::query;
 use crate::args::{ExplainArgs, Global};
 use crate::failure::{Failure, Outcome};
 use crate::out::cell;
+use atoll_model::Share;
 use atoll_model::explanation::{RegionCandidate, RouteExplanation};
+use atoll_model::route::Fault;
 
 pub(super) async fn run(args: ExplainArgs, global: &Global) -> Outcome {
     let ExplainArgs { subject, app, region, method, headers, client, edge } = args;
@@ -44,6 +46,15 @@ fn lines(explanation: &RouteExplanation) -> Vec<String> {
     }
     if let Some(route) = &explanation.route {
         add("route", cell(&route.name));
+        if let Some(Fault { delay_ms, abort, share }) = route.fault {
+            let effects =
+                [delay_ms.map(|ms| format!("wait {ms} ms")), abort.map(|status| format!("get {status}"))];
+            let effects: Vec<_> = effects.into_iter().flatten().collect();
+            add(
+                "fault",
+                format!("{} of the requests {}", share.unwrap_or(Share::ALL), effects.join(" and ")),
+            );
+        }
     }
     if let Some(split) = &explanation.split {
         for part in &split.parts {

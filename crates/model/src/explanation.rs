@@ -1,6 +1,7 @@
 //! An edge's explanations of a request, which control passes on as JSON. Members may be added, and each has a default,
 //! so that edges and clients of different versions work together.
 
+use crate::route::Fault;
 use crate::{CacheRule, Reason};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -110,6 +111,9 @@ pub struct MatchedRoute {
     /// Only for a domain's default route.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path_prefix: Option<String>,
+    /// The delay or abort that the route injects.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fault: Option<Fault>,
 }
 
 /// The choice among the parts of a traffic split.

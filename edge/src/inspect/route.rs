@@ -147,7 +147,8 @@ pub(super) fn resolve<'s>(
 }
 
 fn matched(route: &Route) -> MatchedRoute {
-    MatchedRoute { name: route.name.to_string(), path_prefix: None }
+    let fault = route.spec.as_ref().and_then(|spec| spec.fault);
+    MatchedRoute { name: route.name.to_string(), path_prefix: None, fault }
 }
 
 /// Adds the answer that a route gives by itself.
@@ -185,6 +186,7 @@ fn with_target(
             explanation.route = routed.host.route(&request.path).map(|route| MatchedRoute {
                 name: route.name.clone(),
                 path_prefix: Some(format!("{}/", route.path_prefix)),
+                fault: None,
             });
         }
         Some(route_match) => {
