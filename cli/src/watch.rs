@@ -182,15 +182,10 @@ pub(crate) async fn conclude(api: &Api, deploy: &DeployStatus, app: &str) -> Out
     let names = stopped.iter().map(out::cell).collect::<Vec<_>>().join(", ");
     out::note(&format!("the deploy had stopped {names} to make room; starting the previous revision again"));
     let advice = advice::for_cause(&deploy.cause.clone().unwrap_or_default(), app);
-    let deadline = Instant::now() + RESTART_WAIT;
-    while Instant::now() < deadline {
-        if api.get_as(&path).await.is_ok_and(|status| stopped.iter().all(|service| is_back(&status, service)))
-        {
-            return Err(failure.fix(format!(
-                "{advice}; {names} was stopped meanwhile, and its previous revision runs again"
-            )));
-        }
-        tokio::time::sleep(PAUSE).await;
+    let are_back = |status: AppStatus| stopped.iter().all(|service| is_back(&status, service));
+    if wait_for_status(api, &path, |status| status.is_some_and(are_back)).await {
+        return Err(failure
+            .fix(format!("{advice}; {names} was stopped meanwhile, and its previous revision runs again")));
     }
     failure.exit = Exit::NotRolledBack;
     Err(failure.fix(format!(
@@ -201,22 +196,38 @@ pub(crate) async fn conclude(api: &Api, deploy: &DeployStatus, app: &str) -> Out
 /// Waits until no instance of an undone deploy gets requests. Returns the services in which some still do.
 async fn wait_for_previous_code(api: &Api, status_path: &str, deploy: &DeployStatus) -> String {
     let (started, mut remaining, mut is_said) = (Instant::now(), String::new(), false);
-    while started.elapsed() < RESTART_WAIT {
-        if let Ok(status) = api.get_as(status_path).await {
+    wait_for_status(api, status_path, |status| {
+        if let Some(status) = status {
             remaining = served_by(deploy, &status).join(", ");
         }
-        if remaining.is_empty() {
-            break;
-        }
         // Instances that replaced nothing go within a moment.
-        if started.elapsed() >= 3 * PAUSE && !std::mem::replace(&mut is_said, true) {
+        let is_slow = !remaining.is_empty() && started.elapsed() >= 3 * PAUSE;
+        if is_slow && !std::mem::replace(&mut is_said, true) {
             out::note(&format!(
                 "the failed deploy still serves {remaining}; waiting for the previous revision"
             ));
         }
+        remaining.is_empty()
+    })
+    .await;
+    remaining
+}
+
+/// Polls an app's status until it is as wanted, for at most [`RESTART_WAIT`]. Returns whether it is. A status
+/// that could not be read is `None`.
+async fn wait_for_status(
+    api: &Api,
+    path: &str,
+    mut is_wanted: impl FnMut(Option<AppStatus>) -> bool,
+) -> bool {
+    let deadline = Instant::now() + RESTART_WAIT;
+    while Instant::now() < deadline {
+        if is_wanted(api.get_as(path).await.ok()) {
+            return true;
+        }
         tokio::time::sleep(PAUSE).await;
     }
-    remaining
+    false
 }
 
 /// The services in which instances of an undone deploy get requests.
