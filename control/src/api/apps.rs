@@ -188,7 +188,8 @@ pub(super) async fn deploy(
         (Preconditions::of(&request.headers), deploy_body::source(&request.headers)?);
     let current = api.store.read(|store| DeclaredApp::read(store, &caller.org, &app));
     let DeployBody { app: mut compiled, is_detail } = DeployBody::parse(&request.body, current.as_ref())?;
-    let kept_expiry_ms = current.and_then(|current| current.app.expires_ms).filter(|_| is_detail);
+    let expiry_ms = current.and_then(|current| current.app.expires_ms);
+    let kept_expiry_ms = expiry_ms.filter(|_| is_detail);
     if compiled.app != app {
         return Err(Problem::invalid(
             "app",
@@ -215,6 +216,12 @@ pub(super) async fn deploy(
         Some(_) => api.store.read(|store| preview::secrets::resolve_app(store, &caller.org, &mut compiled)),
         None => Vec::new(),
     };
+    if expiry_ms.is_some() && !is_preview && options.service.is_none() {
+        warnings.push(format!(
+            "`{app}` is a preview, and this deploy makes it an ordinary app: it no longer expires, and gets the secrets \
+             that the manifest names; to keep it a preview, deploy with `--preview`"
+        ));
+    }
     let compiled = pinned(&api, &caller.org, options.service.as_ref(), compiled).await?;
     let (context, world) = (api.context(), api.world());
     warnings.extend(advertise::check(&world, &compiled, options.service.as_ref())?);
