@@ -4,7 +4,7 @@
 use crate::state::store::objects::Service;
 use crate::state::store::{Change, StoreError};
 use atoll_model::app::CompiledApp;
-use atoll_model::protection::FilterRule;
+use atoll_model::protection::{AccessRule, AuthRule, FilterRule};
 use atoll_model::tls::ClientAuth;
 use atoll_model::{AppName, HostSpec, OrgName, Protection};
 
@@ -58,6 +58,42 @@ pub(super) fn with_previous(app: &CompiledApp, before: &[HostSpec]) -> Vec<HostS
         }
     }
     hosts
+}
+
+/// Names a guard of `before` that `after` replaces with a different one, which may let more clients in. Unlike a guard
+/// that is removed, it does not stay in force for the previous code.
+pub(super) fn replaced(after: &[HostSpec], before: &[HostSpec]) -> Option<String> {
+    before.iter().find_map(|old| {
+        let new = || after.iter().filter(|new| new.domains == old.domains);
+        let (auth, filters) =
+            (|| new().flat_map(|new| &new.protection.auth), || new().flat_map(|new| &new.protection.filters));
+        let asks = |rule: &AuthRule| !rule.open;
+        let is_changed = |rule: &&AuthRule| {
+            !old.protection.auth.contains(rule)
+                && old
+                    .protection
+                    .auth
+                    .iter()
+                    .any(|own| asks(own) && (rule.open || own.matched == rule.matched))
+        };
+        let is_moved = |filter: &&FilterRule| {
+            !filter.fail_open
+                && !is_unreplaced(filter, filters())
+                && filters().all(|new| new.matched != filter.matched || new.fail_open)
+        };
+        let is_rewritten = |rule: &&AccessRule| {
+            let mut same_path = old.protection.access.iter().filter(|own| own.matched == rule.matched);
+            !old.protection.access.contains(rule) && same_path.next().is_some()
+        };
+        let access = new().flat_map(|new| &new.protection.access).find(is_rewritten);
+        let has_other_clients = |own| new().filter_map(client_of).any(|client| client != own);
+        (auth().find(is_changed).map(|rule| format!("the auth rule for `{}`", rule.matched.path_text())))
+            .or_else(|| access.map(|rule| format!("the access rule for `{}`", rule.matched.path_text())))
+            .or_else(|| {
+                Some(format!("the filter `{}`", old.protection.filters.iter().find(is_moved)?.name()))
+            })
+            .or_else(|| client_of(old).is_some_and(has_other_clients).then(|| "`tls.client`".to_owned()))
+    })
 }
 
 fn client_of(host: &HostSpec) -> Option<&ClientAuth> {
@@ -114,5 +150,26 @@ mod tests {
             assert_eq!(with_previous(&app, &hosts), hosts);
         }
         assert!(!lacks_any(&hosts(filter("b.wasm", false)), &hosts(filter("a.wasm", false))));
+    }
+
+    #[test]
+    fn a_guard_that_may_be_loosened_is_named() {
+        let hosts = |rules: &Value| vec![serde_json::from_value(json!({ "protection": rules })).unwrap()];
+        let filter = |wasm, path| json!({ "filters": [{ "wasm": wasm, "match": { "path": path } }] });
+        let [gate, other] = ["gate", "other"].map(|to| json!({ "forward": { "to": to } }));
+        let open = json!({ "open": true, "match": { "path": "/x" } });
+        for (before, after, expected) in [
+            (filter("a.wasm", "/a"), filter("a.wasm", "/b"), Some("the filter `a`")),
+            (filter("a.wasm", "/a"), filter("b.wasm", "/a"), None),
+            (filter("a.wasm", "/a"), json!({}), None),
+            (json!({ "auth": [gate] }), json!({ "auth": [open, gate] }), Some("the auth rule for `/x`")),
+            (json!({ "auth": [gate] }), json!({ "auth": [other] }), Some("the auth rule for")),
+            (json!({}), json!({ "auth": [open, gate] }), None),
+        ] {
+            let named = replaced(&hosts(&after), &hosts(&before));
+            assert_eq!(named.is_some(), expected.is_some(), "{before} to {after}");
+            assert!(named.unwrap_or_default().starts_with(expected.unwrap_or_default()));
+            assert_eq!(replaced(&hosts(&after), &hosts(&after)), None);
+        }
     }
 }

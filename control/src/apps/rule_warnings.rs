@@ -18,8 +18,11 @@ pub(crate) fn of_deploy(
 ) -> Vec<String> {
     let Some(stored) = change.get::<App>(AppKey(org, &app.app)) else { return Vec::new() };
     let Some(service) = only else {
-        let late = late_refusal(change, &stored, app);
-        return missing_authorizers(change, org, app).into_iter().chain(late).collect();
+        let mut warnings = missing_authorizers(change, org, app);
+        if replaces_code(change, org, app) {
+            warnings.extend(late_refusal(&stored, app).into_iter().chain(early_change(&stored, app)));
+        }
+        return warnings;
     };
     let warning = format!(
         "`{service}` is deployed without the protections of the manifest that the app does not have yet; to apply \
@@ -47,8 +50,26 @@ pub(super) fn of_revision(change: &Change<'_>, stored: &App, revision: &Revision
     })
 }
 
+fn replaces_code(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> bool {
+    change.list::<Service>(&format!("{org}/{}/", app.app)).iter().any(|service| {
+        let (old, new) =
+            (super::records::target_of(change, service), app.services.get(&service.cluster.service));
+        old.zip(new).is_some_and(|(old, new)| !old.spec.runs_like(new))
+    })
+}
+
+/// Warns if new code comes with a changed guard: the previous code serves under it.
+fn early_change(stored: &App, app: &CompiledApp) -> Option<String> {
+    guards::replaced(&app.hosts, &stored.hosts).map(|guard| {
+        format!(
+            "the change of {guard} applies at once, also to the previous code; if it lets more clients in, deploy \
+             the code first"
+        )
+    })
+}
+
 /// Warns if new code comes with a new route that refuses requests: the code serves before the route applies.
-fn late_refusal(change: &Change<'_>, stored: &App, app: &CompiledApp) -> Option<String> {
+fn late_refusal(stored: &App, app: &CompiledApp) -> Option<String> {
     fn refusals(hosts: &[HostSpec]) -> Vec<&RouteSpec> {
         let routes = hosts.iter().flat_map(|host| &host.routes);
         routes
@@ -56,13 +77,7 @@ fn late_refusal(change: &Change<'_>, stored: &App, app: &CompiledApp) -> Option<
             .collect()
     }
     let before = refusals(&stored.hosts);
-    let is_replaced = |service: &Service| {
-        let (old, new) =
-            (super::records::target_of(change, service), app.services.get(&service.cluster.service));
-        old.zip(new).is_some_and(|(old, new)| !old.spec.runs_like(new))
-    };
-    let replaces = || change.list::<Service>(&format!("{}/{}/", stored.org, app.app)).iter().any(is_replaced);
-    (refusals(&app.hosts).iter().any(|route| !before.contains(route)) && replaces()).then(|| {
+    refusals(&app.hosts).iter().any(|route| !before.contains(route)).then(|| {
         "a new route refuses requests, but routes apply only once all new instances serve; to keep clients from the \
          new code meanwhile, deploy the route first, or use `[[host.access]]`"
             .to_owned()
