@@ -242,7 +242,7 @@ pub(crate) fn fail(
         service = ?cause.service, region = ?cause.region, "deploy failed"
     );
     if undo {
-        cancel::undo(change, &deploy)?;
+        cancel::undo(change, &deploy, context.now_ms)?;
         records::publish(change, context, &deploy.org, &deploy.app)?;
     }
     deploy.state = if undo { DeployState::RolledBack } else { DeployState::Failed };

@@ -9,7 +9,9 @@ use super::pending::{free, replacing_instances, unfinished};
 use super::rejection::DeployRejection;
 use super::start::{DeployWork, StartedDeploy, begin, restart, start};
 use super::validate::all_faults;
-use super::{Context, generated_secrets, guards, history, records, release, routes, start_order};
+use super::{
+    Context, generated_secrets, guards, history, records, release, routes, start_order, undone_rules,
+};
 use crate::apps::quotas;
 use crate::apps::removal_guard::must_confirm;
 use crate::state::caller::Caller;
@@ -118,8 +120,12 @@ fn return_to(
 ) -> Result<Checkpoint, StoreError> {
     let Some(proven) = proven else { return Ok(now) };
     let stored = change.get::<App>(AppKey(&now.org, &now.app));
-    if let Some(stored) = stored.filter(|_| proven.services == now.services) {
-        change.put(&App { hosts: proven.hosts.clone(), ..stored })?;
+    if let Some(mut stored) = stored.filter(|_| proven.services == now.services) {
+        let former = std::mem::replace(&mut stored.hosts, proven.hosts.clone());
+        let mut instances = undone_rules::unwanted(change, &stored);
+        instances.retain(|one| !undone_rules::runs_any(change, one, proven.revisions()));
+        undone_rules::keep(change, &mut stored, (&former, instances), now.replaced_ms)?;
+        change.put(&stored)?;
     }
     Ok(proven)
 }

@@ -2,7 +2,9 @@
 
 use super::pending::unfinished;
 use super::rejection::DeployRejection;
-use super::{Context, collect, guards, history, jobs, purges, records, release, undone_rules};
+use super::{
+    Context, collect, guards, history, jobs, purge_replaced, purges, records, release, undone_rules,
+};
 use crate::state::caller::Caller;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{App, Cause, Deploy, DeployState, Revision, Service};
@@ -28,8 +30,10 @@ pub(super) fn make_way(
     if running.delete {
         return Err(DeployRejection::Removing(running.id));
     }
-    if running.state == DeployState::Running {
-        undo(change, &running)?;
+    match running.state {
+        DeployState::Running if running.is_promotion => keep_changes(change, &running, context.now_ms)?,
+        DeployState::Running => undo(change, &running, context.now_ms)?,
+        _ => {}
     }
     tracing::info!(%app, deploy = %running.id, "a newer deploy takes its place");
     running.state = DeployState::Failed;
@@ -54,7 +58,7 @@ pub(crate) fn accept_cancel(
     if running.delete {
         return Err(DeployRejection::Removing(running.id));
     }
-    undo(change, &running)?;
+    undo(change, &running, context.now_ms)?;
     records::publish(change, context, org, app)?;
     tracing::info!(%app, deploy = %running.id, by = caller.name, "deploy cancelled");
     running.state = DeployState::RolledBack;
@@ -70,10 +74,10 @@ pub(crate) fn accept_cancel(
 }
 
 /// Restores the desired state of every service and domain from before the deploy.
-pub(super) fn undo(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), StoreError> {
+pub(super) fn undo(change: &mut Change<'_>, deploy: &Deploy, now_ms: u64) -> Result<(), StoreError> {
     jobs::cancel(change, deploy)?;
     if deploy.is_irreversible() {
-        return keep_changes(change, deploy);
+        return keep_changes(change, deploy, now_ms);
     }
     for (name, service) in &deploy.services {
         let tail = format!("{}/{}/{name}", deploy.org, deploy.app);
@@ -119,15 +123,13 @@ pub(super) fn undo(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), Store
     let purges_all =
         deploy.hosts_before.as_ref().is_some_and(|before| has_applied(deploy, before, &stored.hosts));
     purges::of_revisions(change, app, revisions, purges_all, deploy.state_ms)?;
-    if let Some(before) = &deploy.hosts_before {
-        let replaced = deploy.services.values().filter(|one| one.from.is_some() && one.to != one.from);
-        // A service that the deploy added loses its routes at once.
-        let revisions = replaced.filter_map(|one| one.to.clone()).collect();
-        undone_rules::keep(&mut stored.undone_rules, (&stored.hosts, revisions), before);
-    }
     stored.hosts_after_release = None;
     if let Some(before) = &deploy.hosts_before {
-        stored.hosts.clone_from(before);
+        let undone = std::mem::replace(&mut stored.hosts, before.clone());
+        let mut instances = undone_rules::unwanted(change, &stored);
+        let brought = || deploy.services.values().filter_map(|service| service.to.as_ref());
+        instances.retain(|one| undone_rules::runs_any(change, one, brought()));
+        undone_rules::keep(change, &mut stored, (&undone, instances), now_ms)?;
     }
     if let Some(before) = &deploy.history_before {
         stored.history = Some(before.clone());
@@ -135,24 +137,25 @@ pub(super) fn undo(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), Store
     change.put(&stored)
 }
 
-/// Ends a deploy that can't be undone. Its instances are still replaced, and those that go keep their rules until then.
-fn keep_changes(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), StoreError> {
-    let changed = || deploy.services.iter().filter(|(_, one)| one.to.is_some() && one.to != one.from);
-    for (name, service) in changed() {
-        if let Some(stored) = change.get_raw::<Service>(&format!("{}/{}/{name}", deploy.org, deploy.app)) {
+/// Ends a deploy without undoing it. Its instances are still replaced, and those that go keep their rules until then.
+fn keep_changes(change: &mut Change<'_>, deploy: &Deploy, now_ms: u64) -> Result<(), StoreError> {
+    for (name, service) in deploy.services.iter().filter(|(_, one)| one.to.is_some() && one.to != one.from) {
+        if let Some(mut stored) = change.get_raw::<Service>(&format!("{}/{}/{name}", deploy.org, deploy.app))
+        {
+            release::begin_pages(&mut stored, now_ms);
             change.put(&Service { current: service.to.clone(), ..stored })?;
         }
     }
+    purge_replaced(change, deploy, deploy.hosts_before.is_some(), now_ms)?;
     let app = (&deploy.org, &deploy.app);
     let (Some(mut stored), Some(before)) = (change.get::<App>(AppKey(app.0, app.1)), &deploy.hosts_before)
     else {
         return Ok(());
     };
-    let revisions = changed().filter_map(|(_, one)| one.from.clone()).collect();
-    undone_rules::keep(&mut stored.undone_rules, (before, revisions), &stored.hosts);
+    let instances = undone_rules::unwanted(change, &stored);
+    undone_rules::keep(change, &mut stored, (before, instances), now_ms)?;
     change.put(&stored)?;
-    guards::withdraw_earlier_revisions(change, app.0, app.1)?;
-    purges::of_revisions(change, app, Vec::new(), true, deploy.state_ms).map(drop)
+    guards::withdraw_earlier_revisions(change, app.0, app.1)
 }
 
 /// Whether a deploy's hosts have decided what edges stored. Cache rules apply at once, routes when its instances serve.

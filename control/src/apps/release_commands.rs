@@ -105,7 +105,12 @@ fn promote(
     let is_last =
         change.list::<Service>(&format!("{org}/{app}/")).iter().all(|other| other.release.is_none());
     let hosts = stored.and_then(|stored| stored.hosts_after_release).filter(|_| is_last);
-    let work = DeployWork { services: [(name, change_of)].into(), hosts, ..DeployWork::default() };
+    let work = DeployWork {
+        services: [(name, change_of)].into(),
+        hosts,
+        is_promotion: true,
+        ..DeployWork::default()
+    };
     let caller = by.cloned().unwrap_or_else(|| Caller::platform(org.clone(), "release"));
     begin(change, context, &caller, &app, work).map(|_| ())
 }

@@ -148,6 +148,8 @@ pub(super) struct DeployWork {
     pub(super) history: Option<Vec<ObjectId>>,
     /// Set if earlier revisions are deployed.
     pub(super) rollback: Option<Rollback>,
+    /// Whether a release takes over.
+    pub(super) is_promotion: bool,
     /// Set if it is a new preview that gets another app's data.
     pub(super) seeding: Option<Seeding>,
 }
@@ -173,6 +175,7 @@ pub(super) fn start(
         repairs,
         history,
         rollback,
+        is_promotion,
         seeding,
     } = work;
     let org = &caller.org;
@@ -231,6 +234,7 @@ pub(super) fn start(
         repairs,
         history_before,
         rollback,
+        is_promotion,
         seeding,
     };
     change.put(&deploy)?;

@@ -1,32 +1,66 @@
-//! Keeps the protections of a failed or cancelled deploy until its instances have ended. These serve until the previous
-//! ones are back, and their code may rely on the rules that came with it.
+//! Keeps the protections of a failed, cancelled or replaced deploy until its instances have ended. These serve until the
+//! wanted ones do, and their code may rely on the rules that came with it.
 
 use super::pending::unfinished;
+use super::records;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{
     App, DeployState, Placement, PlacementState, Revision, Service, UndoneRules,
 };
 use crate::state::store::{Change, StoreError};
 use atoll_model::{AppName, HostSpec, OrgName, RevisionId};
-use std::collections::BTreeSet;
 
 /// Maximum deploys whose rules are kept: all of them must fit into one record of a virtual host.
 const DEPLOYS_MAX: usize = 2;
 
-/// Notes the hosts that some revisions came with, if the `restored` hosts have other protections.
+/// Keeps the protections of the `former` hosts for these instances, if the app now has others.
 pub(super) fn keep(
-    undone: &mut Vec<UndoneRules>,
-    (hosts, mut revisions): (&[HostSpec], BTreeSet<RevisionId>),
-    restored: &[HostSpec],
-) {
-    let hosts = protections(hosts);
-    if hosts.is_empty() || revisions.is_empty() || hosts == protections(restored) {
-        return;
+    change: &mut Change<'_>,
+    app: &mut App,
+    (former, instances): (&[HostSpec], Vec<Placement>),
+    now_ms: u64,
+) -> Result<(), StoreError> {
+    let hosts = protections(former);
+    if hosts.is_empty() || instances.is_empty() || hosts == protections(&app.hosts) {
+        return Ok(());
     }
-    // Beyond the limit, the newest rules guard the oldest code too.
-    let kept = undone.len().min(DEPLOYS_MAX - 1);
-    revisions.extend(undone.drain(kept..).flat_map(|oldest| oldest.revisions));
-    undone.insert(0, UndoneRules { hosts, revisions });
+    let revisions = instances.iter().map(|one| one.revision.clone());
+    if let Some(same) = app.undone_rules.iter_mut().find(|rules| rules.hosts == hosts) {
+        same.revisions.extend(revisions);
+        return Ok(());
+    }
+    if app.undone_rules.len() >= DEPLOYS_MAX {
+        let mut serving = unwanted(change, app);
+        serving.retain(|one| one.state == PlacementState::Run);
+        app.undone_rules.retain(|rules| serving.iter().any(|one| rules.revisions.contains(&one.revision)));
+    }
+    if app.undone_rules.len() < DEPLOYS_MAX {
+        app.undone_rules.insert(0, UndoneRules { hosts, revisions: revisions.collect() });
+        return Ok(());
+    }
+    // Code whose rules can't be kept must not serve.
+    let mut serving = instances.into_iter().filter(|one| one.state == PlacementState::Run);
+    serving.try_for_each(|placement| records::drain(change, placement, now_ms))
+}
+
+/// The instances whose code an app no longer wants. A service that it has lost has no routes, and is left out.
+pub(super) fn unwanted(change: &Change<'_>, app: &App) -> Vec<Placement> {
+    let mut placements = change.list::<Placement>(&format!("{}/{}/", app.org, app.app));
+    let has_routes =
+        |one: &Placement| change.get::<Service>(&one.cluster).is_some_and(|it| it.target.is_some());
+    placements.retain(|one| has_routes(one) && !is_wanted(change, one));
+    placements
+}
+
+/// Whether an instance runs the code of one of these revisions of its service.
+pub(super) fn runs_any<'r>(
+    change: &Change<'_>,
+    placement: &Placement,
+    revisions: impl IntoIterator<Item = &'r RevisionId>,
+) -> bool {
+    let spec = |id: &RevisionId| Some(change.get::<Revision>(RevisionKey(&placement.cluster, id))?.spec);
+    spec(&placement.revision)
+        .is_some_and(|own| revisions.into_iter().filter_map(spec).any(|other| other.runs_like(&own)))
 }
 
 fn protections(hosts: &[HostSpec]) -> Vec<HostSpec> {
@@ -57,12 +91,8 @@ pub(super) fn prune(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Re
 
 /// Whether the app is meant to run an instance's code, under its present rules.
 fn is_wanted(change: &Change<'_>, placement: &Placement) -> bool {
-    let spec = |id: &RevisionId| Some(change.get::<Revision>(RevisionKey(&placement.cluster, id))?.spec);
-    let (Some(service), Some(own)) = (change.get::<Service>(&placement.cluster), spec(&placement.revision))
-    else {
-        return false;
-    };
-    let released = service.release.as_ref().map(|release| &release.revision);
-    let wanted = service.target.iter().chain(&service.kept).chain(released);
-    wanted.filter_map(spec).any(|wanted| wanted.runs_like(&own))
+    change.get::<Service>(&placement.cluster).is_some_and(|service| {
+        let released = service.release.as_ref().map(|release| &release.revision);
+        runs_any(change, placement, service.target.iter().chain(&service.kept).chain(released))
+    })
 }

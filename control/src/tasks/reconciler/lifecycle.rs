@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod control;
+mod guards;
 mod hosts;
 mod platform;
 mod repair;
@@ -430,9 +431,9 @@ impl Trial {
 }
 
 /// Says which sequence has failed.
-struct Story(u64, Vec<Event>);
+struct Story<E: std::fmt::Debug>(u64, Vec<E>);
 
-impl Drop for Story {
+impl<E: std::fmt::Debug> Drop for Story<E> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("seed {}: {:?}", self.0, self.1);
