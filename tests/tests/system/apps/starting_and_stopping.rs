@@ -57,7 +57,7 @@ fn programs_get_their_time_and_a_kill_is_reported() {
     run(&["exec", "jobs/patient", "--", "sh", "-c", "test -e $VOLUME_DATA/finished"]);
     let warnings = run(&["status", "jobs"]).stderr;
     assert!(warnings.contains("jobs/stuck: instance") && !warnings.contains("jobs/patient"), "{warnings}");
-    assert!(run(&["logs", "jobs/stuck"]).stdout.contains("killed with SIGKILL, 0.5 s after SIGTERM"));
+    assert!(run(&["logs", "jobs/stuck"]).stdout.contains("killed with SIGKILL, 0.5 s after the stop signal"));
     assert!(!run(&["logs", "jobs/patient"]).stdout.contains("killed"));
 
     let sleeps = |one: &serde_json::Value| one["asleep"] == true && one["pid"] == 0;

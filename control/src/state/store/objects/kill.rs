@@ -31,7 +31,7 @@ impl Kill {
     pub(crate) fn log_line(&self) -> String {
         let seconds = Duration::from_millis(self.stop_timeout_ms).as_secs_f64();
         format!(
-            "atoll: killed with SIGKILL, {seconds} s after SIGTERM; `stop_timeout` gives the program more time"
+            "atoll: killed with SIGKILL, {seconds} s after the stop signal; `stop_timeout` gives the program more time"
         )
     }
 }
