@@ -289,6 +289,8 @@ fn tell_deploy(
         code,
         message: format!("its {} command {how}", if job.scrub.is_some() { "scrub" } else { "release" }),
         service: Some(job.cluster.service.clone()),
+        exit_status: (end.why.is_empty() && end.signal == 0).then_some(end.status),
+        signal: (end.signal != 0).then_some(end.signal),
         output: output.iter().rev().take(CAUSE_LINES).rev().map(|line| line.line.clone()).collect(),
         ..Cause::default()
     };
