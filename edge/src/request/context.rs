@@ -79,6 +79,8 @@ struct ResponseSource {
     hop_fields: HeaderMap,
     /// Why this platform responds itself, and which hop does.
     refused: Option<(Hop, Reason)>,
+    /// Whether a filter has chosen the response's status.
+    is_from_filter: bool,
 }
 
 /// What the edge adds to the response.
@@ -253,6 +255,11 @@ impl RequestContext {
     /// Notes the route of the app that takes the request.
     pub(crate) fn note_route(&mut self, route: &Route) {
         self.routing.route = Some(Arc::clone(&route.name));
+    }
+
+    /// Notes that a filter has chosen the response's status.
+    pub(crate) const fn note_filter_reply(&mut self) {
+        self.source.is_from_filter = true;
     }
 
     /// Notes how long the app allows the whole exchange to take.

@@ -93,7 +93,7 @@ impl RequestContext {
                 status,
                 is_from_app,
                 is_cache_hit: is_hit,
-                is_edge_error: self.is_edge_error(took),
+                is_edge_error: self.is_edge_error(status, took),
                 took,
             });
         }
@@ -109,14 +109,15 @@ impl RequestContext {
     }
 
     /// Whether the app's settings have made the edge fail the request, which no sidecar counts.
-    fn is_edge_error(&self, took: Duration) -> bool {
+    fn is_edge_error(&self, status: u16, took: Duration) -> bool {
         match self.source.refused {
             Some((_, Reason::FilterFailed | Reason::FilterLimit | Reason::CheckUnavailable)) => true,
             // A client can miss a deadline at will, by a shorter one of its own or by a slow upload.
             Some((_, Reason::DeadlineExceeded)) => {
                 self.log.uploaded.is_none() && self.routing.total.is_some_and(|total| took >= total)
             }
-            _ => false,
+            // A filter that answers 503 closes the app on purpose, as for maintenance.
+            _ => self.source.is_from_filter && status >= 500 && status != 503,
         }
     }
 

@@ -68,6 +68,7 @@ impl<'a> FilterChain<'a> {
                 .inspect_err(|refusal| check.note(refusal, true, exchange, context))?;
             self.streams.push((rule, stream));
             if reply.is_some() {
+                context.note_filter_reply();
                 return Ok(reply);
             }
         }
@@ -201,10 +202,14 @@ impl<'a> FilterChain<'a> {
         exchange: &Exchange,
         context: &mut RequestContext,
     ) -> CheckResult<Response<Body>> {
+        let status = response.status();
         while let Some((rule, stream)) = self.streams.pop() {
             if let Err(refusal) = self.show_response(rule, stream, &mut response).await {
                 self.enforce(rule, refusal, exchange, context)?;
             }
+        }
+        if response.status() != status {
+            context.note_filter_reply();
         }
         Ok(response)
     }
