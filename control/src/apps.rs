@@ -152,6 +152,7 @@ pub(crate) fn promote(
     if removes_guards {
         guards::withdraw_earlier_revisions(change, org, &deploy.app)?;
     }
+    undone_rules::keep_for_remaining(change, &deploy, context.now_ms)?;
     deploy.state = DeployState::Serving;
     deploy.state_ms = context.now_ms;
     // The app's new routes apply from now on: what they lead to serves.
@@ -249,6 +250,9 @@ pub(crate) fn fail(
     deploy.state_ms = context.now_ms;
     (deploy.cause, deploy.output) = (Some(cause), output);
     change.put(&deploy)?;
+    if undo {
+        release_commands::after_undo(change, context, None, &deploy)?;
+    }
     collect(change, &deploy.org, &deploy.app)
 }
 

@@ -248,6 +248,7 @@ impl From<DeployRejection> for Problem {
                 problem.0.deploy = Some(deploy.to_string());
                 problem
             }
+            DeployRejection::Irreversible(_) => Self::conflict("irreversible", "It can't be undone", text),
             DeployRejection::Unscrubbed(_) => {
                 Self::conflict("not-scrubbed", "The data is not scrubbed", text)
             }

@@ -3,7 +3,8 @@
 use super::pending::unfinished;
 use super::rejection::DeployRejection;
 use super::{
-    Context, collect, guards, history, jobs, purge_replaced, purges, records, release, undone_rules,
+    Context, collect, guards, history, jobs, purge_replaced, purges, records, release, release_commands,
+    undone_rules,
 };
 use crate::state::caller::Caller;
 use crate::state::store::keys::{AppKey, RevisionKey};
@@ -31,7 +32,7 @@ pub(super) fn make_way(
         return Err(DeployRejection::Removing(running.id));
     }
     match running.state {
-        DeployState::Running if running.is_promotion => keep_changes(change, &running, context.now_ms)?,
+        DeployState::Running if running.promotes.is_some() => keep_changes(change, &running, context.now_ms)?,
         DeployState::Running => undo(change, &running, context.now_ms)?,
         _ => {}
     }
@@ -58,6 +59,9 @@ pub(crate) fn accept_cancel(
     if running.delete {
         return Err(DeployRejection::Removing(running.id));
     }
+    if running.is_irreversible() {
+        return Err(DeployRejection::Irreversible(running.id));
+    }
     undo(change, &running, context.now_ms)?;
     records::publish(change, context, org, app)?;
     tracing::info!(%app, deploy = %running.id, by = caller.name, "deploy cancelled");
@@ -69,6 +73,7 @@ pub(crate) fn accept_cancel(
         ..Cause::default()
     });
     change.put(&running)?;
+    release_commands::after_undo(change, context, Some(caller), &running)?;
     collect(change, org, app)?;
     Ok(running.id)
 }
@@ -89,8 +94,8 @@ pub(super) fn undo(change: &mut Change<'_>, deploy: &Deploy, now_ms: u64) -> Res
             && let Some(ended) =
                 stored.ended.as_mut().filter(|ended| Some(&ended.revision) == service.to.as_ref())
         {
-            (ended.promoted, ended.why) =
-                (false, "the deploy failed with which it took over, or was ended".to_owned());
+            (ended.promoted, ended.ended_ms) = (false, now_ms);
+            "its promotion failed or was cancelled".clone_into(&mut ended.why);
         }
         stored.pages.retain(|pages| Some(&pages.revision) != service.from.as_ref());
         stored.target.clone_from(&service.from);

@@ -27,8 +27,14 @@ pub(super) fn current(change: &Change<'_>, org: &OrgName, app: &AppName, now_ms:
         services: Default::default(),
         kept: Vec::new(),
         hosts: stored.hosts,
+        releases: Vec::new(),
     };
     for service in change.list::<Service>(&format!("{org}/{app}/")) {
+        let release =
+            service.release.filter(|release| before_last_deploy(change, (org, app), release).is_some());
+        checkpoint
+            .releases
+            .extend(release.map(|release| (service.cluster.service.clone(), release.revision)));
         checkpoint.services.extend(service.target.map(|target| (service.cluster.service, target)));
         checkpoint.kept.extend(service.kept);
     }
@@ -67,10 +73,18 @@ pub(super) fn before_releases<'r>(
     mut releases: impl Iterator<Item = &'r Release>,
     now_ms: u64,
 ) -> Option<Checkpoint> {
-    let latest = checkpoints(change, org, app).pop()?;
-    releases
-        .any(|release| with_other_hosts(change, org, app, release).as_ref() == Some(&latest))
-        .then(|| Checkpoint { id: object_id(now_ms), replaced_ms: now_ms, ..latest })
+    let latest = releases.find_map(|release| before_last_deploy(change, (org, app), release))?;
+    Some(Checkpoint { id: object_id(now_ms), replaced_ms: now_ms, ..latest })
+}
+
+/// Like [`with_other_hosts`], but only if no deploy has followed that of the release.
+pub(super) fn before_last_deploy(
+    change: &Change<'_>,
+    (org, app): (&OrgName, &AppName),
+    release: &Release,
+) -> Option<Checkpoint> {
+    with_other_hosts(change, org, app, release)
+        .filter(|before| checkpoints(change, org, app).last() == Some(before))
 }
 
 fn ids(change: &Change<'_>, org: &OrgName, app: &AppName) -> Vec<ObjectId> {
@@ -92,7 +106,8 @@ pub(super) fn collect(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> 
     let mut needed = BTreeSet::new();
     for checkpoint in change.list::<Checkpoint>(&format!("{org}/{app}/")) {
         match history.contains(&checkpoint.id) {
-            true => needed.extend(checkpoint.revisions().cloned()),
+            true => needed
+                .extend(checkpoint.revisions().chain(checkpoint.releases.iter().map(|(_, id)| id)).cloned()),
             false => change.remove::<Checkpoint>(&Checkpoint::tail(org, app, &checkpoint.id)),
         }
     }

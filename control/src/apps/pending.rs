@@ -27,7 +27,8 @@ pub(super) fn unfinished(change: &Change<'_>, org: &OrgName, deploy: &ObjectId) 
 /// The deploy that a newer one would undo: its instances are still being replaced.
 #[must_use]
 pub(crate) fn gives_way(change: &Change<'_>, org: &OrgName, app: &App) -> Option<Deploy> {
-    replacing_instances(change, org, app).filter(|deploy| !deploy.is_irreversible() && !deploy.is_promotion)
+    replacing_instances(change, org, app)
+        .filter(|deploy| !deploy.is_irreversible() && deploy.promotes.is_none())
 }
 
 /// The deploy whose place a newer one would take, whether it can be undone or not.

@@ -17,6 +17,10 @@ pub(crate) enum DeployRejection {
     #[error("the app is being removed by deploy {0}: wait until it is gone")]
     Removing(ObjectId),
     #[error(
+        "deploy {0} rolls an aborted release back, and can't be cancelled: a new deploy can take its place"
+    )]
+    Irreversible(ObjectId),
+    #[error(
         "the data of {0} is not restored and scrubbed yet: wait until its deploy has ended; if that has failed, the \
          preview is gone in a moment"
     )]

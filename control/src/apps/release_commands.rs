@@ -8,7 +8,7 @@ use super::rollback::{RollbackTarget, accept_rollback, plan_rollback};
 use super::start::{DeployWork, begin};
 use super::{Caller, Context, collect, history, purges};
 use crate::state::store::keys::AppKey;
-use crate::state::store::objects::{App, EndedRelease, Service, ServiceChange};
+use crate::state::store::objects::{App, Deploy, EndedRelease, Release, Service, ServiceChange};
 use crate::state::store::{Change, StoreError};
 use atoll_model::{ClusterName, ObjectId};
 
@@ -101,22 +101,20 @@ fn promote(
         why: String::new(),
     });
     change.put(&service)?;
-    let change_of = ServiceChange { from, to: Some(release.revision) };
+    let change_of = ServiceChange { from, to: Some(release.revision.clone()) };
     let is_last =
         change.list::<Service>(&format!("{org}/{app}/")).iter().all(|other| other.release.is_none());
     let hosts = stored.and_then(|stored| stored.hosts_after_release).filter(|_| is_last);
     let work = DeployWork {
         services: [(name, change_of)].into(),
         hosts,
-        is_promotion: true,
+        promotes: Some(release),
         ..DeployWork::default()
     };
     let caller = by.cloned().unwrap_or_else(|| Caller::platform(org.clone(), "release"));
     begin(change, context, &caller, &app, work).map(|_| ())
 }
 
-/// Ends a release. If its deploy has also changed the domains' settings, the whole app is rolled back: these settings
-/// apply to all requests, and the deploy's other services may rely on them.
 fn abort(
     change: &mut Change<'_>,
     context: &Context,
@@ -124,16 +122,47 @@ fn abort(
     service: Service,
     why: String,
 ) -> Result<(), DeployRejection> {
-    let cluster = service.cluster.clone();
-    let ClusterName { org, app, .. } = &cluster;
-    let checkpoint =
-        service.release.as_ref().and_then(|release| history::with_other_hosts(change, org, app, release));
+    let (cluster, Some(release)) = (service.cluster.clone(), service.release.clone()) else { return Ok(()) };
     end(change, context, service, why)?;
-    let Some(checkpoint) = checkpoint else { return Ok(()) };
+    roll_back_settings(change, context, by, &cluster, &release)
+}
+
+/// Completes the undoing of a deploy. A promotion that is undone ends its release like an abort.
+pub(super) fn after_undo(
+    change: &mut Change<'_>,
+    context: &Context,
+    by: Option<&Caller>,
+    deploy: &Deploy,
+) -> Result<(), StoreError> {
+    let Some((release, service)) = deploy.promotes.as_ref().zip(deploy.services.keys().next().cloned())
+    else {
+        return Ok(());
+    };
+    let cluster = ClusterName { org: deploy.org.clone(), app: deploy.app.clone(), service };
+    match roll_back_settings(change, context, by, &cluster, release) {
+        Err(DeployRejection::Store(error)) => return Err(error),
+        Err(refusal) => tracing::warn!(%cluster, %refusal, "the settings of an undone release stay"),
+        Ok(()) => {}
+    }
+    Ok(())
+}
+
+/// Rolls the whole app back if the deploy of an ended release has also changed the domains' settings: these apply to
+/// all requests, and the deploy's other services may rely on them.
+fn roll_back_settings(
+    change: &mut Change<'_>,
+    context: &Context,
+    by: Option<&Caller>,
+    cluster: &ClusterName,
+    release: &Release,
+) -> Result<(), DeployRejection> {
+    let ClusterName { org, app, .. } = cluster;
+    if history::with_other_hosts(change, org, app, release).is_none() {
+        return Ok(());
+    }
     let caller = by.cloned().unwrap_or_else(|| Caller::platform(org.clone(), "release"));
-    let is_latest = history::checkpoints(change, org, app).last() == Some(&checkpoint);
-    let plan =
-        is_latest.then(|| plan_rollback(change, context, &caller, app, None, RollbackTarget::Previous));
+    let plan = history::before_last_deploy(change, (org, app), release)
+        .map(|_| plan_rollback(change, context, &caller, app, None, RollbackTarget::Previous));
     let outcome = match plan {
         Some(Ok(plan)) => {
             let started = accept_rollback(change, context, &caller, plan)?;
@@ -152,7 +181,7 @@ fn abort(
                 .to_owned()
         }
     };
-    let Some(mut service) = change.get::<Service>(&cluster) else { return Ok(()) };
+    let Some(mut service) = change.get::<Service>(cluster) else { return Ok(()) };
     service.ended.iter_mut().for_each(|ended| ended.why = format!("{}; {outcome}", ended.why));
     Ok(change.put(&service)?)
 }

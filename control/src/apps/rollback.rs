@@ -120,7 +120,10 @@ fn of_app(
             })
         };
         let revisions: BTreeMap<_, _> = checkpoint.services.iter().map(find).collect::<Result<_, _>>()?;
-        if revisions.values().any(|revision| revision.reverted || revision.failed) {
+        let released: Vec<_> =
+            checkpoint.releases.iter().filter_map(|(name, id)| find((name, id)).ok()).collect();
+        let mut all = revisions.values().chain(released.iter().map(|(_, revision)| revision));
+        if all.any(|revision| revision.reverted || revision.failed) {
             continue;
         }
         let services =

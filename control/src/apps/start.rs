@@ -8,7 +8,7 @@ use super::{Context, object_id, records};
 use crate::state::caller::Caller;
 use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::{
-    App, Deploy, DeployState, PreviewData, Rollback, Seeding, Service, ServiceChange,
+    App, Deploy, DeployState, PreviewData, Release, Rollback, Seeding, Service, ServiceChange,
 };
 use crate::state::store::{Change, StoreError};
 use atoll_model::{
@@ -148,8 +148,8 @@ pub(super) struct DeployWork {
     pub(super) history: Option<Vec<ObjectId>>,
     /// Set if earlier revisions are deployed.
     pub(super) rollback: Option<Rollback>,
-    /// Whether a release takes over.
-    pub(super) is_promotion: bool,
+    /// The release that takes over.
+    pub(super) promotes: Option<Release>,
     /// Set if it is a new preview that gets another app's data.
     pub(super) seeding: Option<Seeding>,
 }
@@ -175,7 +175,7 @@ pub(super) fn start(
         repairs,
         history,
         rollback,
-        is_promotion,
+        promotes,
         seeding,
     } = work;
     let org = &caller.org;
@@ -234,7 +234,7 @@ pub(super) fn start(
         repairs,
         history_before,
         rollback,
-        is_promotion,
+        promotes,
         seeding,
     };
     change.put(&deploy)?;

@@ -3,9 +3,10 @@
 
 use super::pending::unfinished;
 use super::records;
+use super::revision_shares::shares;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{
-    App, DeployState, Placement, PlacementState, Revision, Service, UndoneRules,
+    App, Deploy, DeployState, Placement, PlacementState, Revision, Service, UndoneRules,
 };
 use crate::state::store::{Change, StoreError};
 use atoll_model::{AppName, HostSpec, OrgName, RevisionId};
@@ -41,6 +42,27 @@ pub(super) fn keep(
     // Code whose rules can't be kept must not serve.
     let mut serving = instances.into_iter().filter(|one| one.state == PlacementState::Run);
     serving.try_for_each(|placement| records::drain(change, placement, now_ms))
+}
+
+/// Keeps the protections that a deploy removes for instances that it has not waited for, as those of an undone promotion.
+pub(super) fn keep_for_remaining(
+    change: &mut Change<'_>,
+    deploy: &Deploy,
+    now_ms: u64,
+) -> Result<(), StoreError> {
+    let app = change.get::<App>(AppKey(&deploy.org, &deploy.app));
+    let Some((mut app, before)) = app.zip(deploy.hosts_before.as_ref()) else { return Ok(()) };
+    let has_no_share = |one: &Placement| {
+        let shares = change.get::<Service>(&one.cluster).map(|service| shares(change, &service));
+        shares.iter().flatten().any(|share| share.revision == one.revision.as_str() && share.hundredths == 0)
+    };
+    let mut instances = unwanted(change, &app);
+    instances.retain(|one| one.state == PlacementState::Run && !has_no_share(one));
+    if instances.is_empty() {
+        return Ok(());
+    }
+    keep(change, &mut app, (before, instances), now_ms)?;
+    change.put(&app)
 }
 
 /// The instances whose code an app no longer wants. A service that it has lost has no routes, and is left out.

@@ -23,6 +23,9 @@ pub struct Manifest {
     pub route: u32,
 }
 
+/// An earlier state, and the canary whose deploy had brought its route.
+type Checkpoint = (Manifest, Option<Web>);
+
 /// The state of one app.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Model {
@@ -34,11 +37,13 @@ pub struct Model {
     pub scale: usize,
     /// The versions of `web` that have taken over and were not rolled back, the current one last.
     pub lineage: Vec<Web>,
-    history: Vec<Manifest>,
+    history: Vec<Checkpoint>,
     /// Whether the last deploy has begun a release and changed the route.
     canary_has_route: bool,
     /// The state before such a deploy, if the one that has begun ends its release.
-    proven: Option<Manifest>,
+    proven: Option<Checkpoint>,
+    /// The state that the deploy which has begun replaces.
+    replaced: Checkpoint,
 }
 
 impl Model {
@@ -53,6 +58,7 @@ impl Model {
             history: Vec::new(),
             canary_has_route: false,
             proven: None,
+            replaced: (now, None),
         }
     }
 
@@ -66,7 +72,8 @@ impl Model {
     pub fn begin(&mut self, new: Manifest) {
         let ends_release = self.canary.is_some_and(|canary| canary != new.web);
         self.proven = self.history.last().copied().filter(|_| ends_release && self.canary_has_route);
-        if let Some(proven) = self.proven.filter(|proven| proven.db == self.now.db) {
+        self.replaced = (self.now, self.canary.filter(|_| self.canary_has_route));
+        if let Some((proven, _)) = self.proven.filter(|(proven, _)| proven.db == self.now.db) {
             self.now.route = proven.route;
         }
         self.canary = self.canary.filter(|canary| *canary == new.web);
@@ -74,8 +81,8 @@ impl Model {
 
     /// A deploy has succeeded.
     pub fn deployed(&mut self, new: Manifest) {
-        let before = self.proven.take().unwrap_or(self.now);
-        self.canary_has_route = new.web != self.manifest().web && new.route != before.route;
+        let before = self.proven.take().unwrap_or(self.replaced);
+        self.canary_has_route = new.web != self.manifest().web && new.route != before.0.route;
         self.history.push(before);
         self.history.drain(..self.history.len().saturating_sub(HISTORY_MAX));
         self.now = Manifest { web: self.now.web, ..new };
@@ -100,11 +107,13 @@ impl Model {
     #[must_use]
     pub fn rolled_back(&self) -> Option<Self> {
         let mut after = self.clone();
-        let is_step = |earlier: &Manifest| {
-            self.lineage.contains(&earlier.web) && (*earlier != self.now || self.canary.is_some())
+        let is_step = |(earlier, canary): &Checkpoint| {
+            self.lineage.contains(&earlier.web)
+                && canary.is_none_or(|web| self.canary == Some(web) || self.lineage.contains(&web))
+                && (*earlier != self.now || self.canary.is_some())
         };
         after.history.truncate(self.history.iter().rposition(is_step)? + 1);
-        (after.now, after.canary) = (after.history.pop()?, None);
+        (after.now, after.canary) = (after.history.pop()?.0, None);
         after.lineage.retain(|web| web.version <= after.now.web.version);
         Some(after)
     }

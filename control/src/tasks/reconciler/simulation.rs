@@ -217,7 +217,7 @@ impl Simulation {
             starts_first: BTreeSet::new(),
             repairs: BTreeSet::new(),
             history_before: None,
-            is_promotion: false,
+            promotes: None,
             rollback: None,
         };
         judge(&deploy, &[&self.wanted()], &self.situation(&BTreeSet::new()))

@@ -174,6 +174,8 @@ fn a_deploy_that_fails_just_after_an_abort_does_not_bring_the_aborted_rules_back
     fs::remove_file(&gate).unwrap();
     let atoll = platform.atoll();
     let _aborted = atoll.run(&["release", "abort", "shop/web"]).expect_code(0);
+    let refused = atoll.run_in(&folder(2, ACCESS), &["deploy", "--cancel"]).expect_code(1);
+    assert!(refused.stderr.contains("can't be cancelled"), "{refused:?}");
     let _replacing = atoll.run_in(&folder(3, ACCESS), &["deploy", "--no-wait"]).expect_code(0);
     let _cancelled = atoll.run_in(&folder(3, ACCESS), &["deploy", "--cancel"]).expect_code(0);
     fs::write(&gate, "").unwrap();
@@ -181,4 +183,17 @@ fn a_deploy_that_fails_just_after_an_abort_does_not_bring_the_aborted_rules_back
         let plan = atoll.run_in(&folder(1, ACCESS), &["plan", "--exit-code"]);
         plan.code == 0 && platform.curl(&platform.edges()[0], "shop", "/admin/users").run().status == 403
     });
+}
+
+#[test]
+fn a_rollback_skips_the_routes_of_an_aborted_canary() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    for (version, status) in [(1, 201), (2, 202), (2, 203)] {
+        let route = format!("[[host]]\nroute = [{{ match.path = \"/own\", respond = {status} }}]");
+        platform.deploy(&app(&platform, "shop", &format!("{CANARY}env.VERSION = \"{version}\"\n{route}")));
+    }
+    let _aborted = platform.atoll().run(&["release", "abort", "shop/web"]).expect_code(0);
+    let _rolled_back = platform.atoll().run(&["rollback", "shop"]).expect_code(0);
+    assert_eq!(platform.curl(&platform.edges()[0], "shop", "/own").run().status, 201);
 }

@@ -20,6 +20,9 @@ pub(crate) struct Checkpoint {
     /// Routes, cache rules, protections and the other settings of its domains.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<HostSpec>,
+    /// The revisions under release whose deploy has made this state. Unless these take over, no rollback returns here.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub releases: Vec<(ServiceName, RevisionId)>,
 }
 
 impl Checkpoint {

@@ -137,9 +137,9 @@ pub(crate) struct Deploy {
     /// Set if it deploys earlier revisions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<Rollback>,
-    /// Whether a release takes over with it. Nobody waits for its end, so a newer deploy does not undo it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_promotion: bool,
+    /// The release that takes over with it. Nobody waits for its end, so a newer deploy does not undo it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promotes: Option<super::Release>,
     /// Set until a preview's data is restored and scrubbed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seeding: Option<Seeding>,

@@ -120,6 +120,14 @@ impl Trial {
         let _refusal = given.await;
     }
 
+    async fn run(&mut self, ticks: u32) {
+        self.check();
+        for _ in 0..ticks {
+            self.platform.tick().await;
+            self.check();
+        }
+    }
+
     /// Checks each instance that gateways would send a new request to.
     fn check(&self) {
         let store = &self.platform.control.store;
@@ -164,11 +172,7 @@ async fn no_code_serves_without_its_guards() {
             let (command, ticks) = (command(&mut random), [0, 2, 4, 6, 8, 12, 30][random.random_range(0..7)]);
             story.1.push((command, ticks));
             trial.give(command).await;
-            trial.check();
-            for _ in 0..ticks {
-                trial.platform.tick().await;
-                trial.check();
-            }
+            trial.run(ticks).await;
         }
         trial.platform.settle().await;
         trial.check();
@@ -189,4 +193,23 @@ async fn a_deploy_that_fails_does_not_undo_the_promotion_before_it() {
     trial.platform.settle().await;
     let serving = trial.platform.hosts.serving("web");
     assert_eq!(serving.iter().map(|(_, one)| one.version()).collect::<Vec<_>>(), [2]);
+}
+
+#[tokio::test]
+async fn a_promotion_that_is_cancelled_takes_the_routes_of_its_release_back() {
+    let real = crate::testing::Platform::start().await;
+    for ticks in 0..3 {
+        let mut trial = Trial::start(&real.parts.context).await;
+        let hosts =
+            |trial: &Trial| trial.platform.control.store.get_raw::<App>("default/shop").unwrap().hosts;
+        let before = hosts(&trial);
+        trial.give(Command::Deploy { web: true, db: false, guard: true, is_canary: true, crashes: "" }).await;
+        assert!(trial.platform.wait("shop").await);
+        trial.give(Command::Promote).await;
+        trial.run(ticks).await;
+        let is_running = !trial.platform.control.deploy("shop").state.is_final();
+        trial.give(Command::Cancel).await;
+        trial.run(40).await;
+        assert!(is_running && hosts(&trial) == before, "after {ticks} ticks: {:?}", hosts(&trial));
+    }
 }
