@@ -35,8 +35,7 @@ const UNKNOWN: &str = "this node does not know the question";
 /// Maximum size of an edge's answer about its cache.
 const CACHE_ANSWER_BYTES_MAX: usize = 512 * 1024;
 
-/// A kind of costly request. Their number is limited, in total and for each organization, so that no organization takes
-/// every place.
+/// A kind of costly request. Their number is limited, in total and for each organization.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RequestPool {
     /// Each one may hold lines of many instances.

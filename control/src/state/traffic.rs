@@ -99,8 +99,7 @@ impl Traffic {
         self.state().recent(now_ms)
     }
 
-    /// The requests of clients to a service, or to its whole app: those of the last five minutes, and all that were
-    /// reported.
+    /// The requests of clients to a service, or to its whole app: in the last five minutes, and in total.
     pub(crate) fn of_clients(
         &self,
         service: &ClusterName,

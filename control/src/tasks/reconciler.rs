@@ -6,6 +6,8 @@
 pub(crate) mod autoscale;
 pub(crate) mod canary;
 mod desired;
+mod edge_errors;
+mod edges;
 mod filter_watch;
 pub(crate) mod memory;
 mod output;

@@ -71,7 +71,7 @@ impl Counts {
         }
     }
 
-    fn failed_share(&self) -> f64 {
+    pub(crate) fn failed_share(&self) -> f64 {
         if self.requests == 0 { 0.0 } else { self.failures as f64 / self.requests as f64 }
     }
 
@@ -104,10 +104,13 @@ impl Record {
         self.old.add(old);
     }
 
-    /// What the new and the old revision did in the last `ms`; `None` if that was not watched for so long.
+    /// What the new and the old revision did in the last `ms`, or in as much longer as the new one needed for enough
+    /// requests; `None` if that was not watched for so long.
     fn last(&self, now_ms: u64, ms: u64) -> Option<(Counts, Counts)> {
         let begin = now_ms.checked_sub(ms)?;
-        let before = self.samples.iter().rev().find(|(at, ..)| *at <= begin)?;
+        let before = self.samples.iter().rev().find(|(at, new, _)| {
+            *at <= begin && self.new.requests.saturating_sub(new.requests) >= REQUESTS_MIN
+        })?;
         Some((self.new.since(&before.1), self.old.since(&before.2)))
     }
 }
@@ -168,17 +171,22 @@ pub(crate) fn decide(release: &Release, spec: &ReleaseSpec, record: &Record, now
     }
 }
 
-/// Judges the errors that the edges have made during a release. Edges don't count by revision, so `edges.old` has the
-/// minutes before the deploy.
-pub(crate) fn judge_edges(spec: &ReleaseSpec, edges: &Record, now_ms: u64) -> Option<ReleaseStep> {
+/// Says why the errors at the edges end a release. `edges.old` has the minutes before the deploy.
+pub(crate) fn judge_edges(spec: &ReleaseSpec, edges: &Record, now_ms: u64) -> Option<String> {
     let rules = spec.abort_if.iter().filter(|rule| matches!(rule.limit, Limit::Errors(_)));
     let mut broken =
         rules.filter_map(|rule| match breaks(rule, &edges.last(now_ms, rule.ms)?.0, &edges.old)? {
             ReleaseStep::Abort(why) => Some(why),
             _ => None,
         });
-    let why = is_worse(&edges.new, &edges.old).or_else(|| broken.next())?;
-    Some(ReleaseStep::Abort(format!("in filters, authentication or timeouts at the edges, {why}")))
+    let Record { new, old, .. } = edges;
+    let before = match old.failures {
+        0 => "none".to_owned(),
+        _ => percent(old.failed_share()),
+    };
+    let why =
+        || format!("{} of the requests fail; before the deploy, {before} did", percent(new.failed_share()));
+    fails_more(new, old).then(why).or_else(|| broken.next())
 }
 
 /// The objection to the new revision, and the cohort that was left out because only its requests do. If the new
@@ -220,18 +228,19 @@ fn is_clearly_higher((ours, new): (u64, u64), (theirs, old): (u64, u64)) -> bool
     ours as f64 / new - theirs as f64 / old > 3.0 * (both * (1.0 - both) * (1.0 / new + 1.0 / old)).sqrt()
 }
 
+/// Whether more of the new requests fail than of the old ones, by more than chance explains.
+pub(crate) fn fails_more(new: &Counts, old: &Counts) -> bool {
+    let is_clear = is_clearly_higher((new.failures, new.requests), (old.failures, old.requests));
+    new.failures >= FAILURES_MIN
+        && new.failed_share() > old.failed_share() + 0.005
+        && (is_clear || (old.requests == 0 && new.failed_share() > 0.5))
+}
+
 /// Whether the new revision fails more often than the old one, or takes longer, by more than chance explains.
 fn is_worse(new: &Counts, old: &Counts) -> Option<String> {
-    let (ours, theirs) = (new.failed_share(), old.failed_share());
-    if new.failures >= FAILURES_MIN && ours > theirs + 0.005 {
-        let is_clear = is_clearly_higher((new.failures, new.requests), (old.failures, old.requests));
-        if is_clear || (old.requests == 0 && ours > 0.5) {
-            return Some(format!(
-                "{} of its requests fail, {} of the old one's",
-                percent(ours),
-                percent(theirs)
-            ));
-        }
+    if fails_more(new, old) {
+        let (ours, theirs) = (percent(new.failed_share()), percent(old.failed_share()));
+        return Some(format!("{ours} of its requests fail, {theirs} of the old one's"));
     }
     let responses = |counts: &Counts| counts.latency.iter().sum::<u64>();
     if responses(new) >= RESPONSES_MIN && responses(old) >= RESPONSES_MIN {
@@ -310,7 +319,7 @@ mod tests {
     fn errors_of_the_edges_count_unless_they_were_there_before() {
         let spec = spec(r#"{"strategy":"canary"}"#);
         let verdict = |new, old| judge_edges(&spec, &record(counts(200, new, 0), counts(200, old, 0)), 2_000);
-        assert!(matches!(verdict(200, 0), Some(ReleaseStep::Abort(why)) if why.contains("at the edges")));
+        assert_eq!(verdict(200, 0).unwrap(), "100.0 % of the requests fail; before the deploy, none did");
         assert_eq!((verdict(0, 0), verdict(2, 0), verdict(40, 38)), (None, None, None));
     }
 
@@ -379,6 +388,9 @@ mod tests {
         assert_eq!(why, "`errors > 5% for 10s`: 6.7 % failed");
         record.add(12_000, &counts(1_000, 0, 10), &counts(0, 0, 10));
         assert!(matches!(at(&record, 22_000), ReleaseStep::Wait(_)), "the last ten seconds were good");
+        let mut slow = Record::default();
+        (0..25).for_each(|n| slow.add(n * 2_000, &counts(2, u64::from(n % 6 == 1), 10), &counts(2, 0, 10)));
+        assert_eq!(at(&slow, 50_000), ReleaseStep::Abort("`errors > 5% for 10s`: 8.0 % failed".to_owned()));
     }
 
     #[test]

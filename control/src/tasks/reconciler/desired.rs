@@ -1,5 +1,6 @@
 //! The store's desired state, as the planner needs it. Read in full once; later reads cover only what changed.
 
+use super::edge_errors::ErrorScope;
 use super::plan::{DesiredService, Load, PlacedInstance, Target};
 use super::scaling::Share;
 use crate::apps::history;
@@ -242,10 +243,13 @@ impl DesiredState {
             beside.push(target(revision, regions));
             let before =
                 store.read(|store| history::with_other_hosts(store, &cluster.org, &cluster.app, release));
+            let app = store.get::<App>(AppKey(&cluster.org, &cluster.app));
             let releasing = ActiveRelease {
                 release: release.clone(),
                 spec: spec.release.clone(),
-                changes_hosts: before.is_some(),
+                error_scope: before.zip(app).map_or(ErrorScope::Service, |(before, app)| {
+                    ErrorScope::of_change(&before.hosts, &app.hosts)
+                }),
             };
             self.releasing.insert(cluster.clone(), releasing);
         }
@@ -403,6 +407,6 @@ pub(crate) struct AutoscaledService {
 pub(crate) struct ActiveRelease {
     pub release: Release,
     pub spec: ReleaseSpec,
-    /// Whether its deploy has changed the domains' settings too.
-    pub changes_hosts: bool,
+    /// The errors at the edges that count against it.
+    pub error_scope: ErrorScope,
 }

@@ -1,115 +1,177 @@
-//! Holds a deploy that changes filters or authentication until the edges have tried these on real requests. They run
-//! for all requests, and no health check of an instance notices when they fail. No new instance starts meanwhile,
-//! so that a failure can take the new protections away at once.
+//! Holds a deploy until the edges have tried its filters and authentication on real requests. These run for all
+//! requests, and no health check of an instance notices when they fail.
+//!
+//! New settings are tried before any instance starts, so that a failure can take them away at once. New code of a
+//! forward-auth service, and settings that may need a new service, are tried once all instances serve.
 
+use super::canary::{Counts, fails_more};
+use super::edge_errors::{Baselines, ErrorScope, REQUESTS_MIN};
 use crate::apps::filters::edge_rules;
 use crate::state::store::Store;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Cause, Deploy};
-use crate::state::traffic::{RequestCounts, Traffic};
+use crate::state::traffic::Traffic;
 use atoll_api_types::deploys::FailureCode;
 use atoll_model::ObjectId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
-/// The requests that a verdict needs. An app that had fewer in the last seconds is not watched.
-const REQUESTS_MIN: u64 = 10;
 /// Edges need a moment for new settings, and a report can have requests from two seconds before its interval.
 const REPORT_LAG_MS: u64 = 3_000;
-/// Maximum time for which a deploy is held.
+/// Maximum time for which a deploy is held at one stage.
 const WATCH_MS_MAX: u64 = 20_000;
 
-/// The running deploys, each with the start of its watch in ms since 1970; `None` if it may go on.
-#[derive(Debug, Default)]
-pub(super) struct FilterWatches(BTreeMap<ObjectId, Option<u64>>);
+/// The point of a deploy at which it is held.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum WatchStage {
+    BeforeInstances,
+    AfterInstances,
+}
 
+#[derive(Debug)]
+struct FilterWatch {
+    /// The stages that the deploy has not passed yet.
+    stages: VecDeque<WatchStage>,
+    baseline: Counts,
+    /// When the deploy reached the first of `stages`, ms since 1970.
+    began_ms: Option<u64>,
+}
+
+/// The watch of each running deploy.
+#[derive(Debug)]
+pub(super) struct FilterWatches {
+    of: BTreeMap<ObjectId, FilterWatch>,
+    /// Shared with the analysis of releases: a failed deploy may be tried again as a canary.
+    pub(super) baselines: Baselines,
+}
+
+/// The result of a watch so far.
 #[derive(Debug, PartialEq, Eq)]
-enum FilterVerdict {
+pub(super) enum FilterVerdict {
     Pass,
-    Fail,
+    Fail(Box<Cause>),
     Pending,
 }
 
 impl FilterWatches {
+    /// Control knows the recent requests of deploys that start after `since_ms`.
+    pub(super) const fn new(since_ms: u64) -> Self {
+        Self { of: BTreeMap::new(), baselines: Baselines::new(since_ms) }
+    }
+
     pub(super) fn forget_all_but(&mut self, deploys: &BTreeMap<ObjectId, Deploy>) {
-        self.0.retain(|id, _| deploys.contains_key(id));
+        self.of.retain(|id, _| deploys.contains_key(id));
     }
 
     /// The deploys that get no new instances yet.
     pub(super) fn held(&self) -> impl Iterator<Item = &ObjectId> {
-        self.0.iter().filter_map(|(id, began_ms)| began_ms.map(|_| id))
+        let is_held = |watch: &FilterWatch| watch.stages.contains(&WatchStage::BeforeInstances);
+        self.of.iter().filter_map(move |(id, watch)| is_held(watch).then_some(id))
     }
 
-    /// Whether a running deploy is held. The first call for it decides whether it is watched.
-    pub(super) fn holds(&mut self, store: &Store, traffic: &Traffic, deploy: &Deploy, now_ms: u64) -> bool {
-        let has_baseline = || is_baseline(traffic.of_clients_since(&deploy.org, &deploy.app, 0));
-        let begin = || (can_try_filters(store, deploy) && has_baseline()).then_some(now_ms);
-        self.0.entry(deploy.id.clone()).or_insert_with(begin).is_some()
-    }
-
-    /// Judges a deploy that is held, and lets it go on if its filters work.
-    pub(super) fn failure(&mut self, traffic: &Traffic, deploy: &Deploy, now_ms: u64) -> Option<Cause> {
-        let watch = self.0.get_mut(&deploy.id)?;
-        let began_ms = (*watch)?;
-        let counts = traffic.of_clients_since(&deploy.org, &deploy.app, began_ms + REPORT_LAG_MS);
-        let verdict = judge(counts, now_ms.abs_diff(began_ms));
-        if verdict == FilterVerdict::Pass {
-            *watch = None;
+    /// Judges a running deploy that has reached a stage. The first call for it decides whether it is watched.
+    pub(super) fn verdict(
+        &mut self,
+        (store, traffic): (&Store, &Traffic),
+        deploy: &Deploy,
+        stage: WatchStage,
+        now_ms: u64,
+    ) -> FilterVerdict {
+        let since = |from_ms| traffic.of_clients_since(&deploy.org, &deploy.app, from_ms);
+        let watch = self.of.entry(deploy.id.clone()).or_insert_with(|| {
+            let (recent, app) = (since(0), (&deploy.org, &deploy.app));
+            let has_traffic = recent.requests >= REQUESTS_MIN
+                || self.baselines.remembers(app, now_ms)
+                || self.baselines.is_lost(deploy.started_ms);
+            let mut stages = if has_traffic { stages(store, deploy) } else { VecDeque::new() };
+            let baseline = match stages.is_empty() {
+                true => Counts::default(),
+                false => {
+                    self.baselines.choose(app, ErrorScope::Settings, recent, (deploy.started_ms, now_ms))
+                }
+            };
+            // If the edges have failed most requests for long, the deploy may be one step of a repair.
+            stages.retain(|_| baseline.failures <= baseline.requests / 2);
+            FilterWatch { stages, baseline, began_ms: None }
+        });
+        if watch.stages.front() != Some(&stage) {
+            return FilterVerdict::Pass;
         }
-        (verdict == FilterVerdict::Fail).then(|| Cause {
-            code: FailureCode::EdgeErrors,
-            message: format!(
-                "its filters or authentication failed {} of {} requests at the edges",
-                counts.edge_errors, counts.requests
-            ),
-            ..Cause::default()
-        })
+        let began_ms = *watch.began_ms.get_or_insert(now_ms);
+        let counts = ErrorScope::Settings.counts(since(began_ms + REPORT_LAG_MS));
+        let verdict = judge(&counts, &watch.baseline, now_ms.abs_diff(began_ms));
+        if verdict == FilterVerdict::Pass {
+            watch.stages.pop_front();
+            watch.began_ms = None;
+        }
+        verdict
     }
 }
 
-/// Whether a deploy changes filters or authentication, and adds no service that these may need.
-fn can_try_filters(store: &Store, deploy: &Deploy) -> bool {
-    let Some(before) = &deploy.hosts_before else { return false };
-    let Some(app) = store.get::<App>(AppKey(&deploy.org, &deploy.app)) else { return false };
-    let now = edge_rules(&app.hosts);
-    !now.is_empty()
-        && now != edge_rules(before)
-        && deploy.services.values().all(|change| change.from.is_some())
+/// The stages at which a deploy is held. Rollbacks and promotions bring only what has run before.
+fn stages(store: &Store, deploy: &Deploy) -> VecDeque<WatchStage> {
+    let app = store.get::<App>(AppKey(&deploy.org, &deploy.app));
+    let Some(app) = app.filter(|_| deploy.rollback.is_none() && deploy.promotes.is_none() && !deploy.delete)
+    else {
+        return VecDeque::new();
+    };
+    let rules = edge_rules(&app.hosts);
+    let has_new_rules =
+        !rules.is_empty() && deploy.hosts_before.as_ref().is_some_and(|before| edge_rules(before) != rules);
+    let adds_service = deploy.services.values().any(|change| change.from.is_none());
+    let mut authorizers = rules.iter().flat_map(|(_, auth)| *auth).filter_map(|rule| rule.forward.as_ref());
+    let has_new_authorizer =
+        authorizers.any(|forward| deploy.services.get(&forward.to).is_some_and(|one| one.from != one.to));
+    let before = (has_new_rules && !adds_service).then_some(WatchStage::BeforeInstances);
+    let after = (has_new_rules && adds_service || has_new_authorizer).then_some(WatchStage::AfterInstances);
+    before.into_iter().chain(after).collect()
 }
 
-/// Whether the requests before a deploy allow a verdict. If the edges failed most, the deploy may be the repair.
-const fn is_baseline(before: RequestCounts) -> bool {
-    before.requests >= REQUESTS_MIN && before.edge_errors <= before.requests / 2
-}
-
-/// Only a majority fails the deploy, so that a few odd requests of a stranger can't.
-const fn judge(counts: RequestCounts, watched_ms: u64) -> FilterVerdict {
-    let RequestCounts { requests, edge_errors, .. } = counts;
-    match requests >= REQUESTS_MIN {
-        true if edge_errors > requests / 2 => FilterVerdict::Fail,
-        true if edge_errors == 0 => FilterVerdict::Pass,
-        _ if watched_ms < WATCH_MS_MAX => FilterVerdict::Pending,
-        _ => FilterVerdict::Pass,
+fn judge(counts: &Counts, baseline: &Counts, watched_ms: u64) -> FilterVerdict {
+    let Counts { requests, failures, .. } = *counts;
+    // At the deadline, however few requests there were decide.
+    let is_over = watched_ms >= WATCH_MS_MAX;
+    match requests >= REQUESTS_MIN || is_over {
+        true if failures > requests / 2 || fails_more(counts, baseline) => {
+            FilterVerdict::Fail(Box::new(Cause {
+                code: FailureCode::EdgeErrors,
+                message: format!(
+                    "its filters or authentication failed {failures} of {requests} requests at the edges"
+                ),
+                ..Cause::default()
+            }))
+        }
+        true if failures == 0 || is_over => FilterVerdict::Pass,
+        _ => FilterVerdict::Pending,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::FilterVerdict::{Fail, Pass, Pending};
     use super::*;
+    use crate::state::traffic::RequestCounts;
 
-    #[test]
-    fn an_app_that_is_quiet_or_fails_already_is_not_watched() {
-        let before = |(requests, edge_errors)| RequestCounts { requests, failures: requests, edge_errors };
-        assert_eq!([(10, 5), (10, 6), (9, 0)].map(before).map(is_baseline), [true, false, false]);
+    fn counts((requests, edge_errors): (u64, u64)) -> RequestCounts {
+        RequestCounts { requests, failures: requests, edge_errors }
     }
 
     #[test]
-    fn a_deploy_fails_only_if_most_of_enough_requests_do() {
-        for (requests, edge_errors, expected) in
-            [(10, 6, [Fail, Fail]), (10, 5, [Pending, Pass]), (10, 0, [Pass, Pass]), (9, 9, [Pending, Pass])]
-        {
-            let counts = RequestCounts { requests, failures: requests, edge_errors };
-            assert_eq!([0, WATCH_MS_MAX].map(|watched_ms| judge(counts, watched_ms)), expected, "{counts:?}");
+    fn a_deploy_fails_if_clearly_more_of_enough_requests_do() {
+        let scope = ErrorScope::Settings;
+        for (before, after, expected) in [
+            ((10, 5), (10, 6), ["fail", "fail"]),
+            ((200, 0), (40, 5), ["fail", "fail"]),
+            ((200, 0), (40, 4), ["pending", "pass"]),
+            ((100, 10), (100, 15), ["pending", "pass"]),
+            ((10, 0), (10, 0), ["pass", "pass"]),
+            ((10, 0), (2, 2), ["pending", "fail"]),
+            ((10, 0), (0, 0), ["pending", "pass"]),
+        ] {
+            let verdict = |ms| match judge(&scope.counts(counts(after)), &scope.counts(counts(before)), ms) {
+                FilterVerdict::Pass => "pass",
+                FilterVerdict::Fail(_) => "fail",
+                FilterVerdict::Pending => "pending",
+            };
+            assert_eq!([0, WATCH_MS_MAX].map(verdict), expected, "{before:?}, then {after:?}");
         }
     }
 }

@@ -1,12 +1,13 @@
 //! Measures what the revisions of services under release do, and lets the judge decide.
 
-use super::canary::{Counts, Record, ReleaseStep, decide, judge_edges};
-use super::desired::{ActiveRelease, DesiredState};
+use super::canary::{Counts, Record, ReleaseStep, decide};
+use super::desired::DesiredState;
+use super::edge_errors::{Baselines, EdgeMeasurements};
 use super::plan::{DesiredService, Situation, is_at_rest};
 use crate::apps::revision_shares::share_of;
 use crate::state::attach::AttachedNodes;
 use crate::state::store::objects::Placement;
-use crate::state::traffic::{RequestCounts, Traffic};
+use crate::state::traffic::Traffic;
 use crate::state::world::World;
 use atoll_model::{ClusterName, InstanceId, NodeName, RegionName, Role, Share};
 use atoll_wire::node::Stats;
@@ -26,46 +27,6 @@ const ASKED_MAX: usize = 16;
 const COHORTS_MAX: usize = 16;
 /// Queue capacity for answers on their way to the loop.
 const ANSWERS_MAX: usize = 64;
-
-/// How long reports of edges may still be about the time in which a deploy's instances were starting.
-const EDGE_REPORT_LAG_MS: u64 = 4_000;
-
-/// An app that had fewer requests before its domains' settings changed is judged as if it had had this many good ones.
-const ASSUMED_REQUESTS: u64 = 200;
-
-/// The edges' errors during a release.
-#[derive(Debug, Default)]
-struct EdgeMeasurements {
-    record: Record,
-    /// The previous total; `None` until the deploy's instances serve.
-    last: Option<Counts>,
-    /// Whether all services of the app count, because the deploy has changed the domains' settings.
-    is_of_app: bool,
-}
-
-impl EdgeMeasurements {
-    fn new(before: RequestCounts, is_of_app: bool) -> Self {
-        let mut measurements = Self { is_of_app, ..Self::default() };
-        measurements.record.old = edge_counts(before);
-        if is_of_app && before.edge_errors == 0 {
-            measurements.record.old.requests = before.requests.max(ASSUMED_REQUESTS);
-        }
-        measurements
-    }
-
-    fn add(&mut self, releasing: &ActiveRelease, total: RequestCounts, now_ms: u64) {
-        let (release, total) = (&releasing.release, edge_counts(total));
-        let serves = release.step.is_some() && now_ms >= release.step_ms.saturating_add(EDGE_REPORT_LAG_MS);
-        if let Some(last) = &self.last {
-            self.record.add(now_ms, &total.since(last), &Counts::default());
-        }
-        self.last = (serves || self.last.is_some()).then_some(total);
-    }
-}
-
-fn edge_counts(counts: RequestCounts) -> Counts {
-    Counts { requests: counts.requests, failures: counts.edge_errors, ..Counts::default() }
-}
 
 /// The measurements of a service.
 #[derive(Debug, Default)]
@@ -110,6 +71,7 @@ impl Releases {
         desired: &DesiredState,
         situation: &Situation<'_>,
         attached: &AttachedNodes,
+        baselines: &mut Baselines,
     ) -> Vec<(ClusterName, ReleaseStep)> {
         let (world, now_ms) = (situation.world, situation.now_ms);
         self.of.retain(|cluster, _| desired.releasing.contains_key(cluster));
@@ -133,7 +95,7 @@ impl Releases {
                 .values()
                 .any(|deploy| (&deploy.org, &deploy.app) == (&cluster.org, &cluster.app));
             let edges = measured.edges.as_ref();
-            let objection = edges.and_then(|edges| judge_edges(&releasing.spec, &edges.record, now_ms));
+            let objection = edges.and_then(|edges| edges.objection(&releasing.spec, now_ms));
             let next = objection
                 .unwrap_or_else(|| decide(&releasing.release, &releasing.spec, &measured.record, now_ms));
             let next = match next {
@@ -149,11 +111,12 @@ impl Releases {
             let is_due = measured.asked.is_none_or(|asked| asked.elapsed() >= EVERY);
             if is_due && !measured.is_asking {
                 (measured.asked, measured.is_asking) = (Some(Instant::now()), true);
-                let (recent, total) = self.traffic.of_clients(cluster, releasing.changes_hosts, now_ms);
-                let is_same = |edges: &EdgeMeasurements| edges.is_of_app == releasing.changes_hosts;
-                let edges = measured.edges.take().filter(is_same);
-                let edges = edges.unwrap_or_else(|| EdgeMeasurements::new(recent, releasing.changes_hosts));
-                measured.edges.insert(edges).add(releasing, total, now_ms);
+                measured.edges = Some(EdgeMeasurements::update(
+                    measured.edges.take(),
+                    (&self.traffic, baselines),
+                    (cluster, releasing),
+                    now_ms,
+                ));
                 ask(attached, world, desired, cluster, self.sender.clone());
             }
         }

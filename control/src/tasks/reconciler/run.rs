@@ -3,7 +3,8 @@
 use super::autoscale::Autoscaler;
 use super::canary::ReleaseStep;
 use super::desired::DesiredState;
-use super::filter_watch::FilterWatches;
+use super::edges::Edges;
+use super::filter_watch::{FilterVerdict, FilterWatches, WatchStage};
 use super::output::Outputs;
 use super::plan::{Action, Situation};
 use super::progress::{DeployStatus, DeployStatuses, EdgeStatus};
@@ -32,7 +33,7 @@ use atoll_wire::node::CanServe;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 /// Maximum deploy steps and instance actions per write: one change of the store holds up all others.
 const STEPS_MAX: usize = 64;
@@ -44,20 +45,14 @@ const IDLE_TICK: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
 /// A larger difference between wall clock and monotonic clock means that the wall clock was set.
 const CLOCK_SET_MS: u64 = 2_000;
+/// How long after a restart the edges' reports are too few to say whether an app has traffic.
+const FIRST_REPORTS_MS: u64 = 10_000;
 /// Wait after a failed write.
 const STORE_RETRY: Duration = Duration::from_millis(500);
-/// Maximum wait for one edge's answer.
-const EDGE_ANSWER: Duration = Duration::from_secs(2);
 /// The slowest rate at which an edge is expected to fetch a static site: 2 Mbit/s.
 const SITE_BYTES_PER_MS: u64 = 250;
-/// Wait before an edge that does not serve yet is asked again.
-const EDGE_RETRY: Duration = Duration::from_millis(150);
 /// How long a deploy waits for the ACME CA, ms.
 const CERTIFICATE_WAIT_MS: u64 = 10_000;
-/// Maximum deploys that edges are asked about at a time: an edge answers 32 questions at once.
-const ASKING_MAX: usize = 24;
-/// Queue capacity for edges' answers on their way to the loop.
-const EDGE_ANSWERS_MAX: usize = 64;
 
 /// Places, drains and removes instances until they match the store.
 #[derive(Debug)]
@@ -128,9 +123,6 @@ impl Step {
     }
 }
 
-/// A deploy, with the status of each edge that answered.
-type EdgeAnswers = (ObjectId, BTreeMap<NodeName, EdgeStatus>);
-
 impl Reconciler {
     /// Runs until the drain starts.
     pub(crate) async fn run(mut self, drain: Drain) {
@@ -141,7 +133,6 @@ impl Reconciler {
         let mut outputs = Outputs::new();
         let mut releases = Releases::new(self.traffic.clone());
         let mut autoscaler = Autoscaler::new();
-        let mut watches = FilterWatches::default();
         // Wait for stored gossip and the nodes' reports first, or running instances would look lost.
         let nothing_runs = self.store.tails::<Placement>("").is_empty();
         let warm_up_ms = if nothing_runs { 0 } else { self.config.timing.warm_up_ms };
@@ -150,6 +141,7 @@ impl Reconciler {
             () = tokio::time::sleep(warm_up) => {}
             () = drain.draining() => return,
         }
+        let mut watches = FilterWatches::new(unix_ms() + if nothing_runs { 0 } else { FIRST_REPORTS_MS });
         loop {
             revisions.mark_unchanged();
             self.world.mark_unchanged();
@@ -203,7 +195,7 @@ impl Reconciler {
         let situation = view.situation(timing, now_ms);
         self.report(&view.desired, &situation, edges);
         let mut steps = self.steps(&view.desired, &situation, edges, outputs, watches);
-        let decided = releases.look(&view.desired, &situation, &self.attached);
+        let decided = releases.look(&view.desired, &situation, &self.attached, &mut watches.baselines);
         steps.extend(decided.into_iter().map(|(cluster, next)| Step::Release(cluster, next)));
         let scaled = autoscaler.look(&view.desired, &view.world, &self.attached, now_ms);
         steps.extend(scaled.into_iter().map(|(cluster, regions)| Step::Scale(cluster, regions)));
@@ -263,21 +255,41 @@ impl Reconciler {
         edges.forget_all_but(&desired.deploys);
         outputs.forget_all_but(&desired.deploys);
         let of = |deploy: &Deploy| match deploy.state {
-            DeployState::Running if watches.holds(&self.store, &self.traffic, deploy, situation.now_ms) => {
-                let cause = watches.failure(&self.traffic, deploy, situation.now_ms)?;
-                Some(Step::Fail(deploy.org.clone(), deploy.id.clone(), cause, Vec::new()))
-            }
-            DeployState::Running => match running_step(deploy, desired, situation)? {
-                Step::Fail(org, id, cause, _) => {
-                    let output = outputs.of(&self.attached, situation.world, deploy, &cause)?;
-                    Some(Step::Fail(org, id, with_output(cause, &output), output))
-                }
-                step => Some(step),
-            },
+            DeployState::Running => self.running(deploy, desired, situation, outputs, watches),
             DeployState::Serving => self.serving(deploy, desired, situation, edges),
             DeployState::Done | DeployState::RolledBack | DeployState::Failed => None,
         };
         desired.deploys.values().filter_map(of).collect()
+    }
+
+    /// The next step of a running deploy, unless the edges are still trying its filters.
+    fn running(
+        &self,
+        deploy: &Deploy,
+        desired: &DesiredState,
+        situation: &Situation<'_>,
+        outputs: &mut Outputs,
+        watches: &mut FilterWatches,
+    ) -> Option<Step> {
+        let mut verdict =
+            |stage| watches.verdict((&self.store, &self.traffic), deploy, stage, situation.now_ms);
+        let objection = match verdict(WatchStage::BeforeInstances) {
+            FilterVerdict::Pass => match running_step(deploy, desired, situation)? {
+                Step::Fail(org, id, cause, _) => {
+                    let output = outputs.of(&self.attached, situation.world, deploy, &cause)?;
+                    return Some(Step::Fail(org, id, with_output(cause, &output), output));
+                }
+                Step::Promote(..) => verdict(WatchStage::AfterInstances),
+                step => return Some(step),
+            },
+            held => held,
+        };
+        let (org, id) = (deploy.org.clone(), deploy.id.clone());
+        match objection {
+            FilterVerdict::Pass => Some(Step::Promote(org, id)),
+            FilterVerdict::Fail(cause) => Some(Step::Fail(org, id, *cause, Vec::new())),
+            FilterVerdict::Pending => None,
+        }
     }
 
     /// Finishes a deploy once every live edge serves it and no host is behind, or fails it at the deadline. Until then
@@ -601,63 +613,4 @@ fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(),
             apps::collect(change, &placement.cluster.org, &placement.cluster.app)
         }
     }
-}
-
-/// Asks edges whether they serve a deploy, and keeps their answers.
-#[derive(Debug)]
-struct Edges {
-    said: BTreeMap<ObjectId, BTreeMap<NodeName, EdgeStatus>>,
-    asking: BTreeSet<ObjectId>,
-    sender: mpsc::Sender<EdgeAnswers>,
-    receiver: mpsc::Receiver<EdgeAnswers>,
-}
-
-impl Edges {
-    fn new() -> Self {
-        let (sender, receiver) = mpsc::channel(EDGE_ANSWERS_MAX);
-        Self { said: BTreeMap::new(), asking: BTreeSet::new(), sender, receiver }
-    }
-
-    fn take(&mut self, deploy: ObjectId, answers: BTreeMap<NodeName, EdgeStatus>) {
-        self.asking.remove(&deploy);
-        self.said.entry(deploy).or_default().extend(answers);
-    }
-
-    fn forget_all_but(&mut self, deploys: &BTreeMap<ObjectId, Deploy>) {
-        self.said.retain(|id, _| deploys.contains_key(id));
-    }
-
-    /// Asks the edges, unless answers about this deploy are pending or too many deploys are being asked about.
-    fn ask(
-        &mut self,
-        attached: &AttachedNodes,
-        deploy: &Deploy,
-        domains: Vec<CanServe>,
-        edges: Vec<NodeName>,
-    ) {
-        if self.asking.len() >= ASKING_MAX || !self.asking.insert(deploy.id.clone()) {
-            return;
-        }
-        let (attached, sender) = (attached.clone(), self.sender.clone());
-        let id = deploy.id.clone();
-        tokio::spawn(async move {
-            let questions = edges.into_iter().map(|edge| ask_edge(&attached, edge, &domains));
-            let answers: BTreeMap<_, _> =
-                futures_util::future::join_all(questions).await.into_iter().collect();
-            if answers.values().any(|answer| !answer.serves) {
-                tokio::time::sleep(EDGE_RETRY).await;
-            }
-            // Sending fails only after the loop has ended.
-            let _gone = sender.send((id, answers)).await.is_err();
-        });
-    }
-}
-
-async fn ask_edge(attached: &AttachedNodes, edge: NodeName, domains: &[CanServe]) -> (NodeName, EdgeStatus) {
-    for domain in domains {
-        if let Err(error) = attached.ask_whether_it_serves(&edge, domain.clone(), EDGE_ANSWER).await {
-            return (edge, EdgeStatus { serves: false, detail: format!("{}: {error}", domain.domain) });
-        }
-    }
-    (edge, EdgeStatus { serves: true, detail: String::new() })
 }

@@ -112,6 +112,14 @@ impl RequestContext {
     fn is_edge_error(&self, status: u16, took: Duration) -> bool {
         match self.source.refused {
             Some((_, Reason::FilterFailed | Reason::FilterLimit | Reason::CheckUnavailable)) => true,
+            // The instance's response asks for the replay, and is a success to its sidecar.
+            Some((
+                _,
+                Reason::ReplayInvalid
+                | Reason::ReplayUnknownTarget
+                | Reason::ReplayDenied
+                | Reason::ReplayLoop,
+            )) => true,
             // A client can miss a deadline at will, by a shorter one of its own or by a slow upload.
             Some((_, Reason::DeadlineExceeded)) => {
                 self.log.uploaded.is_none() && self.routing.total.is_some_and(|total| took >= total)

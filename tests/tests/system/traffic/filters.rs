@@ -100,7 +100,7 @@ fn a_later_deploy_of_a_route_does_not_end_the_analysis_of_a_filter() {
 }
 
 #[test]
-fn a_filter_that_fails_most_requests_fails_its_deploy() {
+fn a_filter_that_fails_one_path_fails_its_deploy() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));
     let plain = "regions.cdg.min = 1\n[service.web]\nSERVER\npublic = true\n";
@@ -109,24 +109,108 @@ fn a_filter_that_fails_most_requests_fails_its_deploy() {
     let folder = app(
         &platform,
         "shop",
-        &format!("{plain}env.VERSION = \"2\"\n[[host]]\n[[host.filter]]\nwasm = \"scripted.wasm\"\n"),
+        &format!(
+            "{plain}env.VERSION = \"2\"\n[[host]]\nfilter = [{{ wasm = \"scripted.wasm\", match.path = \"/f\" }}]"
+        ),
     );
     let trap = r#"(module (memory (export "memory") 1)
         (func (export "proxy_abi_version_0_2_1"))
         (func (export "proxy_on_memory_allocate") (param i32) (result i32) (i32.const 1024))
         (func (export "proxy_on_request_headers") (param i32 i32 i32) (result i32) unreachable))"#;
-    fs::write(folder.join("scripted.wasm"), wat::parse_str(trap).unwrap()).unwrap();
-    let load = Load::start(platform.load_targets("shop", "/"), 10);
+    let load = known_load(&platform, &["/f", "/a", "/b"]);
+    // The errors of one attempt must not excuse the next, whose filter answers 500 itself.
+    let respond =
+        trap.replace("unreachable", "(call $respond (i32.const 500) ZEROS (i32.const -1))").replace(
+            "(module",
+            r#"(module (import "env" "proxy_send_local_response"
+            (func $respond (param i32 i32 i32 i32 i32 i32 i32 i32) (result i32)))"#,
+        );
+    for module in [trap, &respond.replace("ZEROS", &"(i32.const 0)".repeat(6))] {
+        fs::write(folder.join("scripted.wasm"), wat::parse_str(module).unwrap()).unwrap();
+        let failed = platform.atoll().run_in(&folder, &["deploy", "-o", "json"]).expect_code(3);
+        assert_eq!(failed.json()["cause"]["code"], "edge-errors", "{failed:?}");
+    }
+    // A restart takes control's knowledge of the traffic away.
+    let _accepted = platform.atoll().run_in(&folder, &["deploy", "--no-wait"]).expect_code(0);
+    processes::kill(control_pid(&platform));
+    let mut state = serde_json::Value::Null;
+    wait_until("the deploy has ended", SOON, || {
+        let status = platform.atoll().run(&["status", "shop", "-o", "json"]);
+        state = if status.code == 0 { status.json()["deploy"]["state"].clone() } else { "running".into() };
+        state != "running"
+    });
+    assert_eq!(state, "rolled-back");
+    assert_eq!(platform.instance_ids("shop"), before);
+    wait_until("the filter is gone", SOON, || ask(&platform, "/f", "x").run().status == 200);
+    assert!(!load.stop().failures.is_empty());
+}
+
+#[test]
+fn a_canary_ends_when_its_replays_fail() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    platform.deploy(&app(&platform, "shop", CANARY));
+    platform.deploy(&app(&platform, "shop", &format!("{CANARY}env.VERSION = \"2\"")));
+    wait_until("the release is aborted", SOON, || {
+        let replayed = ask(&platform, "/", "x").header("x-reply: atoll-replay: region=nowhere").run();
+        assert_reason(&replayed, "replay-unknown-target");
+        platform
+            .atoll()
+            .run(&["release", "status", "shop"])
+            .stdout
+            .contains("replays or timeouts at the edges")
+    });
+}
+
+/// Passes its check, and answers 501.
+const BROKEN_SERVER: &str = r#"run = ["python3", "-c", """import http.server as h, os
+h.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), h.BaseHTTPRequestHandler).serve_forever()"""]"#;
+
+#[test]
+fn a_deploy_that_breaks_the_forward_auth_service_fails() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let folder = |gate: &str| {
+        let services = format!("[service.web]\nSERVER\npublic = true\n[service.gate]\n{gate}\n");
+        app(
+            &platform,
+            "shop",
+            &format!("regions.cdg.min = 1\n{services}[[host]]\nauth = [{{ forward.to = \"gate\" }}]"),
+        )
+    };
+    platform.deploy(&folder("SERVER"));
+    let load = known_load(&platform, &["/"]);
+    let failed = platform.atoll().run_in(&folder(BROKEN_SERVER), &["deploy", "-o", "json"]).expect_code(3);
+    assert_eq!(failed.json()["cause"]["code"], "edge-errors", "{failed:?}");
+    wait_until("the previous code decides", SOON, || ask(&platform, "/", "x").run().status == 200);
+    assert!(!load.stop().failures.is_empty());
+}
+
+#[test]
+fn a_canary_ends_when_the_route_of_its_deploy_fails() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let side = format!("[service.side]\n{BROKEN_SERVER}\n");
+    platform.deploy(&app(&platform, "shop", &format!("{CANARY}{side}")));
+    let route = "[[host]]\nroute = [{ match.path = \"/side\", to = \"side\", fault.delay = \"1ms\" }]";
+    platform.deploy(&app(&platform, "shop", &format!("{CANARY}env.VERSION = \"2\"\n{side}{route}")));
+    let explained = platform.atoll().run(&["explain", "https://shop.localhost/side"]);
+    assert!(explained.stdout.contains("of the requests wait 1 ms"), "{explained:?}");
+    wait_until("the route is gone", SOON, || ask(&platform, "/side", "x").run().status == 200);
+    let status = platform.atoll().run(&["release", "status", "shop"]).expect_code(0).stdout;
+    assert!(status.contains("aborted") && status.contains("with its deploy's routes"), "{status}");
+}
+
+/// Starts a load on these paths, and waits until control has a baseline from it.
+fn known_load(platform: &Platform, paths: &[&str]) -> Load {
+    let load = Load::start(paths.iter().flat_map(|path| platform.load_targets("shop", path)).collect(), 10);
     wait_until("control knows of the traffic", SOON, || {
         let history = platform.atoll().run(&["history", "shop", "-o", "json"]).json();
-        let points = history["series"][0]["points"].as_array().into_iter().flatten();
+        let series = history["series"].as_array().into_iter().flatten();
+        let points = series.filter_map(|one| one["points"].as_array()).flatten();
         points.filter_map(|point| point["requests"].as_u64()).sum::<u64>() >= 30
     });
-    let failed = platform.atoll().run_in(&folder, &["deploy", "-o", "json"]).expect_code(3);
-    assert_eq!(failed.json()["cause"]["code"], "edge-errors", "{failed:?}");
-    assert_eq!(platform.instance_ids("shop"), before);
-    wait_until("the filter is gone", SOON, || ask(&platform, "/", "x").run().status == 200);
-    assert!(!load.stop().failures.is_empty());
+    load
 }
 
 pub(crate) fn module(header: &str) -> Vec<u8> {
@@ -265,12 +349,15 @@ fn deploys(platform: &Platform) {
     assert!(runs("v1", "x-did"));
     load.stop().expect_no_failure("a deploy and a rollback");
 
-    let control =
-        platform.nodes().into_iter().find(|node| node.roles.iter().any(|role| role == "control")).unwrap();
-    processes::signal(control.pid, Signal::STOP);
+    let control = control_pid(platform);
+    processes::signal(control, Signal::STOP);
     processes::kill(platform.edges()[0].pid);
     wait_until("the edge runs the filter from its disk", SOON, || {
         ask(platform, "/f/a", "key").run().status == 418
     });
-    processes::signal(control.pid, Signal::CONT);
+    processes::signal(control, Signal::CONT);
+}
+
+fn control_pid(platform: &Platform) -> u32 {
+    platform.nodes().into_iter().find(|node| node.roles.iter().any(|role| role == "control")).unwrap().pid
 }
