@@ -133,7 +133,10 @@ pub(crate) enum ReleaseStep {
 /// Decides about a release whose current step began at [`Release::step_ms`].
 pub(crate) fn decide(release: &Release, spec: &ReleaseSpec, record: &Record, now_ms: u64) -> ReleaseStep {
     let Some(step) = release.step else { return ReleaseStep::Wait("its first instances start".to_owned()) };
-    let (objection, left_out) = judge(spec, record, now_ms, share_of(release, spec) == Share::ALL);
+    let steps = spec.steps();
+    let ms = steps.get(step).map_or(0, |step| step.ms);
+    let is_over = now_ms >= release.step_ms.saturating_add(ms);
+    let (objection, left_out) = judge(spec, record, (now_ms, is_over), share_of(release, spec) == Share::ALL);
     if let Some(objection) = objection {
         return objection;
     }
@@ -146,9 +149,7 @@ pub(crate) fn decide(release: &Release, spec: &ReleaseSpec, record: &Record, now
             false => ReleaseStep::Wait("the instances for its next step start".to_owned()),
         };
     }
-    let steps = spec.steps();
-    let ms = steps.get(step).map_or(0, |step| step.ms);
-    if now_ms < release.step_ms.saturating_add(ms) {
+    if !is_over {
         let note = left_out.map(|_| "it does badly for a few clients, and is judged without them");
         return ReleaseStep::Wait(note.unwrap_or_default().to_owned());
     }
@@ -194,14 +195,16 @@ pub(crate) fn judge_edges(spec: &ReleaseSpec, edges: &Record, now_ms: u64) -> Op
 fn judge(
     spec: &ReleaseSpec,
     record: &Record,
-    now_ms: u64,
+    (now_ms, is_over): (u64, bool),
     has_all: bool,
 ) -> (Option<ReleaseStep>, Option<u32>) {
     let without = |cohort: Option<u32>| {
         let worse =
             is_worse(&record.new.without(cohort), &record.old.without(cohort)).map(ReleaseStep::Abort);
         let broken = spec.abort_if.iter().filter_map(|rule| {
-            let (new, old) = record.last(now_ms, rule.ms)?;
+            // A rule that is longer than the step is about all of it.
+            let whole_step = || is_over.then(|| (record.new.clone(), record.old.clone()));
+            let (new, old) = record.last(now_ms, rule.ms).or_else(whole_step)?;
             breaks(rule, &new.without(cohort), &old.without(cohort))
         });
         worse.into_iter().chain(broken).min_by_key(|next| !matches!(next, ReleaseStep::Abort(_)))
@@ -394,6 +397,14 @@ mod tests {
     }
 
     #[test]
+    fn a_rule_that_is_longer_than_its_step_applies_when_that_ends() {
+        let spec = spec(r#"{"strategy":"canary","steps":["50% 35s"],"abort_if":["p50 > 200ms for 1m"]}"#);
+        let record = record(counts(70, 0, 60), counts(70, 0, 10));
+        let at = |now_ms| decide(&release(Some(0)), &spec, &record, now_ms);
+        assert!(matches!([at(35_999), at(36_000)], [ReleaseStep::Wait(_), ReleaseStep::Abort(_)]));
+    }
+
+    #[test]
     fn a_url_that_fails_or_is_slow_everywhere_ends_no_release() {
         let spec = spec(r#"{"strategy":"canary","abort_if":["errors > 1% for 10s","p99 > 800ms for 10s"]}"#);
         for (new, old) in
@@ -451,7 +462,7 @@ mod tests {
         let verdict = |new: Counts, mut old: Counts| {
             old.add(&Counts { cohorts: [(3, drawn(300, 0))].into(), ..drawn(300, 0) });
             let spec = serde_json::from_str(r#"{"strategy": "canary"}"#).expect("a release");
-            judge(&spec, &Record { new, old, ..Record::default() }, 0, false).0
+            judge(&spec, &Record { new, old, ..Record::default() }, (0, false), false).0
         };
         assert_eq!(verdict(drawn(10, 10), drawn(24, 21)), None);
         for old in [drawn(0, 0), drawn(3, 0), drawn(200, 6)] {
