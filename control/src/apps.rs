@@ -46,7 +46,7 @@ pub(crate) mod secrets;
 pub(crate) mod seeding;
 mod start;
 mod start_order;
-mod undone_rules;
+mod undo;
 pub(crate) mod validate;
 pub(crate) mod volume_moves;
 pub(crate) mod volume_warnings;
@@ -152,7 +152,7 @@ pub(crate) fn promote(
     if removes_guards {
         guards::withdraw_earlier_revisions(change, org, &deploy.app)?;
     }
-    undone_rules::keep_for_remaining(change, &deploy, context.now_ms)?;
+    records::undone_rules::keep_for_remaining(change, &deploy, context.now_ms)?;
     deploy.state = DeployState::Serving;
     deploy.state_ms = context.now_ms;
     // The app's new routes apply from now on: what they lead to serves.
@@ -243,7 +243,7 @@ pub(crate) fn fail(
         service = ?cause.service, region = ?cause.region, "deploy failed"
     );
     if undo {
-        cancel::undo(change, &deploy, context.now_ms)?;
+        undo::undo(change, &deploy, context.now_ms)?;
         records::publish(change, context, &deploy.org, &deploy.app)?;
     }
     deploy.state = if undo { DeployState::RolledBack } else { DeployState::Failed };

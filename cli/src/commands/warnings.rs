@@ -80,7 +80,8 @@ fn of_status(status: &AppStatus, kills_since_ms: u64, now_ms: u64) -> Vec<String
             continue;
         };
         lines.push(format!(
-            "warning: {app}/{name}: instance {} was killed {} ago, {} s after the stop signal; `stop_timeout` gives it more time",
+            "warning: {app}/{name}: instance {} was killed {} ago, {} s after the stop signal; `stop_timeout` gives \
+             it more time",
             out::cell(&kill.instance),
             out::age(now_ms, kill.at_ms),
             Duration::from_millis(kill.stop_timeout_ms).as_secs_f64(),

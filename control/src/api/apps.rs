@@ -218,8 +218,8 @@ pub(super) async fn deploy(
     };
     if expiry_ms.is_some() && !is_preview && options.service.is_none() {
         warnings.push(format!(
-            "`{app}` is a preview, and this deploy makes it an ordinary app: it no longer expires, and gets the secrets \
-             that the manifest names; to keep it a preview, deploy with `--preview`"
+            "`{app}` is a preview, and this deploy makes it an ordinary app: it no longer expires, and gets the \
+             secrets that the manifest names; to keep it a preview, deploy with `--preview`"
         ));
     }
     let compiled = pinned(&api, &caller.org, options.service.as_ref(), compiled).await?;

@@ -1,17 +1,16 @@
 //! Accepts a deploy, or the removal of an app.
 
-use super::cancel::make_way;
 use super::domains::{self, Certificate, DomainAuthorization, DomainRefusal};
 use super::effect::{Effect, effect, standing};
 use super::fault::Fault;
 use super::jobs;
 use super::pending::{free, replacing_instances, unfinished};
+use super::records::undone_rules;
 use super::rejection::DeployRejection;
 use super::start::{DeployWork, StartedDeploy, begin, restart, start};
+use super::undo::make_way;
 use super::validate::all_faults;
-use super::{
-    Context, generated_secrets, guards, history, records, release, routes, start_order, undone_rules,
-};
+use super::{Context, generated_secrets, guards, history, records, release, routes, start_order};
 use crate::apps::quotas;
 use crate::apps::removal_guard::must_confirm;
 use crate::state::caller::Caller;

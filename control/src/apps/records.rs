@@ -3,12 +3,13 @@
 mod clusters;
 mod hosts;
 mod placements;
+pub(super) mod undone_rules;
 
 pub(crate) use clusters::publish_region_clusters;
 pub(crate) use hosts::{certificate_version, host_version};
 pub(crate) use placements::{displace, displace_job, drain, drain_job, place, place_job, republish};
 
-use super::{Context, edge_secrets, routes, undone_rules};
+use super::{Context, edge_secrets, routes};
 use crate::state::store::keys::{AppKey, DeployKey, RevisionKey};
 use crate::state::store::objects::{App, Deploy, Domain, Revision, Service};
 use crate::state::store::{Change, StoreError};

@@ -3,12 +3,12 @@
 mod caveats;
 
 use super::accept::{add_domains, effect_on, inherit, undone_deploy};
-use super::cancel::make_way;
 use super::effect::{self, Effect};
 use super::plan::{PlannedChange, plan_changes};
 use super::redeploy::{names, one, services_of};
 use super::rejection::DeployRejection;
 use super::start::{DeployWork, StartedDeploy, begin, restart};
+use super::undo::make_way;
 use super::{Context, history, release};
 use crate::state::caller::Caller;
 use crate::state::store::Change;

@@ -1,12 +1,9 @@
-//! Ends an unfinished deploy, because somebody cancels it or a newer one replaces it.
+//! Undoes an unfinished deploy that has failed, or that is cancelled or replaced.
 
 use super::pending::unfinished;
+use super::records::undone_rules;
 use super::rejection::DeployRejection;
-use super::{
-    Context, collect, guards, history, jobs, purge_replaced, purges, records, release, release_commands,
-    undone_rules,
-};
-use crate::state::caller::Caller;
+use super::{Context, guards, history, jobs, purge_replaced, purges, release};
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{App, Cause, Deploy, DeployState, Revision, Service};
 use crate::state::store::{Change, StoreError};
@@ -43,39 +40,6 @@ pub(super) fn make_way(
     running.cause = Some(Cause { code: FailureCode::Cancelled, message, ..Cause::default() });
     change.put(&running)?;
     Ok(Some(running.id))
-}
-
-/// Cancels the unfinished deploy: every service goes back to what it ran before.
-pub(crate) fn accept_cancel(
-    change: &mut Change<'_>,
-    context: &Context,
-    caller: &Caller,
-    app: &AppName,
-) -> Result<ObjectId, DeployRejection> {
-    let org = &caller.org;
-    let stored = change.get::<App>(AppKey(org, app)).ok_or_else(|| DeployRejection::NoApp(app.clone()))?;
-    let mut running =
-        unfinished(change, org, &stored.deploy).ok_or_else(|| DeployRejection::NotDeploying(app.clone()))?;
-    if running.delete {
-        return Err(DeployRejection::Removing(running.id));
-    }
-    if running.is_irreversible() {
-        return Err(DeployRejection::Irreversible(running.id));
-    }
-    undo(change, &running, context.now_ms)?;
-    records::publish(change, context, org, app)?;
-    tracing::info!(%app, deploy = %running.id, by = caller.name, "deploy cancelled");
-    running.state = DeployState::RolledBack;
-    running.state_ms = context.now_ms;
-    running.cause = Some(Cause {
-        code: FailureCode::Cancelled,
-        message: format!("{} cancelled it", caller.name),
-        ..Cause::default()
-    });
-    change.put(&running)?;
-    release_commands::after_undo(change, context, Some(caller), &running)?;
-    collect(change, org, app)?;
-    Ok(running.id)
 }
 
 /// Restores the desired state of every service and domain from before the deploy.

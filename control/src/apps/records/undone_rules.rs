@@ -1,9 +1,9 @@
-//! Keeps the protections of a failed, cancelled or replaced deploy until its instances have ended. These serve until the
-//! wanted ones do, and their code may rely on the rules that came with it.
+//! Keeps the protections of a failed, cancelled or replaced deploy until its instances have ended. These serve until
+//! the wanted ones do, and their code may rely on the rules that came with it.
 
-use super::pending::unfinished;
-use super::records;
-use super::revision_shares::shares;
+use super::placements::drain;
+use crate::apps::pending::unfinished;
+use crate::apps::revision_shares::shares;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{
     App, Deploy, DeployState, Placement, PlacementState, Revision, Service, UndoneRules,
@@ -15,7 +15,7 @@ use atoll_model::{AppName, HostSpec, OrgName, RevisionId};
 const DEPLOYS_MAX: usize = 2;
 
 /// Keeps the protections of the `former` hosts for these instances, if the app now has others.
-pub(super) fn keep(
+pub(crate) fn keep(
     change: &mut Change<'_>,
     app: &mut App,
     (former, instances): (&[HostSpec], Vec<Placement>),
@@ -41,11 +41,11 @@ pub(super) fn keep(
     }
     // Code whose rules can't be kept must not serve.
     let mut serving = instances.into_iter().filter(|one| one.state == PlacementState::Run);
-    serving.try_for_each(|placement| records::drain(change, placement, now_ms))
+    serving.try_for_each(|placement| drain(change, placement, now_ms))
 }
 
-/// Keeps the protections that a deploy removes for instances that it has not waited for, as those of an undone promotion.
-pub(super) fn keep_for_remaining(
+/// Keeps the protections that a deploy removes for instances that it has not waited for, as after an undone promotion.
+pub(crate) fn keep_for_remaining(
     change: &mut Change<'_>,
     deploy: &Deploy,
     now_ms: u64,
@@ -66,7 +66,7 @@ pub(super) fn keep_for_remaining(
 }
 
 /// The instances whose code an app no longer wants. A service that it has lost has no routes, and is left out.
-pub(super) fn unwanted(change: &Change<'_>, app: &App) -> Vec<Placement> {
+pub(crate) fn unwanted(change: &Change<'_>, app: &App) -> Vec<Placement> {
     let mut placements = change.list::<Placement>(&format!("{}/{}/", app.org, app.app));
     let has_routes =
         |one: &Placement| change.get::<Service>(&one.cluster).is_some_and(|it| it.target.is_some());
@@ -75,7 +75,7 @@ pub(super) fn unwanted(change: &Change<'_>, app: &App) -> Vec<Placement> {
 }
 
 /// Whether an instance runs the code of one of these revisions of its service.
-pub(super) fn runs_any<'r>(
+pub(crate) fn runs_any<'r>(
     change: &Change<'_>,
     placement: &Placement,
     revisions: impl IntoIterator<Item = &'r RevisionId>,
@@ -96,7 +96,7 @@ fn protections(hosts: &[HostSpec]) -> Vec<HostSpec> {
 }
 
 /// Drops the rules that guard no instance any more.
-pub(super) fn prune(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Result<(), StoreError> {
+pub(crate) fn prune(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Result<(), StoreError> {
     let stored = change.get::<App>(AppKey(org, app));
     let Some(mut stored) = stored.filter(|stored| !stored.undone_rules.is_empty()) else { return Ok(()) };
     // Once a later deploy serves, drained instances have been out of use for as long as its own predecessors.

@@ -2,7 +2,7 @@
 //! count by revision, so the time before a deploy is the baseline.
 
 use super::canary::{Counts, Record, ReleaseStep, judge_edges};
-use super::desired::ActiveRelease;
+use crate::state::store::objects::Release;
 use crate::state::traffic::{RequestCounts, Traffic};
 use atoll_model::release::ReleaseSpec;
 use atoll_model::{AppName, ClusterName, HostSpec, OrgName};
@@ -108,10 +108,9 @@ impl EdgeMeasurements {
     pub(super) fn update(
         known: Option<Self>,
         (traffic, baselines): (&Traffic, &mut Baselines),
-        (cluster, releasing): (&ClusterName, &ActiveRelease),
+        (cluster, release, scope): (&ClusterName, &Release, ErrorScope),
         now_ms: u64,
     ) -> Self {
-        let (scope, release) = (releasing.error_scope, &releasing.release);
         let (recent, total) = traffic.of_clients(cluster, scope != ErrorScope::Service, now_ms);
         let mut measured = known.filter(|known| known.scope == scope).unwrap_or_else(|| {
             let mut record = Record::default();

@@ -114,7 +114,7 @@ impl Releases {
                 measured.edges = Some(EdgeMeasurements::update(
                     measured.edges.take(),
                     (&self.traffic, baselines),
-                    (cluster, releasing),
+                    (cluster, &releasing.release, releasing.error_scope),
                     now_ms,
                 ));
                 ask(attached, world, desired, cluster, self.sender.clone());
