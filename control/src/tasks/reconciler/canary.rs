@@ -104,8 +104,8 @@ impl Record {
         self.old.add(old);
     }
 
-    /// What the new and the old revision did in the last `ms`, or in as much longer as the new one needed for enough
-    /// requests; `None` if that was not watched for so long.
+    /// The counts of the new and the old revision in a window of at least `ms` and [`REQUESTS_MIN`] new requests;
+    /// `None` if the samples don't reach back that far.
     fn last(&self, now_ms: u64, ms: u64) -> Option<(Counts, Counts)> {
         let begin = now_ms.checked_sub(ms)?;
         let before = self.samples.iter().rev().find(|(at, new, _)| {
