@@ -488,7 +488,7 @@ mod tests {
 
     #[tokio::test]
     async fn nobody_listening_is_unreachable() {
-        let port = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port();
+        let port = atoll_testkit::free_port();
         let failure = api(&format!("http://127.0.0.1:{port}")).get("/v1/apps").await.unwrap_err();
         assert_eq!(failure.exit, Exit::Unreachable);
         assert!(failure.place.unwrap().contains("context test"));

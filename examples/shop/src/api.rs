@@ -67,7 +67,10 @@ mod tests {
     #[tokio::test]
     async fn without_an_address_nothing_is_asked() {
         assert!(Api::at(None).get("/", &HeaderMap::new()).await.is_none());
-        let gone = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        // A bound socket that does not listen refuses connections, and keeps other tests from the port.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let gone = socket.local_addr().unwrap();
         let asked = Api::at(Some(&format!("http://{gone}"))).get("/", &HeaderMap::new()).await;
         assert!(asked.unwrap().unwrap_err().starts_with("the api can't be asked"));
     }

@@ -5,6 +5,7 @@ use atoll_model::{Reason, Role};
 use atoll_proxy::Downstream;
 use atoll_proxy::http::answer::read_internal;
 use atoll_proxy::http::client::{MeshPeer, SendTimeouts};
+use atoll_testkit::free_port;
 use atoll_wire::record::{AllowRule, RegionCluster};
 use atoll_wire::sidecar::{Call, Endpoint, SidecarState, endpoint};
 use http::{Method, Request};
@@ -159,10 +160,6 @@ fn rules_let_in_whom_they_list_for_what_they_list() {
 }
 
 /// Free ports; nobody else takes them in the time that a test takes, or the sidecar says so.
-async fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port()
-}
-
 fn call(cluster: &str, protocol: &str, port: u16, called: &World) -> Call {
     let mut endpoint = Endpoint {
         key: format!("fra1-host/{}", called.state.instance),
@@ -198,7 +195,7 @@ fn a_call_goes_from_listener_to_the_other_instance() {
     run(async {
         let mesh = mesh();
         let api = World::of(&mesh, API, |_| {}, own_app).await;
-        let (port, proxy) = (free_port().await, free_port().await);
+        let (port, proxy) = (free_port(), free_port());
         let tell = |state: &mut SidecarState| {
             state.calls = vec![call(API, "http", port, &api)];
             state.proxy_port = u32::from(proxy);
@@ -249,7 +246,7 @@ fn http2_is_taken_and_given() {
     run(async {
         let mesh = mesh();
         // Another sidecar's forward proxy speaks HTTP/2 in plain text: it stands for an instance that does.
-        let (behind, port) = (free_port().await, free_port().await);
+        let (behind, port) = (free_port(), free_port());
         let last = World::of(&mesh, "default/shop/db", |_| {}, own_app).await;
         let tell =
             |state: &mut SidecarState| state.calls = vec![call("default/shop/db", "http", behind, &last)];
@@ -306,7 +303,7 @@ async fn echo_at_the_end() -> u16 {
 fn bytes_pass_both_ways_and_each_direction_ends_by_itself() {
     run(async {
         let mesh = mesh();
-        let (echo, port) = (echo_at_the_end().await, free_port().await);
+        let (echo, port) = (echo_at_the_end().await, free_port());
         let tell = |state: &mut SidecarState| {
             own_app(state);
             state.protocol = "tcp".to_owned();

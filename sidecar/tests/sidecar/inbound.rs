@@ -9,7 +9,6 @@ use atoll_wire::sidecar::Denied;
 use http_body_util::BodyExt as _;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::net::TcpListener;
 
 #[test]
 fn a_request_reaches_the_instance_without_what_it_must_not_see() {
@@ -161,7 +160,7 @@ fn an_instance_that_fails_is_named() {
         world.tell(|state| state.response_timeout_ms = 100);
         // The new time-out holds from some request on; until then /silent would wait for the old one.
         assert_eq!(reason(&peer, get("/silent")).await, (Reason::InstanceTimeout, true));
-        let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port();
+        let free = atoll_testkit::free_port();
         world.tell(|state| state.instance_port = u32::from(free));
         let mut last = (Reason::Internal, true);
         while last != (Reason::InstanceUnreachable, false) {

@@ -62,8 +62,10 @@ fn bodies_and_trailers_pass_both_ways() {
 fn a_peer_that_is_not_there_gets_nothing_and_the_request_comes_back() {
     run(async {
         let ca = Ca::new();
-        let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-        let peer = edge_peer(&ca, free);
+        // A bound socket that does not listen refuses connections, and keeps other tests from the port.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let peer = edge_peer(&ca, socket.local_addr().unwrap());
         let error = peer
             .send(post("/", "content"), SendTimeouts::default(), &Downstream::default())
             .await

@@ -1,14 +1,13 @@
 //! `atoll platform`: settings in the store.
 
-use atoll_testkit::{Options, Platform, require};
-use std::net::TcpListener;
+use atoll_testkit::{Options, Platform, free_port, require};
 
 #[test]
 fn a_setting_is_checked_applied_and_audited_without_its_secret() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));
     let run = |words: &str| platform.operator().run(&Vec::from_iter(words.split(' ')));
-    let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let closed = format!("127.0.0.1:{}", free_port());
     let keys = platform.scratch("files").join("keys");
     std::fs::write(&keys, "[default]\naws_access_key_id = a\naws_secret_access_key = b\n").unwrap();
     let bucket = format!(
