@@ -174,7 +174,7 @@ impl Limited<'_> {
             Self::expect(&post(&large).run(), 413, "body-too-large");
         }
         Self::expect(&self.curl("web", "/").http2().post_file(&large).run(), 413, "body-too-large");
-        assert_eq!(self.curl("short", "/").post_file(&large).run().text(), "read 3145728");
+        assert_eq!(self.curl("narrow", "/").post_file(&large).run().text(), "read 3145728");
     }
 
     fn events_stay_alive(&self) {
