@@ -298,6 +298,18 @@ impl Api {
         }
     }
 
+    /// Reports a broken stream as unauthorized if the token is no longer valid. Control closes a revoked token's
+    /// streams, and only a new request tells that from an outage.
+    pub(crate) async fn check_token_after<T>(&self, stream: Outcome<T>) -> Outcome<T> {
+        if stream.as_ref().is_err_and(|failure| !failure.silent && failure.exit != Exit::NotAuthorized)
+            && let Ok(Err(refusal)) = tokio::time::timeout(self.patience.sign, self.get("/v1/whoami")).await
+            && refusal.exit == Exit::NotAuthorized
+        {
+            return Err(refusal);
+        }
+        stream
+    }
+
     /// Checks on another connection whether control responds at all.
     async fn gives_a_sign(&self) -> Outcome {
         let request = self.request(Method::GET, "/v1/whoami", None, None)?;

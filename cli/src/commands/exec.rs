@@ -46,7 +46,7 @@ pub(super) async fn run(args: ExecArgs, global: &Global) -> Outcome<ExitCode> {
     // All of the output comes before messages, and both before the prompt.
     let written = output.finish().await;
     drop(raw);
-    let ended = ended?;
+    let ended = api.check_token_after(ended).await?;
     written.map_err(|error| failure::io("cannot write the command's output", &error))?;
     if ended.signal != 0 {
         out::note(&format!("ended by signal {}", ended.signal));

@@ -64,21 +64,8 @@ pub(super) async fn run(args: TopArgs, global: &Global) -> Outcome {
     let api = api(global)?;
     let app = args.app.as_ref().map(|app| format!("&app={}", encode(app))).unwrap_or_default();
     let path = format!("/v1/top?interval_ms={interval_ms}{app}");
-    let watched = async {
-        let ended = watch(&api, &path, &args, global.output).await;
-        // Control also closes the stream when the token is revoked. Only a new request tells that apart.
-        let is_closed =
-            ended.as_ref().is_err_and(|failure| failure.exit == Exit::Unreachable && !failure.silent);
-        if is_closed
-            && let Err(refusal) = api.events(&path).await
-            && refusal.exit == Exit::NotAuthorized
-        {
-            return Err(refusal);
-        }
-        ended
-    };
     tokio::select! {
-        ended = watched => ended,
+        ended = watch(&api, &path, &args, global.output) => api.check_token_after(ended).await,
         _ = tokio::signal::ctrl_c() => Err(interrupted()),
     }
 }

@@ -166,6 +166,7 @@ fn an_invited_person_works_until_they_are_removed() {
     let _removed = operator.run(&["members", "remove", "ann@example.com"]).expect_code(0);
     assert!(ann.run(&["apps"]).expect_code(7).stderr.contains("atoll login"));
     wait_until("the stream ends", SOON, || shell.0.try_wait().unwrap().is_some());
+    assert_eq!(shell.0.wait().unwrap().code(), Some(7));
 
     let _again = ann.run(&["login", &invite("read")]).expect_code(0);
     let copy = fs::read(&session).unwrap();
