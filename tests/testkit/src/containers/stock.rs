@@ -69,6 +69,8 @@ fn bootstrap(folder: &Path, archive: &Path) {
         printf '#!/bin/sh\nexit 101\n' >"$1/usr/sbin/policy-rc.d" && chmod +x "$1/usr/sbin/policy-rc.d"
         rm -rf "$1"/var/cache/apt/* "$1"/var/lib/apt/lists/* "$1"/usr/share/locale/* "$1"/usr/share/doc/*
         echo 'APT::Keep-Downloaded-Packages "false"; Dir::Cache::pkgcache ""; Dir::Cache::srcpkgcache "";' >"$1/etc/apt/apt.conf.d/no-cache"
+        echo 'Acquire::Languages "none";' >"$1/etc/apt/apt.conf.d/no-languages"
+        printf '%s\n' force-unsafe-io 'path-exclude /usr/share/locale/*' >"$1/etc/dpkg/dpkg.cfg.d/quick"
         tar -C "$1" --exclude './dev/*' -cf "$2.new" . && mv "$2.new" "$2""#;
     let output = Command::new("sh")
         .current_dir(repository())
