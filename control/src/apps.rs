@@ -114,6 +114,16 @@ fn new_service(cluster: ClusterName, now_ms: u64) -> Service {
     }
 }
 
+/// Stores the warnings of a running deploy, for the client that waits for its end.
+pub(crate) fn warn(
+    change: &mut Change<'_>,
+    org: &OrgName,
+    deploy: &ObjectId,
+    warnings: Vec<String>,
+) -> Result<(), StoreError> {
+    running(change, org, deploy).map_or(Ok(()), |deploy| change.put(&Deploy { warnings, ..deploy }))
+}
+
 /// Makes the deployed revisions the app's current ones, once every instance is as wanted. Services that the app no
 /// longer has are dropped. The reconciler asks the edges next.
 pub(crate) fn promote(

@@ -76,6 +76,10 @@ pub struct DeployStatus {
     /// Why the deploy failed.
     #[schema(value_type = Option<Object>)]
     pub cause: Option<Cause>,
+    /// The warnings that came up while it ran.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub warnings: Vec<String>,
     /// The person or token that asked for it.
     pub by: String,
     #[serde(skip_serializing_if = "Option::is_none")]

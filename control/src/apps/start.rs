@@ -222,6 +222,7 @@ pub(super) fn start(
         version: 0,
         region_versions: BTreeMap::new(),
         cause: None,
+        warnings: Vec::new(),
         output: Vec::new(),
         by: caller.name.clone(),
         source: None,

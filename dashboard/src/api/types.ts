@@ -875,6 +875,8 @@ export type DeployStatus = {
   urls: string[];
   /** The version of the desired state that edges must have before the deploy is done. */
   version: number;
+  /** The warnings that came up while it ran. */
+  warnings?: string[];
 };
 
 /** The outcome of a deploy, without its progress. */

@@ -34,6 +34,8 @@ struct FilterWatch {
     baseline: Counts,
     /// When the deploy reached the first of `stages`, ms since 1970.
     began_ms: Option<u64>,
+    /// Whether a stage was skipped or passed without a verdict from enough requests.
+    is_unverified: bool,
 }
 
 /// The watch of each running deploy.
@@ -82,7 +84,9 @@ impl FilterWatches {
             let has_traffic = recent.requests >= REQUESTS_MIN
                 || self.baselines.remembers(app, now_ms)
                 || self.baselines.is_lost(deploy.started_ms);
-            let mut stages = if has_traffic { stages(store, deploy) } else { VecDeque::new() };
+            let mut stages = stages(store, deploy);
+            let needs_watch = !stages.is_empty();
+            stages.retain(|_| has_traffic);
             let baseline = match stages.is_empty() {
                 true => Counts::default(),
                 false => {
@@ -91,7 +95,7 @@ impl FilterWatches {
             };
             // If the edges have failed most requests for long, the deploy may be one step of a repair.
             stages.retain(|_| baseline.failures <= baseline.requests / 2);
-            FilterWatch { stages, baseline, began_ms: None }
+            FilterWatch { is_unverified: needs_watch && stages.is_empty(), stages, baseline, began_ms: None }
         });
         if watch.stages.front() != Some(&stage) {
             return FilterVerdict::Pass;
@@ -102,8 +106,20 @@ impl FilterWatches {
         if verdict == FilterVerdict::Pass {
             watch.stages.pop_front();
             watch.began_ms = None;
+            watch.is_unverified |= counts.requests < REQUESTS_MIN || counts.failures > 0;
         }
         verdict
+    }
+
+    /// Warns if a deploy succeeds although its filters or authentication were not seen to work.
+    pub(super) fn warning(&self, deploy: &Deploy) -> Option<String> {
+        self.of.get(&deploy.id)?.is_unverified.then(|| {
+            format!(
+                "the new filters or authentication of {} are not verified: it had too few requests, or some of them \
+                 failed. Send one, and run `atoll explain URL` if it fails",
+                deploy.app
+            )
+        })
     }
 }
 

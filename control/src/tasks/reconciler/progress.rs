@@ -36,6 +36,7 @@ pub(crate) struct DeployStatus {
     pub urls: Vec<String>,
     /// Why the deploy failed.
     pub cause: Option<Cause>,
+    pub warnings: Vec<String>,
     pub by: String,
     pub source: Option<DeploySource>,
 }
@@ -61,6 +62,7 @@ impl DeployStatus {
             edges: BTreeMap::new(),
             urls,
             cause: deploy.cause.clone(),
+            warnings: deploy.warnings.clone(),
             by: deploy.by.clone(),
             source: deploy.source.clone(),
         }

@@ -92,7 +92,8 @@ impl Clock {
 
 #[derive(Debug)]
 pub(super) enum Step {
-    Promote(OrgName, ObjectId),
+    /// A deploy's instances are as wanted, with these warnings.
+    Promote(OrgName, ObjectId, Vec<String>),
     Finish(OrgName, ObjectId),
     Fail(OrgName, ObjectId, Cause, Vec<KeptLine>),
     /// The services serve that a service's release command calls.
@@ -112,7 +113,7 @@ impl Step {
     /// The deploy that it changes.
     fn deploy(&self) -> Option<&ObjectId> {
         match self {
-            Self::Promote(_, deploy) | Self::Finish(_, deploy) | Self::Fail(_, deploy, ..) => Some(deploy),
+            Self::Promote(_, deploy, _) | Self::Finish(_, deploy) | Self::Fail(_, deploy, ..) => Some(deploy),
             Self::StartCommand(..)
             | Self::AdvanceSeeding(..)
             | Self::Release(..)
@@ -273,20 +274,27 @@ impl Reconciler {
     ) -> Option<Step> {
         let mut verdict =
             |stage| watches.verdict((&self.store, &self.traffic), deploy, stage, situation.now_ms);
+        let mut warnings = Vec::new();
         let objection = match verdict(WatchStage::BeforeInstances) {
             FilterVerdict::Pass => match running_step(deploy, desired, situation)? {
                 Step::Fail(org, id, cause, _) => {
                     let output = outputs.of(&self.attached, situation.world, deploy, &cause)?;
                     return Some(Step::Fail(org, id, with_output(cause, &output), output));
                 }
-                Step::Promote(..) => verdict(WatchStage::AfterInstances),
+                Step::Promote(_, _, of_instances) => {
+                    warnings = of_instances;
+                    verdict(WatchStage::AfterInstances)
+                }
                 step => return Some(step),
             },
             held => held,
         };
         let (org, id) = (deploy.org.clone(), deploy.id.clone());
         match objection {
-            FilterVerdict::Pass => Some(Step::Promote(org, id)),
+            FilterVerdict::Pass => {
+                warnings.extend(watches.warning(deploy));
+                Some(Step::Promote(org, id, warnings))
+            }
             FilterVerdict::Fail(cause) => Some(Step::Fail(org, id, *cause, Vec::new())),
             FilterVerdict::Pending => None,
         }
@@ -440,7 +448,7 @@ pub(super) fn running_step(
         return match judge(deploy, &services, situation) {
             Verdict::Failed(cause) => Some(Step::Fail(org, id, cause, Vec::new())),
             Verdict::Settled if deploy.delete => Some(Step::Finish(org, id)),
-            Verdict::Settled => Some(Step::Promote(org, id)),
+            Verdict::Settled => Some(Step::Promote(org, id, Vec::new())),
             Verdict::Underway => None,
         };
     }
@@ -487,7 +495,10 @@ pub(super) fn apply(
     for step in steps {
         let _span = step.deploy().map(|id| tracing::info_span!("deploy", deploy = %id).entered());
         match step {
-            Step::Promote(org, deploy) => apps::promote(change, context, &org, &deploy)?,
+            Step::Promote(org, deploy, warnings) => {
+                apps::warn(change, &org, &deploy, warnings)?;
+                apps::promote(change, context, &org, &deploy)?;
+            }
             Step::Finish(org, deploy) => apps::finish(change, context.now_ms, &org, &deploy)?,
             Step::Fail(org, deploy, cause, output) => {
                 apps::fail(change, context, &org, &deploy, cause, output)?;

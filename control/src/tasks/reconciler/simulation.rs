@@ -213,6 +213,7 @@ impl Simulation {
             restart_before: BTreeMap::new(),
             waits_for: BTreeMap::new(),
             seeding: None,
+            warnings: Vec::new(),
             needs: BTreeMap::new(),
             starts_first: BTreeSet::new(),
             repairs: BTreeSet::new(),

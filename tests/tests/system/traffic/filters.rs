@@ -178,7 +178,8 @@ fn a_deploy_that_breaks_the_forward_auth_service_fails() {
             &format!("regions.cdg.min = 1\n{services}[[host]]\nauth = [{{ forward.to = \"gate\" }}]"),
         )
     };
-    platform.deploy(&folder("SERVER"));
+    let without_traffic = platform.deploy(&folder("SERVER")).stderr;
+    assert!(without_traffic.contains("authentication of shop are not verified"), "{without_traffic}");
     let load = known_load(&platform, &["/"]);
     let failed = platform.atoll().run_in(&folder(BROKEN_SERVER), &["deploy", "-o", "json"]).expect_code(3);
     assert_eq!(failed.json()["cause"]["code"], "edge-errors", "{failed:?}");

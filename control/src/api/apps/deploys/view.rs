@@ -39,6 +39,7 @@ impl From<progress::DeployStatus> for DeployStatus {
             edges: by_name(status.edges, |edge| edge),
             urls: status.urls,
             cause: status.cause.map(Cause::from),
+            warnings: status.warnings,
             by: status.by,
             source: status.source,
         }

@@ -103,6 +103,9 @@ pub(crate) struct Deploy {
     pub region_versions: BTreeMap<RegionName, u64>,
     /// Why the deploy failed.
     pub cause: Option<Cause>,
+    /// The warnings that came up while it ran.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// The output of the instance that made the deploy fail. It outlasts the copy on its host.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub output: Vec<KeptLine>,
