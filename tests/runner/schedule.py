@@ -89,4 +89,6 @@ def commands(rules: list[Rule], selection: Selection) -> list[Job]:
 def in_start_order(jobs: list[Job]) -> list[Job]:
     """Quick feedback comes first. Jobs of one weight stay together, with the longest first, so few run alone."""
     kinds = ["lint", "crate", "system", "suite"]
-    return sorted(jobs, key=lambda job: (kinds.index(job.name.split("::")[0]), job.rule.weight, -job.rule.timeout_s))
+    jobs = sorted(jobs, key=lambda job: (kinds.index(job.name.split("::")[0]), job.rule.weight, -job.rule.timeout_s))
+    # Jobs without weight use the idle time of all others.
+    return sorted(jobs, key=lambda job: job.rule.weight > 0)

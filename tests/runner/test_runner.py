@@ -78,6 +78,10 @@ class RunnerTest(unittest.TestCase):
         first, second = self.job("nice >pipe", weight=0), self.job('test "$(cat pipe)" = 19', "suite::b", weight=100)
         self.assertEqual(self.run_jobs(first, second), (True, ["passed", "passed"]))
 
+    def test_a_suite_without_weight_starts_before_the_tests(self):
+        test, suite = self.job("true", "crate::a"), self.job("true", weight=0)
+        self.assertEqual(schedule.in_start_order([test, suite]), [suite, test])
+
     def test_a_wrong_row_is_named(self):
         for row in "a | main | 1", "a | nightly | 1 | 1", "a | main | 101 | 1":
             with self.assertRaisesRegex(RunError, "tests/schedule:2"):
