@@ -1,12 +1,13 @@
 //! Backs a folder up, keeps the newest backups, and restores one.
 
+mod restore;
+
 use crate::source::{BackupSource, FirstReadError};
 use crate::storage::{Backend, FileName, RepositoryFileKind, Storage};
 use rustic_core::repofile::SnapshotFile;
 use rustic_core::{
-    BackupOptions, ConfigOptions, Credentials, KeyOptions, LocalDestination, LsOptions, PruneOptions,
-    Repository as Restic, RepositoryBackends, RepositoryOptions, RestoreOptions, RusticError, RusticResult,
-    SnapshotOptions,
+    BackupOptions, ConfigOptions, Credentials, KeyOptions, PruneOptions, Repository as Restic,
+    RepositoryBackends, RepositoryOptions, RusticError, RusticResult, SnapshotOptions,
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -48,6 +49,14 @@ pub enum BackupError {
     /// It does not fit onto the disk.
     #[error("the backup has {0} bytes, and the host's disk has room for {1}")]
     Full(u64, u64),
+    #[error("the host's disk has become full")]
+    DiskFull,
+    /// An object of the repository is missing, or the storage fails.
+    #[error("a part of the backup can't be read: {0}")]
+    Storage(String),
+    /// An object of the repository does not match its authentication code.
+    #[error("a part of the backup is damaged: try an earlier one")]
+    Damaged,
     #[error("{0}")]
     Failed(String),
 }
@@ -63,8 +72,8 @@ impl From<Box<RusticError>> for BackupError {
 }
 
 impl Repository {
-    fn connect(&self) -> RusticResult<Restic<()>> {
-        let storage = Arc::new(Backend(Arc::clone(&self.storage)));
+    fn connect(&self, read_error: FirstReadError) -> RusticResult<Restic<()>> {
+        let storage = Arc::new(Backend { storage: Arc::clone(&self.storage), read_error });
         Restic::new(&RepositoryOptions::default().no_cache(true), &RepositoryBackends::new(storage, None))
     }
 
@@ -79,7 +88,7 @@ impl Repository {
         exclude: &[String],
         keep: usize,
     ) -> Result<Vec<StoredBackup>, BackupError> {
-        let repository = self.connect()?;
+        let repository = self.connect(FirstReadError::default())?;
         let credentials = Credentials::password(&self.password);
         let repository = match repository.config_id()? {
             Some(_) => repository.open(&credentials)?,
@@ -115,37 +124,6 @@ impl Repository {
             indexed.prune(&options, plan)?;
         }
         Ok(all.iter().map(kept).collect())
-    }
-
-    /// Writes the files of a backup into `folder`, which need not exist.
-    ///
-    /// # Errors
-    /// There is no such backup, the storage can't be read, or the folder can't be written.
-    pub fn restore(&self, id: &str, folder: &Path) -> Result<(), BackupError> {
-        let repository = self.connect()?;
-        if repository.config_id()?.is_none() {
-            return Err(BackupError::Gone(id.to_owned()));
-        }
-        let repository = repository.open(&Credentials::password(&self.password))?;
-        let snapshot =
-            repository.get_all_snapshots()?.into_iter().find(|snapshot| snapshot.id.to_hex().as_str() == id);
-        let snapshot = snapshot.ok_or_else(|| BackupError::Gone(id.to_owned()))?;
-        let repository = repository.to_indexed()?;
-        let root = repository.node_from_snapshot_and_path(&snapshot, "")?;
-        let folder =
-            folder.to_str().ok_or_else(|| BackupError::Failed("the folder's name is no text".to_owned()))?;
-        let destination = LocalDestination::new(folder, true, false)?;
-        let options = RestoreOptions::default().delete(true).numeric_id(true);
-        let all = LsOptions::default();
-        let files = || repository.ls(&root, &all);
-        let plan = repository.prepare_restore(&options, files()?, &destination, false)?;
-        // The library panics when the disk is full.
-        let room =
-            rustix::fs::statvfs(folder).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
-        if plan.restore_size > room {
-            return Err(BackupError::Full(plan.restore_size, room));
-        }
-        Ok(repository.restore(plan, &options, files()?, &destination)?)
     }
 }
 

@@ -1,5 +1,6 @@
 //! The files of a repository, by name.
 
+use crate::source::FirstReadError;
 use bytes::Bytes;
 use rustic_core::{BytesList, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
 use std::fmt::Debug;
@@ -124,7 +125,11 @@ pub trait Storage: Debug + Send + Sync + 'static {
 
 /// A storage, as the library wants it.
 #[derive(Debug)]
-pub(crate) struct Backend(pub(crate) Arc<dyn Storage>);
+pub(crate) struct Backend {
+    pub(crate) storage: Arc<dyn Storage>,
+    /// The library panics if it can't read a pack during a restore. This keeps the cause.
+    pub(crate) read_error: FirstReadError,
+}
 
 fn name(file: FileType, id: &Id) -> FileName {
     let kind = RepositoryFileKind::of(file);
@@ -142,7 +147,7 @@ impl ReadBackend for Backend {
     }
 
     fn list_with_size(&self, file: FileType) -> RusticResult<Vec<(Id, u32)>> {
-        let all = self.0.list(RepositoryFileKind::of(file)).map_err(failed)?;
+        let all = self.storage.list(RepositoryFileKind::of(file)).map_err(failed)?;
         // Others may have left files here.
         let id = |text: &str| if file == FileType::Config { Some(Id::default()) } else { text.parse().ok() };
         let entry = |(name, size): (String, u64)| Some((id(&name)?, u32::try_from(size).unwrap_or(u32::MAX)));
@@ -150,7 +155,7 @@ impl ReadBackend for Backend {
     }
 
     fn read_full(&self, file: FileType, id: &Id) -> RusticResult<Bytes> {
-        self.0.read(&name(file, id), None).map_err(failed)
+        self.storage.read(&name(file, id), None).map_err(failed)
     }
 
     fn read_partial(
@@ -161,14 +166,15 @@ impl ReadBackend for Backend {
         offset: u32,
         length: u32,
     ) -> RusticResult<Bytes> {
-        let read = self.0.read(&name(file, id), Some(Range { offset, length })).map_err(failed)?;
-        match read.len() == length as usize {
-            true => Ok(read),
-            false => Err(failed(format!(
-                "a file of the repository has {} bytes too few",
-                length as usize - read.len().min(length as usize)
-            ))),
-        }
+        let name = name(file, id);
+        let content = self.storage.read(&name, Some(Range { offset, length })).and_then(|content| {
+            if content.len() == length as usize { Ok(content) } else { Err("it is truncated".to_owned()) }
+        });
+        content.map_err(|cause| {
+            let cause = format!("{}: {cause}", name.path());
+            self.read_error.note(cause.clone());
+            failed(cause)
+        })
     }
 
     fn warmup_path(&self, file: FileType, id: &Id) -> String {
@@ -183,11 +189,11 @@ impl WriteBackend for Backend {
             1 => parts.remove(0),
             _ => parts.concat().into(),
         };
-        self.0.write(&name(file, id), content).map_err(failed)
+        self.storage.write(&name(file, id), content).map_err(failed)
     }
 
     fn remove(&self, file: FileType, id: &Id, _cacheable: bool) -> RusticResult<()> {
-        self.0.remove(&name(file, id)).map_err(failed)
+        self.storage.remove(&name(file, id)).map_err(failed)
     }
 }
 
