@@ -319,6 +319,9 @@ impl Restoration {
         for made in [&files, &old] {
             give_to_owner_of(&self.data_dir, made).map_err(failed(made))?;
         }
+        // A rename can reach the disk before its file's contents.
+        let sync = || File::open(&self.data_dir).and_then(|folder| Ok(rustix::fs::syncfs(folder)?));
+        sync().map_err(failed(&files))?;
         for name in KEPT.iter().copied().chain([UPLOADS, "control.redb"]) {
             let (from, to) = (files.join(name), self.data_dir.join(name));
             // What the backup lacks stays: uploads may have been left out.
@@ -335,7 +338,7 @@ impl Restoration {
         if self.snapshot.is_some() && self.config.store.is_empty() && own_etcd.exists() {
             std::fs::rename(&own_etcd, old.join(etcd::FOLDER)).map_err(failed(&own_etcd))?;
         }
-        std::fs::remove_dir_all(&new).map_err(failed(&new))?;
+        std::fs::remove_dir_all(&new).and_then(|()| sync()).map_err(failed(&new))?;
         Ok(old)
     }
 
