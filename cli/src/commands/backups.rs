@@ -122,20 +122,27 @@ async fn restore(id: &str, global: &Global) -> Outcome {
     let restored = wait(&api, &app, &set, async |volumes| match volumes.state {
         VolumeState::Restoring if volumes.backup_failure.is_empty() => None,
         VolumeState::Restoring => Some(Err(volumes.backup_failure.clone())),
-        VolumeState::Replaced => {
-            Some(Err("an attempt has failed, so the restored volumes were not attached".to_owned()))
+        VolumeState::Replaced | VolumeState::Removing => {
+            Some(Err("the restored volumes were replaced or given up; `atoll events` may say why".to_owned()))
         }
         // The service's next instance gets them.
         VolumeState::Free if runs => None,
         _ => Some(Ok(())),
     });
-    restored.await.map_err(|failure| {
-        let set = out::harmless(&set);
-        failure.fix(format!("the service keeps its present data. Control tries again, and once `atoll volumes` shows `replaced`, \
-             `atoll volumes use {set}` attaches the restored data; `atoll volumes remove {set}` gives it up"))
+    restored.await.map_err(|failure| match failure.exit {
+        Exit::Failed => {
+            failure.fix("the service keeps its present data; remove the cause, and run this command again")
+        }
+        _ => failure.fix("the restore goes on; `atoll events` shows how it ends"),
     })?;
     if runs {
-        healthy(&api, &app, &set).await?;
+        healthy(&api, &app, &set).await.map_err(|failure| {
+            failure.fix(format!(
+                "`atoll logs {}` says why. The previous volumes are `replaced` in `atoll volumes`, and \
+                 `atoll volumes use ID` returns to them",
+                out::harmless(&app)
+            ))
+        })?;
     }
     super::volumes::note_lost_volumes(&api, &decode(&response)?).await;
     match global.output {
@@ -151,13 +158,21 @@ async fn restore(id: &str, global: &Global) -> Outcome {
     Ok(())
 }
 
-/// Waits until the instance that has the volumes is healthy.
+/// Waits until the instance that has the volumes is healthy, or crashes repeatedly.
 async fn healthy(api: &Api, app: &str, set: &str) -> Outcome {
     let path = format!("/v1/instances?app={}", encode(app));
     wait(api, app, set, async |volumes| {
         let instances: Vec<InstanceView> = api.list_as(&path).await.unwrap_or_default();
-        let instance = instances.iter().find(|instance| Some(&instance.id) == volumes.instance.as_ref());
-        instance.filter(|instance| instance.state == InstanceState::Healthy).map(|_| Ok(()))
+        if volumes.state == VolumeState::Replaced {
+            return Some(Err("other volumes have taken the place of the restored ones".to_owned()));
+        }
+        let instance = instances.iter().find(|instance| Some(&instance.id) == volumes.instance.as_ref())?;
+        match &instance.crashing {
+            Some(crash) => {
+                Some(Err(format!("the program keeps ending with the restored data ({})", crash.ended)))
+            }
+            None => (instance.state == InstanceState::Healthy).then_some(Ok(())),
+        }
     })
     .await
 }

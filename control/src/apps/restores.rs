@@ -1,10 +1,70 @@
 //! The outcomes of a restore of volumes, as changes of the store. `tasks::backups` has the hosts do the work.
 
-use super::records;
-use crate::state::store::objects::{Placement, PlacementState, VolumeSet};
+use super::{records, seeding};
+use crate::state::store::objects::{
+    Event, EventKind, EventLevel, Placement, PlacementState, RestoreInProgress, VolumeSet,
+};
 use crate::state::store::{Change, StoreError};
+use crate::state::timeline;
 use atoll_model::ObjectId;
 use std::collections::BTreeMap;
+
+/// A restore that has not begun so long after its request fails: the service may have newer data by then, and nobody
+/// may be waiting any more.
+const START_DEADLINE_MS: u64 = 120_000;
+/// How long the volumes of a failed restore stay listed, so that a waiting client learns the cause.
+const FAILURE_KEPT_MS: u64 = 60_000;
+
+/// The next step of a restore that no host is working on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RestoreStep {
+    Start,
+    /// It has missed [`START_DEADLINE_MS`].
+    Expire,
+    /// It has failed, and its volumes are removed.
+    Discard,
+}
+
+pub(crate) fn next_step(set: &VolumeSet, restore: &RestoreInProgress, now_ms: u64) -> Option<RestoreStep> {
+    if restore.has_failed() {
+        return (now_ms.abs_diff(set.used_ms) >= FAILURE_KEPT_MS).then_some(RestoreStep::Discard);
+    }
+    // A preview's volumes replace nothing, and its deploy has a deadline of its own.
+    let is_late = restore.source.is_none() && now_ms.abs_diff(set.created_ms) > START_DEADLINE_MS;
+    Some(if is_late { RestoreStep::Expire } else { RestoreStep::Start })
+}
+
+/// Ends the restore into these volumes: the service gets them, or keeps its present ones for good.
+pub(crate) fn finish(
+    change: &mut Change<'_>,
+    set: &VolumeSet,
+    result: Result<(), String>,
+    now_ms: u64,
+) -> Result<(), StoreError> {
+    // Somebody may have given it up meanwhile.
+    let current = change.get::<VolumeSet>(&VolumeSet::tail(&set.cluster, &set.id));
+    let Some(set) = current.filter(|set| !set.removing) else { return Ok(()) };
+    let Some(restore) = set.restoring.clone().filter(|restore| !restore.has_failed()) else { return Ok(()) };
+    if restore.source.is_some() {
+        return seeding::note_restore(change, set, result);
+    }
+    let (backup, id, host) = (&restore.backup, &set.id, &set.host);
+    let (level, message) = match &result {
+        Ok(()) => {
+            (EventLevel::Info, format!("backup {backup:.8} is restored into the volumes {id} on {host}"))
+        }
+        Err(cause) => (EventLevel::Error, format!("backup {backup:.8} was not restored: {cause}")),
+    };
+    let event = Event::of_service(&set.cluster, now_ms, EventKind::Restore, level, &message);
+    timeline::append(change, &Event { region: Some(set.region.clone()), ..event })?;
+    match result {
+        Ok(()) => take_over(change, set, Some(&restore.of), now_ms),
+        Err(failure) => {
+            let restoring = Some(RestoreInProgress { failure, ..restore });
+            change.put(&VolumeSet { restoring, used_ms: now_ms, ..set })
+        }
+    }
+}
 
 /// Gives volumes to the instance that has `of`, or what came of the same ones, or else the youngest volumes of the region. It is
 /// replaced for that, and its present volumes stay as `replaced`. Where no instance runs, the next one gets them.
@@ -52,4 +112,32 @@ pub(crate) fn take_over(
     let users = given_up.map(|id| crate::apps::volumes::users(placed.clone(), id)).unwrap_or_default();
     let mut running = users.into_iter().filter(|placement| placement.state == PlacementState::Run);
     running.try_for_each(|placement| records::drain(change, placement, now_ms))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn a_restore_starts_neither_late_nor_after_a_failure() {
+        let (cluster, region, host) =
+            ("acme/shop/db".parse().unwrap(), "cdg".parse().unwrap(), "cdg1-a".parse().unwrap());
+        let set = VolumeSet::existing(ObjectId::from_parts(1, 1), (&cluster, &region, &host), Vec::new(), 0);
+        for (failure, is_preview, now_ms, expected) in [
+            ("", false, START_DEADLINE_MS, Some(RestoreStep::Start)),
+            ("", false, START_DEADLINE_MS + 1, Some(RestoreStep::Expire)),
+            ("", true, START_DEADLINE_MS + 1, Some(RestoreStep::Start)),
+            ("the disk is full", false, 1, None),
+            ("the disk is full", false, FAILURE_KEPT_MS, Some(RestoreStep::Discard)),
+        ] {
+            let restore = RestoreInProgress {
+                of: set.id.clone(),
+                source: is_preview.then(|| cluster.clone()),
+                backup: String::new(),
+                failure: failure.to_owned(),
+            };
+            assert_eq!(next_step(&set, &restore, now_ms), expected, "{restore:?} at {now_ms}");
+        }
+    }
 }

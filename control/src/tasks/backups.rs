@@ -8,8 +8,8 @@ mod sharing;
 pub(crate) use repositories::{InBucket, Repositories, RepositoryLocation, repository};
 pub(crate) use sharing::unshared_folder;
 
-use crate::apps::restores::take_over;
-use crate::apps::seeding;
+use crate::apps::restores::{self, RestoreStep};
+use crate::apps::volumes::give_up;
 use crate::metrics::BackupMetrics;
 use crate::state::attach::AttachedNodes;
 use crate::state::steady_clock::is_of_wrong_clock;
@@ -32,11 +32,11 @@ const GATHER: Duration = Duration::from_millis(500);
 const FIRST_AFTER_MS: u64 = 10 * 60_000;
 /// Wait after an attempt that failed.
 const AGAIN_AFTER_MS: u64 = 15 * 60_000;
-/// The same for an attempt to restore, for which somebody waits.
-const RESTORE_AGAIN_AFTER_MS: u64 = 30_000;
+/// The least time between a failed task and the next one for the same volumes.
+const FAILURE_PAUSE_MS: u64 = 30_000;
 /// Maximum time for one backup.
 const WITHIN: Duration = Duration::from_secs(24 * 3_600);
-/// Maximum backups at a time. A host makes one at a time.
+/// Maximum backups at a time, and maximum restores. A host makes one at a time.
 const AT_ONCE: usize = 32;
 
 /// When the next backup of an instance's volumes is due, ms since 1970; `None`: never.
@@ -59,6 +59,8 @@ fn due(spec: &BackupSpec, set: &VolumeSet, backups: Option<&Backups>) -> Option<
 enum Task {
     BackUp(VolumeSet, BackupSpec),
     Restore(VolumeSet, RestoreInProgress),
+    ExpireRestore(VolumeSet),
+    DiscardRestore(VolumeSet),
     Remove(Backups),
 }
 
@@ -67,6 +69,7 @@ impl Task {
     fn of(&self) -> (&ObjectId, Option<&NodeName>) {
         match self {
             Self::BackUp(set, _) | Self::Restore(set, _) => (&set.id, Some(&set.host)),
+            Self::ExpireRestore(set) | Self::DiscardRestore(set) => (&set.id, None),
             Self::Remove(backups) => (&backups.set, None),
         }
     }
@@ -88,7 +91,7 @@ impl BackupLoop {
         let mut tasks = JoinSet::new();
         let mut running: BTreeMap<Id, (ObjectId, Option<NodeName>)> = BTreeMap::new();
         let mut restores: BTreeMap<Id, (String, AbortHandle)> = BTreeMap::new();
-        // Attempts to restore that failed, with the time of the next one.
+        // The volumes whose task has failed, with the time of the next one.
         let mut pauses: BTreeMap<ObjectId, u64> = BTreeMap::new();
         loop {
             revisions.mark_unchanged();
@@ -103,14 +106,18 @@ impl BackupLoop {
                 let is_busy =
                     running.values().any(|(of, busy)| of == set || (busy.is_some() && busy.as_ref() == by));
                 let is_away = host.is_some_and(|host| !self.attached.is_attached(host));
-                if is_busy || is_away || pauses.contains_key(set) || running.len() >= AT_ONCE {
+                let is_restore = matches!(task, Task::Restore(..));
+                let peers = if is_restore { restores.len() } else { running.len() - restores.len() };
+                if is_busy || is_away || pauses.contains_key(set) || peers >= AT_ONCE {
                     continue;
                 }
                 let of = (set.clone(), by.cloned());
                 let carrier = self.clone();
                 let restored = match &task {
                     Task::Restore(set, _) => Some(VolumeSet::tail(&set.cluster, &set.id)),
-                    Task::BackUp(..) | Task::Remove(_) => None,
+                    Task::BackUp(..) | Task::ExpireRestore(_) | Task::DiscardRestore(_) | Task::Remove(_) => {
+                        None
+                    }
                 };
                 let handle = tasks.spawn(async move { carrier.carry_out(task).await });
                 let id = handle.id();
@@ -129,7 +136,7 @@ impl BackupLoop {
                     let (id, succeeded) = ended.unwrap_or_else(|cause| (cause.id(), false));
                     restores.remove(&id);
                     if let Some((set, _)) = running.remove(&id).filter(|_| !succeeded) {
-                        pauses.insert(set, unix_ms() + RESTORE_AGAIN_AFTER_MS);
+                        pauses.insert(set, unix_ms() + FAILURE_PAUSE_MS);
                     }
                 }
             }
@@ -146,7 +153,11 @@ impl BackupLoop {
             sets.into_iter().filter(|set| !set.removing && !set.replaced && set.active_move().is_none());
         let task = |set: VolumeSet| {
             if let Some(restoring) = set.restoring.clone() {
-                return Some(Task::Restore(set, restoring));
+                return restores::next_step(&set, &restoring, now_ms).map(|step| match step {
+                    RestoreStep::Start => Task::Restore(set, restoring),
+                    RestoreStep::Expire => Task::ExpireRestore(set),
+                    RestoreStep::Discard => Task::DiscardRestore(set),
+                });
             }
             let service = self.store.get::<Service>(&set.cluster)?;
             let revision = self.store.get::<Revision>(RevisionKey(&set.cluster, &service.current?))?;
@@ -177,6 +188,13 @@ impl BackupLoop {
         let done = match task {
             Task::BackUp(set, spec) => self.back_up(set, spec).await,
             Task::Restore(set, restoring) => self.restore(set, restoring).await,
+            Task::ExpireRestore(set) => {
+                let cause = format!("control or host {} was away or busy for too long", set.host);
+                self.finish_restore(set, Err(cause)).await
+            }
+            Task::DiscardRestore(set) => {
+                self.store.change(move |change| give_up(change, set)).await.map(|_| true)
+            }
             Task::Remove(backups) => self.remove(backups).await,
         };
         done.inspect_err(|error| tracing::error!(%error, "what became of a backup can't be stored"))
@@ -254,7 +272,6 @@ impl BackupLoop {
         };
         let restored = self.attached.restore_volumes(&set.host, question, WITHIN).await;
         drop(permit);
-        let succeeded = restored.is_ok();
         match &restored {
             Ok(()) => tracing::info!(volumes = %set.id, cluster = %set.cluster, "volumes are restored"),
             Err(why) => {
@@ -269,29 +286,15 @@ impl BackupLoop {
             ),
             None => String::new(),
         };
-        let stored = self.store.change(move |change| {
-            // Somebody may have given it up meanwhile.
-            let now = change.get::<VolumeSet>(&VolumeSet::tail(&set.cluster, &set.id));
-            match (now.filter(|now| !now.removing), restored) {
-                (None, _) => Ok(()),
-                (Some(now), result) if restoring.source.is_some() => {
-                    seeding::note_restore(change, now, result.map_err(|why| format!("{why}{hint}")))
-                }
-                // Its user was told that it had failed, and the service may have newer data by now.
-                (Some(now), Ok(())) if !restoring.failure.is_empty() => change.put(&VolumeSet {
-                    restoring: None,
-                    replaced: true,
-                    restored_of: Some(restoring.of),
-                    ..now
-                }),
-                (Some(now), Ok(())) => take_over(change, now, Some(&restoring.of), unix_ms()),
-                (Some(now), Err(why)) => {
-                    let restoring = RestoreInProgress { failure: format!("{why}{hint}"), ..restoring };
-                    change.put(&VolumeSet { restoring: Some(restoring), ..now })
-                }
-            }
-        });
-        stored.await.map(|_| succeeded)
+        self.finish_restore(set, restored.map_err(|why| format!("{why}{hint}"))).await
+    }
+
+    async fn finish_restore(&self, set: VolumeSet, result: Result<(), String>) -> Result<bool, StoreError> {
+        let succeeded = result.is_ok();
+        self.store
+            .change(move |change| restores::finish(change, &set, result, unix_ms()))
+            .await
+            .map(|_| succeeded)
     }
 
     async fn remove(&self, backups: Backups) -> Result<bool, StoreError> {

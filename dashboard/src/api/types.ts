@@ -1214,7 +1214,7 @@ export type EventView = {
   deploy?: string | null;
   /** The instance or the job. */
   instance?: string | null;
-  /** `deploy`, `rollback`, `restart`, `scale`, `delete`, `deploy-done`, `deploy-failed`, `release`, `crash`, `oom-kill`, `kill`, `health`, `failover`, `certificate`, `job` or `control`. */
+  /** `deploy`, `rollback`, `restart`, `scale`, `delete`, `deploy-done`, `deploy-failed`, `release`, `crash`, `oom-kill`, `kill`, `health`, `failover`, `certificate`, `job`, `restore` or `control`. */
   kind: string;
   /** When it last happened. Repetitions within ten minutes are one event. */
   last_ms: number;

@@ -25,7 +25,7 @@ function ofAttach(set: VolumesView | undefined, instances: InstanceView[]): Outc
   if (set?.state === "restoring" && set.backup_failure)
     return {
       tone: "bad",
-      text: `The restore has failed, and is tried again until you remove its volumes: ${set.backup_failure}`,
+      text: `The restore has failed, and the service keeps its present data: ${set.backup_failure}`,
     };
   if (!set || set.state === "restoring") return { tone: "accent", text: "Restoring…" };
   if (set.detail) return { tone: "bad", text: set.detail };

@@ -5,6 +5,7 @@ mod database_drains;
 pub(crate) mod database_protocols;
 pub(crate) mod databases;
 pub(crate) mod primary_region;
+mod restores;
 pub(crate) mod volume_moves;
 pub(crate) mod volume_safety;
 pub(crate) mod volumes;

@@ -117,8 +117,11 @@ pub(in crate::api) async fn restore(
         let is_on_its_way = |set: &&VolumeSet| {
             !set.removing && set.restoring.as_ref().is_some_and(|restoring| restoring.of == backups.set)
         };
-        if let Some(set) = sets.iter().find(is_on_its_way).filter(|set| !world.hears_from(&set.host)) {
-            // Its host is lost, and it has no data of its own: this restore takes its place.
+        let is_over = |set: &&VolumeSet| {
+            !world.hears_from(&set.host) || set.restoring.as_ref().is_some_and(RestoreInProgress::has_failed)
+        };
+        if let Some(set) = sets.iter().find(is_on_its_way).filter(is_over) {
+            // It has no data of its own: this restore takes its place.
             give_up(change, set.clone())?;
         } else if let Some(set) = sets.iter().find(is_on_its_way) {
             let text =

@@ -131,7 +131,7 @@ fn use_bucket(config: &Path, port: &str, credentials: &Path) {
     fs::write(config, format!("{before}{bucket}{after}")).unwrap();
 }
 
-fn newest(platform: &Platform) -> Value {
+pub(crate) fn newest(platform: &Platform) -> Value {
     platform.api("/v1/backups?app=diary")[0].clone()
 }
 

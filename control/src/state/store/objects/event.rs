@@ -28,6 +28,8 @@ pub(crate) enum EventKind {
     Failover,
     Certificate,
     Job,
+    /// A backup of volumes was restored, or not.
+    Restore,
     /// A control node has begun to lead.
     Control,
 }

@@ -17,7 +17,7 @@ pub(crate) struct VolumeSet {
     pub names: Vec<VolumeName>,
     /// When it was created, ms since 1970.
     pub created_ms: u64,
-    /// When an instance was placed with them last, or gave them back, ms since 1970.
+    /// When an instance was placed with them last, or gave them back, or their restore failed, ms since 1970.
     #[serde(default)]
     pub used_ms: u64,
     /// Whether no host has reported their folders yet. Only then may the host create them.
@@ -56,9 +56,15 @@ pub(crate) struct RestoreInProgress {
     pub source: Option<ClusterName>,
     /// SHA-256 in hex.
     pub backup: String,
-    /// Why the last attempt failed.
+    /// Why it has failed. It is not tried again.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub failure: String,
+}
+
+impl RestoreInProgress {
+    pub(crate) fn has_failed(&self) -> bool {
+        !self.failure.is_empty()
+    }
 }
 
 impl VolumeSet {

@@ -1,0 +1,38 @@
+//! Restores on a bad day: the storage, a host or control's store is gone.
+
+use crate::data::backups::newest;
+use crate::data::volumes::{deploy_diary, visit};
+use atoll_testkit::{Options, Platform, require};
+use std::fs;
+use std::path::PathBuf;
+
+/// Backs the diary up, and returns the backup's id.
+fn back_up(platform: &Platform) -> String {
+    let _output = platform.atoll().run(&["backups", "create", "diary/web"]).expect_code(0);
+    newest(platform)["id"].as_str().unwrap().to_owned()
+}
+
+/// The folder with the diary's repositories.
+fn storage(platform: &Platform) -> PathBuf {
+    PathBuf::from(platform.setting("cdg1-control", "control.backups", "folder")).join("globex/diary")
+}
+
+#[test]
+fn a_restore_that_fails_changes_nothing_and_can_be_repeated() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let (_manifest, _folder) = deploy_diary(&platform);
+    let edge = platform.edges().remove(0);
+    let run = |words: &[&str], code| platform.atoll().run(words).expect_code(code);
+    assert_eq!(visit(&platform, &edge), "1");
+    let (backup, aside) = (back_up(&platform), platform.scratch("aside"));
+
+    fs::rename(storage(&platform), &aside).unwrap();
+    assert!(run(&["backups", "restore", &backup], 1).stderr.contains("keeps its present data"));
+    fs::rename(&aside, storage(&platform)).unwrap();
+    assert_eq!(visit(&platform, &edge), "2");
+    run(&["backups", "restore", &backup], 0);
+    assert_eq!(visit(&platform, &edge), "2");
+    let events = run(&["events", "diary"], 0).stdout;
+    assert!(events.contains("was not restored") && events.contains("is restored into"), "{events}");
+}
