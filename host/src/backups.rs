@@ -7,7 +7,8 @@ use crate::container::{self, Engine};
 use crate::expand::expand;
 use crate::program;
 use crate::streams::{ExecContext, Isolation};
-use atoll_backup::Repository;
+use crate::volumes::size::SizeLimit;
+use atoll_backup::{BackupError, Repository};
 use atoll_model::ServiceSpec;
 use atoll_process::files::private_dir;
 use atoll_wire::node::{BackUpVolumes, KeptBackup, RestoreVolumes};
@@ -29,14 +30,15 @@ const NICENESS: i32 = 10;
 #[derive(Debug, Clone)]
 pub(crate) struct Backups {
     node_plane: Channel,
+    volume_bytes_max: Option<u64>,
     backing_up: Arc<Semaphore>,
     restoring: Arc<Semaphore>,
 }
 
 impl Backups {
-    pub(crate) fn new(node_plane: Channel) -> Self {
+    pub(crate) fn new(node_plane: Channel, volume_bytes_max: Option<u64>) -> Self {
         let one = || Arc::new(Semaphore::new(1));
-        Self { node_plane, backing_up: one(), restoring: one() }
+        Self { node_plane, volume_bytes_max, backing_up: one(), restoring: one() }
     }
 
     /// Backs up the volumes in `folder`. `instance` uses them. `check` says whether they are fit for a backup; it runs
@@ -77,13 +79,23 @@ impl Backups {
     /// Writes the files of a backup into `folder`, which no instance uses.
     pub(crate) async fn restore(self, folder: PathBuf, question: RestoreVolumes) -> Result<(), String> {
         let _place = self.restoring.acquire().await;
+        let limits = Vec::from_iter(question.volume_sizes.iter().filter_map(|(name, size_bytes)| {
+            Some(SizeLimit {
+                name: name.parse().ok()?,
+                folder: folder.join(name),
+                size_bytes: Some(*size_bytes).filter(|bytes| *bytes > 0),
+                host_bytes: self.volume_bytes_max,
+            })
+        }));
         self.work(question.ticket, question.password, move |repository| {
             // What an earlier attempt left may be in the way.
             let emptied = atoll_bundle::remove_tree(&folder).and_then(|()| private_dir(&folder));
             emptied.map_err(|cause| {
-                atoll_backup::BackupError::Failed(format!("cannot create {}: {cause}", folder.display()))
+                BackupError::Failed(format!("cannot create {}: {cause}", folder.display()))
             })?;
-            repository.restore(&question.backup, &folder)
+            let result = repository.restore(&question.backup, &folder).and_then(|()| check_fit(&limits));
+            // A part of a backup is of no use, and may have filled the disk. Control has any rest removed.
+            result.inspect_err(|_| drop(atoll_bundle::remove_tree(&folder)))
         })
         .await
     }
@@ -93,7 +105,7 @@ impl Backups {
         &self,
         ticket: u64,
         password: String,
-        work: impl FnOnce(Repository) -> Result<T, atoll_backup::BackupError> + Send + 'static,
+        work: impl FnOnce(Repository) -> Result<T, BackupError> + Send + 'static,
     ) -> Result<T, String> {
         let stop = CancellationToken::new();
         let _stop_when_dropped = stop.clone().drop_guard();
@@ -109,6 +121,18 @@ impl Backups {
         let ended = result.await.map_err(|_panicked| "it failed: the host's log says how".to_owned())?;
         ended.map_err(|error| error.to_string())
     }
+}
+
+/// Checks that the service's volumes get the restored data, and can hold it, before its instance is stopped for them.
+fn check_fit(volumes: &[SizeLimit]) -> Result<(), BackupError> {
+    if let Some(first) = volumes.first().filter(|_| volumes.iter().all(|one| !one.folder.exists())) {
+        return Err(BackupError::Failed(format!(
+            "the backup has no volume `{}`, so the service would start empty: deploy it with the volume's former name",
+            first.name
+        )));
+    }
+    let full = volumes.iter().filter(|one| one.bytes().is_some()).find_map(|one| one.room().err());
+    full.map_or(Ok(()), |full| Err(BackupError::Failed(format!("with the backup's data, {full}"))))
 }
 
 async fn run_before(instance: ExecContext, words: Vec<String>) -> Result<(), CheckError> {

@@ -176,7 +176,7 @@ impl Host {
         let clock = handles.identity.clock().clone();
         let ask_secrets = node_plane::ask_secrets(handles.node_plane.clone());
         let streams = Streams::new(handles.node_plane.clone(), handles.launcher.clone(), metrics.clone());
-        let backups = Backups::new(handles.node_plane.clone());
+        let backups = Backups::new(handles.node_plane.clone(), config.volume_bytes_max);
         let builds = Builds::new(&config, &handles.data_dir, handles.node_plane.clone(), &handles.metrics);
         let issue = node_plane::issue(handles.node_plane, handles.identity);
         let volumes = Arc::new(Volumes::new(&handles.data_dir));

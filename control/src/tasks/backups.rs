@@ -8,6 +8,7 @@ mod sharing;
 pub(crate) use repositories::{InBucket, Repositories, RepositoryLocation, repository};
 pub(crate) use sharing::unshared_folder;
 
+use crate::apps::records;
 use crate::apps::restores::{self, RestoreStep};
 use crate::apps::volumes::give_up;
 use crate::metrics::BackupMetrics;
@@ -264,7 +265,12 @@ impl BackupLoop {
     async fn restore(&self, set: VolumeSet, restoring: RestoreInProgress) -> Result<bool, StoreError> {
         let source = restoring.source.as_ref().unwrap_or(&set.cluster);
         let permit = self.repositories.permit(&set.host, &repository(source, &restoring.of));
+        let target = self.store.read(|store| records::target_of(store, &store.get::<Service>(&set.cluster)?));
+        // A preview's branch may have other volumes than its source.
+        let volumes =
+            target.iter().filter(|_| restoring.source.is_none()).flat_map(|target| &target.spec.volumes);
         let question = RestoreVolumes {
+            volume_sizes: volumes.map(|one| (one.name.to_string(), one.size_bytes.unwrap_or(0))).collect(),
             set: set.id.to_string(),
             ticket: permit.ticket,
             password: permit.password.clone(),

@@ -52,8 +52,8 @@ impl SizeLimit {
         self.size_bytes.into_iter().chain(self.host_bytes).min()
     }
 
-    /// Blocks.
-    fn room(&self) -> Result<u64, VolumeFull> {
+    /// The bytes that can still be written. Blocks.
+    pub(crate) fn room(&self) -> Result<u64, VolumeFull> {
         let limit_bytes = self.bytes().unwrap_or(u64::MAX);
         let used_bytes = disk_usage(&self.folder);
         let is_own = self.size_bytes == Some(limit_bytes);

@@ -842,7 +842,7 @@ pub struct BackUpVolumes {
     pub exclude: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Tells the host to write the files of a backup into new volumes. The answer is a ServeAnswer.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RestoreVolumes {
     /// The new Spec.volume_set
     #[prost(string, tag = "1")]
@@ -855,6 +855,12 @@ pub struct RestoreVolumes {
     /// The backup's id.
     #[prost(string, tag = "4")]
     pub backup: ::prost::alloc::string::String,
+    /// The service's volumes, each with its `size` or 0. Empty if the service is not deployed.
+    #[prost(btree_map = "string, uint64", tag = "5")]
+    pub volume_sizes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 /// The first message has the action. For WRITE, the content follows it once the reply says that it can.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

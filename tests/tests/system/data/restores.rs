@@ -21,7 +21,7 @@ fn storage(platform: &Platform) -> PathBuf {
 fn a_restore_that_fails_changes_nothing_and_can_be_repeated() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));
-    let (_manifest, _folder) = deploy_diary(&platform);
+    let (manifest, _) = deploy_diary(&platform);
     let edge = platform.edges().remove(0);
     let run = |words: &[&str], code| platform.atoll().run(words).expect_code(code);
     assert_eq!(visit(&platform, &edge), "1");
@@ -35,4 +35,13 @@ fn a_restore_that_fails_changes_nothing_and_can_be_repeated() {
     assert_eq!(visit(&platform, &edge), "2");
     let events = run(&["events", "diary"], 0).stdout;
     assert!(events.contains("was not restored") && events.contains("is restored into"), "{events}");
+
+    let shell = |script| run(&["exec", "diary/web", "--", "sh", "-c", script], 0);
+    shell("yes | head -c 2000000 >$VOLUME_DATA/large");
+    let large = back_up(&platform);
+    shell("rm $VOLUME_DATA/large");
+    platform.deploy(&platform.manifest("diary", &format!("{manifest}size = \"1MiB\"\n")));
+    let instances = platform.instance_ids("diary");
+    assert!(run(&["backups", "restore", &large], 1).stderr.contains("more than its `size`"));
+    assert_eq!((visit(&platform, &edge), platform.instance_ids("diary")), ("3".to_owned(), instances));
 }
