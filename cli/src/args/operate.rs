@@ -529,6 +529,9 @@ pub(crate) enum BackupsCommand {
     Restore {
         /// The backup's id, as `atoll backups` shows it
         id: String,
+        /// The host or region that gets the data and the instance [default: where the volumes are now]
+        #[arg(long, visible_alias = "region", value_name = "HOST|REGION")]
+        to: Option<String>,
     },
     /// Remove all backups of volumes
     Remove {

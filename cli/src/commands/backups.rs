@@ -36,7 +36,7 @@ pub(super) async fn run(args: BackupsArgs, global: &Global) -> Outcome {
         Some(BackupsCommand::Create { of }) => {
             create(&super::service_selection::resolve(Some(&of), global).await?, global).await
         }
-        Some(BackupsCommand::Restore { id }) => restore(&id, global).await,
+        Some(BackupsCommand::Restore { id, to }) => restore(&id, to, global).await,
         Some(BackupsCommand::Remove { volumes }) => {
             let api = api_to_change(global)?;
             let path = format!("/v1/backups/{}", encode(&volumes_of(&api, &volumes).await?));
@@ -106,16 +106,23 @@ async fn create(of: &str, global: &Global) -> Outcome {
     Ok(())
 }
 
-async fn restore(id: &str, global: &Global) -> Outcome {
+async fn restore(id: &str, to: Option<String>, global: &Global) -> Outcome {
     let api = api_to_change(global)?;
-    let response = api.change(Method::POST, &format!("/v1/backups/{}/restore", encode(id)), None).await?;
+    let path = format!("/v1/backups/{}/restore{}", encode(id), crate::api::query(&[("to", to.clone())]));
+    let response = api.change(Method::POST, &path, None).await?;
     let VolumesView { id: set, app, host, service, region, detail, .. } = decode(&response)?;
     out::note(&format!(
         "host {} gets the data, in new volumes {}",
         out::harmless(&host),
         out::harmless(&set)
     ));
-    let is_sibling = |other: &VolumesView| other.service == service && other.region == region;
+    // COMPAT(3a0bc0ae)
+    if to.as_ref().is_some_and(|to| *to != host && *to != region) {
+        out::note("warning: control is of an earlier version, and ignores --to");
+    }
+    let may_relocate = to.is_some() && detail.is_empty();
+    let is_sibling =
+        |other: &VolumesView| other.service == service && (other.region == region || may_relocate);
     let all: Vec<VolumesView> = api.list_as(&format!("/v1/volumes?app={}", encode(&app))).await?;
     // Also an instance that waits for missing data gets the new volumes.
     let runs = all.iter().any(|other| other.instance.is_some() && is_sibling(other));

@@ -1,5 +1,7 @@
 //! The outcomes of a restore of volumes, as changes of the store. `tasks::backups` has the hosts do the work.
 
+pub(crate) mod destination;
+
 use super::{records, seeding};
 use crate::state::store::objects::{
     Event, EventKind, EventLevel, Placement, PlacementState, RestoreInProgress, VolumeSet,
@@ -84,10 +86,11 @@ pub(crate) fn take_over(
     let origin =
         |id: &ObjectId| sets.get(id).and_then(|set| set.restored_of.clone()).unwrap_or_else(|| id.clone());
     let own = origin(of.unwrap_or(&new.id));
-    // Volumes that were moved still stand for the region from which they came.
-    let home = |set: &VolumeSet| set.manifest_region.clone().unwrap_or_else(|| set.region.clone());
     let is_near = |placement: &Placement| {
-        let has_same_home = |id| sets.get(id).is_some_and(|set| home(set) == home(&new));
+        let has_same_home = |id| {
+            sets.get(id)
+                .is_some_and(|set| set.home_region() == new.home_region() || set.region == *new.home_region())
+        };
         placement.volumes.as_ref().is_some_and(|id| placement.region == new.region || has_same_home(id))
     };
     let placed: Vec<Placement> =

@@ -57,7 +57,7 @@ pub(crate) fn of_attachment(change: &Change<'_>, set: &VolumeSet) -> Option<Stri
         }
         () if !set.is_in_region_of(&spec) => Some(format!(
             "`{service}` does not run in {region} now, so no instance gets these volumes until its manifest \
-             lists that region"
+             lists that region; `atoll backups restore BACKUP --to REGION` puts a backup where it runs"
         )),
         () => None,
     }

@@ -206,7 +206,7 @@ fn adopt_instance(
         let has_moved = set.host != *host && runs && set.active_move().is_none();
         let set = match has_moved {
             true => {
-                let home = set.manifest_region.clone().unwrap_or_else(|| set.region.clone());
+                let home = set.home_region().clone();
                 let manifest_region = Some(home).filter(|home| home != region);
                 VolumeSet { host: host.clone(), region: region.clone(), manifest_region, ..set }
             }

@@ -1,15 +1,17 @@
 //! Backups of volumes.
 
-use super::volumes::{OfApp, has_image, view};
+use super::volume_moves::Destination;
+use super::volumes::{OfApp, view};
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
 use crate::apps::records;
+use crate::apps::restores::destination;
 use crate::apps::volumes::give_up;
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::objects::{Backups, RestoreInProgress, VolumeSet};
 use atoll_api_types::volumes::{BackupResponse, BackupView, BackupsRemoved, VolumesView};
-use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, Role};
+use atoll_model::{ClusterName, ObjectId};
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use axum::{Extension, Json};
@@ -99,6 +101,7 @@ pub(in crate::api) async fn create(
 /// Restores a backup into new volumes
 #[utoipa::path(post, path = "/v1/backups/{id}/restore",
     params(("id" = String, Path, description = "the backup's id, or the beginning of it"),
+        ("to" = Option<String>, Query, description = "a host or a region; without it, where the volumes are now"),
         ("Idempotency-Key" = Option<String>, Header,)),
     responses((status = 202, body = VolumesView, description = "new volumes, which take the place of the present ones once \
         the data is there"),
@@ -106,6 +109,7 @@ pub(in crate::api) async fn create(
 pub(in crate::api) async fn restore(
     State(api): State<Api>,
     Path(id): Path<String>,
+    Query(Destination { to }): Query<Destination>,
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     check_place(&api)?;
@@ -128,33 +132,12 @@ pub(in crate::api) async fn restore(
                 format!("volumes {} get another backup of the same ones: wait, or remove them", set.id);
             return Err(Problem::conflict("restoring", "A backup is being restored", text));
         }
-        let now_at = sets.iter().find(|set| set.id == backups.set).map_or(&backups.host, |set| &set.host);
-        let takes = |region: &RegionName| {
-            let hosts = world.alive_with(Role::Host).filter(|(_, seen)| seen.takes_instances());
-            hosts
-                .filter(|(name, _)| world.hears_from(name) && !world.detached.contains(*name))
-                .filter(|(_, seen)| seen.region == *region)
-                .map(|(name, _)| name.clone())
-                .collect::<Vec<NodeName>>()
-        };
-        let (mut hosts, has_image) = (takes(&backups.region), has_image(change, &backups.cluster));
-        hosts.retain(|host| match has_image {
-            // The instance that serves now would be stopped for one that can't start.
-            Some(has_image) => !(has_image && world.lacks_engine(host)),
-            // A service that is gone may come back as a container.
-            None => !world.is_unfit(host, true),
-        });
-        // Where the data was, or anywhere in the region if that host is gone.
-        let host = hosts.iter().find(|host| *host == now_at).or_else(|| hosts.first()).cloned();
-        let host = host.ok_or_else(|| {
-            let text = format!(
-                "region {} has no live host that could take the data: one that is not drained, and can run the service",
-                backups.region
-            );
-            Problem::conflict("no-host", "No host", text)
-        })?;
-        let (id, place) =
-            (ObjectId::from_parts(now_ms, rand::random()), (&backups.cluster, &backups.region, &host));
+        let location = destination::choose(change, &world, &backups, to.as_deref())
+            .map_err(|error| Problem::conflict("no-host", "No host", error.to_string()))?;
+        let (id, place) = (
+            ObjectId::from_parts(now_ms, rand::random()),
+            (&backups.cluster, &location.region, &location.host),
+        );
         let set = VolumeSet {
             restoring: Some(RestoreInProgress {
                 of: backups.set,
@@ -162,7 +145,7 @@ pub(in crate::api) async fn restore(
                 backup,
                 failure: String::new(),
             }),
-            manifest_region: backups.manifest_region,
+            manifest_region: location.manifest_region,
             ..VolumeSet::existing(id, place, backups.names, now_ms)
         };
         change.put(&set)?;

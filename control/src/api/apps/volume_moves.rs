@@ -19,7 +19,7 @@ use serde::Deserialize;
 /// Names a host or a region.
 #[derive(Debug, Deserialize)]
 pub(in crate::api) struct Destination {
-    to: Option<String>,
+    pub(super) to: Option<String>,
 }
 
 /// Moves a set of volumes to another host, with their instance

@@ -79,7 +79,7 @@ pub(in crate::api) fn view(
 }
 
 /// Whether a service runs containers; `None` if it is gone.
-pub(super) fn has_image(change: &Change<'_>, cluster: &ClusterName) -> Option<bool> {
+fn has_image(change: &Change<'_>, cluster: &ClusterName) -> Option<bool> {
     let target = change.get::<Service>(cluster)?.target?;
     Some(change.get::<Revision>(RevisionKey(cluster, &target))?.spec.image.is_some())
 }

@@ -83,7 +83,7 @@ pub(crate) fn choose(
     };
     let ranked = named.into_iter().map(|host| (can_take(subject, host), host));
     match ranked.min_by_key(|(fits, host)| (fits.is_err(), has_sibling(host), host.volume_count)) {
-        Some((fits, host)) => fits.and_then(|()| location(subject, host)),
+        Some((fits, host)) => fits.and_then(|()| location(subject, &host.name, &host.region)),
         None if name == set.region.as_str() => Err(MoveRefusal::Alone(set.region.clone())),
         None => Err(MoveRefusal::Unknown(name.escape_debug().to_string())),
     }
@@ -108,19 +108,22 @@ fn can_take(subject: MoveSubject<'_>, host: &CandidateHost) -> Result<(), MoveRe
 
 /// Volumes that leave the region for which the manifest wants them take its instance along. Otherwise another one would
 /// start there, without data.
-fn location(subject: MoveSubject<'_>, host: &CandidateHost) -> Result<VolumeLocation, MoveRefusal> {
+pub(crate) fn location(
+    subject: MoveSubject<'_>,
+    host: &NodeName,
+    target: &RegionName,
+) -> Result<VolumeLocation, MoveRefusal> {
     let MoveSubject { set, siblings, spec } = subject;
-    let at = |manifest_region| {
-        Ok(VolumeLocation { host: host.name.clone(), region: host.region.clone(), manifest_region })
-    };
-    if host.region == set.region {
+    let at =
+        |manifest_region| Ok(VolumeLocation { host: host.clone(), region: target.clone(), manifest_region });
+    if *target == set.region {
         return at(set.manifest_region.clone());
     }
     let is_listed = |region: &RegionName| spec.is_some_and(|spec| spec.regions.contains_key(region));
     let home = set.manifest_region.as_ref().filter(|_| !is_listed(&set.region)).unwrap_or(&set.region);
     if set.replaced || (spec.is_some() && !is_listed(home)) {
         // No instance gets them where they are.
-        return at(Some(home.clone()).filter(|home| *home != host.region && !is_listed(&host.region)));
+        return at(Some(home.clone()).filter(|home| *home != *target && !is_listed(target)));
     }
     let others_in = |region: &RegionName| {
         let mut others = siblings.iter().filter(|other| other.id != set.id && other.is_usable());
@@ -129,10 +132,10 @@ fn location(subject: MoveSubject<'_>, host: &CandidateHost) -> Result<VolumeLoca
     if others_in(&set.region) {
         return Err(MoveRefusal::Several(set.region.clone()));
     }
-    if others_in(&host.region) || (is_listed(&host.region) && host.region != *home) {
-        return Err(MoveRefusal::RegionInUse(host.region.clone()));
+    if others_in(target) || (is_listed(target) && *target != *home) {
+        return Err(MoveRefusal::RegionInUse(target.clone()));
     }
-    at(Some(home.clone()).filter(|home| *home != host.region))
+    at(Some(home.clone()).filter(|home| *home != *target))
 }
 
 #[cfg(test)]

@@ -188,7 +188,10 @@ fn plan_service(
     let has_old = sorted.iter().any(|(_, want, here)| {
         !here.old.is_empty() || here.draining > 0 || (*want == 0 && !here.new.is_empty())
     });
-    let must_wait = (stops_first && has_old) || !service.jobs.is_empty();
+    // After a restore in another region, the instance with the replaced data stops first, as it does within one.
+    let is_relocating = service.volumes.iter().any(|set| set.restored_of.is_some())
+        && sorted.iter().any(|(_, want, here)| *want == 0 && here.draining > 0);
+    let must_wait = (stops_first && has_old) || is_relocating || !service.jobs.is_empty();
     // Without hosts for the new ones, the old ones stay.
     let has_hosts = regions.iter().all(|(region, want)| *want == 0 || situation.can_start(service, region));
     let mut actions = data::confirmations(service, situation);

@@ -2,9 +2,13 @@
 
 use crate::data::backups::newest;
 use crate::data::volumes::{deploy_diary, visit};
-use atoll_testkit::{Options, Platform, require};
+use atoll_testkit::{Options, Platform, require, wait_until};
+use rustix::process::Signal;
 use std::fs;
 use std::path::PathBuf;
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Backs the diary up, and returns the backup's id.
 fn back_up(platform: &Platform) -> String {
@@ -44,4 +48,29 @@ fn a_restore_that_fails_changes_nothing_and_can_be_repeated() {
     let instances = platform.instance_ids("diary");
     assert!(run(&["backups", "restore", &large], 1).stderr.contains("more than its `size`"));
     assert_eq!((visit(&platform, &edge), platform.instance_ids("diary")), ("3".to_owned(), instances));
+}
+
+#[test]
+fn a_backup_of_a_lost_region_is_restored_in_another() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg", "yyz"]));
+    let (manifest, _) = deploy_diary(&platform);
+    let edge = platform.edges().remove(1);
+    let run = |words: &[&str], code| platform.atoll().run(words).expect_code(code);
+    assert_eq!(visit(&platform, &edge), "1");
+    let backup = back_up(&platform);
+    assert_eq!(visit(&platform, &edge), "2");
+
+    let _host = platform.hold_down("cdg1-host", Signal::TERM);
+    wait_until("control misses the host", PATIENCE, || platform.api("/v1/volumes")[0]["host_lost"] == true);
+    let _output = platform.operator().run(&["nodes", "remove", "cdg1-host", "--yes"]).expect_code(0);
+    assert!(run(&["backups", "restore", &backup], 1).stderr.contains("with `--to`: yyz"));
+    run(&["backups", "restore", &backup, "--region", "yyz"], 0);
+    assert_eq!(visit(&platform, &edge), "2");
+
+    // A deploy and a second restore both follow the data.
+    platform.deploy(&platform.manifest("diary", &manifest.replace("PAGE = \"1\"", "PAGE = \"2\"")));
+    assert_eq!(visit(&platform, &edge), "3");
+    run(&["backups", "restore", &backup], 0);
+    assert_eq!(visit(&platform, &edge), "2");
 }

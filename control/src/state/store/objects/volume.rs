@@ -73,6 +73,11 @@ impl VolumeSet {
         self.manifest_region.iter().chain([&self.region]).any(|region| spec.regions.contains_key(region))
     }
 
+    /// The region for which they stand, also after a move to another one.
+    pub(crate) fn home_region(&self) -> &RegionName {
+        self.manifest_region.as_ref().unwrap_or(&self.region)
+    }
+
     /// Volumes whose data is on `host`.
     #[must_use]
     pub(crate) fn existing(

@@ -1,0 +1,77 @@
+//! Chooses the host to which a backup is restored.
+
+use crate::apps::records;
+use crate::apps::volume_moves::destination::{MoveRefusal, MoveSubject, location};
+use crate::state::store::Change;
+use crate::state::store::objects::{Backups, Service, VolumeLocation, VolumeSet};
+use crate::state::world::World;
+use atoll_model::{ObjectId, Role};
+use std::collections::BTreeSet;
+
+/// Why no host can take a backup.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DestinationError {
+    #[error(
+        "`{wanted}` has no live host that could take the data: one that is not drained, and can run the service. {}",
+        alternatives(regions)
+    )]
+    NoHost { wanted: String, regions: BTreeSet<String> },
+    #[error(transparent)]
+    Region(#[from] MoveRefusal),
+}
+
+fn alternatives(regions: &BTreeSet<String>) -> String {
+    match Vec::from_iter(regions.iter().map(String::as_str)).join(", ").as_str() {
+        "" => "No other region has one either".to_owned(),
+        names => format!("Name another region with `--to`: {names}"),
+    }
+}
+
+/// Chooses among the hosts that `to` names, or else among those of the region where the data is now.
+pub(crate) fn choose(
+    change: &Change<'_>,
+    world: &World,
+    backups: &Backups,
+    to: Option<&str>,
+) -> Result<VolumeLocation, DestinationError> {
+    let siblings: Vec<VolumeSet> = change.list(&format!("{}/", backups.cluster));
+    let target =
+        change.get::<Service>(&backups.cluster).and_then(|service| records::target_of(change, &service));
+    let spec = target.as_ref().map(|target| &target.spec);
+    let set = present_volumes(backups, &siblings);
+    let hosts = Vec::from_iter(world.alive_with(Role::Host).filter(|(name, seen)| {
+        let can_run = match spec {
+            // The instance that serves now would be stopped for one that can't start.
+            Some(spec) => spec.image.is_none() || !world.lacks_engine(name),
+            // A service that is gone may come back as a container.
+            None => !world.is_unfit(name, true),
+        };
+        can_run && seen.takes_instances() && world.hears_from(name) && !world.detached.contains(*name)
+    }));
+    let wanted = to.unwrap_or_else(|| set.region.as_str());
+    let by_name = hosts.iter().find(|(name, _)| to == Some(name.as_str()));
+    let in_region = hosts.iter().filter(|(_, seen)| seen.region.as_str() == wanted);
+    let Some((host, seen)) = by_name.or_else(|| in_region.min_by_key(|(name, _)| **name != set.host)) else {
+        let regions = hosts.iter().map(|(_, seen)| seen.region.to_string()).collect();
+        return Err(DestinationError::NoHost { wanted: wanted.escape_debug().to_string(), regions });
+    };
+    Ok(location(MoveSubject { set: &set, siblings: &siblings, spec }, host, &seen.region)?)
+}
+
+/// The volumes whose place the restored ones take: those of the backup, or their successors. If there are none, a
+/// description of the former.
+fn present_volumes(backups: &Backups, siblings: &[VolumeSet]) -> VolumeSet {
+    let place = (&backups.cluster, &backups.region, &backups.host);
+    let former = VolumeSet {
+        manifest_region: backups.manifest_region.clone(),
+        ..VolumeSet::existing(backups.set.clone(), place, Vec::new(), 0)
+    };
+    let origin = |set: &VolumeSet| -> ObjectId { set.restored_of.as_ref().unwrap_or(&set.id).clone() };
+    let own = origin(siblings.iter().find(|set| set.id == backups.set).unwrap_or(&former));
+    let usable = || siblings.iter().filter(|set| set.is_usable());
+    let successor = usable().filter(|set| origin(set) == own).max_by_key(|set| set.used_ms);
+    successor
+        .or_else(|| usable().find(|set| set.home_region() == former.home_region()))
+        .cloned()
+        .unwrap_or(former)
+}
