@@ -14,7 +14,7 @@ use crate::domains::certificates::Certificates;
 use crate::etcd::{self, EtcdNode};
 use crate::history::Archive;
 use crate::people::IdentityProvider;
-use crate::settings::{self, Settings};
+use crate::settings::Settings;
 use crate::state::admin_token::AdminTokenFile;
 use crate::state::steady_clock::SteadyClock;
 use crate::state::store::objects::{Node, PlatformDefaults, SealedCa};
@@ -333,9 +333,6 @@ impl BoundControl {
             }
         }
         bring_up_to_date(&store, &api.context).await;
-        if let Err(error) = settings::follow_backup_location(&store, &api.config, unix_ms()).await {
-            tracing::error!(%error, "backups for the new storage could not be requested");
-        }
         let own = listeners.advertised(&handles);
         let role = Wiring { api, handles, tasks: Tasks::new(Handle::current()), drain };
         role.spawn_gossip(world_in, feed, tls.as_ref().map(|_| api_addr));

@@ -7,9 +7,9 @@ pub(crate) mod sections;
 
 use crate::config::Config;
 use crate::config::shared::{remove_defaults, shared_keys};
-use crate::state::store::objects::{Backups, StoredSettings};
+use crate::state::store::Store;
+use crate::state::store::objects::StoredSettings;
 use crate::state::store::seal::Sealer;
-use crate::state::store::{Store, StoreError};
 use atoll_api_types::settings::{FILE_BYTES_MAX, SettingView, SettingsPatch, SettingsView, for_each_path};
 use atoll_bundle::{Digest, remove_tree};
 use atoll_doctor::{Check, Finding};
@@ -208,26 +208,6 @@ impl Settings {
         // The response to the change is sent meanwhile.
         tokio::time::sleep(LOOK_EVERY).await;
     }
-}
-
-/// Asks for a backup of all volumes if the storage is not that of the previous leader: the new one has none.
-pub(crate) async fn follow_backup_location(
-    store: &Store,
-    config: &Config,
-    now_ms: u64,
-) -> Result<(), StoreError> {
-    let stored: StoredSettings = store.get(StoredSettings::TAIL).unwrap_or_default();
-    let backup_location = config.backups.as_ref().map(|backups| backups.location());
-    if backup_location.is_none() || backup_location == stored.backup_location {
-        return Ok(());
-    }
-    let changed = store.change(move |change| {
-        for backups in change.list::<Backups>("").into_iter().filter(|_| stored.backup_location.is_some()) {
-            change.put(&Backups { asked_ms: now_ms, ..backups })?;
-        }
-        change.put(&StoredSettings { backup_location, ..stored })
-    });
-    changed.await.map(drop)
 }
 
 /// Writes the contents of files into `folder`, and puts their paths in their place. Returns these paths.

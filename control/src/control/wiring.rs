@@ -32,7 +32,7 @@ use crate::state::store::{DesiredFeed, Leader, Store};
 use crate::state::traffic::{self, Traffic};
 use crate::state::world::World;
 use crate::tasks::acme::{Orders, RetryTriggers};
-use crate::tasks::backups::{BackupLoop, Repositories};
+use crate::tasks::backups::{BackupCatalog, BackupLoop, Repositories};
 use crate::tasks::ca::{CaKeys, CaUpkeep, LeadingCa};
 use crate::tasks::catalog_export::Publication;
 use crate::tasks::dns_updates::DnsUpdates;
@@ -197,6 +197,8 @@ impl Wiring {
         };
         tasks.spawn_vital("control volume moves", moves.run(drain.clone()));
         if let Some(repositories) = repositories {
+            let catalog = BackupCatalog { store: store(), repositories: repositories.clone() };
+            tasks.spawn_vital("control backup catalog", catalog.run(drain.clone()));
             let metrics = BackupMetrics::new(&handles.metrics);
             let backups = BackupLoop { store: store(), attached: attached(), repositories, metrics };
             tasks.spawn_vital("control backups", backups.run(drain.clone()));

@@ -2,9 +2,11 @@
 //!
 //! [`due`] decides about the volumes of one instance. [`BackupLoop`] asks the hosts, and keeps what they answer.
 
+mod catalog;
 mod repositories;
 mod sharing;
 
+pub(crate) use catalog::BackupCatalog;
 pub(crate) use repositories::{InBucket, Repositories, RepositoryLocation, repository};
 pub(crate) use sharing::unshared_folder;
 
@@ -219,7 +221,7 @@ impl BackupLoop {
             has_backups: self
                 .store
                 .get::<Backups>(&Backups::tail(&set.cluster, &set.id))
-                .is_some_and(|backups| !backups.kept.is_empty()),
+                .is_some_and(|backups| backups.expects_backups()),
         };
         let made = self.attached.back_up_volumes(&set.host, question, WITHIN).await;
         drop(permit);
@@ -235,28 +237,16 @@ impl BackupLoop {
         }
         let succeeded = made.is_ok();
         let stored = self.store.change(move |change| {
-            let before = change.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
-            let (kept, failure) = match made {
-                Ok(kept) => (Some(kept.into_iter().map(Backup::from).collect()), String::new()),
-                Err(why) => (None, why.to_string()),
-            };
-            let kept = kept.or_else(|| before.as_ref().map(|before| before.kept.clone())).unwrap_or_default();
-            let (asked_ms, removing) = before.map_or((0, false), |before| (before.asked_ms, before.removing));
             // They may have moved meanwhile.
             let set = change.get::<VolumeSet>(&VolumeSet::tail(&set.cluster, &set.id)).unwrap_or(set);
-            let VolumeSet { id, cluster, region, manifest_region, host, names, .. } = set;
-            change.put(&Backups {
-                set: id,
-                cluster,
-                region,
-                manifest_region,
-                host,
-                names,
-                kept,
-                tried_ms,
-                failure,
-                asked_ms,
-                removing,
+            let entry = Backups { tried_ms, ..Backups::of(set) };
+            let before = change.get::<Backups>(&Backups::tail(&entry.cluster, &entry.set));
+            let Backups { kept, storage_failure, asked_ms, removing, .. } =
+                before.unwrap_or_else(|| entry.clone());
+            let entry = Backups { asked_ms, removing, ..entry };
+            change.put(&match made {
+                Ok(kept) => Backups { kept: kept.into_iter().map(Backup::from).collect(), ..entry },
+                Err(why) => Backups { kept, storage_failure, failure: why.to_string(), ..entry },
             })
         });
         stored.await.map(|_| succeeded)
@@ -380,17 +370,10 @@ mod tests {
             stale_copies: Vec::new(),
         };
         let backups = |tried_ms, asked_ms, failure: &str| Backups {
-            set: set.id.clone(),
-            cluster: set.cluster.clone(),
-            region: set.region.clone(),
-            manifest_region: None,
-            host: set.host.clone(),
-            names: Vec::new(),
-            kept: Vec::new(),
             tried_ms,
-            failure: failure.to_owned(),
             asked_ms,
-            removing: false,
+            failure: failure.to_owned(),
+            ..Backups::of(set.clone())
         };
         let daily = BackupSpec::default();
         let at_three = Schedule { cron: "0 3 * * *".to_owned(), time_zone: "UTC".to_owned() };

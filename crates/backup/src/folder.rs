@@ -57,6 +57,14 @@ impl Folder {
         Ok(found)
     }
 
+    /// Lists the names of the repositories in a folder, which need not exist.
+    ///
+    /// # Errors
+    /// It can't be read.
+    pub fn repositories(parent: &Path) -> io::Result<Vec<String>> {
+        Ok(entries(parent)?.iter().filter_map(|entry| entry.file_name().into_string().ok()).collect())
+    }
+
     /// Opens a file, at the start of a part of it.
     ///
     /// # Errors

@@ -1,6 +1,9 @@
 //! Backs a folder up, keeps the newest backups, and restores one.
 
+mod metadata;
 mod restore;
+
+pub use metadata::RepositoryMetadata;
 
 use crate::source::{BackupSource, FirstReadError};
 use crate::storage::{Backend, FileName, RepositoryFileKind, Storage};

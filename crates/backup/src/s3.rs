@@ -136,13 +136,37 @@ impl Bucket {
         Ok(())
     }
 
-    /// All keys with a prefix, with the sizes of their objects. Servers send them in pages.
+    /// Lists the names of the repositories directly below a prefix.
+    ///
+    /// # Errors
+    /// The server can't be reached or refuses.
+    pub async fn repositories(&self, http: &StorageClient, parent: &str) -> Result<Vec<String>, HttpError> {
+        let prefix = format!("{parent}/");
+        let entries = self.entries(http, &prefix, Some("/")).await?;
+        let names = entries.iter().filter_map(|(key, _)| key.strip_prefix(&prefix)?.strip_suffix('/'));
+        Ok(names.map(str::to_owned).collect())
+    }
+
+    /// All keys with a prefix, with the sizes of their objects.
     async fn keys(&self, http: &StorageClient, prefix: &str) -> Result<Vec<(String, u64)>, HttpError> {
+        self.entries(http, prefix, None).await
+    }
+
+    /// Reads all pages of a list. With a delimiter, a common prefix stands for the keys below it.
+    async fn entries(
+        &self,
+        http: &StorageClient,
+        prefix: &str,
+        delimiter: Option<&str>,
+    ) -> Result<Vec<(String, u64)>, HttpError> {
         let (mut found, mut next, mut tokens) = (Vec::new(), None::<String>, HashSet::new());
         loop {
             let credentials = self.credentials()?;
             let mut action = ListObjectsV2::new(&self.bucket, Some(&credentials));
             action.with_prefix(prefix.to_owned());
+            if let Some(delimiter) = delimiter {
+                action.with_delimiter(delimiter);
+            }
             if let Some(token) = next.take() {
                 action.with_continuation_token(token);
             }
@@ -151,6 +175,7 @@ impl Bucket {
             let page = ListObjectsV2::parse_response(&normalize(&String::from_utf8_lossy(&page)));
             let page = page.map_err(|cause| HttpError::Unclear(cause.to_string()))?;
             found.extend(page.contents.into_iter().map(|object| (object.key, object.size.unwrap_or(0))));
+            found.extend(page.common_prefixes.into_iter().map(|common| (common.prefix, 0)));
             match page.next_continuation_token {
                 Some(token) if !tokens.insert(token.clone()) => {
                     return Err(HttpError::Unclear("its list of objects goes in a circle".to_owned()));

@@ -218,7 +218,7 @@ pub fn backup(cluster: &ClusterName, failure: Option<&str>) -> Finding {
     let Some(why) = failure else { return Check::Backup.pass(&subject) };
     let advice =
         format!("remove the cause, then run `atoll backups create {}/{}`", cluster.app, cluster.service);
-    Check::Backup.warning(&subject, &format!("the last backup failed: {why}"), &advice)
+    Check::Backup.warning(&subject, why, &advice)
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ pub(super) fn shown(backups: &Backups) -> impl Iterator<Item = BackupView> {
         volumes_id: backups.set.to_string(),
         app: backups.cluster.app.to_string(),
         service: backups.cluster.service.to_string(),
-        region: backups.region.to_string(),
+        region: if backups.is_region_unknown { String::new() } else { backups.region.to_string() },
         volumes: backups.names.iter().map(ToString::to_string).collect(),
         created_ms: kept.at_ms,
         files: kept.files,
@@ -78,19 +78,7 @@ pub(in crate::api) async fn create(
         let volumes = sets.iter().map(|set| set.id.to_string()).collect();
         for set in sets {
             let before = change.get::<Backups>(&Backups::tail(&cluster, &set.id));
-            let backups = before.unwrap_or_else(|| Backups {
-                set: set.id,
-                cluster: cluster.clone(),
-                region: set.region,
-                host: set.host,
-                manifest_region: set.manifest_region,
-                names: set.names,
-                kept: Vec::new(),
-                tried_ms: 0,
-                failure: String::new(),
-                asked_ms: 0,
-                removing: false,
-            });
+            let backups = before.unwrap_or_else(|| Backups::of(set));
             change.put(&Backups { asked_ms: now_ms, ..backups })?;
         }
         Ok((StatusCode::ACCEPTED, BackupResponse { volumes, asked_ms: now_ms }))

@@ -61,7 +61,7 @@ pub(in crate::api) async fn update(
         let changed = sealed_sections.is_some();
         let version = base_version + u64::from(changed);
         if changed {
-            change.put(&StoredSettings { version, sealed_sections, ..stored })?;
+            change.put(&StoredSettings { version, sealed_sections })?;
         }
         Ok((StatusCode::OK, SettingsChange { version, changed }))
     })

@@ -16,6 +16,10 @@ pub(crate) enum DestinationError {
         alternatives(regions)
     )]
     NoHost { wanted: String, regions: BTreeSet<String> },
+    #[error(
+        "control has found this backup in the storage, and does not know its region: name that with `--to`"
+    )]
+    UnknownRegion,
     #[error(transparent)]
     Region(#[from] MoveRefusal),
 }
@@ -55,6 +59,12 @@ pub(crate) fn choose(
         let regions = hosts.iter().map(|(_, seen)| seen.region.to_string()).collect();
         return Err(DestinationError::NoHost { wanted: wanted.escape_debug().to_string(), regions });
     };
+    if backups.is_region_unknown {
+        let there = siblings.iter().find(|set| set.is_usable() && set.region == seen.region);
+        let manifest_region = there.and_then(|set| set.manifest_region.clone());
+        let location = VolumeLocation { host: (*host).clone(), region: seen.region.clone(), manifest_region };
+        return to.map(|_| location).ok_or(DestinationError::UnknownRegion);
+    }
     Ok(location(MoveSubject { set: &set, siblings: &siblings, spec }, host, &seen.region)?)
 }
 

@@ -197,7 +197,9 @@ impl Apps {
         for backups in in_use.iter().filter_map(|tail| store.get::<Backups>(tail)) {
             let failure = services.entry(backups.cluster).or_default();
             if !backups.failure.is_empty() {
-                *failure = Some(backups.failure);
+                *failure = Some(format!("the last backup failed: {}", backups.failure));
+            } else if !backups.storage_failure.is_empty() {
+                *failure = Some(format!("no backup can be restored: {}", backups.storage_failure));
             }
         }
         self.findings

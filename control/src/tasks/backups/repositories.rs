@@ -1,5 +1,9 @@
 //! Where the repositories with backups are, and which host may use which one now.
 
+mod listing;
+
+pub(super) use listing::ListingError;
+
 use crate::config::{BackupsConfig, S3Config};
 use atoll_backup::{Bucket, BucketAddress, FileName, Folder, RepositoryFileKind, StorageClient};
 use atoll_model::{ClusterName, NodeName, ObjectId};

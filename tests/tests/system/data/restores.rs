@@ -74,3 +74,47 @@ fn a_backup_of_a_lost_region_is_restored_in_another() {
     run(&["backups", "restore", &backup], 0);
     assert_eq!(visit(&platform, &edge), "2");
 }
+
+#[test]
+fn the_storage_says_which_backups_there_are() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    deploy_diary(&platform);
+    let edge = platform.edges().remove(0);
+    let run = |words: &[&str]| platform.atoll().run(words).expect_code(0);
+    let listed = || {
+        let backups = run(&["backups", "-o", "json"]).json();
+        Vec::from_iter(backups.as_array().unwrap().iter().map(|one| one["id"].as_str().unwrap().to_owned()))
+    };
+    assert_eq!(visit(&platform, &edge), "1");
+    let (first, aside) = (back_up(&platform), platform.scratch("aside"));
+    let volumes = newest(&platform)["volumes_id"].as_str().unwrap().to_owned();
+
+    fs::rename(storage(&platform), &aside).unwrap();
+    platform.restart("cdg1-control", Signal::TERM);
+    wait_until(
+        "the empty storage has a new backup",
+        PATIENCE,
+        || matches!(&listed()[..], [only] if *only != first),
+    );
+
+    // The store forgets the volumes and their backups, as one from before them would.
+    run(&["backups", "restore", &listed()[0]]);
+    run(&["backups", "remove", &volumes]);
+    run(&["volumes", "remove", &volumes]);
+    let (folder, repository) = (storage(&platform), format!("web/{volumes}"));
+    wait_until("both are gone", PATIENCE, || {
+        platform.api("/v1/volumes").as_array().unwrap().len() == 1 && !folder.join(&repository).exists()
+    });
+    assert_eq!(visit(&platform, &edge), "2");
+    let control = platform.hold_down("cdg1-control", Signal::TERM);
+    fs::rename(aside.join(&repository), folder.join(&repository)).unwrap();
+    drop(control);
+    wait_until("the first backup is found", PATIENCE, || {
+        platform.atoll().run(&["backups"]).stdout.contains(&first[..8])
+    });
+    wait_until("its host takes it", PATIENCE, || {
+        platform.atoll().run(&["backups", "restore", &first]).code == 0
+    });
+    assert_eq!(visit(&platform, &edge), "2");
+}

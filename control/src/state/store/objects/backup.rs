@@ -1,5 +1,6 @@
 //! The backups of an instance's volumes.
 
+use super::volume::VolumeSet;
 use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, VolumeName};
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +27,12 @@ pub(crate) struct Backups {
     /// Why the last one was not made; empty if it was.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub failure: String,
+    /// Why the storage did not show them at its last scan; empty if it did.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub storage_failure: String,
+    /// Whether they were found in the storage, and may be of any of the service's regions.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_region_unknown: bool,
     /// When somebody last asked for one, ms since 1970.
     #[serde(default)]
     pub asked_ms: u64,
@@ -48,6 +55,31 @@ pub(crate) struct Backup {
 }
 
 impl Backups {
+    /// The entry of volumes that have no backup yet.
+    pub(crate) fn of(set: VolumeSet) -> Self {
+        let VolumeSet { id, cluster, region, manifest_region, host, names, .. } = set;
+        Self {
+            set: id,
+            cluster,
+            region,
+            manifest_region,
+            host,
+            names,
+            kept: Vec::new(),
+            tried_ms: 0,
+            failure: String::new(),
+            storage_failure: String::new(),
+            is_region_unknown: false,
+            asked_ms: 0,
+            removing: false,
+        }
+    }
+
+    /// Whether the storage should have backups, even if it shows none now.
+    pub(crate) fn expects_backups(&self) -> bool {
+        !self.kept.is_empty() || !self.storage_failure.is_empty()
+    }
+
     /// The tail of its key.
     #[must_use]
     pub(crate) fn tail(cluster: &ClusterName, set: &ObjectId) -> String {

@@ -9,8 +9,6 @@ pub(crate) struct StoredSettings {
     pub version: u64,
     /// Sections of `[control]` as JSON, sealed because they have credentials.
     pub sealed_sections: Option<String>,
-    /// The storage of backups that the latest leader has used.
-    pub backup_location: Option<String>,
 }
 
 impl StoredSettings {

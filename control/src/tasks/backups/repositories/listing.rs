@@ -1,0 +1,109 @@
+//! Reads from the storage which repositories and backups it has.
+
+use super::{Repositories, RepositoryLocation};
+use crate::state::store::objects::Backup;
+use atoll_backup::{FileName, Folder, HttpError, RepositoryFileKind, RepositoryMetadata, StoredBackup};
+use atoll_model::{ClusterName, ObjectId};
+use bytes::Bytes;
+use std::io::{self, Read};
+
+/// Maximum files of one kind that are read. A manifest can keep 365 backups.
+const FILES_MAX: usize = 1_000;
+
+/// Why the backups in the storage are not known.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ListingError {
+    #[error("the folder for backups can't be read: {0}")]
+    Folder(#[from] io::Error),
+    #[error("the bucket can't be read: {0}")]
+    Bucket(#[from] HttpError),
+    #[error("the repository {0} is damaged, or was made with another `backups.key`")]
+    Locked(String),
+}
+
+impl Repositories {
+    /// The volumes of a service that have a repository.
+    pub(crate) async fn of_service(&self, cluster: &ClusterName) -> Result<Vec<ObjectId>, ListingError> {
+        let names = match &self.place {
+            RepositoryLocation::Folder(root) => {
+                let parent = root.join(cluster.to_string());
+                blocking(move || Folder::repositories(&parent)).await?
+            }
+            RepositoryLocation::Bucket(place) => {
+                place.bucket.repositories(&place.http, &place.prefix(&cluster.to_string())).await?
+            }
+        };
+        Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
+    }
+
+    /// The backups in a repository, oldest first. It is opened only if it has others than `known`: that takes scrypt.
+    pub(crate) async fn backups(
+        &self,
+        repository: &str,
+        known: &[Backup],
+    ) -> Result<Vec<Backup>, ListingError> {
+        let mut files = self.small_files(repository, RepositoryFileKind::Snapshots).await?;
+        let mut backups = known.to_vec();
+        backups.retain(|backup| files.iter().any(|file| file.id() == backup.id));
+        files.retain(|file| backups.iter().all(|backup| backup.id != file.id()));
+        if files.is_empty() {
+            return Ok(backups);
+        }
+        for kind in [RepositoryFileKind::Config, RepositoryFileKind::Keys] {
+            files.extend(self.small_files(repository, kind).await?);
+        }
+        let (mut metadata, password) = (RepositoryMetadata::default(), self.password(repository));
+        for file in files {
+            let content = self.read(repository, &file).await?;
+            metadata.add(file, content);
+        }
+        let new = blocking(move || metadata.backups(password).map_err(io::Error::other)).await;
+        for backup in new.map_err(|_| ListingError::Locked(repository.to_owned()))? {
+            let StoredBackup { id, at_ms, files, bytes, added_bytes } = backup;
+            backups.push(Backup { id, at_ms, files, bytes, added_bytes });
+        }
+        backups.sort_by_key(|backup| backup.at_ms);
+        Ok(backups)
+    }
+
+    async fn small_files(
+        &self,
+        repository: &str,
+        kind: RepositoryFileKind,
+    ) -> Result<Vec<FileName>, ListingError> {
+        let files = match &self.place {
+            RepositoryLocation::Folder(root) => {
+                let folder = Folder::new(&root.join(repository));
+                blocking(move || folder.list(kind)).await?
+            }
+            RepositoryLocation::Bucket(place) => {
+                place.bucket.list(&place.http, &place.prefix(repository), kind).await?
+            }
+        };
+        let small = files.iter().filter(|(_, bytes)| *bytes <= RepositoryMetadata::FILE_BYTES_MAX);
+        Ok(small.filter_map(|(id, _)| FileName::new(kind, id)).take(FILES_MAX).collect())
+    }
+
+    /// Reads no more than a small file has, even if it was replaced since it was listed.
+    async fn read(&self, repository: &str, file: &FileName) -> Result<Bytes, ListingError> {
+        let limit = RepositoryMetadata::FILE_BYTES_MAX;
+        match &self.place {
+            RepositoryLocation::Folder(root) => {
+                let (folder, file, mut content) =
+                    (Folder::new(&root.join(repository)), file.clone(), Vec::new());
+                let read =
+                    move || folder.open(&file, None)?.take(limit).read_to_end(&mut content).map(|_| content);
+                Ok(blocking(read).await?.into())
+            }
+            RepositoryLocation::Bucket(place) => {
+                let request = place.bucket.read(&place.prefix(repository), file)?;
+                let content = place.http.send(request.method, &request.url, &[], Bytes::new()).await?;
+                Ok(Bytes::copy_from_slice(&content[..content.len().min(limit as usize)]))
+            }
+        }
+    }
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await?
+}
