@@ -47,6 +47,9 @@ pub(crate) struct DeployArgs {
     /// Confirm that the deploy removes N services; needed if it removes many at once
     #[arg(long, value_name = "N")]
     pub confirm: Option<usize>,
+    /// Confirm that a service goes on without the data in its volumes, as after a change of its region or name
+    #[arg(long, conflicts_with = "cancel")]
+    pub leave_data: bool,
     /// Deploy a copy beside the app, as APP-NAME, with a host name and secrets of its own
     #[arg(long, value_name = "NAME", conflicts_with_all = ["of", "revision", "service", "cancel", "dry_run"])]
     pub preview: Option<String>,
@@ -163,6 +166,9 @@ pub(crate) struct RollbackArgs {
     /// Revision of one service to go back to, from `atoll revisions`
     #[arg(long, value_name = "N")]
     pub revision: Option<String>,
+    /// Confirm that a service goes on without the data in its volumes, as after a change of its region or name
+    #[arg(long)]
+    pub leave_data: bool,
     /// Don't wait for the rollback to finish
     #[arg(long)]
     pub no_wait: bool,

@@ -30,8 +30,8 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
         return restart::cancel(args.of, global).await;
     }
     if args.revision.is_some() {
-        let DeployArgs { of, revision, no_wait, dry_run, .. } = args;
-        return rollback::run(RollbackArgs { of, revision, no_wait, dry_run }, global).await;
+        let DeployArgs { of, revision, leave_data, no_wait, dry_run, .. } = args;
+        return rollback::run(RollbackArgs { of, revision, leave_data, no_wait, dry_run }, global).await;
     }
     let (mut manifest, mut preparation) = compose::read(&args.file, global).await?;
     let service = one_service(&manifest, args.of.as_deref(), args.service.as_deref())?;
@@ -55,7 +55,9 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
     }
     let api = api_to_change(global)?;
     let confirm = args.confirm.map(|count| format!("confirm={count}"));
-    let query = query(confirm.into_iter().chain(service.as_ref().map(of_service)).chain(preview));
+    let leave_data = args.leave_data.then(|| "leave_data=true".to_owned());
+    let query =
+        query(confirm.into_iter().chain(leave_data).chain(service.as_ref().map(of_service)).chain(preview));
     compatibility::check(&api, &manifest).await?;
     let source = if is_pushed { args.source } else { source::of_checkout(&args.file) };
     let app = upload::upload(&api, &manifest, options).await?;

@@ -14,7 +14,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 pub(super) async fn run(args: RollbackArgs, global: &Global) -> Outcome {
-    let RollbackArgs { of, revision, no_wait, dry_run } = args;
+    let RollbackArgs { of, revision, leave_data, no_wait, dry_run } = args;
     let number = match revision.as_deref() {
         None | Some("previous") => Value::Null,
         Some(number) => json!(number.parse::<u64>().map_err(|_| {
@@ -30,7 +30,8 @@ pub(super) async fn run(args: RollbackArgs, global: &Global) -> Outcome {
         None => (of.as_str(), Value::Null),
     };
     let api = api_to_change(global)?;
-    let path = format!("/v1/apps/{}/rollback", encode(app));
+    let path =
+        format!("/v1/apps/{}/rollback{}", encode(app), if leave_data { "?leave_data=true" } else { "" });
     let mut body = json!({ "service": service, "revision": number });
     if dry_run {
         body["dry_run"] = true.into();

@@ -28,7 +28,7 @@ use super::{Api, Problem, policy};
 use crate::apps::declared::DeclaredApp;
 use crate::apps::validate::{ineffective_settings, unused_hosts};
 use crate::apps::{Caller, DeployRejection, accept, accept_delete, plan_changes};
-use crate::apps::{Context, advertise, effect, preview, rule_warnings, seeding};
+use crate::apps::{Context, advertise, effect, preview, rule_warnings, seeding, volume_warnings};
 use crate::artifacts::images::PinContext;
 use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, DeployKey};
@@ -52,6 +52,7 @@ use serde::Deserialize;
 pub(super) struct DeployOptions {
     dry_run: bool,
     confirm: Option<usize>,
+    leave_data: bool,
     service: Option<ServiceName>,
     preview_ttl_ms: Option<u64>,
     from_backup: Option<AppName>,
@@ -162,6 +163,7 @@ async fn pinned(
 #[utoipa::path(put, path = "/v1/apps/{app}",
     params(("app" = String, Path,), ("dry_run" = Option<bool>, Query, description = "only say what would change"),
         ("confirm" = Option<u64>, Query, description = "how many services may be removed"),
+        ("leave_data" = Option<bool>, Query, description = "confirms that a service may go on without the data in its volumes"),
         ("service" = Option<String>, Query, description = "deploy this one; the others, and the domains, stay as they are"),
         ("preview_ttl_ms" = Option<u64>, Query, minimum = 1000, maximum = 7_776_000_000_u64, description =
             "deploy a preview, which is removed so long after its last deploy; not with `service`"),
@@ -231,9 +233,11 @@ pub(super) async fn deploy(
         crate::apps::fencing::rename_warning(&api.store, &caller.org, &compiled)
             .filter(|_| options.service.is_none()),
     );
-    warnings.extend(api.store.read(|store| {
-        crate::apps::volume_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())
-    }));
+    warnings.extend(
+        api.store.read(|store| {
+            volume_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())
+        }),
+    );
     warnings.extend(
         api.store
             .read(|store| rule_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())),
@@ -271,6 +275,10 @@ pub(super) async fn deploy(
             return Err(Problem::conflict("not-a-preview", "Not a preview", what));
         }
         let planned = plan_changes(change, &context, &caller.org, &compiled)?;
+        // A preview's data is disposable.
+        if !options.leave_data && !is_preview {
+            volume_warnings::check_unconfirmed(change, &caller.org, &compiled)?;
+        }
         let data = match &options.from_backup {
             Some(from) => seeding::plan(change, (&world, context.now_ms), (&caller.org, from), &compiled)?,
             None => seeding::SeedingPlan::default(),

@@ -253,6 +253,7 @@ impl From<DeployRejection> for Problem {
                 Self::conflict("not-scrubbed", "The data is not scrubbed", text)
             }
             DeployRejection::HasOtherData(_) => Self::conflict("has-other-data", "It has other data", text),
+            DeployRejection::LeavesData(_) => Self::conflict("leaves-data", "It leaves data behind", text),
             DeployRejection::NotDeploying(_) => {
                 Self::conflict("not-deploying", "No deploy is under way", text)
             }

@@ -28,6 +28,9 @@ pub(crate) enum DeployRejection {
     /// The name of a preview that is to get backups is in use.
     #[error("{0}")]
     HasOtherData(String),
+    /// A service would run without the data in its volumes, and nobody has confirmed that.
+    #[error("nothing was changed: {0}. To go on without the data, add `--leave-data` (`leave_data=true`)")]
+    LeavesData(String),
     #[error("no deploy of {0} is under way")]
     NotDeploying(AppName),
     /// Another organization has an app of this name.

@@ -148,6 +148,7 @@ async fn deploy_from(folder: &Path, app: &str, branch: &str, commit: &str, globa
         revision: None,
         service: None,
         cancel: false,
+        leave_data: false,
         file: PathBuf::from("atoll.toml"),
         build: false,
         local_build: false,

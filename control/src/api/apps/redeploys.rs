@@ -5,25 +5,37 @@ use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem, policy};
 use crate::apps::{
     RollbackTarget, accept_cancel, accept_restart, accept_rollback, accept_scale, plan_rollback,
+    volume_warnings,
 };
 use crate::state::store::Change;
 use atoll_api_types::deploys::AcceptedDeploy;
 use atoll_api_types::deploys::{CancelledDeploy, Plan, RestartRequest, RollbackRequest, ScaleRequest};
 use atoll_model::{NameError, ServiceName};
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
+use serde::Deserialize;
+
+/// The query of a rollback. An earlier control ignores it, and needs no confirmation.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(in crate::api) struct RollbackOptions {
+    leave_data: bool,
+}
 
 /// Rolls back the last deploy, or runs an earlier revision
 #[utoipa::path(post, path = "/v1/apps/{app}/rollback",
-    params(("app" = String, Path,), ("Idempotency-Key" = Option<String>, Header,)),
+    params(("app" = String, Path,),
+        ("leave_data" = Option<bool>, Query, description = "confirms that a service may go on without the data in its volumes"),
+        ("Idempotency-Key" = Option<String>, Header,)),
     request_body = RollbackRequest,
     responses((status = 202, body = AcceptedDeploy), (status = 200, body = Plan, description = "with dry_run"),
         (status = 404, body = Problem), (status = 409, body = Problem)))]
 pub(in crate::api) async fn rollback(
     State(api): State<Api>,
     Path(app): Path<String>,
+    Query(RollbackOptions { leave_data }): Query<RollbackOptions>,
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     let caller = request.caller.clone();
@@ -46,6 +58,9 @@ pub(in crate::api) async fn rollback(
     }
     change(&api, request, move |change| {
         let plan = plan(change)?;
+        if !leave_data {
+            volume_warnings::check_unconfirmed(change, &caller.org, &plan.app)?;
+        }
         let accepted = accept_rollback(change, &context, &caller, plan)?;
         metrics.deploys.inc();
         let to = accepted.revisions.iter().map(|(name, id)| format!("{name} to {id}"));

@@ -220,16 +220,21 @@ fn data_that_a_service_leaves_behind_is_named() {
         run(&["plan", "-o", "json"], 0).json()["warnings"].to_string()
     };
     assert!(!warnings(&manifest).contains(&id));
-    assert!(warnings(&manifest.replace("name = \"data\"", "name = \"files\"")).contains(&id));
-    assert!(warnings(&manifest.replace("service.web", "service.site")).contains(&id));
-    assert!(warnings(&manifest.replace("cdg =", "was =")).contains(&id));
+    for (old, new) in
+        [("name = \"data\"", "name = \"files\""), ("service.web", "service.site"), ("cdg =", "was =")]
+    {
+        assert!(warnings(&manifest.replace(old, new)).contains(&id));
+        assert!(run(&["deploy"], 1).stderr.contains("--leave-data"), "{new}");
+    }
+    assert_eq!(volumes_in(&platform, "used")[0]["id"], id.as_str());
 
-    assert!(run(&["deploy"], 0).stderr.contains("leaves cdg without its data"));
+    assert!(run(&["deploy", "--leave-data"], 0).stderr.contains("leaves cdg without its data"));
     wait_until("the old volumes are free", PATIENCE, || volumes_in(&platform, "free").len() == 1);
     assert!(run(&["volumes", "use", &id], 1).stderr.contains("does not run in cdg"));
     let backups = platform.api("/v1/backups");
     let backup = backups.as_array().unwrap().iter().find(|one| one["volumes_id"] == id.as_str()).unwrap();
     let said = run(&["backups", "restore", backup["id"].as_str().unwrap()], 0).stderr;
     assert!(said.contains("no instance gets these volumes") && !said.contains("done"), "{said}");
-    assert!(run(&["rollback", "diary"], 0).stderr.contains("leaves was without its data"));
+    assert!(run(&["rollback", "diary"], 1).stderr.contains("--leave-data"));
+    assert!(run(&["rollback", "diary", "--leave-data"], 0).stderr.contains("leaves was without its data"));
 }

@@ -14,6 +14,8 @@ pub(crate) struct PlatformDefaults {
     pub optional_consent: bool,
     /// Whether a preview's builds, egress rules and external services are denied the organization's secrets.
     pub isolate_previews: bool,
+    /// Whether a deploy after which a service runs without its data needs a confirmation.
+    pub confirm_left_data: bool,
 }
 
 impl PlatformDefaults {
@@ -23,7 +25,12 @@ impl PlatformDefaults {
     /// Stores today's defaults if the store has never been used.
     pub(crate) async fn initialize(store: &Store) -> Result<(), StoreError> {
         if store.tails::<Node>("").is_empty() && store.tails::<ApiToken>("").is_empty() {
-            let defaults = Self { isolate_networks: true, optional_consent: true, isolate_previews: true };
+            let defaults = Self {
+                isolate_networks: true,
+                optional_consent: true,
+                isolate_previews: true,
+                confirm_left_data: true,
+            };
             store.change(move |change| change.put(&defaults)).await?;
         }
         Ok(())
