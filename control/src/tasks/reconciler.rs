@@ -9,6 +9,7 @@ mod desired;
 mod edge_errors;
 mod edges;
 mod filter_watch;
+mod lost_regions;
 pub(crate) mod memory;
 mod output;
 pub(crate) mod plan;

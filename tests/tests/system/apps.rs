@@ -16,6 +16,7 @@ pub(crate) mod jobs;
 pub(crate) mod launching;
 pub(crate) mod lifecycle;
 pub(crate) mod logs;
+mod lost_region;
 pub(crate) mod preview_data;
 pub(crate) mod previews;
 pub(crate) mod program_output;

@@ -9,7 +9,7 @@ use super::output::Outputs;
 use super::plan::{Action, Situation};
 use super::progress::{DeployStatus, DeployStatuses, EdgeStatus};
 use super::releases::Releases;
-use super::verdict::{OUTPUT_LINES_MAX, Verdict, judge, progress, restore_failure};
+use super::verdict::{OUTPUT_LINES_MAX, Verdict, judge, progress, restore_failure, warnings};
 use super::view::View;
 use crate::apps::release_commands::{self, ReleaseCommand, ReleaseCommandError};
 use crate::apps::{self, Context, DeployRejection, advertise, domains, jobs, purges, records, release};
@@ -448,7 +448,7 @@ pub(super) fn running_step(
         return match judge(deploy, &services, situation) {
             Verdict::Failed(cause) => Some(Step::Fail(org, id, cause, Vec::new())),
             Verdict::Settled if deploy.delete => Some(Step::Finish(org, id)),
-            Verdict::Settled => Some(Step::Promote(org, id, Vec::new())),
+            Verdict::Settled => Some(Step::Promote(org, id, warnings(deploy, &services, situation))),
             Verdict::Underway => None,
         };
     }

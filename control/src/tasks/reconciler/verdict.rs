@@ -1,5 +1,6 @@
 //! Judges a deploy: whether it failed and why, has settled, or how far it is.
 
+use super::lost_regions;
 use super::plan::{DesiredService, PlacedInstance, Situation};
 use crate::apps::fencing;
 use crate::state::store::objects::{
@@ -53,6 +54,21 @@ pub(crate) fn judge(deploy: &Deploy, wanted: &[&DesiredService], situation: &Sit
         true => Verdict::Settled,
         false => Verdict::Underway,
     }
+}
+
+/// Names the regions without which a deploy has settled.
+pub(crate) fn warnings(
+    deploy: &Deploy,
+    wanted: &[&DesiredService],
+    situation: &Situation<'_>,
+) -> Vec<String> {
+    let judged = changed(deploy, wanted).filter(|service| !deploy.leaves_alone(&service.cluster.service));
+    let of_service = |service| {
+        lost_regions::skipped(service, situation)
+            .into_iter()
+            .map(move |region| lost_regions::warning(service, region))
+    };
+    judged.flat_map(of_service).collect()
 }
 
 /// Why a preview's backups will not be restored.
@@ -240,6 +256,7 @@ fn has_stopped_old(deploy: &Deploy, service: &DesiredService) -> bool {
 fn is_settled(service: &DesiredService, deploy: &Deploy, situation: &Situation<'_>) -> bool {
     let settle_ms = situation.timing.settle_ms;
     let target = service.target.as_ref();
+    let skipped = lost_regions::skipped(service, situation);
     let out_of_use = |placement: &Placement| {
         let age = situation.now_ms.saturating_sub(placement.state_ms);
         placement.state == PlacementState::Drain && age >= settle_ms
@@ -249,10 +266,10 @@ fn is_settled(service: &DesiredService, deploy: &Deploy, situation: &Situation<'
             && target.is_some_and(|target| {
                 target.is_run_by(placement) && target.regions.contains_key(&placement.region)
             });
-        is_new || out_of_use(placement)
+        is_new || out_of_use(placement) || skipped.contains(&placement.region)
     });
     let enough = target.is_none_or(|target| {
-        target.regions.iter().all(|(region, want)| {
+        target.regions.iter().filter(|(region, _)| !skipped.contains(region)).all(|(region, want)| {
             let here = || {
                 service.placed.iter().map(|placed| &placed.placement).filter(|placement| {
                     placement.region == *region
@@ -279,8 +296,10 @@ fn is_settled(service: &DesiredService, deploy: &Deploy, situation: &Situation<'
 fn failure(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>) -> Option<Cause> {
     let target = service.target.as_ref()?;
     let placements = service.placed.iter().map(|placed| &placed.placement);
+    let skipped = lost_regions::skipped(service, situation);
     let of_target = placements.filter(|placement| {
         target.is_run_by(placement)
+            && !skipped.contains(&placement.region)
             && placement.state == PlacementState::Run
             && !was_there(deploy, service, placement)
     });
@@ -413,7 +432,10 @@ fn homeless(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>
             ..Cause::default()
         });
     }
-    let is_away = |set: &&VolumeSet| !situation.hosts(&set.region).any(|host| *host == set.host);
+    let skipped = lost_regions::skipped(service, situation);
+    let is_away = |set: &&VolumeSet| {
+        !skipped.contains(&set.region) && !situation.hosts(&set.region).any(|host| *host == set.host)
+    };
     let is_missing = |set: &&VolumeSet| {
         let mut placed = service.placed.iter().map(|placed| &placed.placement);
         !placed.any(|placement| placement.volumes.as_ref() == Some(&set.id) && target.is_run_by(placement))
@@ -434,7 +456,8 @@ fn homeless(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>
         let needed =
             if only_scales(deploy, service) { *want as usize } else { want.min(&1).to_owned() as usize };
         // With a host, an instance is being placed: a restart may have been asked for in the midst of the deploy.
-        (placed < needed && !situation.can_start(service, region)).then_some(region)
+        (placed < needed && !skipped.contains(region) && !situation.can_start(service, region))
+            .then_some(region)
     })?;
     if let Some(host) = situation.hosts_for(service, region).next() {
         return Some(Cause {
