@@ -218,11 +218,8 @@ pub(super) async fn deploy(
         Some(_) => api.store.read(|store| preview::secrets::resolve_app(store, &caller.org, &mut compiled)),
         None => Vec::new(),
     };
-    if expiry_ms.is_some() && !is_preview && options.service.is_none() {
-        warnings.push(format!(
-            "`{app}` is a preview, and this deploy makes it an ordinary app: it no longer expires, and gets the \
-             secrets that the manifest names; to keep it a preview, deploy with `--preview`"
-        ));
+    if expiry_ms.is_some() && !is_preview {
+        warnings.push(preview_data::check_plain_deploy(&api, &app, options.service.is_none())?);
     }
     let compiled = pinned(&api, &caller.org, options.service.as_ref(), compiled).await?;
     let (context, world) = (api.context(), api.world());

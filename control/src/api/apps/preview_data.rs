@@ -1,4 +1,4 @@
-//! Checks a deploy of a preview that has, or is to get, the data of another app.
+//! Checks a deploy of a preview for access to the data and secrets of the real app.
 
 use crate::api::{Api, Problem};
 use crate::apps::node_support::shares_network;
@@ -47,6 +47,23 @@ pub(super) fn guard(
     }
     preview::close_egress(app);
     check_hosts(api, app)
+}
+
+/// Refuses a deploy under a preview's name that is not one of a preview. COMPAT(3a0bc0ae): returns a warning instead.
+pub(super) fn check_plain_deploy(api: &Api, app: &AppName, is_whole_app: bool) -> Result<String, Problem> {
+    let defaults: PlatformDefaults = api.store.get(PlatformDefaults::TAIL).unwrap_or_default();
+    if defaults.isolate_previews {
+        let text = format!(
+            "`{app}` is a preview, and this deploy would give it the real app's secrets: deploy with `--preview`, or \
+             run `atoll delete {app}` first"
+        );
+        return Err(Problem::conflict("is-a-preview", "It is a preview", text));
+    }
+    let effect = if is_whole_app { ", and makes it an app that does not expire" } else { "" };
+    Ok(format!(
+        "`{app}` is a preview, but this deploy gives it the secrets that the manifest names{effect}; to avoid that, \
+         deploy with `--preview`"
+    ))
 }
 
 /// Refuses hosts that can't enforce the closed egress.

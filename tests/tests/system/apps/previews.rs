@@ -34,6 +34,11 @@ fn a_preview_runs_beside_the_app_and_goes_by_itself() {
     assert!(taken.code == 1 && taken.stderr.contains("`site-admin` is an app of its own"), "{taken:?}");
     let deployed = atoll.run_in(&folder, &preview).expect_code(0);
     assert!(deployed.stdout.contains("https://site-pr-1.localhost"), "{deployed:?}");
+    let plain = program_manifest("site-pr-1", "cdg", &["sh", "-c", script]) + "env.DB.secret = \"db\"\n";
+    for words in [&["deploy"][..], &["deploy", "--service", "web"]] {
+        let refusal = atoll.run_in(&platform.manifest("plain", &plain), words).expect_code(1);
+        assert!(refusal.stderr.contains("is a preview"), "{refusal:?}");
+    }
 
     let get = |label: &str, path: &str| platform.curl(&platform.edges()[0], label, path).run();
     let is_hidden = |answer: &CurlAnswer| {
