@@ -190,6 +190,21 @@ pub(crate) fn judge_edges(spec: &ReleaseSpec, edges: &Record, now_ms: u64) -> Op
     fails_more(new, old).then(why).or_else(|| broken.next())
 }
 
+/// Says why the errors at the edges keep a release from going on, although they don't prove it worse. The new revision
+/// has only its `share` of these requests, and the baseline may be short, or have the errors of an earlier attempt.
+pub(crate) fn doubt_edges(spec: &ReleaseSpec, edges: &Record, share: Share, now_ms: u64) -> Option<String> {
+    let mut rules = spec.abort_if.iter().filter(|rule| matches!(rule.limit, Limit::Errors(_)));
+    let window = |ms| edges.last(now_ms, ms).map_or_else(|| edges.new.clone(), |(new, _)| new);
+    if let Some(rule) = rules.find(|rule| breaks(rule, &window(rule.ms), &edges.old).is_some()) {
+        return Some(format!("the errors break `{rule}`"));
+    }
+    let (now, before) = (edges.new.failed_share(), edges.old.failed_share());
+    // As many errors as if a quarter of the new revision's requests failed.
+    let excess_min = f64::from(share.hundredths()) / 40_000.0;
+    (edges.new.failures >= FAILURES_MIN && now - before >= excess_min.max(before))
+        .then(|| format!("{} of the requests fail", percent(now)))
+}
+
 /// The objection to the new revision, and the cohort that was left out because only its requests do. If the new
 /// revision `has_all` requests, and they all come from one cohort, that one decides.
 fn judge(
@@ -290,13 +305,13 @@ fn percent(share: f64) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use atoll_model::RevisionId;
     use proptest::prelude::*;
 
-    fn release(step: Option<usize>) -> Release {
+    pub(crate) fn release(step: Option<usize>) -> Release {
         Release {
             revision: RevisionId::from_parts(1, 1),
             started_ms: 0,

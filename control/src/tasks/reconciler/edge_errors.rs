@@ -1,11 +1,12 @@
 //! Counts the requests that fail at the edges, and that the sidecars of a new revision therefore don't see. Edges don't
 //! count by revision, so the time before a deploy is the baseline.
 
-use super::canary::{Counts, Record, ReleaseStep, judge_edges};
+use super::canary::{Counts, Record, ReleaseStep, doubt_edges, judge_edges};
+use crate::apps::revision_shares::share_of;
 use crate::state::store::objects::Release;
 use crate::state::traffic::{RequestCounts, Traffic};
 use atoll_model::release::ReleaseSpec;
-use atoll_model::{AppName, ClusterName, HostSpec, OrgName};
+use atoll_model::{AppName, ClusterName, HostSpec, OrgName, ServiceName};
 use std::collections::BTreeMap;
 
 /// How long reports of edges may still be about the time in which a deploy's instances were starting.
@@ -41,11 +42,14 @@ impl ErrorScope {
     }
 }
 
-/// The best counts that each app has had before a deploy of the last minutes, with the time at which they were taken.
+/// An app, or one of its services.
+type BaselineKey = (OrgName, AppName, Option<ServiceName>);
+
+/// The best counts from before the deploys of the last minutes, with the time at which they were last needed.
 /// Without them, the errors of a failed deploy would be the baseline of its next attempt, and excuse it.
 #[derive(Debug)]
 pub(super) struct Baselines {
-    best: BTreeMap<(OrgName, AppName), (RequestCounts, u64)>,
+    best: BTreeMap<BaselineKey, (RequestCounts, u64)>,
     /// Since when this control knows the recent requests, ms since 1970.
     since_ms: u64,
 }
@@ -63,34 +67,42 @@ impl Baselines {
 
     /// Whether an app had traffic before a deploy of the last minutes.
     pub(super) fn remembers(&self, (org, app): (&OrgName, &AppName), now_ms: u64) -> bool {
-        let known = self.best.get(&(org.clone(), app.clone()));
+        let known = self.best.get(&(org.clone(), app.clone(), None));
         known.is_some_and(|(_, taken_ms)| now_ms.abs_diff(*taken_ms) < BASELINE_KEPT_MS)
     }
 
-    /// The baseline for a deploy that control sees for the first time, after the `recent` requests of its app.
+    /// The baseline for a deploy that control sees for the first time, after these `recent` requests.
     pub(super) fn choose(
         &mut self,
-        (org, app): (&OrgName, &AppName),
+        key: BaselineKey,
         scope: ErrorScope,
         recent: RequestCounts,
         (started_ms, now_ms): (u64, u64),
     ) -> Counts {
-        if scope == ErrorScope::Service {
-            return scope.counts(recent);
-        }
         let recent = if self.is_lost(started_ms) { RequestCounts::default() } else { recent };
         self.best.retain(|_, (_, taken_ms)| now_ms.abs_diff(*taken_ms) < BASELINE_KEPT_MS);
-        let (key, share) = ((org.clone(), app.clone()), |counts| scope.counts(counts).failed_share());
-        let earlier =
-            self.best.get(&key).map(|(counts, _)| *counts).filter(|one| share(*one) < share(recent));
-        if earlier.is_none() && recent.requests >= REQUESTS_MIN {
-            self.best.insert(key, (recent, now_ms));
+        let share = |counts| scope.counts(counts).failed_share();
+        let stored = |key: &BaselineKey| self.best.get(key).map(|(counts, _)| *counts);
+        // If the whole app had no errors, none of its services had any.
+        let of_app =
+            stored(&(key.0.clone(), key.1.clone(), None)).filter(|one| scope.counts(*one).failures == 0);
+        let earlier = of_app.or_else(|| stored(&key)).filter(|one| share(*one) < share(recent));
+        let best = earlier.unwrap_or(recent);
+        if scope == ErrorScope::Service || (earlier.is_none() && recent.requests >= REQUESTS_MIN) {
+            self.best.insert(key, (best, now_ms));
         }
-        let mut counts = scope.counts(earlier.unwrap_or(recent));
-        if counts.failures == 0 {
+        let mut counts = scope.counts(best);
+        if counts.failures == 0 && scope != ErrorScope::Service {
             counts.requests = counts.requests.max(ASSUMED_REQUESTS);
         }
         counts
+    }
+
+    /// Keeps a baseline while its release goes on, and may cause errors.
+    fn extend(&mut self, key: &BaselineKey, now_ms: u64) {
+        if let Some((_, needed_ms)) = self.best.get_mut(key) {
+            *needed_ms = now_ms;
+        }
     }
 }
 
@@ -99,8 +111,12 @@ impl Baselines {
 pub(super) struct EdgeMeasurements {
     scope: ErrorScope,
     record: Record,
-    /// The previous total; `None` until the deploy's instances serve.
-    last: Option<Counts>,
+    /// The requests while the new instances were starting, which only the previous revision served.
+    before_first_step: Counts,
+    /// The previous total, and when it was taken.
+    last: (Counts, u64),
+    /// When the release's first step began, ms since 1970.
+    first_step_ms: Option<u64>,
 }
 
 impl EdgeMeasurements {
@@ -111,46 +127,127 @@ impl EdgeMeasurements {
         (cluster, release, scope): (&ClusterName, &Release, ErrorScope),
         now_ms: u64,
     ) -> Self {
-        let (recent, total) = traffic.of_clients(cluster, scope != ErrorScope::Service, now_ms);
-        let mut measured = known.filter(|known| known.scope == scope).unwrap_or_else(|| {
-            let mut record = Record::default();
-            record.old =
-                baselines.choose((&cluster.org, &cluster.app), scope, recent, (release.started_ms, now_ms));
-            Self { scope, record, last: None }
-        });
-        let total = scope.counts(total);
-        if let Some(last) = &measured.last {
-            measured.record.add(now_ms, &total.since(last), &Counts::default());
-        }
-        let serves = release.step.is_some() && now_ms >= release.step_ms.saturating_add(REPORT_LAG_MS);
-        measured.last = (serves || measured.last.is_some()).then_some(total);
-        measured
+        let service = (scope == ErrorScope::Service).then(|| cluster.service.clone());
+        let (recent, total) = traffic.of_clients(cluster, service.is_none(), now_ms);
+        let (key, total) = ((cluster.org.clone(), cluster.app.clone(), service), scope.counts(total));
+        let Some(mut measurements) = known.filter(|known| known.scope == scope) else {
+            let baseline = baselines.choose(key, scope, recent, (release.started_ms, now_ms));
+            return Self::new(scope, baseline, (total, now_ms));
+        };
+        baselines.extend(&key, now_ms);
+        measurements.add(release, total, now_ms);
+        measurements
     }
 
-    pub(super) fn objection(&self, spec: &ReleaseSpec, now_ms: u64) -> Option<ReleaseStep> {
+    fn new(scope: ErrorScope, baseline: Counts, last: (Counts, u64)) -> Self {
+        let mut record = Record::default();
+        record.old = baseline;
+        Self { scope, record, before_first_step: Counts::default(), last, first_step_ms: None }
+    }
+
+    fn add(&mut self, release: &Release, total: Counts, now_ms: u64) {
+        let (increase, from_ms) = (total.since(&self.last.0), self.last.1);
+        self.last = (total, now_ms);
+        self.first_step_ms = self.first_step_ms.or_else(|| release.step.map(|_| release.step_ms));
+        let is_after = |start_ms: u64| from_ms >= start_ms.saturating_add(REPORT_LAG_MS);
+        match self.first_step_ms {
+            Some(step_ms) if is_after(step_ms) => self.record.add(now_ms, &increase, &Counts::default()),
+            None if is_after(release.started_ms) && self.scope == ErrorScope::Service => {
+                self.before_first_step.add(&increase);
+            }
+            Some(_) | None => {}
+        }
+    }
+
+    /// Corrects the step that the sidecars' counts have led to.
+    pub(super) fn review(
+        &self,
+        step: ReleaseStep,
+        release: &Release,
+        spec: &ReleaseSpec,
+        now_ms: u64,
+    ) -> ReleaseStep {
         let place = match self.scope {
             ErrorScope::Routes => "with its deploy's routes",
             ErrorScope::Service | ErrorScope::Settings => "in filters, authentication, replays or timeouts",
         };
-        let why = judge_edges(spec, &self.record, now_ms)?;
-        Some(ReleaseStep::Abort(format!("{place} at the edges, {why}")))
+        // The previous revision may have broken after the baseline was taken, and this release may be its repair.
+        let was_as_bad = self.before_first_step.failures > 0
+            && self.before_first_step.failed_share() >= 0.8 * self.record.new.failed_share();
+        let doubt = match judge_edges(spec, &self.record, now_ms) {
+            Some(why) if !was_as_bad => return ReleaseStep::Abort(format!("{place} at the edges, {why}")),
+            why => why.or_else(|| doubt_edges(spec, &self.record, share_of(release, spec), now_ms)),
+        };
+        match (step, doubt) {
+            (ReleaseStep::Advance | ReleaseStep::Promote, Some(why)) => ReleaseStep::Wait(format!(
+                "{place} at the edges, {why}. Either revision may be the cause: run `atoll release promote` or `abort`"
+            )),
+            (step, _) => step,
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::super::canary::tests::release;
     use super::*;
+
+    fn key(service: Option<&str>) -> BaselineKey {
+        (OrgName::default_org(), "shop".parse().unwrap(), service.map(|name| name.parse().unwrap()))
+    }
+
+    fn recent(edge_errors: u64) -> RequestCounts {
+        RequestCounts { requests: 100, failures: edge_errors, edge_errors }
+    }
 
     #[test]
     fn the_errors_of_a_failed_deploy_are_no_baseline_for_the_next() {
-        let (org, app, mut baselines) = (OrgName::default_org(), "shop".parse().unwrap(), Baselines::new(1));
-        let mut failures = |edge_errors, times| {
-            let recent = RequestCounts { requests: 100, failures: edge_errors, edge_errors };
-            baselines.choose((&org, &app), ErrorScope::Settings, recent, times).failures
-        };
+        let mut baselines = Baselines::new(1);
+        let mut failures =
+            |errors, times| baselines.choose(key(None), ErrorScope::Settings, recent(errors), times).failures;
         assert_eq!(failures(90, (0, 1)), 0, "control has restarted during the deploy");
         let attempts = [(2, 1), (90, 10_000), (90, BASELINE_KEPT_MS + 1)];
         assert_eq!(attempts.map(|(errors, now_ms)| failures(errors, (now_ms, now_ms))), [2, 2, 90]);
+    }
+
+    #[test]
+    fn nor_are_they_for_a_canary_of_code_alone() {
+        for (service, scope) in [(None, ErrorScope::Settings), (Some("web"), ErrorScope::Service)] {
+            let (mut baselines, now_ms) = (Baselines::new(0), 2 * BASELINE_KEPT_MS);
+            baselines.choose(key(service), scope, recent(0), (1, 1));
+            baselines.extend(&key(service), now_ms - 1);
+            let baseline =
+                baselines.choose(key(Some("web")), ErrorScope::Service, recent(20), (now_ms, now_ms));
+            assert_eq!(baseline.failures, 0, "after a deploy with {scope:?}");
+        }
+    }
+
+    #[test]
+    fn a_release_with_errors_at_the_edges_is_aborted_or_waits() {
+        let counts = |(requests, failures)| Counts { requests, failures, ..Counts::default() };
+        let (rule, long_rule) = (r#"["errors > 1% for 10s"]"#, r#"["errors > 1% for 5m"]"#);
+        // Requests and errors: in the baseline, while the instances started, and in the step.
+        for (share, rules, baseline, starting, step, expected) in [
+            (10, rule, (400, 0), (20, 0), (500, 0), "Promote"),
+            (10, "[]", (400, 8), (20, 0), (500, 12), "Promote"),
+            (10, rule, (400, 0), (20, 0), (500, 50), "Abort"),
+            (10, rule, (400, 60), (20, 0), (500, 50), "Wait"),
+            (10, long_rule, (400, 60), (20, 0), (500, 50), "Wait"),
+            (10, "[]", (0, 0), (0, 0), (500, 50), "Wait"),
+            (1, "[]", (200, 0), (20, 0), (5_000, 50), "Wait"),
+            (10, rule, (400, 110), (8, 8), (500, 450), "Wait"),
+        ] {
+            let spec = format!(r#"{{"strategy": "canary", "steps": ["{share}% 10s"], "abort_if": {rules}}}"#);
+            let spec: ReleaseSpec = serde_json::from_str(&spec).unwrap();
+            let mut measurements =
+                EdgeMeasurements::new(ErrorScope::Service, counts(baseline), (counts((0, 0)), 10_000));
+            let mut total = counts(starting);
+            measurements.add(&release(None), total.clone(), 12_000);
+            total.add(&counts(step));
+            measurements.add(&release(Some(0)), total, 20_000);
+            let verdict = measurements.review(ReleaseStep::Promote, &release(Some(0)), &spec, 40_000);
+            assert!(format!("{verdict:?}").starts_with(expected), "{baseline:?}, {step:?}: {verdict:?}");
+        }
     }
 }

@@ -90,7 +90,8 @@ impl FilterWatches {
             let baseline = match stages.is_empty() {
                 true => Counts::default(),
                 false => {
-                    self.baselines.choose(app, ErrorScope::Settings, recent, (deploy.started_ms, now_ms))
+                    let key = (deploy.org.clone(), deploy.app.clone(), None);
+                    self.baselines.choose(key, ErrorScope::Settings, recent, (deploy.started_ms, now_ms))
                 }
             };
             // If the edges have failed most requests for long, the deploy may be one step of a repair.

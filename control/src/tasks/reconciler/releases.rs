@@ -94,10 +94,10 @@ impl Releases {
                 .deploys
                 .values()
                 .any(|deploy| (&deploy.org, &deploy.app) == (&cluster.org, &cluster.app));
-            let edges = measured.edges.as_ref();
-            let objection = edges.and_then(|edges| edges.objection(&releasing.spec, now_ms));
-            let next = objection
-                .unwrap_or_else(|| decide(&releasing.release, &releasing.spec, &measured.record, now_ms));
+            let mut next = decide(&releasing.release, &releasing.spec, &measured.record, now_ms);
+            if let Some(edges) = &measured.edges {
+                next = edges.review(next, &releasing.release, &releasing.spec, now_ms);
+            }
             let next = match next {
                 ReleaseStep::Promote if is_busy => {
                     ReleaseStep::Wait("another deploy of the app is under way".to_owned())
