@@ -111,6 +111,8 @@ impl Baselines {
 pub(super) struct EdgeMeasurements {
     scope: ErrorScope,
     record: Record,
+    /// The whole app's requests in the minutes before the release, in case a later deploy changes the scope.
+    app_before: RequestCounts,
     /// The requests while the new instances were starting, which only the previous revision served.
     before_first_step: Counts,
     /// The previous total, and when it was taken.
@@ -130,9 +132,13 @@ impl EdgeMeasurements {
         let service = (scope == ErrorScope::Service).then(|| cluster.service.clone());
         let (recent, total) = traffic.of_clients(cluster, service.is_none(), now_ms);
         let (key, total) = ((cluster.org.clone(), cluster.app.clone(), service), scope.counts(total));
+        let app_before = known.as_ref().map(|known| known.app_before);
         let Some(mut measurements) = known.filter(|known| known.scope == scope) else {
+            // By now, the recent requests may have the release's own errors.
+            let recent = app_before.unwrap_or(recent);
+            let app_before = app_before.unwrap_or_else(|| traffic.of_clients(cluster, true, now_ms).0);
             let baseline = baselines.choose(key, scope, recent, (release.started_ms, now_ms));
-            return Self::new(scope, baseline, (total, now_ms));
+            return Self { app_before, ..Self::new(scope, baseline, (total, now_ms)) };
         };
         baselines.extend(&key, now_ms);
         measurements.add(release, total, now_ms);
@@ -142,7 +148,14 @@ impl EdgeMeasurements {
     fn new(scope: ErrorScope, baseline: Counts, last: (Counts, u64)) -> Self {
         let mut record = Record::default();
         record.old = baseline;
-        Self { scope, record, before_first_step: Counts::default(), last, first_step_ms: None }
+        Self {
+            scope,
+            record,
+            app_before: RequestCounts::default(),
+            before_first_step: Counts::default(),
+            last,
+            first_step_ms: None,
+        }
     }
 
     fn add(&mut self, release: &Release, total: Counts, now_ms: u64) {

@@ -91,6 +91,9 @@ fn a_later_deploy_of_a_route_does_not_end_the_analysis_of_a_filter() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));
     let manifest = canary_with_filter(&platform);
+    // One error is too few to end the release, and must not become its baseline.
+    assert_reason(&ask(&platform, "/", "trap").run(), "filter-failed");
+    wait_until("control knows of it", SOON, || known_requests(&platform) > 0);
     let route = "[[host.route]]\nmatch = { path = \"/teapot\" }\nrespond = 418\n";
     platform.deploy(&app(&platform, "shop", &format!("{manifest}{route}")));
     wait_until("the release has ended", SOON, || {
@@ -205,13 +208,15 @@ fn a_canary_ends_when_the_route_of_its_deploy_fails() {
 /// Starts a load on these paths, and waits until control has a baseline from it.
 fn known_load(platform: &Platform, paths: &[&str]) -> Load {
     let load = Load::start(paths.iter().flat_map(|path| platform.load_targets("shop", path)).collect(), 10);
-    wait_until("control knows of the traffic", SOON, || {
-        let history = platform.atoll().run(&["history", "shop", "-o", "json"]).json();
-        let series = history["series"].as_array().into_iter().flatten();
-        let points = series.filter_map(|one| one["points"].as_array()).flatten();
-        points.filter_map(|point| point["requests"].as_u64()).sum::<u64>() >= 30
-    });
+    wait_until("control knows of the traffic", SOON, || known_requests(platform) >= 30);
     load
+}
+
+fn known_requests(platform: &Platform) -> u64 {
+    let history = platform.atoll().run(&["history", "shop", "-o", "json"]).json();
+    let series = history["series"].as_array().into_iter().flatten();
+    let points = series.filter_map(|one| one["points"].as_array()).flatten();
+    points.filter_map(|point| point["requests"].as_u64()).sum()
 }
 
 pub(crate) fn module(header: &str) -> Vec<u8> {
