@@ -274,44 +274,57 @@ FROM app AS broken
 RUN echo out of cheese; exit 7
 "#;
 
-#[test]
-#[ignore = "builds the stock images: tests/schedule has its tier"]
-fn a_dockerfile_is_built_on_a_host() {
-    require!("basics", "namespaces", "root", "containers", "busybox");
-    let Some(engine) = Engine::with_stock_images() else { return };
+const DOCKERFILE_BUILD: &str = "args.MODE = 'fast'\nsecrets.TOKEN = 'token'";
+
+fn deploy_image(app: &App, name: &str, keys: &str, build: &str) -> CliOutput {
+    let head = format!(
+        "manifest = 1\napp = '{name}'\nregions.cdg.min = 1\n[service.web]\npublic = true\nstop_timeout = '200ms'"
+    );
+    app.write("atoll.toml", &format!("{head}\n{keys}\n[service.web.build]\n{build}"));
+    app.run(&["deploy"])
+}
+
+/// Starts a platform, and deploys [`DOCKERFILE`] as the app `shop`.
+fn deploy_dockerfile(engine: &Engine) -> App {
     let app = App::start(engine.options(&["cdg"]));
-    let deploy = |name: &str, keys: &str, build: &str| {
-        let head = format!(
-            "manifest = 1\napp = '{name}'\nregions.cdg.min = 1\n[service.web]\npublic = true\nstop_timeout = '200ms'"
-        );
-        app.write("atoll.toml", &format!("{head}\n{keys}\n[service.web.build]\n{build}"));
-        app.run(&["deploy"])
-    };
     for (name, text) in
         [("Dockerfile", DOCKERFILE), ("Dockerfile.dockerignore", "Dockerfile*\n*.toml\n.*"), ("text", "one")]
     {
         app.write(name, text);
     }
-    let build = "args.MODE = 'fast'\nsecrets.TOKEN = 'token'";
-    let _deployed = deploy(
-        "shop",
-        "mount = [{ source = 'text', path = '/app/mounted' }]",
-        &format!("{build}\ntarget = 'app'"),
-    )
-    .expect_code(0);
+    let mount = "mount = [{ source = 'text', path = '/app/mounted' }]";
+    let _output =
+        deploy_image(&app, "shop", mount, &format!("{DOCKERFILE_BUILD}\ntarget = 'app'")).expect_code(0);
+    app
+}
+
+#[test]
+#[ignore = "builds the stock images: tests/schedule has its tier"]
+fn a_dockerfile_is_built_on_a_host() {
+    require!("basics", "namespaces", "root", "containers", "busybox");
+    let Some(engine) = Engine::with_stock_images() else { return };
+    let app = deploy_dockerfile(&engine);
     assert_eq!(
         [app.get("/page"), app.get("/mounted"), app.get("/checked")],
         ["one fast 5 count text", "one", ""]
     );
-    let failed = deploy("shop", "", build).expect_code(3);
+    let failed = deploy_image(&app, "shop", "", DOCKERFILE_BUILD).expect_code(3);
     assert!(
         failed.stderr.contains("RUN echo out of cheese; exit 7` exited")
             && failed.stderr.contains("Using cache"),
         "{failed:?}"
     );
+}
 
+#[test]
+#[ignore = "builds the stock images: tests/schedule has its tier"]
+fn image_layers_follow_their_sources_and_stay_with_their_app() {
+    require!("basics", "namespaces", "root", "containers", "busybox");
+    let Some(engine) = Engine::with_stock_images() else { return };
+    let app = deploy_dockerfile(&engine);
     let commands = "image = 'python:3.13-slim'\ncommand = 'echo ${#TOKEN} > page'\nsecrets.TOKEN = 'token'";
-    let other = deploy("other", "run = ['python3', '-m', 'http.server', '8080']", commands).expect_code(0);
+    let other = deploy_image(&app, "other", "run = ['python3', '-m', 'http.server', '8080']", commands)
+        .expect_code(0);
     assert!(!other.stderr.contains("Using cache"), "apps share no layers: {other:?}");
     assert_eq!(app.platform.curl(&app.platform.edges()[0], "other", "/page").run().body, b"5\n");
 
@@ -322,7 +335,7 @@ fn a_dockerfile_is_built_on_a_host() {
     );
     for text in ["old", "new"] {
         app.write("text", text);
-        let _deployed = deploy("shop", "", "context = '.'").expect_code(0);
+        let _deployed = deploy_image(&app, "shop", "", "context = '.'").expect_code(0);
         assert_eq!(app.get("/page"), text);
     }
 }
