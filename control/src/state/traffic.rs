@@ -12,7 +12,7 @@ pub(crate) use state::State;
 
 use crate::state::store::Store;
 use crate::state::store::objects::Service;
-use atoll_model::{AppName, ClusterName, NodeName, OrgName, SiteName};
+use atoll_model::{AppName, ClusterName, NodeName, OrgName, ServiceName, SiteName};
 use atoll_process::clock::unix_ms;
 use atoll_process::{Drain, Metrics};
 use atoll_stats::connections::ConnectionLink;
@@ -117,11 +117,22 @@ impl Traffic {
         (recent, total)
     }
 
-    /// The requests of clients to an app, in those reports of the last seconds whose interval began after `from_ms`.
-    pub(crate) fn of_clients_since(&self, org: &OrgName, app: &AppName, from_ms: u64) -> RequestCounts {
+    /// The requests of clients to an app or one of its services, in those reports of the last seconds whose interval
+    /// began after `from_ms`.
+    pub(crate) fn of_clients_since(
+        &self,
+        org: &OrgName,
+        app: &AppName,
+        service: Option<&ServiceName>,
+        from_ms: u64,
+    ) -> RequestCounts {
         let (prefix, state) = (format!("{org}/{app}/"), self.state());
         let mut sum = RequestCounts::default();
-        for (.., link) in state.links(&prefix).filter(|(_, caller, _)| caller.is_empty()) {
+        let is_meant =
+            |cluster: &str| service.is_none_or(|name| cluster.strip_prefix(&prefix) == Some(name.as_str()));
+        for (.., link) in
+            state.links(&prefix).filter(|(cluster, caller, _)| caller.is_empty() && is_meant(cluster))
+        {
             link.live.since(from_ms).for_each(|counts| sum.add(counts));
         }
         sum

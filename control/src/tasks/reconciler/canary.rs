@@ -16,6 +16,8 @@ use std::time::Duration;
 pub(crate) const REQUESTS_MIN: u64 = 50;
 /// Requests that must have failed before a revision is judged to be worse.
 const FAILURES_MIN: u64 = 5;
+/// A new revision that may fail this part of its requests at the edges does not go on by itself.
+const DOUBTFUL_ERROR_RATE: f64 = 0.1;
 /// Responses of each revision that are needed to compare times.
 const RESPONSES_MIN: u64 = 500;
 /// Most measurements that are kept, which suffices for the longest rule.
@@ -191,18 +193,31 @@ pub(crate) fn judge_edges(spec: &ReleaseSpec, edges: &Record, now_ms: u64) -> Op
 }
 
 /// Says why the errors at the edges keep a release from going on, although they don't prove it worse. The new revision
-/// has only its `share` of these requests, and the baseline may be short, or have the errors of an earlier attempt.
-pub(crate) fn doubt_edges(spec: &ReleaseSpec, edges: &Record, share: Share, now_ms: u64) -> Option<String> {
-    let mut rules = spec.abort_if.iter().filter(|rule| matches!(rule.limit, Limit::Errors(_)));
-    let window = |ms| edges.last(now_ms, ms).map_or_else(|| edges.new.clone(), |(new, _)| new);
-    if let Some(rule) = rules.find(|rule| breaks(rule, &window(rule.ms), &edges.old).is_some()) {
-        return Some(format!("the errors break `{rule}`"));
+/// has only its `share` of these requests, so all errors above the rate `usual` are taken to be its own.
+pub(crate) fn doubt_edges(
+    spec: &ReleaseSpec,
+    edges: &Record,
+    (share, usual): (Share, f64),
+    now_ms: u64,
+) -> Option<String> {
+    let fraction = |share: Share| f64::from(share.hundredths()) / 10_000.0;
+    let exceeds = |counts: &Counts, limit: f64| {
+        // Less than a doubling may be the chance of the previous revision's many requests.
+        let excess = counts.failed_share() - usual;
+        counts.failures >= FAILURES_MIN && excess > usual && excess > limit * fraction(share)
+    };
+    let broken = spec.abort_if.iter().find(|rule| {
+        let Limit::Errors(limit) = rule.limit else { return false };
+        let window = edges.last(now_ms, rule.ms).map_or_else(|| edges.new.clone(), |(new, _)| new);
+        breaks(rule, &window, &edges.old).is_some()
+            || exceeds(&window, fraction(limit))
+            || exceeds(&edges.new, fraction(limit))
+    });
+    let errors = format!("{} of all requests fail", percent(edges.new.failed_share()));
+    match broken {
+        Some(rule) => Some(format!("{errors}, so it may break `{rule}`")),
+        None => exceeds(&edges.new, DOUBTFUL_ERROR_RATE).then_some(errors),
     }
-    let (now, before) = (edges.new.failed_share(), edges.old.failed_share());
-    // As many errors as if a quarter of the new revision's requests failed.
-    let excess_min = f64::from(share.hundredths()) / 40_000.0;
-    (edges.new.failures >= FAILURES_MIN && now - before >= excess_min.max(before))
-        .then(|| format!("{} of the requests fail", percent(now)))
 }
 
 /// The objection to the new revision, and the cohort that was left out because only its requests do. If the new

@@ -1,7 +1,7 @@
 //! Counts the requests that fail at the edges, and that the sidecars of a new revision therefore don't see. Edges don't
 //! count by revision, so the time before a deploy is the baseline.
 
-use super::canary::{Counts, Record, ReleaseStep, doubt_edges, judge_edges};
+use super::canary::{Counts, Record, ReleaseStep, doubt_edges, fails_more, judge_edges};
 use crate::apps::revision_shares::share_of;
 use crate::state::store::objects::Release;
 use crate::state::traffic::{RequestCounts, Traffic};
@@ -113,6 +113,8 @@ pub(super) struct EdgeMeasurements {
     record: Record,
     /// The whole app's requests in the minutes before the release, in case a later deploy changes the scope.
     app_before: RequestCounts,
+    /// The requests of the last seconds before the release. The minutes before may have an incident that is over.
+    just_before: Counts,
     /// The requests while the new instances were starting, which only the previous revision served.
     before_first_step: Counts,
     /// The previous total, and when it was taken.
@@ -137,8 +139,9 @@ impl EdgeMeasurements {
             // By now, the recent requests may have the release's own errors.
             let recent = app_before.unwrap_or(recent);
             let app_before = app_before.unwrap_or_else(|| traffic.of_clients(cluster, true, now_ms).0);
+            let just_before = scope.counts(traffic.of_clients_since(&key.0, &key.1, key.2.as_ref(), 0));
             let baseline = baselines.choose(key, scope, recent, (release.started_ms, now_ms));
-            return Self { app_before, ..Self::new(scope, baseline, (total, now_ms)) };
+            return Self { app_before, just_before, ..Self::new(scope, baseline, (total, now_ms)) };
         };
         baselines.extend(&key, now_ms);
         measurements.add(release, total, now_ms);
@@ -152,6 +155,7 @@ impl EdgeMeasurements {
             scope,
             record,
             app_before: RequestCounts::default(),
+            just_before: Counts::default(),
             before_first_step: Counts::default(),
             last,
             first_step_ms: None,
@@ -165,7 +169,7 @@ impl EdgeMeasurements {
         let is_after = |start_ms: u64| from_ms >= start_ms.saturating_add(REPORT_LAG_MS);
         match self.first_step_ms {
             Some(step_ms) if is_after(step_ms) => self.record.add(now_ms, &increase, &Counts::default()),
-            None if is_after(release.started_ms) && self.scope == ErrorScope::Service => {
+            None if is_after(release.started_ms) => {
                 self.before_first_step.add(&increase);
             }
             Some(_) | None => {}
@@ -185,17 +189,32 @@ impl EdgeMeasurements {
             ErrorScope::Service | ErrorScope::Settings => "in filters, authentication, replays or timeouts",
         };
         // The previous revision may have broken after the baseline was taken, and this release may be its repair.
-        let was_as_bad = self.before_first_step.failures > 0
-            && self.before_first_step.failed_share() >= 0.8 * self.record.new.failed_share();
-        let doubt = match judge_edges(spec, &self.record, now_ms) {
+        let (Record { new, old, .. }, starting) = (&self.record, &self.before_first_step);
+        let was_as_bad = self.scope == ErrorScope::Service
+            && starting.failures > 0
+            && starting.failed_share() >= 0.8 * new.failed_share();
+        let mut latest = self.just_before.clone();
+        latest.add(starting);
+        let objection = judge_edges(spec, &self.record, now_ms).or_else(|| {
+            (latest.requests >= REQUESTS_MIN && fails_more(new, &latest)).then(|| {
+                format!(
+                    "{} of {} requests fail; just before the release, {} of {} did",
+                    new.failures, new.requests, latest.failures, latest.requests
+                )
+            })
+        });
+        // Errors are excused only as far as each of these periods had them.
+        let usual =
+            [old, &self.just_before, starting].map(Counts::failed_share).into_iter().fold(1.0, f64::min);
+        let doubt = match objection {
             Some(why) if !was_as_bad => return ReleaseStep::Abort(format!("{place} at the edges, {why}")),
-            why => why.or_else(|| doubt_edges(spec, &self.record, share_of(release, spec), now_ms)),
+            why => why.or_else(|| doubt_edges(spec, &self.record, (share_of(release, spec), usual), now_ms)),
         };
-        match (step, doubt) {
-            (ReleaseStep::Advance | ReleaseStep::Promote, Some(why)) => ReleaseStep::Wait(format!(
+        match doubt.filter(|_| !matches!(step, ReleaseStep::Abort(_))) {
+            Some(why) => ReleaseStep::Wait(format!(
                 "{place} at the edges, {why}. Either revision may be the cause: run `atoll release promote` or `abort`"
             )),
-            (step, _) => step,
+            None => step,
         }
     }
 }
@@ -243,7 +262,10 @@ mod tests {
         // Requests and errors: in the baseline, while the instances started, and in the step.
         for (share, rules, baseline, starting, step, expected) in [
             (10, rule, (400, 0), (20, 0), (500, 0), "Promote"),
-            (10, "[]", (400, 8), (20, 0), (500, 12), "Promote"),
+            (10, "[]", (400, 8), (50, 1), (500, 12), "Promote"),
+            (20, "[]", (400, 120), (40, 0), (300, 60), "Abort"),
+            (5, "[]", (400, 120), (40, 0), (1_000, 50), "Wait"),
+            (10, rule, (400, 120), (40, 0), (1_000, 6), "Wait"),
             (10, rule, (400, 0), (20, 0), (500, 50), "Abort"),
             (10, rule, (400, 60), (20, 0), (500, 50), "Wait"),
             (10, long_rule, (400, 60), (20, 0), (500, 50), "Wait"),
@@ -255,6 +277,7 @@ mod tests {
             let spec: ReleaseSpec = serde_json::from_str(&spec).unwrap();
             let mut measurements =
                 EdgeMeasurements::new(ErrorScope::Service, counts(baseline), (counts((0, 0)), 10_000));
+            measurements.just_before = counts(starting);
             let mut total = counts(starting);
             measurements.add(&release(None), total.clone(), 12_000);
             total.add(&counts(step));

@@ -78,7 +78,7 @@ impl FilterWatches {
         stage: WatchStage,
         now_ms: u64,
     ) -> FilterVerdict {
-        let since = |from_ms| traffic.of_clients_since(&deploy.org, &deploy.app, from_ms);
+        let since = |from_ms| traffic.of_clients_since(&deploy.org, &deploy.app, None, from_ms);
         let watch = self.of.entry(deploy.id.clone()).or_insert_with(|| {
             let (recent, app) = (since(0), (&deploy.org, &deploy.app));
             let has_traffic = recent.requests >= REQUESTS_MIN
