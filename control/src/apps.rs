@@ -343,7 +343,7 @@ fn purge(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Result<(), St
     change.undesire(Kind::PURGES, "", &format!("{org}/{app}"));
     if let Some(stored) = change.get::<App>(AppKey(org, app)) {
         if let Some(removal) = pending::removal(change, &stored) {
-            secrets::forget_app(change, &stored, removal.started_ms);
+            secrets::forget_app(change, &stored, removal.started_ms)?;
         }
         if stored.expires_ms.is_some() {
             // Nobody comes back to the data of a preview.

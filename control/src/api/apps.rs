@@ -70,7 +70,10 @@ impl DeployOptions {
     ) -> Result<CompiledApp, DeployRejection> {
         match (&self.service, self.preview_ttl_ms) {
             (Some(service), _) => effect::only(change, org, &app, service),
-            (None, Some(_)) => preview::check(&app).map(|()| preview::adapt(context, app)),
+            (None, Some(_)) => {
+                preview::check_name(change, org, &app.app)?;
+                preview::check(&app).map(|()| preview::adapt(context, app))
+            }
             (None, None) => Ok(app),
         }
     }

@@ -83,6 +83,7 @@ pub(super) fn generate(
             sealed,
             is_text: true,
             is_generated: true,
+            outlived_app: false,
             set_ms: context.now_ms,
             by: caller.name.clone(),
         })?;

@@ -6,12 +6,16 @@ use super::Context;
 use super::fault::Fault;
 use super::records::domain_of;
 use super::rejection::DeployRejection;
+use crate::state::store::Change;
+use crate::state::store::keys::AppKey;
+use crate::state::store::objects::{App, Backups, Secret, VolumeSet};
 use atoll_model::app::CompiledApp;
 use atoll_model::external::EgressRule;
 use atoll_model::mesh::AllowRule;
 use atoll_model::route::RouteMatch;
 use atoll_model::{
-    HostSpec, HostTls, Protocol, RouteSpec, Scale, Scaling, Selector, ServiceName, ServiceSpec,
+    AppName, HostSpec, HostTls, OrgName, Protocol, RouteSpec, Scale, Scaling, Selector, ServiceName,
+    ServiceSpec,
 };
 use atoll_wire::record::HostExtensions;
 use std::collections::BTreeMap;
@@ -98,6 +102,25 @@ pub(crate) fn adapt(context: &Context, app: CompiledApp) -> CompiledApp {
     });
     hosts.push(HostSpec { routes: rest.map(hidden).collect(), ..HostSpec::default() });
     CompiledApp { app, services, hosts, generated_secrets }
+}
+
+/// Refuses a new preview with the name of a deleted app. It would get that app's secrets and volumes, and remove them
+/// at its end.
+pub(crate) fn check_name(change: &Change<'_>, org: &OrgName, app: &AppName) -> Result<(), DeployRejection> {
+    if change.get::<App>(AppKey(org, app)).is_some() {
+        return Ok(());
+    }
+    let prefix = format!("{org}/{app}/");
+    let remains = [
+        ("volumes", change.list::<VolumeSet>(&prefix).iter().any(|set| !set.removing)),
+        ("backups", change.list::<Backups>(&prefix).iter().any(|one| !one.removing && !one.kept.is_empty())),
+        ("secrets", change.list::<Secret>(&prefix).iter().any(|secret| secret.outlived_app)),
+    ];
+    let Some((kind, _)) = remains.into_iter().find(|(_, exist)| *exist) else { return Ok(()) };
+    Err(DeployRejection::HasOtherData(format!(
+        "a deleted app `{app}` has left {kind}, which a preview of that name would take over: choose another name, \
+         or remove them with `atoll {kind} remove`"
+    )))
 }
 
 /// Cuts a preview off from all that is outside of the platform, its external services included.

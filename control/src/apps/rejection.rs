@@ -25,7 +25,7 @@ pub(crate) enum DeployRejection {
          preview is gone in a moment"
     )]
     Unscrubbed(AppName),
-    /// The name of a preview that is to get backups is in use.
+    /// A preview's name is in use for other data.
     #[error("{0}")]
     HasOtherData(String),
     /// A service would run without the data in its volumes, and nobody has confirmed that.

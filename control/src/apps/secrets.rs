@@ -98,6 +98,7 @@ pub(crate) fn set(
             sealed: sealer.seal(&purpose(org, app, name), value).map_err(SecretRefusal::Seal)?,
             is_text: is_text(value),
             is_generated: false,
+            outlived_app: false,
             set_ms: context.now_ms,
             by: caller.name.clone(),
         };
@@ -141,14 +142,19 @@ pub(crate) fn remove(
 }
 
 /// Removes the secrets of an app that is deleted. They stay if its volumes or backups do, whose data may need them.
-pub(super) fn forget_app(change: &mut Change<'_>, app: &App, deleted_ms: u64) {
+pub(super) fn forget_app(change: &mut Change<'_>, app: &App, deleted_ms: u64) -> Result<(), StoreError> {
     let prefix = format!("{}/{}/", app.org, app.app);
     let has_data =
         !change.list::<VolumeSet>(&prefix).is_empty() || !change.list::<Backups>(&prefix).is_empty();
     if app.expires_ms.is_some() || !has_data {
         // One that was set while the removal waited for a host is for the next deploy.
         forget(change, app, |secret| secret.set_ms <= deleted_ms);
+        return Ok(());
     }
+    change
+        .list::<Secret>(&prefix)
+        .into_iter()
+        .try_for_each(|secret| change.put(&Secret { outlived_app: true, ..secret }))
 }
 
 /// Removes the secrets that were generated for an app.

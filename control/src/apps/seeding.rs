@@ -104,13 +104,7 @@ fn has_data_of(
         Some(_) => {
             refuse(format!("{name} exists without the data of {from}: run `atoll delete {name}` first"))
         }
-        None => match change.list::<VolumeSet>(&format!("{org}/{name}/")).iter().find(|set| !set.removing) {
-            Some(set) => refuse(format!(
-                "an earlier app named {name} has left volumes: choose another name, or run `atoll volumes remove {}`",
-                set.id
-            )),
-            None => Ok(false),
-        },
+        None => Ok(false),
     }
 }
 

@@ -44,6 +44,9 @@ pub(in crate::api) async fn create(
         return Err(Problem::invalid(format!("build.{field}"), why));
     }
     let regions = regions(&api, &asked.regions)?;
+    if params.preview {
+        api.store.read(|store| preview::check_name(store, &cluster.org, &cluster.app))?;
+    }
     let warnings = api.store.read(|store| {
         let app = store.get::<App>(AppKey(&cluster.org, &cluster.app));
         match params.preview || app.is_some_and(|app| app.expires_ms.is_some()) {

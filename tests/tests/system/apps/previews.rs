@@ -58,6 +58,27 @@ fn a_preview_runs_beside_the_app_and_goes_by_itself() {
     assert_eq!(get("site", "/").status, 200);
 }
 
+#[test]
+fn a_preview_takes_over_nothing_of_a_deleted_app() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let folder = |app| {
+        let worker =
+            program_manifest(app, "cdg", &["sleep", "1000"]).replace("public = true", "port = false");
+        platform.manifest(app, &(worker + "volume = [{ name = \"data\" }]\n"))
+    };
+    let run = |words: &[&str], code| platform.atoll().run_in(&folder("shop"), words).expect_code(code);
+    platform.deploy(&folder("shop-eu"));
+    let _output =
+        platform.atoll().run_with(&["secrets", "set", "db", "--app", "shop-eu"], b"real").expect_code(0);
+    run(&["delete", "shop-eu", "--yes"], 0);
+    assert!(run(&["deploy", "--preview", "eu"], 1).stderr.contains("has left volumes"));
+    run(&["volumes", "remove", platform.api("/v1/volumes")[0]["id"].as_str().unwrap()], 0);
+    assert!(run(&["deploy", "--preview", "eu"], 1).stderr.contains("has left secrets"));
+    run(&["secrets", "remove", "db", "--app", "shop-eu"], 0);
+    run(&["deploy", "--preview", "eu"], 0);
+}
+
 const BUILT_SITE: &str = r#"manifest = 1
 app = "docs"
 [service.web]

@@ -20,6 +20,9 @@ pub(crate) struct Secret {
     /// Whether control has generated this value.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_generated: bool,
+    /// Whether it was kept for the data of a deleted app. No preview of that name gets it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outlived_app: bool,
     /// When it was set, ms since 1970.
     pub set_ms: u64,
     /// The name of the token that set it.
