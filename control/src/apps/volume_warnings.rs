@@ -12,7 +12,7 @@ use atoll_model::{OrgName, ServiceName, ServiceSpec};
 /// Volumes whose data a deploy leaves behind.
 struct Abandonment {
     description: String,
-    /// Whether a service goes on without that data. It does not if a service or a region is only removed.
+    /// Whether a service goes on without that data. None does if its service is only removed.
     needs_confirmation: bool,
 }
 
@@ -45,46 +45,29 @@ fn abandonments(
     app: &CompiledApp,
     only: Option<&ServiceName>,
 ) -> Vec<Abandonment> {
-    let sets = current_volumes(change, org, app);
-    let has_new_region = |(name, spec): (&ServiceName, &ServiceSpec)| {
-        let own = || sets.iter().filter(|set| set.cluster.service == *name);
-        spec.regions
-            .keys()
-            .any(|region| own().all(|set| set.region != *region && set.home_region() != region))
-    };
-    let starts_empty =
-        |service: (&ServiceName, &ServiceSpec)| !service.1.volumes.is_empty() && has_new_region(service);
-    let of_set = |set: &VolumeSet| {
-        let (name, next) = (&set.cluster.service, app.services.get(&set.cluster.service));
-        let needs_confirmation = match next {
-            None => app.services.iter().any(starts_empty),
-            Some(next) => set.is_in_region_of(next) || has_new_region((name, next)),
-        };
-        Some(Abandonment {
-            description: abandonment(set, next)?,
-            needs_confirmation: needs_confirmation && !set.is_new,
-        })
-    };
-    sets.iter()
-        .filter(|set| only.is_none_or(|only| *only == set.cluster.service))
-        .filter_map(of_set)
-        .collect()
-}
-
-/// The volumes that have an app's data: those in use, and for a service that comes back, those that wait for it.
-fn current_volumes(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Vec<VolumeSet> {
     let prefix = format!("{org}/{}/", app.app);
-    let placements = change.list::<Placement>(&prefix);
-    let mut sets = change.list::<VolumeSet>(&prefix);
-    sets.retain(|set| {
-        let running =
-            || placements.iter().filter(|one| one.cluster == set.cluster && one.state == PlacementState::Run);
-        let wants_volumes =
-            app.services.get(&set.cluster.service).is_some_and(|spec| !spec.volumes.is_empty());
-        let is_used = running().any(|one| one.volumes.as_ref() == Some(&set.id));
-        set.is_usable() && (is_used || (wants_volumes && running().next().is_none()))
-    });
-    sets
+    let mut running = change.list::<Placement>(&prefix);
+    running.retain(|placement| placement.state == PlacementState::Run);
+    // A service that gets volumes with this deploy: empty ones, or those that it had earlier.
+    let is_starting = |name: &ServiceName| {
+        app.services.get(name).is_some_and(|spec| !spec.volumes.is_empty())
+            && running.iter().all(|one| one.cluster.service != *name || one.volumes.is_none())
+    };
+    let may_be_rename = app.services.keys().any(is_starting);
+    let is_current = |set: &VolumeSet| {
+        let is_used = running.iter().any(|one| one.volumes.as_ref() == Some(&set.id));
+        // An app that was deleted may come back with other names.
+        set.is_usable()
+            && (is_used || is_starting(&set.cluster.service) || (running.is_empty() && may_be_rename))
+    };
+    let sets = change.list::<VolumeSet>(&prefix).into_iter().filter(is_current);
+    sets.filter(|set| only.is_none_or(|only| *only == set.cluster.service))
+        .filter_map(|set| {
+            let next = app.services.get(&set.cluster.service);
+            let needs_confirmation = !set.is_new && (next.is_some() || may_be_rename);
+            Some(Abandonment { description: abandonment(&set, next)?, needs_confirmation })
+        })
+        .collect()
 }
 
 /// Describes the data that the service's next specification does not use; `None` if it uses all.

@@ -208,6 +208,23 @@ fn a_restore_of_control_rolls_instances_and_finds_younger_volumes() {
 }
 
 #[test]
+fn earlier_volumes_and_a_second_region_are_no_confirmation() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
+    let (manifest, _) = deploy_diary(&platform);
+    let run = |text: &str, words: &[&str]| platform.atoll().run_in(&platform.manifest("diary", text), words);
+    let is_refused =
+        |text: &str, command| run(text, &[command]).expect_code(1).stderr.contains("--leave-data");
+    let renamed = manifest.replace("service.web", "service.api");
+    let _output = run(&renamed, &["deploy", "--leave-data"]).expect_code(0);
+    assert!(is_refused(&manifest, "deploy") && is_refused(&manifest, "rollback"));
+    let _output = run(&renamed.replace("cdg =", "was.min = 1\ncdg ="), &["deploy"]).expect_code(0);
+    assert!(is_refused(&renamed.replace("cdg =", "was ="), "deploy"));
+    let _output = run(&renamed, &["delete", "diary", "--yes"]).expect_code(0);
+    assert!(is_refused(&manifest.replace("service.web", "service.site"), "deploy"));
+}
+
+#[test]
 fn data_that_a_service_leaves_behind_is_named() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg", "was"]));
