@@ -11,7 +11,7 @@ use atoll_gossip::{Entry, Gossip, Scope};
 use atoll_model::{Kind, NodeName, OrgName, RegionName, Role};
 use atoll_process::clock::unix_ms;
 use atoll_wire::record;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -127,9 +127,10 @@ pub(crate) fn adopt(
 ) -> Result<(), StoreError> {
     adopt_nodes(change, context, remains.nodes, remains.denials)?;
     let running: BTreeSet<&str> = remains.placements.iter().map(|(_, body)| body.instance.as_str()).collect();
-    for placement in change.list::<Placement>("") {
+    let (stored, sets_before) = (change.list::<Placement>(""), change.list::<VolumeSet>(""));
+    for placement in &stored {
         if remains.regions.contains(&placement.region) && !running.contains(placement.instance.as_str()) {
-            records::displace(change, &placement);
+            records::displace(change, placement);
         }
     }
     for (region, body) in &remains.placements {
@@ -137,7 +138,40 @@ pub(crate) fn adopt(
             adopt_instance(change, &placement, body, context.now_ms)?;
         }
     }
+    supersede_volumes(change, &stored)?;
+    // The backup's records don't lead to a region to which volumes have gone since.
+    let before = BTreeMap::from_iter(sets_before.iter().map(|set| (&set.id, set.location())));
+    for set in change.list::<VolumeSet>("") {
+        let has_moved = set.manifest_region.is_some() && before.get(&set.id) != Some(&set.location());
+        if has_moved && change.get::<Service>(&set.cluster).is_some() {
+            records::publish(change, context, &set.cluster.org, &set.cluster.app)?;
+        }
+    }
     change.remove::<RestoreMarker>(RestoreMarker::TAIL);
+    Ok(())
+}
+
+/// Marks the volumes that were in use at the backup as replaced, if their service runs with others now. Those stand for
+/// their region, or the service would return to the older data.
+fn supersede_volumes(change: &mut Change<'_>, stored: &[Placement]) -> Result<(), StoreError> {
+    let in_use = |placements: &[Placement]| -> BTreeSet<String> {
+        let running = placements.iter().filter(|one| one.state == PlacementState::Run);
+        running.filter_map(|one| Some(VolumeSet::tail(&one.cluster, one.volumes.as_ref()?))).collect()
+    };
+    let (before, now) = (in_use(stored), in_use(&change.list::<Placement>("")));
+    let [mut former, mut successors] = [before.difference(&now), now.difference(&before)]
+        .map(|tails| Vec::from_iter(tails.filter_map(|tail| change.get::<VolumeSet>(tail))));
+    let is_beside = |old: &VolumeSet, new: &VolumeSet| old.cluster == new.cluster && old.region == new.region;
+    // Pairs within a region come first.
+    successors.sort_by_key(|new| !former.iter().any(|old| is_beside(old, new)));
+    for new in successors {
+        let candidates = former.iter().enumerate().filter(|(_, old)| old.cluster == new.cluster);
+        let Some((index, _)) = candidates.max_by_key(|(_, old)| is_beside(old, &new)) else { continue };
+        let old = former.swap_remove(index);
+        let manifest_region = Some(old.home_region().clone()).filter(|home| *home != new.region);
+        change.put(&VolumeSet { manifest_region, ..new })?;
+        change.put(&VolumeSet { replaced: true, ..old })?;
+    }
     Ok(())
 }
 

@@ -192,12 +192,6 @@ fn show(restoration: &archive::Restoration, global: &Global) {
         "member" => !one.comes.is_empty() || !one.changes.is_empty(),
         _ => false,
     };
-    if differences.is_none() {
-        out::note(
-            "warning: `atoll backups` will not list backups of volumes that are newer than this one of control; before you \
-             restore a lost volume, look for them in the storage with `restic snapshots`",
-        );
-    }
     if differences.is_none_or(|all| all.iter().any(restores_access)) {
         out::note(
             "warning: tokens that were revoked and members who were removed since the backup get their access back; \

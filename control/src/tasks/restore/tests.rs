@@ -76,3 +76,27 @@ async fn nodes_that_joined_stay_and_removed_ones_stay_out() {
     assert_eq!(platform.store.desired().iter().filter(|record| record.kind == Kind::DENIAL).count(), 2);
     assert_eq!(platform.call(Method::DELETE, "/v1/nodes/later", None, serde_json::Value::Null).await.0, 200);
 }
+
+#[tokio::test]
+async fn a_service_stays_with_data_that_has_gone_to_another_region() {
+    let [old, new] = [1, 2].map(|number| ObjectId::from_parts(number, 1));
+    let [fra, was]: [RegionName; 2] = ["fra", "was"].map(|name| name.parse().unwrap());
+    // After a move, and after a restore.
+    for current in [&old, &new] {
+        let platform = Platform::start().await;
+        platform.call(Method::PUT, "/v1/apps/shop", None, shop(&[("fra", 1)])).await;
+        for (number, region, set) in [(1, &fra, &old), (2, &was, current)] {
+            let body = record::Placement {
+                host: format!("{region}1-host"),
+                ..running(number, "default/shop/web", Some(set))
+            };
+            let (regions, placements) = ([fra.clone(), was.clone()].into(), vec![(region.clone(), body)]);
+            adopt_in(&platform, ObservedState { regions, placements, ..ObservedState::default() }).await;
+        }
+        let usable = platform.store.list::<VolumeSet>("").into_iter().filter(VolumeSet::is_usable);
+        let usable = Vec::from_iter(usable.map(|set| (set.id, set.region, set.manifest_region)));
+        assert_eq!(usable, [(current.clone(), was.clone(), Some(fra.clone()))]);
+        let clusters = platform.store.read(|store| store.desired_keys(Kind::REGION_CLUSTER, "was", ""));
+        assert_eq!(clusters, ["default/shop/web"]);
+    }
+}
