@@ -190,9 +190,10 @@ impl EdgeMeasurements {
         };
         // The previous revision may have broken after the baseline was taken, and this release may be its repair.
         let (Record { new, old, .. }, starting) = (&self.record, &self.before_first_step);
+        let previous = if starting.requests > 0 { starting } else { &self.just_before };
         let was_as_bad = self.scope == ErrorScope::Service
-            && starting.failures > 0
-            && starting.failed_share() >= 0.8 * new.failed_share();
+            && previous.failures > 0
+            && previous.failed_share() >= 0.8 * new.failed_share();
         let mut latest = self.just_before.clone();
         latest.add(starting);
         let objection = judge_edges(spec, &self.record, now_ms).or_else(|| {

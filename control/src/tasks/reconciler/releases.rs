@@ -9,7 +9,7 @@ use crate::state::attach::AttachedNodes;
 use crate::state::store::objects::Placement;
 use crate::state::traffic::Traffic;
 use crate::state::world::World;
-use atoll_model::{ClusterName, InstanceId, NodeName, RegionName, Role, Share};
+use atoll_model::{ClusterName, InstanceId, NodeName, RegionName, RevisionId, Role, Share};
 use atoll_wire::node::Stats;
 use atoll_wire::stats::CohortStats;
 use futures_util::{StreamExt, stream};
@@ -28,9 +28,11 @@ const COHORTS_MAX: usize = 16;
 /// Queue capacity for answers on their way to the loop.
 const ANSWERS_MAX: usize = 64;
 
-/// The measurements of a service.
+/// The measurements of a release.
 #[derive(Debug, Default)]
 struct ReleaseMeasurements {
+    /// Its revision and start. A release that replaces it is measured anew.
+    release: Option<(RevisionId, u64)>,
     /// The step that the record is about.
     step: Option<usize>,
     record: Record,
@@ -78,6 +80,14 @@ impl Releases {
         let mut decided = Vec::new();
         for (cluster, releasing) in &desired.releasing {
             let measured = self.of.entry(cluster.clone()).or_default();
+            let release = Some((releasing.release.revision.clone(), releasing.release.started_ms));
+            if measured.release != release {
+                *measured = ReleaseMeasurements {
+                    release,
+                    is_asking: measured.is_asking,
+                    ..ReleaseMeasurements::default()
+                };
+            }
             if measured.step != releasing.release.step {
                 // Each step is judged by itself. When all requests change over, the old revision has had its last ones before.
                 let has_all = share_of(&releasing.release, &releasing.spec) == Share::ALL;

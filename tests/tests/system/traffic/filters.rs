@@ -165,6 +165,30 @@ fn a_canary_ends_when_its_replays_fail() {
     });
 }
 
+#[test]
+fn a_canary_is_not_judged_by_the_errors_of_the_one_that_it_replaces() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let status = || platform.atoll().run(&["release", "status", "shop"]).expect_code(0).stdout;
+    let deploy = |version: u32| {
+        platform.deploy(&app(&platform, "shop", &format!("{CANARY}env.VERSION = \"{version}\"")))
+    };
+    deploy(1);
+    deploy(2);
+    // Without a baseline, a quarter of the requests is a reason to wait, and not to abort.
+    wait_until("the release waits", SOON, || {
+        (0..3).for_each(|_| assert_eq!(ask(&platform, "/", "x").run().status, 200));
+        let replay = ask(&platform, "/", "x").header("x-reply: atoll-replay: region=nowhere").run();
+        assert_reason(&replay, "replay-unknown-target");
+        status().contains("Either revision")
+    });
+    deploy(3);
+    wait_until("its successor is not held", SOON, || {
+        let status = status();
+        !status.contains("at the edges") && !status.contains("instances start")
+    });
+}
+
 /// Passes its check, and answers 501.
 const BROKEN_SERVER: &str = r#"run = ["python3", "-c", """import http.server as h, os
 h.ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), h.BaseHTTPRequestHandler).serve_forever()"""]"#;
