@@ -254,6 +254,9 @@ impl From<DeployRejection> for Problem {
             }
             DeployRejection::HasOtherData(_) => Self::conflict("has-other-data", "It has other data", text),
             DeployRejection::LeavesData(_) => Self::conflict("leaves-data", "It leaves data behind", text),
+            DeployRejection::RemovesAuthorizer(_) => {
+                Self::conflict("authorizer-in-use", "The service is still needed", text)
+            }
             DeployRejection::NotDeploying(_) => {
                 Self::conflict("not-deploying", "No deploy is under way", text)
             }

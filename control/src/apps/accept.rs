@@ -87,7 +87,7 @@ pub(crate) fn accept(
     let is_changed = changes.values().any(|service| service.from != service.to);
     let before = before.filter(|before| is_changed || before.hosts != app.hosts);
     let before = before.map(|before| return_to(change, before, proven)).transpose()?;
-    let (hosts, hosts_after_release) = staged_hosts(change, org, app);
+    let (hosts, hosts_after_release) = staged_hosts(change, org, app)?;
     let warnings = Vec::from_iter(hosts_after_release.is_some().then(|| GUARDS_STAY.to_owned()));
     let mut work = DeployWork {
         history: before.map(|before| history::push(change, &before)).transpose()?,
@@ -135,13 +135,17 @@ fn staged_hosts(
     change: &Change<'_>,
     org: &OrgName,
     app: &CompiledApp,
-) -> (Vec<HostSpec>, Option<Vec<HostSpec>>) {
+) -> Result<(Vec<HostSpec>, Option<Vec<HostSpec>>), DeployRejection> {
     let services = change.list::<Service>(&format!("{org}/{}/", app.app));
     let stored = change.get::<App>(AppKey(org, &app.app));
     let before = stored.filter(|_| services.iter().any(|service| service.release.is_some()));
-    let hosts = guards::with_previous(app, &before.map(|stored| stored.hosts).unwrap_or_default());
+    let before = before.map(|stored| stored.hosts).unwrap_or_default();
+    if let Some(service) = guards::missing_authorizer(app, &before) {
+        return Err(DeployRejection::RemovesAuthorizer(service.clone()));
+    }
+    let hosts = guards::with_previous(app, &before);
     let later = (hosts != app.hosts).then(|| app.hosts.clone());
-    (hosts, later)
+    Ok((hosts, later))
 }
 
 /// The services that a release command could not call as they are now: new ones, and those that only get other rules for

@@ -6,7 +6,7 @@ use crate::state::store::{Change, StoreError};
 use atoll_model::app::CompiledApp;
 use atoll_model::protection::{AccessRule, AuthRule, FilterRule};
 use atoll_model::tls::ClientAuth;
-use atoll_model::{AppName, HostSpec, OrgName, Protection};
+use atoll_model::{AppName, HostSpec, OrgName, Protection, ServiceName};
 
 /// Whether `after` lacks a guard of `before`. A rule that has changed counts as lacking.
 pub(super) fn lacks_any(after: &[HostSpec], before: &[HostSpec]) -> bool {
@@ -58,6 +58,16 @@ pub(super) fn with_previous(app: &CompiledApp, before: &[HostSpec]) -> Vec<HostS
         }
     }
     hosts
+}
+
+/// The service of a forward-auth rule that [`with_previous`] can't keep, because the app no longer has it.
+pub(super) fn missing_authorizer<'h>(app: &CompiledApp, before: &'h [HostSpec]) -> Option<&'h ServiceName> {
+    before.iter().find_map(|old| {
+        let new =
+            || app.hosts.iter().filter(|new| new.domains == old.domains).flat_map(|new| &new.protection.auth);
+        let removed = old.protection.auth.iter().filter(|rule| new().all(|new| new.matched != rule.matched));
+        removed.filter_map(|rule| Some(&rule.forward.as_ref()?.to)).find(|to| !app.services.contains_key(*to))
+    })
 }
 
 /// Names a guard of `before` that `after` replaces with a different one, which may let more clients in. Unlike a guard

@@ -31,6 +31,11 @@ pub(crate) enum DeployRejection {
     /// A service would run without the data in its volumes, and nobody has confirmed that.
     #[error("nothing was changed: {0}. To go on without the data, add `--leave-data` (`leave_data=true`)")]
     LeavesData(String),
+    #[error(
+        "the previous code serves beside a release, and `{0}` decides who may reach it: keep that service until the \
+         release is promoted"
+    )]
+    RemovesAuthorizer(ServiceName),
     #[error("no deploy of {0} is under way")]
     NotDeploying(AppName),
     /// Another organization has an app of this name.

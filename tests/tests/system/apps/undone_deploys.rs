@@ -197,3 +197,23 @@ fn a_rollback_skips_the_routes_of_an_aborted_canary() {
     let _rolled_back = platform.atoll().run(&["rollback", "shop"]).expect_code(0);
     assert_eq!(platform.curl(&platform.edges()[0], "shop", "/own").run().status, 201);
 }
+
+#[test]
+fn a_forward_auth_service_stays_while_a_canary_runs() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let deploy = |rest: &str, code| {
+        platform
+            .atoll()
+            .run_in(&app(&platform, "shop", &format!("{CANARY}{rest}")), &["deploy"])
+            .expect_code(code)
+    };
+    let (gate, new_code) = ("[service.gate]\nSERVER\n", "env.VERSION = \"2\"\n");
+    deploy(&format!("{gate}[[host]]\nauth = [{{ forward.to = \"gate\" }}]"), 0);
+    assert!(deploy(new_code, 1).stderr.contains("`gate` decides who may reach it"));
+    deploy(&format!("{new_code}{gate}"), 0);
+    deploy(new_code, 1);
+    let _output = platform.atoll().run(&["release", "promote", "shop/web"]).expect_code(0);
+    wait_until("no deploy runs", SOON, || platform.api("/v1/status/shop")["deploy"]["state"] == "done");
+    deploy(new_code, 0);
+}
