@@ -6,7 +6,7 @@ use crate::apps::revision_shares::share_of;
 use crate::state::store::objects::Release;
 use crate::state::traffic::{RequestCounts, Traffic};
 use atoll_model::release::ReleaseSpec;
-use atoll_model::{AppName, ClusterName, HostSpec, OrgName, ServiceName};
+use atoll_model::{AppName, ClusterName, HostSpec, OrgName, ServiceName, Share};
 use std::collections::BTreeMap;
 
 /// How long reports of edges may still be about the time in which a deploy's instances were starting.
@@ -135,11 +135,13 @@ impl EdgeMeasurements {
         let (recent, total) = traffic.of_clients(cluster, service.is_none(), now_ms);
         let (key, total) = ((cluster.org.clone(), cluster.app.clone(), service), scope.counts(total));
         let app_before = known.as_ref().map(|known| known.app_before);
+        let just_before = known.as_ref().map(|known| known.just_before.clone());
         let Some(mut measurements) = known.filter(|known| known.scope == scope) else {
             // By now, the recent requests may have the release's own errors.
             let recent = app_before.unwrap_or(recent);
             let app_before = app_before.unwrap_or_else(|| traffic.of_clients(cluster, true, now_ms).0);
-            let just_before = scope.counts(traffic.of_clients_since(&key.0, &key.1, key.2.as_ref(), 0));
+            let just_before = just_before
+                .unwrap_or_else(|| scope.counts(traffic.of_clients_since(&key.0, &key.1, key.2.as_ref(), 0)));
             let baseline = baselines.choose(key, scope, recent, (release.started_ms, now_ms));
             return Self { app_before, just_before, ..Self::new(scope, baseline, (total, now_ms)) };
         };
@@ -176,6 +178,20 @@ impl EdgeMeasurements {
         }
     }
 
+    /// Whether the errors may be those of a previous revision that broke after the baseline was taken. Its last seconds
+    /// may still have good requests, so a quarter of the present rate suffices.
+    fn may_be_repair(&self, share: Share) -> bool {
+        let (rate, starting) = (self.record.new.failed_share(), &self.before_first_step);
+        // New settings apply while the instances start.
+        let has_later_counts = self.scope == ErrorScope::Service && starting.requests > 0;
+        let previous = if has_later_counts { starting } else { &self.just_before };
+        // Settings that fail the canary's requests too repair nothing.
+        let fails_all = self.scope != ErrorScope::Service
+            && self.record.new.requests >= REQUESTS_MIN * 10_000 / u64::from(share.hundredths()).max(1)
+            && self.record.new.failures >= self.record.new.requests;
+        previous.failures > 0 && previous.failed_share() >= rate / 4.0 && !fails_all
+    }
+
     /// Corrects the step that the sidecars' counts have led to.
     pub(super) fn review(
         &self,
@@ -188,12 +204,8 @@ impl EdgeMeasurements {
             ErrorScope::Routes => "with its deploy's routes",
             ErrorScope::Service | ErrorScope::Settings => "in filters, authentication, replays or timeouts",
         };
-        // The previous revision may have broken after the baseline was taken, and this release may be its repair.
         let (Record { new, old, .. }, starting) = (&self.record, &self.before_first_step);
-        let previous = if starting.requests > 0 { starting } else { &self.just_before };
-        let was_as_bad = self.scope == ErrorScope::Service
-            && previous.failures > 0
-            && previous.failed_share() >= 0.8 * new.failed_share();
+        let share = share_of(release, spec);
         let mut latest = self.just_before.clone();
         latest.add(starting);
         let objection = judge_edges(spec, &self.record, now_ms).or_else(|| {
@@ -208,8 +220,10 @@ impl EdgeMeasurements {
         let usual =
             [old, &self.just_before, starting].map(Counts::failed_share).into_iter().fold(1.0, f64::min);
         let doubt = match objection {
-            Some(why) if !was_as_bad => return ReleaseStep::Abort(format!("{place} at the edges, {why}")),
-            why => why.or_else(|| doubt_edges(spec, &self.record, (share_of(release, spec), usual), now_ms)),
+            Some(why) if !self.may_be_repair(share) => {
+                return ReleaseStep::Abort(format!("{place} at the edges, {why}"));
+            }
+            why => why.or_else(|| doubt_edges(spec, &self.record, (share, usual), now_ms)),
         };
         match doubt.filter(|_| !matches!(step, ReleaseStep::Abort(_))) {
             Some(why) => ReleaseStep::Wait(format!(
@@ -272,6 +286,7 @@ mod tests {
             (10, long_rule, (400, 60), (20, 0), (500, 50), "Wait"),
             (10, "[]", (0, 0), (0, 0), (500, 50), "Wait"),
             (1, "[]", (200, 0), (20, 0), (5_000, 50), "Wait"),
+            (20, rule, (400, 150), (50, 20), (500, 400), "Wait"),
             (10, rule, (400, 110), (8, 8), (500, 450), "Wait"),
         ] {
             let spec = format!(r#"{{"strategy": "canary", "steps": ["{share}% 10s"], "abort_if": {rules}}}"#);
