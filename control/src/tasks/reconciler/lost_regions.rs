@@ -35,7 +35,7 @@ fn is_lost(region: &RegionName, situation: &Situation<'_>) -> bool {
 pub(super) fn warning(service: &DesiredService, region: &RegionName) -> String {
     format!(
         "region {region} is behind: control has lost contact with its hosts. The previous instances of `{}` may still \
-         serve there, until a host returns and has replaced them",
+         serve there, and their access and auth rules stay in force, until a host returns and has replaced them",
         service.cluster.service
     )
 }
