@@ -1,12 +1,13 @@
 //! Lets a deploy succeed without the regions whose hosts are all down. Their instances are replaced when they return.
 
 use super::plan::{DesiredService, Situation};
-use crate::state::store::objects::PlacementState;
+use crate::state::store::objects::{Deploy, PlacementState};
 use atoll_model::{RegionName, Role};
 use std::collections::BTreeSet;
 
 /// The regions that a deploy of this service does not wait for.
 pub(super) fn skipped<'a>(
+    deploy: &Deploy,
     service: &'a DesiredService,
     situation: &Situation<'_>,
 ) -> BTreeSet<&'a RegionName> {
@@ -22,7 +23,16 @@ pub(super) fn skipped<'a>(
             && !lost.contains(&placement.region)
             && !live.contains(&placement.region)
     });
-    if live.is_empty() || leaves_region { BTreeSet::new() } else { lost }
+    if live.is_empty() || leaves_region || removes_authorizer(deploy) { BTreeSet::new() } else { lost }
+}
+
+/// Whether a deploy removes the service of a forward-auth rule. That rule would stay for the previous code, and refuse
+/// everybody.
+fn removes_authorizer(deploy: &Deploy) -> bool {
+    let rules = deploy.hosts_before.iter().flatten().flat_map(|host| &host.protection.auth);
+    rules
+        .filter_map(|rule| deploy.services.get(&rule.forward.as_ref()?.to))
+        .any(|service| service.to.is_none())
 }
 
 /// Whether a region has hosts that may return, and none that is alive.
@@ -35,7 +45,8 @@ fn is_lost(region: &RegionName, situation: &Situation<'_>) -> bool {
 pub(super) fn warning(service: &DesiredService, region: &RegionName) -> String {
     format!(
         "region {region} is behind: control has lost contact with its hosts. The previous instances of `{}` may still \
-         serve there, and their access and auth rules stay in force, until a host returns and has replaced them",
+         serve there, and their access and auth rules stay in force, until a host \
+         returns and has replaced them",
         service.cluster.service
     )
 }

@@ -64,7 +64,7 @@ pub(crate) fn warnings(
 ) -> Vec<String> {
     let judged = changed(deploy, wanted).filter(|service| !deploy.leaves_alone(&service.cluster.service));
     let of_service = |service| {
-        lost_regions::skipped(service, situation)
+        lost_regions::skipped(deploy, service, situation)
             .into_iter()
             .map(move |region| lost_regions::warning(service, region))
     };
@@ -256,7 +256,7 @@ fn has_stopped_old(deploy: &Deploy, service: &DesiredService) -> bool {
 fn is_settled(service: &DesiredService, deploy: &Deploy, situation: &Situation<'_>) -> bool {
     let settle_ms = situation.timing.settle_ms;
     let target = service.target.as_ref();
-    let skipped = lost_regions::skipped(service, situation);
+    let skipped = lost_regions::skipped(deploy, service, situation);
     let out_of_use = |placement: &Placement| {
         let age = situation.now_ms.saturating_sub(placement.state_ms);
         placement.state == PlacementState::Drain && age >= settle_ms
@@ -296,7 +296,7 @@ fn is_settled(service: &DesiredService, deploy: &Deploy, situation: &Situation<'
 fn failure(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>) -> Option<Cause> {
     let target = service.target.as_ref()?;
     let placements = service.placed.iter().map(|placed| &placed.placement);
-    let skipped = lost_regions::skipped(service, situation);
+    let skipped = lost_regions::skipped(deploy, service, situation);
     let of_target = placements.filter(|placement| {
         target.is_run_by(placement)
             && !skipped.contains(&placement.region)
@@ -432,7 +432,7 @@ fn homeless(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>
             ..Cause::default()
         });
     }
-    let skipped = lost_regions::skipped(service, situation);
+    let skipped = lost_regions::skipped(deploy, service, situation);
     let is_away = |set: &&VolumeSet| {
         !skipped.contains(&set.region) && !situation.hosts(&set.region).any(|host| *host == set.host)
     };
