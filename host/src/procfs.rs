@@ -173,8 +173,9 @@ mod tests {
     #[test]
     fn a_port_belongs_to_who_listens() {
         let own = || BTreeSet::from([std::process::id()]);
-        for address in ["127.0.0.1:0", "0.0.0.0:0", "[::]:0", "[::1]:0"] {
-            let Ok(listener) = TcpListener::bind(address) else { continue };
+        for address in ["127.0.0.1", "0.0.0.0", "::", "::1"] {
+            // Port 0 could give a port that another program has in the other address family.
+            let Ok(listener) = TcpListener::bind((address, atoll_testkit::free_port())) else { continue };
             let at = listener.local_addr().unwrap();
             let _connected = std::net::TcpStream::connect(at).unwrap();
             let held = listener_on(at.port(), own).unwrap();
