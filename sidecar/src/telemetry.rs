@@ -180,6 +180,7 @@ impl Call<'_> {
             is_from_app,
             is_cache_hit: false,
             is_edge_error: false,
+            track: None,
             took,
         });
         self.is_counted = true;

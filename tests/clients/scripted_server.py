@@ -3,6 +3,7 @@
 x-reply: NAME: VALUE    a response header, unless the request was replayed; the body is then read only with x-read
 x-always                the same for replayed requests too
 x-delay: SECONDS        the response waits this long
+x-version: VERSION      only an instance with this $VERSION obeys x-reply and x-delay
 """
 
 import hashlib
@@ -26,6 +27,8 @@ class Handler(BaseHTTPRequestHandler):
         return body
 
     def do_GET(self) -> None:
+        if self.headers["x-version"] not in (None, os.environ.get("VERSION")):
+            del self.headers["x-reply"], self.headers["x-delay"]
         time.sleep(float(self.headers["x-delay"] or 0))
         reply = self.headers["x-always"] or (not self.headers["atoll-replay-src"] and self.headers["x-reply"])
         body = self.read() if not reply or self.headers["x-read"] else b""

@@ -6,8 +6,9 @@ use crate::history::History;
 use crate::state::store::Store;
 use crate::state::store::objects::{Node, Service};
 use crate::state::traffic::Traffic;
-use atoll_model::{ClusterName, RegionName, Role};
+use atoll_model::{ClusterName, RegionName, RevisionId, Role};
 use atoll_stats::connections::{ConnectionLink, Peer};
+use atoll_stats::tracks::TRACKS_MAX;
 use atoll_wire::stats::report::What;
 use atoll_wire::stats::{LinkStats, Report, ReportReply};
 use tonic::{Status, Streaming};
@@ -25,7 +26,14 @@ pub(super) async fn take(
             Some(What::Link(mut link)) if may_report(store, node, &link) => {
                 link.routes
                     .retain(|route| route.region.is_empty() || route.region.parse::<RegionName>().is_ok());
-                rows += (link.routes.len() + link.endpoints.len()) as u64;
+                link.tracks.truncate(if link.caller.is_empty() && node.roles.has(Role::Edge) {
+                    TRACKS_MAX
+                } else {
+                    0
+                });
+                link.tracks
+                    .retain(|track| track.canary.is_empty() || track.canary.parse::<RevisionId>().is_ok());
+                rows += (link.routes.len() + link.endpoints.len() + link.tracks.len()) as u64;
                 if let Some(history) = history {
                     history.add_requests(&node.region, &link);
                 }

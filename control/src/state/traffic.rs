@@ -7,7 +7,7 @@ mod file;
 mod live;
 mod state;
 
-pub(crate) use live::{Rate, RequestCounts};
+pub(crate) use live::{Rate, ReportedRequests, RequestCounts};
 pub(crate) use state::State;
 
 use crate::state::store::Store;
@@ -19,8 +19,10 @@ use atoll_stats::connections::ConnectionLink;
 use atoll_stats::history::hour_of;
 use atoll_wire::stats::{CollectorError, ConnectionStats, LinkStats};
 use connections::ConnectionSample;
+use live::LiveRates;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -32,6 +34,9 @@ const TICK: Duration = Duration::from_secs(10);
 const SAVE_EVERY_TICKS: u64 = 60;
 /// Rows of reports that control wants to get in a second, from all nodes together.
 const ROWS_PER_S: u64 = 20_000;
+
+/// An app, or one of its services.
+pub(crate) type ClientScope<'a> = (&'a OrgName, &'a AppName, Option<&'a ServiceName>);
 
 /// Clones share the statistics.
 #[derive(Debug, Clone, Default)]
@@ -99,41 +104,37 @@ impl Traffic {
         self.state().recent(now_ms)
     }
 
-    /// The requests of clients to a service, or to its whole app: in the last five minutes, and in total.
-    pub(crate) fn of_clients(
-        &self,
-        service: &ClusterName,
-        is_of_app: bool,
-        now_ms: u64,
-    ) -> (RequestCounts, RequestCounts) {
-        let (prefix, state) = (format!("{}/{}/", service.org, service.app), self.state());
-        let (mut recent, mut total) = (RequestCounts::default(), RequestCounts::default());
-        let own = service.to_string();
-        let counts = |cluster: &str, caller: &str| caller.is_empty() && (is_of_app || cluster == own);
-        for (.., link) in state.links(&prefix).filter(|(cluster, caller, _)| counts(cluster, caller)) {
-            link.live.minutes(now_ms).for_each(|counts| recent.add(counts));
-            total.add(link.live.total);
-        }
-        (recent, total)
+    /// The requests of clients in the last five minutes.
+    pub(crate) fn of_clients(&self, scope: ClientScope<'_>, now_ms: u64) -> RequestCounts {
+        self.sum_clients(scope, |live, sum: &mut RequestCounts| {
+            live.minutes(now_ms).for_each(|counts| sum.add(counts))
+        })
     }
 
-    /// The requests of clients to an app or one of its services, in those reports of the last seconds whose interval
-    /// began after `from_ms`.
-    pub(crate) fn of_clients_since(
+    /// The requests of clients in those reports of the last seconds whose interval began after `from_ms`.
+    pub(crate) fn of_clients_since(&self, scope: ClientScope<'_>, from_ms: u64) -> RequestCounts {
+        self.sum_clients(scope, |live, sum: &mut RequestCounts| {
+            live.since(from_ms).for_each(|counts| sum.add(counts))
+        })
+    }
+
+    /// The requests of clients in those reports of the last seconds that arrived in `period_ms`.
+    pub(crate) fn reported(&self, scope: ClientScope<'_>, period_ms: Range<u64>) -> ReportedRequests {
+        self.sum_clients(scope, |live, sum| live.sum_reports(&period_ms, sum))
+    }
+
+    fn sum_clients<T: Default>(
         &self,
-        org: &OrgName,
-        app: &AppName,
-        service: Option<&ServiceName>,
-        from_ms: u64,
-    ) -> RequestCounts {
-        let (prefix, state) = (format!("{org}/{app}/"), self.state());
-        let mut sum = RequestCounts::default();
+        (org, app, service): ClientScope<'_>,
+        add: impl Fn(&LiveRates, &mut T),
+    ) -> T {
+        let (prefix, state, mut sum) = (format!("{org}/{app}/"), self.state(), T::default());
         let is_meant =
             |cluster: &str| service.is_none_or(|name| cluster.strip_prefix(&prefix) == Some(name.as_str()));
         for (.., link) in
             state.links(&prefix).filter(|(cluster, caller, _)| caller.is_empty() && is_meant(cluster))
         {
-            link.live.since(from_ms).for_each(|counts| sum.add(counts));
+            add(&link.live, &mut sum);
         }
         sum
     }

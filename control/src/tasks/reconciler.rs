@@ -4,6 +4,7 @@
 //! [`Reconciler`] is the loop around them.
 
 pub(crate) mod autoscale;
+mod baselines;
 pub(crate) mod canary;
 mod desired;
 mod edge_errors;

@@ -19,6 +19,7 @@ fn parse(line: &str) -> Option<CountedRequest<'_>> {
         is_from_app: true,
         is_cache_hit: false,
         is_edge_error: false,
+        track: None,
         took: Duration::ZERO,
     })
 }

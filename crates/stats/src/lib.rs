@@ -10,6 +10,7 @@ pub mod paths;
 mod sampling;
 mod table;
 mod tally;
+pub mod tracks;
 pub mod unusual;
 pub mod usage;
 

@@ -2,6 +2,7 @@
 //! requests that reach nobody.
 
 use crate::paths::{Merge, PathLookup, Paths};
+use crate::tracks::{TrackKey, TrackTallies};
 use crate::{Tally, latency};
 use atoll_wire::stats::{EndpointStats, LinkStats, RouteStats};
 use foldhash::HashMap;
@@ -36,6 +37,8 @@ pub struct CountedRequest<'a> {
     pub is_cache_hit: bool,
     /// Whether the edge failed it because of the app's settings, as when a filter traps or a route's deadline passes.
     pub is_edge_error: bool,
+    /// The side of a release to which an edge has sent it.
+    pub track: Option<&'a TrackKey>,
     /// The time to the response's head.
     pub took: Duration,
 }
@@ -52,6 +55,7 @@ pub struct Table {
 #[derive(Debug, Default)]
 struct Service {
     routes: Vec<(String, String, Tally)>,
+    tracks: TrackTallies,
     paths: Paths<Endpoint>,
     used_ms: u64,
 }
@@ -98,6 +102,10 @@ impl Table {
         of_route.count_in(bucket, status, took);
         of_route.cache_hits += u64::from(request.is_cache_hit);
         of_route.edge_errors += u64::from(request.is_edge_error);
+        if let Some(of_track) = request.track.and_then(|key| service.tracks.tally(key.clone())) {
+            of_track.count_in(bucket, status, took);
+            of_track.edge_errors += u64::from(request.is_edge_error);
+        }
         let nodes = service.paths.nodes();
         let has_room =
             self.size < if nodes < NODES_GRANTED { self.size_max / 4 * 3 } else { self.size_max / 2 };
@@ -139,6 +147,7 @@ impl Table {
                 cluster: cluster.to_string(),
                 routes: routes.collect(),
                 endpoints,
+                tracks: std::mem::take(&mut service.tracks).into_rows(),
             });
             true
         });
@@ -175,6 +184,7 @@ mod tests {
             is_from_app: true,
             is_cache_hit: false,
             is_edge_error: false,
+            track: None,
             took: Duration::ZERO,
         }
     }

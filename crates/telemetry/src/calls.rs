@@ -53,6 +53,7 @@ mod tests {
             is_from_app: true,
             is_cache_hit: false,
             is_edge_error: false,
+            track: None,
             took: Duration::ZERO,
         };
         let mut tables = CallTables::default();

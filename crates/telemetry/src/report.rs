@@ -2,6 +2,7 @@
 
 use atoll_stats::Tally;
 use atoll_stats::paths::Merge;
+use atoll_stats::tracks::TrackTallies;
 use atoll_wire::stats::{EndpointStats, LinkStats, RouteStats};
 use std::collections::BTreeMap;
 
@@ -22,6 +23,7 @@ struct Link {
     /// Control has no use for routes.
     regions: BTreeMap<String, Tally>,
     endpoints: BTreeMap<(String, String), Tally>,
+    tracks: TrackTallies,
 }
 
 impl PendingReport {
@@ -45,6 +47,7 @@ impl PendingReport {
             }
             link.endpoints.entry(key).or_default().merge(&tally.into());
         }
+        link.tracks.add(stats.tracks);
         self.rows += link.regions.len() + link.endpoints.len() - before;
         0
     }
@@ -66,6 +69,7 @@ impl PendingReport {
                 cluster,
                 routes: link.regions.into_iter().map(route).collect(),
                 endpoints: link.endpoints.into_iter().map(endpoint).collect(),
+                tracks: link.tracks.into_rows(),
             }
         })
     }

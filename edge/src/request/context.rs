@@ -22,6 +22,7 @@ use atoll_proxy::{AttemptCounter, Body, ByteCount, Exchange};
 use atoll_routing::hosts::{HostMatch, VirtualHost};
 use atoll_routing::routes::Route;
 use atoll_stats::diagnosis::EdgeTimings;
+use atoll_stats::tracks::TrackKey;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, Response, Version};
 use http_body::Body as _;
@@ -68,6 +69,8 @@ struct RoutingInfo {
     route: Option<Arc<str>>,
     /// The app's limit for the whole request, once that is forwarded.
     total: Option<Duration>,
+    /// Its side of a release, once it is forwarded.
+    track: Option<TrackKey>,
 }
 
 /// How the response came about.
@@ -265,6 +268,11 @@ impl RequestContext {
     /// Notes how long the app allows the whole exchange to take.
     pub(crate) const fn note_total(&mut self, total: Option<Duration>) {
         self.routing.total = total;
+    }
+
+    /// Notes the side of a release to which the request is sent.
+    pub(crate) fn note_track(&mut self, track: TrackKey) {
+        self.routing.track = Some(track);
     }
 
     /// Notes the service, whose app may have a collector of its own.

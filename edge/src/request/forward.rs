@@ -237,7 +237,12 @@ impl ClientRequests {
             route_match.announce(fields);
         }
         routed.announce_revisions(fields);
-        routed.announce_cohort(client, fields);
+        if let Some(track) = routed.track_key(client, fields) {
+            if let Some(cohort) = track.cohort {
+                fields.insert(headers::COHORT, cohort.into());
+            }
+            context.note_track(track);
+        }
         if let Some(edits) = edits {
             edits.finish(&mut head)?;
         }

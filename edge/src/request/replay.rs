@@ -71,6 +71,7 @@ pub(super) async fn replay(
                 is_from_app: response.is_ok(),
                 is_cache_hit: false,
                 is_edge_error: false,
+                track: None,
                 took: started.elapsed(),
             };
             // `[[allow]]` treats it as a call, so it must show as one.

@@ -22,6 +22,7 @@ use atoll_routing::condition::{self, RequestAttributes};
 use atoll_routing::hashing::key_of_client;
 use atoll_routing::hosts::{HostMatch, VirtualHost};
 use atoll_routing::routes::{Action, MismatchReason, Route, RoutingView, Subset};
+use atoll_stats::tracks::TrackKey;
 use http::header::{HeaderMap, HeaderValue};
 use http::{Request, Uri};
 use std::borrow::Cow;
@@ -373,11 +374,13 @@ impl RouteTarget {
         }
     }
 
-    /// Tells the sidecar who the client is, if it could choose its side of a release.
-    pub(super) fn announce_cohort(&self, client: IpAddr, fields: &mut HeaderMap) {
-        if self.cluster.release.is_some() && !self.is_drawn {
-            fields.insert(headers::COHORT, HeaderValue::from(key_of_client(client) % COHORTS as u64));
-        }
+    /// The side of a release under which the edge and the sidecar count a request with these upstream fields.
+    pub(super) fn track_key(&self, client: IpAddr, fields: &HeaderMap) -> Option<TrackKey> {
+        let release = self.cluster.release.as_ref()?;
+        Some(TrackKey {
+            canary: fields.get(headers::REVISIONS).and_then(|wanted| release.canary(wanted.as_bytes())),
+            cohort: (!self.is_drawn).then(|| (key_of_client(client) % COHORTS as u64) as u32),
+        })
     }
 
     /// How long the whole exchange may take.

@@ -62,7 +62,7 @@ fn link(caller: &str, protocol: AppProtocol, tallies: Vec<(&'static str, Tally)>
         (route, endpoint)
     });
     let (routes, endpoints) = rows.unzip();
-    LinkStats { caller: caller.to_owned(), cluster: String::new(), routes, endpoints }
+    LinkStats { caller: caller.to_owned(), routes, endpoints, ..LinkStats::default() }
 }
 
 /// Watches both directions of one connection.

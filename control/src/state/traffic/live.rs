@@ -1,8 +1,11 @@
 //! The requests of one link in the last seconds and minutes.
 
 use atoll_model::SiteName;
+use atoll_stats::tracks::TrackKey;
 use atoll_stats::{Latency, Tally};
+use atoll_wire::stats::TrackStats;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 /// The time over which rates are taken.
 pub(super) const WINDOW_MS: u64 = 10_000;
@@ -64,11 +67,19 @@ impl RequestCounts {
         Self { requests: tally.requests(), failures: tally.failures(), edge_errors: tally.edge_errors }
     }
 
-    pub(super) const fn add(&mut self, other: Self) {
+    pub(crate) const fn add(&mut self, other: Self) {
         self.requests = self.requests.saturating_add(other.requests);
         self.failures = self.failures.saturating_add(other.failures);
         self.edge_errors = self.edge_errors.saturating_add(other.edge_errors);
     }
+}
+
+/// The requests of clients in some reports.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ReportedRequests {
+    pub all: RequestCounts,
+    /// The part of them that was sent to either side of a release.
+    pub tracks: BTreeMap<TrackKey, RequestCounts>,
 }
 
 #[derive(Debug, Default)]
@@ -76,8 +87,8 @@ pub(crate) struct LiveRates {
     samples: VecDeque<Sample>,
     /// By the minute since 1970.
     minutes: BTreeMap<u64, RequestCounts>,
-    /// Since control has known the link.
-    pub total: RequestCounts,
+    /// The requests of the last seconds by their side of a release, each with the time of its report.
+    tracks: VecDeque<(u64, TrackKey, RequestCounts)>,
     /// When the link had requests last.
     pub used_ms: u64,
 }
@@ -86,13 +97,28 @@ impl LiveRates {
     pub(super) fn add(&mut self, sample: Sample) {
         let counts = RequestCounts::of(&sample.tally);
         self.minutes.entry(sample.at_ms / MINUTE_MS).or_default().add(counts);
-        self.total.add(counts);
         self.used_ms = sample.at_ms;
         if self.samples.len() >= SAMPLES_MAX {
             self.samples.pop_front();
         }
         self.samples
             .push_back(Sample { interval_ms: sample.interval_ms.clamp(1, INTERVAL_MS_MAX), ..sample });
+    }
+
+    pub(super) fn add_track(&mut self, row: TrackStats, at_ms: u64) {
+        if self.tracks.len() >= SAMPLES_MAX {
+            self.tracks.pop_front();
+        }
+        self.tracks.push_back((at_ms, TrackKey::of(&row), RequestCounts::of(&row.tally.into())));
+    }
+
+    /// Adds the reports that arrived in `period_ms` to `sum`.
+    pub(super) fn sum_reports(&self, period_ms: &Range<u64>, sum: &mut ReportedRequests) {
+        let samples = self.samples.iter().filter(|sample| period_ms.contains(&sample.at_ms));
+        samples.for_each(|sample| sum.all.add(RequestCounts::of(&sample.tally)));
+        for (_, key, counts) in self.tracks.iter().filter(|(at_ms, ..)| period_ms.contains(at_ms)) {
+            sum.tracks.entry(key.clone()).or_default().add(*counts);
+        }
     }
 
     /// The samples of the last seconds, each with the weight that makes a rate of it.
@@ -117,6 +143,9 @@ impl LiveRates {
     pub(super) fn expire(&mut self, now_ms: u64) {
         self.samples.retain(|sample| now_ms.abs_diff(sample.at_ms) < sample.interval_ms + WINDOW_MS);
         self.samples.shrink_to(2 * self.samples.len());
+        let oldest_ms = self.samples.iter().map(|sample| sample.at_ms).min().unwrap_or(u64::MAX);
+        self.tracks.retain(|(at_ms, ..)| *at_ms >= oldest_ms);
+        self.tracks.shrink_to(2 * self.tracks.len());
         self.minutes.retain(|minute, _| minute.abs_diff(now_ms / MINUTE_MS) < MINUTES_KEPT);
     }
 }

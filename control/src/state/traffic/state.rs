@@ -99,6 +99,7 @@ impl State {
                 interval_ms,
             });
         }
+        stats.tracks.into_iter().for_each(|row| link.live.add_track(row, at_ms));
         let mut limited = 0;
         for endpoint in stats.endpoints {
             let tally = Tally::from(endpoint.tally);
@@ -231,7 +232,7 @@ mod tests {
             vec![EndpointStats { method: "GET".to_owned(), path: "/users/{id}".to_owned(), tally }];
         state.add(
             &"fra1".parse().unwrap(),
-            LinkStats { caller: String::new(), cluster: cluster.to_owned(), routes, endpoints },
+            LinkStats { cluster: cluster.to_owned(), routes, endpoints, ..LinkStats::default() },
             2000,
             0,
         )

@@ -15,8 +15,8 @@ use std::time::Duration;
 /// Requests that the new revision must have had in a step before it is judged to be good.
 pub(crate) const REQUESTS_MIN: u64 = 50;
 /// Requests that must have failed before a revision is judged to be worse.
-const FAILURES_MIN: u64 = 5;
-/// A new revision that may fail this part of its requests at the edges does not go on by itself.
+pub(super) const FAILURES_MIN: u64 = 5;
+/// A release with this error rate at the edges does not go on by itself, whatever the cause.
 const DOUBTFUL_ERROR_RATE: f64 = 0.1;
 /// Responses of each revision that are needed to compare times.
 const RESPONSES_MIN: u64 = 500;
@@ -96,6 +96,12 @@ pub(crate) struct Record {
 }
 
 impl Record {
+    /// Starts over: each step is judged by itself. If the new revision `has_all` requests, the old one keeps its last counts.
+    pub(crate) fn begin_step(&mut self, has_all: bool) {
+        let before = std::mem::take(self).old;
+        self.old = if has_all { before } else { Counts::default() };
+    }
+
     /// Adds what was measured since the last time.
     pub(crate) fn add(&mut self, now_ms: u64, new: &Counts, old: &Counts) {
         self.samples.push_back((now_ms, self.new.clone(), self.old.clone()));
@@ -174,50 +180,59 @@ pub(crate) fn decide(release: &Release, spec: &ReleaseSpec, record: &Record, now
     }
 }
 
-/// Says why the errors at the edges end a release. `edges.old` has the minutes before the deploy.
-pub(crate) fn judge_edges(spec: &ReleaseSpec, edges: &Record, now_ms: u64) -> Option<String> {
-    let rules = spec.abort_if.iter().filter(|rule| matches!(rule.limit, Limit::Errors(_)));
-    let mut broken =
-        rules.filter_map(|rule| match breaks(rule, &edges.last(now_ms, rule.ms)?.0, &edges.old)? {
-            ReleaseStep::Abort(why) => Some(why),
-            _ => None,
-        });
-    let Record { new, old, .. } = edges;
-    let before = match old.failures {
-        0 => "none".to_owned(),
-        _ => percent(old.failed_share()),
-    };
-    let why =
-        || format!("{} of the requests fail; before the deploy, {before} did", percent(new.failed_share()));
-    fails_more(new, old).then(why).or_else(|| broken.next())
-}
-
-/// Says why the errors at the edges keep a release from going on, although they don't prove it worse. The new revision
-/// has only its `share` of these requests, so all errors above the rate `usual` are taken to be its own.
-pub(crate) fn doubt_edges(
+/// The objection to the new revision by the errors that edges have made for either revision's requests.
+pub(crate) fn judge_errors(
+    release: &Release,
     spec: &ReleaseSpec,
     edges: &Record,
-    (share, usual): (Share, f64),
     now_ms: u64,
-) -> Option<String> {
-    let fraction = |share: Share| f64::from(share.hundredths()) / 10_000.0;
-    let exceeds = |counts: &Counts, limit: f64| {
-        // Less than a doubling may be the chance of the previous revision's many requests.
-        let excess = counts.failed_share() - usual;
-        counts.failures >= FAILURES_MIN && excess > usual && excess > limit * fraction(share)
+) -> Option<ReleaseStep> {
+    let ms = spec.steps().get(release.step?).map_or(0, |step| step.ms);
+    let is_over = now_ms >= release.step_ms.saturating_add(ms);
+    let has_all = share_of(release, spec) == Share::ALL;
+    let spec = ReleaseSpec { abort_if: error_rules(spec).cloned().collect(), ..spec.clone() };
+    let (objection, left_out) = judge(&spec, edges, (now_ms, is_over), has_all);
+    let (new, old) = (edges.new.without(left_out), edges.old.without(left_out));
+    let [ours, theirs] = [&new, &old].map(|counts| percent(counts.failed_share()));
+    let doubt = ReleaseStep::Wait(format!("{ours} of its requests fail, {theirs} of the old one's"));
+    // The previous revision's first reports may still be on their way, and show the same errors.
+    let is_comparable = has_all || edges.old.requests > 0 || edges.new.requests >= REQUESTS_MIN;
+    objection.filter(|_| is_comparable).or_else(|| is_doubtful(&new).then_some(doubt))
+}
+
+/// The objection to a deploy's settings. `app.old` has the minutes before the deploy, which may include an incident that
+/// is over; `before_step` has the seconds before its first step.
+pub(crate) fn judge_settings(
+    spec: &ReleaseSpec,
+    app: &Record,
+    before_step: &Counts,
+    now_ms: u64,
+) -> Option<ReleaseStep> {
+    let compared_with = |before: &Counts| {
+        let before = if before.failures == 0 { "none".to_owned() } else { percent(before.failed_share()) };
+        format!("{} of the requests fail; before the deploy, {before} did", percent(app.new.failed_share()))
     };
-    let broken = spec.abort_if.iter().find(|rule| {
-        let Limit::Errors(limit) = rule.limit else { return false };
-        let window = edges.last(now_ms, rule.ms).map_or_else(|| edges.new.clone(), |(new, _)| new);
-        breaks(rule, &window, &edges.old).is_some()
-            || exceeds(&window, fraction(limit))
-            || exceeds(&edges.new, fraction(limit))
+    let worse = [&app.old, before_step]
+        .into_iter()
+        .find(|before| before.requests > 0 && fails_more(&app.new, before));
+    let broken = error_rules(spec).filter_map(|rule| {
+        let window = app.last(now_ms, rule.ms).map(|(new, _)| new);
+        Some(match breaks(rule, window.as_ref().unwrap_or(&app.new), &app.old)? {
+            ReleaseStep::Abort(why) if window.is_some() => ReleaseStep::Abort(why),
+            _ => ReleaseStep::Wait(format!("the app is above the limit of `{rule}`")),
+        })
     });
-    let errors = format!("{} of all requests fail", percent(edges.new.failed_share()));
-    match broken {
-        Some(rule) => Some(format!("{errors}, so it may break `{rule}`")),
-        None => exceeds(&edges.new, DOUBTFUL_ERROR_RATE).then_some(errors),
-    }
+    let doubt = is_doubtful(&app.new).then(|| ReleaseStep::Wait(compared_with(&app.old)));
+    let objections = worse.map(compared_with).map(ReleaseStep::Abort).into_iter().chain(broken).chain(doubt);
+    objections.min_by_key(|next| !matches!(next, ReleaseStep::Abort(_)))
+}
+
+fn error_rules(spec: &ReleaseSpec) -> impl Iterator<Item = &AbortRule> {
+    spec.abort_if.iter().filter(|rule| matches!(rule.limit, Limit::Errors(_)))
+}
+
+fn is_doubtful(counts: &Counts) -> bool {
+    counts.failures >= FAILURES_MIN && counts.failed_share() >= DOUBTFUL_ERROR_RATE
 }
 
 /// The objection to the new revision, and the cohort that was left out because only its requests do. If the new
@@ -320,13 +335,13 @@ fn percent(share: f64) -> String {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
     use atoll_model::RevisionId;
     use proptest::prelude::*;
 
-    pub(crate) fn release(step: Option<usize>) -> Release {
+    fn release(step: Option<usize>) -> Release {
         Release {
             revision: RevisionId::from_parts(1, 1),
             started_ms: 0,
@@ -349,11 +364,19 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn errors_of_the_edges_count_unless_they_were_there_before() {
-        let spec = spec(r#"{"strategy":"canary"}"#);
-        let verdict = |new, old| judge_edges(&spec, &record(counts(200, new, 0), counts(200, old, 0)), 2_000);
-        assert_eq!(verdict(200, 0).unwrap(), "100.0 % of the requests fail; before the deploy, none did");
-        assert_eq!((verdict(0, 0), verdict(2, 0), verdict(40, 38)), (None, None, None));
+    fn errors_of_the_edges_count_against_the_revision_that_has_them() {
+        let spec = spec(r#"{"strategy":"canary","steps":["1% 1s"],"abort_if":["errors > 5% for 1m"]}"#);
+        for (new, old, expected) in [
+            (50, 0, "Some(Abort"),
+            (4, 0, "Some(Abort"),
+            (0, 5_000, "None"),
+            (1, 90, "None"),
+            (20, 2_000, "Some(Wait"),
+        ] {
+            let edges = record(counts(50, new, 0), counts(5_000, old, 0));
+            let verdict = judge_errors(&release(Some(0)), &spec, &edges, 2_000);
+            assert!(format!("{verdict:?}").starts_with(expected), "{new} and {old}: {verdict:?}");
+        }
     }
 
     fn record(new: Counts, old: Counts) -> Record {

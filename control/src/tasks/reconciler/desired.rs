@@ -1,6 +1,6 @@
 //! The store's desired state, as the planner needs it. Read in full once; later reads cover only what changed.
 
-use super::edge_errors::ErrorScope;
+use super::baselines::ErrorScope;
 use super::plan::{DesiredService, Load, PlacedInstance, Target};
 use super::scaling::Share;
 use crate::apps::history;
@@ -247,9 +247,9 @@ impl DesiredState {
             let releasing = ActiveRelease {
                 release: release.clone(),
                 spec: spec.release.clone(),
-                error_scope: before.zip(app).map_or(ErrorScope::Service, |(before, app)| {
-                    ErrorScope::of_change(&before.hosts, &app.hosts)
-                }),
+                error_scope: before
+                    .zip(app)
+                    .map(|(before, app)| ErrorScope::of_change(&before.hosts, &app.hosts)),
             };
             self.releasing.insert(cluster.clone(), releasing);
         }
@@ -407,6 +407,6 @@ pub(crate) struct AutoscaledService {
 pub(crate) struct ActiveRelease {
     pub release: Release,
     pub spec: ReleaseSpec,
-    /// The errors at the edges that count against it.
-    pub error_scope: ErrorScope,
+    /// The errors that count against its deploy's settings; `None` if only code has changed.
+    pub error_scope: Option<ErrorScope>,
 }

@@ -4,8 +4,8 @@
 //! New settings are tried before any instance starts, so that a failure can take them away at once. New code of a
 //! forward-auth service, and settings that may need a new service, are tried once all instances serve.
 
+use super::baselines::{Baselines, ErrorScope, REQUESTS_MIN};
 use super::canary::{Counts, fails_more};
-use super::edge_errors::{Baselines, ErrorScope, REQUESTS_MIN};
 use crate::apps::filters::edge_rules;
 use crate::state::store::Store;
 use crate::state::store::keys::AppKey;
@@ -78,7 +78,7 @@ impl FilterWatches {
         stage: WatchStage,
         now_ms: u64,
     ) -> FilterVerdict {
-        let since = |from_ms| traffic.of_clients_since(&deploy.org, &deploy.app, None, from_ms);
+        let since = |from_ms| traffic.of_clients_since((&deploy.org, &deploy.app, None), from_ms);
         let watch = self.of.entry(deploy.id.clone()).or_insert_with(|| {
             let (recent, app) = (since(0), (&deploy.org, &deploy.app));
             let has_traffic = recent.requests >= REQUESTS_MIN
@@ -89,10 +89,7 @@ impl FilterWatches {
             stages.retain(|_| has_traffic);
             let baseline = match stages.is_empty() {
                 true => Counts::default(),
-                false => {
-                    let key = (deploy.org.clone(), deploy.app.clone(), None);
-                    self.baselines.choose(key, ErrorScope::Settings, recent, (deploy.started_ms, now_ms))
-                }
+                false => self.baselines.choose(app, ErrorScope::Edges, recent, (deploy.started_ms, now_ms)),
             };
             // If the edges have failed most requests for long, the deploy may be one step of a repair.
             stages.retain(|_| baseline.failures <= baseline.requests / 2);
@@ -102,7 +99,7 @@ impl FilterWatches {
             return FilterVerdict::Pass;
         }
         let began_ms = *watch.began_ms.get_or_insert(now_ms);
-        let counts = ErrorScope::Settings.counts(since(began_ms + REPORT_LAG_MS));
+        let counts = ErrorScope::Edges.counts(since(began_ms + REPORT_LAG_MS));
         let verdict = judge(&counts, &watch.baseline, now_ms.abs_diff(began_ms));
         if verdict == FilterVerdict::Pass {
             watch.stages.pop_front();
@@ -173,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_deploy_fails_if_clearly_more_of_enough_requests_do() {
-        let scope = ErrorScope::Settings;
+        let scope = ErrorScope::Edges;
         for (before, after, expected) in [
             ((10, 5), (10, 6), ["fail", "fail"]),
             ((200, 0), (40, 5), ["fail", "fail"]),

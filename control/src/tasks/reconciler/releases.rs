@@ -1,8 +1,9 @@
 //! Measures what the revisions of services under release do, and lets the judge decide.
 
+use super::baselines::Baselines;
 use super::canary::{Counts, Record, ReleaseStep, decide};
 use super::desired::DesiredState;
-use super::edge_errors::{Baselines, EdgeMeasurements};
+use super::edge_errors::EdgeMeasurements;
 use super::plan::{DesiredService, Situation, is_at_rest};
 use crate::apps::revision_shares::share_of;
 use crate::state::attach::AttachedNodes;
@@ -89,10 +90,7 @@ impl Releases {
                 };
             }
             if measured.step != releasing.release.step {
-                // Each step is judged by itself. When all requests change over, the old revision has had its last ones before.
-                let has_all = share_of(&releasing.release, &releasing.spec) == Share::ALL;
-                let before = std::mem::take(&mut measured.record).old;
-                measured.record.old = if has_all { before } else { Counts::default() };
+                measured.record.begin_step(share_of(&releasing.release, &releasing.spec) == Share::ALL);
                 measured.step = releasing.release.step;
             }
             let runs = |wanted: &&DesiredService| {
@@ -121,12 +119,15 @@ impl Releases {
             let is_due = measured.asked.is_none_or(|asked| asked.elapsed() >= EVERY);
             if is_due && !measured.is_asking {
                 (measured.asked, measured.is_asking) = (Some(Instant::now()), true);
-                measured.edges = Some(EdgeMeasurements::update(
-                    measured.edges.take(),
+                let edges = measured
+                    .edges
+                    .get_or_insert_with(|| EdgeMeasurements::new(&self.traffic, cluster, now_ms));
+                edges.update(
                     (&self.traffic, baselines),
-                    (cluster, &releasing.release, releasing.error_scope),
+                    (cluster, releasing.error_scope),
+                    (&releasing.release, &releasing.spec),
                     now_ms,
-                ));
+                );
                 ask(attached, world, desired, cluster, self.sender.clone());
             }
         }

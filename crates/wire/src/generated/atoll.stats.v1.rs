@@ -13,6 +13,20 @@ pub struct LinkStats {
     pub routes: ::prost::alloc::vec::Vec<RouteStats>,
     #[prost(message, repeated, tag = "4")]
     pub endpoints: ::prost::alloc::vec::Vec<EndpointStats>,
+    /// During a release: the part of the requests that an edge has sent to either side. Cache hits are left out.
+    #[prost(message, repeated, tag = "5")]
+    pub tracks: ::prost::alloc::vec::Vec<TrackStats>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrackStats {
+    /// The canary's revision; empty: any other revision.
+    #[prost(string, tag = "1")]
+    pub canary: ::prost::alloc::string::String,
+    /// The cohort of clients whose revision was not drawn at random.
+    #[prost(uint32, optional, tag = "2")]
+    pub cohort: ::core::option::Option<u32>,
+    #[prost(message, optional, tag = "3")]
+    pub tally: ::core::option::Option<Tally>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RouteStats {

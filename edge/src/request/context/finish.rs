@@ -94,6 +94,7 @@ impl RequestContext {
                 is_from_app,
                 is_cache_hit: is_hit,
                 is_edge_error: self.is_edge_error(status, took),
+                track: self.routing.track.as_ref().filter(|_| !is_hit),
                 took,
             });
         }

@@ -60,6 +60,11 @@ impl ReleaseSplit {
         self.stable()
     }
 
+    /// The canary that a value of `atoll-revisions` names.
+    pub(crate) fn canary(&self, revisions: &[u8]) -> Option<Arc<str>> {
+        self.canaries.iter().map(|(revision, _)| revision).find(|one| one.as_bytes() == revisions).cloned()
+    }
+
     pub(crate) fn canaries(&self) -> impl Iterator<Item = &str> {
         self.canaries.iter().map(|(revision, _)| &**revision)
     }

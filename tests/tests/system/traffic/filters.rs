@@ -75,15 +75,28 @@ fn a_filter_that_fails_ends_the_canary_of_its_deploy_and_is_taken_back() {
 fn a_canary_ends_when_the_edges_time_its_requests_out() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));
-    let route = "[[host]]\n[[host.route]]\nto = \"web\"\ntimeout = { total = \"100ms\" }\n";
-    platform.deploy(&app(&platform, "shop", &format!("{CANARY}{route}")));
-    platform.deploy(&app(&platform, "shop", &format!("{CANARY}env.VERSION = \"2\"\n{route}")));
-    let slow = || ask(&platform, "/", "x").header("x-delay: 0.3").run();
+    let route = "[[host]]\n[[host.route]]\nto = \"web\"\ntimeout = { total = \"1s\" }\n";
+    (1..=2).for_each(|version| deploy_half(&platform, version, route));
     wait_until("the release is aborted", SOON, || {
-        assert_reason(&slow(), "deadline-exceeded");
-        let status = platform.atoll().run(&["release", "status", "shop"]).expect_code(0).stdout;
+        let _answer = ask(&platform, "/", "x").header("x-delay: 1.5").header("x-version: 2").run();
+        let status = release_status(&platform);
         status.contains("aborted") && status.contains("at the edges")
     });
+}
+
+/// Deploys a version of the app, as a canary with half of the requests.
+fn deploy_half(platform: &Platform, version: u32, hosts: &str) {
+    let service = CANARY.replace("5%", "50%");
+    platform.deploy(&app(platform, "shop", &format!("{service}env.VERSION = \"{version}\"\n{hosts}")));
+}
+
+fn release_status(platform: &Platform) -> String {
+    platform.atoll().run(&["release", "status", "shop"]).expect_code(0).stdout
+}
+
+/// A request whose instance asks for a replay that the edge can't make.
+fn bad_replay(platform: &Platform) -> Curl {
+    ask(platform, "/", "x").header("x-reply: atoll-replay: region=nowhere")
 }
 
 #[test]
@@ -149,43 +162,25 @@ fn a_filter_that_fails_one_path_fails_its_deploy() {
 }
 
 #[test]
-fn a_canary_ends_when_its_replays_fail() {
+fn a_canary_ends_when_its_replays_fail_and_those_of_the_previous_revision_do_not() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));
-    platform.deploy(&app(&platform, "shop", CANARY));
-    platform.deploy(&app(&platform, "shop", &format!("{CANARY}env.VERSION = \"2\"")));
-    wait_until("the release is aborted", SOON, || {
-        let replayed = ask(&platform, "/", "x").header("x-reply: atoll-replay: region=nowhere").run();
-        assert_reason(&replayed, "replay-unknown-target");
-        platform
-            .atoll()
-            .run(&["release", "status", "shop"])
-            .stdout
-            .contains("replays or timeouts at the edges")
-    });
-}
-
-#[test]
-fn a_canary_is_not_judged_by_the_errors_of_the_one_that_it_replaces() {
-    require!("basics");
-    let platform = Platform::start(Options::regions(&["cdg"]));
-    let status = || platform.atoll().run(&["release", "status", "shop"]).expect_code(0).stdout;
-    let deploy = |version: u32| {
-        platform.deploy(&app(&platform, "shop", &format!("{CANARY}env.VERSION = \"{version}\"")))
-    };
-    deploy(1);
-    deploy(2);
-    // Without a baseline, a quarter of the requests is a reason to wait, and not to abort.
+    (1..=2).for_each(|version| deploy_half(&platform, version, ""));
     wait_until("the release waits", SOON, || {
-        (0..3).for_each(|_| assert_eq!(ask(&platform, "/", "x").run().status, 200));
-        let replay = ask(&platform, "/", "x").header("x-reply: atoll-replay: region=nowhere").run();
-        assert_reason(&replay, "replay-unknown-target");
-        status().contains("Either revision")
+        assert_reason(&bad_replay(&platform).run(), "replay-unknown-target");
+        let status = release_status(&platform);
+        assert!(!status.contains("aborted"), "{status}");
+        status.contains("at the edges")
     });
-    deploy(3);
+    deploy_half(&platform, 3, "");
     wait_until("its successor is not held", SOON, || {
-        let status = status();
+        let status = release_status(&platform);
         !status.contains("at the edges") && !status.contains("instances start")
+    });
+    wait_until("the successor is aborted for its own errors", SOON, || {
+        let _answer = bad_replay(&platform).header("x-version: 3").run();
+        let status = release_status(&platform);
+        status.contains("aborted") && status.contains("replays or timeouts at the edges")
     });
 }
 
