@@ -255,6 +255,7 @@ pub(super) async fn deploy(
                 warnings,
                 traffic: None,
             };
+            crate::apps::plan::check_authorizers(change, &org, &compiled)?;
             Ok::<_, Problem>((plan, compiled))
         });
         let ((mut plan, compiled), _) = planned.await?;

@@ -1,7 +1,7 @@
 //! Accepts a deploy, or the removal of an app.
 
 use super::domains::{self, Certificate, DomainAuthorization, DomainRefusal};
-use super::effect::{Effect, effect, standing};
+use super::effect::{Effect, effect, standing, starts_release};
 use super::fault::Fault;
 use super::jobs;
 use super::pending::{free, replacing_instances, unfinished};
@@ -363,9 +363,7 @@ fn new_revision(
     };
     let stored = change.get::<Service>(&cluster);
     let mut service = stored.unwrap_or_else(|| super::new_service(cluster, context.now_ms));
-    // Without instances, there is nothing to judge.
-    let runs = spec.regions.keys().any(|region| service.wanted(region, spec) > 0);
-    if replaces && runs && spec.release.is_side_by_side() {
+    if replaces && starts_release(&service, spec) {
         // The previous revision stays the target until the new one takes over.
         service.release = Some(Release {
             revision: revision.id.clone(),

@@ -129,3 +129,9 @@ pub(crate) fn only(
     let generated_secrets = request.generated_secrets.clone();
     Ok(CompiledApp { app: request.app.clone(), services, hosts, generated_secrets })
 }
+
+/// Whether a revision that replaces a service's instances runs beside them at first.
+pub(super) fn starts_release(service: &Service, spec: &ServiceSpec) -> bool {
+    // Without instances, there is nothing to judge.
+    spec.release.is_side_by_side() && spec.regions.keys().any(|region| service.wanted(region, spec) > 0)
+}

@@ -6,12 +6,12 @@ mod values;
 
 pub(crate) use atoll_api_types::deploys::PlannedChange;
 
-use super::effect::{Effect, effect, standing};
+use super::effect::{Effect, effect, standing, starts_release};
 use super::pending::free;
 use super::pending::gives_way;
 use super::rejection::DeployRejection;
 use super::validate::all_faults;
-use super::{Context, generated_secrets, records};
+use super::{Context, generated_secrets, guards, records};
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Domain, Service};
@@ -79,6 +79,26 @@ pub(crate) fn plan_changes(
         plan.push(planned(action, "host", name, detail));
     }
     Ok(plan)
+}
+
+/// Predicts that a deploy is refused because its release still needs a forward-auth service. A rollback has no release.
+pub(crate) fn check_authorizers(
+    change: &Change<'_>,
+    org: &OrgName,
+    request: &CompiledApp,
+) -> Result<(), DeployRejection> {
+    let Some(stored) = change.get::<App>(AppKey(org, &request.app)) else { return Ok(()) };
+    let gives_way = gives_way(change, org, &stored);
+    let hosts = gives_way.as_ref().and_then(|deploy| deploy.hosts_before.as_ref()).unwrap_or(&stored.hosts);
+    let Some(authorizer) = guards::missing_authorizer(request, hosts) else { return Ok(()) };
+    let has_release = change.list::<Service>(&format!("{org}/{}/", request.app)).iter().any(|service| {
+        let before = standing(change, service, gives_way.as_ref()).map(|revision| revision.spec);
+        request.services.get_key_value(&service.cluster.service).is_some_and(|(name, spec)| {
+            starts_release(service, spec)
+                && effect(change, org, request, (name, spec), before.as_ref()) == Effect::Replace
+        })
+    });
+    if has_release { Err(DeployRejection::RemovesAuthorizer(authorizer.clone())) } else { Ok(()) }
 }
 
 fn service_change(effect: Effect, old: Option<&ServiceSpec>, new: &ServiceSpec) -> (&'static str, String) {

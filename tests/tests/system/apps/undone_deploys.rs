@@ -211,6 +211,8 @@ fn a_forward_auth_service_stays_while_a_canary_runs() {
     let (gate, new_code) = ("[service.gate]\nSERVER\n", "env.VERSION = \"2\"\n");
     deploy(&format!("{gate}[[host]]\nauth = [{{ forward.to = \"gate\" }}]"), 0);
     assert!(deploy(new_code, 1).stderr.contains("`gate` decides who may reach it"));
+    let plan = platform.atoll().run_in(&app(&platform, "shop", &format!("{CANARY}{new_code}")), &["plan"]);
+    assert!(plan.expect_code(1).stderr.contains("`gate` decides who may reach it"));
     deploy(&format!("{new_code}{gate}"), 0);
     deploy(new_code, 1);
     let _output = platform.atoll().run(&["release", "promote", "shop/web"]).expect_code(0);
