@@ -8,6 +8,7 @@ pub mod anycast;
 mod attach;
 mod certificates;
 pub mod check;
+mod clone_guard;
 pub mod config;
 mod context;
 mod control;

@@ -6,6 +6,7 @@ use crate::admin::admin;
 use crate::anycast;
 use crate::attach;
 use crate::certificates::{self, Certificates};
+use crate::clone_guard;
 use crate::config::{NodeConfig, PublicAddress};
 use crate::context::{DataPath, NodeContext, RestartRequests};
 use crate::denials;
@@ -77,7 +78,7 @@ pub(crate) async fn start(
     let ca = if config.roles.has(Role::Control) { Some(open_ca(&config).await?) } else { None };
     let data_path = DataPath { drain: data_path_drain, tasks: Tasks::new(Handle::current()) };
     let (context, record) =
-        join(config, ca.as_deref(), &mut ports, drain.clone(), data_path, sockets.clone()).await?;
+        join(config, ca.as_deref(), &mut ports, drain.clone(), data_path, sockets.clone(), replaces).await?;
     let NodeContext { config, gossip, tasks, .. } = &context;
     if replaces {
         // The node serves all the time, so others must not miss it.
@@ -171,13 +172,18 @@ async fn join(
     drain: Drain,
     data_path: DataPath,
     sockets: Sockets,
+    replaces: bool,
 ) -> anyhow::Result<(NodeContext, RecordIdentity)> {
     let metrics = Metrics::new();
     let Membership { identity, record } = match ca {
         Some(ca) => identity::from_own_ca(&config, ca)?,
         None => identity::from_control(&config).await?,
     };
+    if !replaces {
+        clone_guard::check(&config, &identity).await?;
+    }
     let gossip = start_gossip(&config, ports, record.clone(), &identity, &metrics, &drain).await?;
+    clone_guard::save_address(&config, gossip.advertised_addr());
     let tasks = Tasks::new(Handle::current());
     let (restart, removal) = (RestartRequests::default(), watch::Sender::default());
     Ok((

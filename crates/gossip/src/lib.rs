@@ -52,3 +52,4 @@ pub use membership::{DetectorTiming, Dispute, Member};
 pub use quarantine::Applier;
 pub use scope::{CONTROL_OWNER, Entry, Owner, Scope};
 pub use signers::RecordSigner;
+pub use transport::node_at;

@@ -116,12 +116,32 @@ pub(crate) fn bind(identity: &Identity, listen: SocketAddr) -> std::io::Result<E
     server.transport_config(transport_config());
     server.max_incoming(256);
     let mut endpoint = Endpoint::server(server, listen)?;
+    endpoint.set_default_client_config(client_config(&identity)?);
+    Ok(endpoint)
+}
+
+fn client_config(identity: &Identity) -> std::io::Result<quinn::ClientConfig> {
     let client = identity.client_config(&[ALPN], PeerPolicy::AnyNode);
     let client = QuicClientConfig::try_from(client).map_err(std::io::Error::other)?;
     let mut client = quinn::ClientConfig::new(Arc::new(client));
     client.transport_config(transport_config());
-    endpoint.set_default_client_config(client);
-    Ok(endpoint)
+    Ok(client)
+}
+
+/// The node that listens for gossip at an address; `None` if none proves its identity in time.
+pub async fn node_at(identity: &Identity, address: SocketAddr) -> Option<NodeName> {
+    let endpoint =
+        Endpoint::client(SocketAddr::new(atoll_process::address::unspecified_like(address.ip()), 0)).ok()?;
+    let config = client_config(&identity.by_either_clock()).ok()?;
+    let connecting = endpoint.connect_with(config, address, MESH_SERVER_NAME).ok()?;
+    let connection = tokio::time::timeout(DIAL_TIMEOUT, connecting).await.ok()?.ok()?;
+    Some(peer_of(&identity_of(&connection)?)?.name)
+}
+
+fn identity_of(connection: &Connection) -> Option<PeerIdentity> {
+    let chain =
+        connection.peer_identity()?.downcast::<Vec<rustls::pki_types::CertificateDer<'static>>>().ok()?;
+    Identity::peer_of(&chain).ok()
 }
 
 impl Transport {
@@ -274,12 +294,8 @@ impl Transport {
             connection.close(VarInt::from_u32(1), why.as_bytes());
             tracing::debug!(from = %connection.remote_address(), "a connection was refused: {why}");
         };
-        let certificates = connection
-            .peer_identity()
-            .and_then(|any| any.downcast::<Vec<rustls::pki_types::CertificateDer<'static>>>().ok());
-        let identity = certificates.and_then(|chain| Identity::peer_of(&chain).ok());
         let Some((identity, peer)) =
-            identity.and_then(|identity| Some((identity.clone(), peer_of(&identity)?)))
+            identity_of(&connection).and_then(|identity| Some((identity.clone(), peer_of(&identity)?)))
         else {
             refuse(&connection, "not a node");
             return None;

@@ -72,4 +72,10 @@ fn a_cloned_machine_is_named_and_takes_nobodys_place_for_long() {
     wait_until("the genuine node is used again, without a restart", SOON, || {
         is_genuine(&listed(&platform, name))
     });
+
+    // A host's copy would serve older volumes.
+    let mut copy = Copy::of(&platform, "cdg1-host");
+    wait_until("the copy of a host ends", SOON, || copy.0.try_wait().unwrap().is_some());
+    let log = fs::read_to_string(platform.scratch("copies").join("cdg1-host.log")).unwrap();
+    assert!(log.contains("this machine is a clone"), "{log}");
 }
