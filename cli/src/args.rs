@@ -257,7 +257,7 @@ pub(crate) enum Command {
     /// List the volumes of instances, move them, and remove those that nobody needs any more
     #[command(after_help = examples::VOLUMES)]
     Volumes(VolumesArgs),
-    /// List, create and restore backups of volumes
+    /// List, create, verify and restore backups of volumes
     #[command(after_help = examples::BACKUPS)]
     Backups(BackupsArgs),
     /// Manage tokens: join tokens for nodes, API tokens for people and programs

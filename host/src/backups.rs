@@ -100,6 +100,13 @@ impl Backups {
         .await
     }
 
+    /// Reads a repository back. It takes a backup's turn, so that no restore waits for it.
+    pub(crate) async fn verify(self, question: RestoreVolumes) -> Result<(), String> {
+        let _place = self.backing_up.acquire().await;
+        self.work(question.ticket, question.password, move |repository| repository.verify(&question.backup))
+            .await
+    }
+
     /// Runs `work` on a thread of its own. It starts others, which have its low priority too.
     async fn work<T: Send + 'static>(
         &self,

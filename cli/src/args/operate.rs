@@ -525,6 +525,12 @@ pub(crate) enum BackupsCommand {
         #[arg(value_name = "[APP/]SERVICE")]
         of: String,
     },
+    /// Read the backups of a service back from the storage, and check them
+    Verify {
+        /// The service, such as shop/db
+        #[arg(value_name = "[APP/]SERVICE")]
+        of: String,
+    },
     /// Write a backup into new volumes, and give them to the service
     Restore {
         /// The backup's id, as `atoll backups` shows it

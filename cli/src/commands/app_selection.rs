@@ -100,7 +100,7 @@ fn argument_of(command: &mut Command) -> Outcome<AppArgument<'_>> {
         },
         Command::Backups(args) => match args.command {
             None => List(&mut args.app),
-            Some(BackupsCommand::Create { .. }) => Flag,
+            Some(BackupsCommand::Create { .. } | BackupsCommand::Verify { .. }) => Flag,
             Some(_) => AppArgument::None,
         },
 

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-const COLUMNS: [Column; 7] = [
+const COLUMNS: [Column; 8] = [
     Column("ID", "id"),
     Column("APP", "app"),
     Column("SERVICE", "service"),
@@ -23,6 +23,7 @@ const COLUMNS: [Column; 7] = [
     Column("FILES", "files"),
     Column("SIZE", "bytes"),
     Column("AGE", "created_ms"),
+    Column("VERIFIED", "verified"),
 ];
 /// Characters of an id that people need.
 const SHORT: usize = 8;
@@ -35,6 +36,9 @@ pub(super) async fn run(args: BackupsArgs, global: &Global) -> Outcome {
         None | Some(BackupsCommand::List { .. }) => list(args.app, global).await,
         Some(BackupsCommand::Create { of }) => {
             create(&super::service_selection::resolve(Some(&of), global).await?, global).await
+        }
+        Some(BackupsCommand::Verify { of }) => {
+            verify(&super::service_selection::resolve(Some(&of), global).await?, global).await
         }
         Some(BackupsCommand::Restore { id, to }) => restore(&id, to, global).await,
         Some(BackupsCommand::Remove { volumes }) => {
@@ -89,19 +93,42 @@ async fn create(of: &str, global: &Global) -> Outcome {
         count => format!("backing up the volumes of {count} instances"),
     });
     for set in &sets {
-        let made = wait(&api, app, set, async |volumes| {
-            // Both times are control's.
-            let is_over = volumes.backup_tried_ms.is_some_and(|at_ms| at_ms >= asked_ms);
-            is_over.then(|| match volumes.backup_failure.as_str() {
-                "" => Ok(()),
-                why => Err(why.to_owned()),
-            })
-        });
-        made.await?;
+        wait(&api, app, set, async |volumes| {
+            outcome(asked_ms, volumes.backup_tried_ms, &volumes.backup_failure)
+        })
+        .await?;
     }
     match global.output {
         Format::Json => out::json(&asked),
         Format::Table => out::note("done; `atoll backups` lists them"),
+    }
+    Ok(())
+}
+
+/// The result of the first attempt since a request; `None` until that has ended. Both times are control's.
+pub(super) fn outcome(asked_ms: u64, tried_ms: Option<u64>, failure: &str) -> Option<Result<(), String>> {
+    (tried_ms? >= asked_ms).then(|| if failure.is_empty() { Ok(()) } else { Err(failure.to_owned()) })
+}
+
+async fn verify(of: &str, global: &Global) -> Outcome {
+    let (app, service) = super::support::app_and_service(of)?;
+    let api = api_to_change(global)?;
+    let path = format!("/v1/apps/{}/services/{}/backups/verify", encode(app), encode(service));
+    let response = api.change(Method::POST, &path, None).await?;
+    let BackupResponse { volumes: sets, asked_ms } = decode(&response)?;
+    for set in &sets {
+        out::note(&format!("reading the backups of volumes {}", out::harmless(set)));
+        let result = wait(&api, app, set, async |volumes| {
+            let is_gone =
+                volumes.backup_ms.is_none().then(|| Err("the storage has none of their backups".to_owned()));
+            is_gone
+                .or_else(|| outcome(asked_ms, volumes.verification_tried_ms, &volumes.verification_failure))
+        });
+        result.await?;
+    }
+    match global.output {
+        Format::Json => out::json(&response),
+        Format::Table => out::note("done: every file of every backup matches its checksum"),
     }
     Ok(())
 }

@@ -33,6 +33,10 @@ pub struct VolumesView {
     pub backup_tried_ms: Option<u64>,
     /// Why the last attempt to back them up, or to restore them, failed; empty if it did not.
     pub backup_failure: String,
+    /// When the last attempt to verify their backups was begun.
+    pub verification_tried_ms: Option<u64>,
+    /// Why that attempt failed; empty if it did not.
+    pub verification_failure: String,
     /// `null` if they were never moved.
     pub latest_move: Option<VolumeMoveView>,
 }
@@ -92,9 +96,11 @@ pub struct BackupView {
     pub bytes: u64,
     /// What this backup has added to those before it.
     pub added_bytes: u64,
+    /// Whether the last verification has read it back, and found it whole.
+    pub verified: bool,
 }
 
-/// Volumes that are being backed up.
+/// Volumes that are being backed up, or whose backups are being verified.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[schema(as = BackupAsked)]
 pub struct BackupResponse {

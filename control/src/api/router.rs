@@ -81,7 +81,7 @@ table! {
         secrets::set_of_app, secrets::import_of_app, secrets::remove_of_app,
         jobs::create, jobs::stop, volumes::remove, volumes::make_used,
         volume_moves::create, volume_moves::cancel,
-        backups::create, backups::restore, backups::remove,
+        backups::create, backups::verify, backups::restore, backups::remove,
         streams::open,
     }
     Admin {

@@ -200,7 +200,13 @@ impl Wiring {
             let catalog = BackupCatalog { store: store(), repositories: repositories.clone() };
             tasks.spawn_vital("control backup catalog", catalog.run(drain.clone()));
             let metrics = BackupMetrics::new(&handles.metrics);
-            let backups = BackupLoop { store: store(), attached: attached(), repositories, metrics };
+            let backups = BackupLoop {
+                store: store(),
+                world: api.world.clone(),
+                attached: attached(),
+                repositories,
+                metrics,
+            };
             tasks.spawn_vital("control backups", backups.run(drain.clone()));
         }
     }

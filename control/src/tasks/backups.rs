@@ -1,4 +1,4 @@
-//! Has hosts back up volumes when it is time, and restore them when somebody asks.
+//! Has hosts back up volumes when it is time, verify the backups, and restore them when somebody asks.
 //!
 //! [`due`] decides about the volumes of one instance. [`BackupLoop`] asks the hosts, and keeps what they answer.
 
@@ -14,17 +14,20 @@ use crate::apps::records;
 use crate::apps::restores::{self, RestoreStep};
 use crate::apps::volumes::give_up;
 use crate::metrics::BackupMetrics;
-use crate::state::attach::AttachedNodes;
+use crate::state::attach::{AskError, AttachedNodes};
 use crate::state::steady_clock::is_of_wrong_clock;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{App, Backup, Backups, RestoreInProgress, Revision, Service, VolumeSet};
-use crate::state::store::{Store, StoreError};
-use atoll_model::{BackupSpec, NodeName, ObjectId};
+use crate::state::store::{Change, Store, StoreError};
+use crate::state::world::World;
+use atoll_model::{BackupSpec, ClusterName, Feature, NodeName, ObjectId};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
 use atoll_wire::node::{BackUpVolumes, KeptBackup, RestoreVolumes};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::task::{AbortHandle, Id, JoinSet};
 
 /// How often to look for what is due, if nothing changes.
@@ -33,6 +36,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 const GATHER: Duration = Duration::from_millis(500);
 /// When the first backup of new volumes is made, if they have no schedule.
 const FIRST_AFTER_MS: u64 = 10 * 60_000;
+/// How long after their first backup volumes are verified.
+const VERIFY_AFTER_MS: u64 = 3_600_000;
 /// Wait after an attempt that failed.
 const AGAIN_AFTER_MS: u64 = 15 * 60_000;
 /// The least time between a failed task and the next one for the same volumes.
@@ -57,11 +62,26 @@ fn due(spec: &BackupSpec, set: &VolumeSet, backups: Option<&Backups>) -> Option<
     asked.into_iter().chain(by_plan).min()
 }
 
+/// How a service's volumes are backed up; `None` if it is not deployed.
+pub(crate) fn backup_spec(store: &Change<'_>, cluster: &ClusterName) -> Option<BackupSpec> {
+    let current = store.get::<Service>(cluster)?.current?;
+    let spec = store.get::<Revision>(RevisionKey(cluster, &current))?.spec.backup;
+    // The data of a preview is gone with it.
+    let is_preview = store.get::<App>(AppKey(&cluster.org, &cluster.app))?.expires_ms.is_some();
+    Some(BackupSpec { off: spec.off || is_preview, ..spec })
+}
+
+/// COMPAT(3a0bc0ae): whether a host is new enough to verify backups.
+pub(crate) fn can_verify(world: &World, host: &NodeName) -> bool {
+    world.nodes.get(host).is_some_and(|seen| seen.facts.has(Feature::BACKUP_VERIFICATION))
+}
+
 /// Something that a host does, or control.
 #[derive(Debug)]
 enum Task {
     BackUp(VolumeSet, BackupSpec),
     Restore(VolumeSet, RestoreInProgress),
+    Verify(VolumeSet, Backup),
     ExpireRestore(VolumeSet),
     DiscardRestore(VolumeSet),
     Remove(Backups),
@@ -71,7 +91,7 @@ impl Task {
     /// The volumes that it is about, and the host that does it.
     fn of(&self) -> (&ObjectId, Option<&NodeName>) {
         match self {
-            Self::BackUp(set, _) | Self::Restore(set, _) => (&set.id, Some(&set.host)),
+            Self::BackUp(set, _) | Self::Verify(set, _) | Self::Restore(set, _) => (&set.id, Some(&set.host)),
             Self::ExpireRestore(set) | Self::DiscardRestore(set) => (&set.id, None),
             Self::Remove(backups) => (&backups.set, None),
         }
@@ -82,6 +102,7 @@ impl Task {
 #[derive(Debug, Clone)]
 pub(crate) struct BackupLoop {
     pub store: Store,
+    pub world: watch::Receiver<Arc<World>>,
     pub attached: AttachedNodes,
     pub repositories: Repositories,
     pub metrics: BackupMetrics,
@@ -105,7 +126,7 @@ impl BackupLoop {
             for task in self.due(now_ms) {
                 let (set, host) = task.of();
                 // Whoever restores something does not wait for backups.
-                let by = host.filter(|_| matches!(task, Task::BackUp(..)));
+                let by = host.filter(|_| matches!(task, Task::BackUp(..) | Task::Verify(..)));
                 let is_busy =
                     running.values().any(|(of, busy)| of == set || (busy.is_some() && busy.as_ref() == by));
                 let is_away = host.is_some_and(|host| !self.attached.is_attached(host));
@@ -118,9 +139,11 @@ impl BackupLoop {
                 let carrier = self.clone();
                 let restored = match &task {
                     Task::Restore(set, _) => Some(VolumeSet::tail(&set.cluster, &set.id)),
-                    Task::BackUp(..) | Task::ExpireRestore(_) | Task::DiscardRestore(_) | Task::Remove(_) => {
-                        None
-                    }
+                    Task::BackUp(..)
+                    | Task::Verify(..)
+                    | Task::ExpireRestore(_)
+                    | Task::DiscardRestore(_)
+                    | Task::Remove(_) => None,
                 };
                 let handle = tasks.spawn(async move { carrier.carry_out(task).await });
                 let id = handle.id();
@@ -162,24 +185,21 @@ impl BackupLoop {
                     RestoreStep::Discard => Task::DiscardRestore(set),
                 });
             }
-            let service = self.store.get::<Service>(&set.cluster)?;
-            let revision = self.store.get::<Revision>(RevisionKey(&set.cluster, &service.current?))?;
             let backups = self.store.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
-            let app = self.store.get::<App>(AppKey(&set.cluster.org, &set.cluster.app))?;
-            // The data of a preview is gone with it.
-            let spec = match app.expires_ms {
-                Some(_) => BackupSpec { off: true, ..revision.spec.backup },
-                None => revision.spec.backup,
-            };
-            let spec = match sources.contains(&set.id) {
-                true => BackupSpec { keep: Some(u32::MAX), ..spec },
-                false => spec,
-            };
             let is_misdated =
                 backups.as_ref().is_some_and(|backups| is_of_wrong_clock(backups.tried_ms, now_ms));
-            let is_due =
-                due(&spec, &set, backups.as_ref()).is_some_and(|due_ms| due_ms <= now_ms || is_misdated);
-            is_due.then_some(Task::BackUp(set, spec))
+            let is_due = |spec: &BackupSpec| {
+                due(spec, &set, backups.as_ref()).is_some_and(|due_ms| due_ms <= now_ms || is_misdated)
+            };
+            if let Some(spec) = self.store.read(|store| backup_spec(store, &set.cluster)).filter(is_due) {
+                let keep = if sources.contains(&set.id) { Some(u32::MAX) } else { spec.keep };
+                return Some(Task::BackUp(set, BackupSpec { keep, ..spec }));
+            }
+            let is_possible = can_verify(&self.world.borrow(), &set.host);
+            let Backups { mut kept, verification, .. } =
+                backups.filter(|backups| is_possible && !backups.removing)?;
+            let is_due = verification.is_due(kept.first()?.at_ms.saturating_add(VERIFY_AFTER_MS), now_ms);
+            kept.pop().filter(|_| is_due).map(|newest| Task::Verify(set, newest))
         };
         let removed = self.store.list::<Backups>("").into_iter();
         let removed = removed.filter(|backups| backups.removing && !sources.contains(&backups.set));
@@ -190,6 +210,7 @@ impl BackupLoop {
     async fn carry_out(self, task: Task) -> bool {
         let done = match task {
             Task::BackUp(set, spec) => self.back_up(set, spec).await,
+            Task::Verify(set, newest) => self.verify(set, newest).await,
             Task::Restore(set, restoring) => self.restore(set, restoring).await,
             Task::ExpireRestore(set) => {
                 let cause = format!("control or host {} was away or busy for too long", set.host);
@@ -241,15 +262,41 @@ impl BackupLoop {
             let set = change.get::<VolumeSet>(&VolumeSet::tail(&set.cluster, &set.id)).unwrap_or(set);
             let entry = Backups { tried_ms, ..Backups::of(set) };
             let before = change.get::<Backups>(&Backups::tail(&entry.cluster, &entry.set));
-            let Backups { kept, storage_failure, asked_ms, removing, .. } =
+            let Backups { kept, storage_failure, asked_ms, removing, verification, .. } =
                 before.unwrap_or_else(|| entry.clone());
-            let entry = Backups { asked_ms, removing, ..entry };
+            let entry = Backups { asked_ms, removing, verification, ..entry };
             change.put(&match made {
                 Ok(kept) => Backups { kept: kept.into_iter().map(Backup::from).collect(), ..entry },
                 Err(why) => Backups { kept, storage_failure, failure: why.to_string(), ..entry },
             })
         });
         stored.await.map(|_| succeeded)
+    }
+
+    async fn verify(&self, set: VolumeSet, newest: Backup) -> Result<bool, StoreError> {
+        let (tried_ms, permit) =
+            (unix_ms(), self.repositories.permit(&set.host, &repository(&set.cluster, &set.id)));
+        let (ticket, password) = (permit.ticket, permit.password.clone());
+        let question = RestoreVolumes {
+            ticket,
+            password,
+            backup: newest.id,
+            verify_only: true,
+            ..RestoreVolumes::default()
+        };
+        let result = match self.attached.restore_volumes(&set.host, question, WITHIN).await {
+            // A restart of the host says nothing about the backup.
+            Err(AskError::Gone) => return Ok(false),
+            result => result.map(|()| newest.at_ms).map_err(|error| error.to_string()),
+        };
+        let update = self.store.change(move |change| {
+            let Some(mut backups) = change.get::<Backups>(&Backups::tail(&set.cluster, &set.id)) else {
+                return Ok(());
+            };
+            backups.verification.note(tried_ms, result);
+            change.put(&backups)
+        });
+        update.await.map(|_| true)
     }
 
     async fn restore(&self, set: VolumeSet, restoring: RestoreInProgress) -> Result<bool, StoreError> {
@@ -265,6 +312,7 @@ impl BackupLoop {
             ticket: permit.ticket,
             password: permit.password.clone(),
             backup: restoring.backup.clone(),
+            verify_only: false,
         };
         let restored = self.attached.restore_volumes(&set.host, question, WITHIN).await;
         drop(permit);

@@ -2,6 +2,7 @@
 
 mod metadata;
 mod restore;
+mod verify;
 
 pub use metadata::RepositoryMetadata;
 
@@ -78,6 +79,15 @@ impl Repository {
     fn connect(&self, read_error: FirstReadError) -> RusticResult<Restic<()>> {
         let storage = Arc::new(Backend { storage: Arc::clone(&self.storage), read_error });
         Restic::new(&RepositoryOptions::default().no_cache(true), &RepositoryBackends::new(storage, None))
+    }
+
+    fn check_exists(&self, id: &str) -> Result<(), BackupError> {
+        let snapshots = self.storage.list(RepositoryFileKind::Snapshots).map_err(BackupError::Storage)?;
+        if snapshots.iter().any(|(listed, _)| listed == id) {
+            Ok(())
+        } else {
+            Err(BackupError::Gone(id.to_owned()))
+        }
     }
 
     /// Backs up what is in `folder`, and then removes all but the newest backups. Returns those that are left, oldest first.

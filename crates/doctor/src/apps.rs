@@ -221,6 +221,20 @@ pub fn backup(cluster: &ClusterName, failure: Option<&str>) -> Finding {
     Check::Backup.warning(&subject, why, &advice)
 }
 
+/// The last verification of a service's backups, with the age of the newest one that it has found whole.
+#[must_use]
+pub fn backup_verification(cluster: &ClusterName, age_ms: u64, failure: &str) -> Finding {
+    let (check, subject) = (Check::BackupVerification, cluster.to_string());
+    if failure.is_empty() {
+        return check.ok(&subject, &format!("its newest verified backup is {} h old", age_ms / 3_600_000));
+    }
+    let advice = format!(
+        "repeat `atoll backups verify {}/{}`. New backups share a damaged part: start over with `atoll backups remove` and `create`",
+        cluster.app, cluster.service
+    );
+    check.error(&subject, failure, &advice)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

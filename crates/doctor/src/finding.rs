@@ -83,6 +83,7 @@ checks! {
     ErrorRate "error-rate" true "services have few failed requests",
     Volumes "volumes" true "hosts have the data of the volumes in use",
     Backup "backup" true "the last backups of volumes were made",
+    BackupVerification "backup-verification" true "the backups that were read back are whole",
     BackupFolder "backup-folder" true "all control nodes see the backups of volumes",
     Alerts "alerts" false "alerts have a receiver, and no delivery is failing",
 }

@@ -27,8 +27,15 @@ impl Feature {
     pub const BACKUP_EXCLUDE: Self = Self("backup-exclude");
     /// A volume's `size`.
     pub const VOLUME_SIZES: Self = Self("volume-sizes");
+    /// A host reads backups back when control asks.
+    pub const BACKUP_VERIFICATION: Self = Self("backup-verification");
 
     /// The features that no key of a service names.
-    pub const OTHERS: [Self; 4] =
-        [Self::ROUTE_REGION, Self::FILTERS, Self::PROTECTIONS, Self::PLATFORM_SETTINGS];
+    pub const OTHERS: [Self; 5] = [
+        Self::ROUTE_REGION,
+        Self::FILTERS,
+        Self::PROTECTIONS,
+        Self::PLATFORM_SETTINGS,
+        Self::BACKUP_VERIFICATION,
+    ];
 }

@@ -20,6 +20,9 @@ impl HostView {
 
     /// Writes the files of a backup into new volumes.
     pub async fn restore_volumes(&self, question: RestoreVolumes) -> Result<(), String> {
+        if question.verify_only {
+            return self.backups.clone().verify(question).await;
+        }
         let set = volumes::id(&question.set)?;
         let (folder, volumes) = (self.volumes.folder_of(&set), Arc::clone(&self.volumes));
         // If somebody gives them up meanwhile, their removal waits.

@@ -10,6 +10,7 @@ use crate::apps::volumes::give_up;
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::objects::{Backups, RestoreInProgress, VolumeSet};
+use crate::tasks::backups::can_verify;
 use atoll_api_types::volumes::{BackupResponse, BackupView, BackupsRemoved, VolumesView};
 use atoll_model::{ClusterName, ObjectId};
 use axum::extract::{Path, Query, State};
@@ -29,6 +30,7 @@ pub(super) fn shown(backups: &Backups) -> impl Iterator<Item = BackupView> {
         files: kept.files,
         bytes: kept.bytes,
         added_bytes: kept.added_bytes,
+        verified: kept.at_ms <= backups.verification.backup_ms,
     })
 }
 
@@ -66,15 +68,10 @@ pub(in crate::api) async fn create(
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     check_place(&api)?;
-    let cluster = format!("{}/{app}/{service}", request.caller.org).parse::<ClusterName>();
-    let cluster = cluster.map_err(|error| Problem::not_found(error.to_string()))?;
+    let cluster = cluster_of(&request.caller, &app, &service)?;
     let now_ms = api.context().now_ms;
     change(&api, request, move |change| {
-        let sets: Vec<VolumeSet> = change.list(&format!("{cluster}/"));
-        let sets: Vec<VolumeSet> = sets.into_iter().filter(VolumeSet::is_usable).collect();
-        if sets.is_empty() {
-            return Err(Problem::not_found(format!("`{}/{}` has no volumes", cluster.app, cluster.service)));
-        }
+        let sets = usable_volumes(change, &cluster)?;
         let volumes = sets.iter().map(|set| set.id.to_string()).collect();
         for set in sets {
             let before = change.get::<Backups>(&Backups::tail(&cluster, &set.id));
@@ -84,6 +81,56 @@ pub(in crate::api) async fn create(
         Ok((StatusCode::ACCEPTED, BackupResponse { volumes, asked_ms: now_ms }))
     })
     .await
+}
+
+/// Reads the backups of a service's volumes back, and checks them
+#[utoipa::path(post, path = "/v1/apps/{app}/services/{service}/backups/verify",
+    params(("app" = String, Path,), ("service" = String, Path,), ("Idempotency-Key" = Option<String>, Header,)),
+    responses((status = 202, body = BackupResponse), (status = 404, body = Problem), (status = 409, body = Problem)))]
+pub(in crate::api) async fn verify(
+    State(api): State<Api>,
+    Path((app, service)): Path<(String, String)>,
+    request: ChangeRequest,
+) -> Result<Response, Problem> {
+    check_place(&api)?;
+    let cluster = cluster_of(&request.caller, &app, &service)?;
+    let (world, asked_ms) = (api.world(), api.context().now_ms);
+    change(&api, request, move |change| {
+        let mut volumes = Vec::new();
+        for set in usable_volumes(change, &cluster)? {
+            let backups = change.get::<Backups>(&Backups::tail(&cluster, &set.id));
+            let mut backups =
+                backups.filter(|backups| !backups.removing && !backups.kept.is_empty()).ok_or_else(|| {
+                    Problem::not_found(format!(
+                        "volumes {} have no backup: `atoll backups create` makes one",
+                        set.id
+                    ))
+                })?;
+            if !world.hears_from(&set.host) || !can_verify(&world, &set.host) {
+                let text = format!("host {} is down, or runs an earlier version of Atoll", set.host);
+                return Err(Problem::conflict("no-host", "No host", text));
+            }
+            backups.verification.asked_ms = asked_ms;
+            change.put(&backups)?;
+            volumes.push(set.id.to_string());
+        }
+        Ok((StatusCode::ACCEPTED, BackupResponse { volumes, asked_ms }))
+    })
+    .await
+}
+
+fn cluster_of(caller: &Caller, app: &str, service: &str) -> Result<ClusterName, Problem> {
+    let cluster = format!("{}/{app}/{service}", caller.org).parse::<ClusterName>();
+    cluster.map_err(|error| Problem::not_found(error.to_string()))
+}
+
+fn usable_volumes(change: &Change<'_>, cluster: &ClusterName) -> Result<Vec<VolumeSet>, Problem> {
+    let mut sets: Vec<VolumeSet> = change.list(&format!("{cluster}/"));
+    sets.retain(VolumeSet::is_usable);
+    match sets.is_empty() {
+        true => Err(Problem::not_found(format!("`{}/{}` has no volumes", cluster.app, cluster.service))),
+        false => Ok(sets),
+    }
 }
 
 /// Restores a backup into new volumes

@@ -50,6 +50,7 @@ pub(in crate::api) fn view(
     missing: Option<String>,
 ) -> VolumesView {
     let restoring = set.restoring.as_ref().map(|restoring| restoring.failure.clone());
+    let verification = backups.as_ref().map(|backups| backups.verification.clone()).unwrap_or_default();
     VolumesView {
         id: set.id.to_string(),
         org: set.cluster.org.to_string(),
@@ -74,6 +75,8 @@ pub(in crate::api) fn view(
         created_ms: set.created_ms,
         backup_ms: backups.as_ref().and_then(|backups| backups.kept.last()).map(|backup| backup.at_ms),
         backup_tried_ms: backups.as_ref().map(|backups| backups.tried_ms).filter(|at_ms| *at_ms > 0),
+        verification_tried_ms: Some(verification.tried_ms).filter(|at_ms| *at_ms > 0),
+        verification_failure: verification.failure,
         backup_failure: restoring.or_else(|| backups.map(|backups| backups.failure)).unwrap_or_default(),
     }
 }

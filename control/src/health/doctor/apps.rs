@@ -8,7 +8,7 @@ use crate::health::external::regions_of;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{
     Backups, CertificateOrder, Domain, Job, Placement, PlacementState, Revision, Service, StoredCertificate,
-    VolumeSet,
+    Verification, VolumeSet,
 };
 use crate::state::store::{Store, StoredObject};
 use crate::state::world::{InstanceState, World};
@@ -194,7 +194,16 @@ impl Apps {
     /// Volumes that nobody uses get no further backup, so their last failure would never end.
     fn backups(&mut self, store: &Store, in_use: &BTreeSet<String>) {
         let mut services = BTreeMap::<ClusterName, Option<String>>::new();
+        // For each service, that of the volumes with the oldest verified backup. A failure counts as the oldest.
+        let mut verifications = BTreeMap::<ClusterName, Verification>::new();
         for backups in in_use.iter().filter_map(|tail| store.get::<Backups>(tail)) {
+            let Verification { tried_ms, backup_ms, .. } = backups.verification;
+            if tried_ms > 0
+                && !backups.kept.is_empty()
+                && verifications.get(&backups.cluster).is_none_or(|other| backup_ms < other.backup_ms)
+            {
+                verifications.insert(backups.cluster.clone(), backups.verification);
+            }
             let failure = services.entry(backups.cluster).or_default();
             if !backups.failure.is_empty() {
                 *failure = Some(format!("the last backup failed: {}", backups.failure));
@@ -204,6 +213,9 @@ impl Apps {
         }
         self.findings
             .extend(services.iter().map(|(cluster, failure)| judge::backup(cluster, failure.as_deref())));
+        self.findings.extend(verifications.iter().map(|(cluster, last)| {
+            judge::backup_verification(cluster, unix_ms().saturating_sub(last.backup_ms), &last.failure)
+        }));
     }
 }
 

@@ -24,7 +24,7 @@ mod volume_move;
 
 pub(crate) use atoll_api_types::domains::DnsRecordSet;
 pub(crate) use atoll_api_types::tokens::TokenRole;
-pub(crate) use backup::{Backup, Backups, RestoreMarker};
+pub(crate) use backup::{Backup, Backups, RestoreMarker, Verification};
 pub(crate) use ca::{NodeKeys, Revocation, SealedCa, SigningMarker};
 pub(crate) use certificates::{
     AcmeAccount, AcmeUsage, CertificateOrder, CertificateWish, DomainKey, KeyKind, PublicName,

@@ -2,7 +2,6 @@
 
 use super::{BackupError, Repository};
 use crate::source::FirstReadError;
-use crate::storage::RepositoryFileKind;
 use rustic_core::repofile::Node;
 use rustic_core::{Credentials, LocalDestination, LsOptions, RestoreOptions};
 use std::any::Any;
@@ -22,10 +21,7 @@ impl Repository {
     /// # Errors
     /// There is no such backup, the storage can't be read, or the folder can't be written.
     pub fn restore(&self, id: &str, folder: &Path) -> Result<(), BackupError> {
-        let snapshots = self.storage.list(RepositoryFileKind::Snapshots).map_err(BackupError::Storage)?;
-        if snapshots.iter().all(|(listed, _)| listed != id) {
-            return Err(BackupError::Gone(id.to_owned()));
-        }
+        self.check_exists(id)?;
         let disk_error = |cause| BackupError::Failed(format!("cannot write {}: {cause}", folder.display()));
         // `syncfs` reports the write errors since its file was opened.
         let root = std::fs::create_dir_all(folder).and_then(|()| File::open(folder)).map_err(disk_error)?;
@@ -87,7 +83,7 @@ fn cause_of(panic: &(dyn Any + Send)) -> BackupError {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::{FileName, Folder};
+    use crate::{FileName, Folder, RepositoryFileKind};
     use std::fs;
     use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
     use std::sync::Arc;
@@ -131,7 +127,12 @@ mod tests {
         let (pack, _) = packs.iter().max_by_key(|(_, size)| size).unwrap();
         let path =
             folder.path().join("store").join(FileName::new(RepositoryFileKind::Data, pack).unwrap().path());
-        let error = |name| repository.restore(&id, &folder.path().join(name)).unwrap_err().to_string();
+        repository.verify(&id).unwrap();
+        let error = |name| {
+            let finding = repository.verify(&id).unwrap_err().to_string();
+            assert!(finding.contains(&pack[..8]), "{finding}");
+            repository.restore(&id, &folder.path().join(name)).unwrap_err().to_string()
+        };
         let file = File::options().write(true).open(&path).unwrap();
         file.write_all_at(b"bit rot", 100).unwrap();
         assert_eq!(error("a"), BackupError::Damaged.to_string());

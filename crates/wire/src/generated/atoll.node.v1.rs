@@ -861,6 +861,9 @@ pub struct RestoreVolumes {
         ::prost::alloc::string::String,
         u64,
     >,
+    /// Read and check the whole repository, and write nothing. `set` is empty then, which earlier hosts refuse.
+    #[prost(bool, tag = "6")]
+    pub verify_only: bool,
 }
 /// The first message has the action. For WRITE, the content follows it once the reply says that it can.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -110,7 +110,10 @@ fn in_an_object_store(platform: &Platform, visit: &dyn Fn() -> String) {
     assert!(refused.stderr.contains("403"), "{refused:?}");
     with_key("S3RVER");
     run(&["backups", "create", "diary/web"], 0);
+    assert_eq!(newest(platform)["verified"], false);
+    run(&["backups", "verify", "diary/web"], 0);
     let kept = newest(platform);
+    assert_eq!(kept["verified"], true);
     assert_eq!(visit(), "6");
     restore(platform, &kept);
     assert_eq!(visit(), "6");

@@ -18,7 +18,9 @@ const DOCUMENT: &str = "GET /v1/openapi.json";
 /// The stream needs a WebSocket, and a CI job's token one of its provider. Alerts have no receiver.
 /// People have no provider, by which alone somebody is blocked.
 /// Whether volumes can move depends on the drains in between.
-const NOT_WELL: [&str; 12] = [
+/// Backups may be removed before their verification.
+const NOT_WELL: [&str; 13] = [
+    "POST /v1/apps/{app}/services/{service}/backups/verify",
     "POST /v1/volumes/{id}/move",
     "DELETE /v1/volumes/{id}/move",
     "POST /v1/drains/{name}/volume-moves",
@@ -259,6 +261,7 @@ fn known_calls(platform: &Platform) -> Value {
         "GET /v1/volumes": of_shop,
         "GET /v1/backups": of_shop,
         "POST /v1/apps/{app}/services/{service}/backups": [{ "path": { "app": "keeper", "service": "web" } }],
+        "POST /v1/apps/{app}/services/{service}/backups/verify": [{ "path": { "app": "keeper", "service": "web" } }],
         "POST /v1/backups/{id}/restore": [{ "path": { "id": backups[0]["id"] } }],
         "DELETE /v1/backups/{volumes_id}": [{ "path": { "volumes_id": backups[1]["volumes_id"] } }],
         "DELETE /v1/volumes/{id}": volumes,

@@ -39,6 +39,43 @@ pub(crate) struct Backups {
     /// Whether all of them are being removed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub removing: bool,
+    #[serde(default, skip_serializing_if = "Verification::is_default")]
+    pub verification: Verification,
+}
+
+/// The result of reading a repository back. All times are ms since 1970, or 0.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Verification {
+    pub asked_ms: u64,
+    pub tried_ms: u64,
+    /// The time of the newest backup that the last attempt has found whole.
+    pub backup_ms: u64,
+    /// Why the last attempt has failed; empty if it has not.
+    pub failure: String,
+}
+
+impl Verification {
+    /// The time between two verifications. Each downloads the repository, which providers charge for.
+    const INTERVAL_MS: u64 = 7 * 86_400_000;
+    const RETRY_INTERVAL_MS: u64 = 86_400_000;
+
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether one should begin. Unless somebody asks, the first one is due at `first_ms`.
+    pub(crate) const fn is_due(&self, first_ms: u64, now_ms: u64) -> bool {
+        let interval_ms = if self.failure.is_empty() { Self::INTERVAL_MS } else { Self::RETRY_INTERVAL_MS };
+        self.asked_ms > self.tried_ms || (now_ms >= first_ms && now_ms.abs_diff(self.tried_ms) >= interval_ms)
+    }
+
+    /// Notes the result of an attempt, which is the time of the newest backup.
+    pub(crate) fn note(&mut self, tried_ms: u64, result: Result<u64, String>) {
+        self.tried_ms = tried_ms;
+        (self.backup_ms, self.failure) =
+            result.map_or_else(|cause| (0, cause), |at_ms| (at_ms, String::new()));
+    }
 }
 
 /// A backup that can be restored.
@@ -72,6 +109,7 @@ impl Backups {
             is_region_unknown: false,
             asked_ms: 0,
             removing: false,
+            verification: Verification::default(),
         }
     }
 
