@@ -215,7 +215,7 @@ pub(crate) enum Command {
     /// List the problems that need an operator, or test their delivery
     #[command(after_help = examples::ALERTS)]
     Alerts(AlertsArgs),
-    /// Show and change the platform's settings: backup storage, alerts, sign-in
+    /// Show and change the platform's settings, back it up, and follow its recovery
     #[command(after_help = examples::PLATFORM)]
     Platform(PlatformArgs),
     /// Inspect and purge cached responses

@@ -23,6 +23,7 @@ mod guards;
 pub(crate) mod history;
 pub(crate) mod jobs;
 pub(crate) mod node_support;
+pub(crate) mod nodes;
 pub(crate) mod pending;
 pub(crate) mod plan;
 pub(crate) mod preview;
@@ -30,6 +31,7 @@ pub(crate) mod purges;
 pub(crate) mod quotas;
 mod record_size;
 pub(crate) mod records;
+pub(crate) mod recovery;
 pub(crate) mod redeploy;
 pub(crate) mod regions;
 pub(crate) mod rejection;
@@ -110,6 +112,7 @@ fn new_service(cluster: ClusterName, now_ms: u64) -> Service {
         release: None,
         ended: None,
         scheduled_ms: None,
+        region_map: Default::default(),
         withdraws_assets: None,
         last_kill: None,
     }

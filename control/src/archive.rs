@@ -7,7 +7,8 @@ use crate::state::store::objects::SealedCa;
 use crate::state::store::snapshot::{Difference, Snapshot};
 use crate::state::store::{EtcdConfig, EtcdPlace};
 use crate::state::store::{Store, StoreError};
-use crate::tasks::ca::{CA_FOLDER, SEAL_KEY_FILE, STATE_FILE};
+use crate::tasks::backups::control::{KEPT, UPLOADS};
+use crate::tasks::ca::{CA_FOLDER, STATE_FILE};
 use atoll_identity::fingerprint_hex;
 use atoll_process::clock::unix_ms;
 use atoll_process::files::private_dir;
@@ -19,12 +20,6 @@ use std::io::{self, BufReader, Read, Write};
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
-/// Files and folders in control's data folder that belong to the platform. The node's own identity, and what other
-/// nodes know as well, are not among them.
-const KEPT: [&str; 7] =
-    [CA_FOLDER, SEAL_KEY_FILE, "public-ca", "public-ca.pem", "admin-token", "backups.key", "git"];
-/// The contents of bundles.
-const UPLOADS: &str = "uploads";
 const ABOUT: &str = "backup.json";
 const STORE: &str = "store.jsonl";
 const FILES: &str = "files";

@@ -96,6 +96,18 @@ pub struct Config {
     pub bundles: BundlesConfig,
 }
 
+impl Config {
+    /// The URL below which backups are, if that is in a bucket.
+    pub(crate) fn bucket_location(&self) -> Option<String> {
+        self.backups.as_ref().filter(|backups| backups.s3.is_some()).map(BackupsConfig::location)
+    }
+
+    /// Whether the loss of its servers would be the loss of a platform. One with its API on loopback is for development.
+    pub(crate) fn lacks_bucket(&self) -> bool {
+        self.bucket_location().is_none() && !self.api_listen.ip().is_loopback()
+    }
+}
+
 /// The folder for backups that `atoll setup` configures.
 pub const SETUP_BACKUP_FOLDER: &str = "/var/backups/atoll";
 const HISTORY_BYTES_MAX: u64 = 4 << 30;
@@ -121,6 +133,12 @@ pub struct BackupsConfig {
 }
 
 impl BackupsConfig {
+    /// The file with the key of all backups.
+    #[must_use]
+    pub fn key_path(&self, data_dir: &std::path::Path) -> PathBuf {
+        self.key_file.clone().unwrap_or_else(|| data_dir.join("backups.key"))
+    }
+
     /// The folder, or the URL of the prefix in the bucket.
     pub(crate) fn location(&self) -> String {
         match &self.s3 {

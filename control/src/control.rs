@@ -5,6 +5,7 @@ mod upkeep;
 mod wiring;
 
 use crate::api::{Api, ServerTls};
+use crate::apps::recovery::is_rehearsal;
 use crate::apps::{Context, records};
 use crate::artifacts::bundles::Bundles;
 use crate::artifacts::git;
@@ -25,6 +26,7 @@ use crate::tasks::backups::Repositories;
 use crate::tasks::ca::{CaKeys, SEAL_KEY_FILE};
 use crate::tasks::catalog_export::Publication;
 use crate::tasks::dns_updates::{self};
+use crate::tasks::recovery;
 use crate::tasks::restore;
 use atoll_dns::update::UpdateServer;
 use atoll_gossip::Gossip;
@@ -232,6 +234,13 @@ impl Control {
         }
         let (mut settings, config) = Settings::load(config, dir, store.clone(), sealer.clone())
             .map_err(prepare("the stored settings"))?;
+        // Name servers, catalogs, the CA and those on call must hear only from the real platform.
+        let config = match is_rehearsal(&store) {
+            true => {
+                Config { dns_update: None, publish: None, acme: None, alerts: Default::default(), ..config }
+            }
+            false => config,
+        };
         settings.restarts = handles.sockets.may_have_successor();
         let certificates =
             Certificates::open(&config, dir, sealer.clone(), now_ms).map_err(prepare("the public CA"))?;
@@ -325,6 +334,13 @@ impl BoundControl {
         let (world_in, world) = watch::channel(Arc::new(World::default()));
         let api = Api::new(shared.into_parts(&handles, &keys, world));
         api.context.regions.all().iter().for_each(|region| gossip.join_region(region.clone()));
+        if let Err(error) =
+            recovery::begin(&store, &gossip, &api.context, (&handles.name, api.ca.trust_domain())).await
+        {
+            tracing::error!(%error, "the recovery could not begin");
+            store.close().await;
+            return Ending::Stopped;
+        }
         tokio::select! {
             () = restore::reconcile(&store, &gossip, &api.context, &handles.name) => {}
             () = drain.draining() => {
@@ -336,7 +352,10 @@ impl BoundControl {
         let own = listeners.advertised(&handles);
         let role = Wiring { api, handles, tasks: Tasks::new(Handle::current()), drain };
         role.spawn_gossip(world_in, feed, tls.as_ref().map(|_| api_addr));
-        role.spawn_workloads(repositories.clone());
+        role.spawn_workloads();
+        if let Some(repositories) = &repositories {
+            role.spawn_backups(repositories.clone());
+        }
         role.spawn_names(dns_server, publications);
         role.spawn_upkeep();
         role.spawn_health();

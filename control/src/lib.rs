@@ -22,6 +22,7 @@ mod metrics;
 mod node_plane;
 mod people;
 mod policy;
+pub mod recovery;
 mod settings;
 mod standby;
 mod state;

@@ -93,6 +93,7 @@ impl AcmeMetrics {
 pub(crate) struct BackupMetrics {
     pub made: Counter,
     pub failed: Counter,
+    pub control_backup_ms: Gauge,
 }
 
 impl BackupMetrics {
@@ -101,6 +102,10 @@ impl BackupMetrics {
         Self {
             made: metrics.counter("atoll_control_backups_made", "Backups of volumes made"),
             failed: metrics.counter("atoll_control_backups_failed", "Backups of volumes that failed"),
+            control_backup_ms: metrics.gauge(
+                "atoll_control_last_backup_ms",
+                "When this process last backed control up to the bucket, ms since 1970",
+            ),
         }
     }
 }

@@ -100,9 +100,7 @@ impl Settings {
 
     fn stored(&self) -> io::Result<(u64, Sections)> {
         let stored: StoredSettings = self.store.get(StoredSettings::TAIL).unwrap_or_default();
-        let Some(sealed) = stored.sealed_sections else { return Ok((stored.version, Sections::new())) };
-        let json = self.sealer.unseal(SEAL_PURPOSE, &sealed).map_err(io::Error::other)?;
-        Ok((stored.version, serde_json::from_slice(&json)?))
+        Ok((stored.version, unseal(&stored, &self.sealer)?))
     }
 
     /// The sections of the node's file that can be stored. A file that can't be read is empty. Blocks.
@@ -208,6 +206,24 @@ impl Settings {
         // The response to the change is sent meanwhile.
         tokio::time::sleep(LOOK_EVERY).await;
     }
+}
+
+fn unseal(stored: &StoredSettings, sealer: &Sealer) -> io::Result<Sections> {
+    let Some(sealed) = &stored.sealed_sections else { return Ok(Sections::new()) };
+    Ok(serde_json::from_slice(&sealer.unseal(SEAL_PURPOSE, sealed).map_err(io::Error::other)?)?)
+}
+
+/// Replaces sections in the settings of a store that no control has opened yet.
+pub(crate) fn with_sections(
+    stored: &StoredSettings,
+    sealer: &Sealer,
+    new: Sections,
+) -> io::Result<StoredSettings> {
+    let mut sections = unseal(stored, sealer)?;
+    sections.extend(new);
+    let sealed =
+        sealer.seal(SEAL_PURPOSE, json!(sections).to_string().as_bytes()).map_err(io::Error::other)?;
+    Ok(StoredSettings { version: stored.version + 1, sealed_sections: Some(sealed) })
 }
 
 /// Writes the contents of files into `folder`, and puts their paths in their place. Returns these paths.

@@ -9,6 +9,7 @@ pub(crate) mod dns_updates;
 pub(crate) mod jobs;
 pub(crate) mod publisher;
 pub(crate) mod reconciler;
+pub(crate) mod recovery;
 pub(crate) mod restore;
 pub(crate) mod rollout;
 pub(crate) mod ticket_keys;

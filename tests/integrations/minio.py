@@ -11,9 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from harness import Case, Result, atoll, certificates, check, deploy, get, node, request, sh, start, until, write
-from packages import conda
+from packages import MINIO
 
-MINIO = conda("MinIO", "minio-server=2025.01.20.14.49.07")
 ENDPOINT = "https://localhost:9000"
 BUCKET = f"{ENDPOINT}/backups"
 # It serves its volume, so that the case sees what the running instance has.

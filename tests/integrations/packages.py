@@ -96,3 +96,7 @@ def apt_options(suite: str) -> list[str]:
     # This machine's hooks would refresh its own caches.
     (state / "config").write_text("#clear APT::Update;\n")
     return [f"--config-file={state}/config", *(f"-oDir::{key}={state / name}" for key, name in paths.items())]
+
+
+# The rented servers use it too.
+MINIO = conda("MinIO", "minio-server=2025.01.20.14.49.07")

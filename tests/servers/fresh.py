@@ -6,6 +6,7 @@ import subprocess
 
 import downloads
 import rig
+from disaster import disaster
 from guest import Guest
 from lab import suite
 from laptop import ACME, atoll, dns_records, refused, step
@@ -179,4 +180,4 @@ def guest():
         wait_until("the host builds and runs images again", 900, lambda: "can use it" in run("laptop", "atoll doctor -o json").stdout)
 
 
-JOURNEYS = {journey.__name__: journey for journey in (apps, upgraded, ipv6, guest)}
+JOURNEYS = {journey.__name__: journey for journey in (apps, upgraded, ipv6, guest, disaster)}

@@ -25,6 +25,8 @@ Examples:
   atoll setup --zone apps.example.com                    on the server, as root
   atoll setup root@192.0.2.1 --zone apps.example.com     from your machine, over ssh
   atoll setup --zone apps.example.com --region fra --dry-run
+  atoll setup --zone apps.example.com --backups s3://acme --s3-credentials s3.ini
+  atoll setup root@192.0.2.7 --restore s3://acme --s3-credentials s3.ini --recovery-key key.txt
 
 The server needs systemd. Running the command again continues where it stopped, and changes nothing else.";
 
@@ -610,6 +612,8 @@ Examples:
   atoll platform set backups.s3.bucket=atoll backups.s3.credentials_file=keys.ini
   atoll platform set -f oidc.toml
   atoll platform unset alerts.webhook
+  atoll platform backup
+  atoll platform recover --map-region was=fra
 
 Control checks a change, stores it, and applies it by a hot restart of the leader. A stored section
 replaces that section of each node's file.";

@@ -15,7 +15,7 @@ pub(crate) enum NodeCommand {
     Dev(DevArgs),
     /// Turn a server into a platform
     #[command(after_help = examples::SETUP)]
-    Setup(SetupArgs),
+    Setup(Box<SetupArgs>),
     /// Make this server a node of a platform
     #[command(after_help = examples::JOIN)]
     Join(JoinArgs),

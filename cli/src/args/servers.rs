@@ -39,8 +39,8 @@ pub(crate) struct SetupArgs {
     #[arg(value_name = "USER@HOST")]
     pub server: Option<String>,
     /// The domain below which apps get their names, such as apps.example.com
-    #[arg(long, value_name = "DOMAIN")]
-    pub zone: String,
+    #[arg(long, value_name = "DOMAIN", required_unless_present = "restore")]
+    pub zone: Option<String>,
     /// The server's region [default: main]
     #[arg(long, value_name = "NAME")]
     pub region: Option<RegionName>,
@@ -63,7 +63,7 @@ pub(crate) struct SetupArgs {
     /// Where the CA may write to you
     #[arg(long, value_name = "ADDRESS")]
     pub email: Option<String>,
-    /// Agree to the CA's terms of service without being asked
+    /// Agree to the CA's terms of service without being asked, and that earlier backups stay in their storage
     #[arg(long, short)]
     pub yes: bool,
     #[command(flatten)]
@@ -74,6 +74,64 @@ pub(crate) struct SetupArgs {
     /// The address at which ssh has reached this machine
     #[arg(long, hide = true)]
     pub reached_at: Option<IpAddr>,
+    #[command(flatten)]
+    pub bucket: BucketArgs,
+    #[command(flatten)]
+    pub recovery: RecoveryArgs,
+}
+
+/// The bucket for backups, and how to reach it.
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Backups")]
+pub(crate) struct BucketArgs {
+    /// Back control and all volumes up to this bucket, and print the recovery key
+    #[arg(long, value_name = "s3://BUCKET/PREFIX", group = "bucket", requires = "s3_credentials")]
+    pub backups: Option<String>,
+    /// Rebuild the platform whose backups are there
+    #[arg(long, value_name = "s3://BUCKET/PREFIX", group = "bucket", requires_all = ["s3_credentials", "recovery_key"],
+        conflicts_with_all = ["zone", "acme", "email", "public_name"])]
+    pub restore: Option<String>,
+    /// File with aws_access_key_id and aws_secret_access_key
+    #[arg(long, value_name = "FILE", requires = "bucket")]
+    pub s3_credentials: Option<PathBuf>,
+    /// The store's URL, without the bucket [default: that of AWS in --s3-region]
+    #[arg(long, value_name = "URL", requires = "bucket")]
+    pub s3_endpoint: Option<String>,
+    /// The bucket's region [default: us-east-1]
+    #[arg(long, value_name = "NAME", requires = "bucket")]
+    pub s3_region: Option<String>,
+    /// PEM file with the CA of the store's certificate
+    #[arg(long, value_name = "FILE", requires = "bucket")]
+    pub s3_ca: Option<PathBuf>,
+}
+
+/// The options of `atoll setup --restore`. Clap ignores `requires` beside a conflicting option, so they name that too.
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "With --restore")]
+pub(crate) struct RecoveryArgs {
+    /// File with the recovery key
+    #[arg(long, value_name = "FILE", requires = "restore", conflicts_with = "zone")]
+    pub recovery_key: Option<PathBuf>,
+    /// Try it beside the living platform: only read the bucket, and run no cron jobs
+    #[arg(long, requires = "restore", conflicts_with = "zone")]
+    pub rehearsal: bool,
+    /// Run the services of a region without a server in this server's region; can be repeated
+    #[arg(long, value_name = "LOST=REGION", requires = "restore", conflicts_with = "zone", value_parser = super::settings::region_pair)]
+    pub map_region: Vec<(RegionName, RegionName)>,
+    /// An earlier backup of control [default: the newest]
+    #[arg(long, value_name = "ID", requires = "restore", conflicts_with = "zone")]
+    pub control_backup: Option<String>,
+    /// Leave the wait for the volumes to the machine that runs this over ssh
+    #[arg(long, hide = true)]
+    pub over_ssh: bool,
+}
+
+impl SetupArgs {
+    /// With `--restore`, it is empty until the backup has been read.
+    #[cfg(feature = "node")]
+    pub(crate) fn zone(&self) -> &str {
+        self.zone.as_deref().unwrap_or_default()
+    }
 }
 
 #[derive(Debug, Clone, Args)]

@@ -1,5 +1,6 @@
 //! Arguments of `atoll platform`.
 
+use atoll_model::RegionName;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
@@ -40,4 +41,18 @@ pub(crate) enum PlatformCommand {
         #[arg(value_name = "SECTION", required = true)]
         sections: Vec<String>,
     },
+    /// Back up control and all volumes to the bucket now
+    Backup,
+    /// After `atoll setup --restore`: repeat failed restores, wait for them, and show what is still missing
+    Recover {
+        /// Run the services of a region without a host in another one; can be repeated
+        #[arg(long, value_name = "LOST=REGION", value_parser = region_pair)]
+        map_region: Vec<(RegionName, RegionName)>,
+    },
+}
+
+pub(super) fn region_pair(text: &str) -> Result<(RegionName, RegionName), &'static str> {
+    let pair =
+        text.split_once('=').and_then(|(lost, substitute)| lost.parse().ok().zip(substitute.parse().ok()));
+    pair.ok_or("name two regions, as in was=fra")
 }

@@ -21,7 +21,7 @@ pub(super) fn run(command: NodeCommand, global: &Global) -> Outcome<ExitCode> {
     let done = |()| ExitCode::SUCCESS;
     match command {
         NodeCommand::Node(args) => node(args),
-        NodeCommand::Setup(args) => block_on(servers::setup(args, global)).map(done),
+        NodeCommand::Setup(args) => block_on(servers::setup(*args, global)).map(done),
         NodeCommand::Join(args) => block_on(servers::join(args, global)).map(done),
         NodeCommand::Upgrade(args) => block_on(servers::upgrade(args, global)).map(done),
         NodeCommand::Uninstall(args) => servers::uninstall(&args, global).map(done),

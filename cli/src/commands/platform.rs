@@ -1,5 +1,7 @@
 //! `atoll platform …`
 
+pub(super) mod recovery;
+
 use super::{api, api_to_change};
 use crate::api::Api;
 use crate::args::{Global, PlatformArgs, PlatformCommand};
@@ -34,6 +36,10 @@ pub(super) async fn run(args: PlatformArgs, global: &Global) -> Outcome {
             show(view, key.as_deref(), global.output);
             return Ok(());
         }
+        PlatformCommand::Backup => return recovery::back_up(&api, global.output).await,
+        PlatformCommand::Recover { map_region } => {
+            return recovery::run(&api, &map_region, global.output).await;
+        }
         PlatformCommand::Set { settings, file } => patch.set = changes(&settings, file.as_deref())?,
         PlatformCommand::Unset { keys } => {
             for key in &keys {
@@ -48,13 +54,8 @@ pub(super) async fn run(args: PlatformArgs, global: &Global) -> Outcome {
             patch.reset = sections.iter().map(|name| relative(name).to_owned()).collect()
         }
     }
-    let change: SettingsChange = decode(&api.change(Method::POST, PATH, Some(&json!(patch))).await?)?;
-    out::note(if change.changed {
-        "stored; waiting for control to apply it…"
-    } else {
-        "nothing has changed"
-    });
-    show(wait_until_applied(&api, change.version).await?, None, global.output);
+    let (change, view) = apply(&api, &patch).await?;
+    show(view, None, global.output);
     if let Some(name) = patch.set.get("public_name").and_then(Value::as_str).filter(|_| change.changed) {
         out::note(&format!(
             "note: {name} needs DNS records that lead to the edges; `atoll doctor` says if it gets no certificate"
@@ -64,6 +65,11 @@ pub(super) async fn run(args: PlatformArgs, global: &Global) -> Outcome {
         out::note(
             "note: a new storage now gets a backup of each volume that had one; `atoll backups` shows them",
         );
+        if patch.set["backups"]["s3"]["bucket"].is_string() {
+            out::note(
+                "note: keep a copy of `backups.key` from a control node's data folder: it is the recovery key",
+            );
+        }
         if patch.set["backups"]["folder"].is_string() {
             out::note(
                 "note: only the leader has checked the folder; other control nodes need the same share there, and `ReadWritePaths=` for it",
@@ -71,6 +77,18 @@ pub(super) async fn run(args: PlatformArgs, global: &Global) -> Outcome {
         }
     }
     Ok(())
+}
+
+/// Stores a change, and waits until it is in effect.
+pub(super) async fn apply(api: &Api, patch: &SettingsPatch) -> Outcome<(SettingsChange, SettingsView)> {
+    let change: SettingsChange = decode(&api.change(Method::POST, PATH, Some(&json!(patch))).await?)?;
+    out::note(if change.changed {
+        "stored; waiting for control to apply it…"
+    } else {
+        "nothing has changed"
+    });
+    let view = wait_until_applied(api, change.version).await?;
+    Ok((change, view))
 }
 
 async fn read(api: &Api) -> Outcome<SettingsView> {
@@ -148,6 +166,11 @@ fn changes(assignments: &[String], file: Option<&Path>) -> Outcome<Map<String, V
         };
         insert(&mut keys, key.trim(), value);
     }
+    with_contents(keys)
+}
+
+/// Puts the contents of files in place of their paths.
+pub(super) fn with_contents(mut keys: Map<String, Value>) -> Outcome<Map<String, Value>> {
     let mut results = Vec::new();
     for_each_path(&mut keys, &mut |path| {
         results.push(read_file(Path::new(path)).map(|contents| *path = contents))

@@ -76,6 +76,11 @@ fn show(app: &str, mut response: Value) -> Outcome {
         &[Column("EDGE", "node"), Column("HTTPS", "https_address"), Column("HTTP", "http_address")],
     );
     warnings.iter().for_each(|line| out::note(line));
+    if status.lacks_bucket {
+        out::note(
+            "warning: the platform has no bucket, so the loss of a server can take this app's volumes and their backups",
+        );
+    }
     if let Some(text) = separation(&status) {
         out::note(&format!("note: {text}"));
     }

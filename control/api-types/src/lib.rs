@@ -24,6 +24,7 @@ pub mod orgs;
 pub mod people;
 pub mod policy;
 pub mod protection;
+pub mod recovery;
 pub mod secrets;
 pub mod settings;
 pub mod states;

@@ -55,6 +55,13 @@ macro_rules! states {
 }
 
 states! {
+    /// The state of volumes that a recovery has not brought back.
+    LostVolumesState {
+        Waiting = "waiting",
+        Restoring = "restoring",
+        NoBackup = "no-backup",
+        Failed = "failed",
+    }
     /// The state of a deploy.
     DeployState {
         Running = "running",

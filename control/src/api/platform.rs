@@ -5,5 +5,6 @@ pub(super) mod drains;
 pub(super) mod gossip;
 pub(super) mod join_tokens;
 pub(super) mod nodes;
+pub(super) mod recovery;
 pub(super) mod settings;
 pub(super) mod sites;

@@ -16,7 +16,7 @@ use super::apps::{
 use super::edge::{addresses, cache, dns, domains, explain, protection, purges};
 use super::observe::{alerts, doctor, endpoints, events, history, logs, requests, top, traffic, usage};
 use super::operation::{Operation, RequiredRole};
-use super::platform::{ca, drains, gossip, join_tokens, nodes, settings, sites};
+use super::platform::{ca, drains, gossip, join_tokens, nodes, recovery, settings, sites};
 use super::{Api, auth, policy};
 use axum::Router;
 use axum::handler::Handler;
@@ -101,6 +101,7 @@ table! {
         gossip::status, gossip::stage, gossip::confirm,
         doctor::platform, alerts::list, alerts::test,
         settings::show, settings::update,
+        recovery::backups, recovery::back_up, recovery::show, recovery::resume,
     }
 }
 

@@ -76,6 +76,7 @@ pub(crate) fn start(
     wish: JobParameters,
 ) -> Result<Job, JobRefusal> {
     let service = change.get::<Service>(cluster);
+    let region_map = service.as_ref().map(|service| service.region_map.clone()).unwrap_or_default();
     let (deploy, deployed) = wish.deploy.unzip();
     let id = deployed.or_else(|| service.and_then(|service| service.current.or(service.target)));
     let revision = id.and_then(|id| change.get::<Revision>(RevisionKey(cluster, &id)));
@@ -83,7 +84,8 @@ pub(crate) fn start(
     if revision.spec.site.is_some() {
         return Err(JobRefusal::Site(cluster.clone()));
     }
-    let mut regions: Vec<RegionName> = revision.spec.regions.keys().cloned().collect();
+    let mut regions: Vec<RegionName> =
+        revision.spec.regions.keys().map(|region| region_map.get(region).unwrap_or(region).clone()).collect();
     if let Some(region) = wish.region {
         if !regions.contains(&region) {
             return Err(JobRefusal::NoRegion { cluster: cluster.clone(), region });

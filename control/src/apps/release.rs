@@ -156,6 +156,7 @@ mod tests {
                 release: None,
                 ended: None,
                 scheduled_ms: None,
+                region_map: Default::default(),
                 withdraws_assets: None,
                 last_kill: None,
             };

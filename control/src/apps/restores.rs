@@ -2,9 +2,10 @@
 
 pub(crate) mod destination;
 
-use super::{records, seeding};
+use super::{Context, records, seeding};
 use crate::state::store::objects::{
-    Event, EventKind, EventLevel, Placement, PlacementState, RestoreInProgress, VolumeSet,
+    Backups, Event, EventKind, EventLevel, LostVolumes, Placement, PlacementState, RestoreInProgress,
+    VolumeLocation, VolumeSet,
 };
 use crate::state::store::{Change, StoreError};
 use crate::state::timeline;
@@ -25,6 +26,28 @@ pub(crate) enum RestoreStep {
     Expire,
     /// It has failed, and its volumes are removed.
     Discard,
+}
+
+/// Creates the volumes into which a host writes one of these backups.
+pub(crate) fn start(
+    change: &mut Change<'_>,
+    context: &Context,
+    backups: Backups,
+    backup: String,
+    location: VolumeLocation,
+) -> Result<VolumeSet, StoreError> {
+    let id = ObjectId::from_parts(context.now_ms, rand::random());
+    let place = (&backups.cluster, &location.region, &location.host);
+    let set = VolumeSet {
+        restoring: Some(RestoreInProgress { of: backups.set, source: None, backup, failure: String::new() }),
+        manifest_region: location.manifest_region,
+        ..VolumeSet::existing(id, place, backups.names, context.now_ms)
+    };
+    change.put(&set)?;
+    if set.manifest_region.is_some() {
+        records::publish(change, context, &set.cluster.org, &set.cluster.app)?;
+    }
+    Ok(set)
 }
 
 pub(crate) fn next_step(set: &VolumeSet, restore: &RestoreInProgress, now_ms: u64) -> Option<RestoreStep> {
@@ -101,7 +124,12 @@ pub(crate) fn take_over(
         let created_ms = id.and_then(|id| sets.get(id)).map_or(0, |set| set.created_ms);
         (id == of, is_kin, placement.state == PlacementState::Run, created_ms)
     };
-    let user = placed.iter().max_by_key(rank).cloned();
+    // Volumes that come back in a recovery take their own place, and not that of another instance's.
+    let was_lost =
+        change.list::<LostVolumes>(&format!("{cluster}/")).iter().any(|lost| origin(&lost.set) == own);
+    let may_yield =
+        |placement: &&Placement| !was_lost || placement.volumes.as_ref().is_some_and(|id| origin(id) == own);
+    let user = placed.iter().filter(may_yield).max_by_key(rank).cloned();
     let given_up = user.as_ref().and_then(|placement| placement.volumes.as_ref());
     let is_used = |id: &ObjectId| placed.iter().any(|placement| placement.volumes.as_ref() == Some(id));
     for old in sets.values().filter(|old| old.id != new.id && old.is_usable()) {

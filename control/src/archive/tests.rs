@@ -4,6 +4,7 @@ use super::*;
 use crate::state::admin_token::AdminTokenFile;
 use crate::state::store::objects::ApiToken;
 use crate::state::store::seal::Sealer;
+use crate::tasks::ca::SEAL_KEY_FILE;
 use crate::tasks::ca::{CaKeys, open_ca};
 use atoll_mesh_ca::{Lifetimes, MeshCa, Step};
 use std::sync::Arc;

@@ -4,6 +4,7 @@ use super::{Handles, upkeep};
 use crate::api::{self, Api, Parts, ServerTls};
 use crate::apps::Context;
 use crate::apps::ci::Providers;
+use crate::apps::recovery::is_rehearsal;
 use crate::apps::regions::Regions;
 use crate::artifacts::bundles::Bundles;
 use crate::artifacts::git;
@@ -32,6 +33,7 @@ use crate::state::store::{DesiredFeed, Leader, Store};
 use crate::state::traffic::{self, Traffic};
 use crate::state::world::World;
 use crate::tasks::acme::{Orders, RetryTriggers};
+use crate::tasks::backups::control::ControlBackupLoop;
 use crate::tasks::backups::{BackupCatalog, BackupLoop, Repositories};
 use crate::tasks::ca::{CaKeys, CaUpkeep, LeadingCa};
 use crate::tasks::catalog_export::Publication;
@@ -40,6 +42,7 @@ use crate::tasks::jobs::Jobs;
 use crate::tasks::publisher::{HeldRemovals, Publisher};
 use crate::tasks::reconciler::Reconciler;
 use crate::tasks::reconciler::progress::DeployStatuses;
+use crate::tasks::recovery::RecoveryLoop;
 use crate::tasks::volumes::{Removals, VolumeMoves};
 use crate::usage::Accounts;
 use atoll_dns::update::UpdateServer;
@@ -160,8 +163,8 @@ impl Wiring {
         tasks.spawn_vital("control publisher", publisher.run(drain.clone()));
     }
 
-    /// Instances, jobs, volumes and backups.
-    pub(super) fn spawn_workloads(&self, repositories: Option<Repositories>) {
+    /// Instances, jobs and volumes.
+    pub(super) fn spawn_workloads(&self) {
         let Self { api, handles, tasks, drain } = self;
         let (store, attached) = (|| api.store.clone(), || api.attached.clone());
         let reconciler = Reconciler {
@@ -196,19 +199,34 @@ impl Wiring {
             metrics: MoveMetrics::new(&handles.metrics),
         };
         tasks.spawn_vital("control volume moves", moves.run(drain.clone()));
-        if let Some(repositories) = repositories {
-            let catalog = BackupCatalog { store: store(), repositories: repositories.clone() };
-            tasks.spawn_vital("control backup catalog", catalog.run(drain.clone()));
-            let metrics = BackupMetrics::new(&handles.metrics);
-            let backups = BackupLoop {
+    }
+
+    /// Backups of volumes and of control, and the recovery from them.
+    pub(super) fn spawn_backups(&self, repositories: Repositories) {
+        let Self { api, handles, tasks, drain } = self;
+        let (store, world, attached) = (|| api.store.clone(), || api.world.clone(), || api.attached.clone());
+        let catalog = BackupCatalog { store: store(), repositories: repositories.clone() };
+        tasks.spawn_vital("control backup catalog", catalog.run(drain.clone()));
+        let recovery = RecoveryLoop { store: store(), attached: attached(), context: api.context.clone() };
+        tasks.spawn_vital("control recovery", recovery.run(drain.clone()));
+        let metrics = BackupMetrics::new(&handles.metrics);
+        if let Some(location) = api.config.bucket_location().filter(|_| !is_rehearsal(&api.store)) {
+            let of_control = ControlBackupLoop {
                 store: store(),
-                world: api.world.clone(),
-                attached: attached(),
-                repositories,
-                metrics,
+                world: world(),
+                repositories: repositories.clone(),
+                location,
+                file: Arc::clone(&api.settings.file),
+                data_dir: handles.data_dir.clone(),
+                trust_domain: api.ca.trust_domain().to_string(),
+                place: (handles.site.clone(), handles.region.clone()),
+                metrics: metrics.clone(),
             };
-            tasks.spawn_vital("control backups", backups.run(drain.clone()));
+            tasks.spawn_vital("control's own backups", of_control.run(drain.clone()));
         }
+        let backups =
+            BackupLoop { store: store(), world: world(), attached: attached(), repositories, metrics };
+        tasks.spawn_vital("control backups", backups.run(drain.clone()));
     }
 
     /// What other systems learn of the apps' names: a name server, catalogs, and an ACME CA.

@@ -1,6 +1,7 @@
 //! Gathers the facts that `atoll_doctor` judges: from nodes, gossip, the store and DNS.
 
 pub(crate) mod apps;
+mod backups;
 pub(crate) mod dns;
 pub(crate) mod paths;
 
@@ -91,6 +92,11 @@ pub(crate) async fn examine(sources: &Sources) -> (Report, Vec<dns::Name>) {
     let mut report = platform.examine();
     report.findings.extend(apps.findings);
     let (settings, own) = (Arc::clone(&sources.settings), sources.leading_ca.own.clone());
+    report.findings.extend(backups::examine(
+        &sources.store,
+        &sources.config,
+        atoll_process::clock::unix_ms(),
+    ));
     report.findings.extend(public_name_finding(sources));
     report.findings.extend(
         tokio::task::spawn_blocking(move || settings.findings(own.as_str())).await.unwrap_or_default(),

@@ -1,6 +1,7 @@
 //! What a joining node learns beyond its certificates: what its token permits, and what a control node shares.
 
 use super::join::JoinError;
+use crate::apps::nodes::free_name;
 use crate::config::{Config, shared};
 use crate::etcd;
 use crate::state::store::Store;
@@ -9,9 +10,9 @@ use crate::state::world::World;
 use crate::tasks::ca::CaKeys;
 use atoll_mesh_ca::TokenRefusal;
 use atoll_mesh_ca::token::{self, JoinWish};
-use atoll_model::{NodeName, OrgName, Role};
+use atoll_model::{OrgName, Role};
 use atoll_wire::node::{InspectTokenReply, InspectTokenRequest, JoinRequest};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -98,30 +99,5 @@ impl Admission {
                 .collect(),
             external_etcd: !self.config.store.is_empty(),
         })
-    }
-}
-
-/// `fra1-a`, `fra1-b`, …, then `fra1-27`. The names of removed nodes stay taken: their volumes are listed by them.
-fn free_name(site: &str, taken: &BTreeSet<&str>) -> Option<NodeName> {
-    let suffixes = ('a'..='z').map(String::from).chain((27..).map(|number: u32| number.to_string()));
-    suffixes
-        .map(|suffix| format!("{site}-{suffix}"))
-        .find(|name| !taken.contains(name.as_str()))?
-        .parse()
-        .ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_free_name_follows_those_of_the_site() {
-        assert_eq!(free_name("fra1", &["fra1-a", "was1-b"].into()).unwrap().as_str(), "fra1-b");
-        let letters: Vec<String> = ('a'..='z').map(|letter| format!("fra1-{letter}")).collect();
-        assert_eq!(
-            free_name("fra1", &letters.iter().map(String::as_str).collect()).unwrap().as_str(),
-            "fra1-27"
-        );
     }
 }

@@ -3,14 +3,16 @@
 //! [`due`] decides about the volumes of one instance. [`BackupLoop`] asks the hosts, and keeps what they answer.
 
 mod catalog;
+pub(crate) mod control;
 mod repositories;
 mod sharing;
 
 pub(crate) use catalog::BackupCatalog;
-pub(crate) use repositories::{InBucket, Repositories, RepositoryLocation, repository};
+pub(crate) use repositories::{InBucket, Lease, ListingError, Repositories, RepositoryLocation, repository};
 pub(crate) use sharing::unshared_folder;
 
 use crate::apps::records;
+use crate::apps::recovery::is_rehearsal;
 use crate::apps::restores::{self, RestoreStep};
 use crate::apps::volumes::give_up;
 use crate::metrics::BackupMetrics;
@@ -177,6 +179,7 @@ impl BackupLoop {
             restored.filter_map(|set| Some(set.restoring.as_ref()?.of.clone())).collect();
         let sets =
             sets.into_iter().filter(|set| !set.removing && !set.replaced && set.active_move().is_none());
+        let may_write = !is_rehearsal(&self.store);
         let task = |set: VolumeSet| {
             if let Some(restoring) = set.restoring.clone() {
                 return restores::next_step(&set, &restoring, now_ms).map(|step| match step {
@@ -191,7 +194,11 @@ impl BackupLoop {
             let is_due = |spec: &BackupSpec| {
                 due(spec, &set, backups.as_ref()).is_some_and(|due_ms| due_ms <= now_ms || is_misdated)
             };
-            if let Some(spec) = self.store.read(|store| backup_spec(store, &set.cluster)).filter(is_due) {
+            if let Some(spec) = self
+                .store
+                .read(|store| backup_spec(store, &set.cluster))
+                .filter(|spec| may_write && is_due(spec))
+            {
                 let keep = if sources.contains(&set.id) { Some(u32::MAX) } else { spec.keep };
                 return Some(Task::BackUp(set, BackupSpec { keep, ..spec }));
             }
@@ -202,7 +209,8 @@ impl BackupLoop {
             kept.pop().filter(|_| is_due).map(|newest| Task::Verify(set, newest))
         };
         let removed = self.store.list::<Backups>("").into_iter();
-        let removed = removed.filter(|backups| backups.removing && !sources.contains(&backups.set));
+        let removed =
+            removed.filter(|backups| may_write && backups.removing && !sources.contains(&backups.set));
         sets.filter_map(task).chain(removed.map(Task::Remove)).collect()
     }
 

@@ -305,6 +305,7 @@ impl Jobs {
         let mut check = tokio::time::interval(LOOK_EVERY);
         let (mut known, mut ending) = (JobSnapshot::default(), OutputReads::default());
         let mut silence = SilentJobs::default();
+        let follows_schedules = !crate::apps::recovery::is_rehearsal(&self.store);
         loop {
             let ended = tokio::select! {
                 () = drain.draining() => return,
@@ -335,7 +336,7 @@ impl Jobs {
                     JobAction::Release => steps.push(Step::Release(job.clone(), Vec::new())),
                 }
             }
-            let due = known.due.iter().filter(|(_, due_ms)| **due_ms <= now_ms);
+            let due = known.due.iter().filter(|(_, due_ms)| follows_schedules && **due_ms <= now_ms);
             steps.extend(due.map(|(cluster, due_ms)| Step::Start(cluster.clone(), *due_ms)));
             let over = known.expire.iter().filter(|(_, expires_ms)| **expires_ms <= earliest_ms);
             steps.extend(over.map(|(app, _)| Step::Expire(app.clone())));

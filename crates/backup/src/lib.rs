@@ -15,7 +15,7 @@ mod storage;
 
 pub use folder::{Folder, NewFile};
 pub use http::{HttpError, StorageClient};
-pub use repository::{BackupError, Repository, RepositoryMetadata, StoredBackup};
+pub use repository::{BackupError, Repository, RepositoryMetadata, Retention, StoredBackup};
 pub use s3::{Bucket, BucketAddress, PresignedRequest};
 pub use source::IDENTITY_FILE;
 pub use storage::{FileName, Range, RepositoryFileKind, Storage};

@@ -2,9 +2,11 @@
 
 mod metadata;
 mod restore;
+mod retention;
 mod verify;
 
 pub use metadata::RepositoryMetadata;
+pub use retention::Retention;
 
 use crate::source::{BackupSource, FirstReadError};
 use crate::storage::{Backend, FileName, RepositoryFileKind, Storage};
@@ -101,6 +103,43 @@ impl Repository {
         exclude: &[String],
         keep: usize,
     ) -> Result<Vec<StoredBackup>, BackupError> {
+        self.archive(folder, &[folder.to_owned()], exclude, Retention { last: keep, daily: 0 })
+    }
+
+    /// The same for those entries of `folder` that have one of these names.
+    ///
+    /// # Errors
+    /// As for [`Self::back_up`].
+    pub fn back_up_entries(
+        &self,
+        folder: &Path,
+        names: &[&str],
+        retention: Retention,
+    ) -> Result<Vec<StoredBackup>, BackupError> {
+        let mut paths = Vec::new();
+        for path in names.iter().map(|name| folder.join(name)) {
+            if path.is_symlink() {
+                return Err(BackupError::Unreadable(format!(
+                    "{} is a link: use a bind mount",
+                    path.display()
+                )));
+            }
+            paths.extend(path.try_exists().unwrap_or(true).then_some(path));
+        }
+        paths.sort();
+        match paths.is_empty() {
+            true => Err(BackupError::Unreadable(format!("{} has nothing to back up", folder.display()))),
+            false => self.archive(folder, &paths, &[], retention),
+        }
+    }
+
+    fn archive(
+        &self,
+        folder: &Path,
+        paths: &[PathBuf],
+        exclude: &[String],
+        retention: Retention,
+    ) -> Result<Vec<StoredBackup>, BackupError> {
         let repository = self.connect(FirstReadError::default())?;
         let credentials = Credentials::password(&self.password);
         let repository = match repository.config_id()? {
@@ -118,7 +157,7 @@ impl Repository {
             }
         };
         let unreadable = FirstReadError::default();
-        let source = BackupSource::new(folder, exclude, unreadable.clone())?;
+        let source = BackupSource::new(folder, paths, exclude, unreadable.clone())?;
         let options = BackupOptions::default().as_path(PathBuf::from("/")).no_scan(true);
         let snapshot = SnapshotOptions::default().host("atoll".to_owned()).to_snapshot()?;
         let indexed = repository.to_indexed_ids()?;
@@ -129,14 +168,17 @@ impl Repository {
         }
         let mut all = indexed.get_all_snapshots()?;
         all.sort_by_key(|snapshot| snapshot.time.timestamp());
-        let old: Vec<SnapshotFile> = all.drain(..all.len().saturating_sub(keep.max(1))).collect();
+        let mut keeps = retention.keeps();
+        // Backups from a clock that was ahead must not push out the new one.
+        let (all, old): (Vec<_>, Vec<_>) =
+            all.into_iter().rev().partition(|snapshot| keeps(kept(snapshot).at_ms) || snapshot.id == made.id);
         if !old.is_empty() {
             indexed.delete_snapshots(&old.iter().map(|snapshot| snapshot.id).collect::<Vec<_>>())?;
             let options = PruneOptions::default();
             let plan = indexed.prune_plan(&options)?;
             indexed.prune(&options, plan)?;
         }
-        Ok(all.iter().map(kept).collect())
+        Ok(all.iter().rev().map(kept).collect())
     }
 }
 

@@ -89,12 +89,18 @@ impl Root {
 }
 
 impl BackupSource {
-    pub(crate) fn new(folder: &Path, exclude: &[String], unreadable: FirstReadError) -> RusticResult<Self> {
+    /// Reads `paths`, which are `folder` itself, or sorted entries of it.
+    pub(crate) fn new(
+        folder: &Path,
+        paths: &[PathBuf],
+        exclude: &[String],
+        unreadable: FirstReadError,
+    ) -> RusticResult<Self> {
         let files = LocalSource::new(
             LocalSourceSaveOptions::default(),
             &Excludes::default(),
             &LocalSourceFilterOptions::default(),
-            &[folder],
+            paths,
         )?;
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let opened = open(folder, flags, Mode::empty()).map_err(|cause| {

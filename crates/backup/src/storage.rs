@@ -58,6 +58,9 @@ pub struct FileName {
 }
 
 impl FileName {
+    /// The file that describes a repository.
+    pub const CONFIG: Self = Self { kind: RepositoryFileKind::Config, id: String::new() };
+
     /// Checks the id. Returns `None` if it is none.
     #[must_use]
     pub fn new(kind: RepositoryFileKind, id: &str) -> Option<Self> {

@@ -244,6 +244,8 @@ export type AppStatus = {
   edges: EdgeView[];
   id: string;
   instances: InstanceView[];
+  /** Whether the app has volumes, and the platform has no bucket for their backups. */
+  lacks_bucket?: boolean;
   services: ServiceView[];
   /** URLs of its public services. */
   urls: string[];
@@ -337,7 +339,7 @@ export type AuthorizationRequest = {
   state: string;
 };
 
-/** Volumes that are being backed up. */
+/** Volumes that are being backed up, or whose backups are being verified. */
 export type BackupAsked = {
   asked_ms: number;
   /** The ids of the volumes. `GET /v1/volumes` says when a backup from after `asked_ms` is there. */
@@ -370,6 +372,8 @@ export type BackupView = {
   id: string;
   region: string;
   service: string;
+  /** Whether the last verification has read it back, and found it whole. */
+  verified: boolean;
   /** The names of the volumes. */
   volumes: string[];
   /** The id of the volumes. */
@@ -779,6 +783,20 @@ export type ContainerSpec = {
 export type ContentView = {
   sha256: string;
   size: number;
+};
+
+/** The backups of control in the bucket. Times are ms since 1970. */
+export type ControlBackupsView = {
+  /** The time of the newest backup. */
+  backup_ms?: number | null;
+  /** Why the last backup or the last verification failed; empty if neither did. */
+  failure: string;
+  /** The URL below which all backups are; `null` without a bucket. */
+  location?: string | null;
+  /** When the last attempt was begun. */
+  tried_ms?: number | null;
+  /** The time of the newest one that was read back. */
+  verified_ms?: number | null;
 };
 
 /** A node's role control. */
@@ -1789,6 +1807,20 @@ export type Load = {
   memory_bytes: number;
 };
 
+/** Volumes whose data is not back yet. Their instance does not start until then. */
+export type LostVolumesView = {
+  /** The time of their newest backup, ms since 1970. */
+  backup_ms?: number | null;
+  /** `org/app/service`. */
+  cluster: string;
+  /** Why they wait, or why their restore has failed. */
+  detail: string;
+  id: string;
+  region: string;
+  /** `waiting` for a host, `restoring`, `no-backup` or `failed`. */
+  state: string;
+};
+
 /** A site that serves requests. */
 export type MapSite = {
   has_edge: boolean;
@@ -2286,6 +2318,27 @@ export type RecordsWish = {
   ttl_s?: number;
   /** The values, as in a zone file. */
   values: string[];
+};
+
+/** Continues a recovery. */
+export type RecoveryRequest = {
+  /** Further regions without a host, each with the one that should stand in for it. */
+  region_map?: Record<string, string>;
+};
+
+/** What is still missing of a platform that was rebuilt from its bucket. */
+export type RecoveryView = {
+  /** The time of the backup of control from which it came, ms since 1970; `null` if it was never rebuilt. */
+  backup_ms?: number | null;
+  /** The regions of services that have neither a host nor a substitute. */
+  missing_regions: string[];
+  /** Regions without a host, each with the one that stands in for it. */
+  region_map: Record<string, string>;
+  /** Whether it only reads the bucket, and runs no cron jobs. */
+  rehearsal: boolean;
+  /** The services, as `org/app/service`, that have hosts and their data, but no healthy instance. */
+  unhealthy_services: string[];
+  volumes: LostVolumesView[];
 };
 
 /** A redirect. */
@@ -3364,6 +3417,10 @@ export type VolumesView = {
   service: string;
   /** `used`, `free`, `missing` if their host does not have the data or was removed, `removing`, `moving`, `restoring` while a backup is written into them, or `replaced` by restored ones. */
   state: string;
+  /** Why that attempt failed; empty if it did not. */
+  verification_failure: string;
+  /** When the last attempt to verify their backups was begun. */
+  verification_tried_ms?: number | null;
   /** The names of the volumes. */
   volumes: string[];
 };

@@ -3,6 +3,7 @@
 mod add;
 mod advice;
 mod apt;
+mod bucket;
 mod buildah;
 mod context;
 mod engine;
@@ -10,6 +11,7 @@ mod etcd;
 mod install;
 mod join;
 mod node_file;
+mod restore;
 mod setup;
 mod shell;
 mod step;

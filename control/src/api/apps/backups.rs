@@ -4,15 +4,15 @@ use super::volume_moves::Destination;
 use super::volumes::{OfApp, view};
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
-use crate::apps::records;
-use crate::apps::restores::destination;
+use crate::apps::recovery::is_rehearsal;
+use crate::apps::restores::{self, destination};
 use crate::apps::volumes::give_up;
 use crate::state::caller::Caller;
 use crate::state::store::Change;
-use crate::state::store::objects::{Backups, RestoreInProgress, VolumeSet};
+use crate::state::store::objects::{Backups, LostVolumes, RestoreInProgress, VolumeSet};
 use crate::tasks::backups::can_verify;
 use atoll_api_types::volumes::{BackupResponse, BackupView, BackupsRemoved, VolumesView};
-use atoll_model::{ClusterName, ObjectId};
+use atoll_model::ClusterName;
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use axum::{Extension, Json};
@@ -43,6 +43,16 @@ pub(super) fn check_place(api: &Api) -> Result<(), Problem> {
     }
 }
 
+/// Refuses a change of the storage in a rehearsal, which shares it with the real platform.
+pub(in crate::api) fn check_writable(api: &Api) -> Result<(), Problem> {
+    match is_rehearsal(&api.store) {
+        true => {
+            Err(Problem::conflict("rehearsal", "This is a rehearsal", "a rehearsal only reads the bucket"))
+        }
+        false => Ok(()),
+    }
+}
+
 /// Lists the backups of volumes
 #[utoipa::path(get, path = "/v1/backups", params(("app" = Option<String>, Query,)),
     responses((status = 200, body = Vec<BackupView>)))]
@@ -67,11 +77,18 @@ pub(in crate::api) async fn create(
     Path((app, service)): Path<(String, String)>,
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
-    check_place(&api)?;
+    check_place(&api).and_then(|()| check_writable(&api))?;
     let cluster = cluster_of(&request.caller, &app, &service)?;
     let now_ms = api.context().now_ms;
     change(&api, request, move |change| {
         let sets = usable_volumes(change, &cluster)?;
+        if !change.tails::<LostVolumes>(&format!("{cluster}/")).is_empty() {
+            return Err(Problem::conflict(
+                "restoring",
+                "A backup is being restored",
+                "its volumes were lost, and are not restored yet",
+            ));
+        }
         let volumes = sets.iter().map(|set| set.id.to_string()).collect();
         for set in sets {
             let before = change.get::<Backups>(&Backups::tail(&cluster, &set.id));
@@ -150,7 +167,6 @@ pub(in crate::api) async fn restore(
     check_place(&api)?;
     let (caller, world, context) = (request.caller.clone(), api.world(), api.context());
     change(&api, request, move |change| {
-        let now_ms = context.now_ms;
         let (backups, backup) = find(change, &format!("{}/", caller.org), &id)?;
         let sets: Vec<VolumeSet> = change.list(&format!("{}/", backups.cluster));
         let is_on_its_way = |set: &&VolumeSet| {
@@ -169,24 +185,7 @@ pub(in crate::api) async fn restore(
         }
         let location = destination::choose(change, &world, &backups, to.as_deref())
             .map_err(|error| Problem::conflict("no-host", "No host", error.to_string()))?;
-        let (id, place) = (
-            ObjectId::from_parts(now_ms, rand::random()),
-            (&backups.cluster, &location.region, &location.host),
-        );
-        let set = VolumeSet {
-            restoring: Some(RestoreInProgress {
-                of: backups.set,
-                source: None,
-                backup,
-                failure: String::new(),
-            }),
-            manifest_region: location.manifest_region,
-            ..VolumeSet::existing(id, place, backups.names, now_ms)
-        };
-        change.put(&set)?;
-        if set.manifest_region.is_some() {
-            records::publish(change, &context, &set.cluster.org, &set.cluster.app)?;
-        }
+        let set = restores::start(change, &context, backups, backup, location)?;
         let detail = crate::apps::volume_warnings::of_attachment(change, &set).unwrap_or_default();
         Ok((StatusCode::ACCEPTED, VolumesView { detail, ..view(set, None, None, None) }))
     })
@@ -217,7 +216,7 @@ pub(in crate::api) async fn remove(
     Path(volumes_id): Path<String>,
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
-    check_place(&api)?;
+    check_place(&api).and_then(|()| check_writable(&api))?;
     let caller = request.caller.clone();
     change(&api, request, move |change| {
         let all: Vec<Backups> = change.list(&format!("{}/", caller.org));

@@ -7,7 +7,7 @@ use crate::api::{Api, Problem};
 use crate::apps::node_support::shares_network;
 use crate::apps::{Caller, DeployRejection};
 use crate::state::store::keys::AppKey;
-use crate::state::store::objects::{App, PlatformDefaults};
+use crate::state::store::objects::{App, PlatformDefaults, VolumeSet};
 use atoll_api_types::apps::{AppStatus, CollectorFailure, EdgeView};
 use atoll_api_types::nodes::{Ready, RegionReady};
 use atoll_model::Role;
@@ -47,6 +47,7 @@ pub(in crate::api) async fn app(
             error: failed.error,
             at_ms,
         }),
+        lacks_bucket: api.config.lacks_bucket() && !api.store.tails::<VolumeSet>(&prefix).is_empty(),
         id: stored.id.to_string(),
         app: app.to_string(),
         created_ms: stored.created_ms,

@@ -171,7 +171,7 @@ pub(in crate::api) async fn revoke(
         let clusters = match (&node, service) {
             (Some(name), None) => {
                 let node = revocable(change, name)?;
-                nodes::expel(change, node, ca.keys.ca.trust_domain(), &regions, &by)?;
+                crate::apps::nodes::expel(change, node, ca.keys.ca.trust_domain(), &regions, &by)?;
                 asked.note(&format!("node {name}"));
                 services_on(change, name)
             }

@@ -2,15 +2,14 @@
 
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
-use crate::apps::{Caller, drains, records};
+use crate::apps::nodes::expel;
+use crate::apps::{Caller, drains};
 use crate::state::store::objects::{DrainMarker, Node, VolumeSet};
-use crate::state::store::{Change, StoreError};
 use atoll_api_types::nodes::{AnycastView, ControlView, DrainedBy, HostAbilities, NodeView};
 use atoll_api_types::states::{AnycastState, NodeState};
-use atoll_identity::{SpiffeId, TrustDomain};
-use atoll_model::{NodeName, RegionName, Role, Roles};
+use atoll_model::{NodeName, Role, Roles};
 use atoll_wire::record::anycast_address::Announcement;
-use atoll_wire::record::{AnycastAddress, Denial, NodeFacts};
+use atoll_wire::record::{AnycastAddress, NodeFacts};
 use axum::extract::{Path, State};
 use axum::response::Response;
 use axum::{Extension, Json};
@@ -208,22 +207,6 @@ pub(in crate::api) fn check_control_stays(api: &Api, name: &NodeName) -> Result<
         () => return Ok(()),
     };
     Err(Problem::conflict("control-node", "Not removable", detail))
-}
-
-/// Removes a node, and has all others refuse it.
-pub(in crate::api) fn expel(
-    change: &mut Change<'_>,
-    node: Node,
-    trust_domain: &TrustDomain,
-    regions: &[RegionName],
-    by: &str,
-) -> Result<(), StoreError> {
-    drains::end(change, &DrainMarker::Node(node.name.clone()), &node.region);
-    let spiffe_id = SpiffeId::node(trust_domain, &node.site, &node.name).to_string();
-    let denial = Denial { spiffe_id, why: format!("removed by {by}"), ..Denial::default() };
-    records::deny(change, regions, &node.name, &denial);
-    tracing::warn!(node = %node.name, by, "node removed");
-    change.put(&Node { removed: true, ..node })
 }
 
 #[cfg(test)]

@@ -35,6 +35,9 @@ pub(in crate::api) async fn update(
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     let patch: SettingsPatch = decode(&request.body)?;
+    if patch.set.keys().chain(&patch.reset).any(|name| name == "backups") {
+        crate::api::apps::backups::check_writable(&api)?;
+    }
     let (settings, copy) = (Arc::clone(&api.settings), patch.clone());
     let mut candidate =
         blocking(move || settings.candidate(&copy).map_err(|why| Problem::invalid("set", why))).await?;

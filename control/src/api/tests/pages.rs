@@ -30,6 +30,7 @@ async fn filled() -> Platform {
                     release: None,
                     ended: None,
                     scheduled_ms: None,
+                    region_map: Default::default(),
                     withdraws_assets: None,
                     last_kill: None,
                 })?;

@@ -27,7 +27,10 @@ fn regions_of(change: &Change<'_>, service: &Service, revision: &Revision) -> BT
             .chain(set.active_move().into_iter().flat_map(|now| [now.from.clone(), now.to.clone()]))
     });
     let moved = locations.filter(|at| at.manifest_region.is_some()).map(|at| at.region);
-    all.flat_map(|revision| revision.spec.regions.keys().cloned()).chain(moved).collect()
+    all.flat_map(|revision| revision.spec.regions.keys().cloned())
+        .chain(moved)
+        .chain(service.region_map.values().cloned())
+        .collect()
 }
 
 pub(super) fn cluster(

@@ -13,6 +13,7 @@ mod kill;
 mod people;
 mod protection;
 mod purges;
+mod recovery;
 mod release;
 mod secret;
 mod seeding;
@@ -24,7 +25,7 @@ mod volume_move;
 
 pub(crate) use atoll_api_types::domains::DnsRecordSet;
 pub(crate) use atoll_api_types::tokens::TokenRole;
-pub(crate) use backup::{Backup, Backups, RestoreMarker, Verification};
+pub(crate) use backup::{Backup, Backups, ControlBackups, RestoreMarker, Verification};
 pub(crate) use ca::{NodeKeys, Revocation, SealedCa, SigningMarker};
 pub(crate) use certificates::{
     AcmeAccount, AcmeUsage, CertificateOrder, CertificateWish, DomainKey, KeyKind, PublicName,
@@ -43,6 +44,7 @@ pub(crate) use people::{
 };
 pub(crate) use protection::{AddressList, ChunkFacts, OrgQuotas, Quotas};
 pub(crate) use purges::{AppPurges, Purged};
+pub(crate) use recovery::{LostVolumes, Recovery};
 pub(crate) use release::{EndedRelease, OpenPages, Release};
 pub(crate) use secret::Secret;
 pub(crate) use seeding::{PreviewData, Scrub, SeededVolumes, Seeding, SeedingPhase};
@@ -145,6 +147,9 @@ pub(crate) struct Service {
     /// The last of its ended instances whose program had to be killed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_kill: Option<Kill>,
+    /// During a recovery: its regions without a host, each with the one where its instances and jobs run instead.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub region_map: BTreeMap<RegionName, RegionName>,
 }
 
 impl Service {
@@ -407,6 +412,9 @@ stored!(StoredSettings, "settings", |_o| Self::TAIL);
 stored!(PlatformDefaults, "defaults", |_o| Self::TAIL);
 stored!(AdminTokenHistory, "admin-token", |_o| Self::TAIL);
 stored!(RestoreMarker, "restored", |_o| Self::TAIL);
+stored!(ControlBackups, "control-backups", |_o| Self::TAIL);
+stored!(Recovery, "recovery", |_o| Self::TAIL);
+stored!(LostVolumes, "lost-volumes", |o| VolumeSet::tail(&o.cluster, &o.set));
 stored!(Secret, "secret", |o| Self::tail(&o.org, o.app.as_ref(), &o.name));
 stored!(DailyUsage, "usage", |o| o.tail());
 stored!(UsageCursor, "usage-cursor", |o| o.tail());

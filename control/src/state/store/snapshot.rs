@@ -4,7 +4,8 @@ use super::disk::{Disk, FileBacking};
 use super::engine::Engine;
 use super::image::Writes;
 use super::objects::{
-    AdminTokenHistory, Backups, Node, NodeKeys, RestoreMarker, SealedCa, SigningMarker, VolumeSet,
+    AdminTokenHistory, Backups, ControlBackups, Node, NodeKeys, RestoreMarker, SealedCa, SigningMarker,
+    VolumeSet,
 };
 use super::{SCHEMA_VERSION, Store, StoreError, StoredObject, Value};
 use data_encoding::BASE64;
@@ -15,7 +16,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Kinds that change by themselves, or say what was done: nobody decides by them.
-const SILENT: [&str; 19] = [
+const SILENT: [&str; 20] = [
+    ControlBackups::KIND,
     "event",
     "outages",
     "retired-instance",
@@ -39,6 +41,11 @@ const SILENT: [&str; 19] = [
 /// Kinds that describe machines and disks, and what was used of them, which a backup does not turn back.
 const PHYSICAL: [&str; 6] =
     [Node::KIND, NodeKeys::KIND, VolumeSet::KIND, Backups::KIND, "usage", "usage-cursor"];
+
+/// Whether a change of this object should be backed up soon.
+pub(crate) fn is_worth_backup(key: &str) -> bool {
+    key == SealedCa::KEY || key.split_once('/').is_none_or(|(kind, _)| !SILENT.contains(&kind))
+}
 
 /// All objects at one revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,6 +95,16 @@ impl Store {
 impl Snapshot {
     pub(super) fn objects(&self) -> impl Iterator<Item = (&String, &Value)> {
         self.objects.iter()
+    }
+
+    pub(crate) fn list<T: StoredObject>(&self, prefix: &str) -> Vec<T> {
+        let start = format!("{}/{prefix}", T::KIND);
+        let objects = self.objects.range(start.clone()..).take_while(|(key, _)| key.starts_with(&start));
+        objects.filter_map(|(_, json)| super::decode(json)).collect()
+    }
+
+    pub(crate) fn put<T: StoredObject>(&mut self, object: &T) {
+        self.objects.insert(object.key(), serde_json::json!(object).to_string().as_bytes().into());
     }
 
     /// Reads the store in a folder that no control uses.

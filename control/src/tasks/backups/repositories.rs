@@ -1,11 +1,14 @@
 //! Where the repositories with backups are, and which host may use which one now.
 
+mod direct;
+mod lease;
 mod listing;
 
-pub(super) use listing::ListingError;
+pub(crate) use lease::Lease;
+pub(crate) use listing::ListingError;
 
 use crate::config::{BackupsConfig, S3Config};
-use atoll_backup::{Bucket, BucketAddress, FileName, Folder, RepositoryFileKind, StorageClient};
+use atoll_backup::{Bucket, BucketAddress, FileName, Folder, StorageClient};
 use atoll_model::{ClusterName, NodeName, ObjectId};
 use aws_lc_rs::hmac;
 use data_encoding::HEXLOWER;
@@ -13,8 +16,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The file with the key, in control's data folder, unless the configuration names another.
-const KEY_FILE: &str = "backups.key";
 const KEY_BYTES: usize = 32;
 
 /// The place of all repositories.
@@ -85,19 +86,30 @@ impl Repositories {
             // Control is of use without backups, and the folder may be mounted later.
             tracing::error!(why, "backups of volumes will fail");
         }
-        let path = config.key_file.clone().unwrap_or_else(|| data_dir.join(KEY_FILE));
+        let path = config.key_path(data_dir);
         let key = read_key(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-        Ok(Self {
+        Ok(Self::with_key(place, &key))
+    }
+
+    pub(crate) fn with_key(place: RepositoryLocation, key: &str) -> Self {
+        Self {
             place,
             key: Arc::new(hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes())),
             permits: Arc::default(),
-        })
+        }
+    }
+
+    pub(crate) fn bucket(&self) -> Result<&Arc<InBucket>, String> {
+        match &self.place {
+            RepositoryLocation::Bucket(place) => Ok(place),
+            RepositoryLocation::Folder(_) => Err("the platform has no bucket for backups".to_owned()),
+        }
     }
 
     /// Checks what [`Self::open`] needs, and that backups can be written. Changes nothing.
     pub(crate) fn check(config: &BackupsConfig, data_dir: &Path) -> Result<(), String> {
         Self::check_writable(&Self::place(config)?)?;
-        let checked = match config.key_file.clone().unwrap_or_else(|| data_dir.join(KEY_FILE)) {
+        let checked = match config.key_path(data_dir) {
             path if path.exists() => read_key(&path).map(drop).map_err(|error| (path, error)),
             path if path.parent() == Some(data_dir) => Ok(()),
             path => atoll_process::files::check_writable_file(&path).map_err(|error| (path, error)),
@@ -105,26 +117,25 @@ impl Repositories {
         checked.map_err(|(path, error)| format!("{}: {error}", path.display()))
     }
 
-    /// Checks as [`Self::check`] does, and that the bucket lets control list and write.
+    /// Checks as [`Self::check`] does, that the bucket lets control list and write, and that no other platform uses it.
     pub(crate) async fn probe(config: &BackupsConfig, data_dir: &Path) -> Result<(), String> {
-        /// The MD5 of an empty file, which buckets with Object Lock ask for.
-        const EMPTY_MD5: &str = "1B2M2Y8AsgTpgAmY7PhCfg==";
+        const FOLDER: &str = ".probe";
         Self::check(config, data_dir)?;
-        let RepositoryLocation::Bucket(place) = Self::place(config)? else { return Ok(()) };
-        let (InBucket { bucket, http, .. }, prefix) = (&*place, place.prefix(".probe"));
-        let file = FileName::new(RepositoryFileKind::Config, "").ok_or("the probe has no name")?;
+        // A platform that has no key yet can't have backups there.
+        let key = std::fs::read_to_string(config.key_path(data_dir)).unwrap_or_default();
+        let repositories = Self::with_key(Self::place(config)?, key.trim());
+        let Ok(place) = repositories.bucket() else { return Ok(()) };
         let tried = async {
-            let request = bucket.write(&prefix, &file, Some(EMPTY_MD5.to_owned()))?;
-            let fields = [("content-md5", EMPTY_MD5.to_owned()), ("content-length", "0".to_owned())];
-            http.send(request.method, &request.url, &fields, bytes::Bytes::new()).await?;
-            bucket.remove_all(http, &prefix).await
+            place.put(FOLDER, &FileName::CONFIG, bytes::Bytes::new()).await?;
+            place.bucket.remove_all(&place.http, &place.prefix(FOLDER)).await
         };
         tried.await.map_err(|error| {
             format!("control can't write, list and delete in {}: {error}", config.location())
-        })
+        })?;
+        repositories.check_lease(u64::MAX).await.map(drop)
     }
 
-    fn place(config: &BackupsConfig) -> Result<RepositoryLocation, String> {
+    pub(crate) fn place(config: &BackupsConfig) -> Result<RepositoryLocation, String> {
         Ok(match (&config.folder, &config.s3) {
             (Some(folder), None) if folder.is_absolute() => RepositoryLocation::Folder(folder.clone()),
             (Some(_), None) => return Err("`control.backups.folder` must be an absolute path".to_owned()),

@@ -215,7 +215,7 @@ impl DesiredState {
             has_image: revision.spec.image.is_some(),
             stops_first: fencing::stops_first(&revision.spec) || fails_alone,
             regions: if revision.spec.volumes.is_empty() {
-                regions
+                follow_map(regions, &service.region_map, &revision.spec)
             } else {
                 follow_volumes(regions, &volumes)
             },
@@ -359,6 +359,23 @@ impl DesiredState {
         self.removed_nodes = removed;
         self.drained_nodes = drained;
     }
+}
+
+/// Replaces each region for which another one stands in.
+fn follow_map(
+    mut regions: BTreeMap<RegionName, u32>,
+    map: &BTreeMap<RegionName, RegionName>,
+    spec: &ServiceSpec,
+) -> BTreeMap<RegionName, u32> {
+    for (lost, substitute) in map {
+        let Some(count) = regions.remove(lost) else { continue };
+        // Requests wake a service only in the regions of its manifest.
+        let count =
+            count.max(u32::from(spec.sleep_after_ms.is_some() && !spec.regions.contains_key(substitute)));
+        let there = regions.entry(substitute.clone()).or_default();
+        *there = count.max(*there);
+    }
+    regions
 }
 
 /// Replaces each region whose volumes were moved to one that is not listed.

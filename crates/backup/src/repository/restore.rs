@@ -31,6 +31,23 @@ impl Repository {
         rustix::fs::syncfs(root).map_err(|cause| disk_error(cause.into()))
     }
 
+    /// Reads some files of a backup into memory.
+    ///
+    /// # Errors
+    /// There is no such backup or file, or the storage can't be read.
+    pub fn read_files(&self, id: &str, paths: &[String]) -> Result<Vec<Vec<u8>>, BackupError> {
+        let repository =
+            self.connect(FirstReadError::default())?.open(&Credentials::password(&self.password))?;
+        let snapshot = repository.get_snapshot_from_str(id, |_| true)?;
+        let repository = repository.to_indexed()?;
+        let read = |path: &String| {
+            let mut content = Vec::new();
+            repository.dump(&repository.node_from_snapshot_and_path(&snapshot, path)?, &mut content)?;
+            Ok(content)
+        };
+        paths.iter().map(read).collect()
+    }
+
     fn write_files(&self, id: &str, folder: &Path, read_error: FirstReadError) -> Result<(), BackupError> {
         let repository = self.connect(read_error)?.open(&Credentials::password(&self.password))?;
         let snapshot = repository.get_snapshot_from_str(id, |_| true)?;

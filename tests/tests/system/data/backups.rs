@@ -110,6 +110,11 @@ fn in_an_object_store(platform: &Platform, visit: &dyn Fn() -> String) {
     assert!(refused.stderr.contains("403"), "{refused:?}");
     with_key("S3RVER");
     run(&["backups", "create", "diary/web"], 0);
+    let _output = platform.operator().run(&["platform", "backup"]).expect_code(0);
+    let report = platform.operator().run(&["doctor", "-o", "json"]).json();
+    let of_control =
+        report["findings"].as_array().unwrap().iter().find(|one| one["check"] == "control-backup");
+    assert_eq!(of_control.unwrap()["severity"], "ok", "{report}");
     assert_eq!(newest(platform)["verified"], false);
     run(&["backups", "verify", "diary/web"], 0);
     let kept = newest(platform);

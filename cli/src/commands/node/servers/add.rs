@@ -5,11 +5,13 @@ use super::shell::{Input, Shell};
 use super::verify;
 use crate::api::{Api, encode};
 use crate::args::{AddNodeArgs, Global};
+use crate::commands::platform::recovery;
 use crate::commands::{api_to_change, chosen};
 use crate::failure::{Failure, Outcome};
 use crate::out::{self, Format};
 use atoll_api_types::decode;
 use atoll_api_types::nodes::{NewToken, NodeView, TokenUse};
+use atoll_api_types::recovery::RecoveryView;
 use atoll_api_types::states::JoinTokenState;
 use atoll_model::{RegionName, Role, SiteName};
 use http::Method;
@@ -55,18 +57,28 @@ pub(in crate::commands) async fn run(mut args: AddNodeArgs, global: &Global) -> 
         }
         return Ok(());
     };
+    let before: RecoveryView =
+        decode(&api.get_if_known(recovery::RECOVERY_PATH).await?.unwrap_or_else(|| json!({})))?;
     // On stdin, where other users of the server can't see it.
     let words = Vec::from_iter(["join", "-"].map(str::to_owned).into_iter().chain(args.machine.words()));
     let joined = shell.run_atoll(args.program.as_deref(), &words, &[], Input::Text(&token));
     // A dry run, a failure, or a server that had joined before leaves it valid.
     let _expires_anyway = api.change(Method::DELETE, &format!("/v1/tokens/join/{}", encode(&id)), None).await;
-    let summary = Summary::read(&joined?)?;
+    let mut summary = Summary::read(&joined?)?;
     let verified = match summary.dry_run {
         true => Ok(()),
         false => verify::platform(&api, &summary.node, summary.runs_etcd).await,
     };
+    if before.rehearsal {
+        summary.omit_dns();
+    }
     summary.print(global.output);
     verified?;
+    let mut lost_regions =
+        before.missing_regions.iter().chain(before.volumes.iter().map(|lost| &lost.region));
+    if !summary.dry_run && lost_regions.any(|lost| lost == region.as_str()) {
+        return recovery::report(&recovery::resume(&api, &[]).await?);
+    }
     if summary.builds_images {
         verify::self_test(&chosen(global)?, region.as_str(), None).await?;
     }

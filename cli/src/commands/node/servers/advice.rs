@@ -33,6 +33,16 @@ pub(super) struct Summary {
     pub builds_images: bool,
     /// The commands that open the ports in the server's own firewall, if that is ufw.
     pub ufw_commands: Vec<String>,
+    pub zone: String,
+    /// After `setup --backups`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovery_key: Option<String>,
+    /// What `setup --restore` has found in the bucket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<atoll_control::recovery::Inventory>,
+    /// What a recovery still lacks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<atoll_api_types::recovery::RecoveryView>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +77,7 @@ impl Summary {
         Self {
             node: name.to_string(),
             public_address: Some(public),
+            zone: zone.to_owned(),
             dns_records,
             firewall,
             ..Self::default()
@@ -112,6 +123,12 @@ impl Summary {
         }
     }
 
+    /// Takes back the advice that would send clients to this server, which is part of a rehearsal.
+    pub(super) fn omit_dns(&mut self) {
+        self.dns_records.clear();
+        self.warnings.retain(|warning| !warning.starts_with(&format!("*.{} ", self.zone)));
+    }
+
     pub(super) fn print(&self, format: out::Format) {
         if format == out::Format::Json {
             return out::json(&serde_json::json!(self));
@@ -138,6 +155,10 @@ impl Summary {
         section(
             "To add a server, run this on it within an hour (`atoll nodes add` has more options):",
             Vec::from_iter(self.join_command.clone()),
+        );
+        section(
+            "The recovery key. Keep it away from these servers and this machine; without it, nobody can read the backups:",
+            Vec::from_iter(self.recovery_key.clone()),
         );
         for warning in &self.warnings {
             out::note(&format!("{} {}", out::for_stderr(Paint::Warning, "warning:"), out::harmless(warning)));

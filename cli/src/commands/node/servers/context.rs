@@ -1,6 +1,7 @@
 //! The CLI's context for a platform that it has set up.
 
 use crate::api::Api;
+use crate::args::SetupArgs;
 use crate::contexts::{Context, ContextsFile, SelectedContext};
 use crate::failure::{Failure, Outcome};
 use crate::out;
@@ -11,7 +12,14 @@ const NAME_BYTES_MAX: usize = 36;
 
 /// Adds a context that is named after the zone, and makes it the current one. It gets a token of its own, which can be
 /// revoked if this machine is lost.
-pub(super) async fn add(zone: &str, api: String, admin_token: &str, ca: String) -> Outcome<SelectedContext> {
+pub(super) async fn add(
+    args: &SetupArgs,
+    api: String,
+    admin_token: &str,
+    ca: String,
+) -> Outcome<SelectedContext> {
+    // A rehearsal has the real platform's CA, and must not get its context.
+    let zone = format!("{}{}", if args.recovery.rehearsal { "rehearsal." } else { "" }, args.zone());
     let admin = Context { api, token: Some(admin_token.trim().to_owned()), ca: Some(ca) };
     let file = ContextsFile::of_user()?;
     let mut known = file.read()?.contexts;
@@ -20,8 +28,9 @@ pub(super) async fn add(zone: &str, api: String, admin_token: &str, ca: String) 
     // Another platform's token is not overwritten.
     let name =
         names.find(|name| known.get(name).is_none_or(|known| known.ca == admin.ca)).unwrap_or_default();
-    let mut selected =
-        SelectedContext { context: known.remove(&name).unwrap_or_else(|| admin.clone()), name };
+    // After a recovery, the addresses of the lost servers must get no token.
+    let context = known.remove(&name).filter(|known| args.bucket.restore.is_none() || known.api == admin.api);
+    let mut selected = SelectedContext { context: context.unwrap_or_else(|| admin.clone()), name };
     // A context without a token has a person's session.
     let is_kept = selected.context.token.is_none()
         || selected.context.token != admin.token && Api::new(&selected)?.get("/v1/whoami").await.is_ok();

@@ -1,7 +1,7 @@
 //! `atoll join`
 
 use super::advice::Summary;
-use super::install::{self, CONFIG_FOLDER, UNIT};
+use super::install::{self, UNIT};
 use super::node_file::{NodeFile, NodeIdentity};
 use super::step::{Journal, Step};
 use super::{engine, etcd, verify};
@@ -16,7 +16,6 @@ use atoll_process::address::{is_private, of_same_family};
 use atoll_process::clock::unix_ms;
 use atoll_process::text;
 use std::net::IpAddr;
-use std::path::Path;
 use toml_edit::Value;
 
 const TOKEN_FILE: &str = "/etc/atoll/token";
@@ -247,13 +246,9 @@ fn take_settings(file: &mut NodeFile, config: &NodeConfig, journal: &mut Journal
     let Ok(json) = std::fs::read(&path) else { return Ok(false) };
     let settings: SharedSettings = serde_json::from_slice(&json)
         .map_err(|error| Failure::failed(format!("{} is damaged: {error}", path.display())))?;
-    let folder = Path::new(CONFIG_FOLDER).join("control");
-    let (keys, files) = settings.placed_in(&folder);
-    // Merged with those of an earlier membership, they could contradict each other.
-    file.remove_keys("control", SharedSettings::covers);
-    file.set_all("control", &keys);
+    let files = file.set_shared(settings);
     file.config().map_err(|failure| failure.fix("join with the version of Atoll that the leader runs"))?;
-    journal.take(files.into_iter().map(|(name, text)| Step::write(folder.join(name), text, 0o600)))?;
+    journal.take(files)?;
     let has_changed = file.save(journal)?;
     journal.take([Step::Remove(path)])?;
     Ok(has_changed)

@@ -1,11 +1,12 @@
 //! `/etc/atoll/node.toml`: the keys that a command wants there, merged into what the operator has.
 
-use super::install::DATA_DIR;
+use super::install::{CONFIG_FOLDER, DATA_DIR};
 use super::step::{Journal, Step};
 use crate::args::MachineArgs;
 use crate::commands::support::agreed;
 use crate::failure::{self, Failure, Outcome};
 use crate::out;
+use atoll_control::SharedSettings;
 use atoll_model::{NodeName, RegionName, Role, Roles, SiteName};
 use atoll_node::config::NodeConfig;
 use atoll_process::address::{of_other_family, of_same_family, unspecified_like};
@@ -145,6 +146,16 @@ impl NodeFile {
                 }
             }
         }
+    }
+
+    /// Replaces the keys that all control nodes have alike. Returns the files that they name.
+    pub(super) fn set_shared(&mut self, settings: SharedSettings) -> Vec<Step> {
+        let folder = Path::new(CONFIG_FOLDER).join("control");
+        let (keys, files) = settings.placed_in(&folder);
+        // Merged with those of an earlier membership, they could contradict each other.
+        self.remove_keys("control", SharedSettings::covers);
+        self.set_all("control", &keys);
+        files.into_iter().map(|(name, text)| Step::write(folder.join(name), text, 0o600)).collect()
     }
 
     /// Sets what every node has. `public` is the address that the machine has now.

@@ -1,17 +1,22 @@
 //! `atoll setup`
 
+mod remote_options;
+
 use super::advice::Summary;
 use super::install::{self, BACKUP_FOLDER, CONFIG_FOLDER};
 use super::node_file::{NodeFile, NodeIdentity};
 use super::shell::{Input, Shell};
 use super::step::{Journal, Step};
-use super::{add, context, engine, etcd, verify};
+use super::{add, bucket, context, engine, etcd, restore, verify};
+use crate::api::Api;
 use crate::args::{Global, SetupArgs};
+use crate::commands::platform::recovery;
 use crate::commands::support::agreed;
 use crate::contexts::{Context, SelectedContext};
 use crate::failure::{self, Exit, Failure, Outcome};
 use crate::out;
 use atoll_api_types::settings::{SettingView, SettingsView};
+use atoll_control::BackupsConfig;
 use atoll_model::{Role, Roles};
 use atoll_node::config::{NodeConfig, PublicAddress};
 use atoll_process::address::{is_private, of_default_route};
@@ -26,7 +31,7 @@ const ACME: &str = "letsencrypt";
 const FILE_BYTES_MAX: u64 = 256 * 1024;
 
 pub(in crate::commands) async fn run(mut args: SetupArgs, global: &Global) -> Outcome {
-    args.zone = zone(&args.zone)?;
+    args.zone = args.zone.as_deref().map(zone).transpose()?;
     args.public_name = args
         .public_name
         .as_deref()
@@ -34,12 +39,17 @@ pub(in crate::commands) async fn run(mut args: SetupArgs, global: &Global) -> Ou
         .transpose()
         .map_err(|failure| failure.place("--public-name").fix("name one such as atoll.example.com"))?;
     args.email = args.email.as_deref().map(contact).transpose()?;
-    let summary = match &args.server {
-        Some(server) => over_ssh(server, &args).await?,
-        None => here(&args).await?,
+    let bucket = args.bucket.config()?;
+    let (mut summary, context) = match args.server.clone() {
+        Some(server) => over_ssh(&server, &mut args).await?,
+        None => here(&mut args, bucket.as_ref()).await?,
     };
+    if let Some(context) = context.filter(|_| args.bucket.restore.is_some() && !args.recovery.over_ssh) {
+        let view = recovery::resume(&Api::new(&context)?, &args.recovery.map_region).await;
+        summary.recovery = Some(view.inspect_err(|_| summary.print_to_stderr())?);
+    }
     summary.print(global.output);
-    Ok(())
+    summary.recovery.as_ref().map_or(Ok(()), recovery::report)
 }
 
 /// Takes it as people paste it: `*.Apps.Example.com.`
@@ -61,70 +71,68 @@ fn contact(email: &str) -> Outcome<String> {
     })
 }
 
-async fn over_ssh(server: &str, args: &SetupArgs) -> Outcome<Summary> {
+/// Also returns the context for the platform, unless this is a dry run.
+async fn over_ssh(server: &str, args: &mut SetupArgs) -> Outcome<(Summary, Option<SelectedContext>)> {
     let shell = Shell::open(Some(server))?;
     let is_new = shell
         .run(&format!("test -e {} || echo new", super::node_file::PATH), Input::Nothing)?
         .contains("new");
-    let mut words = vec!["setup".to_owned(), format!("--zone={}", args.zone)];
-    if is_new || args.acme.is_some() {
+    if args.bucket.restore.is_none() && (is_new || args.acme.is_some()) {
         agree_to_terms(args)?;
-        words.push("--yes".to_owned());
+        args.yes = true;
     }
-    let options = [
-        ("region", args.region.as_ref().map(ToString::to_string)),
-        ("site", args.site.as_ref().map(ToString::to_string)),
-        ("acme", args.acme.clone()),
-        ("public-name", args.public_name.clone()),
-        ("email", args.email.clone()),
-        ("reached-at", shell.address().map(|ip| ip.to_string())),
-    ];
-    words.extend(options.into_iter().filter_map(|(option, value)| Some(format!("--{option}={}", value?))));
-    words.extend(args.delegate.then(|| "--delegate".to_owned()).into_iter().chain(args.machine.words()));
-    let files = Vec::from_iter(args.acme_root.as_deref().map(|file| ("--acme-root", file)));
-    let summary =
-        Summary::read(&shell.run_atoll(args.program.as_deref(), &words, &files, Input::Nothing)?)?;
-    if let (false, Some(api), Some(data_dir)) = (summary.dry_run, summary.api.clone(), &summary.data_dir) {
-        let read = |file: &str| {
-            shell.run(&format!("cat {}", super::shell::quoted(&format!("{data_dir}/{file}"))), Input::Nothing)
-        };
-        let (token, ca) = (read(atoll_control::ADMIN_TOKEN_FILE)?, read("identity/roots.pem")?);
-        if let Err(failure) = context::add(&args.zone, api.clone(), &token, ca).await {
-            summary.print_to_stderr();
-            return Err(match failure.exit {
-                Exit::Unreachable => failure.fix(format!(
-                    "the platform runs; open the API's port ({api}) for this machine in the server's firewall and the \
-                     provider's, and run this command again"
-                )),
-                _ => failure,
-            });
+    args.reached_at = shell.address();
+    let output = shell.run_atoll(args.program.as_deref(), &args.words(), &args.files(), Input::Nothing)?;
+    let summary = Summary::read(&output)?;
+    let (false, Some(api), Some(data_dir)) = (summary.dry_run, summary.api.clone(), &summary.data_dir) else {
+        return Ok((summary, None));
+    };
+    args.zone.get_or_insert_with(|| summary.zone.clone());
+    let read = |file: &str| {
+        shell.run(&format!("cat {}", super::shell::quoted(&format!("{data_dir}/{file}"))), Input::Nothing)
+    };
+    let (token, ca) = (read(atoll_control::ADMIN_TOKEN_FILE)?, read("identity/roots.pem")?);
+    let context = context::add(args, api.clone(), &token, ca).await.map_err(|failure| {
+        summary.print_to_stderr();
+        match failure.exit {
+            Exit::Unreachable => failure.fix(format!(
+                "the platform runs; open the API's port ({api}) for this machine in the server's firewall and the \
+                 provider's, and run this command again"
+            )),
+            _ => failure,
         }
-    }
-    Ok(summary)
+    })?;
+    Ok((summary, Some(context)))
 }
 
-async fn here(args: &SetupArgs) -> Outcome<Summary> {
+async fn here(
+    args: &mut SetupArgs,
+    bucket: Option<&BackupsConfig>,
+) -> Outcome<(Summary, Option<SelectedContext>)> {
     install::check_machine("setup", args.machine.dry_run)?;
     let mut journal = Journal::new(args.machine.dry_run);
     let mut file = NodeFile::open(&mut journal)?;
     let existing = file.existing()?;
-    let (node, public) = (identity(args, existing.as_ref())?, public_address(args, existing.as_ref())?);
+    let public = public_address(args, existing.as_ref())?;
+    let (source, new_bucket) = if args.bucket.restore.is_some() { (bucket, None) } else { (None, bucket) };
+    let backup = match source {
+        Some(source) => restore::plan(args, source, existing.as_ref()).await?,
+        None => None,
+    };
+    let node = identity(args, existing.as_ref())?;
     file.set_node(&node, &args.machine, public);
-    let files = set_control(&mut file, args, &node, existing.as_ref())?;
+    let files = match &backup {
+        Some(backup) => restore::configure(&mut file, backup),
+        None => set_control(&mut file, args, &node, existing.as_ref())?,
+    };
     if args.delegate {
-        file.set_dns(&args.zone, public);
+        file.set_dns(args.zone(), public);
     }
     let mut config = file.config()?;
-    let changes_root = files.iter().any(|step| !step.is_done());
-    let stored = match existing.as_ref().filter(|_| install::is_active()) {
-        Some(running) => stored_settings(running, args).await,
-        None => Vec::new(),
-    };
-    check_stored_settings(&stored, &config, args, changes_root)?;
-    if let Some(name) = stored.iter().find(|setting| setting.key == "public_name") {
-        config.control.public_name = name.value.as_str().map(str::to_owned);
+    let acme_warning = check_settings(&mut config, existing.as_ref(), args, &files).await?;
+    if let Some(bucket) = new_bucket {
+        bucket::probe(&config, bucket).await?;
     }
-    let acme_warning = check_acme(existing.as_ref(), &config, args, changes_root).await?;
     file.confirm(&args.machine)?;
     install::check_ports(&config)?;
     let plan = engine::plan(&config, &args.machine, &journal)?;
@@ -140,44 +148,84 @@ async fn here(args: &SetupArgs) -> Outcome<Summary> {
         0o600,
     )]))?;
     let has_changed = file.save(&mut journal)? || has_containers && verify::needs_new_probe(&config).await;
+    let mut summary = Summary::of(&config, public, args.zone());
+    summary.backup = backup.as_ref().map(|backup| backup.inventory.clone());
+    if let Some((backup, source)) = backup.zip(source).filter(|_| !journal.is_dry_run) {
+        restore::download(backup, source, &config).await?;
+    }
     install::start(has_changed, &mut journal)?;
 
-    let mut summary = Summary::of(&config, public, &args.zone);
     summary.warnings.extend(no_etcd.map(|why| format!("a second control node can't join yet: {why}")));
-    summary.check_dns(&config, &args.zone).await;
-    summary.check_build();
-    summary.check_ufw();
     summary.warnings.extend(engine_warning.into_iter().chain(acme_warning));
     (summary.dry_run, summary.steps) = (journal.is_dry_run, journal.steps);
-    if !summary.dry_run {
-        let finished = finish(&config, args, has_containers, &mut summary).await;
-        finished.inspect_err(|_| summary.print_to_stderr())?;
-        out::note(&format!(
-            "the platform runs; `atoll launch` in an app's folder serves it at https://APP.{}",
-            args.zone
-        ));
+    advise(&mut summary, &config, args, public).await;
+    if summary.dry_run {
+        return Ok((summary, None));
     }
+    let context = finish(&config, args, (has_containers, new_bucket), &mut summary).await;
+    let context = context.inspect_err(|_| summary.print_to_stderr())?;
+    Ok((summary, Some(context)))
+}
+
+/// Compares the options with the running platform, and tries a new CA. Returns a warning about that.
+async fn check_settings(
+    config: &mut NodeConfig,
+    existing: Option<&NodeConfig>,
+    args: &SetupArgs,
+    files: &[Step],
+) -> Outcome<Option<String>> {
+    let changes_root = files.iter().any(|step| !step.is_done());
+    let stored = match existing.filter(|_| install::is_active()) {
+        Some(running) => stored_settings(running, args).await,
+        None => Vec::new(),
+    };
+    check_stored_settings(&stored, config, args, changes_root)?;
+    if let Some(name) = stored.iter().find(|setting| setting.key == "public_name") {
+        config.control.public_name = name.value.as_str().map(str::to_owned);
+    }
+    check_acme(existing, config, args, changes_root).await
+}
+
+async fn advise(summary: &mut Summary, config: &NodeConfig, args: &SetupArgs, public: IpAddr) {
+    summary.check_dns(config, args.zone()).await;
+    summary.check_build();
+    summary.check_ufw();
     summary.api = Some(format!("https://{}", SocketAddr::new(public, config.control.api_listen.port())));
     summary.data_dir = Some(config.data_dir.display().to_string());
-    Ok(summary)
+    if args.recovery.rehearsal {
+        summary.omit_dns();
+    }
+    if args.bucket.restore.is_some() && !summary.dry_run {
+        restore::advise(summary, args.recovery.rehearsal);
+    }
 }
 
 /// Checks the running platform, and adds the command for the next server to the summary.
 async fn finish(
     config: &NodeConfig,
     args: &SetupArgs,
-    has_containers: bool,
+    (has_containers, new_bucket): (bool, Option<&BackupsConfig>),
     summary: &mut Summary,
-) -> Outcome {
+) -> Outcome<SelectedContext> {
     verify::ready(config).await?;
     // A failure is reported once the context exists, with which `atoll doctor` works.
     let images = if has_containers { verify::images(config).await } else { Ok(false) };
     let (address, token, ca) = admin_access(config)?;
-    let context = context::add(&args.zone, address, &token, ca).await?;
-    let api = crate::api::Api::new(&context)?;
+    let context = context::add(args, address, &token, ca).await?;
+    let api = Api::new(&context)?;
     summary.builds_images = images?;
     check_stored_settings(&stored_settings(config, args).await, config, args, false)?;
+    if let Some(bucket) = new_bucket {
+        summary.recovery_key = Some(bucket::enable(&api, config, bucket, args.yes).await?);
+        // The node has restarted, and repeats its probe.
+        verify::ready(config).await?;
+        summary.builds_images = has_containers && verify::images(config).await?;
+    }
     verify::platform(&api, config.name.as_str(), false).await?;
+    // After a recovery, the platform's own apps are the test.
+    if args.bucket.restore.is_some() {
+        return Ok(context);
+    }
     if summary.builds_images {
         let own_edge = config.edge.http.first().copied().filter(|_| config.roles.has(Role::Edge));
         verify::self_test(&context, config.region.as_str(), own_edge).await?;
@@ -185,7 +233,11 @@ async fn finish(
     let roles = [Role::Edge, Role::Gateway, Role::Host];
     let (_, token) = add::create_token(&api, &roles, &config.site, &config.region).await?;
     summary.join_command = Some(format!("atoll join {token}"));
-    Ok(())
+    out::note(&format!(
+        "the platform runs; `atoll launch` in an app's folder serves it at https://APP.{}",
+        args.zone()
+    ));
+    Ok(context)
 }
 
 /// The address of this node's API, its admin token, and its CA.
@@ -231,7 +283,7 @@ async fn stored_settings(running: &NodeConfig, args: &SetupArgs) -> Vec<SettingV
     let fetch = async {
         let (api, token, ca) = admin_access(running)?;
         let context = Context { api, token: Some(token), ca: Some(ca) };
-        crate::api::Api::new(&SelectedContext { name: args.zone.clone(), context })?
+        Api::new(&SelectedContext { name: args.zone().to_owned(), context })?
             .get_if_known("/v1/platform/settings")
             .await
     };
@@ -330,7 +382,7 @@ fn set_control(
     node: &NodeIdentity,
     existing: Option<&NodeConfig>,
 ) -> Outcome<Vec<Step>> {
-    file.set("control.zone", args.zone.as_str());
+    file.set("control.zone", args.zone());
     if let Some(name) = &args.public_name {
         file.set("control.public_name", name.as_str());
     }

@@ -1,4 +1,4 @@
-//! The backups of an instance's volumes.
+//! The backups of instances' volumes, and of control.
 
 use super::volume::VolumeSet;
 use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, VolumeName};
@@ -122,6 +122,38 @@ impl Backups {
     #[must_use]
     pub(crate) fn tail(cluster: &ClusterName, set: &ObjectId) -> String {
         format!("{cluster}/{set}")
+    }
+}
+
+/// The state of control's own backups. All times are ms since 1970, or 0.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ControlBackups {
+    /// The URL in the bucket that the rest is about.
+    pub location: String,
+    pub asked_ms: u64,
+    pub tried_ms: u64,
+    /// The time of the newest backup.
+    pub backup_ms: u64,
+    /// Why the last attempt has failed; empty if it has not.
+    pub failure: String,
+    pub verification: Verification,
+}
+
+impl ControlBackups {
+    /// The tail of its key: there is only one.
+    pub(crate) const TAIL: &'static str = "status";
+
+    /// The stored state, unless that is about another bucket.
+    pub(crate) fn in_location(stored: Option<Self>, location: &str) -> Self {
+        stored
+            .filter(|stored| stored.location == location)
+            .unwrap_or_else(|| Self { location: location.to_owned(), ..Self::default() })
+    }
+
+    /// With a request for a backup and its verification.
+    pub(crate) fn asked_at(self, asked_ms: u64) -> Self {
+        Self { asked_ms, verification: Verification { asked_ms, ..self.verification }, ..self }
     }
 }
 

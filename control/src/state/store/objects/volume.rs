@@ -132,6 +132,10 @@ impl VolumeSet {
         self.active_move().is_some_and(|now| now.phase.places_instances())
     }
 
+    pub(crate) fn is_being_restored(&self) -> bool {
+        !self.removing && self.restoring.as_ref().is_some_and(|restore| !restore.has_failed())
+    }
+
     /// Whether an instance can get them.
     #[must_use]
     pub(crate) fn is_usable(&self) -> bool {

@@ -96,8 +96,7 @@ impl Repositories {
                 Ok(blocking(read).await?.into())
             }
             RepositoryLocation::Bucket(place) => {
-                let request = place.bucket.read(&place.prefix(repository), file)?;
-                let content = place.http.send(request.method, &request.url, &[], Bytes::new()).await?;
+                let content = place.get(repository, file, None).await?;
                 Ok(Bytes::copy_from_slice(&content[..content.len().min(limit as usize)]))
             }
         }

@@ -147,6 +147,7 @@ impl Platform {
                         release: None,
                         ended: None,
                         scheduled_ms: None,
+                        region_map: Default::default(),
                         withdraws_assets: None,
                         last_kill: None,
                     });
@@ -342,6 +343,7 @@ async fn one_change_among_many_services_is_one_service_looked_at() {
                     release: None,
                     ended: None,
                     scheduled_ms: None,
+                    region_map: Default::default(),
                     withdraws_assets: None,
                     last_kill: None,
                 })?;

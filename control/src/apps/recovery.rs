@@ -1,0 +1,167 @@
+//! The steps of a recovery from the bucket, as changes of the store. `tasks::recovery` takes them as hosts arrive.
+//!
+//! Lost volumes stay in the store until a restore has replaced them, so that their service never starts with empty ones.
+
+use super::restores::destination::{self, DestinationError};
+use super::{Context, drains, jobs, nodes, records};
+use crate::state::store::objects::{
+    Backup, Backups, DrainMarker, Job, LostVolumes, Node, Placement, Recovery, RestoreMarker, Service,
+    VolumeLocation, VolumeSet,
+};
+use crate::state::store::{Change, Store, StoreError};
+use crate::state::world::World;
+use atoll_identity::TrustDomain;
+use atoll_model::{NodeName, ObjectId, RegionName, Role};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(crate) fn is_rehearsal(store: &Store) -> bool {
+    store.get::<Recovery>(Recovery::TAIL).is_some_and(|recovery| recovery.is_rehearsal)
+}
+
+pub(crate) fn has_host(world: &World, region: &RegionName) -> bool {
+    world.alive_with(Role::Host).any(|(_, seen)| seen.region == *region)
+}
+
+/// Removes all nodes but this one, and ends what they were doing.
+pub(crate) fn begin(
+    change: &mut Change<'_>,
+    context: &Context,
+    recovery: Recovery,
+    (own, trust_domain): (&NodeName, &TrustDomain),
+) -> Result<(), StoreError> {
+    let mut members = change.list::<Node>("");
+    members.retain(|node| !node.removed);
+    for node in &members {
+        context.regions.add(change, &node.region, context.now_ms);
+        drains::end(change, &DrainMarker::Region(node.region.clone()), &node.region);
+    }
+    for node in members.into_iter().filter(|node| node.name != *own) {
+        nodes::expel(change, node, trust_domain, &context.regions.all(), "the platform's recovery")?;
+    }
+    // A job that was still waiting at the backup may have run since.
+    for job in change.list::<Job>("").iter().filter(|job| job.end.is_none()) {
+        jobs::stop(
+            change,
+            context,
+            job,
+            "the platform was restored from a backup; it may have done its work".to_owned(),
+            Vec::new(),
+        )?;
+    }
+    change.list::<Placement>("").iter().for_each(|placement| records::displace(change, placement));
+    for set in change.list::<VolumeSet>("") {
+        match set.removing || set.restoring.is_some() {
+            true => change.remove::<VolumeSet>(&VolumeSet::tail(&set.cluster, &set.id)),
+            false => change.put(&VolumeSet {
+                is_new: false,
+                latest_move: None,
+                stale_copies: Vec::new(),
+                ..set
+            })?,
+        }
+    }
+    // No other node is left that could say what runs.
+    change.remove::<RestoreMarker>(RestoreMarker::TAIL);
+    set_region_map(change, context, Recovery { has_begun: true, ..recovery })
+}
+
+/// Stores a recovery, and gives each service its part of the region map.
+pub(crate) fn set_region_map(
+    change: &mut Change<'_>,
+    context: &Context,
+    recovery: Recovery,
+) -> Result<(), StoreError> {
+    let mut apps = BTreeSet::new();
+    for service in change.list::<Service>("") {
+        let listed =
+            records::target_of(change, &service).map(|target| target.spec.regions).unwrap_or_default();
+        let mut region_map = recovery.region_map.clone();
+        region_map.retain(|lost, _| listed.contains_key(lost));
+        // When a mapping ends, the records keep its region: instances serve there until their successors do.
+        if region_map.iter().any(|(lost, substitute)| service.region_map.get(lost) != Some(substitute)) {
+            apps.insert((service.cluster.org.clone(), service.cluster.app.clone()));
+        }
+        if region_map != service.region_map {
+            change.put(&Service { region_map, ..service })?;
+        }
+    }
+    for (org, app) in &apps {
+        records::publish(change, context, org, app)?;
+    }
+    change.put(&recovery)
+}
+
+/// The newest backup of some volumes. Restored ones that have none yet use those of the volumes that they replaced.
+/// `siblings` and `all` are the service's.
+pub(crate) fn newest_backup<'a>(
+    set: &VolumeSet,
+    siblings: &[VolumeSet],
+    all: &'a [Backups],
+) -> Option<(&'a Backups, &'a Backup)> {
+    let origin = |id: &ObjectId| {
+        siblings
+            .iter()
+            .find(|set| set.id == *id)
+            .and_then(|set| set.restored_of.clone())
+            .unwrap_or_else(|| id.clone())
+    };
+    let related = all.iter().filter(|backups| !backups.removing && origin(&backups.set) == origin(&set.id));
+    let newest = related.filter_map(|backups| Some((backups, backups.kept.last()?)));
+    newest.max_by_key(|(backups, backup)| (backups.set == set.id, backup.at_ms))
+}
+
+/// How far lost volumes have come.
+#[derive(Debug)]
+pub(crate) enum VolumeProgress {
+    /// Others have taken their place, or somebody has given them up.
+    Done,
+    NoBackup,
+    /// No host can take them yet, for this reason.
+    Waiting(String),
+    /// This backup can be restored there.
+    Ready(Box<Backups>, String, VolumeLocation),
+    Restoring,
+    Failed(String),
+}
+
+pub(crate) fn progress(
+    store: &Change<'_>,
+    world: &World,
+    region_map: &BTreeMap<RegionName, RegionName>,
+    lost: &LostVolumes,
+) -> VolumeProgress {
+    let prefix = format!("{}/", lost.cluster);
+    let siblings = store.list::<VolumeSet>(&prefix);
+    let find = |id: &ObjectId| siblings.iter().find(|set| set.id == *id && !set.removing);
+    let Some(set) = find(&lost.set).filter(|set| set.is_usable()) else { return VolumeProgress::Done };
+    if !lost.failure.is_empty() {
+        return VolumeProgress::Failed(lost.failure.clone());
+    }
+    if let Some(attempt) = &lost.attempt {
+        return match find(attempt).and_then(|set| set.restoring.as_ref()) {
+            Some(restore) if restore.has_failed() => VolumeProgress::Failed(restore.failure.clone()),
+            Some(_) => VolumeProgress::Restoring,
+            None => VolumeProgress::Failed("its restore was given up".to_owned()),
+        };
+    }
+    let all = store.list::<Backups>(&prefix);
+    let (backups, backup) = match newest_backup(set, &siblings, &all) {
+        Some((backups, backup)) if backup.at_ms >= lost.backup_ms => (backups, backup),
+        None if lost.backup_ms == 0 => return VolumeProgress::NoBackup,
+        _ => {
+            return VolumeProgress::Failed(
+                "their newest backup is missing in the bucket, or damaged".to_owned(),
+            );
+        }
+    };
+    let substitute = region_map.get(&set.region).filter(|_| !has_host(world, &set.region));
+    match destination::choose(store, world, backups, substitute.map(RegionName::as_str)) {
+        // A restore that somebody has asked for comes first.
+        Ok(_) if siblings.iter().any(VolumeSet::is_being_restored) => VolumeProgress::Restoring,
+        Ok(location) => VolumeProgress::Ready(Box::new(backups.clone()), backup.id.clone(), location),
+        Err(DestinationError::NoHost { wanted, .. }) => {
+            VolumeProgress::Waiting(format!("{wanted} has no host that can run the service"))
+        }
+        Err(error) => VolumeProgress::Waiting(error.to_string()),
+    }
+}

@@ -1,0 +1,59 @@
+//! Finds out whether the platform would survive the loss of its servers.
+
+use crate::apps::recovery::is_rehearsal;
+use crate::config::Config;
+use crate::state::store::Store;
+use crate::state::store::objects::{ControlBackups, LostVolumes};
+use atoll_doctor::{Check, Finding};
+
+const SUBJECT: &str = "control";
+/// Twice the longest pause between two backups.
+const AGE_MS_MAX: u64 = 2 * 3_600_000;
+
+pub(super) fn examine(store: &Store, config: &Config, now_ms: u64) -> Vec<Finding> {
+    let of_bucket = match config.bucket_location() {
+        _ if is_rehearsal(store) => Some(Check::Recovery.warning(
+            SUBJECT,
+            "this platform is a rehearsal: it makes no backups, runs no cron jobs, and sends no alerts",
+            "send it no real traffic, and remove its servers afterwards",
+        )),
+        Some(location) => Some(of_control(&ControlBackups::in_location(store.get(ControlBackups::TAIL), &location), now_ms)),
+        None => config.lacks_bucket().then(|| Check::BackupBucket.warning(
+            SUBJECT,
+            "there is no bucket: control is not backed up, and a server that is lost takes the backups on its disks along",
+            "repeat `atoll setup` with `--backups s3://BUCKET`, or set `backups.s3` with `atoll platform set`",
+        )),
+    };
+    let lost = store.tails::<LostVolumes>("").len();
+    let summary = format!("instances wait for their volumes after the recovery: {lost}");
+    let of_recovery = (lost > 0).then(|| {
+        Check::Recovery.warning("volumes", &summary, "`atoll platform recover` says what they need")
+    });
+    of_bucket.into_iter().chain(of_recovery).collect()
+}
+
+fn of_control(status: &ControlBackups, now_ms: u64) -> Finding {
+    let ControlBackups { backup_ms, failure, verification, location, .. } = status;
+    let (check, advice) = (Check::ControlBackup, "remove the cause, and run `atoll platform backup`");
+    let age = |at_ms: u64| match at_ms {
+        0 => "none".to_owned(),
+        at_ms => format!("{} min old", now_ms.saturating_sub(at_ms) / 60_000),
+    };
+    let ages =
+        format!("newest backup: {}; newest verified one: {}", age(*backup_ms), age(verification.backup_ms));
+    match () {
+        () if !failure.is_empty() => {
+            check.error(SUBJECT, &format!("its last backup failed: {failure} ({ages})"), advice)
+        }
+        () if !verification.failure.is_empty() => {
+            let advice = format!(
+                "run `atoll platform backup`; if the damage stays, delete {location}/.control/ first"
+            );
+            check.error(SUBJECT, &verification.failure, &advice)
+        }
+        () if now_ms.saturating_sub(*backup_ms) > AGE_MS_MAX => {
+            check.warning(SUBJECT, &ages, "run `atoll platform backup`")
+        }
+        () => check.ok(SUBJECT, &ages),
+    }
+}

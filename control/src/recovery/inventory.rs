@@ -1,0 +1,131 @@
+//! Compares a backup of control with the bucket, which may have newer backups of its volumes, or lack some.
+
+use crate::apps::recovery::newest_backup;
+use crate::state::store::objects::{App, Backup, Backups, LostVolumes, Node, Service, VolumeSet};
+use crate::state::store::snapshot::Snapshot;
+use crate::tasks::backups::{ListingError, Repositories, repository};
+use atoll_api_types::recovery::LostVolumesView;
+use atoll_api_types::states::LostVolumesState;
+use atoll_model::ClusterName;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// What a recovery would bring back.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Inventory {
+    /// The id of control's backup.
+    pub backup: String,
+    /// Its time, ms since 1970.
+    pub backup_ms: u64,
+    /// The regions of the nodes and the services.
+    pub regions: BTreeSet<String>,
+    /// As `org/app`.
+    pub apps: Vec<String>,
+    /// Those of each instance, with their newest backup.
+    pub volumes: Vec<LostVolumesView>,
+    /// Data that would not come back by itself.
+    pub warnings: Vec<String>,
+}
+
+impl Inventory {
+    /// Also updates the snapshot's lists of backups, and marks its volumes as lost.
+    pub(super) async fn take(
+        repositories: &Repositories,
+        backup: &Backup,
+        snapshot: &mut Snapshot,
+    ) -> Result<Self, ListingError> {
+        let mut inventory = Self {
+            backup: backup.id.clone(),
+            backup_ms: backup.at_ms,
+            regions: snapshot
+                .list::<Node>("")
+                .iter()
+                .filter(|node| !node.removed)
+                .map(|node| node.region.to_string())
+                .collect(),
+            apps: snapshot.list::<App>("").iter().map(|app| format!("{}/{}", app.org, app.app)).collect(),
+            ..Self::default()
+        };
+        // A platform that was lost during its own recovery has regions without a node.
+        let mapped =
+            snapshot.list::<Service>("").into_iter().flat_map(|service| service.region_map.into_keys());
+        inventory.regions.extend(mapped.map(|region| region.to_string()));
+        for cluster in BTreeSet::from_iter(snapshot.list::<VolumeSet>("").into_iter().map(|set| set.cluster))
+        {
+            inventory.add_service(repositories, &cluster, snapshot).await?;
+        }
+        Ok(inventory)
+    }
+
+    async fn add_service(
+        &mut self,
+        repositories: &Repositories,
+        cluster: &ClusterName,
+        snapshot: &mut Snapshot,
+    ) -> Result<(), ListingError> {
+        let prefix = format!("{cluster}/");
+        let (sets, known) = (snapshot.list::<VolumeSet>(&prefix), snapshot.list::<Backups>(&prefix));
+        for set in &sets {
+            let entry = known
+                .iter()
+                .find(|backups| backups.set == set.id)
+                .cloned()
+                .unwrap_or_else(|| Backups::of(set.clone()));
+            let kept = match repositories.backups(&repository(cluster, &set.id), &entry.kept).await {
+                Err(error @ ListingError::Locked(_)) => {
+                    self.warnings.push(error.to_string());
+                    continue;
+                }
+                listing => listing?,
+            };
+            snapshot.put(&Backups { kept, ..entry });
+        }
+        let is_known = |id| {
+            sets.iter().any(|set| set.id == id && set.restoring.is_none())
+                || known.iter().any(|backups| backups.set == id)
+        };
+        if !repositories.of_service(cluster).await?.into_iter().all(is_known) {
+            self.warnings.push(format!(
+                "{cluster} has backups of newer volumes too: afterwards, look for them with `atoll backups`"
+            ));
+        }
+        let (present, earlier) = (snapshot.list::<Backups>(&prefix), snapshot.list::<LostVolumes>(&prefix));
+        for set in sets.iter().filter(|set| set.is_usable()) {
+            let [known_ms, present_ms] =
+                [&known, &present].map(|all| newest_backup(set, &sets, all).map(|(_, backup)| backup.at_ms));
+            let earlier_ms = earlier
+                .iter()
+                .find(|lost| lost.set == set.id && lost.backup_ms > 0)
+                .map(|lost| lost.backup_ms);
+            let backup_ms = known_ms.max(present_ms).max(earlier_ms);
+            let (state, detail) = match newest_backup(set, &sets, &present) {
+                _ if present_ms < backup_ms => {
+                    (LostVolumesState::Failed, "this backup is missing in the bucket")
+                }
+                Some((backups, _)) if backups.set != set.id => {
+                    (LostVolumesState::Waiting, "from before their last restore")
+                }
+                Some(_) => (LostVolumesState::Waiting, ""),
+                None => (LostVolumesState::NoBackup, "they have no backup"),
+            };
+            let (id, region) = (set.id.to_string(), set.region.to_string());
+            self.regions.insert(region.clone());
+            self.volumes.push(LostVolumesView {
+                id,
+                cluster: cluster.to_string(),
+                region,
+                backup_ms,
+                state,
+                detail: detail.to_owned(),
+            });
+            snapshot.put(&LostVolumes {
+                cluster: cluster.clone(),
+                set: set.id.clone(),
+                backup_ms: backup_ms.unwrap_or(0),
+                attempt: None,
+                failure: String::new(),
+            });
+        }
+        Ok(())
+    }
+}

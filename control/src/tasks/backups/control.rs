@@ -1,0 +1,215 @@
+//! Backs control up to the bucket soon after each change: its store, its settings, its keys and the apps' files.
+
+use super::repositories::{Lease, Repositories};
+use crate::config::Config;
+use crate::config::shared::SharedSettings;
+use crate::metrics::BackupMetrics;
+use crate::state::store::objects::{ControlBackups, Recovery};
+use crate::state::store::snapshot::is_worth_backup;
+use crate::state::store::{Store, StoreError};
+use crate::state::world::World;
+use crate::tasks::ca::{CA_FOLDER, SEAL_KEY_FILE};
+use atoll_backup::{BackupError, Retention, StoredBackup};
+use atoll_model::{RegionName, SiteName};
+use atoll_process::clock::unix_ms;
+use atoll_process::{Drain, files};
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Files and folders in control's data folder that belong to the platform. The node's own identity, and what other
+/// nodes know as well, are not among them.
+pub(crate) const KEPT: [&str; 7] =
+    [CA_FOLDER, SEAL_KEY_FILE, "public-ca", "public-ca.pem", "admin-token", "backups.key", "git"];
+/// The contents of bundles, which include the images that hosts have built.
+pub(crate) const UPLOADS: &str = "uploads";
+/// No organization's name begins with a dot.
+pub(crate) const REPOSITORY: &str = ".control";
+/// The folder with the two files that are written for each backup.
+pub(crate) const EXPORT: &str = "backup-export";
+pub(crate) const MANIFEST_FILE: &str = "manifest.json";
+pub(crate) const STORE_FILE: &str = "store.jsonl";
+pub(crate) const FORMAT: u32 = 1;
+
+const RETENTION: Retention = Retention { last: 10, daily: 14 };
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The least time between two backups that nobody has asked for.
+const PAUSE_MIN: Duration = Duration::from_secs(30);
+/// The most: the audit log and usage change all the time, and cause no backup.
+const PAUSE_MAX: Duration = Duration::from_secs(3_600);
+/// A pause is at least this many times as long as the backup before it, up to [`BUSY_PAUSE_MAX`].
+const PAUSE_FACTOR: u32 = 4;
+const BUSY_PAUSE_MAX: Duration = Duration::from_secs(300);
+
+/// What a new server needs beside the store and the files.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct BackupManifest {
+    pub(crate) format: u32,
+    /// The version of Atoll that wrote it.
+    pub atoll: String,
+    /// The domain below which apps have their names.
+    pub zone: String,
+    /// That of the mesh CA.
+    pub trust_domain: String,
+    /// The leader's site.
+    pub site: SiteName,
+    /// The leader's region.
+    pub region: RegionName,
+    /// Whether the zone is delegated to the platform's name servers.
+    pub serves_dns: bool,
+    /// `[control]` of the leader's file, without the places of the store and the backups.
+    pub settings: SharedSettings,
+}
+
+/// The loop that makes these backups, and renews the bucket's lease.
+#[derive(Debug)]
+pub(crate) struct ControlBackupLoop {
+    pub store: Store,
+    pub world: watch::Receiver<Arc<World>>,
+    pub repositories: Repositories,
+    pub location: String,
+    /// The configuration as the node's file has it.
+    pub file: Arc<Config>,
+    pub data_dir: PathBuf,
+    pub trust_domain: String,
+    pub place: (SiteName, RegionName),
+    pub metrics: BackupMetrics,
+}
+
+impl ControlBackupLoop {
+    /// Runs until the drain starts.
+    pub(crate) async fn run(self, drain: Drain) {
+        // The node's file may have changed before this start.
+        let is_outdated = AtomicBool::new(true);
+        let renewals = async {
+            loop {
+                let (renewal, ()) = tokio::join!(self.renew_lease(), sleep(Lease::RENEW_INTERVAL));
+                // A backup fills a bucket that was emptied, or reports why it can't.
+                is_outdated.fetch_or(renewal != Ok(true), Ordering::Relaxed);
+            }
+        };
+        tokio::select! {
+            () = drain.draining() => {}
+            () = renewals => {}
+            () = self.back_up_when_due(&is_outdated) => {}
+        }
+    }
+
+    async fn back_up_when_due(&self, is_outdated: &AtomicBool) {
+        let (mut revision, mut ended, mut pause) = (0, Instant::now(), Duration::ZERO);
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let (newest, keys) = self.store.changed_since(revision);
+            revision = newest;
+            is_outdated.fetch_or(
+                keys.is_none_or(|keys| keys.iter().any(|key| is_worth_backup(key))),
+                Ordering::Relaxed,
+            );
+            let status = self.status();
+            let wait = if is_outdated.load(Ordering::Relaxed) { pause } else { PAUSE_MAX };
+            if ended.elapsed() < wait && status.asked_ms <= status.tried_ms {
+                continue;
+            }
+            let began = Instant::now();
+            is_outdated.store(false, Ordering::Relaxed);
+            let succeeded = self.attempt(status).await.unwrap_or_else(|error| {
+                tracing::error!(%error, "the result of control's backup can't be stored");
+                false
+            });
+            is_outdated.fetch_or(!succeeded, Ordering::Relaxed);
+            (ended, pause) =
+                (Instant::now(), (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, BUSY_PAUSE_MAX));
+        }
+    }
+
+    fn status(&self) -> ControlBackups {
+        ControlBackups::in_location(self.store.get(ControlBackups::TAIL), &self.location)
+    }
+
+    /// Returns whether the bucket had a lease.
+    async fn renew_lease(&self) -> Result<bool, String> {
+        let generation = self.store.get::<Recovery>(Recovery::TAIL).map_or(0, |recovery| recovery.generation);
+        let renewal = async {
+            let existed = self.repositories.check_lease(generation).await?;
+            let (key_id, backup_ms) = (self.repositories.key_id(), self.status().backup_ms);
+            self.repositories
+                .write_lease(&Lease { key_id, generation, renewed_ms: unix_ms(), backup_ms })
+                .await
+                .map(|()| existed)
+        };
+        timeout(Lease::RENEW_INTERVAL, renewal)
+            .await
+            .unwrap_or_else(|_| Err("the bucket does not answer".to_owned()))
+    }
+
+    /// Makes a backup, and verifies it if that is due. Returns whether it was made.
+    async fn attempt(&self, mut status: ControlBackups) -> Result<bool, StoreError> {
+        let tried_ms = unix_ms().max(status.asked_ms);
+        let result = self.back_up().await;
+        let failure = result.as_ref().err().cloned().unwrap_or_default();
+        match result {
+            Ok(StoredBackup { id, at_ms, .. }) => {
+                self.metrics.control_backup_ms.set(i64::try_from(at_ms).unwrap_or(i64::MAX));
+                status.backup_ms = at_ms;
+                if status.verification.is_due(0, tried_ms) {
+                    let result =
+                        self.repositories.work(REPOSITORY, move |repository| repository.verify(&id)).await;
+                    status.verification.note(tried_ms, result.map(|()| at_ms));
+                }
+            }
+            Err(cause) => tracing::warn!(cause, "control is not backed up"),
+        }
+        let succeeded = failure.is_empty();
+        let update = self.store.change(move |change| {
+            // Somebody may have asked for the next one meanwhile.
+            let asked_ms =
+                change.get::<ControlBackups>(ControlBackups::TAIL).map_or(0, |stored| stored.asked_ms);
+            change.put(&ControlBackups { tried_ms, failure, ..status }.asked_at(asked_ms))
+        });
+        update.await?;
+        Ok(succeeded && self.renew_lease().await.is_ok())
+    }
+
+    async fn back_up(&self) -> Result<StoredBackup, String> {
+        self.renew_lease().await?;
+        // A recovery names the bucket itself, and must not write to the etcd of the platform that it replaces.
+        let config = Config {
+            backups: None,
+            store: String::new(),
+            etcd: Default::default(),
+            ..Config::clone(&self.file)
+        };
+        let manifest = BackupManifest {
+            format: FORMAT,
+            atoll: env!("CARGO_PKG_VERSION").to_owned(),
+            zone: config.zone.clone(),
+            trust_domain: self.trust_domain.clone(),
+            site: self.place.0.clone(),
+            region: self.place.1.clone(),
+            serves_dns: self.world.borrow().serves_dns(),
+            settings: SharedSettings::of(&config).map_err(|error| error.to_string())?,
+        };
+        let (store, data_dir) = (self.store.clone(), self.data_dir.clone());
+        let work = self.repositories.work(REPOSITORY, move |repository| {
+            // The store comes first: files are uploaded before it names them, and removed long after.
+            let folder = data_dir.join(EXPORT);
+            export(&store, &manifest, &folder).map_err(|cause| {
+                BackupError::Failed(format!("cannot write {}: {cause}", folder.display()))
+            })?;
+            repository.back_up_entries(&data_dir, &[&KEPT[..], &[UPLOADS, EXPORT]].concat(), RETENTION)
+        });
+        work.await?.pop().ok_or_else(|| "the bucket does not list the new backup".to_owned())
+    }
+}
+
+fn export(store: &Store, manifest: &BackupManifest, folder: &Path) -> std::io::Result<()> {
+    let mut text = Vec::new();
+    store.snapshot().write(&mut text)?;
+    files::private_dir(folder)?;
+    files::write_atomic(&folder.join(STORE_FILE), &text, 0o600)?;
+    files::write_atomic(&folder.join(MANIFEST_FILE), &serde_json::to_vec(manifest)?, 0o600)
+}

@@ -1,0 +1,66 @@
+//! An object in the bucket that says which platform backs its control up there, and that it is alive.
+
+use super::Repositories;
+use atoll_backup::{FileName, HttpError, RepositoryFileKind};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// No organization's name begins with a dot.
+const FOLDER: &str = ".lease";
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Lease {
+    /// See [`Repositories::key_id`].
+    pub key_id: String,
+    /// Grows with each recovery, so that the platform before it can't mix its backups with those of its successor.
+    pub generation: u64,
+    /// When it was written, ms since 1970.
+    pub renewed_ms: u64,
+    /// The time of control's newest backup, by which a recovery notices that this one is missing.
+    pub backup_ms: u64,
+}
+
+impl Lease {
+    pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(30);
+}
+
+impl Repositories {
+    /// Identifies the key, and reveals nothing of it.
+    pub(crate) fn key_id(&self) -> String {
+        format!("{:.16}", self.password(FOLDER))
+    }
+
+    /// Reads the lease. A damaged one counts as absent: backups don't depend on it.
+    pub(crate) async fn lease(&self) -> Result<Option<Lease>, String> {
+        let place = self.bucket()?;
+        let read = async {
+            // Unlike a 404, a list tells a missing object from a missing bucket.
+            let files =
+                place.bucket.list(&place.http, &place.prefix(FOLDER), RepositoryFileKind::Config).await?;
+            if files.is_empty() {
+                return Ok(None);
+            }
+            Ok(serde_json::from_slice(&place.get(FOLDER, &FileName::CONFIG, None).await?).ok())
+        };
+        read.await.map_err(|error: HttpError| format!("the bucket can't be read: {error}"))
+    }
+
+    /// Fails if the lease belongs to another platform, or to a successor of this one. Returns whether there is one.
+    pub(crate) async fn check_lease(&self, generation: u64) -> Result<bool, String> {
+        match self.lease().await? {
+            Some(lease) if lease.key_id != self.key_id() => Err(
+                "a platform with another key has its backups under this prefix: choose another prefix, or bring that \
+                 platform back with `atoll setup --restore`".to_owned()),
+            Some(lease) if lease.generation > generation => Err(format!(
+                "this platform was restored on other servers, which use the bucket now. If those are off for good, delete \
+                 the object {}/config", self.bucket()?.prefix(FOLDER))),
+            lease => Ok(lease.is_some()),
+        }
+    }
+
+    pub(crate) async fn write_lease(&self, lease: &Lease) -> Result<(), String> {
+        let json = serde_json::json!(lease).to_string();
+        let result = self.bucket()?.put(FOLDER, &FileName::CONFIG, json.into()).await;
+        result.map_err(|error| format!("the bucket can't be written: {error}"))
+    }
+}

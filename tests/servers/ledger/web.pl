@@ -1,0 +1,23 @@
+# `/write/ID` appends ID to a file in the volume. Any other path lists the secret and all ids.
+use strict;
+use warnings;
+use IO::Socket::INET;
+
+@SIG{qw(CHLD PIPE)} = ("IGNORE") x 2;
+my $server = IO::Socket::INET->new(LocalAddr => "127.0.0.1:$ENV{PORT}", Listen => 128, ReuseAddr => 1) or die $!;
+while (1) {
+    my $client = $server->accept or next;
+    next if fork // 1;
+    my $request = <$client> // exit;
+    while (my $line = <$client>) { last if $line eq "\r\n" }
+    open(my $file, "+>>", "$ENV{VOLUME_DATA}/ids") or die $!;
+    my $body = "written";
+    if ($request =~ m{ /write/(\S+)}) {
+        syswrite($file, "$1\n") or die $!;
+    } else {
+        seek($file, 0, 0);
+        $body = join("", "$ENV{PASSWORD}\n", <$file>);
+    }
+    print $client "HTTP/1.1 200 OK\r\nCache-Control: no-store\r\nConnection: close\r\nContent-Length: " . length($body) . "\r\n\r\n$body";
+    exit;
+}
