@@ -86,9 +86,11 @@ pub struct Difference {
 
 impl Store {
     pub(crate) fn snapshot(&self) -> Snapshot {
+        // Before the image is locked: a second read lock would wait for a commit that waits for the first.
+        let epoch = self.epoch();
         let image = self.image();
         let objects = image.range("", None).map(|(key, value)| (key.clone(), Arc::clone(value))).collect();
-        Snapshot { epoch: self.epoch(), revision: image.revision(), objects }
+        Snapshot { epoch, revision: image.revision(), objects }
     }
 }
 

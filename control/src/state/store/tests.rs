@@ -310,3 +310,20 @@ fn a_reader_that_catches_up_has_all_of_a_change_that_came_between_its_reads() {
         assert_eq!((copy, revision), ([epoch, epoch], committed));
     }
 }
+
+#[tokio::test]
+async fn a_snapshot_does_not_block_commits_for_good() {
+    let folder = tempfile::tempdir().unwrap();
+    let (store, _feed) = Store::open(folder.path(), 0).unwrap();
+    let reader = store.clone();
+    let snapshots = std::thread::spawn(move || {
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(120);
+        while reader.snapshot().list::<Node>("default/last").is_empty() {
+            assert!(std::time::Instant::now() < deadline, "the commits don't end");
+        }
+    });
+    for name in (0..100).map(|number| format!("node-{number}")).chain(["last".to_owned()]) {
+        put(&store, &name).await.unwrap();
+    }
+    snapshots.join().unwrap();
+}
