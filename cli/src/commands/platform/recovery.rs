@@ -5,20 +5,22 @@ use crate::commands::backups::outcome;
 use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_api_types::decode;
+use atoll_api_types::nodes::NodeView;
 use atoll_api_types::recovery::{ControlBackupsView, LostVolumesView, RecoveryRequest, RecoveryView};
-use atoll_api_types::states::{LostVolumesState, VolumeState};
+use atoll_api_types::states::{LostVolumesState, NodeState, VolumeState};
 use atoll_api_types::volumes::{BackupResponse, VolumesView};
 use atoll_model::RegionName;
 use atoll_os::clock::unix_ms;
 use http::Method;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 const BACKUPS_PATH: &str = "/v1/platform/backups";
 pub(in crate::commands) const RECOVERY_PATH: &str = "/v1/platform/recovery";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
-/// How long control may be unreachable during a wait, as in a failover.
+/// How long control or a host may be unreachable during a wait, as in a failover.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
 /// How long services get to become healthy, once no restore runs.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -66,13 +68,23 @@ pub(super) async fn back_up(api: &Api, format: Format) -> Outcome {
     let result_of = |set: &VolumesView| {
         outcome(request.asked_ms, set.backup_tried_ms, &set.backup_failure).or_else(|| match set.state {
             VolumeState::Used | VolumeState::Free | VolumeState::Moving => {
-                set.host_lost.then(|| Err(format!("host {} is down", set.host)))
+                set.host_lost.then(|| Err(format!("host {} does not answer", set.host)))
             }
             _ => Some(Err(format!("the volumes are {}", set.state))),
         })
     };
+    let mut detached_since = BTreeMap::new();
     let ended = poll(async || {
-        let sets = api.list_as::<VolumesView>("/v1/volumes?all_orgs=true").await?;
+        let mut sets = api.list_as::<VolumesView>("/v1/volumes?all_orgs=true").await?;
+        let nodes = api.list_as::<NodeView>("/v1/nodes").await?.into_iter();
+        let since = |node: NodeView| {
+            (node.name.clone(), detached_since.get(&node.name).copied().unwrap_or_else(Instant::now))
+        };
+        detached_since = nodes.filter(|node| node.state == NodeState::Detached).map(since).collect();
+        for set in &mut sets {
+            set.host_lost |=
+                detached_since.get(&set.host).is_some_and(|at: &Instant| at.elapsed() > UNREACHABLE_MAX);
+        }
         let (asked, others): (Vec<_>, Vec<_>) =
             sets.into_iter().partition(|set| request.volumes.contains(&set.id));
         Ok(match asked.iter().filter(|set| result_of(set).is_none()).count() {

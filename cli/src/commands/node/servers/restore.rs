@@ -50,7 +50,7 @@ pub(super) async fn plan(
 fn show(zone: &str, inventory: &Inventory) {
     let Inventory { backup, backup_ms, regions, apps, volumes, warnings } = inventory;
     let (date, age) = (out::date(*backup_ms), out::age(unix_ms(), *backup_ms));
-    out::note(&format!("backup {backup:.8} of {} is from {date} UTC, {age} ago", out::harmless(zone)));
+    out::note(&format!("backup {backup:.8} of {} is from {date}, {age} ago", out::harmless(zone)));
     out::note(&format!("  regions: {}", Vec::from_iter(regions.iter().cloned()).join(", ")));
     out::note(&format!("  apps ({}): {}", apps.len(), apps.join(", ")));
     note_volumes(volumes);
@@ -116,7 +116,7 @@ fn failure(error: RecoveryError) -> Failure {
     let failure = Failure::failed(out::harmless(&error.to_string()));
     match error {
         RecoveryError::Unusable(_, others) if !others.is_empty() => failure
-            .details(others.iter().map(|(id, at_ms)| format!("{id:.8}  {} UTC", out::date(*at_ms))))
+            .details(others.iter().map(|(id, at_ms)| format!("{id:.8}  {}", out::date(*at_ms))))
             .fix("remove the cause and run this command again, or choose one of these backups with --control-backup ID"),
         RecoveryError::Bucket(_) => failure.fix("check the bucket's name, --s3-endpoint, --s3-region and --s3-credentials"),
         RecoveryError::WrongKey(_) => failure.fix("the file must have only the key that `atoll setup --backups` has printed"),
