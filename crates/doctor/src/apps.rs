@@ -226,7 +226,10 @@ pub fn backup(cluster: &ClusterName, failure: Option<&str>) -> Finding {
 pub fn backup_verification(cluster: &ClusterName, age_ms: u64, failure: &str) -> Finding {
     let (check, subject) = (Check::BackupVerification, cluster.to_string());
     if failure.is_empty() {
-        return check.ok(&subject, &format!("its newest verified backup is {} h old", age_ms / 3_600_000));
+        return check.ok(
+            &subject,
+            &format!("the newest verified backup of {cluster} is {} h old", age_ms / 3_600_000),
+        );
     }
     let advice = format!(
         "repeat `atoll backups verify {}/{}`. New backups share a damaged part: start over with `atoll backups remove` and `create`",

@@ -27,8 +27,13 @@ impl Report {
             let of_check = self.findings.iter().filter(|finding| finding.check == *check);
             let (passed, mut problems): (Vec<_>, Vec<_>) =
                 of_check.partition(|finding| finding.severity == Severity::Ok);
-            if problems.is_empty() && !passed.is_empty() {
-                summary.push(check.ok(whole, &format!("{} ({} checked)", check.passed(), passed.len())));
+            if let Some(first) = passed.first().filter(|_| problems.is_empty()) {
+                let text = match check {
+                    // These have the age of a backup, the oldest first.
+                    Check::ControlBackup | Check::BackupVerification => &first.summary,
+                    _ => check.passed(),
+                };
+                summary.push(check.ok(whole, &format!("{text} ({} checked)", passed.len())));
             }
             problems.sort_by_key(|finding| Reverse(finding.severity));
             let (shown, rest) = problems.split_at(problems.len().min(PER_CHECK_MAX));

@@ -213,6 +213,8 @@ impl Apps {
         }
         self.findings
             .extend(services.iter().map(|(cluster, failure)| judge::backup(cluster, failure.as_deref())));
+        let mut verifications = Vec::from_iter(verifications);
+        verifications.sort_by_key(|(_, last)| last.backup_ms);
         self.findings.extend(verifications.iter().map(|(cluster, last)| {
             judge::backup_verification(cluster, unix_ms().saturating_sub(last.backup_ms), &last.failure)
         }));
