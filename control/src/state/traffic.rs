@@ -104,11 +104,9 @@ impl Traffic {
         self.state().recent(now_ms)
     }
 
-    /// The requests of clients in the last five minutes.
-    pub(crate) fn of_clients(&self, scope: ClientScope<'_>, now_ms: u64) -> RequestCounts {
-        self.sum_clients(scope, |live, sum: &mut RequestCounts| {
-            live.minutes(now_ms).for_each(|counts| sum.add(counts))
-        })
+    /// The requests of clients in the last five minutes, in periods of a few seconds, the oldest first.
+    pub(crate) fn of_clients(&self, scope: ClientScope<'_>) -> Vec<RequestCounts> {
+        self.sum_clients(scope, LiveRates::sum_periods).into_values().collect()
     }
 
     /// The requests of clients in those reports of the last seconds whose interval began after `from_ms`.

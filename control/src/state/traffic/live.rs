@@ -14,6 +14,8 @@ pub(super) const INTERVAL_MS_MAX: u64 = 120_000;
 const SAMPLES_MAX: usize = 16_384;
 const MINUTE_MS: u64 = 60_000;
 const MINUTES_KEPT: u64 = 5;
+/// Short enough to tell the time before and after an incident from the incident.
+const PERIOD_MS: u64 = 4_000;
 
 /// Requests in a second.
 #[derive(Debug, Clone, Default)]
@@ -87,6 +89,8 @@ pub(crate) struct LiveRates {
     samples: VecDeque<Sample>,
     /// By the minute since 1970.
     minutes: BTreeMap<u64, RequestCounts>,
+    /// The same by [`PERIOD_MS`], only for the requests of clients.
+    periods: BTreeMap<u64, RequestCounts>,
     /// The requests of the last seconds by their side of a release, each with the time of its report.
     tracks: VecDeque<(u64, TrackKey, RequestCounts)>,
     /// When the link had requests last.
@@ -103,6 +107,16 @@ impl LiveRates {
         }
         self.samples
             .push_back(Sample { interval_ms: sample.interval_ms.clamp(1, INTERVAL_MS_MAX), ..sample });
+    }
+
+    /// Adds a sample of clients' requests, with which deploys are compared.
+    pub(super) fn add_public(&mut self, sample: Sample) {
+        self.periods.entry(sample.at_ms / PERIOD_MS).or_default().add(RequestCounts::of(&sample.tally));
+        self.add(sample);
+    }
+
+    pub(super) fn sum_periods(&self, sum: &mut BTreeMap<u64, RequestCounts>) {
+        self.periods.iter().for_each(|(period, counts)| sum.entry(*period).or_default().add(*counts));
     }
 
     pub(super) fn add_track(&mut self, row: TrackStats, at_ms: u64) {
@@ -146,6 +160,7 @@ impl LiveRates {
         let oldest_ms = self.samples.iter().map(|sample| sample.at_ms).min().unwrap_or(u64::MAX);
         self.tracks.retain(|(at_ms, ..)| *at_ms >= oldest_ms);
         self.tracks.shrink_to(2 * self.tracks.len());
+        self.periods.retain(|period, _| (period * PERIOD_MS).abs_diff(now_ms) < MINUTES_KEPT * MINUTE_MS);
         self.minutes.retain(|minute, _| minute.abs_diff(now_ms / MINUTE_MS) < MINUTES_KEPT);
     }
 }

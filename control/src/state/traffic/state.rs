@@ -91,13 +91,14 @@ impl State {
             }
         }
         for route in stats.routes {
-            link.live.add(Sample {
+            let sample = Sample {
                 site: site.clone(),
                 region: route.region,
                 tally: route.tally.into(),
                 at_ms,
                 interval_ms,
-            });
+            };
+            if key.1.is_empty() { link.live.add_public(sample) } else { link.live.add(sample) }
         }
         stats.tracks.into_iter().for_each(|row| link.live.add_track(row, at_ms));
         let mut limited = 0;

@@ -10,6 +10,10 @@ use std::collections::BTreeMap;
 const ASSUMED_REQUESTS: u64 = 200;
 /// The requests that a verdict or a remembered baseline needs.
 pub(super) const REQUESTS_MIN: u64 = 10;
+/// A period is quiet if the average error rate is this many times its own.
+const INCIDENT_FACTOR: f64 = 4.0;
+/// A stretch that would have this many errors at a steady rate is not quiet by chance.
+const UNLIKELY_ERRORS: f64 = 12.0;
 /// How long a baseline is remembered: as long as a failed deploy's errors are among the recent requests.
 const BASELINE_KEPT_MS: u64 = 300_000;
 
@@ -31,6 +35,27 @@ impl ErrorScope {
     pub(super) fn counts(self, counts: RequestCounts) -> Counts {
         let failures = if self == Self::Routes { counts.failures } else { counts.edge_errors };
         Counts { requests: counts.requests, failures, ..Counts::default() }
+    }
+
+    /// The requests that show an app's usual error rate. If a long stretch is far better than the average, the rest
+    /// had an incident, which must excuse nothing.
+    pub(super) fn without_incidents(self, periods: &[RequestCounts]) -> RequestCounts {
+        let sum = |periods: &[RequestCounts]| {
+            let mut sum = RequestCounts::default();
+            periods.iter().for_each(|counts| sum.add(*counts));
+            sum
+        };
+        let (all, share) = (sum(periods), |counts: &RequestCounts| self.counts(*counts).failed_share());
+        let stretches = periods.split(|counts| share(counts) * INCIDENT_FACTOR > share(&all));
+        let quiet = stretches.map(sum).max_by_key(|counts| counts.requests).unwrap_or_default();
+        if share(&all) * quiet.requests as f64 >= UNLIKELY_ERRORS { quiet } else { all }
+    }
+
+    pub(super) fn baseline(self, before: RequestCounts) -> Counts {
+        let counts = self.counts(before);
+        let requests =
+            if counts.failures == 0 { counts.requests.max(ASSUMED_REQUESTS) } else { counts.requests };
+        Counts { requests, ..counts }
     }
 
     /// Where these errors occur, for messages.
@@ -84,11 +109,7 @@ impl Baselines {
         if earlier.is_none() && recent.requests >= REQUESTS_MIN {
             self.best.insert(key, (recent, now_ms));
         }
-        let mut counts = scope.counts(earlier.unwrap_or(recent));
-        if counts.failures == 0 {
-            counts.requests = counts.requests.max(ASSUMED_REQUESTS);
-        }
-        counts
+        scope.baseline(earlier.unwrap_or(recent))
     }
 
     /// Keeps a baseline while its release goes on, and may cause errors.
@@ -103,6 +124,25 @@ impl Baselines {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+
+    #[test]
+    fn an_incident_is_no_baseline_and_steady_errors_are() {
+        for (failures, expected) in [
+            (&[0, 0, 9, 40, 40, 40, 0][..], (80, 0)),
+            (&[40, 40, 40, 1, 1], (80, 2)),
+            (&[2, 0, 0, 3, 1], (200, 6)),
+            (&[40, 40], (80, 80)),
+            (&[], (0, 0)),
+        ] {
+            let periods = Vec::from_iter(failures.iter().map(|&failures| RequestCounts {
+                requests: 40,
+                failures,
+                edge_errors: 0,
+            }));
+            let usual = ErrorScope::Routes.without_incidents(&periods);
+            assert_eq!((usual.requests, usual.failures), expected, "{failures:?}");
+        }
+    }
 
     #[test]
     fn the_errors_of_a_failed_deploy_are_no_baseline_for_the_next() {

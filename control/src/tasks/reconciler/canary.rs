@@ -18,6 +18,8 @@ pub(crate) const REQUESTS_MIN: u64 = 50;
 pub(super) const FAILURES_MIN: u64 = 5;
 /// A release with this error rate at the edges does not go on by itself, whatever the cause.
 const DOUBTFUL_ERROR_RATE: f64 = 0.1;
+/// A higher error rate is excused only if it is the usual one.
+pub(super) const HEALTHY_ERROR_RATE: f64 = 0.01;
 /// Responses of each revision that are needed to compare times.
 const RESPONSES_MIN: u64 = 500;
 /// Most measurements that are kept, which suffices for the longest rule.
@@ -197,7 +199,7 @@ pub(crate) fn judge_errors(
     let doubt = ReleaseStep::Wait(format!("{ours} of its requests fail, {theirs} of the old one's"));
     // The previous revision's first reports may still be on their way, and show the same errors.
     let is_comparable = has_all || edges.old.requests > 0 || edges.new.requests >= REQUESTS_MIN;
-    objection.filter(|_| is_comparable).or_else(|| is_doubtful(&new).then_some(doubt))
+    objection.filter(|_| is_comparable).or_else(|| is_doubtful(&new, &old).then_some(doubt))
 }
 
 /// The objection to a deploy's settings. `app.old` has the minutes before the deploy, which may include an incident that
@@ -222,7 +224,7 @@ pub(crate) fn judge_settings(
             _ => ReleaseStep::Wait(format!("the app is above the limit of `{rule}`")),
         })
     });
-    let doubt = is_doubtful(&app.new).then(|| ReleaseStep::Wait(compared_with(&app.old)));
+    let doubt = is_doubtful(&app.new, &app.old).then(|| ReleaseStep::Wait(compared_with(&app.old)));
     let objections = worse.map(compared_with).map(ReleaseStep::Abort).into_iter().chain(broken).chain(doubt);
     objections.min_by_key(|next| !matches!(next, ReleaseStep::Abort(_)))
 }
@@ -231,8 +233,10 @@ fn error_rules(spec: &ReleaseSpec) -> impl Iterator<Item = &AbortRule> {
     spec.abort_if.iter().filter(|rule| matches!(rule.limit, Limit::Errors(_)))
 }
 
-fn is_doubtful(counts: &Counts) -> bool {
-    counts.failures >= FAILURES_MIN && counts.failed_share() >= DOUBTFUL_ERROR_RATE
+/// Whether errors are too many to go on. Doing better than during an incident is not enough.
+fn is_doubtful(new: &Counts, old: &Counts) -> bool {
+    let limit = if fails_more(old, new) { HEALTHY_ERROR_RATE } else { DOUBTFUL_ERROR_RATE };
+    new.failures >= FAILURES_MIN && new.failed_share() >= limit
 }
 
 /// The objection to the new revision, and the cohort that was left out because only its requests do. If the new

@@ -4,17 +4,18 @@
 //! they are compared with the time before.
 
 use super::baselines::{Baselines, ErrorScope};
-use super::canary::{Counts, FAILURES_MIN, Record, ReleaseStep, fails_more, judge_errors, judge_settings};
+use super::canary::{
+    Counts, FAILURES_MIN, HEALTHY_ERROR_RATE, REQUESTS_MIN, Record, ReleaseStep, fails_more, judge_errors,
+    judge_settings,
+};
 use crate::apps::revision_shares::share_of;
 use crate::state::store::objects::Release;
-use crate::state::traffic::{ReportedRequests, RequestCounts, Traffic};
+use crate::state::traffic::{ClientScope, ReportedRequests, RequestCounts, Traffic};
 use atoll_model::release::ReleaseSpec;
 use atoll_model::{ClusterName, Share};
 
 /// How long reports of edges may still be about the time in which a deploy's instances were starting.
 const REPORT_LAG_MS: u64 = 4_000;
-/// An app with a higher error rate just before the first step has an incident, which the release may be meant to repair.
-const HEALTHY_ERROR_RATE: f64 = 0.01;
 
 /// The edges' errors during a release.
 #[derive(Debug)]
@@ -25,7 +26,7 @@ pub(super) struct EdgeMeasurements {
     /// `None` if only code has changed.
     settings: Option<SettingsMeasurements>,
     /// The app's requests in the minutes before the release.
-    app_before: RequestCounts,
+    app_before: Vec<RequestCounts>,
     /// When the first step began, ms since 1970, and the app's requests in the seconds before.
     first_step: Option<(u64, RequestCounts)>,
     /// The time up to which reports are counted, ms since 1970.
@@ -34,7 +35,7 @@ pub(super) struct EdgeMeasurements {
 
 impl EdgeMeasurements {
     pub(super) fn new(traffic: &Traffic, cluster: &ClusterName, now_ms: u64) -> Self {
-        let app_before = traffic.of_clients((&cluster.org, &cluster.app, None), now_ms);
+        let app_before = traffic.of_clients((&cluster.org, &cluster.app, None));
         Self {
             step: None,
             revisions: Record::default(),
@@ -58,19 +59,22 @@ impl EdgeMeasurements {
         if self.settings.as_ref().map(|settings| settings.scope) != scope {
             self.settings = scope.map(|scope| {
                 let times = (release.started_ms, now_ms);
-                SettingsMeasurements::new(scope, baselines.choose((org, app), scope, self.app_before, times))
+                SettingsMeasurements::new(
+                    scope,
+                    baselines.choose((org, app), scope, scope.without_incidents(&self.app_before), times),
+                )
             });
         }
         baselines.extend((org, app), now_ms);
         if release.step.is_none() {
             return;
         }
-        let before_step = |service| traffic.reported((org, app, service), 0..release.step_ms).all;
-        let (first_step_ms, _) = *self.first_step.get_or_insert_with(|| (release.step_ms, before_step(None)));
+        let before_step = || (release.step_ms, traffic.reported((org, app, None), 0..release.step_ms).all);
+        let (first_step_ms, _) = *self.first_step.get_or_insert_with(before_step);
         if self.step != release.step {
             let has_all = share_of(release, spec) == Share::ALL;
             if self.step.is_none() {
-                self.revisions.old = ErrorScope::Edges.counts(before_step(service));
+                self.revisions.old = before_switch(traffic, (org, app, service), release.step_ms);
             }
             self.revisions.begin_step(has_all);
             self.step = release.step;
@@ -117,6 +121,18 @@ impl EdgeMeasurements {
     }
 }
 
+/// The counts of the previous revision, for a first step that takes all of its requests away. An incident counts only
+/// if it still goes on, because an abort would return to it.
+fn before_switch(traffic: &Traffic, service: ClientScope<'_>, step_ms: u64) -> Counts {
+    let scope = ErrorScope::Edges;
+    let latest = scope.counts(traffic.reported(service, step_ms.saturating_sub(REPORT_LAG_MS)..step_ms).all);
+    if latest.failures >= FAILURES_MIN {
+        latest
+    } else {
+        scope.baseline(scope.without_incidents(&traffic.of_clients(service)))
+    }
+}
+
 /// Sums the requests whose canary, or lack of one, `is_wanted`.
 fn of_tracks(
     requests: &ReportedRequests,
@@ -141,6 +157,8 @@ struct SettingsMeasurements {
     without_tracks: Record,
     canaries: Counts,
     stable: Counts,
+    /// Whether the previous revisions have worked with the new settings, so that their later errors have another cause.
+    stable_has_worked: bool,
 }
 
 impl SettingsMeasurements {
@@ -152,6 +170,7 @@ impl SettingsMeasurements {
             without_tracks: all.clone(),
             all,
             canaries: Counts::default(),
+            stable_has_worked: false,
             stable: Counts::default(),
         }
     }
@@ -165,13 +184,15 @@ impl SettingsMeasurements {
         self.without_tracks.add(now_ms, &Counts { failures, ..all }, &Counts::default());
         self.canaries.add(&canaries);
         self.stable.add(&stable);
+        self.stable_has_worked |=
+            self.stable.requests >= REQUESTS_MIN && self.stable.failed_share() <= HEALTHY_ERROR_RATE;
     }
 
     fn judge(&self, spec: &ReleaseSpec, before_step: RequestCounts, now_ms: u64) -> Option<ReleaseStep> {
         let before_step = self.scope.counts(before_step);
         let was_healthy = before_step.requests > 0 && before_step.failed_share() <= HEALTHY_ERROR_RATE;
         // An abort would send all requests to the revision that fails them.
-        let is_repair = !was_healthy
+        let is_repair = (!was_healthy || self.stable_has_worked)
             && (self.canaries.failures < FAILURES_MIN || fails_more(&self.stable, &self.canaries));
         judge_settings(spec, if is_repair { &self.without_tracks } else { &self.all }, &before_step, now_ms)
     }
@@ -199,6 +220,7 @@ mod tests {
             ("a route that breaks both", 0, 0, [25, 225, 0], "Some(Abort"),
             ("its second attempt", 0, 40, [25, 225, 0], "Some(Abort"),
             ("a broken route after an incident", 200, 0, [0, 0, 100], "Some(Abort"),
+            ("fewer errors than in a long incident", 300, 50, [0, 0, 30], "Some(Wait"),
             ("an incident that it does not end", 200, 50, [25, 225, 50], "Some(Wait"),
         ] {
             let track = |canary: Option<&str>| TrackKey { canary: canary.map(Into::into), cohort: None };
@@ -209,6 +231,11 @@ mod tests {
             settings.add(&ReportedRequests { all: counts((600, canary + stable + others)), tracks }, 1_000);
             let verdict = settings.judge(&spec, counts((100, before_step)), 2_000);
             assert!(format!("{verdict:?}").starts_with(expected), "{case}: {verdict:?}");
+            if case == "all is well" {
+                let tracks = [(track(None), counts((450, 450)))].into();
+                settings.add(&ReportedRequests { all: counts((450, 450)), tracks }, 3_000);
+                assert_eq!(settings.judge(&spec, counts((100, 0)), 4_000), None, "a later incident");
+            }
         }
     }
 }
