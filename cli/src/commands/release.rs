@@ -56,6 +56,22 @@ async fn list(app: Option<String>, global: &Global) -> Outcome {
     Ok(())
 }
 
+/// Notes an app's releases that have not ended, which its finished deploy does not show.
+pub(super) async fn note_unfinished(api: &crate::api::Api, app: &str) -> Outcome {
+    // COMPAT(7e089ae): its control has no releases.
+    let response = api.get_if_known(&format!("/v1/releases?app={}", encode(app))).await?.unwrap_or_default();
+    for release in response.as_array().into_iter().flatten() {
+        let ReleaseView { service, state, share, note, .. } = decode(release)?;
+        if !matches!(state, ReleaseState::Promoted | ReleaseState::Aborted) {
+            let separator = if note.is_empty() { "" } else { ": " };
+            out::note(&out::harmless(&format!(
+                "note: the release of {service} is {state}, at {share}{separator}{note}"
+            )));
+        }
+    }
+    Ok(())
+}
+
 async fn order(action: &str, args: ReleaseOfArgs, global: &Global) -> Outcome {
     let api = api_to_change(global)?;
     let of = match args.of {

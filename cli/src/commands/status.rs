@@ -26,6 +26,7 @@ pub(super) async fn run(args: StatusArgs, global: &Global) -> Outcome {
                 lists::number_revisions(&api, instances).await?;
             }
             show(&app, status)?;
+            super::release::note_unfinished(&api, &app).await?;
         }
     }
     Ok(())

@@ -172,6 +172,8 @@ fn a_canary_ends_when_its_replays_fail_and_those_of_the_previous_revision_do_not
         assert!(!status.contains("aborted"), "{status}");
         status.contains("at the edges")
     });
+    let status = platform.atoll().run(&["status", "shop"]).expect_code(0);
+    assert!(status.stderr.contains("the release of web is running"), "{status:?}");
     deploy_half(&platform, 3, "");
     wait_until("its successor is not held", SOON, || {
         let status = release_status(&platform);
