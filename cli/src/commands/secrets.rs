@@ -128,7 +128,9 @@ async fn set(
     let SecretResponse { secret, restarts } = decode(&answer)?;
     out::note(&format!("set {name}, version {}", secret.version));
     remark.into_iter().for_each(out::note);
-    if secret.used_by.is_empty() {
+    if let Some(replaced) = name.as_str().strip_prefix("preview.").filter(|_| secret.used_by.is_empty()) {
+        out::note(&format!("previews get it in place of `{replaced}`, from their next deploy on"));
+    } else if secret.used_by.is_empty() {
         let variable = name.as_str().to_uppercase().replace(['-', '.'], "_");
         out::note(&format!(
             "no service uses it yet: write `env = {{ {variable} = {{ secret = \"{name}\" }} }}` in atoll.toml"
