@@ -15,11 +15,13 @@ use crate::state::store::snapshot::Snapshot;
 use crate::tasks::backups::control::{EXPORT, FORMAT, KEPT, MANIFEST_FILE, REPOSITORY, STORE_FILE, UPLOADS};
 use crate::tasks::backups::{Lease, ListingError, Repositories};
 use crate::tasks::ca::SEAL_KEY_FILE;
-use atoll_model::{NodeName, SiteName};
+use atoll_bundle::{List, Store as BlobStore};
+use atoll_model::{NodeName, RegionName, SiteName};
 use atoll_process::clock::unix_ms;
 use atoll_process::files;
 use serde_json::{Map, Value};
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -201,24 +203,53 @@ impl RecoveryPlan {
         if now == self.lease { Ok(()) } else { Err(RecoveryError::Alive) }
     }
 
-    /// Downloads the keys and the apps' files, and writes the store. `settings` replace those sections of the stored
-    /// settings, with the contents of files in place of their paths.
+    /// Downloads the keys and the apps' files. With `skips_damage`, it returns the folders that lack some, such as
+    /// `uploads/acme`.
+    ///
+    /// # Errors
+    /// They can't be read or written. It can be tried again.
+    pub async fn download(
+        &self,
+        data_dir: &Path,
+        skips_damage: bool,
+    ) -> Result<BTreeSet<PathBuf>, RecoveryError> {
+        let (staging, id) = (data_dir.join(STAGING), self.inventory.backup.clone());
+        if skips_damage {
+            atoll_bundle::remove_tree(&staging)?;
+        }
+        files::private_dir(&staging)?;
+        let folder = staging.clone();
+        let download = self.source.repositories.work(REPOSITORY, move |repository| match skips_damage {
+            true => repository.salvage(&id, &folder),
+            // It keeps what an interrupted run has downloaded.
+            false => repository.restore(&id, &folder).map(|()| Vec::new()),
+        });
+        let failure = |cause| unusable(&self.backups, &self.inventory.backup, cause);
+        let damaged = download.await.map_err(failure)?;
+        if let Some(key) = damaged.iter().find(|path| !path.starts_with(UPLOADS) && !path.starts_with("git"))
+        {
+            return Err(failure(format!("{} can't be read, and control needs it", key.display())));
+        }
+        let folders =
+            BTreeSet::from_iter(damaged.iter().map(|path| PathBuf::from_iter(path.components().take(2))));
+        for folder in &folders {
+            forget_incomplete(&staging, folder)?;
+        }
+        Ok(folders)
+    }
+
+    /// Writes the store, and puts the download in place. `settings` replace those sections of the stored settings, with
+    /// the contents of files in place of their paths.
     ///
     /// # Errors
     /// Why the folder has no store yet. It can be tried again.
-    pub async fn install(
+    pub fn install(
         mut self,
         data_dir: &Path,
         settings: Map<String, Value>,
+        region_map: &[(RegionName, RegionName)],
     ) -> Result<(), RecoveryError> {
-        let (staging, id) = (data_dir.join(STAGING), self.inventory.backup.clone());
-        files::private_dir(&staging)?;
-        let folder = staging.clone();
-        // It keeps what an interrupted run has downloaded.
-        let download =
-            self.source.repositories.work(REPOSITORY, move |repository| repository.restore(&id, &folder));
-        download.await.map_err(|cause| unusable(&self.backups, &self.inventory.backup, cause))?;
-
+        let staging = data_dir.join(STAGING);
         let sealer = Sealer::open_or_create(&staging.join(SEAL_KEY_FILE))?;
         let stored = self.snapshot.list::<StoredSettings>("").pop().unwrap_or_default();
         self.snapshot.put(&crate::settings::with_sections(&stored, &sealer, settings)?);
@@ -228,7 +259,8 @@ impl RecoveryPlan {
             generation: unix_ms().max(self.lease.map_or(0, |lease| lease.generation.saturating_add(1))),
             backup_ms,
             is_rehearsal: self.source.is_rehearsal,
-            ..Recovery::default()
+            region_map: region_map.iter().cloned().collect(),
+            has_begun: false,
         });
         self.snapshot.succeed(None);
         self.snapshot.create(&staging, unix_ms()).map_err(io::Error::other)?;
@@ -241,6 +273,25 @@ impl RecoveryPlan {
         )?;
         Ok(move_into_place(&staging, data_dir)?)
     }
+}
+
+/// Removes the bundles or the Git repositories that lack files, so that the next deploy or push sends them again.
+fn forget_incomplete(staging: &Path, folder: &Path) -> io::Result<()> {
+    let root = staging.join(folder);
+    if !folder.starts_with(UPLOADS) {
+        return atoll_bundle::remove_tree(&root);
+    }
+    let (contents, lists) =
+        (BlobStore::open(&root.join("contents"), 0)?, BlobStore::open(&root.join("lists"), 0)?);
+    for (digest, bytes) in lists.contents()? {
+        let list = List::parse(&String::from_utf8_lossy(&lists.read_all(&digest, bytes)?));
+        if !list.is_ok_and(|list| {
+            list.contents().into_iter().all(|(content, _)| contents.touch(&content).is_some())
+        }) {
+            lists.remove(&digest)?;
+        }
+    }
+    Ok(())
 }
 
 /// The store comes last, once all else is on the disk: a folder that has it counts as complete.

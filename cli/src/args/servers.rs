@@ -121,6 +121,9 @@ pub(crate) struct RecoveryArgs {
     /// An earlier backup of control [default: the newest]
     #[arg(long, value_name = "ID", requires = "restore", conflicts_with = "zone")]
     pub control_backup: Option<String>,
+    /// Go on without the apps' files and images that can't be read; those apps must be deployed again
+    #[arg(long, requires = "restore", conflicts_with = "zone")]
+    pub skip_damaged_files: bool,
     /// Leave the wait for the volumes to the machine that runs this over ssh
     #[arg(long, hide = true)]
     pub over_ssh: bool,

@@ -6,6 +6,8 @@ use rustic_core::repofile::Node;
 use rustic_core::{Credentials, LocalDestination, LsOptions, RestoreOptions};
 use std::any::Any;
 use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
@@ -29,6 +31,45 @@ impl Repository {
         catch_unwind(AssertUnwindSafe(|| self.write_files(id, folder, read_error.clone())))
             .map_err(|panic| read_error.first().map_or_else(|| cause_of(&*panic), BackupError::Storage))??;
         rustix::fs::syncfs(root).map_err(|cause| disk_error(cause.into()))
+    }
+
+    /// Writes the folders and regular files of a backup one by one, for their owner alone, and syncs nothing. Returns
+    /// those that it has left out, because they can't be read.
+    ///
+    /// # Errors
+    /// The list of files can't be read, or the folder can't be written.
+    pub fn salvage(&self, id: &str, folder: &Path) -> Result<Vec<PathBuf>, BackupError> {
+        let repository =
+            self.connect(FirstReadError::default())?.open(&Credentials::password(&self.password))?;
+        let snapshot = repository.get_snapshot_from_str(id, |_| true)?;
+        let repository = repository.to_indexed()?;
+        let mut damaged = Vec::new();
+        for entry in
+            repository.ls(&repository.node_from_snapshot_and_path(&snapshot, "")?, &LsOptions::default())?
+        {
+            let (name, node) = entry?;
+            let path = folder.join(&name);
+            let disk_error = |cause| BackupError::Failed(format!("cannot write {}: {cause}", path.display()));
+            if node.is_dir() {
+                atoll_process::files::private_dir(&path).map_err(disk_error)?;
+            } else if node.is_file() {
+                let mode = node.meta.mode.unwrap_or(0) & 0o700 | 0o600;
+                let mut file = File::options()
+                    .write(true)
+                    .create_new(true)
+                    .mode(mode)
+                    .open(&path)
+                    .map_err(disk_error)?;
+                if repository.dump(&node, &mut file).is_err() {
+                    // A full disk is no damage.
+                    file.write_all(&[0; 8_192])
+                        .and_then(|()| std::fs::remove_file(&path))
+                        .map_err(disk_error)?;
+                    damaged.push(name);
+                }
+            }
+        }
+        Ok(damaged)
     }
 
     /// Reads some files of a backup into memory.
@@ -157,5 +198,8 @@ mod tests {
         assert!(error("b").ends_with(&format!("{pack}: it is truncated")));
         fs::remove_file(path).unwrap();
         assert!(error("c").contains(&format!("{pack}: No such file")));
+        let rest = tempfile::tempdir().unwrap();
+        assert_eq!(repository.salvage(&id, rest.path()).unwrap(), [PathBuf::from("file")]);
+        assert!(!rest.path().join("file").exists());
     }
 }

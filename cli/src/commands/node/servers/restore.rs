@@ -5,7 +5,7 @@ use super::bucket;
 use super::install::{BACKUP_FOLDER, DATA_DIR};
 use super::node_file::NodeFile;
 use super::step::Step;
-use crate::args::SetupArgs;
+use crate::args::{RecoveryArgs, SetupArgs};
 use crate::commands::platform::recovery::note_volumes;
 use crate::failure::{Failure, Outcome};
 use crate::out;
@@ -13,10 +13,12 @@ use atoll_control::BackupsConfig;
 use atoll_control::recovery::{Inventory, RecoveryError, RecoveryPlan, RecoverySource};
 use atoll_node::config::NodeConfig;
 use atoll_process::clock::unix_ms;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
+const DOWNLOAD_ADVICE: &str = "remove the cause, and run this command again. If the backup is damaged, go on without those \
+    files by --skip-damaged-files, or choose an earlier one with --control-backup ID";
 
 /// Reads the backup, shows what it has, and fills in the options that follow from it. `None`: an earlier run has put it
 /// in place.
@@ -87,14 +89,30 @@ pub(super) fn configure(file: &mut NodeFile, plan: &RecoveryPlan) -> Vec<Step> {
     files
 }
 
-pub(super) async fn download(plan: RecoveryPlan, bucket: &BackupsConfig, config: &NodeConfig) -> Outcome {
-    let mut install = std::pin::pin!(plan.install(&config.data_dir, bucket::settings(bucket)?));
-    loop {
-        out::note("downloading control's keys, and the apps' files and images…");
-        if let Ok(result) = tokio::time::timeout(PROGRESS_INTERVAL, &mut install).await {
-            return result.map_err(failure);
+/// Fills the data folder. Returns warnings about the files that were left out.
+pub(super) async fn download(
+    plan: RecoveryPlan,
+    bucket: &BackupsConfig,
+    config: &NodeConfig,
+    args: &RecoveryArgs,
+) -> Outcome<Vec<String>> {
+    let damaged = {
+        let mut download = std::pin::pin!(plan.download(&config.data_dir, args.skip_damaged_files));
+        loop {
+            out::note("downloading control's keys, and the apps' files and images…");
+            if let Ok(result) = tokio::time::timeout(PROGRESS_INTERVAL, &mut download).await {
+                break result.map_err(|error| failure(error).fix(DOWNLOAD_ADVICE))?;
+            }
         }
-    }
+    };
+    plan.install(&config.data_dir, bucket::settings(bucket)?, &args.map_region).map_err(failure)?;
+    let warning = |folder: &PathBuf| {
+        format!(
+            "files in {} were damaged: that organization must deploy its apps that don't start again",
+            folder.display()
+        )
+    };
+    Ok(damaged.iter().map(warning).collect())
 }
 
 /// Adds what the operator must know about a restored platform.

@@ -151,7 +151,7 @@ async fn here(
     let mut summary = Summary::of(&config, public, args.zone());
     summary.backup = backup.as_ref().map(|backup| backup.inventory.clone());
     if let Some((backup, source)) = backup.zip(source).filter(|_| !journal.is_dry_run) {
-        restore::download(backup, source, &config).await?;
+        summary.warnings = restore::download(backup, source, &config, &args.recovery).await?;
     }
     install::start(has_changed, &mut journal)?;
 

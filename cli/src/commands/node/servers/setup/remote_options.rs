@@ -24,6 +24,7 @@ impl SetupArgs {
             ("yes", self.yes),
             ("delegate", self.delegate),
             ("rehearsal", recovery.rehearsal),
+            ("skip-damaged-files", recovery.skip_damaged_files),
             ("over-ssh", bucket.restore.is_some()),
         ];
         let mut words = vec!["setup".to_owned()];
