@@ -14,6 +14,10 @@ use atoll_identity::TrustDomain;
 use atoll_model::{NodeName, ObjectId, RegionName, Role};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Why volumes don't get their newest backup by themselves.
+pub(crate) const NEWER_BACKUP: &str = "the service's newest backup is missing in the bucket, which control reads every 30 s, \
+    or is of volumes that it got after control's last backup";
+
 pub(crate) fn is_rehearsal(store: &Store) -> bool {
     store.get::<Recovery>(Recovery::TAIL).is_some_and(|recovery| recovery.is_rehearsal)
 }
@@ -149,9 +153,7 @@ pub(crate) fn progress(
         Some((backups, backup)) if backup.at_ms >= lost.backup_ms => (backups, backup),
         None if lost.backup_ms == 0 => return VolumeProgress::NoBackup,
         _ => {
-            return VolumeProgress::Failed(
-                "their newest backup is missing in the bucket, or damaged".to_owned(),
-            );
+            return VolumeProgress::Failed(NEWER_BACKUP.to_owned());
         }
     };
     let substitute = region_map.get(&set.region).filter(|_| !has_host(world, &set.region));

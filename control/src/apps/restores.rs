@@ -108,7 +108,13 @@ pub(crate) fn take_over(
     // Restored ones count as those with which it began.
     let origin =
         |id: &ObjectId| sets.get(id).and_then(|set| set.restored_of.clone()).unwrap_or_else(|| id.clone());
-    let own = origin(of.unwrap_or(&new.id));
+    let lost = change.list::<LostVolumes>(&format!("{cluster}/"));
+    // After a recovery, a backup of volumes that the store never knew is for lost ones of its region.
+    let predecessor =
+        lost.iter().map(|lost| &lost.set).filter(|_| of.is_some_and(|id| !sets.contains_key(id))).find(
+            |id| sets.get(*id).is_some_and(|set| set.is_usable() && set.home_region() == new.home_region()),
+        );
+    let own = origin(predecessor.or(of).unwrap_or(&new.id));
     let is_near = |placement: &Placement| {
         let has_same_home = |id| {
             sets.get(id)
@@ -125,8 +131,7 @@ pub(crate) fn take_over(
         (id == of, is_kin, placement.state == PlacementState::Run, created_ms)
     };
     // Volumes that come back in a recovery take their own place, and not that of another instance's.
-    let was_lost =
-        change.list::<LostVolumes>(&format!("{cluster}/")).iter().any(|lost| origin(&lost.set) == own);
+    let was_lost = lost.iter().any(|lost| origin(&lost.set) == own);
     let may_yield =
         |placement: &&Placement| !was_lost || placement.volumes.as_ref().is_some_and(|id| origin(id) == own);
     let user = placed.iter().filter(may_yield).max_by_key(rank).cloned();

@@ -1,6 +1,6 @@
 //! Compares a backup of control with the bucket, which may have newer backups of its volumes, or lack some.
 
-use crate::apps::recovery::newest_backup;
+use crate::apps::recovery::{NEWER_BACKUP, newest_backup};
 use crate::state::store::objects::{App, Backup, Backups, LostVolumes, Node, Service, VolumeSet};
 use crate::state::store::snapshot::Snapshot;
 use crate::tasks::backups::{ListingError, Repositories, repository};
@@ -57,6 +57,35 @@ impl Inventory {
         Ok(inventory)
     }
 
+    /// The time of the newest backup of volumes that the service has got after control's backup. Only its owner knows
+    /// whose place they took.
+    async fn newest_of_others(
+        &self,
+        repositories: &Repositories,
+        cluster: &ClusterName,
+        snapshot: &Snapshot,
+    ) -> Result<Option<u64>, ListingError> {
+        let prefix = format!("{cluster}/");
+        let (sets, known) = (snapshot.list::<VolumeSet>(&prefix), snapshot.list::<Backups>(&prefix));
+        let mut newest_ms = None;
+        for id in repositories.of_service(cluster).await? {
+            if sets.iter().any(|set| set.id == id && set.is_usable()) {
+                continue;
+            }
+            let kept = known
+                .iter()
+                .find(|backups| backups.set == id)
+                .map(|backups| &backups.kept[..])
+                .unwrap_or_default();
+            match repositories.backups(&repository(cluster, &id), kept).await {
+                // Another platform may have used the prefix.
+                Err(ListingError::Locked(_)) => {}
+                listing => newest_ms = newest_ms.max(listing?.last().map(|backup| backup.at_ms)),
+            }
+        }
+        Ok(newest_ms.filter(|at_ms| *at_ms > self.backup_ms))
+    }
+
     async fn add_service(
         &mut self,
         repositories: &Repositories,
@@ -80,15 +109,7 @@ impl Inventory {
             };
             snapshot.put(&Backups { kept, ..entry });
         }
-        let is_known = |id| {
-            sets.iter().any(|set| set.id == id && set.restoring.is_none())
-                || known.iter().any(|backups| backups.set == id)
-        };
-        if !repositories.of_service(cluster).await?.into_iter().all(is_known) {
-            self.warnings.push(format!(
-                "{cluster} has backups of newer volumes too: afterwards, look for them with `atoll backups`"
-            ));
-        }
+        let successor_ms = self.newest_of_others(repositories, cluster, snapshot).await?;
         let (present, earlier) = (snapshot.list::<Backups>(&prefix), snapshot.list::<LostVolumes>(&prefix));
         for set in sets.iter().filter(|set| set.is_usable()) {
             let [known_ms, present_ms] =
@@ -97,11 +118,9 @@ impl Inventory {
                 .iter()
                 .find(|lost| lost.set == set.id && lost.backup_ms > 0)
                 .map(|lost| lost.backup_ms);
-            let backup_ms = known_ms.max(present_ms).max(earlier_ms);
+            let backup_ms = known_ms.max(present_ms).max(earlier_ms).max(successor_ms);
             let (state, detail) = match newest_backup(set, &sets, &present) {
-                _ if present_ms < backup_ms => {
-                    (LostVolumesState::Failed, "this backup is missing in the bucket")
-                }
+                _ if present_ms < backup_ms => (LostVolumesState::Failed, NEWER_BACKUP),
                 Some((backups, _)) if backups.set != set.id => {
                     (LostVolumesState::Waiting, "from before their last restore")
                 }

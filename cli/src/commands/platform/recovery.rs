@@ -170,7 +170,7 @@ pub(in crate::commands) fn report(view: &RecoveryView) -> Outcome {
     let (what, fix) = match () {
         () if has(LostVolumesState::Failed) => (
             "some volumes were not restored",
-            "remove the cause, and run `atoll platform recover`; or, in the app's organization, choose an older backup with `atoll backups restore ID`",
+            "remove the cause, and run `atoll platform recover`; or, in the app's organization, choose a backup with `atoll backups restore ID`",
         ),
         () if has(LostVolumesState::NoBackup) => (
             "some volumes have no backup",

@@ -2,7 +2,7 @@
 //! the storage, a failover with a local folder, or a deletion by somebody else.
 
 use super::repositories::{ListingError, Repositories, repository};
-use crate::state::store::objects::{Backup, Backups, Org, VolumeSet};
+use crate::state::store::objects::{Backup, Backups, LostVolumes, Org, VolumeSet};
 use crate::state::store::{Store, StoreError};
 use atoll_model::{ClusterName, ObjectId};
 use atoll_process::Drain;
@@ -43,7 +43,9 @@ impl BackupCatalog {
             tails.iter().filter_map(|tail| tail.rsplit_once('/')?.0.parse().ok()).collect();
         due.retain(|cluster| !next_scans.contains_key(cluster));
         for cluster in due {
-            let interval = if self.scan_service(&cluster).await { SCAN_INTERVAL } else { RETRY_INTERVAL };
+            let is_lost = !self.store.tails::<LostVolumes>(&format!("{cluster}/")).is_empty();
+            let interval =
+                if self.scan_service(&cluster).await && !is_lost { SCAN_INTERVAL } else { RETRY_INTERVAL };
             next_scans.insert(cluster, Instant::now() + interval);
         }
     }

@@ -4,9 +4,9 @@ use super::repositories::{Lease, Repositories};
 use crate::config::Config;
 use crate::config::shared::SharedSettings;
 use crate::metrics::BackupMetrics;
-use crate::state::store::objects::{ControlBackups, Recovery};
+use crate::state::store::objects::{ControlBackups, Recovery, VolumeSet};
 use crate::state::store::snapshot::is_worth_backup;
-use crate::state::store::{Store, StoreError};
+use crate::state::store::{Store, StoreError, StoredObject};
 use crate::state::world::World;
 use crate::tasks::ca::{CA_FOLDER, SEAL_KEY_FILE};
 use atoll_backup::{BackupError, Retention, StoredBackup};
@@ -37,13 +37,12 @@ pub(crate) const FORMAT: u32 = 1;
 
 const RETENTION: Retention = Retention { last: 10, daily: 14 };
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The least time between two backups that nobody has asked for.
+/// The usual time between two backups while the store changes.
 const PAUSE_MIN: Duration = Duration::from_secs(30);
 /// The most: the audit log and usage change all the time, and cause no backup.
 const PAUSE_MAX: Duration = Duration::from_secs(3_600);
-/// A pause is at least this many times as long as the backup before it, up to [`BUSY_PAUSE_MAX`].
-const PAUSE_FACTOR: u32 = 4;
-const BUSY_PAUSE_MAX: Duration = Duration::from_secs(300);
+/// The pause after volumes have changed: a recovery must know which ones a service has.
+const URGENT_PAUSE: Duration = Duration::from_secs(5);
 
 /// What a new server needs beside the store and the files.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -105,6 +104,9 @@ impl ControlBackupLoop {
             sleep(CHECK_INTERVAL).await;
             let (newest, keys) = self.store.changed_since(revision);
             revision = newest;
+            if keys.iter().flatten().any(|key| key.starts_with(VolumeSet::KIND)) {
+                pause = pause.min(URGENT_PAUSE);
+            }
             is_outdated.fetch_or(
                 keys.is_none_or(|keys| keys.iter().any(|key| is_worth_backup(key))),
                 Ordering::Relaxed,
@@ -114,15 +116,13 @@ impl ControlBackupLoop {
             if ended.elapsed() < wait && status.asked_ms <= status.tried_ms {
                 continue;
             }
-            let began = Instant::now();
             is_outdated.store(false, Ordering::Relaxed);
             let succeeded = self.attempt(status).await.unwrap_or_else(|error| {
                 tracing::error!(%error, "the result of control's backup can't be stored");
                 false
             });
             is_outdated.fetch_or(!succeeded, Ordering::Relaxed);
-            (ended, pause) =
-                (Instant::now(), (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, BUSY_PAUSE_MAX));
+            (ended, pause) = (Instant::now(), PAUSE_MIN);
         }
     }
 
