@@ -22,6 +22,11 @@ pub(crate) fn is_rehearsal(store: &Store) -> bool {
     store.get::<Recovery>(Recovery::TAIL).is_some_and(|recovery| recovery.is_rehearsal)
 }
 
+/// The platform's generation, for the bucket's lease.
+pub(crate) fn generation(store: &Store) -> u64 {
+    store.get::<Recovery>(Recovery::TAIL).map_or(0, |recovery| recovery.generation)
+}
+
 pub(crate) fn has_host(world: &World, region: &RegionName) -> bool {
     world.alive_with(Role::Host).any(|(_, seen)| seen.region == *region)
 }

@@ -12,7 +12,7 @@ pub(crate) use repositories::{InBucket, Lease, ListingError, Repositories, Repos
 pub(crate) use sharing::unshared_folder;
 
 use crate::apps::records;
-use crate::apps::recovery::is_rehearsal;
+use crate::apps::recovery::{generation, is_rehearsal};
 use crate::apps::restores::{self, RestoreStep};
 use crate::apps::volumes::give_up;
 use crate::metrics::BackupMetrics;
@@ -252,7 +252,14 @@ impl BackupLoop {
                 .get::<Backups>(&Backups::tail(&set.cluster, &set.id))
                 .is_some_and(|backups| backups.expects_backups()),
         };
-        let made = self.attached.back_up_volumes(&set.host, question, WITHIN).await;
+        let made = match self.repositories.check_not_replaced(generation(&self.store)).await {
+            Ok(()) => self
+                .attached
+                .back_up_volumes(&set.host, question, WITHIN)
+                .await
+                .map_err(|error| error.to_string()),
+            Err(cause) => Err(cause),
+        };
         drop(permit);
         match &made {
             Ok(kept) => {
@@ -275,7 +282,7 @@ impl BackupLoop {
             let entry = Backups { asked_ms, removing, verification, ..entry };
             change.put(&match made {
                 Ok(kept) => Backups { kept: kept.into_iter().map(Backup::from).collect(), ..entry },
-                Err(why) => Backups { kept, storage_failure, failure: why.to_string(), ..entry },
+                Err(why) => Backups { kept, storage_failure, failure: why, ..entry },
             })
         });
         stored.await.map(|_| succeeded)
@@ -350,7 +357,11 @@ impl BackupLoop {
     }
 
     async fn remove(&self, backups: Backups) -> Result<bool, StoreError> {
-        if let Err(why) = self.repositories.remove(&repository(&backups.cluster, &backups.set)).await {
+        let removal = async {
+            self.repositories.check_not_replaced(generation(&self.store)).await?;
+            self.repositories.remove(&repository(&backups.cluster, &backups.set)).await
+        };
+        if let Err(why) = removal.await {
             tracing::warn!(volumes = %backups.set, cluster = %backups.cluster, why, "backups are not removed yet");
             return Ok(false);
         }

@@ -4,7 +4,7 @@ use super::repositories::{Lease, Repositories};
 use crate::config::Config;
 use crate::config::shared::SharedSettings;
 use crate::metrics::BackupMetrics;
-use crate::state::store::objects::{ControlBackups, Recovery, VolumeSet};
+use crate::state::store::objects::{ControlBackups, VolumeSet};
 use crate::state::store::snapshot::is_worth_backup;
 use crate::state::store::{Store, StoreError, StoredObject};
 use crate::state::world::World;
@@ -132,7 +132,7 @@ impl ControlBackupLoop {
 
     /// Returns whether the bucket had a lease.
     async fn renew_lease(&self) -> Result<bool, String> {
-        let generation = self.store.get::<Recovery>(Recovery::TAIL).map_or(0, |recovery| recovery.generation);
+        let generation = crate::apps::recovery::generation(&self.store);
         let renewal = async {
             let existed = self.repositories.check_lease(generation).await?;
             let (key_id, backup_ms) = (self.repositories.key_id(), self.status().backup_ms);

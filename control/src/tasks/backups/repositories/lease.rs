@@ -51,11 +51,28 @@ impl Repositories {
             Some(lease) if lease.key_id != self.key_id() => Err(
                 "a platform with another key has its backups under this prefix: choose another prefix, or bring that \
                  platform back with `atoll setup --restore`".to_owned()),
-            Some(lease) if lease.generation > generation => Err(format!(
-                "this platform was restored on other servers, which use the bucket now. If those are off for good, delete \
-                 the object {}/config", self.bucket()?.prefix(FOLDER))),
-            lease => Ok(lease.is_some()),
+            Some(lease) => self.check_generation(&lease, generation).map(|()| true),
+            None => Ok(false),
         }
+    }
+
+    /// Fails if a successor of this platform has the lease. Backups of volumes would push out those that it relies on.
+    pub(crate) async fn check_not_replaced(&self, generation: u64) -> Result<(), String> {
+        let lease = if self.bucket().is_ok() { self.lease().await? } else { None };
+        lease
+            .filter(|lease| lease.key_id == self.key_id())
+            .map_or(Ok(()), |lease| self.check_generation(&lease, generation))
+    }
+
+    fn check_generation(&self, lease: &Lease, generation: u64) -> Result<(), String> {
+        if lease.generation <= generation {
+            return Ok(());
+        }
+        Err(format!(
+            "this platform was restored on other servers, which use the bucket now. If those are off for good, delete \
+             the object {}/config",
+            self.bucket()?.prefix(FOLDER)
+        ))
     }
 
     pub(crate) async fn write_lease(&self, lease: &Lease) -> Result<(), String> {
