@@ -1,6 +1,7 @@
 """Follows docs/operate/backup-and-restore.md: all servers and the laptop are lost, and MinIO brings them back."""
 
 import json
+import os
 import re
 import shutil
 import threading
@@ -19,6 +20,7 @@ LOST = {"fra": "198.51.100.10", "was": "203.0.113.10", "sin": "192.0.2.10"}
 NEW = {"fra": "198.51.100.20", "was": "203.0.113.20", "sin": "192.0.2.20"}
 # Each organization has an app of its own name, with so many instances in this region.
 LEDGERS = {"acme": ("was", 1), "globex": ("sin", 2)}
+REHEARSAL = "--context rehearsal.apps.example.com"
 WRITES_MAX = 10_000
 
 
@@ -145,10 +147,11 @@ def rehearse(address, writes):
     check_data("acme", address, writes["acme"])
     wait_until("an app of the mapped region answers", 60, lambda: get("hello", address) == "hello")
     assert get("globex", address) == "", "it must not start without its data"
-    refused("laptop", "atoll platform backup", "rehearsal")
+    refused("laptop", f"atoll platform backup {REHEARSAL}", "only reads the bucket")
+    assert 'current = "apps.example.com"' in on("laptop", "cat ~/.config/atoll/contexts.toml")
     # A schedule that was followed would have started a job within a minute.
     time.sleep(max(0, began_ms / 1000 + 65 - time.time()))
-    assert all(job["created_ms"] < began_ms for job in json.loads(atoll("jobs acme -o json", "acme")))
+    assert all(job["created_ms"] < began_ms for job in json.loads(atoll(f"jobs acme {REHEARSAL} -o json", "acme")))
     assert objects() == before
 
 
@@ -169,10 +172,50 @@ def recover():
         with step(f"atoll {command}"):
             endpoint = f"--s3-endpoint {ENDPOINT}" if command.startswith("setup") else ""
             output = atoll(f"{command} {endpoint} --no-containers 2>&1")
-        rig.write(rig.WORK / f"recovery-{len(records)}.log", output)
         records += dns_records(output)
     assert "the recovery is complete" in output, output
     rig.zone(records)
+
+
+def largest_pack():
+    packs = [path.parent for path in objects() if "/.control/data/" in str(path)]
+    return max(packs, key=lambda pack: sum(file.stat().st_size for file in pack.rglob("*")))
+
+
+def second_loss(address):
+    """Control's backup is older than a service's volumes, lacks an app's file, and the lost servers return."""
+    with step("a large app, and a restore after control's backup"):
+        rig.write(rig.SHARE / "hello/web.pl", (rig.SHARE / "hello/web.pl").read_text() + "__END__\n" + os.urandom(4 << 20).hex())
+        atoll("deploy -f hello/atoll.toml")
+        atoll("platform backup")
+        pack = largest_pack()
+        atoll("platform backup")
+        rig.rent("spare", address)
+        outdated = json.loads(atoll(f"{restore_command(address)} --dry-run -o json"))["backup"]["backup"]
+        atoll(f"backups restore {newest_backup()}", "acme")
+        wait_until("the app accepts a write", 60, lambda: get("acme", NEW["fra"], "/write/latest") == "written")
+        atoll("backups create acme/web", "acme")
+        latest = newest_backup()
+        for region in NEW:
+            rig.off(region)
+        shutil.rmtree(pack)
+    with step("a recovery from that backup"):
+        command = f"cd /share; atoll {restore_command(address)} --region was --control-backup {outdated} --skip-damaged-files"
+        refused("laptop", command, "uploads/default were damaged", "after control's last backup")
+        assert get("acme", address) == "", "it must not start with older data"
+        atoll(f"backups restore {latest}", "acme")
+        check_data("acme", address, {"latest"})
+        atoll("deploy -f hello/atoll.toml")
+        wait_until("the damaged app answers again", 120, lambda: get("hello", address) == "hello")
+        atoll("platform recover")
+    with step("the earlier servers return"):
+        rig.boot(*NEW)
+        wait_until("their control answers", 90, lambda: run("fra", "atoll nodes").returncode == 0)
+        refused("fra", "ATOLL_TOKEN=$(cat /share/acme.token) atoll backups create acme/web", "restored on other servers")
+
+
+def newest_backup():
+    return json.loads(atoll("backups acme -o json", "acme"))[0]["id"]
 
 
 def disaster():
@@ -207,3 +250,4 @@ def disaster():
         assert json.loads(atoll(f"{restore_command(NEW['fra'])} -o json"))["steps"] == []
         check_data("acme", NEW["fra"], {"later"})
         atoll("platform backup")
+    second_loss("203.0.113.30")

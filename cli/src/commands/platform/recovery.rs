@@ -142,8 +142,8 @@ pub(in crate::commands) async fn resume(
             last_restore = Instant::now();
             return Ok(Err(format!("restoring volumes: {restoring} left; Ctrl-C leaves it to the platform")));
         }
-        // A service may need data that is still missing.
-        let timeout = if view.volumes.is_empty() { START_TIMEOUT } else { PROGRESS_INTERVAL };
+        // A service may need a region that is still missing.
+        let timeout = if view.missing_regions.is_empty() { START_TIMEOUT } else { PROGRESS_INTERVAL };
         Ok(match view.unhealthy_services.len() {
             count @ 1.. if last_restore.elapsed() < timeout => {
                 Err(format!("starting services: {count} left"))

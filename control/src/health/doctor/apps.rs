@@ -7,8 +7,8 @@ use crate::domains::certificates::{EXPIRING_MS, overdue_ms};
 use crate::health::external::regions_of;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{
-    Backups, CertificateOrder, Domain, Job, Placement, PlacementState, Revision, Service, StoredCertificate,
-    Verification, VolumeSet,
+    Backups, CertificateOrder, Domain, Job, LostVolumes, Placement, PlacementState, Revision, Service,
+    StoredCertificate, Verification, VolumeSet,
 };
 use crate::state::store::{Store, StoredObject};
 use crate::state::world::{InstanceState, World};
@@ -59,7 +59,10 @@ pub(crate) async fn examine(sources: &Sources, prefix: String) -> Apps {
 
 /// The finding for a service without placements, if it has run before and no host could take it now.
 fn without_host(store: &Store, world: &World, service: &Service) -> Option<Finding> {
-    let target = service.target.as_ref().filter(|_| service.current.is_some())?;
+    // A recovery has a finding of its own, and may run the service in another region.
+    let is_recovering = !service.region_map.is_empty()
+        || !store.tails::<LostVolumes>(&format!("{}/", service.cluster)).is_empty();
+    let target = service.target.as_ref().filter(|_| service.current.is_some() && !is_recovering)?;
     let Revision { spec, .. } = store.get(RevisionKey(&service.cluster, target))?;
     let has_instances = !spec.is_external() && spec.site.is_none() && spec.schedule.is_none();
     let wanted = spec.regions.keys().filter(|region| has_instances && service.wanted(region, &spec) > 0);

@@ -26,9 +26,8 @@ pub(super) fn examine(store: &Store, config: &Config, now_ms: u64) -> Vec<Findin
     };
     let lost = store.tails::<LostVolumes>("").len();
     let summary = format!("instances wait for their volumes after the recovery: {lost}");
-    let of_recovery = (lost > 0).then(|| {
-        Check::Recovery.warning("volumes", &summary, "`atoll platform recover` says what they need")
-    });
+    let of_recovery = (lost > 0)
+        .then(|| Check::Recovery.error("volumes", &summary, "`atoll platform recover` says what they need"));
     of_bucket.into_iter().chain(of_recovery).collect()
 }
 

@@ -40,10 +40,16 @@ pub(super) async fn add(
     }
     file.change(|contexts| {
         contexts.contexts.insert(selected.name.clone(), selected.context.clone());
-        contexts.current = Some(selected.name.clone());
+        // Otherwise the next deploy would miss the real platform.
+        if !args.recovery.rehearsal || contexts.current.is_none() {
+            contexts.current = Some(selected.name.clone());
+        }
         Ok(())
     })?;
-    out::note(&format!("the current context on {} is {}", hostname(), selected.name));
+    out::note(&match args.recovery.rehearsal {
+        true => format!("commands on {} reach the rehearsal with `--context {}`", hostname(), selected.name),
+        false => format!("the current context on {} is {}", hostname(), selected.name),
+    });
     Ok(selected)
 }
 

@@ -120,7 +120,7 @@ pub(super) fn advise(summary: &mut Summary, is_rehearsal: bool) {
     let warnings: &[&str] = match is_rehearsal {
         true => &[
             "this is a rehearsal: its apps have their real secrets, and can call outside services. Reach them with \
-                   `curl --resolve`, and leave DNS as it is. `atoll context use` returns to the real platform",
+                   `curl --resolve`, and leave DNS as it is. Give its `--context` to all further commands, also those below",
         ],
         false => &[
             "remove the DNS records of the lost servers: their addresses may go to somebody else",
