@@ -233,9 +233,11 @@ fn error_rules(spec: &ReleaseSpec) -> impl Iterator<Item = &AbortRule> {
     spec.abort_if.iter().filter(|rule| matches!(rule.limit, Limit::Errors(_)))
 }
 
-/// Whether errors are too many to go on. Doing better than during an incident is not enough.
+/// Whether errors are too many to go on. Doing better than during an incident is not enough, nor is a lack of
+/// earlier requests to prove them new.
 fn is_doubtful(new: &Counts, old: &Counts) -> bool {
-    let limit = if fails_more(old, new) { HEALTHY_ERROR_RATE } else { DOUBTFUL_ERROR_RATE };
+    let limit =
+        if old.failures == 0 || fails_more(old, new) { HEALTHY_ERROR_RATE } else { DOUBTFUL_ERROR_RATE };
     new.failures >= FAILURES_MIN && new.failed_share() >= limit
 }
 

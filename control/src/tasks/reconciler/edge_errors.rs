@@ -3,10 +3,9 @@
 //! Its code is compared with the previous revision, at the same time. Settings of its deploy apply to both revisions, so
 //! they are compared with the time before.
 
-use super::baselines::{Baselines, ErrorScope};
+use super::baselines::{Baselines, ErrorScope, REQUESTS_MIN};
 use super::canary::{
-    Counts, FAILURES_MIN, HEALTHY_ERROR_RATE, REQUESTS_MIN, Record, ReleaseStep, fails_more, judge_errors,
-    judge_settings,
+    Counts, FAILURES_MIN, HEALTHY_ERROR_RATE, Record, ReleaseStep, fails_more, judge_errors, judge_settings,
 };
 use crate::apps::revision_shares::share_of;
 use crate::state::store::objects::Release;
@@ -212,6 +211,7 @@ mod tests {
         // previous revision's 450, and of 100 for other services.
         for (case, baseline, before_step, [canary, stable, others], expected) in [
             ("all is well", 0, 0, [0, 0, 0], "None"),
+            ("a few new errors", 0, 0, [0, 0, 9], "Some(Wait"),
             ("the usual errors", 8, 2, [1, 9, 2], "None"),
             ("a repair, seconds into an incident", 0, 5, [0, 450, 0], "None"),
             ("a repair of a long incident", 300, 80, [0, 450, 0], "None"),
