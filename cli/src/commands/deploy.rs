@@ -17,7 +17,7 @@ use crate::out;
 use crate::program::program_fault;
 use crate::watch;
 use atoll_api_types::decode;
-use atoll_api_types::deploys::{AcceptedDeploy, Plan, PlannedChange};
+use atoll_api_types::deploys::{AcceptedDeploy, Cause, FailureCode, Plan, PlannedChange};
 use atoll_manifest::{Manifest, ManifestError};
 use atoll_model::app::CompiledApp;
 use atoll_model::{RegionName, ServiceName};
@@ -60,7 +60,8 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
         query(confirm.into_iter().chain(leave_data).chain(service.as_ref().map(of_service)).chain(preview));
     compatibility::check(&api, &manifest).await?;
     let source = if is_pushed { args.source } else { source::of_checkout(&args.file) };
-    let app = upload::upload(&api, &manifest, options).await?;
+    let app = upload::upload(&api, &manifest, options).await;
+    let app = app.inspect_err(|failure| print_build_failure(&manifest, failure, global))?;
     preparation.run(&api, &manifest, &app, &plan_query(service.as_ref())).await?;
     warnings::note_lost_hosts(&api, manifest.app.as_str()).await;
     let answer = watch::send(&api.naming(source), &app, &query)
@@ -70,6 +71,15 @@ pub(super) async fn run(args: DeployArgs, global: &Global) -> Outcome {
     note_unseen_files(&app, &decode(&answer)?);
     preview::note_data(&app, &decode(&answer)?, args.allow_egress);
     wait_to_the_end(&api, answer, manifest.app.as_str(), args.no_wait, "deployed", global).await
+}
+
+/// Gives programs the `cause` that any other failed deploy has. Before a deploy is sent, only builds have this status.
+fn print_build_failure(manifest: &Manifest, failure: &Failure, global: &Global) {
+    if global.output == out::Format::Json && failure.exit == Exit::RolledBack {
+        let (message, output) = (failure.what.clone(), failure.details.clone());
+        let cause = Cause { code: FailureCode::Build, message, output, ..Cause::default() };
+        out::json(&serde_json::json!({ "app": manifest.app, "cause": cause }));
+    }
 }
 
 /// Builds only this service, if one is named: the others stay as they are.

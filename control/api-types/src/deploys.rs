@@ -122,6 +122,8 @@ impl DeploySource {
 pub enum FailureCode {
     /// Somebody cancelled the deploy, deleted the app, or started a newer deploy.
     Cancelled,
+    /// A build has failed, before control got the deploy.
+    Build,
     ReleaseCommand,
     ScrubCommand,
     /// A preview's backup was not restored.
