@@ -68,7 +68,7 @@ impl EdgeMeasurements {
         if release.step.is_none() {
             return;
         }
-        let before_step = || (release.step_ms, traffic.reported((org, app, None), 0..release.step_ms).all);
+        let before_step = || (release.step_ms, latest_before(traffic, (org, app, None), release.step_ms));
         let (first_step_ms, _) = *self.first_step.get_or_insert_with(before_step);
         if self.step != release.step {
             let has_all = share_of(release, spec) == Share::ALL;
@@ -115,9 +115,20 @@ impl EdgeMeasurements {
             Some((scope, ReleaseStep::Wait(why))) => {
                 ReleaseStep::Wait(format!("{}, {why}. Run `atoll release promote` or `abort`", scope.place()))
             }
-            _ => step,
+            _ => match (step, self.settings.as_ref().and_then(SettingsMeasurements::warning)) {
+                (ReleaseStep::Wait(note), Some(warning)) if note.is_empty() => ReleaseStep::Wait(warning),
+                (ReleaseStep::Wait(note), Some(warning)) => ReleaseStep::Wait(format!("{note}; {warning}")),
+                (step, _) => step,
+            },
         }
     }
+}
+
+/// The last reports before a step, as few as have enough requests. Older ones may show an incident that is over.
+fn latest_before(traffic: &Traffic, app: ClientScope<'_>, step_ms: u64) -> RequestCounts {
+    let since = |from_ms| traffic.reported(app, from_ms..step_ms).all;
+    let mut windows = (1..=4).map(|reports| since(step_ms.saturating_sub(reports * REPORT_LAG_MS / 2)));
+    windows.find(|counts| counts.requests >= REQUESTS_MIN).unwrap_or_else(|| since(0))
 }
 
 /// The counts of the previous revision, for a first step that takes all of its requests away. An incident counts only
@@ -187,6 +198,18 @@ impl SettingsMeasurements {
             self.stable.requests >= REQUESTS_MIN && self.stable.failed_share() <= HEALTHY_ERROR_RATE;
     }
 
+    /// Errors of the previous revision alone may come from the settings or from an incident. A promotion ends both.
+    fn warning(&self) -> Option<String> {
+        let (stable, canaries) = (&self.stable, &self.canaries);
+        (fails_more(stable, &self.all.old) && stable.failed_share() > 2.0 * canaries.failed_share()).then(|| {
+            format!(
+                "the previous revision has failed {} of {} requests, and the new one {} of {}. `atoll release promote` ends \
+                 that; `abort` does only if this deploy's routes or filters are the cause",
+                stable.failures, stable.requests, canaries.failures, canaries.requests
+            )
+        })
+    }
+
     fn judge(&self, spec: &ReleaseSpec, before_step: RequestCounts, now_ms: u64) -> Option<ReleaseStep> {
         let before_step = self.scope.counts(before_step);
         let was_healthy = before_step.requests > 0 && before_step.failed_share() <= HEALTHY_ERROR_RATE;
@@ -232,9 +255,11 @@ mod tests {
             let verdict = settings.judge(&spec, counts((100, before_step)), 2_000);
             assert!(format!("{verdict:?}").starts_with(expected), "{case}: {verdict:?}");
             if case == "all is well" {
+                assert_eq!(settings.warning(), None);
                 let tracks = [(track(None), counts((450, 450)))].into();
                 settings.add(&ReportedRequests { all: counts((450, 450)), tracks }, 3_000);
                 assert_eq!(settings.judge(&spec, counts((100, 0)), 4_000), None, "a later incident");
+                assert!(settings.warning().unwrap().contains("450 of 900"));
             }
         }
     }
