@@ -229,6 +229,21 @@ pub(crate) fn judge_settings(
     objections.min_by_key(|next| !matches!(next, ReleaseStep::Abort(_)))
 }
 
+/// Turns an abort into a wait while the old revision fails clearly more requests, in any way. `totals` has those.
+pub(crate) fn spare_the_better(step: ReleaseStep, totals: &Record, now_ms: u64) -> ReleaseStep {
+    let ReleaseStep::Abort(why) = &step else { return step };
+    let (new, old) = totals.last(now_ms, 0).unwrap_or_else(|| (totals.new.clone(), totals.old.clone()));
+    // Clients that choose their revision could keep a bad one alive.
+    let old = old.cohorts.values().fold(old.clone(), |rest, cohort| rest.minus(cohort));
+    match old.failed_share() >= DOUBTFUL_ERROR_RATE && fails_more(&old, &new) {
+        true => ReleaseStep::Wait(format!(
+            "{why}; but in all, the previous revision fails more: {}",
+            percent(old.failed_share())
+        )),
+        false => step,
+    }
+}
+
 fn error_rules(spec: &ReleaseSpec) -> impl Iterator<Item = &AbortRule> {
     spec.abort_if.iter().filter(|rule| matches!(rule.limit, Limit::Errors(_)))
 }
@@ -383,6 +398,21 @@ mod tests {
             let verdict = judge_errors(&release(Some(0)), &spec, &edges, 2_000);
             assert!(format!("{verdict:?}").starts_with(expected), "{new} and {old}: {verdict:?}");
         }
+    }
+
+    #[test]
+    fn no_abort_returns_to_a_revision_that_fails_more() {
+        let step = |old| {
+            spare_the_better(
+                ReleaseStep::Abort(String::new()),
+                &record(counts(25, 5, 0), counts(60, old, 0)),
+                2_000,
+            )
+        };
+        assert!(matches!(
+            [step(60), step(12), step(0)],
+            [ReleaseStep::Wait(_), ReleaseStep::Abort(_), ReleaseStep::Abort(_)]
+        ));
     }
 
     fn record(new: Counts, old: Counts) -> Record {

@@ -6,6 +6,7 @@
 use super::baselines::{Baselines, ErrorScope, REQUESTS_MIN};
 use super::canary::{
     Counts, FAILURES_MIN, HEALTHY_ERROR_RATE, Record, ReleaseStep, fails_more, judge_errors, judge_settings,
+    spare_the_better,
 };
 use crate::apps::revision_shares::share_of;
 use crate::state::store::objects::Release;
@@ -22,6 +23,8 @@ pub(super) struct EdgeMeasurements {
     /// The step that `revisions` is about.
     step: Option<usize>,
     revisions: Record,
+    /// The same requests with all server errors, also those that the sidecars count.
+    totals: Record,
     /// `None` if only code has changed.
     settings: Option<SettingsMeasurements>,
     /// The app's requests in the minutes before the release.
@@ -38,6 +41,7 @@ impl EdgeMeasurements {
         Self {
             step: None,
             revisions: Record::default(),
+            totals: Record::default(),
             settings: None,
             app_before,
             first_step: None,
@@ -76,12 +80,17 @@ impl EdgeMeasurements {
                 self.revisions.old = before_switch(traffic, (org, app, service), release.step_ms);
             }
             self.revisions.begin_step(has_all);
+            self.totals.begin_step(false);
             self.step = release.step;
         }
         let of_service = traffic.reported((org, app, service), from_ms..now_ms);
-        let [new, old] = [Some(release.revision.as_str()), None]
-            .map(|wanted| of_tracks(&of_service, ErrorScope::Edges, |canary| canary == wanted));
-        self.revisions.add(now_ms, &new, &old);
+        for (scope, record) in
+            [(ErrorScope::Edges, &mut self.revisions), (ErrorScope::Routes, &mut self.totals)]
+        {
+            let [new, old] = [Some(release.revision.as_str()), None]
+                .map(|wanted| of_tracks(&of_service, scope, |canary| canary == wanted));
+            record.add(now_ms, &new, &old);
+        }
         if let Some(settings) = &mut self.settings {
             let period_ms = from_ms.max(first_step_ms.saturating_add(REPORT_LAG_MS))..now_ms;
             settings.add(&traffic.reported((org, app, None), period_ms), now_ms);
@@ -96,12 +105,13 @@ impl EdgeMeasurements {
         spec: &ReleaseSpec,
         now_ms: u64,
     ) -> ReleaseStep {
+        let step = spare_the_better(step, &self.totals, now_ms);
         let Some((_, before_step)) = self.first_step.filter(|_| !matches!(step, ReleaseStep::Abort(_)))
         else {
             return step;
         };
-        let of_code =
-            judge_errors(release, spec, &self.revisions, now_ms).map(|one| (ErrorScope::Edges, one));
+        let of_code = judge_errors(release, spec, &self.revisions, now_ms)
+            .map(|one| (ErrorScope::Edges, spare_the_better(one, &self.totals, now_ms)));
         let of_settings = self
             .settings
             .as_ref()
