@@ -8,6 +8,7 @@ use crate::out::{self, Column, Format};
 use atoll_api_types::decode;
 use atoll_api_types::deploys::ReleaseView;
 use atoll_api_types::states::ReleaseState;
+use atoll_os::clock::unix_ms;
 use http::Method;
 use serde_json::{Value, json};
 
@@ -21,6 +22,8 @@ const COLUMNS: [Column; 8] = [
     Column("SINCE", "since_ms"),
     Column("NOTE", "note"),
 ];
+/// How long `atoll status` mentions an abort.
+const ABORT_SHOWN_MS: u64 = 86_400_000;
 
 pub(super) async fn run(command: ReleaseCommand, global: &Global) -> Outcome {
     match command {
@@ -56,12 +59,16 @@ async fn list(app: Option<String>, global: &Global) -> Outcome {
     Ok(())
 }
 
-/// Notes an app's releases that have not ended, which its finished deploy does not show.
+/// Notes an app's releases that have not ended or were aborted, which its finished deploy does not show.
 pub(super) async fn note_unfinished(api: &crate::api::Api, app: &str) -> Outcome {
     // COMPAT(7e089ae): its control has no releases.
     let response = api.get_if_known(&format!("/v1/releases?app={}", encode(app))).await?.unwrap_or_default();
     for release in response.as_array().into_iter().flatten() {
-        let ReleaseView { service, state, share, note, .. } = decode(release)?;
+        let ReleaseView { service, state, share, note, since_ms, .. } = decode(release)?;
+        if state == ReleaseState::Aborted && unix_ms().saturating_sub(since_ms) < ABORT_SHOWN_MS {
+            let age = out::age(unix_ms(), since_ms);
+            out::note(&out::harmless(&format!("note: a release of {service} was aborted {age} ago: {note}")));
+        }
         if !matches!(state, ReleaseState::Promoted | ReleaseState::Aborted) {
             let separator = if note.is_empty() { "" } else { ": " };
             out::note(&out::harmless(&format!(

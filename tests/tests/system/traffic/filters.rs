@@ -184,6 +184,7 @@ fn a_canary_ends_when_its_replays_fail_and_those_of_the_previous_revision_do_not
         let status = release_status(&platform);
         status.contains("aborted") && status.contains("replays or timeouts at the edges")
     });
+    assert!(platform.atoll().run(&["status", "shop"]).stderr.contains("a release of web was aborted"));
 }
 
 /// Passes its check, and answers 501.
