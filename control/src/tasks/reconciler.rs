@@ -9,6 +9,7 @@ pub(crate) mod canary;
 mod desired;
 mod edge_errors;
 mod edges;
+mod fallback;
 mod filter_watch;
 mod lost_regions;
 pub(crate) mod memory;

@@ -17,7 +17,7 @@ pub(crate) const REQUESTS_MIN: u64 = 50;
 /// Requests that must have failed before a revision is judged to be worse.
 pub(super) const FAILURES_MIN: u64 = 5;
 /// A release with this error rate at the edges does not go on by itself, whatever the cause.
-const DOUBTFUL_ERROR_RATE: f64 = 0.1;
+pub(super) const DOUBTFUL_ERROR_RATE: f64 = 0.1;
 /// A higher error rate is excused only if it is the usual one.
 pub(super) const HEALTHY_ERROR_RATE: f64 = 0.01;
 /// Responses of each revision that are needed to compare times.
@@ -65,7 +65,7 @@ impl Counts {
         self.minus(cohort.and_then(|cohort| self.cohorts.get(&cohort)).unwrap_or(&nothing))
     }
 
-    fn minus(&self, before: &Self) -> Self {
+    pub(super) fn minus(&self, before: &Self) -> Self {
         let old = before.latency.iter().copied().chain(std::iter::repeat(0));
         Self {
             requests: self.requests.saturating_sub(before.requests),
@@ -229,21 +229,6 @@ pub(crate) fn judge_settings(
     objections.min_by_key(|next| !matches!(next, ReleaseStep::Abort(_)))
 }
 
-/// Turns an abort into a wait while the old revision fails clearly more requests, in any way. `totals` has those.
-pub(crate) fn spare_the_better(step: ReleaseStep, totals: &Record, now_ms: u64) -> ReleaseStep {
-    let ReleaseStep::Abort(why) = &step else { return step };
-    let (new, old) = totals.last(now_ms, 0).unwrap_or_else(|| (totals.new.clone(), totals.old.clone()));
-    // Clients that choose their revision could keep a bad one alive.
-    let old = old.cohorts.values().fold(old.clone(), |rest, cohort| rest.minus(cohort));
-    match old.failed_share() >= DOUBTFUL_ERROR_RATE && fails_more(&old, &new) {
-        true => ReleaseStep::Wait(format!(
-            "{why}; but in all, the previous revision fails more: {}",
-            percent(old.failed_share())
-        )),
-        false => step,
-    }
-}
-
 fn error_rules(spec: &ReleaseSpec) -> impl Iterator<Item = &AbortRule> {
     spec.abort_if.iter().filter(|rule| matches!(rule.limit, Limit::Errors(_)))
 }
@@ -398,21 +383,6 @@ mod tests {
             let verdict = judge_errors(&release(Some(0)), &spec, &edges, 2_000);
             assert!(format!("{verdict:?}").starts_with(expected), "{new} and {old}: {verdict:?}");
         }
-    }
-
-    #[test]
-    fn no_abort_returns_to_a_revision_that_fails_more() {
-        let step = |old| {
-            spare_the_better(
-                ReleaseStep::Abort(String::new()),
-                &record(counts(25, 5, 0), counts(60, old, 0)),
-                2_000,
-            )
-        };
-        assert!(matches!(
-            [step(60), step(12), step(0)],
-            [ReleaseStep::Wait(_), ReleaseStep::Abort(_), ReleaseStep::Abort(_)]
-        ));
     }
 
     fn record(new: Counts, old: Counts) -> Record {

@@ -6,8 +6,8 @@
 use super::baselines::{Baselines, ErrorScope, REQUESTS_MIN};
 use super::canary::{
     Counts, FAILURES_MIN, HEALTHY_ERROR_RATE, Record, ReleaseStep, fails_more, judge_errors, judge_settings,
-    spare_the_better,
 };
+use super::fallback::FallbackHealth;
 use crate::apps::revision_shares::share_of;
 use crate::state::store::objects::Release;
 use crate::state::traffic::{ClientScope, ReportedRequests, RequestCounts, Traffic};
@@ -23,8 +23,7 @@ pub(super) struct EdgeMeasurements {
     /// The step that `revisions` is about.
     step: Option<usize>,
     revisions: Record,
-    /// The same requests with all server errors, also those that the sidecars count.
-    totals: Record,
+    fallback: FallbackHealth,
     /// `None` if only code has changed.
     settings: Option<SettingsMeasurements>,
     /// The app's requests in the minutes before the release.
@@ -41,7 +40,7 @@ impl EdgeMeasurements {
         Self {
             step: None,
             revisions: Record::default(),
-            totals: Record::default(),
+            fallback: FallbackHealth::default(),
             settings: None,
             app_before,
             first_step: None,
@@ -77,20 +76,22 @@ impl EdgeMeasurements {
         if self.step != release.step {
             let has_all = share_of(release, spec) == Share::ALL;
             if self.step.is_none() {
+                let before = latest_before(traffic, (org, app, service), release.step_ms);
+                self.fallback.add(&Counts::default(), &ErrorScope::Routes.counts(before));
                 self.revisions.old = before_switch(traffic, (org, app, service), release.step_ms);
             }
             self.revisions.begin_step(has_all);
-            self.totals.begin_step(false);
             self.step = release.step;
         }
         let of_service = traffic.reported((org, app, service), from_ms..now_ms);
-        for (scope, record) in
-            [(ErrorScope::Edges, &mut self.revisions), (ErrorScope::Routes, &mut self.totals)]
-        {
-            let [new, old] = [Some(release.revision.as_str()), None]
-                .map(|wanted| of_tracks(&of_service, scope, |canary| canary == wanted));
-            record.add(now_ms, &new, &old);
-        }
+        let sides = |scope| {
+            [Some(release.revision.as_str()), None]
+                .map(|wanted| of_tracks(&of_service, scope, |canary| canary == wanted))
+        };
+        let [new, old] = sides(ErrorScope::Edges);
+        self.revisions.add(now_ms, &new, &old);
+        let [new, old] = sides(ErrorScope::Routes);
+        self.fallback.add(&new, &old);
         if let Some(settings) = &mut self.settings {
             let period_ms = from_ms.max(first_step_ms.saturating_add(REPORT_LAG_MS))..now_ms;
             settings.add(&traffic.reported((org, app, None), period_ms), now_ms);
@@ -105,17 +106,16 @@ impl EdgeMeasurements {
         spec: &ReleaseSpec,
         now_ms: u64,
     ) -> ReleaseStep {
-        let step = spare_the_better(step, &self.totals, now_ms);
+        let step = self.fallback.review(step);
         let Some((_, before_step)) = self.first_step.filter(|_| !matches!(step, ReleaseStep::Abort(_)))
         else {
             return step;
         };
         let of_code = judge_errors(release, spec, &self.revisions, now_ms)
-            .map(|one| (ErrorScope::Edges, spare_the_better(one, &self.totals, now_ms)));
-        let of_settings = self
-            .settings
-            .as_ref()
-            .and_then(|settings| Some((settings.scope, settings.judge(spec, before_step, now_ms)?)));
+            .map(|one| (ErrorScope::Edges, self.fallback.review(one)));
+        let of_settings = self.settings.as_ref().and_then(|settings| {
+            Some((settings.scope, settings.judge(spec, before_step, self.fallback.is_worse(), now_ms)?))
+        });
         match of_code
             .into_iter()
             .chain(of_settings)
@@ -220,12 +220,20 @@ impl SettingsMeasurements {
         })
     }
 
-    fn judge(&self, spec: &ReleaseSpec, before_step: RequestCounts, now_ms: u64) -> Option<ReleaseStep> {
+    fn judge(
+        &self,
+        spec: &ReleaseSpec,
+        before_step: RequestCounts,
+        is_fallback_worse: bool,
+        now_ms: u64,
+    ) -> Option<ReleaseStep> {
         let before_step = self.scope.counts(before_step);
         let was_healthy = before_step.requests > 0 && before_step.failed_share() <= HEALTHY_ERROR_RATE;
         // An abort would send all requests to the revision that fails them.
         let is_repair = (!was_healthy || self.stable_has_worked)
-            && (self.canaries.failures < FAILURES_MIN || fails_more(&self.stable, &self.canaries));
+            && (self.canaries.failures < FAILURES_MIN
+                || is_fallback_worse
+                || fails_more(&self.stable, &self.canaries));
         judge_settings(spec, if is_repair { &self.without_tracks } else { &self.all }, &before_step, now_ms)
     }
 }
@@ -262,13 +270,13 @@ mod tests {
             let scope = ErrorScope::Routes;
             let mut settings = SettingsMeasurements::new(scope, scope.counts(counts((400, baseline))));
             settings.add(&ReportedRequests { all: counts((600, canary + stable + others)), tracks }, 1_000);
-            let verdict = settings.judge(&spec, counts((100, before_step)), 2_000);
+            let verdict = settings.judge(&spec, counts((100, before_step)), false, 2_000);
             assert!(format!("{verdict:?}").starts_with(expected), "{case}: {verdict:?}");
             if case == "all is well" {
                 assert_eq!(settings.warning(), None);
                 let tracks = [(track(None), counts((450, 450)))].into();
                 settings.add(&ReportedRequests { all: counts((450, 450)), tracks }, 3_000);
-                assert_eq!(settings.judge(&spec, counts((100, 0)), 4_000), None, "a later incident");
+                assert_eq!(settings.judge(&spec, counts((100, 0)), false, 4_000), None, "a later incident");
                 assert!(settings.warning().unwrap().contains("450 of 900"));
             }
         }
