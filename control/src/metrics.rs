@@ -93,7 +93,7 @@ impl AcmeMetrics {
 pub(crate) struct BackupMetrics {
     pub made: Counter,
     pub failed: Counter,
-    pub control_backup_ms: Gauge,
+    pub control_backup_s: Gauge,
 }
 
 impl BackupMetrics {
@@ -102,9 +102,9 @@ impl BackupMetrics {
         Self {
             made: metrics.counter("atoll_control_backups_made", "Backups of volumes made"),
             failed: metrics.counter("atoll_control_backups_failed", "Backups of volumes that failed"),
-            control_backup_ms: metrics.gauge(
-                "atoll_control_last_backup_ms",
-                "When this process last backed control up to the bucket, ms since 1970",
+            control_backup_s: metrics.gauge(
+                "atoll_control_last_backup_timestamp_seconds",
+                "When this process last backed control up to the bucket, seconds since 1970",
             ),
         }
     }

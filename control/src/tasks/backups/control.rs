@@ -153,7 +153,7 @@ impl ControlBackupLoop {
         let failure = result.as_ref().err().cloned().unwrap_or_default();
         match result {
             Ok(StoredBackup { id, at_ms, .. }) => {
-                self.metrics.control_backup_ms.set(i64::try_from(at_ms).unwrap_or(i64::MAX));
+                self.metrics.control_backup_s.set(i64::try_from(at_ms / 1_000).unwrap_or(i64::MAX));
                 status.backup_ms = at_ms;
                 if status.verification.is_due(0, tried_ms) {
                     let result =
