@@ -53,6 +53,10 @@ impl FallbackHealth {
                  last {requests}",
                 self.new.failures, self.new.requests
             )),
+            // Its figures may leave out the way in which the previous revision fails.
+            ReleaseStep::Wait(note) if !note.is_empty() && self.is_worse() => ReleaseStep::Wait(format!(
+                "{note}; counting all errors, the previous revision has failed {failures} of its last {requests} requests"
+            )),
             step => step,
         }
     }
@@ -72,5 +76,8 @@ mod tests {
             matches!(health.review(ReleaseStep::Abort(String::new())), ReleaseStep::Abort(_))
         });
         assert_eq!(is_aborted, [true, false, false, false, false, true, true]);
+        health.add(&Counts::default(), &counts(20, 20));
+        let step = health.review(ReleaseStep::Wait("it has errors".to_owned()));
+        assert!(matches!(step, ReleaseStep::Wait(note) if note.ends_with("20 of its last 20 requests")));
     }
 }
