@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a process has one value of it")]
 pub(crate) enum NodeCommand {
     /// Run the whole platform on this machine
     #[command(after_help = examples::DEV)]
