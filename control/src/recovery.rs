@@ -99,7 +99,7 @@ pub struct RecoveryPlan {
     snapshot: Snapshot,
     /// The configuration for the new server.
     pub manifest: BackupManifest,
-    /// What would come back.
+    /// The backup's apps, regions and volumes.
     pub inventory: Inventory,
 }
 

@@ -10,7 +10,7 @@ use atoll_model::ClusterName;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// What a recovery would bring back.
+/// The apps, regions and volumes in a backup of control.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Inventory {
     /// The id of control's backup.
@@ -21,7 +21,7 @@ pub struct Inventory {
     pub regions: BTreeSet<String>,
     /// As `org/app`.
     pub apps: Vec<String>,
-    /// Those of each instance, with their newest backup.
+    /// Each instance's volumes, with their newest backup.
     pub volumes: Vec<LostVolumesView>,
     /// Data that would not come back by itself.
     pub warnings: Vec<String>,

@@ -44,7 +44,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 /// The pause after volumes have changed: a recovery must know which ones a service has.
 const URGENT_PAUSE: Duration = Duration::from_secs(5);
 
-/// What a new server needs beside the store and the files.
+/// The backup's format version, and the configuration for a new server.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BackupManifest {
     pub(crate) format: u32,

@@ -37,10 +37,10 @@ pub(super) struct Summary {
     /// After `setup --backups`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery_key: Option<String>,
-    /// What `setup --restore` has found in the bucket.
+    /// The inventory of the backup that `setup --restore` has read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<atoll_control::recovery::Inventory>,
-    /// What a recovery still lacks.
+    /// The status of the recovery.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recovery: Option<atoll_api_types::recovery::RecoveryView>,
 }
