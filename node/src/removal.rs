@@ -49,7 +49,7 @@ pub(crate) async fn follow(context: NodeContext, control: ControlAddresses, fail
         }
         error!("this node was removed, and runs no instances; `atoll nodes add` joins it again");
         context.removal.send_replace(RemovalState::Removed);
-        if let Err(cause) = tokio::fs::write(&marker, b"").await {
+        if let Err(cause) = atoll_process::files::write_atomic(&marker, b"", 0o600) {
             warn!(%cause, file = %marker.display(), "the removal can't be saved; the next start needs control to learn of it");
         }
         std::future::pending::<()>().await;

@@ -17,7 +17,7 @@ static NEXT_TEMPORARY: AtomicU64 = AtomicU64::new(0);
 /// Replaces the content of `path` atomically: a reader sees the old content or the new, never a part, even after a
 /// power failure. The file gets `mode`.
 pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let folder = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
+    let folder = folder_of(path);
     let name = path.file_name().ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
     let serial = NEXT_TEMPORARY.fetch_add(1, Ordering::Relaxed);
     let temporary = folder.join(format!(".{}.{}.{serial}", name.to_string_lossy(), std::process::id()));
@@ -30,6 +30,18 @@ pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
         return written;
     }
     system::sync_folder(folder)
+}
+
+/// Renames a file within its folder. Its content and its new name survive a power failure.
+pub fn persist(file: std::fs::File, from: &Path, to: &Path) -> io::Result<()> {
+    file.sync_all()?;
+    drop(file);
+    std::fs::rename(from, to)?;
+    system::sync_folder(folder_of(to))
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
 }
 
 fn write_synced(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {

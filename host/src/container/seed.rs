@@ -75,11 +75,14 @@ pub(super) async fn remove(engine: &Engine, name: &str) -> Result<(), EngineErro
 /// The volume's folder stays, since the instance's container has mounted it already.
 fn move_in(staged: &Path, folder: &Path) -> io::Result<()> {
     let facts = fs::metadata(staged)?;
+    // After a power cut, the files would be there without their content, and the volume would not count as new.
+    rustix::fs::syncfs(fs::File::open(staged)?)?;
     for entry in fs::read_dir(staged)? {
         let entry = entry?;
         fs::rename(entry.path(), folder.join(entry.file_name()))?;
     }
     chown(folder, Some(facts.uid()), Some(facts.gid()))?;
     fs::set_permissions(folder, Permissions::from_mode(facts.mode() & 0o1777))?;
-    fs::remove_dir(staged)
+    fs::remove_dir(staged)?;
+    fs::File::open(folder)?.sync_all()
 }

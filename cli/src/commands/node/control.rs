@@ -67,7 +67,7 @@ async fn backup(args: ControlBackupArgs) -> Outcome {
         let file = file.map_err(|error| io_failure(format!("cannot write {}", partial.display()), &error))?;
         let sealed = seal(&lock, &file, &config, store, !args.without_uploads).await;
         let about = sealed.inspect_err(|_| drop(std::fs::remove_file(&partial)))?;
-        let done = file.sync_all().and_then(|()| std::fs::rename(&partial, &args.file));
+        let done = atoll_os::files::persist(file, &partial, &args.file);
         done.map_err(|error| io_failure(format!("cannot write {}", args.file.display()), &error))?;
         about
     };

@@ -98,6 +98,7 @@ place() {
     cp -p "$1" "$2.new"
     sync "$2.new"
     mv -f "$2.new" "$2"
+    sync "$(dirname "$2")"
 }
 
 revert() {
@@ -114,6 +115,7 @@ revert() {
 finish() {
     mark "$1" >"$work/installed"
     rm -rf "$work/previous.tar" "$work/new"
+    sync "$work/installed" "$work"
 }
 
 case $1 in
