@@ -1,22 +1,22 @@
 //! Copies the bundles of the control node that leads, so that this one can go on without it.
 
 use crate::artifacts::bundles::{BundleError, Bundles};
-use atoll_bundle::{Digest, LIST_BYTES_MAX, List, batch_head};
+use atoll_bundle::{Digest, List};
+use atoll_bundle_replica::{BundleDownload, Fetch, FetchError, FetchPosition, ProgressReporter, fetch_from};
 use atoll_model::OrgName;
 use atoll_wire::node::bundle_news::What;
 use atoll_wire::node::node_plane_client::NodePlaneClient;
-use atoll_wire::node::{AllOrgs, FetchBundleRequest, WantedContent, WatchBundlesRequest};
-use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use atoll_wire::node::{AllOrgs, FetchBundleRequest, WatchBundlesRequest};
+use futures_util::StreamExt;
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::transport::Channel;
 
-/// Files that are copied at a time.
-const FILES_AT_ONCE: usize = 1_024;
 /// Time until the leader is asked again, after an error.
 const AGAIN: Duration = Duration::from_secs(5);
 /// Time until everything is compared again, after a bundle could not be copied.
@@ -30,14 +30,19 @@ enum CopyError {
     Leader(#[from] Status),
     #[error(transparent)]
     Bundle(#[from] BundleError),
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
     #[error("the leader sent something else than it named")]
     Other,
 }
 
 /// Copies bundles from a leader's node plane, until it is dropped.
 pub(crate) async fn copy_bundles(bundles: &Bundles, leader: Channel) -> Infallible {
-    let copies =
-        Copies { bundles, client: NodePlaneClient::new(leader).max_decoding_message_size(MESSAGE_BYTES_MAX) };
+    let copies = Copies {
+        bundles,
+        fetch: fetch_from(leader.clone()),
+        client: NodePlaneClient::new(leader).max_decoding_message_size(MESSAGE_BYTES_MAX),
+    };
     loop {
         if let Err(error) = copies.follow().await {
             tracing::warn!(%error, "cannot copy the bundles of the leading control node");
@@ -48,6 +53,7 @@ pub(crate) async fn copy_bundles(bundles: &Bundles, leader: Channel) -> Infallib
 
 struct Copies<'a> {
     bundles: &'a Bundles,
+    fetch: Fetch,
     client: NodePlaneClient<Channel>,
 }
 
@@ -96,51 +102,24 @@ impl Copies<'_> {
         if self.on_disk(move |bundles| Ok(bundles.summary(&of, &digest))).await?.is_some() {
             return Ok(());
         }
-        let ask = |contents| {
-            let request = FetchBundleRequest {
-                org: org.to_string(),
-                digest: digest.to_string(),
-                contents,
-                cluster: String::new(),
-            };
-            let mut client = self.client.clone();
-            async move { Ok::<_, Status>(client.fetch_bundle(request).await?.into_inner()) }
+        let request =
+            FetchBundleRequest { org: org.to_string(), digest: digest.to_string(), ..Default::default() };
+        let download = BundleDownload { fetch: Fetch::clone(&self.fetch), request };
+        let list = download.list().await?;
+        let missing: HashSet<Digest> = self.offer(org, &list).await?.into_iter().collect();
+        let mut contents = list.contents();
+        contents.retain(|(digest, _)| missing.contains(digest));
+        let (pieces, body) = mpsc::channel(1);
+        let body = ReceiverStream::new(body).map(Ok::<_, Infallible>);
+        let storing = self.bundles.receive_contents(org, contents.clone(), body);
+        let fetching = async move {
+            let (mut position, progress) = (FetchPosition::new(&contents), ProgressReporter::default());
+            while !position.is_done() && download.contents(&mut position, &pieces, &progress).await? {}
+            Ok::<_, FetchError>(())
         };
-        let mut pieces = ask(Vec::new()).await?;
-        let mut text = Vec::new();
-        while let Some(piece) = pieces.message().await? {
-            text.extend_from_slice(&piece.data);
-            if text.len() > LIST_BYTES_MAX {
-                return Err(CopyError::Other);
-            }
-        }
-        let list = std::str::from_utf8(&text).ok().and_then(|text| List::parse(text).ok());
-        let list = list.filter(|list| list.digest() == digest).ok_or(CopyError::Other)?;
-        let sizes: HashMap<Digest, u64> = list.contents().into_iter().collect();
-        for batch in self.offer(org, &list).await?.chunks(FILES_AT_ONCE) {
-            let head = |content: &Digest| {
-                Bytes::from(batch_head(content, sizes.get(content).map_or(0, |size| *size)))
-            };
-            // The leader sends no piece for an empty file.
-            let (empty, others): (Vec<Digest>, Vec<Digest>) =
-                batch.iter().partition(|content| sizes.get(content) == Some(&0));
-            let wanted =
-                others.iter().map(|content| WantedContent { sha256: content.to_string(), offset: 0 });
-            let wanted: Vec<WantedContent> = wanted.collect();
-            let mut current = None;
-            let pieces = match others.is_empty() {
-                true => stream::empty().boxed(),
-                false => ask(wanted).await?.boxed(),
-            };
-            let framed = pieces.map_ok(|piece| {
-                let is_first = current.replace(piece.index) != Some(piece.index);
-                let head =
-                    others.get(piece.index as usize).filter(|_| is_first).map(head).unwrap_or_default();
-                stream::iter([Ok::<_, Status>(head), Ok(Bytes::from(piece.data))])
-            });
-            let heads: Vec<_> = empty.iter().map(head).map(Ok).collect();
-            self.bundles.receive_batch(org, stream::iter(heads).chain(framed.try_flatten()).boxed()).await?;
-        }
+        let (fetch_result, store_result) = tokio::join!(fetching, storing);
+        fetch_result?;
+        store_result?;
         match self.offer(org, &list).await?.is_empty() {
             true => Ok(()),
             false => Err(CopyError::Other),

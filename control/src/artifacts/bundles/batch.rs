@@ -2,7 +2,7 @@
 
 use super::receive::{Claim, Piece};
 use super::{BundleError, Bundles};
-use atoll_bundle::{BYTES_MAX, Batch, ENTRIES_MAX, StoreError, read_batch_head};
+use atoll_bundle::{BYTES_MAX, Batch, Digest, ENTRIES_MAX, StoreError, read_batch_head};
 use atoll_model::OrgName;
 use bytes::{Buf, Bytes};
 use futures_util::Stream;
@@ -21,9 +21,29 @@ impl Bundles {
         org: &OrgName,
         body: impl Stream<Item = Result<Bytes, E>> + Unpin,
     ) -> Result<(u64, u64), BundleError> {
+        self.receive_files(org, read_batch_head, body).await
+    }
+
+    /// The same for a body with only the bytes of these files, in their order.
+    pub(crate) async fn receive_contents<E>(
+        &self,
+        org: &OrgName,
+        contents: Vec<(Digest, u64)>,
+        body: impl Stream<Item = Result<Bytes, E>> + Unpin,
+    ) -> Result<(u64, u64), BundleError> {
+        let mut contents = contents.into_iter();
+        self.receive_files(org, move |_| Ok(contents.next()), body).await
+    }
+
+    async fn receive_files<E>(
+        &self,
+        org: &OrgName,
+        next_head: impl FnMut(&mut BodyReader) -> io::Result<Option<(Digest, u64)>> + Send + 'static,
+        body: impl Stream<Item = Result<Bytes, E>> + Unpin,
+    ) -> Result<(u64, u64), BundleError> {
         let write = |bundles: &Self, org: &OrgName, arriving| {
             let mut body = BodyReader { arriving, piece: Bytes::new(), has_ended: false };
-            let written = bundles.write_batch(org, &mut body);
+            let written = bundles.write_batch(org, next_head, &mut body);
             let is_broken = |cause: &io::Error| {
                 matches!(cause.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::InvalidData)
             };
@@ -37,12 +57,17 @@ impl Bundles {
         self.take(org, body, write).await
     }
 
-    fn write_batch(&self, org: &OrgName, body: &mut BodyReader) -> Result<(u64, u64), BundleError> {
+    fn write_batch(
+        &self,
+        org: &OrgName,
+        mut next_head: impl FnMut(&mut BodyReader) -> io::Result<Option<(Digest, u64)>>,
+        body: &mut BodyReader,
+    ) -> Result<(u64, u64), BundleError> {
         let store = self.of(org)?;
         let (mut claim, mut batch) = (Claim { store: store.clone(), bytes: 0 }, Batch::new(&store.contents));
         let (mut stored, mut announced) = ((0, 0), 0_u64);
         for _ in 0..=ENTRIES_MAX {
-            let head = read_batch_head(body)?;
+            let head = next_head(body)?;
             if head.is_none() || batch.count() >= COMMIT_FILES || claim.bytes >= COMMIT_BYTES {
                 let files = batch.count() as u64;
                 batch.commit()?;

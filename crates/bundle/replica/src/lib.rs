@@ -3,12 +3,18 @@
 //!
 //! They are below the data folder, in `bundles/contents` and `bundles/lists`, where no instance runs. A stored bundle
 //! can be used without control. What no instance uses is removed after a while.
+//!
+//! [`BundleDownload`] and [`BundleUpload`] carry every bundle between the leader and another node, of any role.
 
+mod download;
 mod fetch;
 mod node_plane;
+mod upload;
 
-pub use fetch::{Fetch, FetchBackoff, FetchError};
+pub use download::{BundleDownload, Fetch, FetchError, FetchPosition};
+pub use fetch::FetchBackoff;
 pub use node_plane::{ANSWER_WAIT, fetch_from, no_answer, not_sent};
+pub use upload::BundleUpload;
 
 use atoll_bundle::{Digest, LIST_BYTES_MAX, List, Store, StoreError, UnpackError, unpack};
 use atoll_model::{Bundle, ClusterName};

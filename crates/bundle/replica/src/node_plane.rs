@@ -1,6 +1,6 @@
 //! Requests bundles from control, over the node plane.
 
-use crate::fetch::{Fetch, FetchError};
+use crate::download::{Fetch, FetchError};
 use atoll_wire::node::node_plane_client::NodePlaneClient;
 use futures_util::{FutureExt, StreamExt};
 use std::sync::Arc;
