@@ -187,7 +187,7 @@ pub(super) async fn deploy(
     Query(options): Query<DeployOptions>,
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
-    let caller = request.caller.clone();
+    let (caller, request_start) = (request.caller.clone(), tokio::time::Instant::now());
     let app = app_name(&app)?;
     let (preconditions, source) =
         (Preconditions::of(&request.headers), deploy_body::source(&request.headers)?);
@@ -265,7 +265,9 @@ pub(super) async fn deploy(
     }
     bundles::check(&api, &caller.org, &compiled).await?;
     filters::check(&api, &caller.org, &options, &compiled).await?;
-    let metrics = api.metrics.clone();
+    warnings.extend(bundles::replicate(&api, &caller.org, &compiled, request_start).await);
+    // The deploy's deadlines begin after those waits.
+    let (context, metrics) = (api.context(), api.metrics.clone());
     change(&api, request, move |change| {
         preconditions.check(|| entity_tag(change, &caller.org, &app))?;
         let compiled = options.of(change, &context, &caller.org, compiled)?;

@@ -6,15 +6,19 @@
 
 mod batch;
 mod receive;
+mod replication;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use replication::BundleEvent;
 
 use crate::config::BundlesConfig;
 use crate::state::store::Store as ControlStore;
 use crate::state::store::objects::{App, Checkpoint, Deploy, Org, Revision};
 use atoll_bundle::{Digest, LIST_BYTES_MAX, List, Store, StoreError};
-use atoll_model::{Bundle, HostSpec, OrgName};
+use atoll_model::{Bundle, HostSpec, NodeName, OrgName};
 use atoll_process::Metrics;
+use atoll_wire::node::BundleConfirmation;
 use prometheus_client::metrics::counter::Counter;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::io;
@@ -102,15 +106,6 @@ pub(crate) struct OfferResult {
     pub missing: Vec<Digest>,
 }
 
-/// What other control nodes are told.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum BundleEvent {
-    /// There is a new bundle.
-    Added(OrgName, Digest),
-    /// All bundles of an organization are gone.
-    Cleared(OrgName),
-}
-
 /// The bundles of all organizations. Clones share them. Functions that are not `async` block.
 #[derive(Debug, Clone)]
 pub(crate) struct Bundles(Arc<Inner>, Quota);
@@ -127,6 +122,7 @@ struct Inner {
     uploads: Arc<Semaphore>,
     checks: Arc<Semaphore>,
     news: broadcast::Sender<BundleEvent>,
+    confirmations: broadcast::Sender<(NodeName, BundleConfirmation)>,
     /// The latest first. A node fetches a large bundle in hundreds of requests.
     summaries: Mutex<VecDeque<(Digest, Arc<BundleSummary>)>>,
 }
@@ -196,6 +192,7 @@ impl Bundles {
                 uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
                 checks: Arc::new(Semaphore::new(CHECKS_MAX)),
                 news: broadcast::Sender::new(NEWS_MAX),
+                confirmations: broadcast::Sender::new(NEWS_MAX),
                 summaries: Mutex::default(),
             }),
             None,
@@ -332,25 +329,6 @@ impl Bundles {
     pub(crate) fn content(&self, org: &OrgName, digest: &Digest) -> io::Result<std::fs::File> {
         let store = self.of(org).map_err(io::Error::other)?;
         store.contents.read(digest)
-    }
-
-    /// What changes from now on.
-    pub(crate) fn news(&self) -> broadcast::Receiver<BundleEvent> {
-        self.0.news.subscribe()
-    }
-
-    fn tell(&self, news: BundleEvent) {
-        let _nobody_listens = self.0.news.send(news).is_err();
-    }
-
-    /// Names every bundle.
-    pub(crate) fn all(&self) -> Result<Vec<(OrgName, Digest)>, BundleError> {
-        let mut all = Vec::new();
-        for org in self.orgs()? {
-            let lists = self.of(&org)?.lists.contents()?;
-            all.extend(lists.into_iter().map(|(digest, _)| (org.clone(), digest)));
-        }
-        Ok(all)
     }
 
     /// Counts bytes that were sent to hosts.

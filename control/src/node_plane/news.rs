@@ -1,6 +1,6 @@
 //! Tells other control nodes which bundles there are, so that they copy them and can go on.
 
-use crate::artifacts::bundles::{BundleEvent, Bundles};
+use crate::artifacts::bundles::{BundleError, BundleEvent, Bundles};
 use crate::state::store::Store;
 use crate::state::store::objects::Org;
 use atoll_bundle::Digest;
@@ -38,21 +38,31 @@ async fn tell_all(
 ) -> Result<(), Status> {
     // What comes while the bundles are listed is told after them.
     let mut changes = bundles.news();
-    let listed = tokio::task::spawn_blocking(move || bundles.all()).await;
+    let orgs = Org::names(store.list(""));
+    let listed = tokio::task::spawn_blocking(move || {
+        let mut news = Vec::new();
+        for org in &orgs {
+            news.extend(bundles.missing(&store, org)?.iter().map(|digest| What::Missing(name(org, digest))));
+        }
+        news.extend(bundles.all()?.iter().map(|(org, digest)| What::Added(name(org, digest))));
+        Ok::<_, BundleError>((news, store))
+    })
+    .await;
     let listed = listed.map_err(|error| Status::internal(error.to_string()))?;
-    let listed = listed.map_err(|error| Status::internal(error.to_string()))?;
+    let (listed, store) = listed.map_err(|error| Status::internal(error.to_string()))?;
     let send = async |what| {
         let sent = sender.send(Ok(BundleNews { what: Some(what) })).await;
         sent.map_err(|_gone| Status::cancelled("the node has left"))
     };
-    for (org, digest) in listed {
-        send(added(&org, &digest)).await?;
+    for news in listed {
+        send(news).await?;
     }
     let orgs = Org::names(store.list("")).iter().map(OrgName::to_string).collect();
     send(What::All(AllOrgs { orgs })).await?;
     loop {
         match changes.recv().await {
-            Ok(BundleEvent::Added(org, digest)) => send(added(&org, &digest)).await?,
+            Ok(BundleEvent::Added(org, digest)) => send(What::Added(name(&org, &digest))).await?,
+            Ok(BundleEvent::Needed(org, digest)) => send(What::Needed(name(&org, &digest))).await?,
             Ok(BundleEvent::Cleared(org)) => send(What::Cleared(org.to_string())).await?,
             Err(RecvError::Lagged(_)) => return Err(Status::aborted("too much is new: ask again")),
             Err(RecvError::Closed) => return Ok(()),
@@ -60,6 +70,6 @@ async fn tell_all(
     }
 }
 
-fn added(org: &OrgName, digest: &Digest) -> What {
-    What::Added(OrgBundle { org: org.to_string(), digest: digest.to_string() })
+fn name(org: &OrgName, digest: &Digest) -> OrgBundle {
+    OrgBundle { org: org.to_string(), digest: digest.to_string() }
 }

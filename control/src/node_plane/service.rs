@@ -33,9 +33,9 @@ use atoll_model::{ClusterName, Role};
 use atoll_wire::node::ApiBytes;
 use atoll_wire::node::node_plane_server::NodePlane;
 use atoll_wire::node::{
-    BuildPiece, BundleNews, BundlePiece, ChallengeReply, ChallengeRequest, ControlMessage,
-    FetchBundleRequest, FetchCertificatesReply, FetchCertificatesRequest, FetchEdgeKeyReply,
-    FetchEdgeKeyRequest, FetchSecretsReply, FetchSecretsRequest, FetchTicketKeysReply,
+    BuildPiece, BundleConfirmation, BundleNews, BundlePiece, ChallengeReply, ChallengeRequest,
+    ConfirmBundleReply, ControlMessage, FetchBundleRequest, FetchCertificatesReply, FetchCertificatesRequest,
+    FetchEdgeKeyReply, FetchEdgeKeyRequest, FetchSecretsReply, FetchSecretsRequest, FetchTicketKeysReply,
     FetchTicketKeysRequest, FetchZoneKeyReply, FetchZoneKeyRequest, IdentityReply, IssueWorkloadRequest,
     JoinRequest, NodeMessage, OfferBuildReply, RecoverRequest, RenewRequest, RepositoryRequest, StreamPiece,
     UploadBuildReply, WatchBundlesRequest, stream_piece,
@@ -304,6 +304,14 @@ impl NodePlane for NodePlaneService {
         self.register(&node, &*peer(&request)?).await?;
         tracing::debug!(%node, "another control node copies the bundles");
         Ok(Response::new(ReceiverStream::new(news::tell(self.bundles.clone(), self.store.clone()))))
+    }
+
+    async fn confirm_bundle(
+        &self,
+        request: Request<BundleConfirmation>,
+    ) -> Result<Response<ConfirmBundleReply>, Status> {
+        self.bundles.confirm(self.control(&request)?, request.into_inner());
+        Ok(Response::new(ConfirmBundleReply {}))
     }
 
     async fn fetch_secrets(

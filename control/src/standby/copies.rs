@@ -1,18 +1,24 @@
-//! Copies the bundles of the control node that leads, so that this one can go on without it.
+//! Copies the bundles of the control node that leads, so that this one can go on without it, and returns those that it
+//! lacks.
 
 use crate::artifacts::bundles::{BundleError, Bundles};
 use atoll_bundle::{Digest, List};
-use atoll_bundle_replica::{BundleDownload, Fetch, FetchError, FetchPosition, ProgressReporter, fetch_from};
+use atoll_bundle_replica::{
+    BundleDownload, BundleUpload, Fetch, FetchError, FetchPosition, ProgressReporter, fetch_from,
+};
 use atoll_model::OrgName;
 use atoll_wire::node::bundle_news::What;
 use atoll_wire::node::node_plane_client::NodePlaneClient;
-use atoll_wire::node::{AllOrgs, FetchBundleRequest, WatchBundlesRequest};
+use atoll_wire::node::{
+    AllOrgs, BuildPiece, BundleConfirmation, FetchBundleRequest, OrgBundle, WatchBundlesRequest,
+};
 use futures_util::StreamExt;
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
+use std::pin::Pin;
 use std::time::{Duration, SystemTime};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::transport::Channel;
@@ -71,13 +77,26 @@ impl Copies<'_> {
             };
             match next.what {
                 Some(What::Added(added)) => {
-                    let org: OrgName = added.org.parse().map_err(|_| CopyError::Other)?;
-                    let digest = added.digest.parse().map_err(|_| CopyError::Other)?;
+                    let (org, digest) = parse(&added)?;
                     if let Err(error) = self.copy(&org, digest).await {
                         tracing::warn!(%org, bundle = %digest, %error, "cannot copy a bundle of the leading control node");
-                        let soon = Instant::now() + COMPARE_AGAIN;
-                        let at = soon.min(compare_again.deadline());
-                        compare_again.as_mut().reset(at);
+                        advance(compare_again.as_mut());
+                    }
+                    named.entry(org).or_default().insert(digest);
+                }
+                Some(What::Needed(bundle)) => {
+                    let (org, digest) = parse(&bundle)?;
+                    let is_stored = self.copy(&org, digest).await.is_ok();
+                    self.client
+                        .clone()
+                        .confirm_bundle(BundleConfirmation { bundle: Some(bundle), is_stored })
+                        .await?;
+                }
+                Some(What::Missing(bundle)) => {
+                    let (org, digest) = parse(&bundle)?;
+                    if let Err(error) = self.upload(&org, digest).await {
+                        tracing::warn!(%org, bundle = %digest, %error, "cannot send a bundle that the leader lacks");
+                        advance(compare_again.as_mut());
                     }
                     named.entry(org).or_default().insert(digest);
                 }
@@ -126,6 +145,25 @@ impl Copies<'_> {
         }
     }
 
+    /// Sends a bundle to the leader, if it is here.
+    async fn upload(&self, org: &OrgName, digest: Digest) -> Result<(), CopyError> {
+        let owner = org.clone();
+        let Some(list) = self.on_disk(move |bundles| Ok(bundles.list(&owner, &digest))).await? else {
+            return Ok(());
+        };
+        let first = BuildPiece { org: org.to_string(), ..BuildPiece::default() };
+        let mut upload = BundleUpload { client: self.client.clone(), first };
+        // The second offer completes the bundle.
+        for _ in 0..2 {
+            let (bundles, org) = (self.bundles.clone(), org.clone());
+            let attempt = upload.offer_and_upload(&list, move |content, _| bundles.content(&org, content));
+            if attempt.await.map_err(BundleError::from)?? {
+                return Ok(());
+            }
+        }
+        Err(BundleError::Broken.into())
+    }
+
     /// Returns the missing files of a bundle. Without any, the bundle is complete.
     async fn offer(&self, org: &OrgName, list: &List) -> Result<Vec<Digest>, CopyError> {
         let (org, list) = (org.clone(), list.clone());
@@ -153,4 +191,14 @@ impl Copies<'_> {
         let done = tokio::task::spawn_blocking(move || work(&bundles)).await;
         Ok(done.map_err(|error| BundleError::from(std::io::Error::other(error)))??)
     }
+}
+
+fn parse(bundle: &OrgBundle) -> Result<(OrgName, Digest), CopyError> {
+    bundle.org.parse().ok().zip(bundle.digest.parse().ok()).ok_or(CopyError::Other)
+}
+
+/// Brings the next comparison forward, after a failure.
+fn advance(comparison: Pin<&mut Sleep>) {
+    let deadline = comparison.deadline().min(Instant::now() + COMPARE_AGAIN);
+    comparison.reset(deadline);
 }

@@ -29,13 +29,16 @@ impl Feature {
     pub const VOLUME_SIZES: Self = Self("volume-sizes");
     /// A host reads backups back when control asks.
     pub const BACKUP_VERIFICATION: Self = Self("backup-verification");
+    /// A control node confirms its copies of bundles.
+    pub const BUNDLE_CONFIRMATION: Self = Self("bundle-confirmation");
 
     /// The features that no key of a service names.
-    pub const OTHERS: [Self; 5] = [
+    pub const OTHERS: [Self; 6] = [
         Self::ROUTE_REGION,
         Self::FILTERS,
         Self::PROTECTIONS,
         Self::PLATFORM_SETTINGS,
         Self::BACKUP_VERIFICATION,
+        Self::BUNDLE_CONFIRMATION,
     ];
 }

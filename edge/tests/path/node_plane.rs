@@ -112,6 +112,12 @@ impl NodePlane for Plane {
     ) -> Result<Response<Self::WatchBundlesStream>, Status> {
         no()
     }
+    async fn confirm_bundle(
+        &self,
+        _: Request<BundleConfirmation>,
+    ) -> Result<Response<ConfirmBundleReply>, Status> {
+        no()
+    }
     async fn compare_history(
         &self,
         _: Request<HistoryInventory>,

@@ -7,17 +7,23 @@ use crate::artifacts::bundles::{BundleError, Bundles};
 use crate::state::caller::Caller;
 use atoll_api_types::bundles::{BatchView, BundleRequest, BundleView, ContentView};
 use atoll_bundle::{BYTES_MAX, Digest, List, StoreError};
-use atoll_model::OrgName;
 use atoll_model::app::CompiledApp;
 use atoll_model::site::StaticSite;
+use atoll_model::{Feature, HostSpec, OrgName, Role};
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use futures_util::future::join_all;
 use http::StatusCode;
+use std::collections::HashSet;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Maximum size of a bundle's description. The list itself has at most 48 MiB; JSON takes more.
 const BODY_BYTES_MAX: usize = 64 << 20;
+/// Ends before the timeout of the deploy's request.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl From<BundleError> for Problem {
     fn from(error: BundleError) -> Self {
@@ -172,6 +178,37 @@ pub(in crate::api) async fn check(api: &Api, org: &OrgName, app: &CompiledApp) -
         if faults.is_empty() { Ok(()) } else { Err(DeployRejection::Invalid(faults).into()) }
     })
     .await
+}
+
+/// Waits until a second control node has the app's bundles, if one is alive. Returns a warning if it does not get them
+/// in time: a follower with a full disk must not stop all deploys.
+pub(in crate::api) async fn replicate(
+    api: &Api,
+    org: &OrgName,
+    app: &CompiledApp,
+    request_start: Instant,
+) -> Option<String> {
+    let world = api.world();
+    // COMPAT(3a0bc0ae): earlier followers copy bundles, but don't confirm that.
+    let followers =
+        world.alive_with(Role::Control).filter(|(_, seen)| seen.facts.has(Feature::BUNDLE_CONFIRMATION));
+    let followers =
+        Vec::from_iter(followers.map(|(name, _)| name.clone()).filter(|name| *name != api.leading_ca.own));
+    if followers.is_empty() {
+        return None;
+    }
+    let bundles = app.services.values().filter_map(|spec| spec.bundle.as_ref());
+    let bundles = bundles.chain(app.hosts.iter().flat_map(HostSpec::modules));
+    let digests: HashSet<Digest> = bundles.filter_map(|bundle| bundle.digest.parse().ok()).collect();
+    let copies =
+        join_all(digests.into_iter().map(|digest| api.bundles.wait_for_copy(org, digest, followers.clone())));
+    let results = tokio::time::timeout_at(request_start + REPLICATION_TIMEOUT, copies).await;
+    results.ok().is_none_or(|results| results.contains(&false)).then(|| {
+        format!(
+            "no second control node has this deploy's files yet: if {} is lost before they are copied, deploy again",
+            api.leading_ca.own
+        )
+    })
 }
 
 /// Sets an organization's uploads aside, within the change that creates or removes the organization. A later

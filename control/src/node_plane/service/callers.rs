@@ -63,7 +63,7 @@ impl NodePlaneService {
         stored.map(|_| ()).map_err(|error| unavailable(&error))
     }
 
-    /// Lets only the host of a running build pass.
+    /// Lets only the host of a running build, or a control node, pass.
     pub(super) async fn build_call(
         &self,
         request: Request<Streaming<BuildPiece>>,

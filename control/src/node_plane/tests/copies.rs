@@ -57,6 +57,20 @@ async fn another_control_node_copies_what_there_is_and_what_comes() {
     let gone = upload(&copies, &"gone".parse().unwrap(), &[b"old"]).await;
     let only_here = upload(&copies, &own, &[b"from when it led"]).await;
 
+    let missed = upload(&copies, &own, &[b"while the leader was away", b""]).await;
+    let bundle = Some(Bundle { digest: missed.to_string(), size: 25 });
+    let revision = Revision {
+        id: RevisionId::from_parts(1, 1),
+        cluster: "default/shop/web".parse().unwrap(),
+        number: 1,
+        spec: atoll_model::ServiceSpec { bundle, ..Default::default() },
+        created_ms: 0,
+        failed: false,
+        reverted: false,
+        by: String::new(),
+    };
+    plane.store.change(move |change| change.put(&revision)).await.unwrap();
+
     let leader = watch::Sender::new(None);
     let copying =
         with_each_leader(leader.subscribe(), |leader| copy_bundles(&copies, reach(leader.node_plane)));
@@ -76,6 +90,15 @@ async fn another_control_node_copies_what_there_is_and_what_comes() {
 
         let late = upload(&plane.bundles, &acme, &[b"hello", b"world"]).await;
         until("what came", || copies.list(&acme, &late).is_some()).await;
+        assert!(plane.bundles.list(&own, &missed).is_some());
+        let needed = upload(&plane.bundles, &own, &[b"of a deploy"]).await;
+        for (digest, exists) in [(needed, true), (Digest::of(b"no list"), false)] {
+            assert_eq!(
+                plane.bundles.wait_for_copy(&own, digest, vec!["second".parse().unwrap()]).await,
+                exists
+            );
+            assert_eq!(copies.list(&own, &digest).is_some(), exists);
+        }
         plane.bundles.set_aside(&acme).unwrap();
         until("what went", || copies.list(&acme, &late).is_none()).await;
         assert!(copies.list(&own, &early).is_some());
@@ -93,6 +116,9 @@ async fn no_other_node_gets_all_bundles() {
     let host = plane.join("host", Role::Host).await;
     let mut as_host = plane.as_node(&host).await;
     let refused = as_host.watch_bundles(WatchBundlesRequest {}).await.unwrap_err();
+    assert_eq!(refused.code(), Code::PermissionDenied);
+    let piece = atoll_wire::node::BuildPiece { org: "default".into(), ..Default::default() };
+    let refused = as_host.offer_build(futures_util::stream::iter([piece])).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied);
     let ask = FetchBundleRequest { org: "default".into(), digest: digest.to_string(), ..Default::default() };
     assert_eq!(fetched(&mut as_host, ask.clone()).await.unwrap_err(), Code::PermissionDenied);

@@ -236,7 +236,7 @@ pub struct BundlePiece {
 pub struct WatchBundlesRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BundleNews {
-    #[prost(oneof = "bundle_news::What", tags = "1, 2, 3")]
+    #[prost(oneof = "bundle_news::What", tags = "1, 2, 3, 4, 5")]
     pub what: ::core::option::Option<bundle_news::What>,
 }
 /// Nested message and enum types in `BundleNews`.
@@ -252,6 +252,12 @@ pub mod bundle_news {
         /// All bundles that were there when the call began have been named.
         #[prost(message, tag = "3")]
         All(super::AllOrgs),
+        /// A deploy waits until the node has this bundle on its disk.
+        #[prost(message, tag = "4")]
+        Needed(super::OrgBundle),
+        /// An app uses this bundle, and control lacks it. A node that has it sends it by OfferBuild and UploadBuild.
+        #[prost(message, tag = "5")]
+        Missing(super::OrgBundle),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -262,6 +268,16 @@ pub struct OrgBundle {
     #[prost(string, tag = "2")]
     pub digest: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BundleConfirmation {
+    #[prost(message, optional, tag = "1")]
+    pub bundle: ::core::option::Option<OrgBundle>,
+    /// False if the copy has failed.
+    #[prost(bool, tag = "2")]
+    pub is_stored: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmBundleReply {}
 /// All organizations that there are.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AllOrgs {
@@ -1351,6 +1367,9 @@ pub struct BuildPiece {
     pub healthcheck_json: ::prost::alloc::string::String,
     #[prost(bytes = "vec", tag = "4")]
     pub data: ::prost::alloc::vec::Vec<u8>,
+    /// In the first piece of a control node, instead of a job: the bundle's organization.
+    #[prost(string, tag = "5")]
+    pub org: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OfferBuildReply {
@@ -1807,6 +1826,31 @@ pub mod node_plane_client {
                 .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "WatchBundles"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Answers BundleNews.needed.
+        pub async fn confirm_bundle(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BundleConfirmation>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmBundleReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/atoll.node.v1.NodePlane/ConfirmBundle",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "ConfirmBundle"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Sends the secrets of an instance to the host on which it is placed, and those for a service outside of the platform to the
         /// gateways that reach it.
         pub async fn fetch_secrets(
@@ -2191,6 +2235,14 @@ pub mod node_plane_server {
             request: tonic::Request<super::WatchBundlesRequest>,
         ) -> std::result::Result<
             tonic::Response<Self::WatchBundlesStream>,
+            tonic::Status,
+        >;
+        /// Answers BundleNews.needed.
+        async fn confirm_bundle(
+            &self,
+            request: tonic::Request<super::BundleConfirmation>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmBundleReply>,
             tonic::Status,
         >;
         /// Sends the secrets of an instance to the host on which it is placed, and those for a service outside of the platform to the
@@ -3046,6 +3098,51 @@ pub mod node_plane_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/atoll.node.v1.NodePlane/ConfirmBundle" => {
+                    #[allow(non_camel_case_types)]
+                    struct ConfirmBundleSvc<T: NodePlane>(pub Arc<T>);
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::UnaryService<super::BundleConfirmation>
+                    for ConfirmBundleSvc<T> {
+                        type Response = super::ConfirmBundleReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BundleConfirmation>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodePlane>::confirm_bundle(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ConfirmBundleSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
