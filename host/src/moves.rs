@@ -50,6 +50,7 @@ impl VolumeStreams {
             std::mem::replace(&mut turn.stop, stop.clone()).cancel();
             Arc::clone(&turn.lock)
         });
+        receiver.widen().await;
         let connection =
             Connection::new(Arc::clone(&sender), receiver, stop.clone(), self.metrics.moved_bytes);
         let session = Session::new(self.volumes, set, self.keep_free_bytes, connection);

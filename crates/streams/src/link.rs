@@ -14,6 +14,8 @@ use tokio::task::JoinHandle;
 
 /// What one end may send before the other has taken any of it.
 pub const WINDOW: usize = 512 * 1024;
+/// The window for bulk data: more than the 6 MiB up to which Linux grows that of TCP.
+pub const BULK_WINDOW: u32 = 8 << 20;
 /// Credit is given back in parts of this size, because each is a message.
 const CREDIT: usize = WINDOW / 4;
 /// Added to the size of each frame: memory that even an empty one uses.
@@ -87,6 +89,7 @@ async fn read<E>(
     credit: Arc<Semaphore>,
     room: Arc<AtomicUsize>,
 ) {
+    let mut window = WINDOW;
     while let Some(Ok(piece)) = incoming.next().await {
         let is_allowed = match piece.what {
             Some(What::Frame(frame)) => {
@@ -98,11 +101,17 @@ async fn read<E>(
             }
             Some(What::Credit(more)) => {
                 let more = more as usize;
-                let is_plausible = credit.available_permits().saturating_add(more) <= WINDOW;
+                let is_plausible = credit.available_permits().saturating_add(more) <= window;
                 if is_plausible {
                     credit.add_permits(more);
                 }
                 is_plausible
+            }
+            Some(What::WindowIncrement(increment)) => {
+                let increment = (increment as usize).min(BULK_WINDOW as usize - window);
+                window += increment;
+                credit.add_permits(increment);
+                true
             }
             Some(What::Ticket(_)) | None => true,
         };
@@ -129,6 +138,14 @@ impl LinkSender {
 }
 
 impl LinkReceiver {
+    /// Lets the other end send up to [`BULK_WINDOW`] ahead. Call it at most once.
+    pub async fn widen(&self) {
+        let increment = BULK_WINDOW - WINDOW as u32;
+        self.room.fetch_add(increment as usize, Ordering::AcqRel);
+        let _gone =
+            self.outgoing.send(StreamPiece { what: Some(What::WindowIncrement(increment)) }).await.is_err();
+    }
+
     /// Returns the next frame; `None` once the other end has stopped. The call also says that the frame before it was
     /// processed. Cancel-safe.
     pub async fn next(&mut self) -> Option<Bytes> {
@@ -195,6 +212,22 @@ mod tests {
         assert_eq!(receiver.next().await, None, "its end comes after everything else");
         drop((receiver, _other));
         sending.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_wide_window_is_filled_before_anything_is_read() {
+        let ((sender, _back), (_other, mut receiver)) = pair();
+        let frame = Bytes::from(vec![7; DATA_BYTES_MAX]);
+        let count = (BULK_WINDOW as usize - 2 * CREDIT) / size(&frame);
+        receiver.widen().await;
+        for _ in 0..2 {
+            for _ in 0..count {
+                sender.send(frame.clone()).await.unwrap();
+            }
+            for _ in 0..count {
+                assert!(receiver.next().await.is_some());
+            }
+        }
     }
 
     #[tokio::test]

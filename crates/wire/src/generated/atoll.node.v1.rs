@@ -617,7 +617,7 @@ pub struct InstancePort {}
 /// A message of a stream, in either direction. crates/streams has the format of frames and the rules for credit.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StreamPiece {
-    #[prost(oneof = "stream_piece::What", tags = "1, 2, 3")]
+    #[prost(oneof = "stream_piece::What", tags = "1, 2, 3, 4")]
     pub what: ::core::option::Option<stream_piece::What>,
 }
 /// Nested message and enum types in `StreamPiece`.
@@ -631,6 +631,9 @@ pub mod stream_piece {
         /// Lets the other side send so much more.
         #[prost(uint32, tag = "3")]
         Credit(u32),
+        /// Enlarges the other side's window by so much, once. Earlier versions ignore it.
+        #[prost(uint32, tag = "4")]
+        WindowIncrement(u32),
     }
 }
 /// A frame of a stream about volumes. Hosts send an empty one each second.

@@ -63,6 +63,7 @@ impl VolumeStream {
                 AskError::Gone | AskError::Timeout => MoveError::Lost(host.clone()),
                 error => error.into(),
             })?;
+        receiver.widen().await;
         Ok(Self { host: host.clone(), sender, receiver })
     }
 
