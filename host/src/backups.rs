@@ -1,30 +1,23 @@
 //! Backs volumes up and restores them, when control asks for it. Control decides when, and where the files go.
 
-mod remote;
-
 use crate::check::{self, CheckError};
 use crate::container::{self, Engine};
 use crate::expand::expand;
 use crate::program;
 use crate::streams::{ExecContext, Isolation};
 use crate::volumes::size::SizeLimit;
-use atoll_backup::{BackupError, Repository};
+use atoll_backup::{BackupError, RemoteRepository, Repository, in_background};
 use atoll_model::ServiceSpec;
 use atoll_process::files::private_dir;
 use atoll_wire::node::{BackUpVolumes, KeptBackup, RestoreVolumes};
-use remote::RemoteRepository;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, oneshot};
-use tokio_util::sync::CancellationToken;
+use tokio::sync::Semaphore;
 use tonic::transport::Channel;
 
 /// Maximum time for the command before a backup.
 const BEFORE_WITHIN: Duration = Duration::from_secs(3_600);
-/// By how much its CPU time counts less than that of what serves requests.
-const NICENESS: i32 = 10;
 
 /// Makes one backup at a time, and restores one at a time. Clones share the limit.
 #[derive(Debug, Clone)]
@@ -107,26 +100,20 @@ impl Backups {
             .await
     }
 
-    /// Runs `work` on a thread of its own. It starts others, which have its low priority too.
     async fn work<T: Send + 'static>(
         &self,
         ticket: u64,
         password: String,
         work: impl FnOnce(Repository) -> Result<T, BackupError> + Send + 'static,
     ) -> Result<T, String> {
-        let stop = CancellationToken::new();
-        let _stop_when_dropped = stop.clone().drop_guard();
-        let storage =
-            Arc::new(RemoteRepository::new(self.node_plane.clone(), ticket, Handle::current(), stop));
-        let (done, result) = oneshot::channel();
-        let thread = std::thread::Builder::new().name("backup".to_owned()).spawn(move || {
-            let _same_priority = rustix::process::nice(NICENESS).is_err();
-            let _nobody_waits = done.send(work(Repository { storage, password })).is_err();
-        });
-        thread.map_err(|cause| format!("the host cannot start a thread: {cause}"))?;
-        // The library panics on some damaged repositories.
-        let ended = result.await.map_err(|_panicked| "it failed: the host's log says how".to_owned())?;
-        ended.map_err(|error| error.to_string())
+        let node_plane = self.node_plane.clone();
+        in_background(move |runtime, stop| {
+            work(Repository {
+                storage: Arc::new(RemoteRepository::new(node_plane, ticket, runtime, stop)),
+                password,
+            })
+        })
+        .await
     }
 }
 

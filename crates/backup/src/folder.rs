@@ -1,10 +1,7 @@
 //! Repositories in folders of this machine.
 
-#[cfg(test)]
-use crate::storage::Storage;
-use crate::storage::{FileName, Range, RepositoryFileKind};
+use crate::storage::{FileName, Range, RepositoryFileKind, Storage};
 use atoll_process::files::private_dir;
-#[cfg(test)]
 use bytes::Bytes;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -169,7 +166,6 @@ fn add(found: &mut Vec<(String, u64)>, entry: &fs::DirEntry) -> io::Result<()> {
     Ok(())
 }
 
-#[cfg(test)]
 impl Storage for Folder {
     fn list(&self, kind: RepositoryFileKind) -> Result<Vec<(String, u64)>, String> {
         self.list(kind).map_err(|cause| cause.to_string())

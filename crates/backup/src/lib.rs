@@ -2,19 +2,24 @@
 //!
 //! [`Repository`] backs a folder up and restores it. It blocks, and reaches its files through [`Storage`]. [`Folder`] and
 //! [`Bucket`] are the places where the files are; [`StorageClient`] sends the requests that a bucket has signed.
+//! [`RemoteRepository`] reaches either place through control.
 //!
 //! This crate decides neither when a backup is due nor who may use one.
 
+mod background;
 mod credentials;
 mod folder;
 mod http;
+mod remote;
 mod repository;
 mod s3;
 mod source;
 mod storage;
 
+pub use background::in_background;
 pub use folder::{Folder, NewFile};
 pub use http::{HttpError, StorageClient};
+pub use remote::RemoteRepository;
 pub use repository::{BackupError, Repository, RepositoryMetadata, Retention, StoredBackup};
 pub use s3::{Bucket, BucketAddress, PresignedRequest};
 pub use source::IDENTITY_FILE;

@@ -1,7 +1,9 @@
-//! Lets control itself read and write a repository in the bucket.
+//! Lets control itself read and write a repository.
 
-use super::InBucket;
-use atoll_backup::{BackupError, FileName, HttpError, Range, Repository, RepositoryFileKind, Storage};
+use super::{InBucket, RepositoryLocation};
+use atoll_backup::{
+    BackupError, FileName, Folder, HttpError, Range, Repository, RepositoryFileKind, Storage, in_background,
+};
 use bytes::Bytes;
 use md5::{Digest, Md5};
 use std::sync::Arc;
@@ -11,8 +13,6 @@ use tokio_util::sync::CancellationToken;
 
 /// The waits before the repetitions of a request that may succeed later.
 const RETRY_WAITS: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(4)];
-/// Keeps a backup's CPU time behind that of the API.
-const NICENESS: i32 = 10;
 
 impl InBucket {
     pub(super) async fn get(
@@ -46,29 +46,25 @@ impl super::Repositories {
     /// Runs `work` on a thread of its own. Its requests fail once this future is dropped.
     pub(crate) async fn work<T: Send + 'static>(
         &self,
-        name: &'static str,
+        name: &str,
         work: impl FnOnce(Repository) -> Result<T, BackupError> + Send + 'static,
     ) -> Result<T, String> {
-        let stop = CancellationToken::new();
-        let _stop_when_dropped = stop.clone().drop_guard();
-        let storage =
-            BucketStorage { place: Arc::clone(self.bucket()?), name, runtime: Handle::current(), stop };
-        let repository = Repository { storage: Arc::new(storage), password: self.password(name) };
-        let (sender, result) = tokio::sync::oneshot::channel();
-        let thread = std::thread::Builder::new().name("backup".to_owned()).spawn(move || {
-            let _same_priority = rustix::process::nice(NICENESS).is_err();
-            let _nobody_waits = sender.send(work(repository)).is_err();
-        });
-        thread.map_err(|cause| format!("cannot start a thread: {cause}"))?;
-        // The library panics on some damaged repositories.
-        result.await.unwrap_or(Err(BackupError::Damaged)).map_err(|error| error.to_string())
+        let (place, password, name) = (self.place.clone(), self.password(name), name.to_owned());
+        in_background(move |runtime, stop| {
+            let storage: Arc<dyn Storage> = match place {
+                RepositoryLocation::Folder(root) => Arc::new(Folder::new(&root.join(name))),
+                RepositoryLocation::Bucket(place) => Arc::new(BucketStorage { place, name, runtime, stop }),
+            };
+            work(Repository { storage, password })
+        })
+        .await
     }
 }
 
 #[derive(Debug)]
 struct BucketStorage {
     place: Arc<InBucket>,
-    name: &'static str,
+    name: String,
     runtime: Handle,
     stop: CancellationToken,
 }
@@ -96,18 +92,18 @@ impl BucketStorage {
 
 impl Storage for BucketStorage {
     fn list(&self, kind: RepositoryFileKind) -> Result<Vec<(String, u64)>, String> {
-        self.send(async |place| place.bucket.list(&place.http, &place.prefix(self.name), kind).await)
+        self.send(async |place| place.bucket.list(&place.http, &place.prefix(&self.name), kind).await)
     }
 
     fn read(&self, file: &FileName, range: Option<Range>) -> Result<Bytes, String> {
-        self.send(async |place| place.get(self.name, file, range).await)
+        self.send(async |place| place.get(&self.name, file, range).await)
     }
 
     fn write(&self, file: &FileName, content: Bytes) -> Result<(), String> {
-        self.send(async |place| place.put(self.name, file, content.clone()).await)
+        self.send(async |place| place.put(&self.name, file, content.clone()).await)
     }
 
     fn remove(&self, file: &FileName) -> Result<(), String> {
-        self.send(async |place| place.bucket.remove(&place.http, &place.prefix(self.name), file).await)
+        self.send(async |place| place.bucket.remove(&place.http, &place.prefix(&self.name), file).await)
     }
 }

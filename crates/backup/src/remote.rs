@@ -1,6 +1,6 @@
 //! The files of a repository, which control has or knows where to find.
 
-use atoll_backup::{FileName, HttpError, Range, RepositoryFileKind, Storage, StorageClient};
+use crate::{FileName, HttpError, Range, RepositoryFileKind, Storage, StorageClient};
 use atoll_wire::node::node_plane_client::NodePlaneClient;
 use atoll_wire::node::{
     FileAction, RepositoryRequest, SignedRequest, file_action, repository_reply::What, repository_request,
@@ -26,7 +26,7 @@ const TRIES: u32 = 6;
 const WITHIN: Duration = Duration::from_secs(600);
 
 /// Reaches a repository for as long as its ticket is valid. Blocks; not for threads of a runtime.
-pub(super) struct RemoteRepository {
+pub struct RemoteRepository {
     node_plane: Channel,
     ticket: u64,
     runtime: Handle,
@@ -71,7 +71,9 @@ struct ActionResult {
 }
 
 impl RemoteRepository {
-    pub(super) fn new(node_plane: Channel, ticket: u64, runtime: Handle, stop: CancellationToken) -> Self {
+    /// Its requests run on `runtime`, and fail once `stop` is cancelled.
+    #[must_use]
+    pub fn new(node_plane: Channel, ticket: u64, runtime: Handle, stop: CancellationToken) -> Self {
         Self { node_plane, ticket, runtime, stop, http: OnceLock::new() }
     }
 
