@@ -2,6 +2,7 @@
 
 mod discovery;
 pub(crate) mod doctor;
+mod download;
 mod endpoints;
 mod events;
 pub(crate) mod invitation;

@@ -75,6 +75,7 @@ pub(crate) struct Api {
     uses: Arc<token_usage::TokenUsage>,
     /// When connections to instances' ports were last written to the audit log.
     ports_noted: Arc<token_usage::TokenUsage>,
+    downloads: Arc<apps::backup_downloads::Downloads>,
 }
 
 /// The parts of an [`Api`].
@@ -115,6 +116,8 @@ pub(crate) struct Parts {
     pub alerting: Arc<AlertState>,
     /// Uploaded bundles.
     pub bundles: Bundles,
+    /// The storage of backups, if the platform has one.
+    pub backups: Option<crate::tasks::backups::Repositories>,
     /// Asks registries about images.
     pub images: Images,
     pub metrics: ControlMetrics,
@@ -152,7 +155,12 @@ impl std::ops::Deref for Api {
 impl Api {
     #[must_use]
     pub(crate) fn new(parts: Parts) -> Self {
-        Self { parts: Arc::new(parts), uses: Arc::default(), ports_noted: Arc::default() }
+        Self {
+            parts: Arc::new(parts),
+            uses: Arc::default(),
+            ports_noted: Arc::default(),
+            downloads: Arc::default(),
+        }
     }
 
     fn world(&self) -> Arc<World> {

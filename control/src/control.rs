@@ -138,7 +138,6 @@ pub struct BoundControl {
 struct BoundParts {
     shared: Resources,
     handles: Handles,
-    repositories: Option<Repositories>,
     feed: DesiredFeed,
     keys: CaKeys,
     tls: Option<Arc<ServerTls>>,
@@ -280,24 +279,14 @@ impl Control {
             settings: Arc::new(settings),
             store,
             bundles,
+            backups: repositories,
             history,
             sealer,
             certificates,
             git,
             provider,
         };
-        let parts = BoundParts {
-            shared,
-            handles,
-            repositories,
-            feed,
-            keys,
-            tls,
-            dns_server,
-            publications,
-            replaced,
-            etcd,
-        };
+        let parts = BoundParts { shared, handles, feed, keys, tls, dns_server, publications, replaced, etcd };
         Ok(BoundControl { api_addr, node_plane_addr, admin_token, listeners, parts, _regions: regions })
     }
 }
@@ -318,18 +307,7 @@ impl BoundControl {
     /// Serves until `drain` starts, then ends open connections.
     pub async fn run(self, drain: Drain) -> Ending {
         let Self { api_addr, listeners, parts, _regions, .. } = self;
-        let BoundParts {
-            handles,
-            repositories,
-            feed,
-            keys,
-            tls,
-            dns_server,
-            publications,
-            replaced,
-            shared,
-            etcd,
-        } = parts;
+        let BoundParts { handles, feed, keys, tls, dns_server, publications, replaced, shared, etcd } = parts;
         let (store, gossip) = (shared.store.clone(), handles.gossip.clone());
         let (world_in, world) = watch::channel(Arc::new(World::default()));
         let api = Api::new(shared.into_parts(&handles, &keys, world));
@@ -353,7 +331,7 @@ impl BoundControl {
         let role = Wiring { api, handles, tasks: Tasks::new(Handle::current()), drain };
         role.spawn_gossip(world_in, feed, tls.as_ref().map(|_| api_addr));
         role.spawn_workloads();
-        if let Some(repositories) = &repositories {
+        if let Some(repositories) = &role.api.backups {
             role.spawn_backups(repositories.clone());
         }
         role.spawn_names(dns_server, publications);
@@ -363,7 +341,7 @@ impl BoundControl {
         if let Some(etcd) = etcd {
             role.spawn_etcd(etcd, own, moved_on);
         }
-        if let Err(error) = role.spawn_node_plane(listeners.node_plane, repositories, keys) {
+        if let Err(error) = role.spawn_node_plane(listeners.node_plane, keys) {
             tracing::error!(%error, "the node plane could not be started");
             return Ending::Stopped;
         }

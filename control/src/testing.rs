@@ -122,6 +122,10 @@ impl Platform {
             images: Images::new(config.clone(), &Metrics::new()),
             alerting: crate::health::alerts::AlertState::new(&config.alerts, &Metrics::new()).into(),
             people: crate::people::People::new(&config, store.clone(), sealer.clone(), None, &Metrics::new()),
+            backups: config
+                .backups
+                .as_ref()
+                .and_then(|backups| crate::tasks::backups::Repositories::open(backups, folder.path()).ok()),
             config,
             progresses: DeployStatuses::default(),
             sealer,

@@ -649,6 +649,7 @@ Examples:
   atoll backups shop
   atoll backups create shop/db
   atoll backups verify shop/db
+  atoll backups download 4f1c09ab
   atoll backups restore 4f1c09ab
   atoll backups restore 4f1c09ab --to was
   atoll backups remove o-01k5xj4q0n    removes all backups of these volumes";

@@ -531,6 +531,13 @@ pub(crate) enum BackupsCommand {
         #[arg(value_name = "[APP/]SERVICE")]
         of: String,
     },
+    /// Save the files of a backup as a tar archive
+    Download {
+        /// The backup's id, as `atoll backups` shows it
+        id: String,
+        /// A new file, or `-` for stdout [default: backup-ID.tar]
+        file: Option<PathBuf>,
+    },
     /// Write a backup into new volumes, and give them to the service
     Restore {
         /// The backup's id, as `atoll backups` shows it

@@ -1,5 +1,7 @@
 //! `atoll backups`
 
+mod download;
+
 use super::{api, api_to_change, ids, lists};
 use crate::api::{Api, encode};
 use crate::args::{BackupsArgs, BackupsCommand, Global};
@@ -40,6 +42,7 @@ pub(super) async fn run(args: BackupsArgs, global: &Global) -> Outcome {
         Some(BackupsCommand::Verify { of }) => {
             verify(&super::service_selection::resolve(Some(&of), global).await?, global).await
         }
+        Some(BackupsCommand::Download { id, file }) => download::run(&id, file, global).await,
         Some(BackupsCommand::Restore { id, to }) => restore(&id, to, global).await,
         Some(BackupsCommand::Remove { volumes }) => {
             let api = api_to_change(global)?;

@@ -1,5 +1,6 @@
 //! Apps: list, show, deploy and delete.
 
+pub(super) mod backup_downloads;
 pub(super) mod backups;
 pub(super) mod builds;
 pub(super) mod bundles;

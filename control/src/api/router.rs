@@ -10,8 +10,8 @@ pub(super) mod openapi;
 
 use super::access::{api_tokens, audit, ci, members, orgs, quotas, sessions};
 use super::apps::{
-    self, backups, builds, bundles, canaries, deploys, jobs, lists, redeploys, secrets, status, streams,
-    volume_moves, volumes,
+    self, backup_downloads, backups, builds, bundles, canaries, deploys, jobs, lists, redeploys, secrets,
+    status, streams, volume_moves, volumes,
 };
 use super::edge::{addresses, cache, dns, domains, explain, protection, purges};
 use super::observe::{alerts, doctor, endpoints, events, history, logs, requests, top, traffic, usage};
@@ -81,7 +81,7 @@ table! {
         secrets::set_of_app, secrets::import_of_app, secrets::remove_of_app,
         jobs::create, jobs::stop, volumes::remove, volumes::make_used,
         volume_moves::create, volume_moves::cancel,
-        backups::create, backups::verify, backups::restore, backups::remove,
+        backups::create, backups::verify, backups::restore, backups::remove, backup_downloads::download,
         streams::open,
     }
     Admin {

@@ -60,6 +60,7 @@ pub(super) struct Resources {
     pub settings: Arc<Settings>,
     pub store: Store,
     pub bundles: Bundles,
+    pub backups: Option<Repositories>,
     pub history: Archive,
     pub sealer: Sealer,
     pub certificates: Certificates,
@@ -75,7 +76,8 @@ impl Resources {
         keys: &CaKeys,
         world: watch::Receiver<Arc<World>>,
     ) -> Parts {
-        let Self { config, settings, store, bundles, history, sealer, certificates, git, provider } = self;
+        let Self { config, settings, store, bundles, backups, history, sealer, certificates, git, provider } =
+            self;
         let (attached, clock) = (AttachedNodes::default(), handles.identity.clock().clone());
         let (zone, regions) = (config.zone.as_str().into(), Regions::new(&config.regions, &store));
         Parts {
@@ -109,6 +111,7 @@ impl Resources {
             settings,
             sealer,
             bundles,
+            backups,
             git,
         }
     }
@@ -310,12 +313,7 @@ impl Wiring {
         tasks.spawn_vital("alerts", alerts::run(api.sources(), Arc::clone(&api.alerting), drain.clone()));
     }
 
-    pub(super) fn spawn_node_plane(
-        &self,
-        listener: Listener,
-        repositories: Option<Repositories>,
-        keys: CaKeys,
-    ) -> std::io::Result<()> {
+    pub(super) fn spawn_node_plane(&self, listener: Listener, keys: CaKeys) -> std::io::Result<()> {
         let Self { api, handles, tasks, drain } = self;
         let service = NodePlaneService::new(
             api.store.clone(),
@@ -327,7 +325,7 @@ impl Wiring {
             NodePlaneMetrics::new(&handles.metrics),
         )?
         .by_clock(handles.identity.clock().clone())
-        .with_repositories(repositories)
+        .with_repositories(api.backups.clone())
         .counting(api.traffic.clone(), api.accounts.clone(), api.history.clone())
         .forwarding(self.spawn_public_api())
         .admitting(Admission {

@@ -1,5 +1,6 @@
 //! Backs a folder up, keeps the newest backups, and restores one.
 
+mod export;
 mod metadata;
 mod restore;
 mod retention;
@@ -228,6 +229,12 @@ mod tests {
         assert_eq!(fs::read_to_string(back.join(".hidden")).unwrap(), "hidden");
         assert_eq!(fs::metadata(back.join("rows/one")).unwrap().permissions().mode() & 0o777, 0o640);
         assert!(back.join("rows/empty").is_dir());
+
+        let (mut archive, unpacked) = (Vec::new(), folder.path().join("unpacked"));
+        repository.clone().export(&second[1].id, &mut archive).unwrap();
+        tar::Archive::new(&archive[..]).unpack(&unpacked).unwrap();
+        assert!(fs::read(unpacked.join("large")).unwrap() == large && unpacked.join("rows/empty").is_dir());
+        assert_eq!(fs::read_to_string(unpacked.join("link")).unwrap(), "12");
 
         let third = repository.back_up(&data, &[], 2).unwrap();
         assert_eq!(third.len(), 2);

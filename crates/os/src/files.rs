@@ -6,7 +6,7 @@ mod lock;
 mod system;
 
 pub use lock::{FileLock, LockError, lock};
-pub use system::{is_executable, mode, private_dir};
+pub use system::{create_new, is_executable, mode, private_dir};
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -45,7 +45,7 @@ fn folder_of(path: &Path) -> &Path {
 }
 
 fn write_synced(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let mut file = system::create_new(path, mode)?;
+    let mut file = create_new(path, mode)?;
     file.write_all(bytes)?;
     file.sync_all()
 }

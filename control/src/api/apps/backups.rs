@@ -35,12 +35,13 @@ pub(super) fn shown(backups: &Backups) -> impl Iterator<Item = BackupView> {
 }
 
 pub(super) fn check_place(api: &Api) -> Result<(), Problem> {
+    api.config.backups.as_ref().map(drop).ok_or_else(no_storage)
+}
+
+pub(super) fn no_storage() -> Problem {
     let text =
         "this platform keeps no backups: its operator can name a place for them with `[control.backups]`";
-    match api.config.backups {
-        Some(_) => Ok(()),
-        None => Err(Problem::conflict("no-backups", "No backups here", text)),
-    }
+    Problem::conflict("no-backups", "No backups here", text)
 }
 
 /// Refuses a change of the storage in a rehearsal, which shares it with the real platform.
@@ -193,7 +194,7 @@ pub(in crate::api) async fn restore(
 }
 
 /// The backup whose id begins so.
-fn find(change: &Change<'_>, prefix: &str, id: &str) -> Result<(Backups, String), Problem> {
+pub(super) fn find(change: &Change<'_>, prefix: &str, id: &str) -> Result<(Backups, String), Problem> {
     let all: Vec<Backups> = change.list(prefix);
     let mut found = all.iter().filter(|backups| !backups.removing).flat_map(|backups| {
         let kept = backups.kept.iter().filter(|kept| !id.is_empty() && kept.id.starts_with(id));

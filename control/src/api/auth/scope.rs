@@ -40,7 +40,7 @@ pub(in crate::api) fn check_invitation(
 }
 
 /// Operations whose handlers find the app themselves, and then check it with [`has_app`].
-const CHECKED_BY_HANDLER: [&str; 2] = ["/v1/explain", "/v1/cache/explain"];
+const CHECKED_BY_HANDLER: [&str; 3] = ["/v1/backups/{id}/archive", "/v1/explain", "/v1/cache/explain"];
 
 /// Whether an app of the caller's organization is within its token's scope.
 pub(in crate::api) fn has_app(store: &Store, caller: &Caller, app: &str) -> bool {

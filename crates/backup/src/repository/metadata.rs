@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// Maximum product of scrypt's N, r and p: four times that of our keys, and at most 512 MiB of memory.
 const SCRYPT_COST_MAX: u64 = 1 << 22;
-const KEYS_MAX: usize = 4;
+pub(super) const KEYS_MAX: usize = 4;
 
 /// The configuration, the keys and some snapshot files of a repository.
 #[derive(Debug, Default)]
@@ -22,8 +22,7 @@ impl RepositoryMetadata {
     /// Adds a file, unless it is a key that would take too long to try.
     pub fn add(&mut self, name: FileName, content: Bytes) {
         let keys = RepositoryFileKind::Keys;
-        let is_affordable = || scrypt_cost(&content).is_some_and(|cost| cost <= SCRYPT_COST_MAX);
-        if name.kind() != keys || (self.files(keys).count() < KEYS_MAX && is_affordable()) {
+        if name.kind() != keys || (self.files(keys).count() < KEYS_MAX && is_affordable(&content)) {
             self.0.push((name, content));
         }
     }
@@ -47,6 +46,10 @@ impl RepositoryMetadata {
         let files = self.0.iter().filter(move |(name, _)| name.kind() == kind);
         files.map(|(name, content)| (name.id().to_owned(), content.len() as u64))
     }
+}
+
+pub(super) fn is_affordable(key: &[u8]) -> bool {
+    scrypt_cost(key).is_some_and(|cost| cost <= SCRYPT_COST_MAX)
 }
 
 fn scrypt_cost(key: &[u8]) -> Option<u64> {

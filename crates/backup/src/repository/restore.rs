@@ -189,6 +189,9 @@ mod tests {
         let error = |name| {
             let finding = repository.verify(&id).unwrap_err().to_string();
             assert!(finding.contains(&pack[..8]), "{finding}");
+            assert!(
+                repository.clone().export(&id, &mut Vec::new()).unwrap_err().to_string().contains("file: ")
+            );
             repository.restore(&id, &folder.path().join(name)).unwrap_err().to_string()
         };
         let file = File::options().write(true).open(&path).unwrap();

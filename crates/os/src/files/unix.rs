@@ -24,7 +24,8 @@ pub fn is_executable(_path: &Path, metadata: &Metadata) -> bool {
     mode(metadata) & 0o111 != 0
 }
 
-pub(super) fn create_new(path: &Path, mode: u32) -> io::Result<File> {
+/// Creates a file that must not exist yet.
+pub fn create_new(path: &Path, mode: u32) -> io::Result<File> {
     let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
     // The umask may have removed bits.
     file.set_permissions(Permissions::from_mode(mode))?;

@@ -23,7 +23,8 @@ pub fn is_executable(path: &Path, _metadata: &Metadata) -> bool {
         && (magic.starts_with(b"#!") || magic == *b"\x7fELF")
 }
 
-pub(super) fn create_new(path: &Path, _mode: u32) -> io::Result<File> {
+/// Creates a file that must not exist yet.
+pub fn create_new(path: &Path, _mode: u32) -> io::Result<File> {
     File::create_new(path)
 }
 

@@ -44,6 +44,7 @@ fn backups_bring_data_back_after_mistakes_and_losses() {
     assert!(table.contains(&first["id"].as_str().unwrap()[..8]), "{table}");
 
     assert_eq!(visit(&platform, &edge), "3");
+    assert_eq!(downloaded_visits(&platform, &first), 2);
     restore(&platform, &first);
     assert_eq!(visit(&platform, &edge), "3", "what came after the backup is gone");
     assert_eq!(state_of(&platform, "replaced"), 1, "nothing was removed");
@@ -120,6 +121,7 @@ fn in_an_object_store(platform: &Platform, visit: &dyn Fn() -> String) {
     let kept = newest(platform);
     assert_eq!(kept["verified"], true);
     assert_eq!(visit(), "6");
+    assert_eq!(downloaded_visits(platform, &kept), 5);
     restore(platform, &kept);
     assert_eq!(visit(), "6");
     let volumes = kept["volumes_id"].as_str().unwrap();
@@ -141,6 +143,19 @@ fn use_bucket(config: &Path, port: &str, credentials: &Path) {
 
 pub(crate) fn newest(platform: &Platform) -> Value {
     platform.api("/v1/backups?app=diary")[0].clone()
+}
+
+fn downloaded_visits(platform: &Platform, backup: &Value) -> usize {
+    let id = &backup["id"].as_str().unwrap()[..8];
+    let file = platform.scratch(id).join("backup.tar");
+    // The second run finds the file.
+    for code in [0, 2] {
+        let _output =
+            platform.atoll().run(&["backups", "download", id, file.to_str().unwrap()]).expect_code(code);
+    }
+    let output = Command::new("tar").arg("xOf").arg(file).arg("data/visits").output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap().lines().count()
 }
 
 fn restore(platform: &Platform, backup: &Value) -> CliOutput {

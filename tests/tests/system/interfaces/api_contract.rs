@@ -264,6 +264,7 @@ fn known_calls(platform: &Platform) -> Value {
         "GET /v1/backups": of_shop,
         "POST /v1/apps/{app}/services/{service}/backups": [{ "path": { "app": "keeper", "service": "web" } }],
         "POST /v1/apps/{app}/services/{service}/backups/verify": [{ "path": { "app": "keeper", "service": "web" } }],
+        "GET /v1/backups/{id}/archive": [{ "path": { "id": backups[0]["id"] } }],
         "POST /v1/backups/{id}/restore": [{ "path": { "id": backups[0]["id"] } }],
         "DELETE /v1/backups/{volumes_id}": [{ "path": { "volumes_id": backups[1]["volumes_id"] } }],
         "DELETE /v1/volumes/{id}": volumes,
