@@ -180,6 +180,7 @@ impl Api {
             ca: Arc::clone(&self.ca),
             leading_ca: self.leading_ca.clone(),
             held: self.held.clone(),
+            backups: self.backups.clone(),
             cluster: self.cluster.clone(),
         }
     }

@@ -1,8 +1,10 @@
-//! A control node that does not lead: passes connections on to the one that does, and copies its bundles and
+//! A control node that does not lead: passes connections on to the one that does, and copies its bundles, its backups and
 //! the CA's keys. TLS goes through, so that the leader sees who calls.
 
+mod backups;
 mod copies;
 
+pub(crate) use backups::copy_backups;
 pub(crate) use copies::copy_bundles;
 
 use crate::direct::Accept;

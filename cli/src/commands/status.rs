@@ -79,7 +79,7 @@ fn show(app: &str, mut response: Value) -> Outcome {
     warnings.iter().for_each(|line| out::note(line));
     if status.lacks_bucket {
         out::note(
-            "warning: the platform has no bucket, so the loss of a server can take this app's volumes and their backups",
+            "warning: the platform has no bucket, so this app's backups are lost if control's servers are",
         );
     }
     if let Some(text) = separation(&status) {

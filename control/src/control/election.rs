@@ -6,7 +6,7 @@ use crate::config::Config;
 use crate::direct::Listener;
 use crate::etcd;
 use crate::history::{Archive, replication};
-use crate::standby::{addresses, copy_bundles, follow_ca, pass_on, with_each_leader};
+use crate::standby::{addresses, copy_backups, copy_bundles, follow_ca, pass_on, with_each_leader};
 use crate::state::store::{CaReader, DesiredFeed, EtcdConfig, Leader, Store, StoreError};
 use crate::tasks::ca::CaKeys;
 use atoll_process::clock::unix_ms;
@@ -69,12 +69,14 @@ pub(super) async fn wait_to_lead(
     let reach = |leader: &Leader| {
         (handles.reach)(addresses(leader, leader.node_plane, node_plane_addr), &handles.identity)
     };
+    let folder = config.backups.as_ref().and_then(|backups| backups.folder.as_deref());
     tokio::select! {
         opened = opened => Ok(opened.map(|(store, feed, replaced)| (store, feed, Some(replaced)))?),
         never = pass_on(&mut listeners.api, leader.subscribe(), |leader| leader.api) => match never {},
         never = pass_on(&mut listeners.node_plane, leader.subscribe(), |leader| leader.node_plane) => match never {},
         never = with_each_leader(leader.subscribe(), |to| copy_bundles(bundles, reach(to))) => match never {},
         never = with_each_leader(leader.subscribe(), |to| replication::follow(history, reach(to))) => match never {},
+        never = with_each_leader(leader.subscribe(), |to| copy_backups(folder, reach(to))) => match never {},
         never = follow_ca(reader, keys, leader.subscribe()) => match never {},
         never = tell_standby(leader.subscribe(), &handles.standby, node_plane_addr) => match never {},
     }

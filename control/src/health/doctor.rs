@@ -45,6 +45,7 @@ pub(crate) struct Sources {
     pub ca: Arc<MeshCa>,
     pub leading_ca: LeadingCa,
     pub held: HeldRemovals,
+    pub backups: Option<crate::tasks::backups::Repositories>,
     pub cluster: crate::state::cluster_status::ClusterStatus,
 }
 

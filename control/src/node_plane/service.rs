@@ -24,7 +24,7 @@ use crate::state::attach::AttachedNodes;
 use crate::state::store::objects::{Domain, KeyKind, Org};
 use crate::state::store::{Store, StoreError};
 use crate::state::traffic::Traffic;
-use crate::tasks::backups::Repositories;
+use crate::tasks::backups::{Repositories, serve_replica};
 use crate::tasks::ticket_keys;
 use crate::usage::{Accounts, BatchError};
 use atoll_identity::{Clock, TrustDomain};
@@ -37,8 +37,8 @@ use atoll_wire::node::{
     ConfirmBundleReply, ControlMessage, FetchBundleRequest, FetchCertificatesReply, FetchCertificatesRequest,
     FetchEdgeKeyReply, FetchEdgeKeyRequest, FetchSecretsReply, FetchSecretsRequest, FetchTicketKeysReply,
     FetchTicketKeysRequest, FetchZoneKeyReply, FetchZoneKeyRequest, IdentityReply, IssueWorkloadRequest,
-    JoinRequest, NodeMessage, OfferBuildReply, RecoverRequest, RenewRequest, RepositoryRequest, StreamPiece,
-    UploadBuildReply, WatchBundlesRequest, stream_piece,
+    JoinRequest, NodeMessage, OfferBuildReply, RecoverRequest, RenewRequest, ReplicaCommand, ReplicaReport,
+    RepositoryRequest, StreamPiece, UploadBuildReply, WatchBundlesRequest, stream_piece,
 };
 use atoll_wire::node::{CheckRemovalReply, CheckRemovalRequest, InspectTokenReply, InspectTokenRequest};
 use atoll_wire::stats::{
@@ -450,6 +450,24 @@ impl NodePlane for NodePlaneService {
             return Err(Status::not_found("nobody waits for this stream any more"));
         }
         Ok(Response::new(ReceiverStream::new(pieces).map(Ok).boxed()))
+    }
+
+    type ReplicateBackupsStream = ReceiverStream<Result<ReplicaCommand, Status>>;
+
+    async fn replicate_backups(
+        &self,
+        request: Request<Streaming<ReplicaReport>>,
+    ) -> Result<Response<Self::ReplicateBackupsStream>, Status> {
+        let node = self.control(&request)?;
+        self.register(&node, &*peer(&request)?).await?;
+        let folder = self
+            .admission
+            .as_ref()
+            .and_then(|admission| admission.config.backups.as_ref()?.folder.as_deref());
+        let commands = self.repositories.as_ref().and_then(|repositories| {
+            serve_replica((repositories, &self.store), folder, node, request.into_inner())
+        });
+        commands.map(Response::new).ok_or_else(|| Status::failed_precondition("the backups need no copies"))
     }
 
     type UseRepositoryStream = Replies;

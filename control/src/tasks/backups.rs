@@ -4,12 +4,13 @@
 
 mod catalog;
 pub(crate) mod control;
+mod replication;
 mod repositories;
 mod sharing;
 
 pub(crate) use catalog::BackupCatalog;
+pub(crate) use replication::serve_replica;
 pub(crate) use repositories::{InBucket, Lease, ListingError, Repositories, RepositoryLocation, repository};
-pub(crate) use sharing::unshared_folder;
 
 use crate::apps::records;
 use crate::apps::recovery::{generation, is_rehearsal};
@@ -234,8 +235,8 @@ impl BackupLoop {
     }
 
     async fn back_up(&self, set: VolumeSet, spec: BackupSpec) -> Result<bool, StoreError> {
-        let tried_ms = unix_ms();
-        let permit = self.repositories.permit(&set.host, &repository(&set.cluster, &set.id));
+        let (tried_ms, name) = (unix_ms(), repository(&set.cluster, &set.id));
+        let permit = self.repositories.permit(&set.host, &name);
         let user = crate::apps::volumes::users(self.store.list(&format!("{}/", set.cluster)), &set.id)
             .into_iter()
             .next();
@@ -252,14 +253,14 @@ impl BackupLoop {
                 .get::<Backups>(&Backups::tail(&set.cluster, &set.id))
                 .is_some_and(|backups| backups.expects_backups()),
         };
-        let made = match self.repositories.check_not_replaced(generation(&self.store)).await {
-            Ok(()) => self
-                .attached
+        let backup = async {
+            self.repositories.check_not_replaced(generation(&self.store)).await?;
+            self.attached
                 .back_up_volumes(&set.host, question, WITHIN)
                 .await
-                .map_err(|error| error.to_string()),
-            Err(cause) => Err(cause),
+                .map_err(|error| error.to_string())
         };
+        let made = self.repositories.write(&self.store, &name, backup).await;
         drop(permit);
         match &made {
             Ok(kept) => {
@@ -337,14 +338,10 @@ impl BackupLoop {
                 tracing::warn!(volumes = %set.id, cluster = %set.cluster, host = %set.host, %why, "volumes are not restored")
             }
         }
-        let hint = match unshared_folder(self.repositories.place.folder(), &self.store) {
-            Some(folder) => format!(
-                " (the backup may be in {} of another control node, which led when it was made: the operator can copy \
-                 these volumes' folder to the one that leads now, after moving away any that is there: two can't be merged)",
-                folder.display()
-            ),
-            None => String::new(),
-        };
+        let problem =
+            self.repositories.replication.as_ref().and_then(|replication| replication.problem(&self.store));
+        let hint = problem
+            .map_or("", |_| " (it may be on another control node: the operator's `atoll doctor` says more)");
         self.finish_restore(set, restored.map_err(|why| format!("{why}{hint}"))).await
     }
 
@@ -359,7 +356,7 @@ impl BackupLoop {
     async fn remove(&self, backups: Backups) -> Result<bool, StoreError> {
         let removal = async {
             self.repositories.check_not_replaced(generation(&self.store)).await?;
-            self.repositories.remove(&repository(&backups.cluster, &backups.set)).await
+            self.repositories.remove(&self.store, &repository(&backups.cluster, &backups.set)).await
         };
         if let Err(why) = removal.await {
             tracing::warn!(volumes = %backups.set, cluster = %backups.cluster, why, "backups are not removed yet");
@@ -393,7 +390,7 @@ mod tests {
     use atoll_model::{OrgName, Role, Roles, Schedule};
 
     #[tokio::test]
-    async fn a_folder_on_one_of_several_control_nodes_is_a_warning() {
+    async fn a_folder_that_no_follower_copies_is_a_warning() {
         // No machine shares this one, wherever the test runs.
         let folder = Some("/proc/backups".into());
         let backups = Some(BackupsConfig { folder, ..BackupsConfig::default() });

@@ -199,16 +199,13 @@ pub fn schedule(cluster: &ClusterName, lost_host: Option<&str>) -> Finding {
     Check::Schedule.warning(&subject, &summary, &advice)
 }
 
-/// The folder for backups of volumes. `unshared` is its path if other control nodes can't see it.
+/// The folder for backups of volumes. `problem` says why another control node lacks some of it.
 #[must_use]
-pub fn backup_folder(unshared: Option<&std::path::Path>) -> Finding {
-    let Some(folder) = unshared else { return Check::BackupFolder.pass("control") };
-    let summary = format!(
-        "{} is on a disk of the control node that leads: once another one leads, its backups can't be restored",
-        folder.display()
-    );
-    let advice = "use `[control.backups.s3]`, or mount one share at that path on all control nodes";
-    Check::BackupFolder.warning("control", &summary, advice)
+pub fn backup_folder(problem: Option<&str>) -> Finding {
+    let Some(problem) = problem else { return Check::BackupFolder.pass("control") };
+    let advice =
+        "check that the other control nodes run, are upgraded, and have room in `control.backups.folder`";
+    Check::BackupFolder.warning("control", problem, advice)
 }
 
 /// The last backup of a service's volumes.

@@ -84,7 +84,7 @@ checks! {
     Volumes "volumes" true "hosts have the data of the volumes in use",
     Backup "backup" true "the last backups of volumes were made",
     BackupVerification "backup-verification" true "the backups that were read back are whole",
-    BackupFolder "backup-folder" true "all control nodes see the backups of volumes",
+    BackupFolder "backup-folder" true "all control nodes have the backups of volumes",
     BackupBucket "backup-bucket" false "backups go to a bucket",
     ControlBackup "control-backup" true "control is backed up",
     Recovery "recovery" false "all volumes are back after the recovery",

@@ -105,6 +105,13 @@ impl NodePlane for Plane {
     ) -> Result<Response<Self::FetchBundleStream>, Status> {
         no()
     }
+    type ReplicateBackupsStream = tokio_stream::Empty<Result<ReplicaCommand, Status>>;
+    async fn replicate_backups(
+        &self,
+        _: Request<Streaming<ReplicaReport>>,
+    ) -> Result<Response<Self::ReplicateBackupsStream>, Status> {
+        no()
+    }
     type WatchBundlesStream = tokio_stream::Empty<Result<BundleNews, Status>>;
     async fn watch_bundles(
         &self,

@@ -12,7 +12,6 @@ use crate::state::store::objects::{
 };
 use crate::state::store::{Store, StoredObject};
 use crate::state::world::{InstanceState, World};
-use crate::tasks::backups::unshared_folder;
 use atoll_doctor::Finding;
 use atoll_doctor::apps::{self as judge, Certificate};
 use atoll_model::{ClusterName, NodeName, RegionName, Role};
@@ -46,10 +45,10 @@ pub(crate) async fn examine(sources: &Sources, prefix: String) -> Apps {
         apps.external_services(&sources, &prefix);
         apps.error_rates(&sources, &prefix);
         apps.backups(&sources.store, &volumes);
-        if let Some(folder) = sources.config.backups.as_ref().and_then(|backups| backups.folder.as_deref())
+        if let Some(replication) = sources.backups.as_ref().and_then(|backups| backups.replication.as_ref())
             && prefix.is_empty()
         {
-            apps.findings.push(judge::backup_folder(unshared_folder(Some(folder), &sources.store)));
+            apps.findings.push(judge::backup_folder(replication.problem(&sources.store).as_deref()));
         }
         apps
     });

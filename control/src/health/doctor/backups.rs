@@ -20,7 +20,7 @@ pub(super) fn examine(store: &Store, config: &Config, now_ms: u64) -> Vec<Findin
         Some(location) => Some(of_control(&ControlBackups::in_location(store.get(ControlBackups::TAIL), &location), now_ms)),
         None => config.lacks_bucket().then(|| Check::BackupBucket.warning(
             SUBJECT,
-            "there is no bucket: control is not backed up, and a server that is lost takes the backups on its disks along",
+            "there is no bucket: control's data and the backups of volumes are only on the control nodes' disks",
             "repeat `atoll setup` with `--backups s3://BUCKET`, or set `backups.s3` with `atoll platform set`",
         )),
     };

@@ -1,6 +1,7 @@
 //! Keeps the store's list of backups equal to the storage's. The two differ after a restore of control, a change of
 //! the storage, a failover with a local folder, or a deletion by somebody else.
 
+use super::replication::Replication;
 use super::repositories::{ListingError, Repositories, repository};
 use crate::state::store::objects::{Backup, Backups, LostVolumes, Org, VolumeSet};
 use crate::state::store::{Store, StoreError};
@@ -38,6 +39,9 @@ impl BackupCatalog {
 
     async fn scan_due(&self, next_scans: &mut BTreeMap<ClusterName, Instant>) {
         next_scans.retain(|_, at| *at > Instant::now());
+        for name in self.repositories.replication.iter().flat_map(Replication::take_uploads) {
+            next_scans.retain(|cluster, _| !name.starts_with(&format!("{cluster}/")));
+        }
         let tails = [self.store.tails::<VolumeSet>(""), self.store.tails::<Backups>("")].concat();
         let mut due: BTreeSet<ClusterName> =
             tails.iter().filter_map(|tail| tail.rsplit_once('/')?.0.parse().ok()).collect();

@@ -7,8 +7,10 @@ mod listing;
 pub(crate) use lease::Lease;
 pub(crate) use listing::ListingError;
 
+use super::replication::Replication;
 use crate::config::{BackupsConfig, S3Config};
-use atoll_backup::{Bucket, BucketAddress, FileName, Folder, StorageClient};
+use crate::state::store::Store;
+use atoll_backup::{Bucket, BucketAddress, FileName, StorageClient};
 use atoll_model::{ClusterName, NodeName, ObjectId};
 use aws_lc_rs::hmac;
 use data_encoding::HEXLOWER;
@@ -60,6 +62,8 @@ impl InBucket {
 #[derive(Debug, Clone)]
 pub(crate) struct Repositories {
     pub place: RepositoryLocation,
+    /// Set for a folder.
+    pub replication: Option<Replication>,
     key: Arc<hmac::Key>,
     permits: Arc<Mutex<BTreeMap<u64, (NodeName, String)>>>,
 }
@@ -93,6 +97,7 @@ impl Repositories {
 
     pub(crate) fn with_key(place: RepositoryLocation, key: &str) -> Self {
         Self {
+            replication: place.folder().map(Replication::new),
             place,
             key: Arc::new(hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes())),
             permits: Arc::default(),
@@ -179,18 +184,29 @@ impl Repositories {
     }
 
     /// Removes a repository with all backups.
-    pub(crate) async fn remove(&self, repository: &str) -> Result<(), String> {
-        match &self.place {
-            RepositoryLocation::Folder(folder) => {
-                let folder = Folder::new(&folder.join(repository));
-                let removed = tokio::task::spawn_blocking(move || folder.remove_all()).await;
-                removed.map_err(|cause| cause.to_string())?.map_err(|cause| cause.to_string())
-            }
-            RepositoryLocation::Bucket(there) => {
-                let removed = there.bucket.remove_all(&there.http, &there.prefix(repository)).await;
-                removed.map_err(|error| error.to_string())
-            }
+    pub(crate) async fn remove(&self, store: &Store, repository: &str) -> Result<(), String> {
+        if let Some(replication) = &self.replication {
+            return replication.lock(store, repository).await.remove().await;
         }
+        let place = self.bucket()?;
+        place
+            .bucket
+            .remove_all(&place.http, &place.prefix(repository))
+            .await
+            .map_err(|error| error.to_string())
+    }
+
+    /// Runs a backup into a repository, and has the other control nodes copy it.
+    pub(crate) async fn write<T>(
+        &self,
+        store: &Store,
+        repository: &str,
+        backup: impl Future<Output = Result<T, String>>,
+    ) -> Result<T, String> {
+        let Some(replication) = &self.replication else { return backup.await };
+        let lock = replication.lock(store, repository).await;
+        let result = backup.await?;
+        lock.publish().await.map(|()| result)
     }
 }
 

@@ -10,13 +10,19 @@ use std::path::Path;
 const SHARED: [&str; 11] =
     ["nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "virtiofs", "gfs2", "ocfs2", "lustre", "autofs"];
 
-/// Returns the folder for backups if there are several control nodes, and the others can't see it. After a failover,
-/// its backups are then out of reach.
-#[must_use]
-pub(crate) fn unshared_folder<'a>(folder: Option<&'a Path>, store: &Store) -> Option<&'a Path> {
-    let folder = folder?;
-    let nodes = store.list::<Node>("");
-    nodes.iter().filter(|node| !node.removed && node.roles.has(Role::Control)).nth(1)?;
+/// The number of control nodes besides the leader.
+pub(super) fn follower_count(store: &Store) -> usize {
+    store
+        .list::<Node>("")
+        .iter()
+        .filter(|node| !node.removed && node.roles.has(Role::Control))
+        .skip(1)
+        .count()
+}
+
+/// Returns the folder for backups if there are several control nodes, and the others need copies of it.
+pub(super) fn unshared_folder<'a>(folder: Option<&'a Path>, store: &Store) -> Option<&'a Path> {
+    let folder = folder.filter(|_| follower_count(store) > 0)?;
     // Unlike a look at the folder itself, this does not hang while a share's server is away.
     let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     (!is_shared(&mounts, folder)).then_some(folder)

@@ -1016,6 +1016,52 @@ pub struct SignedRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Ready {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RepositoryVersion {
+    /// org/app/service/volumes
+    #[prost(string, tag = "1")]
+    pub repository: ::prost::alloc::string::String,
+    /// Grows with each backup or removal.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    /// SHA-256 of the file `config`, hex; empty if the repository was removed.
+    #[prost(string, tag = "3")]
+    pub config_id: ::prost::alloc::string::String,
+}
+/// The node answers each command with a ReplicaReport.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicaCommand {
+    /// The first command has no version, and asks for the node's. The leader's folder has a file with this text.
+    #[prost(string, tag = "1")]
+    pub folder_id: ::prost::alloc::string::String,
+    /// The folder, if the platform's settings override that of the nodes' files.
+    #[prost(string, tag = "2")]
+    pub folder: ::prost::alloc::string::String,
+    /// The version to copy.
+    #[prost(message, optional, tag = "3")]
+    pub version: ::core::option::Option<RepositoryVersion>,
+    /// Whether it goes from the node to the leader.
+    #[prost(bool, tag = "4")]
+    pub is_upload: bool,
+    #[prost(uint64, tag = "5")]
+    pub ticket: u64,
+    /// The bytes that an upload may take.
+    #[prost(uint64, tag = "6")]
+    pub room: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReplicaReport {
+    #[prost(message, repeated, tag = "1")]
+    pub versions: ::prost::alloc::vec::Vec<RepositoryVersion>,
+    /// Whether another report with versions follows.
+    #[prost(bool, tag = "2")]
+    pub has_more: bool,
+    /// Whether the node's folder is the leader's.
+    #[prost(bool, tag = "3")]
+    pub is_shared: bool,
+    #[prost(string, tag = "4")]
+    pub error: ::prost::alloc::string::String,
+}
 /// Asks the edge what it does, above all its cache. The answer is a CacheAnswer.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AskCache {
@@ -1957,6 +2003,31 @@ pub mod node_plane_client {
                 .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "UseRepository"));
             self.inner.streaming(req, path, codec).await
         }
+        /// Keeps another control node's folder for backups equal to the leader's. The files move by UseRepository.
+        pub async fn replicate_backups(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::ReplicaReport>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ReplicaCommand>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/atoll.node.v1.NodePlane/ReplicateBackups",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "ReplicateBackups"));
+            self.inner.streaming(req, path, codec).await
+        }
         /// Tells control about the requests since the previous call. An idle node does not call.
         pub async fn report_stats(
             &mut self,
@@ -2293,6 +2364,20 @@ pub mod node_plane_server {
             request: tonic::Request<tonic::Streaming<super::RepositoryRequest>>,
         ) -> std::result::Result<
             tonic::Response<Self::UseRepositoryStream>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the ReplicateBackups method.
+        type ReplicateBackupsStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ReplicaCommand, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Keeps another control node's folder for backups equal to the leader's. The files move by UseRepository.
+        async fn replicate_backups(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::ReplicaReport>>,
+        ) -> std::result::Result<
+            tonic::Response<Self::ReplicateBackupsStream>,
             tonic::Status,
         >;
         /// Tells control about the requests since the previous call. An idle node does not call.
@@ -3320,6 +3405,54 @@ pub mod node_plane_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UseRepositorySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/atoll.node.v1.NodePlane/ReplicateBackups" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReplicateBackupsSvc<T: NodePlane>(pub Arc<T>);
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::StreamingService<super::ReplicaReport>
+                    for ReplicateBackupsSvc<T> {
+                        type Response = super::ReplicaCommand;
+                        type ResponseStream = T::ReplicateBackupsStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::ReplicaReport>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodePlane>::replicate_backups(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReplicateBackupsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -1,0 +1,140 @@
+//! Without a bucket, each control node has a copy of the folder for backups. The highest version of a repository wins,
+//! also against the leader's: it may have been away while another node led.
+
+mod session;
+mod state;
+
+pub(crate) use session::serve_replica;
+
+use super::sharing::{follower_count, unshared_folder};
+use crate::state::store::Store;
+use atoll_backup::Replica;
+use atoll_process::clock::unix_ms;
+use atoll_wire::node::RepositoryVersion;
+use state::ReplicationState;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// How long a new leader waits for the followers' versions before it changes a repository.
+const STARTUP_WAIT: Duration = Duration::from_secs(10);
+/// How long a change waits for its copies. Larger ones go on afterwards.
+const COPY_WAIT: Duration = Duration::from_secs(60);
+
+/// The leader's side. Clones share the state.
+#[derive(Debug, Clone)]
+pub(crate) struct Replication {
+    replica: Replica,
+    folder_id: String,
+    start: Instant,
+    state: watch::Sender<ReplicationState>,
+}
+
+/// The exclusive right to change a repository.
+#[derive(Debug)]
+pub(crate) struct RepositoryLock<'a> {
+    replication: &'a Replication,
+    repository: String,
+}
+
+impl Replication {
+    pub(super) fn new(folder: &Path) -> Self {
+        Self {
+            replica: Replica(folder.to_owned()),
+            folder_id: format!("{:032x}", rand::random::<u128>()),
+            start: Instant::now(),
+            state: watch::Sender::default(),
+        }
+    }
+
+    /// Waits until the leader has the newest version that it can get.
+    pub(super) async fn lock(&self, store: &Store, repository: &str) -> RepositoryLock<'_> {
+        let mut states = self.state.subscribe();
+        let expected = unshared_folder(Some(&self.replica.0), store).map_or(0, |_| follower_count(store));
+        let all_known = states.wait_for(|state| state.followers.len() >= expected);
+        let _some_are_away = timeout_at(self.start + STARTUP_WAIT, all_known).await.is_err();
+        loop {
+            if let Some(lock) = self.try_lock(repository, |state| !state.expects_upload(repository)) {
+                return lock;
+            }
+            let _never_closed = states.changed().await;
+        }
+    }
+
+    fn try_lock(
+        &self,
+        repository: &str,
+        condition: impl FnOnce(&ReplicationState) -> bool,
+    ) -> Option<RepositoryLock<'_>> {
+        let is_locked = self
+            .state
+            .send_if_modified(|state| condition(state) && state.locks.insert(repository.to_owned()));
+        is_locked.then(|| RepositoryLock { replication: self, repository: repository.to_owned() })
+    }
+
+    /// The repositories that followers have changed since the last call.
+    pub(super) fn take_uploads(&self) -> BTreeSet<String> {
+        let mut uploads = BTreeSet::new();
+        self.state.send_if_modified(|state| {
+            uploads = std::mem::take(&mut state.uploads);
+            false
+        });
+        uploads
+    }
+
+    /// Why backups could be lost with the leader, although there are other control nodes.
+    pub(crate) fn problem(&self, store: &Store) -> Option<String> {
+        unshared_folder(Some(&self.replica.0), store).and_then(|_| self.state.borrow().problem(unix_ms()))
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Replica) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, String> {
+        let replica = self.replica.clone();
+        let result =
+            tokio::task::spawn_blocking(move || work(&replica)).await.map_err(io::Error::from).flatten();
+        result.map_err(|cause| format!("the leader's folder for backups: {cause}"))
+    }
+}
+
+impl RepositoryLock<'_> {
+    /// Has the followers copy a new backup.
+    pub(super) async fn publish(self) -> Result<(), String> {
+        self.change(|replica, repository, number| replica.advance(&repository, number)).await
+    }
+
+    /// Removes the repository on all control nodes.
+    pub(super) async fn remove(self) -> Result<(), String> {
+        self.change(|replica, repository, number| {
+            let number = number.max(replica.version(&repository)?.number.saturating_add(1));
+            let version = RepositoryVersion { repository, number, config_id: String::new() };
+            replica.commit(&version).map(|()| version)
+        })
+        .await
+    }
+
+    async fn change(
+        self,
+        work: fn(&Replica, String, u64) -> io::Result<RepositoryVersion>,
+    ) -> Result<(), String> {
+        let (replication, repository) = (self.replication, self.repository.clone());
+        let number = unix_ms().max(replication.state.borrow().highest(&repository).saturating_add(1));
+        let version = replication.on_disk(move |replica| work(replica, repository, number)).await?;
+        replication.state.send_modify(|state| state.own.set(version.clone()));
+        drop(self);
+        let mut states = replication.state.subscribe();
+        let _goes_on =
+            timeout(COPY_WAIT, states.wait_for(|state| !state.expects_copy(&version))).await.is_err();
+        Ok(())
+    }
+}
+
+impl Drop for RepositoryLock<'_> {
+    fn drop(&mut self) {
+        self.replication.state.send_if_modified(|state| state.locks.remove(&self.repository));
+    }
+}
