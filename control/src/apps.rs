@@ -38,6 +38,7 @@ pub(crate) mod rejection;
 pub(crate) mod release;
 pub(crate) mod release_commands;
 pub(crate) mod removal_guard;
+pub(crate) mod restore_test;
 pub(crate) mod restores;
 pub(crate) mod revision_shares;
 mod rollback;

@@ -525,7 +525,7 @@ pub(crate) enum BackupsCommand {
         #[arg(value_name = "[APP/]SERVICE")]
         of: String,
     },
-    /// Read the backups of a service back from the storage, and check them
+    /// Read the backups of a service back from the storage, check them, and start a database on the newest
     Verify {
         /// The service, such as shop/db
         #[arg(value_name = "[APP/]SERVICE")]

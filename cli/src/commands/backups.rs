@@ -10,11 +10,12 @@ use crate::out::{self, Column, Format};
 use atoll_api_types::apps::InstanceView;
 use atoll_api_types::decode;
 use atoll_api_types::states::{InstanceState, VolumeState};
-use atoll_api_types::volumes::{BackupResponse, BackupView, BackupsRemoved, VolumesView};
+use atoll_api_types::volumes::{BackupResponse, BackupView, BackupsRemoved, RestoreTest, VolumesView};
 use atoll_model::size::format_size;
 use http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 const COLUMNS: [Column; 8] = [
@@ -117,17 +118,35 @@ async fn verify(of: &str, global: &Global) -> Outcome {
     let (app, service) = super::support::app_and_service(of)?;
     let api = api_to_change(global)?;
     let path = format!("/v1/apps/{}/services/{}/backups/verify", encode(app), encode(service));
-    let response = api.change(Method::POST, &path, None).await?;
+    let mut response = api.change(Method::POST, &path, None).await?;
     let BackupResponse { volumes: sets, asked_ms } = decode(&response)?;
     for set in &sets {
         out::note(&format!("reading the backups of volumes {}", out::harmless(set)));
+        let test = OnceLock::new();
         let result = wait(&api, app, set, async |volumes| {
             let is_gone =
                 volumes.backup_ms.is_none().then(|| Err("the storage has none of their backups".to_owned()));
-            is_gone
-                .or_else(|| outcome(asked_ms, volumes.verification_tried_ms, &volumes.verification_failure))
-        });
-        result.await?;
+            is_gone.or_else(|| {
+                let result = outcome(asked_ms, volumes.verification_tried_ms, &volumes.verification_failure)?;
+                test.get_or_init(|| volumes.restore_test.clone());
+                Some(result)
+            })
+        })
+        .await;
+        let test = test.into_inner().flatten();
+        let output = test.iter().flat_map(|test| &test.output).map(|line| out::harmless(line).to_string());
+        result.map_err(|failure| failure.details(output))?;
+        match &test {
+            Some(RestoreTest { healthy: None, cause, .. }) => {
+                out::note(&format!(
+                    "warning: the database was not started on its backup: {}",
+                    out::harmless(cause)
+                ));
+            }
+            Some(_) => out::note("the database became healthy on a copy of the newest one"),
+            None => {}
+        }
+        response["restore_tests"][set] = json!(test);
     }
     match global.output {
         Format::Json => out::json(&response),

@@ -37,8 +37,21 @@ pub struct VolumesView {
     pub verification_tried_ms: Option<u64>,
     /// Why that attempt failed; empty if it did not.
     pub verification_failure: String,
+    /// `null` unless they are a database's, and that attempt has found the files whole.
+    pub restore_test: Option<RestoreTest>,
     /// `null` if they were never moved.
     pub latest_move: Option<VolumeMoveView>,
+}
+
+/// The start of a database on a scratch copy of its newest backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RestoreTest {
+    /// Whether the database became healthy; `null` if the test was skipped.
+    pub healthy: Option<bool>,
+    /// Why it has failed or was skipped.
+    pub cause: String,
+    /// The last lines of a database that has failed.
+    pub output: Vec<String>,
 }
 
 /// The move of one instance's volumes to another host.

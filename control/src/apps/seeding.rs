@@ -132,7 +132,7 @@ fn latest(
 }
 
 /// New volumes of the preview that get the backup. If there is a choice, they don't share the original's disk.
-fn volumes_for(
+pub(crate) fn volumes_for(
     backups: &Backups,
     preview: &AppName,
     spec: &ServiceSpec,

@@ -227,8 +227,14 @@ impl Wiring {
             };
             tasks.spawn_vital("control's own backups", of_control.run(drain.clone()));
         }
-        let backups =
-            BackupLoop { store: store(), world: world(), attached: attached(), repositories, metrics };
+        let backups = BackupLoop {
+            store: store(),
+            world: world(),
+            attached: attached(),
+            repositories,
+            context: api.context.clone(),
+            metrics,
+        };
         tasks.spawn_vital("control backups", backups.run(drain.clone()));
     }
 

@@ -7,17 +7,18 @@ pub(crate) mod control;
 mod replication;
 mod repositories;
 mod sharing;
+mod verification;
 
 pub(crate) use catalog::BackupCatalog;
 pub(crate) use replication::serve_replica;
 pub(crate) use repositories::{InBucket, Lease, ListingError, Repositories, RepositoryLocation, repository};
 
-use crate::apps::records;
 use crate::apps::recovery::{generation, is_rehearsal};
 use crate::apps::restores::{self, RestoreStep};
 use crate::apps::volumes::give_up;
+use crate::apps::{Context, records};
 use crate::metrics::BackupMetrics;
-use crate::state::attach::{AskError, AttachedNodes};
+use crate::state::attach::AttachedNodes;
 use crate::state::steady_clock::is_of_wrong_clock;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{App, Backup, Backups, RestoreInProgress, Revision, Service, VolumeSet};
@@ -108,6 +109,7 @@ pub(crate) struct BackupLoop {
     pub world: watch::Receiver<Arc<World>>,
     pub attached: AttachedNodes,
     pub repositories: Repositories,
+    pub context: Context,
     pub metrics: BackupMetrics,
 }
 
@@ -287,32 +289,6 @@ impl BackupLoop {
             })
         });
         stored.await.map(|_| succeeded)
-    }
-
-    async fn verify(&self, set: VolumeSet, newest: Backup) -> Result<bool, StoreError> {
-        let (tried_ms, permit) =
-            (unix_ms(), self.repositories.permit(&set.host, &repository(&set.cluster, &set.id)));
-        let (ticket, password) = (permit.ticket, permit.password.clone());
-        let question = RestoreVolumes {
-            ticket,
-            password,
-            backup: newest.id,
-            verify_only: true,
-            ..RestoreVolumes::default()
-        };
-        let result = match self.attached.restore_volumes(&set.host, question, WITHIN).await {
-            // A restart of the host says nothing about the backup.
-            Err(AskError::Gone) => return Ok(false),
-            result => result.map(|()| newest.at_ms).map_err(|error| error.to_string()),
-        };
-        let update = self.store.change(move |change| {
-            let Some(mut backups) = change.get::<Backups>(&Backups::tail(&set.cluster, &set.id)) else {
-                return Ok(());
-            };
-            backups.verification.note(tried_ms, result);
-            change.put(&backups)
-        });
-        update.await.map(|_| true)
     }
 
     async fn restore(&self, set: VolumeSet, restoring: RestoreInProgress) -> Result<bool, StoreError> {

@@ -235,6 +235,23 @@ pub fn backup_verification(cluster: &ClusterName, age_ms: u64, failure: &str) ->
     check.error(&subject, failure, &advice)
 }
 
+/// A database whose backups are whole, but on which it has failed, or was not started.
+#[must_use]
+pub fn restore_test(cluster: &ClusterName, has_failed: bool, cause: &str) -> Finding {
+    let (check, subject, service) =
+        (Check::BackupVerification, cluster.to_string(), format!("{}/{}", cluster.app, cluster.service));
+    if !has_failed {
+        return check.ok(
+            &subject,
+            &format!("the backups of {cluster} are whole, but no database was started on them: {cause}"),
+        );
+    }
+    let advice = format!(
+        "`atoll backups verify {service}` shows its output; correct `backup.before`, and make a new backup"
+    );
+    check.error(&subject, &format!("the database does not start on its newest backup: {cause}"), &advice)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2487,6 +2487,16 @@ export type RestartWish = {
   service?: string | null;
 };
 
+/** The start of a database on a scratch copy of its newest backup. */
+export type RestoreTest = {
+  /** Why it has failed or was skipped. */
+  cause: string;
+  /** Whether the database became healthy; `null` if the test was skipped. */
+  healthy?: boolean | null;
+  /** The last lines of a database that has failed. */
+  output: string[];
+};
+
 /** When a request is sent to another instance. */
 export type Retry = {
   /** The longest wait, ms. */
@@ -3414,6 +3424,8 @@ export type VolumesView = {
   latest_move?: VolumeMoveView | null;
   org: string;
   region: string;
+  /** `null` unless they are a database's, and that attempt has found the files whole. */
+  restore_test?: RestoreTest | null;
   service: string;
   /** `used`, `free`, `missing` if their host does not have the data or was removed, `removing`, `moving`, `restoring` while a backup is written into them, or `replaced` by restored ones. */
   state: string;

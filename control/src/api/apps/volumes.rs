@@ -77,6 +77,7 @@ pub(in crate::api) fn view(
         backup_tried_ms: backups.as_ref().map(|backups| backups.tried_ms).filter(|at_ms| *at_ms > 0),
         verification_tried_ms: Some(verification.tried_ms).filter(|at_ms| *at_ms > 0),
         verification_failure: verification.failure,
+        restore_test: verification.restore_test,
         backup_failure: restoring.or_else(|| backups.map(|backups| backups.failure)).unwrap_or_default(),
     }
 }

@@ -218,7 +218,14 @@ impl Apps {
         let mut verifications = Vec::from_iter(verifications);
         verifications.sort_by_key(|(_, last)| last.backup_ms);
         self.findings.extend(verifications.iter().map(|(cluster, last)| {
-            judge::backup_verification(cluster, unix_ms().saturating_sub(last.backup_ms), &last.failure)
+            match last.restore_test.as_ref().filter(|test| test.healthy != Some(true)) {
+                Some(test) => judge::restore_test(cluster, test.healthy.is_some(), &test.cause),
+                None => judge::backup_verification(
+                    cluster,
+                    unix_ms().saturating_sub(last.backup_ms),
+                    &last.failure,
+                ),
+            }
         }));
     }
 }

@@ -187,6 +187,8 @@ fn restore_under_load(options: Options, databases: &[Database], has_images: bool
         let latest = rows(&database.read_by_url(&atoll).expect_code(0)).unwrap();
         let backup =
             backups.as_array().unwrap().iter().find(|backup| backup["service"] == database.kind).unwrap();
+        let verification = atoll.run(&["backups", "verify", &database.service()]).expect_code(0);
+        assert!(verification.stderr.contains("became healthy"), "{verification:?}");
         let _done = atoll.run(&["backups", "restore", backup["id"].as_str().unwrap()]).expect_code(0);
         let restored = rows(&database.connect(&atoll, database.read).expect_code(0)).unwrap();
         assert!(
@@ -238,6 +240,47 @@ fn back_up_under_load(atoll: &Atoll, database: &Database) -> u64 {
     let after = count();
     wait_until("the writer has run throughout", PATIENCE, || count() > after);
     committed
+}
+
+#[test]
+fn verification_finds_a_backup_on_which_the_database_fails() {
+    require!("basics", "redis", "root", "namespaces");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let manifest = r#"manifest = 1
+app = "shop"
+regions.cdg.min = 1
+[service.db]
+run = ["redis-server", "--port", "$PORT", "--dir", "$VOLUME_DATA"]
+files = []
+protocol = "redis"
+labels.database = "redis"
+env.PASSWORD.secret = "password"
+volume = [{ name = "data" }]
+"#;
+    let run = |words: &[&str], code| platform.atoll().run(words).expect_code(code);
+    let _done =
+        platform.atoll().run_with(&["secrets", "set", "password", "--app", "shop"], b"word").expect_code(0);
+    platform.deploy(&platform.manifest("shop", manifest));
+    for (dump, code, message) in [
+        ("redis-cli -e -p $PORT save", 0, "became healthy"),
+        ("echo no dump at all >$VOLUME_DATA/dump.rdb", 1, "Wrong signature"),
+    ] {
+        run(&["exec", "shop/db", "--", "sh", "-c", dump], 0);
+        run(&["backups", "create", "shop/db"], 0);
+        let output = run(&["backups", "verify", "shop/db"], code);
+        assert!(output.stderr.contains(message), "{output:?}");
+        assert_eq!(platform.api("/v1/backups")[0]["verified"], code == 0);
+        for path in ["/v1/apps", "/v1/volumes", "/v1/secrets"] {
+            assert!(!platform.api(path).to_string().contains("shop-verify"), "{path}");
+        }
+    }
+    assert!(
+        platform
+            .atoll()
+            .run(&["doctor", "-o", "json"])
+            .stdout
+            .contains("does not start on its newest backup")
+    );
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The backups of instances' volumes, and of control.
 
 use super::volume::VolumeSet;
+use atoll_api_types::volumes::RestoreTest;
 use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, VolumeName};
 use serde::{Deserialize, Serialize};
 
@@ -53,6 +54,9 @@ pub(crate) struct Verification {
     pub backup_ms: u64,
     /// Why the last attempt has failed; empty if it has not.
     pub failure: String,
+    /// Set if the volumes are a database's, and their files were found whole.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore_test: Option<RestoreTest>,
 }
 
 impl Verification {
