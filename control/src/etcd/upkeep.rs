@@ -184,7 +184,8 @@ impl EtcdUpkeep {
         self.show(&roster, reports);
         let candidate =
             |(name, problem): &Report| Candidate { name: name.clone(), is_ready: problem.is_none() };
-        let Some(change) = plan::next(&roster.members, &Vec::from_iter(reports.iter().map(candidate))) else {
+        let staying = reports.iter().filter(|(name, _)| !self.status.is_leaving(&name.node));
+        let Some(change) = plan::next(&roster.members, &Vec::from_iter(staying.map(candidate))) else {
             return Ok(false);
         };
         let id = |name: &MemberName| {

@@ -2,26 +2,46 @@
 
 use atoll_doctor::platform::{EtcdRole, EtcdSeat};
 use atoll_model::NodeName;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Weak};
+use tokio::sync::watch;
 
 /// Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ClusterStatus(Arc<Mutex<Vec<EtcdSeat>>>);
+pub(crate) struct ClusterStatus {
+    seats: watch::Sender<Vec<EtcdSeat>>,
+    leaving: watch::Sender<Weak<NodeName>>,
+}
 
 impl ClusterStatus {
     pub(crate) fn set(&self, seats: Vec<EtcdSeat>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = seats;
+        self.seats.send_replace(seats);
     }
 
     /// One for each control node. Empty with only one, and with an etcd that the operator runs.
     pub(crate) fn seats(&self) -> Vec<EtcdSeat> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.seats.borrow().clone()
+    }
+
+    pub(crate) fn voters(&self) -> Vec<EtcdSeat> {
+        self.seats().into_iter().filter(|seat| seat.role == EtcdRole::Voter).collect()
+    }
+
+    /// Takes a node out of etcd while it can still vote for that. It stays out for as long as the result is held.
+    pub(crate) async fn retire(&self, node: &NodeName) -> Arc<NodeName> {
+        let guard = Arc::new(node.clone());
+        self.leaving.send_replace(Arc::downgrade(&guard));
+        let votes = |seat: &EtcdSeat| seat.node == node.as_str() && seat.role == EtcdRole::Voter;
+        let _never_closed = self.seats.subscribe().wait_for(|seats| !seats.iter().any(votes)).await.is_err();
+        guard
+    }
+
+    pub(crate) fn is_leaving(&self, node: &NodeName) -> bool {
+        self.leaving.borrow().upgrade().is_some_and(|leaving| *leaving == *node)
     }
 
     /// Whether etcd keeps its quorum if all nodes refuse this one from now on.
     pub(crate) fn can_spare(&self, node: &NodeName) -> bool {
-        let mut voters = self.seats();
-        voters.retain(|seat| seat.role == EtcdRole::Voter);
+        let voters = self.voters();
         let others =
             voters.iter().filter(|seat| seat.node != node.as_str() && seat.problem.is_none()).count();
         voters.iter().all(|seat| seat.node != node.as_str()) || others > voters.len() / 2

@@ -163,7 +163,10 @@ pub(in crate::api) async fn revoke(
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     let RevokeRequest { node, service } = decode(&request.body)?;
-    node.iter().try_for_each(|name| nodes::check_control_stays(&api, name))?;
+    let _retirement = match &node {
+        Some(name) => nodes::release_control(&api, name).await?,
+        None => None,
+    };
     let (ca, regions) = (api.leading_ca.clone(), api.context.regions.all());
     let (removed, by, asked) = (node.clone(), request.caller.name.clone(), request.caller.asked.clone());
     let (_, standings) = ca.standings(unix_ms());

@@ -15,6 +15,7 @@ use axum::response::Response;
 use axum::{Extension, Json};
 use http::StatusCode;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 fn anycast_view(said: &AnycastAddress, alive: bool) -> AnycastView {
     let (state, reason) = match said.announcement() {
@@ -174,7 +175,7 @@ pub(in crate::api) async fn remove(
     let caller = request.caller.clone();
     let name: NodeName =
         name.parse().map_err(|error: atoll_model::NameError| Problem::invalid("name", error.to_string()))?;
-    check_control_stays(&api, &name)?;
+    let _retirement = release_control(&api, &name).await?;
     let regions = api.context.regions.all();
     let (trust_domain, org, by) = (api.ca.trust_domain().clone(), caller.org.clone(), caller.name.clone());
     let removed = name.clone();
@@ -195,16 +196,25 @@ pub(in crate::api) async fn remove(
     Ok(response)
 }
 
-/// Refuses to remove a control node without which no change could be made any more.
-pub(in crate::api) fn check_control_stays(api: &Api, name: &NodeName) -> Result<(), Problem> {
-    let detail = match () {
-        () if *name == api.leading_ca.own => {
-            "this control node leads: stop it, and remove it once another one leads"
+/// Refuses to remove a control node without which no change could be made any more. One of two voters leaves etcd
+/// first, and stays out for as long as the result is held.
+pub(in crate::api) async fn release_control(
+    api: &Api,
+    name: &NodeName,
+) -> Result<Option<Arc<NodeName>>, Problem> {
+    let (voters, is_spare) = (api.cluster.voters(), api.cluster.can_spare(name));
+    let is_pair = voters.len() == 2 && voters.iter().all(|voter| voter.problem.is_none());
+    let detail = match (*name == api.leading_ca.own, is_spare, is_pair) {
+        (false, true, _) => return Ok(None),
+        (false, false, true) => return Ok(Some(api.cluster.retire(name).await)),
+        (true, true, _) => "this control node leads: stop it, and remove it once another one leads",
+        (true, false, true) => {
+            "this control node leads, and the quorum needs it: run `systemctl restart atoll-node` there, and remove it \
+             while it runs and the other one leads"
         }
-        () if !api.cluster.can_spare(name) => {
+        (_, false, false) => {
             "etcd would lose its quorum without this control node: remove those that are gone first, and join others"
         }
-        () => return Ok(()),
     };
     Err(Problem::conflict("control-node", "Not removable", detail))
 }

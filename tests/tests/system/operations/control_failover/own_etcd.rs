@@ -152,4 +152,12 @@ fn the_store_moves_to_etcd_and_outlives_its_first_node() {
     }
     platform.wait_for_members(api, &["voter"; 3]);
     NODES.iter().for_each(|(_, api)| platform.has_orgs(*api, &orgs));
+
+    // Three control nodes become one.
+    for (removed, (name, _)) in NODES.iter().filter(|(name, _)| *name != leader).enumerate() {
+        platform.atoll(api, &["nodes", "remove", name, "--yes"]);
+        platform.wait_for_members(api, &["voter"; 2][removed..]);
+    }
+    platform.next_change(api, "alone");
+    platform.has_orgs(api, &orgs);
 }
