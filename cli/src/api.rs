@@ -275,6 +275,7 @@ impl Api {
     fn no_response(&self, error: &atoll_http_client::Error) -> Failure {
         match &error.kind {
             ErrorKind::Invalid(why) => Failure::usage(format!("cannot send the request: {why}")),
+            kind if endpoints::lacks_leader(kind) => self.unreachable(endpoints::NO_LEADER).fix(endpoints::NO_LEADER_ADVICE),
             ErrorKind::ConnectTimeout(_) => Failure { silent: true, ..self.unreachable(&error.cause()) },
             ErrorKind::Tls(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => self
                 .unreachable(&error.cause())

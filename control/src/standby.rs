@@ -15,7 +15,7 @@ use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
-use tokio::io::copy_bidirectional;
+use tokio::io::{AsyncWriteExt, copy_bidirectional};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -26,6 +26,8 @@ const CONNECTIONS_MAX: usize = 4_096;
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 /// The head start of each address of the leader over the next: the Connection Attempt Delay of RFC 8305.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// A TLS record with the fatal alert `internal_error` (RFC 8446, section 6).
+const INTERNAL_ERROR_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 80];
 const FOLLOW_CA_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs `work` with each leader, for as long as that one leads.
@@ -94,11 +96,21 @@ async fn connect_first(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     Err(failure)
 }
 
-/// Passes connections on until it is dropped, and then ends them: their callers connect again.
+/// Tells a TLS client that no leader can be reached. After an HTTP response, it would not try other control nodes.
+async fn refuse(mut stream: TcpStream) -> io::Result<()> {
+    stream.write_all(&INTERNAL_ERROR_ALERT).await?;
+    stream.shutdown().await?;
+    // A close with unread data would reset the connection, and could discard the alert.
+    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
+}
+
+/// Passes connections on until it is dropped, and then ends them: their callers connect again. Without a leader, they
+/// are closed, and the callers try another node.
 pub(crate) async fn pass_on(
     listener: &mut impl Accept,
     mut leader: watch::Receiver<Option<Leader>>,
     place: fn(&Leader) -> SocketAddr,
+    sends_alert: bool,
 ) -> Infallible {
     let mut connections = JoinSet::new();
     loop {
@@ -108,10 +120,10 @@ pub(crate) async fn pass_on(
                     let own = stream.local_addr().ok();
                     let leader = leader.borrow().as_ref().zip(own).map(|(leader, own)| addresses(leader, place(leader), own));
                     connections.spawn(async move {
-                        // Without a leader, the connection is closed: the caller tries another node, or again.
-                        let Some(leader) = leader else { return };
-                        if let Ok(Ok(mut to)) = timeout(CONNECT_WITHIN, connect_first(&leader)).await {
-                            let _either_end_has_closed = copy_bidirectional(&mut stream, &mut to).await;
+                        match timeout(CONNECT_WITHIN, connect_first(&leader.unwrap_or_default())).await {
+                            Ok(Ok(mut to)) => drop(copy_bidirectional(&mut stream, &mut to).await),
+                            _ if sends_alert => drop(timeout(CONNECT_WITHIN, refuse(stream)).await),
+                            _ => {}
                         }
                     });
                 }

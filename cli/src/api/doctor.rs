@@ -1,5 +1,6 @@
 //! Takes the steps to the API one by one, to say which one fails: name, connection, TLS, HTTP, token.
 
+use super::endpoints::{NO_LEADER, NO_LEADER_ADVICE, lacks_leader};
 use super::{Api, read};
 use crate::failure::{Exit, Outcome};
 use atoll_api_types::decode;
@@ -111,6 +112,9 @@ impl Api {
             ));
         }
         findings.push(Check::Connect.pass(&address));
+        if error.as_ref().is_some_and(|error| lacks_leader(&error.kind)) {
+            return Err(Check::Etcd.error(&address, NO_LEADER, NO_LEADER_ADVICE));
+        }
         if let Some(error) = error {
             let summary = format!("the handshake fails: {}", error.cause());
             return Err(Check::Tls.error(&address, &summary, tls_advice(&error.kind)));

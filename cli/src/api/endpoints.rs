@@ -1,9 +1,9 @@
 //! The control nodes of a context. Each of them answers, so a request goes to any that can be reached.
 
 use super::trusting;
-use atoll_http_client::{Body, Client, Error, host};
+use atoll_http_client::{Body, Client, Error, ErrorKind, host};
 use bytes::Bytes;
-use futures_util::future::{FutureExt, select_ok};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::{Method, Request, Response, Uri};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,6 +16,10 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
 /// The head start of each address over the next: the Connection Attempt Delay of RFC 8305.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 pub(super) const ENDPOINTS_MAX: usize = 9;
+pub(super) const NO_LEADER: &str =
+    "a control node runs, but none leads: there is no quorum, or an election is under way";
+pub(super) const NO_LEADER_ADVICE: &str = "try again in 30 s, and start the control nodes that are down. If most are lost, \
+    follow \"If the quorum is lost for good\" in docs/operate/high-availability.md";
 
 /// Clones share their connections, and which endpoint has worked last.
 #[derive(Debug, Clone)]
@@ -64,21 +68,35 @@ impl Endpoints {
     /// be sent twice. The request then uses the probe's connection.
     pub(super) async fn select_reachable(&self) -> Result<(), Error> {
         let (first, count) = (self.current.load(Ordering::Relaxed), self.urls.len());
-        if count > 1 {
-            let probes = (0..count).map(|turn| self.probe((first + turn) % count, turn).boxed());
-            let (index, _slower) = select_ok(probes).await?;
-            self.current.store(index, Ordering::Relaxed);
+        if count == 1 {
+            return Ok(());
         }
-        Ok(())
+        let mut probes =
+            FuturesUnordered::from_iter((0..count).map(|turn| self.probe((first + turn) % count, turn)));
+        let mut outcome = Ok(());
+        while let Some((index, result)) = probes.next().await {
+            let is_leaderless =
+                |result: &Result<(), Error>| result.as_ref().is_err_and(|error| lacks_leader(&error.kind));
+            if result.is_ok() || is_leaderless(&result) {
+                self.current.store(index, Ordering::Relaxed);
+            }
+            match result {
+                Ok(()) => return Ok(()),
+                // A node that runs says more than one that is down.
+                Err(_) if is_leaderless(&outcome) => {}
+                Err(error) => outcome = Err(error),
+            }
+        }
+        outcome
     }
 
-    async fn probe(&self, index: usize, turn: usize) -> Result<usize, Error> {
+    async fn probe(&self, index: usize, turn: usize) -> (usize, Result<(), Error>) {
         for _ in 0..turn {
             tokio::time::sleep(ATTEMPT_DELAY).await;
         }
         let mut request = Request::new(Bytes::new());
         *request.method_mut() = Method::HEAD;
-        self.send_to(&self.urls[index], request, PROBE_TIMEOUT).await.map(|_any_status| index)
+        (index, self.send_to(&self.urls[index], request, PROBE_TIMEOUT).await.map(drop))
     }
 
     pub(super) async fn send_to(
@@ -93,6 +111,11 @@ impl Endpoints {
         *request.uri_mut() = Uri::from_parts(url).unwrap_or_default();
         self.client.send(request, timeout).await
     }
+}
+
+/// Whether the handshake was refused in the way of a control node that reaches no leader.
+pub(super) const fn lacks_leader(error: &ErrorKind) -> bool {
+    matches!(error, ErrorKind::Tls(rustls::Error::AlertReceived(rustls::AlertDescription::InternalError)))
 }
 
 fn check(url: &Uri) -> Result<(), &'static str> {

@@ -69,11 +69,12 @@ pub(super) async fn wait_to_lead(
     let reach = |leader: &Leader| {
         (handles.reach)(addresses(leader, leader.node_plane, node_plane_addr), &handles.identity)
     };
+    let has_tls = !listeners.api_addr.ip().is_loopback();
     let folder = config.backups.as_ref().and_then(|backups| backups.folder.as_deref());
     tokio::select! {
         opened = opened => Ok(opened.map(|(store, feed, replaced)| (store, feed, Some(replaced)))?),
-        never = pass_on(&mut listeners.api, leader.subscribe(), |leader| leader.api) => match never {},
-        never = pass_on(&mut listeners.node_plane, leader.subscribe(), |leader| leader.node_plane) => match never {},
+        never = pass_on(&mut listeners.api, leader.subscribe(), |leader| leader.api, has_tls) => match never {},
+        never = pass_on(&mut listeners.node_plane, leader.subscribe(), |leader| leader.node_plane, false) => match never {},
         never = with_each_leader(leader.subscribe(), |to| copy_bundles(bundles, reach(to))) => match never {},
         never = with_each_leader(leader.subscribe(), |to| replication::follow(history, reach(to))) => match never {},
         never = with_each_leader(leader.subscribe(), |to| copy_backups(folder, reach(to))) => match never {},
