@@ -20,7 +20,7 @@ pub struct ControlBackupsView {
     pub failure: String,
 }
 
-/// What is still missing of a platform that was rebuilt from its bucket.
+/// The missing regions and volumes of a platform that was rebuilt from its bucket.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct RecoveryView {
     /// The time of the backup of control from which it came, ms since 1970; `null` if it was never rebuilt.

@@ -2326,7 +2326,7 @@ export type RecoveryRequest = {
   region_map?: Record<string, string>;
 };
 
-/** What is still missing of a platform that was rebuilt from its bucket. */
+/** The missing regions and volumes of a platform that was rebuilt from its bucket. */
 export type RecoveryView = {
   /** The time of the backup of control from which it came, ms since 1970; `null` if it was never rebuilt. */
   backup_ms?: number | null;

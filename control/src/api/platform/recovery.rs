@@ -65,7 +65,7 @@ pub(in crate::api) async fn back_up(
     .await
 }
 
-/// What is still missing after `atoll setup --restore`
+/// Lists the missing regions and volumes after `atoll setup --restore`
 #[utoipa::path(get, path = "/v1/platform/recovery", responses((status = 200, body = RecoveryView)))]
 pub(in crate::api) async fn show(State(api): State<Api>) -> Json<RecoveryView> {
     let world = api.world();
