@@ -37,6 +37,8 @@ run = ["sh", "postgres.sh", "{folder}"]
 files = ["postgres.sh"]
 protocol = "postgres"
 volume = [{{ name = "data" }}]
+# Only on request: a step of the clock would start one.
+backup = false
 [[tcp]]
 listen = 5432
 to = "db"

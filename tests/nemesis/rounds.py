@@ -5,6 +5,7 @@ import time
 import baseline
 import checks
 import database
+import mistakes
 from deploys import Deploys
 from faults import inject
 from lab.processes import until
@@ -34,6 +35,7 @@ class Rounds:
         print(f"{schedule.name}:", *schedule.faults, flush=True)
         placement = until("the platform is whole", self.world.placement, seen=self.world.describe)
         print("    placed  ", ", ".join(f"{what} on {machine}" for what, machine in placement.items()), flush=True)
+        of_round = mistakes.make(self.world) if self.world.is_full else {}
         faults, began_s = [fault.resolve(placement) for fault in schedule.faults], time.time()
         loads = atoll, haproxy = self.start_loads(placement)
         inject(self.world, faults)
@@ -49,7 +51,7 @@ class Rounds:
             # A run that is shorter than a minute would leave the checks of cron without data.
             self.wait_for_cron()
 
-        of_round = checks.streams(kept[0], kept[1], self.world.is_full)
+        of_round |= checks.streams(kept[0], kept[1], self.world.is_full)
         of_round |= checks.requests(atoll, 0 if schedule.is_lossless else recovered)
         if schedule.keeps_instances:
             of_round |= checks.no_starts(self.world.ledger("instances"), began_s)

@@ -19,6 +19,7 @@ class World:
     def __init__(self, atoll, folder, controls, is_full):
         self.folder, self.controls, self.is_full = folder, list(ROLES)[:controls], is_full
         self.services = [service for service in SERVICES if is_full or service != "db"]
+        self.backups = folder / "backups"
         self.platform = self.client(atoll, GATEWAY)
         self.machines: dict[str, Machine] = {}
         for file in "app.py", "postgres.sh":
@@ -60,6 +61,7 @@ class World:
                 "api_listen": f"{own}:7400",
                 "node_plane_listen": f"{own}:7401",
                 "zone": ZONE,
+                "backups.folder": str(self.backups),
                 "regions": ["fra", "was", "sin"],
             },
         }

@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod control;
+mod data;
 mod guards;
 mod hosts;
 mod platform;
@@ -18,6 +19,7 @@ use atoll_model::{AppName, Kind};
 use atoll_testkit::lifecycle::{Manifest, Model, Web};
 use atoll_wire::record;
 use control::Control;
+use data::{Rename, RestoreOutcome};
 use hosts::HOSTS;
 use platform::{Platform, compile};
 use rand::rngs::StdRng;
@@ -57,6 +59,10 @@ enum Event {
     Replace(&'static str),
     /// `atoll volumes remove --lost`.
     GiveUpData,
+    /// A deploy without `--leave-data`.
+    Rename(Rename),
+    /// `atoll backups restore --to HOST`.
+    RestoreVolumes(&'static str, RestoreOutcome),
     Backup,
     Restore,
 }
@@ -78,7 +84,7 @@ fn event(random: &mut StdRng) -> Event {
         is_canary,
         crashes,
     };
-    match random.random_range(0..30) {
+    match random.random_range(0..34) {
         0..=2 => deploy(true, false, false, ""),
         3 => deploy(false, true, false, ""),
         4 => deploy(true, true, false, ""),
@@ -101,7 +107,11 @@ fn event(random: &mut StdRng) -> Event {
         26 => Event::Replace(host),
         27 => Event::GiveUpData,
         28 => Event::Backup,
-        _ => Event::Restore,
+        29 => Event::Restore,
+        30 => Event::Rename([Rename::Volume, Rename::Service, Rename::Region][random.random_range(0..3)]),
+        31 => Event::RestoreVolumes(host, RestoreOutcome::Success),
+        32 => Event::RestoreVolumes(host, RestoreOutcome::Failure),
+        _ => Event::RestoreVolumes(host, RestoreOutcome::Late),
     }
 }
 
@@ -374,8 +384,11 @@ impl Trial {
                 // Later revisions were not rolled back: their responses keep their lifetime, as after a deploy.
                 self.platform.cache = hosts::Cache::default();
             }
+            Event::Rename(rename) => self.rename(rename).await,
+            Event::RestoreVolumes(host, outcome) => self.restore_volumes(host, outcome).await,
             Event::GiveUpData | Event::Backup => {}
         }
+        self.continue_restores().await;
         self.platform.settle().await;
         self.check_serving(true);
     }

@@ -44,6 +44,8 @@ pub(super) struct Platform {
     /// The writes that the database has acknowledged, and the host and volumes that took the last one.
     pub acknowledged: u64,
     pub data: Option<(&'static str, String)>,
+    /// The volumes with older data that a user is waiting for.
+    pub confirmed_volumes: Option<String>,
     /// The longest time without a database since it was reset, in ticks, and the time up to now.
     pub outage: (u32, u32),
 }
@@ -64,6 +66,7 @@ impl Platform {
             cache: Cache::default(),
             acknowledged: 0,
             data: None,
+            confirmed_volumes: None,
             outage: (0, 0),
         }
     }
@@ -87,6 +90,9 @@ impl Platform {
             return;
         };
         let writes = self.hosts.0.get_mut(host).unwrap().disk.get_mut(&volumes).unwrap();
+        if self.confirmed_volumes.take_if(|confirmed| *confirmed == volumes).is_some() {
+            self.acknowledged = *writes;
+        }
         assert_eq!(*writes, self.acknowledged, "the database on {host} serves without its data");
         (*writes, self.acknowledged) = (*writes + 1, self.acknowledged + 1);
         self.data = Some((host, volumes));
