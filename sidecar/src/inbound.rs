@@ -3,12 +3,14 @@
 mod access;
 mod adaptive;
 mod admission;
+mod outcomes;
 mod scale_to_zero;
 mod utilization;
 
 use self::access::{DenyCause, PayloadKind, Source};
 use self::adaptive::AdaptiveLimit;
 use self::admission::{InFlight, Load};
+use self::outcomes::Outcomes;
 use self::utilization::Utilization;
 use crate::state::InboundConfig;
 use crate::telemetry::Telemetry;
@@ -18,7 +20,6 @@ use atoll_model::{Hop, Reason, RequestLimits};
 use atoll_process::network::{connect, connect_udp};
 use atoll_protocols::database::Sender;
 use atoll_proxy::forward::backend::{Backend, BackendConfig, NoResponse, SourceAddress};
-use atoll_proxy::forward::counts::{COHORTS, Counts};
 use atoll_proxy::http::answer;
 use atoll_proxy::http::datagrams;
 use atoll_proxy::http::headers::{self, HopTimings, printable};
@@ -26,8 +27,7 @@ use atoll_proxy::http::trace::{ErrorReply, HopSpan, SpanKind};
 use atoll_proxy::http::upgrade::Upgrade;
 use atoll_proxy::in_place::boxed;
 use atoll_proxy::sample::LogSampler;
-use atoll_proxy::{Body, ByteCount, Exchange, Handler, LoggedRequest, ProxyMetrics};
-use atoll_wire::stats::CohortStats;
+use atoll_proxy::{Body, Exchange, Handler, LoggedRequest, ProxyMetrics};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body::Body as _;
 use scale_to_zero::{ActiveRequests, ScaleToZero};
@@ -66,9 +66,7 @@ pub(crate) struct Inbound {
     own_id: SpiffeId,
     /// Number of requests that the access check has refused.
     denied_requests: Cell<u64>,
-    counts: Counts,
-    /// The part of `counts` from each cohort of clients.
-    cohorts: [Counts; COHORTS],
+    pub(crate) outcomes: Rc<Outcomes>,
     utilization: Utilization,
     /// Selects the failed requests that are logged.
     failures: LogSampler,
@@ -130,8 +128,7 @@ impl Inbound {
             telemetry,
             own_id,
             denied_requests: Cell::new(0),
-            counts: Counts::default(),
-            cohorts: Default::default(),
+            outcomes: Rc::default(),
             utilization: Utilization::default(),
             failures: LogSampler::default(),
         }
@@ -173,37 +170,9 @@ impl Inbound {
         self.denied_requests.get()
     }
 
-    /// Requests to the instance, their failures and times.
-    pub(crate) fn counts(&self) -> &Counts {
-        &self.counts
-    }
-
     /// The adaptive limit, and the requests that it has turned away; zeros without one.
     pub(crate) fn adaptive_limit(&self) -> (u32, u64) {
         self.adaptive.borrow().as_ref().map(|limit| limit.status()).unwrap_or_default()
-    }
-
-    /// The counts of each cohort of clients that has had requests.
-    pub(crate) fn cohorts(&self) -> Vec<CohortStats> {
-        let stats = (0..).zip(&self.cohorts).map(|(cohort, counts)| CohortStats {
-            cohort,
-            failures: counts.failures(),
-            latency: counts.latency(),
-        });
-        stats.filter(|stats| !stats.latency.is_empty()).collect()
-    }
-
-    /// Counts a request for the judgement of releases, without what its client has done: the time that the body took to
-    /// arrive, and the failure of a request that was broken off.
-    fn count(&self, started: Instant, failed: bool, cohort: Option<usize>, upload: Option<&ByteCount>) {
-        if failed && upload.is_some_and(|upload| upload.failed().is_some()) {
-            return;
-        }
-        let took = started.elapsed().saturating_sub(upload.map(ByteCount::starved_for).unwrap_or_default());
-        self.counts.answered(took, failed);
-        if let Some(counts) = cohort.and_then(|cohort| self.cohorts.get(cohort)) {
-            counts.answered(took, failed);
-        }
     }
 
     /// How long a request waits for the instance to start.
@@ -388,13 +357,25 @@ impl Handler for Inbound {
             let mut answered = self.forward(&mut exchange).await;
             HopSpan::follow(span, &mut answered, 1);
             let mut response = match answered {
-                Ok(response) => {
-                    self.count(started, response.status().is_server_error(), cohort, upload.as_ref());
+                Ok(mut response) => {
+                    self.outcomes.count(
+                        started,
+                        response.status().is_server_error(),
+                        cohort,
+                        upload.as_ref(),
+                    );
+                    // Byte streams and datagrams have no timings, and may end with a reset.
+                    if !response.body().is_buffered()
+                        && response.status().is_success()
+                        && response.headers().contains_key(headers::HOPS)
+                    {
+                        self.outcomes.watch(response.body_mut(), cohort, upload);
+                    }
                     response
                 }
                 Err(failure) => {
                     if failure.is_the_instances() {
-                        self.count(started, true, cohort, upload.as_ref());
+                        self.outcomes.count(started, true, cohort, upload.as_ref());
                     }
                     self.metrics.failed(Hop::Sidecar, failure.reason);
                     if failure.why.is_some() {

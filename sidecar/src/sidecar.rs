@@ -368,12 +368,12 @@ impl BoundSidecar {
             status.in_flight = in_flight;
             status.drained = drained;
             status.calls_refused = self.inbound.denied_requests();
-            let counts = self.inbound.counts();
+            let counts = self.inbound.outcomes.all();
             status.latency = counts.latency();
             status.requests = status.latency.iter().sum();
             status.failures = counts.failures();
             (status.concurrency_limit, status.concurrency_refused) = self.inbound.adaptive_limit();
-            status.cohorts = self.inbound.cohorts();
+            status.cohorts = self.inbound.outcomes.cohorts();
             self.outbound.tell(status) || news
         });
     }

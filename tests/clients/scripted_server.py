@@ -3,7 +3,8 @@
 x-reply: NAME: VALUE    a response header, unless the request was replayed; the body is then read only with x-read
 x-always                the same for replayed requests too
 x-delay: SECONDS        the response waits this long
-x-version: VERSION      only an instance with this $VERSION obeys x-reply and x-delay
+x-cut: SECONDS          the connection closes this long after the response's head
+x-version: VERSION      only an instance with this $VERSION obeys x-reply, x-delay and x-cut
 """
 
 import hashlib
@@ -28,7 +29,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         if self.headers["x-version"] not in (None, os.environ.get("VERSION")):
-            del self.headers["x-reply"], self.headers["x-delay"]
+            del self.headers["x-reply"], self.headers["x-delay"], self.headers["x-cut"]
         time.sleep(float(self.headers["x-delay"] or 0))
         reply = self.headers["x-always"] or (not self.headers["atoll-replay-src"] and self.headers["x-reply"])
         body = self.read() if not reply or self.headers["x-read"] else b""
@@ -45,6 +46,10 @@ class Handler(BaseHTTPRequestHandler):
             self.send_header(*reply.split(": ", 1))
             self.send_header("connection", "close")
         self.end_headers()
+        if self.headers["x-cut"]:
+            time.sleep(float(self.headers["x-cut"]))
+            self.close_connection = True
+            return
         self.wfile.write(content.encode())
 
     do_POST = do_GET

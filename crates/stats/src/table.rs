@@ -117,6 +117,20 @@ impl Table {
         true
     }
 
+    /// Counts an edge's error for a request whose head was counted without one.
+    pub fn count_late_error(
+        &mut self,
+        cluster: &str,
+        (region, route): (&str, &str),
+        track: Option<TrackKey>,
+    ) {
+        let Some(service) = self.services.get_mut(cluster) else { return };
+        service.route(region, route).edge_errors += 1;
+        if let Some(of_track) = track.and_then(|key| service.tracks.tally(key)) {
+            of_track.edge_errors += 1;
+        }
+    }
+
     /// Takes the counts out, and forgets what has been idle for long. The links name no caller.
     pub fn take(&mut self, now_ms: u64) -> Vec<LinkStats> {
         let kept_ms = if self.size >= self.size_max / 2 { KEPT_CROWDED_MS } else { KEPT_MS };

@@ -8,6 +8,7 @@ use crate::resource_usage::PendingResources;
 use crate::series::Series;
 use atoll_process::Metrics;
 use atoll_process::clock::unix_ms;
+use atoll_stats::tracks::TrackKey;
 use atoll_stats::usage::{self, Ledger, UsageTable, day_of};
 use atoll_stats::{CountedRequest, Table};
 use atoll_wire::stats::{ConnectionStats, LinkStats, ResourceStats, UsageAmounts};
@@ -70,6 +71,11 @@ impl Recorder {
         if !lock(&self.table).count(request) {
             self.dropped.inc();
         }
+    }
+
+    /// See [`Table::count_late_error`].
+    pub fn count_late_error(&self, cluster: &str, region_and_route: (&str, &str), track: Option<TrackKey>) {
+        lock(&self.table).count_late_error(cluster, region_and_route, track);
     }
 }
 

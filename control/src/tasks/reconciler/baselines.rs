@@ -33,7 +33,8 @@ impl ErrorScope {
     }
 
     pub(super) fn counts(self, counts: RequestCounts) -> Counts {
-        let failures = if self == Self::Routes { counts.failures } else { counts.edge_errors };
+        // A response that a deadline cuts off is an edge's error, whatever its status.
+        let failures = counts.edge_errors.max(if self == Self::Routes { counts.failures } else { 0 });
         Counts { requests: counts.requests, failures, ..Counts::default() }
     }
 

@@ -30,6 +30,13 @@ impl Counts {
         }
     }
 
+    /// Turns a response that was counted as a success into a failure.
+    pub fn broke_off(&self) {
+        if let Some(cells) = self.0.get() {
+            cells.failures.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
     /// Number of failures.
     #[must_use]
     pub fn failures(&self) -> u64 {

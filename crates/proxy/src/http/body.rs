@@ -156,6 +156,12 @@ impl Body {
         }
     }
 
+    /// Whether all of it is in memory, so that it can't break off.
+    #[must_use]
+    pub const fn is_buffered(&self) -> bool {
+        matches!(self.inner, Inner::Empty | Inner::Full(_))
+    }
+
     /// Takes the content if it is in memory, in one piece of at most `bytes_max`.
     pub(crate) fn take_whole(&mut self, bytes_max: usize) -> Option<Bytes> {
         if !matches!(&self.inner, Inner::Full(Some(content)) if content.len() <= bytes_max) {

@@ -121,12 +121,28 @@ impl RequestContext {
                 | Reason::ReplayDenied
                 | Reason::ReplayLoop,
             )) => true,
-            // A client can miss a deadline at will, by a shorter one of its own or by a slow upload.
-            Some((_, Reason::DeadlineExceeded)) => {
-                self.log.uploaded.is_none() && self.routing.total.is_some_and(|total| took >= total)
-            }
+            Some((_, Reason::DeadlineExceeded)) => self.is_app_late(took, Duration::ZERO),
             // A filter that answers 503 closes the app on purpose, as for maintenance.
             _ => self.source.is_from_filter && status >= 500 && status != 503,
+        }
+    }
+
+    /// Whether a missed deadline is the app's fault. A client can miss one at will: by a shorter one of its own, or by a
+    /// slow upload or download.
+    fn is_app_late(&self, took: Duration, download: Duration) -> bool {
+        let upload = self.log.uploaded.as_ref().map(ByteCount::starved_for).unwrap_or_default();
+        self.routing.total.is_some_and(|total| took >= total && upload + download <= total / 2)
+    }
+
+    /// Counts a response that began well, and that its deadline has cut off. To the sidecar, the client has left.
+    #[cold]
+    fn count_cut_response(&self, head: &Head, download_us: u64) {
+        if self.source.refused.is_none()
+            && self.is_app_late(self.request.started.elapsed(), Duration::from_micros(download_us))
+        {
+            let region = head.region.as_ref().map_or("", |region| region.as_str());
+            let (route, track) = (self.routing.route.as_deref().unwrap_or(""), self.routing.track.clone());
+            self.worker.recorder.count_late_error(self.subject().cluster, (region, route), track);
         }
     }
 
@@ -151,6 +167,9 @@ impl RequestContext {
             download_us: duration_us.saturating_sub(head.measured.head_us + starved_us),
             ..head.measured
         };
+        if matches!(refused, Some((_, Reason::DeadlineExceeded))) {
+            self.count_cut_response(&head, measured.download_us);
+        }
         // A client that leaves during an error page does not hide the error.
         let reason = self.source.refused.or(refused).map(|(hop, reason)| {
             (if head.found_no_tunnel { Place::Tunnel } else { Place::blamed(hop, reason) }, reason)

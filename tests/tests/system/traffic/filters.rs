@@ -72,16 +72,24 @@ fn a_filter_that_fails_ends_the_canary_of_its_deploy_and_is_taken_back() {
 }
 
 #[test]
-fn a_canary_ends_when_the_edges_time_its_requests_out() {
+fn a_canary_ends_when_its_responses_are_late_or_cut_off() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));
     let route = "[[host]]\n[[host.route]]\nto = \"web\"\ntimeout = { total = \"1s\" }\n";
-    (1..=2).for_each(|version| deploy_half(&platform, version, route));
-    wait_until("the release is aborted", SOON, || {
-        let _answer = ask(&platform, "/", "x").header("x-delay: 1.5").header("x-version: 2").run();
-        let status = release_status(&platform);
-        status.contains("aborted") && status.contains("at the edges")
-    });
+    deploy_half(&platform, 1, route);
+    // curl's arguments, and whether only the edges see the failure.
+    let faults: [(&[&str], bool); 3] =
+        [(&["-Hx-delay: 1.5", "-da=1"], true), (&["-Hx-cut: 1.5"], true), (&["-Hx-cut: 0.1"], false)];
+    for (version, (arguments, is_at_edges)) in (2..).zip(faults) {
+        deploy_half(&platform, version, route);
+        assert!(!release_status(&platform).contains("aborted"));
+        wait_until(&format!("the release with {arguments:?} is aborted"), SOON, || {
+            let request = ask(&platform, "/", "x").header(&format!("x-version: {version}"));
+            let _answer = request.arguments(arguments.iter().copied()).run();
+            let status = release_status(&platform);
+            status.contains("aborted") && (!is_at_edges || status.contains("at the edges"))
+        });
+    }
 }
 
 /// Deploys a version of the app, as a canary with half of the requests.
