@@ -129,8 +129,9 @@ pub(super) async fn note_under_way(api: &crate::api::Api, app: &str) {
     for row in rows.iter().filter(|row| row.state == ReleaseState::Running) {
         let (app, service) = (out::harmless(app), out::cell(&row.service));
         let (share, number) = (out::cell(&row.share), out::cell(&row.number));
+        let outlook = if share == "100%" { "" } else { ", and more as it proves itself" };
         out::note(&format!(
-            "{app}/{service}  revision {number} gets {share} of the requests, and more as it proves itself: `atoll release status {app}`"
+            "{app}/{service}  revision {number} gets {share} of the requests{outlook}: `atoll release status {app}`"
         ));
     }
 }

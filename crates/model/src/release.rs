@@ -214,7 +214,10 @@ impl ReleaseSpec {
                 DEFAULT_STEPS.iter().filter_map(|step| step.parse().ok()).collect()
             }
             Strategy::Canary => self.steps.iter().copied().filter(|step| step.ms > 0).collect(),
-            Strategy::BlueGreen => vec![Step { share: Share::ALL, ms: self.keep_ms.unwrap_or(0) }],
+            Strategy::BlueGreen => {
+                let longest_rule_ms = self.abort_if.iter().map(|rule| rule.ms).max();
+                vec![Step { share: Share::ALL, ms: self.keep_ms.or(longest_rule_ms).unwrap_or(0) }]
+            }
             Strategy::Rolling | Strategy::Immediate => Vec::new(),
         }
     }

@@ -420,6 +420,14 @@ mod tests {
     }
 
     #[test]
+    fn blue_green_without_keep_lasts_as_long_as_its_rules() {
+        let spec = spec(r#"{"strategy":"bluegreen","abort_if":["errors > 5% for 10s"]}"#);
+        let good = record(counts(50, 0, 10), counts(50, 0, 10));
+        let next = |now_ms| decide(&release(Some(0)), &spec, &good, now_ms);
+        assert_eq!([next(10_999), next(11_000)], [ReleaseStep::Wait(String::new()), ReleaseStep::Promote]);
+    }
+
+    #[test]
     fn a_worse_one_ends() {
         let spec = spec(r#"{"strategy":"canary"}"#);
         let next = |new, old| decide(&release(Some(0)), &spec, &record(new, old), 2_000);

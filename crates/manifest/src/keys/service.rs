@@ -445,7 +445,7 @@ pub(crate) const RELEASE: KeyTable = key_table! {
     }
     "keep" {
         example: r#"keep = "10m""#,
-        default: "none",
+        default: "the longest time in `abort_if`",
         text: "How long the old instances stay once a `\"bluegreen\"` release has all requests, so that `atoll \
             release abort` is instant",
     }
