@@ -1,12 +1,13 @@
 //! Warns of rules that would apply at another time than the code that they belong to, or not at all.
 
+use super::effect::starts_release;
 use super::{guards, history};
 use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::{App, Deploy, Revision, Service};
 use atoll_model::app::CompiledApp;
 use atoll_model::route::RouteSpec;
-use atoll_model::{HostSpec, OrgName, ServiceName};
+use atoll_model::{HostSpec, OrgName, ServiceName, ServiceSpec};
 use std::collections::BTreeSet;
 
 /// The warnings for a deploy of `app`. With `only`, just that service is deployed.
@@ -17,8 +18,9 @@ pub(crate) fn of_deploy(
     only: Option<&ServiceName>,
 ) -> Vec<String> {
     let Some(stored) = change.get::<App>(AppKey(org, &app.app)) else { return Vec::new() };
+    let mut warnings = untested_settings(change, org, app, only);
     let Some(service) = only else {
-        let mut warnings = missing_authorizers(change, org, app);
+        warnings.extend(missing_authorizers(change, org, app));
         if replaces_code(change, org, app) {
             warnings.extend(late_refusal(&stored, app).into_iter().chain(early_change(&stored, app)));
         }
@@ -28,7 +30,32 @@ pub(crate) fn of_deploy(
         "`{service}` is deployed without the protections of the manifest that the app does not have yet; to apply \
          them, deploy the whole app"
     );
-    Vec::from_iter(guards::lacks_any(&stored.hosts, &app.hosts).then_some(warning))
+    warnings.extend(guards::lacks_any(&stored.hosts, &app.hosts).then_some(warning));
+    warnings
+}
+
+/// Warns of settings that proxies have once for each service, and so only get when a release is promoted.
+fn untested_settings(
+    change: &Change<'_>,
+    org: &OrgName,
+    app: &CompiledApp,
+    only: Option<&ServiceName>,
+) -> Vec<String> {
+    let warning = |service: Service| {
+        let name = &service.cluster.service;
+        let new = app.services.get(name).filter(|_| only.is_none_or(|only| only == name))?;
+        let old = super::records::target_of(change, &service)?.spec;
+        let ServiceSpec { limits, balance, traffic, allow, .. } = new.clone();
+        let keys = ServiceSpec { limits, balance, traffic, allow, ..old.clone() }.changed_keys(&old);
+        (starts_release(&service, new) && !old.runs_like(new) && !keys.is_empty()).then(|| {
+            format!(
+                "the release of `{name}` does not test the change of `{}`, which applies only after its promotion: deploy \
+                 that change by itself, and watch it",
+                keys.join("`, `")
+            )
+        })
+    };
+    change.list::<Service>(&format!("{org}/{}/", app.app)).into_iter().filter_map(warning).collect()
 }
 
 /// Warns if a revision that is deployed alone once ran behind guards that are gone.

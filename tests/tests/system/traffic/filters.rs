@@ -77,6 +77,9 @@ fn a_canary_ends_when_its_responses_are_late_or_cut_off() {
     let platform = Platform::start(Options::regions(&["cdg"]));
     let route = "[[host]]\n[[host.route]]\nto = \"web\"\ntimeout = { total = \"1s\" }\n";
     deploy_half(&platform, 1, route);
+    let stricter = app(&platform, "shop", &format!("{CANARY}timeout.total = \"1ms\"\n{route}"));
+    let plan = platform.atoll().run_in(&stricter, &["plan"]);
+    assert!(plan.stderr.contains("does not test the change of `timeout`"), "{plan:?}");
     // curl's arguments, and whether only the edges see the failure.
     let faults: [(&[&str], bool); 3] =
         [(&["-Hx-delay: 1.5", "-da=1"], true), (&["-Hx-cut: 1.5"], true), (&["-Hx-cut: 0.1"], false)];
