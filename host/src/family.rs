@@ -18,7 +18,7 @@ pub(crate) struct ProcessFamily {
     leader: u32,
     /// `NAME=value`, which descendants inherit in their environment. Some processes overwrite it with a title of their
     /// own.
-    mark: String,
+    mark: Option<String>,
     /// Processes that were seen, by pid, with their start time. They still count after their parent has ended and their
     /// mark is gone.
     seen: Arc<Mutex<BTreeMap<u32, u64>>>,
@@ -28,7 +28,13 @@ impl ProcessFamily {
     /// Describes `leader` and its descendants, started with `name=value` in their environment.
     #[must_use]
     pub(crate) fn new(leader: u32, name: &str, value: &str) -> Self {
-        Self { leader, mark: format!("{name}={value}"), seen: Arc::default() }
+        Self { leader, mark: Some(format!("{name}={value}")), seen: Arc::default() }
+    }
+
+    /// The same without the daemons that have left their parents before the first look.
+    #[must_use]
+    pub(crate) fn unmarked(leader: u32) -> Self {
+        Self { leader, mark: None, seen: Arc::default() }
     }
 
     /// The processes that are alive now. Reads every process of the machine.
@@ -40,7 +46,9 @@ impl ProcessFamily {
             .collect();
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let own = |(pid, stat): (&u32, &Stat)| {
-            stat.group == self.leader || seen.get(pid) == Some(&stat.start_time) || has_mark(*pid, &self.mark)
+            stat.group == self.leader
+                || seen.get(pid) == Some(&stat.start_time)
+                || self.mark.as_ref().is_some_and(|mark| has_mark(*pid, mark))
         };
         let first = all.iter().filter(|entry| own(*entry)).map(|(pid, _)| *pid).collect();
         let members = with_descendants(first, &all);

@@ -3,7 +3,7 @@
 use super::engine::{Engine, EngineError};
 use super::frames::Frames;
 use crate::check::CheckError;
-use crate::process::SavedProcess;
+use crate::process::{SavedProcess, signal_group};
 use atoll_process::Stat;
 use http::Method;
 use http_body_util::BodyExt;
@@ -88,10 +88,16 @@ pub(super) fn process(facts: &Value) -> Option<SavedProcess> {
     Some(SavedProcess { pid, start_time: Stat::of(pid)?.start_time })
 }
 
-/// Signals a command: the engine has no way to do it.
+/// Signals a command and its children: the engine has no way to do it. crun and runc give it a process group, whose id
+/// is not used again while it has members.
 pub(super) fn signal(process: &SavedProcess, signal: Signal) {
-    let is_there = Stat::of(process.pid).is_some_and(|stat| stat.start_time == process.start_time);
-    if let Some(pid) = i32::try_from(process.pid).ok().filter(|_| is_there).and_then(Pid::from_raw) {
+    let stat = Stat::of(process.pid);
+    if stat.as_ref().is_some_and(|stat| stat.start_time != process.start_time) {
+        return;
+    }
+    if stat.is_none_or(|stat| stat.group == process.pid) {
+        signal_group(process.pid, signal);
+    } else if let Some(pid) = i32::try_from(process.pid).ok().and_then(Pid::from_raw) {
         // It may have ended since.
         let _gone = kill_process(pid, signal);
     }

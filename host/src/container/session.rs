@@ -103,7 +103,12 @@ impl ExecSession {
         }
     }
 
-    /// Does nothing once the command has ended.
+    /// `None` unless the command runs.
+    pub(crate) fn pid(&self) -> Option<u32> {
+        let SavedProcess { pid, start_time } = self.process.get()?;
+        (atoll_process::Stat::of(*pid)?.start_time == *start_time).then_some(*pid)
+    }
+
     pub(crate) fn signal(&self, signal: Signal) {
         self.process.get().into_iter().for_each(|process| exec::signal(process, signal));
     }

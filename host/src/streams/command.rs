@@ -4,9 +4,11 @@ use super::copy::copy;
 use super::terminal::{Size, Terminal};
 use super::{ExecContext, Isolation};
 use crate::container::{Engine, ExecSession};
+use crate::family::ProcessFamily;
 use crate::process::{ExitInfo, Process};
 use crate::program;
 use atoll_model::ServiceSpec;
+use atoll_process::files::blocking;
 use atoll_streams::{Channel, Frame, LinkReceiver, LinkSender, WindowSize};
 use atoll_wire::node::RunCommand;
 use rustix::process::Signal;
@@ -49,6 +51,16 @@ impl KillOnDrop {
         };
         self.has_ended = true;
         ended
+    }
+
+    /// Its descendants, which shells and `timeout` put into other process groups.
+    fn family(&self) -> Option<ProcessFamily> {
+        let pid = match &self.process {
+            _ if self.has_ended => return None,
+            CommandProcess::Local(process) => process.pid(),
+            CommandProcess::InContainer(session) => session.pid()?,
+        };
+        Some(ProcessFamily::unmarked(pid))
     }
 
     fn signal(&self, signal: Signal) {
@@ -266,9 +278,16 @@ async fn feed(input: Input, terminal: Option<TerminalSize>, from: &mut LinkRecei
 
 /// Asks a command to end, and kills it if it goes on. At a terminal, the kernel has sent SIGHUP already.
 async fn end_process(mut process: KillOnDrop, had_terminal: bool) {
-    process.signal(if had_terminal { Signal::HUP } else { Signal::TERM });
+    let (family, signal) = (process.family(), if had_terminal { Signal::HUP } else { Signal::TERM });
+    let signal_strays = |signal| blocking(|| family.as_ref().map(|family| family.signal_strays(signal)));
+    signal_strays(signal);
+    process.signal(signal);
     if tokio::time::timeout(GRACE, process.ended()).await.is_err() {
         process.signal(Signal::KILL);
         let _ended = tokio::time::timeout(GRACE, process.ended()).await;
+    } else if let CommandProcess::InContainer(session) = &process.process {
+        // The engine leaves the command's children running.
+        session.signal(Signal::KILL);
     }
+    signal_strays(Signal::KILL);
 }

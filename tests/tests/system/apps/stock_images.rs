@@ -125,7 +125,9 @@ fn exec_is_as_beside_a_program(platform: &Platform) {
     assert!(done.code == 5 && done.stdout.contains("24 91"), "{done:?}");
 
     let is_there = || exec(platform, "db", "grep -qx sleep /proc/*/comm").code == 0;
-    let mut child = platform.atoll().start(Path::new("/"), &["exec", "stock/db", "--", "sleep", "600"]);
+    let mut child = platform
+        .atoll()
+        .start(Path::new("/"), &["exec", "stock/db", "--", "sh", "-c", "timeout 600 sleep 600 | cat"]);
     wait_until("the command runs", SOON, is_there);
     child.kill().unwrap();
     child.wait().unwrap();
