@@ -19,11 +19,13 @@ use std::fs::OpenOptions;
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::net::UnixStream;
 
 /// Control holds its store in memory, so that is the bound of its size.
 const STORE_LIMITS: Limits = Limits { timeout: Duration::from_secs(600), body_bytes_max: usize::MAX };
+/// A node without open streams ends within this time of `systemctl stop`.
+const STOP_WAIT: Duration = Duration::from_secs(12);
 /// Longest passphrase or key file, in bytes.
 const SECRET_BYTES_MAX: u64 = 64 * 1024;
 /// How many names of a kind are shown.
@@ -54,7 +56,11 @@ async fn backup(args: ControlBackupArgs) -> Outcome {
     };
     let socket = config.data_dir.join("admin.sock");
     let store = match running_store(&socket).await? {
-        Some(text) if text.is_empty() => Some(store_of_leader(&config).await?),
+        Some(text) if text.is_empty() => match store_of_leader(&config).await {
+            Ok(text) => Some(text),
+            // The node may be draining.
+            Err(failure) => stopped(&config).map(|_| None).map_err(|_| failure)?,
+        },
         store => store,
     };
     // Without a running control, nobody may start one meanwhile.
@@ -128,12 +134,18 @@ fn stopped(config: &NodeConfig) -> Outcome<files::FileLock> {
     files::private_dir(&config.data_dir)
         .map_err(|error| io_failure(format!("cannot open {}", config.data_dir.display()), &error))?;
     let path = config.data_dir.join("lock");
-    let lock = files::lock(&path).map_err(|error| match error {
-        LockError::Held { .. } => {
-            // With hot restart, the process that serves outlives the service manager's stop.
-            Failure::failed(format!("the node `{}` runs", config.name))
-                .fix("stop it first; if you just did, try again in a few seconds, when it has drained")
-        }
+    let (mut attempt, start) = (files::lock(&path), Instant::now());
+    if matches!(attempt, Err(LockError::Held { .. })) {
+        out::note("waiting for the node to stop…");
+    }
+    // With hot restart, the process that serves outlives the service manager's stop.
+    while matches!(attempt, Err(LockError::Held { .. })) && start.elapsed() < STOP_WAIT {
+        std::thread::sleep(Duration::from_millis(100));
+        attempt = files::lock(&path);
+    }
+    let lock = attempt.map_err(|error| match error {
+        LockError::Held { .. } => Failure::failed(format!("the node `{}` runs", config.name))
+            .fix("stop it first; if you just did, try again in a few seconds, when it has drained"),
         other => Failure::failed(chain(&other)),
     })?;
     archive::give_to_owner_of(&config.data_dir, &path)
