@@ -214,5 +214,7 @@ impl EtcdUpkeep {
         self.metrics.voters.set(roster.members.iter().filter(|member| !member.learner).count() as i64);
         self.metrics.failing.set(seats.iter().filter(|seat| seat.problem.is_some()).count() as i64);
         self.status.set(seats);
+        let voters = roster.members.iter().filter(|member| !member.learner);
+        self.status.quorum.send_replace(voters.map(|member| member.name.node.clone()).collect());
     }
 }

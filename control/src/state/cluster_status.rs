@@ -3,12 +3,16 @@
 use atoll_doctor::platform::{EtcdRole, EtcdSeat};
 use atoll_model::NodeName;
 use std::sync::{Arc, Weak};
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 
 /// Clones share it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ClusterStatus {
     seats: watch::Sender<Vec<EtcdSeat>>,
+    /// etcd's voters. Unlike the seats, they include removed nodes.
+    pub quorum: watch::Sender<Vec<NodeName>>,
+    /// Lets one control node be removed at a time.
+    pub removal: Arc<Mutex<()>>,
     leaving: watch::Sender<Weak<NodeName>>,
 }
 

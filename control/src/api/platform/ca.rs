@@ -164,7 +164,7 @@ pub(in crate::api) async fn revoke(
 ) -> Result<Response, Problem> {
     let RevokeRequest { node, service } = decode(&request.body)?;
     let _retirement = match &node {
-        Some(name) => nodes::release_control(&api, name).await?,
+        Some(name) => Some(nodes::release_control(&api, name).await?),
         None => None,
     };
     let (ca, regions) = (api.leading_ca.clone(), api.context.regions.all());

@@ -7,7 +7,7 @@ use crate::apps::{Caller, drains};
 use crate::state::store::objects::{DrainMarker, Node, VolumeSet};
 use atoll_api_types::nodes::{AnycastView, ControlView, DrainedBy, HostAbilities, NodeView};
 use atoll_api_types::states::{AnycastState, NodeState};
-use atoll_model::{NodeName, Role, Roles};
+use atoll_model::{NodeName, OrgName, Role, Roles};
 use atoll_wire::record::anycast_address::Announcement;
 use atoll_wire::record::{AnycastAddress, NodeFacts};
 use axum::extract::{Path, State};
@@ -16,6 +16,7 @@ use axum::{Extension, Json};
 use http::StatusCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tokio::sync::OwnedMutexGuard;
 
 fn anycast_view(said: &AnycastAddress, alive: bool) -> AnycastView {
     let (state, reason) = match said.announcement() {
@@ -201,12 +202,19 @@ pub(in crate::api) async fn remove(
 pub(in crate::api) async fn release_control(
     api: &Api,
     name: &NodeName,
-) -> Result<Option<Arc<NodeName>>, Problem> {
+) -> Result<(OwnedMutexGuard<()>, Option<Arc<NodeName>>), Problem> {
+    let lock = Arc::clone(&api.cluster.removal).lock_owned().await;
+    // The quorum counts a node that was just removed, until etcd has voted on that.
+    let is_removed = |voter: &NodeName| {
+        api.store.get::<Node>(&format!("{}/{voter}", OrgName::default_org())).is_none_or(|node| node.removed)
+    };
+    let is_settled = |voters: &Vec<NodeName>| !voters.contains(name) || !voters.iter().any(is_removed);
+    let _never_closed = api.cluster.quorum.subscribe().wait_for(is_settled).await.is_err();
     let (voters, is_spare) = (api.cluster.voters(), api.cluster.can_spare(name));
     let is_pair = voters.len() == 2 && voters.iter().all(|voter| voter.problem.is_none());
     let detail = match (*name == api.leading_ca.own, is_spare, is_pair) {
-        (false, true, _) => return Ok(None),
-        (false, false, true) => return Ok(Some(api.cluster.retire(name).await)),
+        (false, true, _) => return Ok((lock, None)),
+        (false, false, true) => return Ok((lock, Some(api.cluster.retire(name).await))),
         (true, true, _) => "this control node leads: stop it, and remove it once another one leads",
         (true, false, true) => {
             "this control node leads, and the quorum needs it: run `systemctl restart atoll-node` there, and remove it \

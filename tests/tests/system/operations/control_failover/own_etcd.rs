@@ -154,10 +154,10 @@ fn the_store_moves_to_etcd_and_outlives_its_first_node() {
     NODES.iter().for_each(|(_, api)| platform.has_orgs(*api, &orgs));
 
     // Three control nodes become one.
-    for (removed, (name, _)) in NODES.iter().filter(|(name, _)| *name != leader).enumerate() {
+    for (name, _) in NODES.iter().filter(|(name, _)| *name != leader) {
         platform.atoll(api, &["nodes", "remove", name, "--yes"]);
-        platform.wait_for_members(api, &["voter"; 2][removed..]);
     }
+    platform.wait_for_members(api, &["voter"]);
     platform.next_change(api, "alone");
     platform.has_orgs(api, &orgs);
 }
