@@ -162,7 +162,11 @@ impl Volumes {
         let identity =
             Identity { set: claim.set.clone(), cluster: Some(claim.cluster.clone()), names, had_files };
         match found.as_ref() == Some(&identity) {
-            true => Ok(()),
+            true => {
+                // Volumes on a read-only disk can still be read.
+                let _keeps_its_time = identity::touch(&folder).is_err();
+                Ok(())
+            }
             false => identity.write(&folder).map_err(disk(&folder)),
         }
     }
@@ -192,7 +196,8 @@ impl Volumes {
         Identity::of_folder(set, &folder).and_then(|identity| identity.write(&folder)).map_err(disk(&folder))
     }
 
-    /// The sets whose data is on this host. Blocks.
+    /// The sets whose data is on this host, the one that an instance got last first. A recovery relies on that order.
+    /// Blocks.
     pub(crate) fn list(&self) -> io::Result<Vec<HostVolumes>> {
         self.upgrade();
         let listed = |identity: Identity| HostVolumes {
@@ -200,7 +205,8 @@ impl Volumes {
             cluster: identity.cluster.map(|cluster| cluster.to_string()).unwrap_or_default(),
             names: identity.names.iter().map(ToString::to_string).collect(),
         };
-        let sets = self.sets()?;
+        let mut sets = self.sets()?;
+        sets.sort_by_cached_key(|set| std::cmp::Reverse(identity::last_use(&self.folder_of(set))));
         Ok(sets.iter().filter_map(|set| self.identity_of(set).ok()).take(LISTED_MAX).map(listed).collect())
     }
 

@@ -214,6 +214,32 @@ def second_loss(address):
         refused("fra", "ATOLL_TOKEN=$(cat /share/acme.token) atoll backups create acme/web", "restored on other servers")
 
 
+def surviving_host(address, survivor):
+    """A host survives control, whose backup is from before a restore on that host."""
+    with step("a host without control, and a restore there after control's backup"):
+        for region in NEW:
+            rig.lose(region)
+        rig.rent("sin", survivor)
+        atoll(f"nodes add root@{survivor} --region sin --no-containers")
+        [volumes] = [one for one in json.loads(atoll("volumes -o json", "acme")) if one["state"] == "used"]
+        atoll(f"volumes move {volumes['id']} --to sin", "acme")
+        atoll("platform backup")
+        rig.rent("was", address)
+        outdated = json.loads(atoll(f"{restore_command(address)} --dry-run -o json"))["backup"]["backup"]
+        restored = json.loads(atoll(f"backups restore {newest_backup()} -o json", "acme"))["id"]
+        wait_until("the app accepts a write", 60, lambda: get("acme", survivor, "/write/survivor") == "written")
+        rig.lose("spare")
+    with step("its owner chooses the volumes"):
+        atoll(f"{restore_command(address)} --control-backup {outdated}")
+        refused("laptop", f"atoll nodes add root@{survivor} --region sin --no-containers", "atoll volumes use")
+        assert get("acme", address) == "", "it must not start with older data"
+        wait_until("the newer volumes are listed", 60, lambda: restored in atoll("volumes -o json", "acme"))
+        atoll(f"volumes use {restored}", "acme")
+        check_data("acme", address, {"latest", "survivor"})
+        check_data("globex", address, set())
+        atoll("platform recover")
+
+
 def newest_backup():
     return json.loads(atoll("backups acme -o json", "acme"))[0]["id"]
 
@@ -251,3 +277,4 @@ def disaster():
         check_data("acme", NEW["fra"], {"later"})
         atoll("platform backup")
     second_loss("203.0.113.30")
+    surviving_host("203.0.113.40", "192.0.2.40")

@@ -109,11 +109,17 @@ pub(crate) fn take_over(
     let origin =
         |id: &ObjectId| sets.get(id).and_then(|set| set.restored_of.clone()).unwrap_or_else(|| id.clone());
     let lost = change.list::<LostVolumes>(&format!("{cluster}/"));
-    // After a recovery, a backup of volumes that the store never knew is for lost ones of its region.
-    let predecessor =
-        lost.iter().map(|lost| &lost.set).filter(|_| of.is_some_and(|id| !sets.contains_key(id))).find(
-            |id| sets.get(*id).is_some_and(|set| set.is_usable() && set.home_region() == new.home_region()),
-        );
+    // After a recovery, volumes that the store never knew, or a backup of them, are for lost ones of their region.
+    let is_unknown = of.map_or_else(
+        || lost.iter().all(|lost| origin(&lost.set) != origin(&new.id)),
+        |id| !sets.contains_key(id),
+    );
+    let predecessor = lost.iter().map(|lost| &lost.set).filter(|_| is_unknown).find(|id| {
+        sets.get(*id).is_some_and(|set| set.is_usable() && set.home_region() == new.home_region())
+    });
+    if lost.iter().any(|lost| lost.set == new.id && lost.failure == LostVolumes::CONFLICT) {
+        change.remove::<LostVolumes>(&VolumeSet::tail(&cluster, &new.id));
+    }
     let own = origin(predecessor.or(of).unwrap_or(&new.id));
     let is_near = |placement: &Placement| {
         let has_same_home = |id| {

@@ -1,7 +1,7 @@
 //! Gives volumes to instances, and takes them away.
 
 use super::records;
-use crate::state::store::objects::{Node, Placement, VolumeSet};
+use crate::state::store::objects::{LostVolumes, Node, Placement, VolumeSet};
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::world::World;
 use atoll_model::{ClusterName, NodeName, ObjectId, OrgName, RegionName, ServiceSpec};
@@ -93,6 +93,10 @@ pub(crate) fn why_missing(
              to another host",
             set.host, set.region, host.region, set.id
         ));
+    }
+    if let Some(lost) = store.get::<LostVolumes>(&VolumeSet::tail(&set.cluster, &set.id)) {
+        let cause = if lost.failure.is_empty() { "they are not restored yet" } else { &lost.failure };
+        return Some(format!("volumes {} wait after the platform's recovery: {cause}", set.id));
     }
     let seen = world.instances.get(&users.first()?.instance).filter(|seen| seen.lacks_volumes())?;
     Some(format!("host {}: {}", set.host, seen.facts.detail))

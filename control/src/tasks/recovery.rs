@@ -1,6 +1,6 @@
 //! Restores the volumes of a platform that was rebuilt from its bucket, as soon as their regions have hosts.
 
-use crate::apps::recovery::{self, VolumeProgress, has_host};
+use crate::apps::recovery::{self, NEWER_BACKUP, VolumeProgress, has_host};
 use crate::apps::{Context, restores};
 use crate::state::attach::AttachedNodes;
 use crate::state::store::objects::{LostVolumes, Node, Recovery, VolumeSet};
@@ -36,6 +36,14 @@ pub(crate) async fn begin(
     Ok(())
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Survival {
+    Lost,
+    Current,
+    /// Their host has since given the service volumes that are unknown, or replaced, in control's backup.
+    Superseded,
+}
+
 #[derive(Debug)]
 pub(crate) struct RecoveryLoop {
     pub store: Store,
@@ -65,7 +73,7 @@ impl RecoveryLoop {
         let world = self.context.world.borrow().clone();
         let mut tails = Vec::new();
         for tail in self.store.tails::<LostVolumes>("") {
-            tails.extend(self.has_survived(&tail, &world).await.map(|has_survived| (tail, has_survived)));
+            tails.extend(self.survival(&tail, &world).await.map(|survival| (tail, survival)));
         }
         if tails.is_empty() && !state.region_map.keys().any(|region| has_host(&world, region)) {
             return Ok(());
@@ -76,17 +84,31 @@ impl RecoveryLoop {
 
     /// Whether the volumes' host has joined again with their data, which is newer than any backup. `None`: it has not
     /// said yet.
-    async fn has_survived(&self, tail: &str, world: &World) -> Option<bool> {
+    async fn survival(&self, tail: &str, world: &World) -> Option<Survival> {
         let Some(set) = self.store.get::<VolumeSet>(tail).filter(VolumeSet::is_usable) else {
-            return Some(false);
+            return Some(Survival::Lost);
         };
         let host = self.store.get::<Node>(&format!("{}/{}", OrgName::default_org(), set.host));
         if host.is_none_or(|host| host.removed) {
-            return Some(false);
+            return Some(Survival::Lost);
         }
         world.hears_from(&set.host).then_some(())?;
         let listing = self.attached.list_volumes(&set.host, ANSWER_TIMEOUT).await.ok()?;
-        Some(listing.iter().any(|volumes| volumes.set == set.id.as_str()))
+        let Some(position) = listing.iter().position(|volumes| volumes.set == set.id.as_str()) else {
+            return Some(Survival::Lost);
+        };
+        let mut used_later =
+            listing[..position].iter().filter(|other| other.cluster == set.cluster.to_string());
+        let is_in_use = |id| {
+            self.store
+                .get_raw::<VolumeSet>(&format!("{}/{id}", set.cluster))
+                .is_some_and(|set| set.is_usable())
+        };
+        Some(if used_later.all(|other| is_in_use(&other.set)) {
+            Survival::Current
+        } else {
+            Survival::Superseded
+        })
     }
 }
 
@@ -94,22 +116,34 @@ fn advance(
     change: &mut Change<'_>,
     context: &Context,
     world: &World,
-    tails: &[(String, bool)],
+    tails: &[(String, Survival)],
 ) -> Result<(), StoreError> {
     let Some(mut state) = change.get::<Recovery>(Recovery::TAIL) else { return Ok(()) };
     let sets = change.list::<VolumeSet>("").into_iter();
     let mut busy_hosts = BTreeSet::from_iter(sets.filter(VolumeSet::is_being_restored).map(|set| set.host));
-    for (tail, has_survived) in tails {
+    for (tail, survival) in tails {
         let Some(lost) = change.get::<LostVolumes>(tail) else { continue };
         match recovery::progress(change, world, &state.region_map, &lost) {
-            _ if *has_survived => {
-                let attempt =
-                    lost.attempt.and_then(|id| change.get::<VolumeSet>(&VolumeSet::tail(&lost.cluster, &id)));
+            progress if *survival != Survival::Lost => {
+                let attempt = lost
+                    .attempt
+                    .as_ref()
+                    .and_then(|id| change.get::<VolumeSet>(&VolumeSet::tail(&lost.cluster, id)));
                 attempt
                     .filter(VolumeSet::is_being_restored)
                     .map(|set| crate::apps::volumes::give_up(change, set))
                     .transpose()?;
-                change.remove::<LostVolumes>(tail);
+                let is_doubtful = matches!(progress, VolumeProgress::Failed(cause)
+                    if cause == NEWER_BACKUP || cause == LostVolumes::CONFLICT);
+                if *survival == Survival::Current && !is_doubtful {
+                    change.remove::<LostVolumes>(tail);
+                } else if lost.failure != LostVolumes::CONFLICT {
+                    change.put(&LostVolumes {
+                        attempt: None,
+                        failure: LostVolumes::CONFLICT.to_owned(),
+                        ..lost
+                    })?;
+                }
             }
             VolumeProgress::Done => change.remove::<LostVolumes>(tail),
             VolumeProgress::Ready(backups, backup, location)

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
+use std::time::SystemTime;
 
 /// The file's name, beside the volumes' folders, where programs don't see it. No volume's name starts with a dot.
 pub(super) const FILE: &str = atoll_backup::IDENTITY_FILE;
@@ -54,4 +55,14 @@ impl Identity {
         let entries = |name: &VolumeName| std::fs::read_dir(folder.join(name.as_str())).ok();
         self.names.iter().filter_map(entries).any(|mut entries| entries.next().is_some())
     }
+}
+
+/// Notes that an instance gets the volumes, as the file's time: that works on a full disk.
+pub(super) fn touch(folder: &Path) -> io::Result<()> {
+    let file = std::fs::File::open(folder.join(FILE))?;
+    file.set_modified(SystemTime::now()).and_then(|()| file.sync_all())
+}
+
+pub(super) fn last_use(folder: &Path) -> Option<SystemTime> {
+    std::fs::metadata(folder.join(FILE)).ok()?.modified().ok()
 }

@@ -8,8 +8,8 @@ use crate::apps::{drains, fencing, release};
 use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::Release;
 use crate::state::store::objects::{
-    App, Deploy, DrainRequest, Job, Node, Placement, PlacementState, Revision, Service, ServiceChange,
-    VolumeSet,
+    App, Deploy, DrainRequest, Job, LostVolumes, Node, Placement, PlacementState, Revision, Service,
+    ServiceChange, VolumeSet,
 };
 use crate::state::store::{Store, StoredObject};
 use atoll_model::release::ReleaseSpec;
@@ -145,7 +145,7 @@ impl DesiredState {
         for (kind, tail) in keys.iter().filter_map(|key| key.split_once('/')) {
             match kind {
                 Service::KIND => clusters.extend(tail.parse::<ClusterName>().ok()),
-                Revision::KIND | Placement::KIND | VolumeSet::KIND | Job::KIND => {
+                Revision::KIND | Placement::KIND | VolumeSet::KIND | LostVolumes::KIND | Job::KIND => {
                     clusters.extend(tail.rsplit_once('/').and_then(|(name, _)| name.parse().ok()));
                 }
                 App::KIND => self.read_app(store, tail),

@@ -2,7 +2,7 @@
 //! restored, and those that were given up as lost before their host came back.
 
 use crate::state::attach::AttachedNodes;
-use crate::state::store::objects::{Node, Org, Placement, VolumeSet};
+use crate::state::store::objects::{LostVolumes, Node, Org, Placement, VolumeSet};
 use crate::state::store::{Change, Store, StoreError};
 use atoll_model::{ClusterName, NodeName, OrgName, Role};
 use atoll_process::clock::unix_ms;
@@ -76,7 +76,7 @@ fn set_of(listed: HostVolumes, host: &Node, now_ms: u64) -> Option<VolumeSet> {
     Some(VolumeSet { used_ms: 0, ..set })
 }
 
-/// Stores volumes that a host has. If their service runs with others, they count as replaced by those.
+/// Stores volumes that a host has. If their service runs with others, or waits for them, they count as replaced by those.
 fn add_found(change: &mut Change<'_>, set: VolumeSet) -> Result<(), StoreError> {
     let org = &set.cluster.org;
     let has_owner = *org == OrgName::default_org() || change.get::<Org>(org.as_str()).is_some();
@@ -84,8 +84,8 @@ fn add_found(change: &mut Change<'_>, set: VolumeSet) -> Result<(), StoreError> 
         return Ok(());
     }
     let placed = change.list::<Placement>(&format!("{}/", set.cluster));
-    let replaced =
-        placed.iter().any(|placement| placement.region == set.region && placement.volumes.is_some());
+    let replaced = !change.tails::<LostVolumes>(&format!("{}/", set.cluster)).is_empty()
+        || placed.iter().any(|placement| placement.region == set.region && placement.volumes.is_some());
     tracing::warn!(id = %set.id, cluster = %set.cluster, host = %set.host, "a host has volumes that were unknown");
     change.put(&VolumeSet { replaced, ..set })
 }

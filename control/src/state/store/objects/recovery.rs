@@ -36,3 +36,9 @@ pub(crate) struct LostVolumes {
     /// Why that restore has failed. It is repeated only on request.
     pub failure: String,
 }
+
+impl LostVolumes {
+    /// Why a service does not go on with the volumes of a host that has survived.
+    pub(crate) const CONFLICT: &'static str = "their host has survived, but the service may have got other volumes \
+        after control's last backup. Its owner chooses with `atoll volumes use ID`";
+}
