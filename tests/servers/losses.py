@@ -91,6 +91,19 @@ def move_and_download():
         assert set(on("laptop", "tar xOf /root/acme.tar data/ids").split()) == {"first", "second"}
 
 
+def damage():
+    [leader] = [node["region"] for node in json.loads(atoll("nodes -o json")) if (node["control"] or {}).get("leads")]
+    [volumes] = [one["id"] for one in json.loads(atoll("volumes -o json", "acme")) if one["state"] == "used"]
+    repository = f"/var/backups/atoll/acme/acme/web/{volumes}"
+    for script, command in ('rm "$pack"', "create"), ('echo rot 1<>"$pack"', "verify"):
+        with step(f"`{script}` on the leader, and `backups {command}`"):
+            checksums = on(leader, f"sha256sum {repository}/data/*/*")
+            on(leader, f"for pack in {repository}/data/*/*; do {script}; done")
+            atoll(f"backups {command} acme/web", "acme")
+            for region in LOST:
+                on(region, f"sha256sum --check <<<'{checksums.strip()}'")
+
+
 def lose_quorum():
     with step("the runbook for a lost quorum"):
         rig.lose("was")
@@ -114,4 +127,5 @@ def losses():
         install()
     lose_server()
     move_and_download()
+    damage()
     lose_quorum()

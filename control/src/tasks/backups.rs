@@ -18,7 +18,7 @@ use crate::apps::restores::{self, RestoreStep};
 use crate::apps::volumes::give_up;
 use crate::apps::{Context, records};
 use crate::metrics::BackupMetrics;
-use crate::state::attach::AttachedNodes;
+use crate::state::attach::{AskError, AttachedNodes};
 use crate::state::steady_clock::is_of_wrong_clock;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{App, Backup, Backups, RestoreInProgress, Revision, Service, VolumeSet};
@@ -293,7 +293,6 @@ impl BackupLoop {
 
     async fn restore(&self, set: VolumeSet, restoring: RestoreInProgress) -> Result<bool, StoreError> {
         let source = restoring.source.as_ref().unwrap_or(&set.cluster);
-        let permit = self.repositories.permit(&set.host, &repository(source, &restoring.of));
         let target = self.store.read(|store| records::target_of(store, &store.get::<Service>(&set.cluster)?));
         // A preview's branch may have other volumes than its source.
         let volumes =
@@ -301,13 +300,10 @@ impl BackupLoop {
         let question = RestoreVolumes {
             volume_sizes: volumes.map(|one| (one.name.to_string(), one.size_bytes.unwrap_or(0))).collect(),
             set: set.id.to_string(),
-            ticket: permit.ticket,
-            password: permit.password.clone(),
             backup: restoring.backup.clone(),
-            verify_only: false,
+            ..RestoreVolumes::default()
         };
-        let restored = self.attached.restore_volumes(&set.host, question, WITHIN).await;
-        drop(permit);
+        let restored = self.read_back(&set.host, &repository(source, &restoring.of), question).await;
         match &restored {
             Ok(()) => tracing::info!(volumes = %set.id, cluster = %set.cluster, "volumes are restored"),
             Err(why) => {
@@ -319,6 +315,23 @@ impl BackupLoop {
         let hint = problem
             .map_or("", |_| " (it may be on another control node: the operator's `atoll doctor` says more)");
         self.finish_restore(set, restored.map_err(|why| format!("{why}{hint}"))).await
+    }
+
+    /// Has a host restore or verify a backup, and once more if another control node's copy has repaired it.
+    async fn read_back(
+        &self,
+        host: &NodeName,
+        repository: &str,
+        question: RestoreVolumes,
+    ) -> Result<(), AskError> {
+        let permit = self.repositories.permit(host, repository);
+        let question =
+            RestoreVolumes { ticket: permit.ticket, password: permit.password.clone(), ..question };
+        let result = self.attached.restore_volumes(host, question.clone(), WITHIN).await;
+        if result.is_err() && self.repositories.repair(&self.store, repository).await {
+            return self.attached.restore_volumes(host, question, WITHIN).await;
+        }
+        result
     }
 
     async fn finish_restore(&self, set: VolumeSet, result: Result<(), String>) -> Result<bool, StoreError> {

@@ -1,9 +1,10 @@
 //! One node's copies of all repositories, and the way in which a copy becomes equal to another.
 //!
-//! Beside restic's files, a repository has `version`. `NAME.removed` has the version of its removal, and `NAME.replaced`
-//! the unrelated repositories that had the same name.
+//! Beside restic's files, a repository has `version`, with its number and then the paths of its files. `NAME.removed`
+//! has the number of its removal, and `NAME.replaced` the unrelated repositories that had the same name.
 
-use crate::{FileName, Folder, RepositoryFileKind, Storage};
+use crate::RepositoryFileKind::{Config, Data, Index, Keys, Snapshots};
+use crate::{FileName, Folder, Storage};
 use atoll_bundle::Digest;
 use atoll_process::files::{private_dir, write_atomic};
 use atoll_wire::node::RepositoryVersion;
@@ -51,10 +52,11 @@ impl Replica {
         versions.filter(|version| !matches!(version, Ok(RepositoryVersion { number: 0, .. }))).collect()
     }
 
-    /// The number is 0 unless the repository has backups, or was removed.
+    /// The number is 0 unless the repository has backups, or was removed. It is one less if files are missing, so that
+    /// a whole copy of the same version repairs it.
     pub fn version(&self, repository: &str) -> io::Result<RepositoryVersion> {
         let (path, repository) = (self.path(repository)?, repository.to_owned());
-        let snapshots = Folder::new(&path).list(RepositoryFileKind::Snapshots)?;
+        let snapshots = Folder::new(&path).list(Snapshots)?;
         // COMPAT(3a0bc0ae): its repositories have no version.
         let newest_ms = || {
             let time = |id| fs::metadata(path.join("snapshots").join(id)).ok()?.modified().ok();
@@ -72,7 +74,7 @@ impl Replica {
     /// Gives a repository a new version after a backup, with at least this number.
     pub fn advance(&self, repository: &str, number_min: u64) -> io::Result<RepositoryVersion> {
         let number = number_min.max(self.version(repository)?.number.saturating_add(1));
-        write(&self.path(repository)?.join(VERSION_FILE), &number.to_string())?;
+        write(&self.path(repository)?.join(VERSION_FILE), &self.manifest(repository, number)?)?;
         self.version(repository)
     }
 
@@ -96,12 +98,38 @@ impl Replica {
     pub fn commit(&self, version: &RepositoryVersion) -> io::Result<()> {
         let (path, number) = (self.path(&version.repository)?, version.number.to_string());
         if !version.config_id.is_empty() {
-            return write(&path.join(VERSION_FILE), &number);
+            return write(&path.join(VERSION_FILE), &self.manifest(&version.repository, version.number)?);
         }
         // In this order, it works on a full disk.
         Folder::new(&path).remove_all()?;
         Folder::new(&path.with_extension(REPLACED)).remove_all()?;
         write(&path.with_extension(REMOVED), &number)
+    }
+
+    /// Moves the files that don't match their names to `NAME.replaced`, so that they count as missing.
+    pub fn quarantine(&self, repository: &str) -> io::Result<()> {
+        let path = self.path(repository)?;
+        for file in self.files(repository)? {
+            let (from, aside) = (path.join(file.path()), path.with_extension(REPLACED));
+            if !fs::read(&from).is_ok_and(|content| Digest::of(&content).to_string() == file.id()) {
+                tracing::warn!(file = %from.display(), "a file of a backup is damaged, and is set aside");
+                private_dir(&aside).and_then(|()| fs::rename(from, aside.join(file.id())))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The files that are named by their hash.
+    fn files(&self, repository: &str) -> io::Result<Vec<FileName>> {
+        let (folder, mut files) = (self.folder(repository)?, Vec::new());
+        for kind in [Snapshots, Index, Data, Keys] {
+            files.extend(folder.list(kind)?.iter().filter_map(|(id, _)| FileName::new(kind, id)));
+        }
+        Ok(files)
+    }
+
+    fn manifest(&self, repository: &str, number: u64) -> io::Result<String> {
+        Ok(self.files(repository)?.iter().fold(number.to_string(), |text, file| text + "\n" + &file.path()))
     }
 
     /// The bytes that copies may take.
@@ -127,7 +155,6 @@ impl Replica {
 /// # Errors
 /// A storage fails, or a file does not match its name. The next call continues.
 pub fn mirror(from: &dyn Storage, to: &dyn Storage, room: u64) -> Result<(), String> {
-    use RepositoryFileKind::{Config, Data, Index, Keys, Snapshots};
     let (mut additions, mut removals, mut bytes) = (Vec::new(), Vec::new(), 0_u64);
     // Each kind refers only to later ones, so a backup that runs meanwhile adds nothing that is incomplete.
     for kind in [Snapshots, Index, Data, Keys, Config] {
@@ -173,7 +200,11 @@ fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 }
 
 fn read_number(path: &Path) -> io::Result<Option<u64>> {
-    Ok(read(path)?.map(|text| String::from_utf8_lossy(&text).trim().parse().unwrap_or(0)))
+    let Some(text) = read(path)? else { return Ok(None) };
+    let text = String::from_utf8_lossy(&text);
+    let mut lines = text.lines();
+    let number: u64 = lines.next().and_then(|line| line.parse().ok()).unwrap_or(0);
+    Ok(Some(number.saturating_sub(lines.any(|file| !path.with_file_name(file).exists()).into())))
 }
 
 fn config_id(repository: &Path) -> io::Result<Option<String>> {
@@ -221,12 +252,15 @@ mod tests {
 
         let (kept, second) = back_up(&leader, "22");
         copy(&second, u64::MAX).unwrap();
-        assert_eq!(follower.folder(NAME).unwrap().list(RepositoryFileKind::Snapshots).unwrap().len(), 1);
+        assert_eq!(follower.folder(NAME).unwrap().list(Snapshots).unwrap().len(), 1);
         let (damaged, third) = back_up(&leader, "333");
         fs::write(leader.0.join(NAME).join("snapshots").join(damaged), "bit rot").unwrap();
         assert!(copy(&third, u64::MAX).unwrap_err().contains("is damaged"));
         assert_eq!(follower.version(NAME).unwrap(), second);
         assert_eq!(open(&follower).read_files(&kept, &["file".to_owned()]).unwrap(), [b"22"]);
+
+        leader.quarantine(NAME).unwrap();
+        assert!(leader.version(NAME).unwrap().number < third.number);
 
         let removal = RepositoryVersion { config_id: String::new(), ..third };
         follower.commit(&removal).unwrap();

@@ -57,11 +57,24 @@ impl Replication {
         let all_known = states.wait_for(|state| state.followers.len() >= expected);
         let _some_are_away = timeout_at(self.start + STARTUP_WAIT, all_known).await.is_err();
         loop {
-            if let Some(lock) = self.try_lock(repository, |state| !state.expects_upload(repository)) {
+            if let Some(lock) = self.try_lock(repository, |state| !state.expects_upload(repository))
+                && !lock.needs_repair(false).await
+            {
                 return lock;
             }
             let _never_closed = states.changed().await;
         }
+    }
+
+    /// Checks every file of the leader's copy, and gets bad ones from a follower. Returns whether there were any.
+    pub(super) async fn repair(&self, store: &Store, repository: &str) -> bool {
+        let Some(lock) = self.try_lock(repository, |state| state.has_copy(repository)) else { return false };
+        let is_needed = lock.needs_repair(true).await;
+        drop(lock);
+        if is_needed {
+            drop(self.lock(store, repository).await);
+        }
+        is_needed
     }
 
     fn try_lock(
@@ -102,6 +115,20 @@ impl Replication {
 }
 
 impl RepositoryLock<'_> {
+    /// Reads the version from the disk. Returns whether a follower has a better copy.
+    async fn needs_repair(&self, checks_hashes: bool) -> bool {
+        let name = self.repository.clone();
+        let scan = self.replication.on_disk(move |replica| {
+            if checks_hashes {
+                replica.quarantine(&name)?;
+            }
+            replica.version(&name)
+        });
+        let Ok(version) = scan.await else { return false };
+        self.replication.state.send_modify(|state| state.own.set(version));
+        self.replication.state.borrow().expects_upload(&self.repository)
+    }
+
     /// Has the followers copy a new backup.
     pub(super) async fn publish(self) -> Result<(), String> {
         self.change(|replica, repository, number| replica.advance(&repository, number)).await

@@ -196,6 +196,12 @@ impl Repositories {
             .map_err(|error| error.to_string())
     }
 
+    /// See [`Replication::repair`].
+    pub(crate) async fn repair(&self, store: &Store, repository: &str) -> bool {
+        let Some(replication) = &self.replication else { return false };
+        replication.repair(store, repository).await
+    }
+
     /// Runs a backup into a repository, and has the other control nodes copy it.
     pub(crate) async fn write<T>(
         &self,

@@ -1,6 +1,6 @@
 //! Verifies the backups of some volumes: their host checks every file, and a database starts on the newest one.
 
-use super::{BackupLoop, WITHIN, repository};
+use super::{BackupLoop, repository};
 use crate::apps::node_support::shares_network;
 use crate::apps::{Context, restore_test, seeding};
 use crate::state::attach::AskError;
@@ -27,17 +27,13 @@ const MARGIN_BYTES: u64 = 512 << 20;
 impl BackupLoop {
     /// Returns whether it has a result.
     pub(super) async fn verify(&self, set: VolumeSet, newest: Backup) -> Result<bool, StoreError> {
-        let (tried_ms, permit) =
-            (unix_ms(), self.repositories.permit(&set.host, &repository(&set.cluster, &set.id)));
-        let (ticket, password, backup) = (permit.ticket, permit.password.clone(), newest.id.clone());
-        let question =
-            RestoreVolumes { ticket, password, backup, verify_only: true, ..RestoreVolumes::default() };
-        let mut result = match self.attached.restore_volumes(&set.host, question, WITHIN).await {
+        let (tried_ms, backup) = (unix_ms(), newest.id.clone());
+        let question = RestoreVolumes { backup, verify_only: true, ..RestoreVolumes::default() };
+        let mut result = match self.read_back(&set.host, &repository(&set.cluster, &set.id), question).await {
             // A restart of the host says nothing about the backup.
             Err(AskError::Gone) => return Ok(false),
             result => result.map(|()| newest.at_ms).map_err(|error| error.to_string()),
         };
-        drop(permit);
         let test = if result.is_ok() { self.test_restore(&set, newest).await } else { None };
         if let Some(RestoreTest { healthy: Some(false), cause, .. }) = &test {
             result = Err(format!("the database does not start on its newest backup: {cause}"));

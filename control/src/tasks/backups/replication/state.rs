@@ -103,6 +103,10 @@ impl ReplicationState {
         self.working_copies(repository).any(|number| number > self.own.number(repository))
     }
 
+    pub(super) fn has_copy(&self, repository: &str) -> bool {
+        self.working_copies(repository).any(|number| number >= self.own.number(repository).max(1))
+    }
+
     pub(super) fn expects_copy(&self, version: &RepositoryVersion) -> bool {
         self.working_copies(&version.repository).any(|number| number < version.number)
     }
