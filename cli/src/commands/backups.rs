@@ -98,7 +98,11 @@ async fn create(of: &str, global: &Global) -> Outcome {
     });
     for set in &sets {
         wait(&api, app, set, async |volumes| {
-            outcome(asked_ms, volumes.backup_tried_ms, &volumes.backup_failure)
+            let result = outcome(asked_ms, volumes.backup_tried_ms, &volumes.backup_failure)?;
+            if !volumes.verification_failure.is_empty() {
+                out::note("warning: their last verification has failed, and this backup may share the fault: run `atoll backups verify`");
+            }
+            Some(result)
         })
         .await?;
     }

@@ -11,11 +11,12 @@ pub use retention::Retention;
 
 use crate::source::{BackupSource, FirstReadError};
 use crate::storage::{Backend, FileName, RepositoryFileKind, Storage};
-use rustic_core::repofile::SnapshotFile;
+use rustic_core::repofile::{IndexFile, SnapshotFile};
 use rustic_core::{
-    BackupOptions, ConfigOptions, Credentials, KeyOptions, PruneOptions, Repository as Restic,
-    RepositoryBackends, RepositoryOptions, RusticError, RusticResult, SnapshotOptions,
+    BackupOptions, ConfigOptions, Credentials, KeyOptions, PruneOptions, RepairIndexOptions,
+    Repository as Restic, RepositoryBackends, RepositoryOptions, RusticError, RusticResult, SnapshotOptions,
 };
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -157,6 +158,18 @@ impl Repository {
                 repository.init(&credentials, &KeyOptions::default(), &config)?
             }
         };
+        // The new backup must not rely on packs that the storage has lost.
+        let packs = self.storage.list(RepositoryFileKind::Data).map_err(BackupError::Failed)?;
+        let (packs, mut is_complete) = (BTreeSet::from_iter(packs.into_iter().map(|(id, _)| id)), true);
+        for index in repository.stream_files::<IndexFile>()? {
+            is_complete &= index?.1.packs.iter().all(|pack| packs.contains(pack.id.to_hex().as_str()));
+        }
+        if !is_complete {
+            tracing::warn!(
+                "the storage lacks parts of earlier backups; this one stores them again where it can"
+            );
+            repository.repair_index(&RepairIndexOptions::default(), false)?;
+        }
         let unreadable = FirstReadError::default();
         let source = BackupSource::new(folder, paths, exclude, unreadable.clone())?;
         let options = BackupOptions::default().as_path(PathBuf::from("/")).no_scan(true);
@@ -176,8 +189,13 @@ impl Repository {
         if !old.is_empty() {
             indexed.delete_snapshots(&old.iter().map(|snapshot| snapshot.id).collect::<Vec<_>>())?;
             let options = PruneOptions::default();
-            let plan = indexed.prune_plan(&options)?;
-            indexed.prune(&options, plan)?;
+            match indexed.prune_plan(&options) {
+                Ok(plan) => indexed.prune(&options, plan)?,
+                // An earlier backup may be incomplete, which its verification reports. The new one is whole.
+                Err(error) => {
+                    tracing::warn!(error = %BackupError::from(error), "unused parts of backups stay for now")
+                }
+            }
         }
         Ok(all.iter().rev().map(kept).collect())
     }

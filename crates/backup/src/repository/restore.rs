@@ -204,5 +204,7 @@ mod tests {
         let rest = tempfile::tempdir().unwrap();
         assert_eq!(repository.salvage(&id, rest.path()).unwrap(), [PathBuf::from("file")]);
         assert!(!rest.path().join("file").exists());
+        repository.back_up(&folder.path().join("data"), &[], 2).unwrap();
+        repository.verify(&id).expect("the next backup stores the missing part again");
     }
 }
