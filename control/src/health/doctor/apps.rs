@@ -201,7 +201,7 @@ impl Apps {
         for backups in in_use.iter().filter_map(|tail| store.get::<Backups>(tail)) {
             let Verification { tried_ms, backup_ms, .. } = backups.verification;
             if tried_ms > 0
-                && !backups.kept.is_empty()
+                && backups.kept.first().is_some_and(|oldest| backup_ms == 0 || oldest.at_ms <= backup_ms)
                 && verifications.get(&backups.cluster).is_none_or(|other| backup_ms < other.backup_ms)
             {
                 verifications.insert(backups.cluster.clone(), backups.verification);

@@ -3,7 +3,7 @@
 
 use super::replication::Replication;
 use super::repositories::{ListingError, Repositories, repository};
-use crate::state::store::objects::{Backup, Backups, LostVolumes, Org, VolumeSet};
+use crate::state::store::objects::{Backup, Backups, LostVolumes, Org, Verification, VolumeSet};
 use crate::state::store::{Store, StoreError};
 use atoll_model::{ClusterName, ObjectId};
 use atoll_process::Drain;
@@ -125,7 +125,8 @@ fn with_listing(entry: Backups, listing: Result<Vec<Backup>, ListingError>, now_
         true => "the storage has none of the backups that were made".to_owned(),
         false => String::new(),
     };
-    Backups { kept, asked_ms, storage_failure, ..entry }
+    let verification = if kept.is_empty() { Verification::default() } else { entry.verification };
+    Backups { kept, asked_ms, storage_failure, verification, ..entry }
 }
 
 #[cfg(test)]
