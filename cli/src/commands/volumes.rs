@@ -1,6 +1,7 @@
 //! `atoll volumes`
 
 pub(super) mod moves;
+pub(super) mod progress;
 
 use super::{api, api_to_change, ids, lists};
 use crate::api::decode_all;
@@ -35,11 +36,19 @@ pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
         Some(VolumesCommand::Use { id }) => {
             let api = api_to_change(global)?;
             let path = format!("/v1/volumes/{}/use", encode(&whole_id(&api, &id).await?));
+            let before: Vec<VolumesView> = api.list_as("/v1/volumes").await?;
             let used = api.change(Method::POST, &path, None).await?;
-            out::note(
-                "an instance is being replaced by one that has them; `atoll volumes` shows when it does",
-            );
-            note_lost_volumes(&api, &atoll_api_types::decode(&used)?).await;
+            let volumes: VolumesView = atoll_api_types::decode(&used)?;
+            note_lost_volumes(&api, &volumes).await;
+            let is_sibling =
+                |other: &VolumesView| other.app == volumes.app && other.service == volumes.service;
+            if before.iter().any(|other| is_sibling(other) && other.instance.is_some()) {
+                out::note("an instance is being replaced by one that has them");
+                progress::healthy(&api, &volumes.app, &volumes.id).await?;
+                out::note("done: an instance runs with them");
+            } else {
+                out::note("done: the service's next instance gets them");
+            }
             if global.output == Format::Json {
                 out::json(&used);
             }

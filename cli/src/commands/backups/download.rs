@@ -1,8 +1,9 @@
 //! `atoll backups download`
 
-use super::{SAY_EVERY, SHORT};
+use super::SHORT;
 use crate::api::{Api, encode};
 use crate::args::Global;
+use crate::commands::volumes::progress::SAY_EVERY;
 use crate::failure::{Failure, Outcome};
 use crate::out::{self, Format};
 use atoll_model::size::format_size;

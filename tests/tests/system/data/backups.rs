@@ -54,10 +54,7 @@ fn backups_bring_data_back_after_mistakes_and_losses() {
     let earlier = platform.api("/v1/volumes?app=diary").as_array().unwrap().clone();
     let earlier = earlier.iter().find(|volumes| volumes["state"] == "replaced").unwrap()["id"].clone();
     run(&["volumes", "use", earlier.as_str().unwrap()], 0);
-    wait_until("the earlier data is back", PATIENCE, || {
-        let answer = platform.curl(&edge, "diary", "/").run();
-        answer.status == 200 && answer.text() == "4"
-    });
+    assert_eq!(visit(&platform, &edge), "4");
 
     // A command makes a dump first. If it fails, so does the backup.
     let with = |command: &str| {

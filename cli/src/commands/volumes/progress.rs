@@ -1,0 +1,67 @@
+//! Waits for work that control does on volumes.
+
+use crate::api::{Api, encode};
+use crate::failure::{Exit, Failure, Outcome};
+use crate::out;
+use atoll_api_types::apps::InstanceView;
+use atoll_api_types::states::{InstanceState, VolumeState};
+use atoll_api_types::volumes::VolumesView;
+use std::time::{Duration, Instant};
+
+const ASK_EVERY: Duration = Duration::from_millis(300);
+/// How often it says that it still waits.
+pub(in crate::commands) const SAY_EVERY: Duration = Duration::from_secs(15);
+
+/// Waits until the instance that has the volumes is healthy, or crashes repeatedly.
+pub(in crate::commands) async fn healthy(api: &Api, app: &str, set: &str) -> Outcome {
+    let path = format!("/v1/instances?app={}", encode(app));
+    wait(api, app, set, async |volumes| {
+        let instances: Vec<InstanceView> = api.list_as(&path).await.unwrap_or_default();
+        if volumes.state == VolumeState::Replaced {
+            return Some(Err("other volumes have taken the place of the restored ones".to_owned()));
+        }
+        let instance = instances.iter().find(|instance| Some(&instance.id) == volumes.instance.as_ref())?;
+        match &instance.crashing {
+            Some(crash) => {
+                Some(Err(format!("the program keeps ending with the restored data ({})", crash.ended)))
+            }
+            None => (instance.state == InstanceState::Healthy).then_some(Ok(())),
+        }
+    })
+    .await
+}
+
+/// Waits until `ended` says how it went.
+pub(in crate::commands) async fn wait(
+    api: &Api,
+    app: &str,
+    set: &str,
+    ended: impl AsyncFn(&VolumesView) -> Option<Result<(), String>>,
+) -> Outcome {
+    let (begun, mut said) = (Instant::now(), Instant::now());
+    loop {
+        match api.list_as::<VolumesView>(&format!("/v1/volumes?app={}", encode(app))).await {
+            // It goes on without control.
+            Err(failure) if failure.exit == Exit::Unreachable => {}
+            Err(failure) => return Err(failure),
+            Ok(all) => match all.iter().find(|volumes| volumes.id == set) {
+                Some(volumes) => match ended(volumes).await {
+                    None => {}
+                    Some(Ok(())) => return Ok(()),
+                    Some(Err(why)) => return Err(Failure::failed(out::harmless(&why))),
+                },
+                None => {
+                    return Err(Failure::failed(format!("the volumes {} were removed", out::harmless(set))));
+                }
+            },
+        }
+        if said.elapsed() >= SAY_EVERY {
+            said = Instant::now();
+            out::note(&format!(
+                "still at it after {} s; Ctrl-C leaves it to the platform",
+                begun.elapsed().as_secs()
+            ));
+        }
+        tokio::time::sleep(ASK_EVERY).await;
+    }
+}
