@@ -10,7 +10,7 @@ mod utilization;
 use self::access::{DenyCause, PayloadKind, Source};
 use self::adaptive::AdaptiveLimit;
 use self::admission::{InFlight, Load};
-use self::outcomes::Outcomes;
+use self::outcomes::{Outcomes, PendingRequest};
 use self::utilization::Utilization;
 use crate::state::InboundConfig;
 use crate::telemetry::Telemetry;
@@ -173,6 +173,19 @@ impl Inbound {
     /// The adaptive limit, and the requests that it has turned away; zeros without one.
     pub(crate) fn adaptive_limit(&self) -> (u32, u64) {
         self.adaptive.borrow().as_ref().map(|limit| limit.status()).unwrap_or_default()
+    }
+
+    fn pending(&self, exchange: &mut Exchange) -> PendingRequest<'_> {
+        let cohort = exchange.request.headers().get(headers::COHORT);
+        let cohort = cohort.and_then(|cohort| cohort.to_str().ok()?.parse().ok());
+        let body = exchange.request.body_mut();
+        PendingRequest {
+            outcomes: Some(&self.outcomes),
+            started: exchange.started,
+            cohort,
+            upload: (!body.is_end_stream()).then(|| body.counted()),
+            total_ms: self.serving.borrow().limits.total_ms,
+        }
     }
 
     /// How long a request waits for the instance to start.
@@ -348,34 +361,20 @@ impl Handler for Inbound {
     fn handle(&self, mut exchange: Exchange) -> impl Future<Output = Response<Body>> {
         async move {
             let asked = LoggedRequest::of(exchange.request.headers());
-            let started = exchange.started;
-            let cohort = exchange.request.headers().get(headers::COHORT);
-            let cohort = cohort.and_then(|cohort| cohort.to_str().ok()?.parse().ok());
-            let body = exchange.request.body_mut();
-            let upload = (!body.is_end_stream()).then(|| body.counted());
+            let mut pending = self.pending(&mut exchange);
             let span = self.telemetry.trace(SpanKind::Server, &mut exchange);
             let mut answered = self.forward(&mut exchange).await;
             HopSpan::follow(span, &mut answered, 1);
             let mut response = match answered {
                 Ok(mut response) => {
-                    self.outcomes.count(
-                        started,
-                        response.status().is_server_error(),
-                        cohort,
-                        upload.as_ref(),
-                    );
-                    // Byte streams and datagrams have no timings, and may end with a reset.
-                    if !response.body().is_buffered()
-                        && response.status().is_success()
-                        && response.headers().contains_key(headers::HOPS)
-                    {
-                        self.outcomes.watch(response.body_mut(), cohort, upload);
-                    }
+                    pending.respond(&mut response);
                     response
                 }
                 Err(failure) => {
                     if failure.is_the_instances() {
-                        self.outcomes.count(started, true, cohort, upload.as_ref());
+                        pending.fail();
+                    } else if failure.reason != Reason::ClientGone {
+                        pending.outcomes = None;
                     }
                     self.metrics.failed(Hop::Sidecar, failure.reason);
                     if failure.why.is_some() {

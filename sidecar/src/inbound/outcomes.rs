@@ -1,10 +1,16 @@
 //! Counts the instance's successes and failures, by which control judges a release.
 
 use atoll_proxy::forward::counts::{COHORTS, Counts};
+use atoll_proxy::http::headers::HOPS;
 use atoll_proxy::{Body, ByteCount, Side};
 use atoll_wire::stats::CohortStats;
+use http::Response;
+use http::header::CONTENT_LENGTH;
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// A caller that leaves after waiting this long has given up on the instance. Many clients wait for 5 s.
+const HANG: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Default)]
 pub(crate) struct Outcomes {
@@ -28,28 +34,6 @@ impl Outcomes {
         stats.filter(|stats| !stats.latency.is_empty()).collect()
     }
 
-    /// Counts a request without what its client has done: the time that the body took to arrive, and the failure of a
-    /// request that was broken off.
-    pub(super) fn count(
-        &self,
-        started: Instant,
-        failed: bool,
-        cohort: Option<usize>,
-        upload: Option<&ByteCount>,
-    ) {
-        if failed && upload.is_some_and(|upload| upload.failed().is_some()) {
-            return;
-        }
-        let took = started.elapsed().saturating_sub(upload.map(ByteCount::starved_for).unwrap_or_default());
-        self.update(cohort, |counts| counts.answered(took, failed));
-    }
-
-    /// Counts a successful response as a failure after all, if the instance does not finish its body.
-    pub(super) fn watch(self: &Rc<Self>, body: &mut Body, cohort: Option<usize>, upload: Option<ByteCount>) {
-        let guard = BodyGuard { outcomes: Rc::clone(self), cohort, upload, download: body.counted() };
-        *body = std::mem::take(body).holding(guard);
-    }
-
     fn update(&self, cohort: Option<usize>, change: impl Fn(&Counts)) {
         change(&self.all);
         if let Some(counts) = cohort.and_then(|cohort| self.cohorts.get(cohort)) {
@@ -58,17 +42,88 @@ impl Outcomes {
     }
 }
 
+/// A request until it has a result. It is dropped before that if its caller leaves.
+pub(super) struct PendingRequest<'a> {
+    /// `None` once it is counted.
+    pub outcomes: Option<&'a Rc<Outcomes>>,
+    pub started: Instant,
+    pub cohort: Option<usize>,
+    pub upload: Option<ByteCount>,
+    /// The service's `timeout.total`, which the first hop enforces by leaving.
+    pub total_ms: Option<u64>,
+}
+
+impl PendingRequest<'_> {
+    /// The time so far, without that which the client's body took to arrive.
+    fn wait(&self) -> Duration {
+        self.started
+            .elapsed()
+            .saturating_sub(self.upload.as_ref().map(ByteCount::starved_for).unwrap_or_default())
+    }
+
+    /// A little less than the deadline, whose clock has started at an earlier hop.
+    fn deadline(&self) -> Duration {
+        self.total_ms.map_or(Duration::MAX, |ms| Duration::from_millis(ms) * 3 / 4)
+    }
+
+    /// Counts a failure, unless the client has broken its request off.
+    pub(super) fn fail(&mut self) {
+        let is_whole = self.upload.as_ref().is_none_or(|upload| upload.failed().is_none());
+        if let Some(outcomes) = self.outcomes.take().filter(|_| is_whole) {
+            outcomes.update(self.cohort, |counts| counts.answered(self.wait(), true));
+        }
+    }
+
+    /// Counts a response. It becomes a failure later if the instance does not finish its body.
+    pub(super) fn respond(&mut self, response: &mut Response<Body>) {
+        if response.status().is_server_error() {
+            return self.fail();
+        }
+        let Some(outcomes) = self.outcomes.take() else { return };
+        outcomes.update(self.cohort, |counts| counts.answered(self.wait(), false));
+        // Byte streams and datagrams have no timings, and may end with a reset.
+        if response.body().is_buffered()
+            || !response.status().is_success()
+            || !response.headers().contains_key(HOPS)
+        {
+            return;
+        }
+        // Without a length, it may be a stream that only its client ends.
+        let stall = if response.headers().contains_key(CONTENT_LENGTH) { HANG } else { Duration::MAX };
+        let guard = BodyGuard {
+            outcomes: Rc::clone(outcomes),
+            cohort: self.cohort,
+            stall: stall.min(self.deadline()),
+            upload: self.upload.take(),
+            download: response.body_mut().counted(),
+        };
+        *response.body_mut() = std::mem::take(response.body_mut()).holding(guard);
+    }
+}
+
+impl Drop for PendingRequest<'_> {
+    fn drop(&mut self) {
+        if self.outcomes.is_some() && self.wait() >= HANG.min(self.deadline()) {
+            self.fail();
+        }
+    }
+}
+
 struct BodyGuard {
     outcomes: Rc<Outcomes>,
     cohort: Option<usize>,
+    /// A caller that has waited this long for the instance has left because of it.
+    stall: Duration,
     upload: Option<ByteCount>,
     download: ByteCount,
 }
 
 impl Drop for BodyGuard {
     fn drop(&mut self) {
+        let has_stalled = !self.download.ended() && self.download.starved_for() >= self.stall;
         // While the client still sends, as on a WebSocket, it may be the cause.
-        if self.download.failed() == Some(Side::Upstream) && self.upload.as_ref().is_none_or(ByteCount::ended)
+        if (has_stalled || self.download.failed() == Some(Side::Upstream))
+            && self.upload.as_ref().is_none_or(ByteCount::ended)
         {
             self.outcomes.update(self.cohort, Counts::broke_off);
         }

@@ -95,6 +95,26 @@ fn a_canary_ends_when_its_responses_are_late_or_cut_off() {
     }
 }
 
+#[test]
+fn a_canary_ends_when_clients_give_up_on_it() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    deploy_half(&platform, 1, "");
+    for (version, fault) in (2..).zip(["x-delay: 8", "x-cut: 8"]) {
+        deploy_half(&platform, version, "");
+        wait_until(&format!("the release with `{fault}` is aborted"), SOON, || {
+            std::thread::scope(|scope| {
+                for _ in 0..8 {
+                    let request =
+                        ask(&platform, "/", "x").header(&format!("x-version: {version}")).header(fault);
+                    scope.spawn(|| request.arguments(["--max-time", "5", "-da=1"]).run());
+                }
+            });
+            release_status(&platform).contains("aborted")
+        });
+    }
+}
+
 /// Deploys a version of the app, as a canary with half of the requests.
 fn deploy_half(platform: &Platform, version: u32, hosts: &str) {
     let service = CANARY.replace("5%", "50%");
