@@ -20,8 +20,10 @@ pub(crate) fn of_deploy(
     let Some(stored) = change.get::<App>(AppKey(org, &app.app)) else { return Vec::new() };
     let mut warnings = untested_settings(change, org, app, only);
     let Some(service) = only else {
-        warnings.extend(missing_authorizers(change, org, app));
-        if replaces_code(change, org, app) {
+        warnings.extend(
+            missing_authorizers(change, org, app).into_iter().chain(separate_releases(change, org, app)),
+        );
+        if !replaced_services(change, org, app).is_empty() {
             warnings.extend(late_refusal(&stored, app).into_iter().chain(early_change(&stored, app)));
         }
         return warnings;
@@ -58,6 +60,18 @@ fn untested_settings(
     change.list::<Service>(&format!("{org}/{}/", app.app)).into_iter().filter_map(warning).collect()
 }
 
+/// Warns if the abort of one service's release would leave the new code of another in place.
+fn separate_releases(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Option<String> {
+    let replaced = replaced_services(change, org, app);
+    let (first, _) =
+        replaced.iter().find(|(service, spec)| replaced.len() > 1 && starts_release(service, spec))?;
+    Some(format!(
+        "each service is released by itself: if `{}` is aborted, the others can keep their new code; `atoll rollback {}` \
+         undoes the whole deploy",
+        first.cluster.service, app.app
+    ))
+}
+
 /// Warns if a revision that is deployed alone once ran behind guards that are gone.
 pub(super) fn of_revision(change: &Change<'_>, stored: &App, revision: &Revision) -> Option<String> {
     let checkpoints = history::checkpoints(change, &stored.org, &stored.app).into_iter();
@@ -77,12 +91,18 @@ pub(super) fn of_revision(change: &Change<'_>, stored: &App, revision: &Revision
     })
 }
 
-fn replaces_code(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> bool {
-    change.list::<Service>(&format!("{org}/{}/", app.app)).iter().any(|service| {
+/// The services that get new code, each with its new specification.
+fn replaced_services<'a>(
+    change: &Change<'_>,
+    org: &OrgName,
+    app: &'a CompiledApp,
+) -> Vec<(Service, &'a ServiceSpec)> {
+    let with_spec = |service: Service| {
         let (old, new) =
-            (super::records::target_of(change, service), app.services.get(&service.cluster.service));
-        old.zip(new).is_some_and(|(old, new)| !old.spec.runs_like(new))
-    })
+            (super::records::target_of(change, &service)?, app.services.get(&service.cluster.service)?);
+        (!old.spec.runs_like(new)).then_some((service, new))
+    };
+    change.list::<Service>(&format!("{org}/{}/", app.app)).into_iter().filter_map(with_spec).collect()
 }
 
 /// Warns if new code comes with a changed guard: the previous code serves under it.
