@@ -4,14 +4,13 @@
 
 mod catalog;
 pub(crate) mod control;
-mod replication;
 mod repositories;
-mod sharing;
 mod verification;
 
 pub(crate) use catalog::BackupCatalog;
-pub(crate) use replication::serve_replica;
-pub(crate) use repositories::{InBucket, Lease, ListingError, Repositories, RepositoryLocation, repository};
+pub(crate) use repositories::{
+    InBucket, Lease, ListingError, Repositories, RepositoryLocation, repository, serve_replica,
+};
 
 use crate::apps::recovery::{generation, is_rehearsal};
 use crate::apps::restores::{self, RestoreStep};

@@ -1,8 +1,7 @@
 //! Keeps the store's list of backups equal to the storage's. The two differ after a restore of control, a change of
 //! the storage, a failover with a local folder, or a deletion by somebody else.
 
-use super::replication::Replication;
-use super::repositories::{ListingError, Repositories, repository};
+use super::repositories::{ListingError, Replication, Repositories, repository};
 use crate::state::store::objects::{Backup, Backups, LostVolumes, Org, Verification, VolumeSet};
 use crate::state::store::{Store, StoreError};
 use atoll_model::{ClusterName, ObjectId};

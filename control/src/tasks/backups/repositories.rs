@@ -3,11 +3,13 @@
 mod direct;
 mod lease;
 mod listing;
+mod replication;
+mod sharing;
 
 pub(crate) use lease::Lease;
 pub(crate) use listing::ListingError;
+pub(crate) use replication::{Replication, serve_replica};
 
-use super::replication::Replication;
 use crate::config::{BackupsConfig, S3Config};
 use crate::state::store::Store;
 use atoll_backup::{Bucket, BucketAddress, FileName, StorageClient};

@@ -89,7 +89,7 @@ impl Replication {
     }
 
     /// The repositories that followers have changed since the last call.
-    pub(super) fn take_uploads(&self) -> BTreeSet<String> {
+    pub(crate) fn take_uploads(&self) -> BTreeSet<String> {
         let mut uploads = BTreeSet::new();
         self.state.send_if_modified(|state| {
             uploads = std::mem::take(&mut state.uploads);

@@ -5,7 +5,7 @@ use super::state::{Follower, FollowerFolder, Transfer, Versions};
 use crate::state::store::Store;
 use crate::state::store::objects::{Backups, VolumeSet};
 use crate::tasks::backups::Repositories;
-use crate::tasks::backups::sharing::unshared_folder;
+use crate::tasks::backups::repositories::sharing::unshared_folder;
 use atoll_model::NodeName;
 use atoll_wire::node::{ReplicaCommand, ReplicaReport, RepositoryVersion};
 use std::collections::BTreeMap;
