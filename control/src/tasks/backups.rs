@@ -20,7 +20,9 @@ use crate::metrics::BackupMetrics;
 use crate::state::attach::{AskError, AttachedNodes};
 use crate::state::steady_clock::is_of_wrong_clock;
 use crate::state::store::keys::{AppKey, RevisionKey};
-use crate::state::store::objects::{App, Backup, Backups, RestoreInProgress, Revision, Service, VolumeSet};
+use crate::state::store::objects::{
+    App, Backup, Backups, LostVolumes, RestoreInProgress, Revision, Service, VolumeSet,
+};
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::world::World;
 use atoll_model::{BackupSpec, ClusterName, Feature, NodeName, ObjectId};
@@ -255,6 +257,10 @@ impl BackupLoop {
                 .is_some_and(|backups| backups.expects_backups()),
         };
         let backup = async {
+            // Their data may be outdated, and would look like the service's newest.
+            if self.store.get::<LostVolumes>(&VolumeSet::tail(&set.cluster, &set.id)).is_some() {
+                return Err("they wait for the platform's recovery".to_owned());
+            }
             self.repositories.check_not_replaced(generation(&self.store)).await?;
             self.attached
                 .back_up_volumes(&set.host, question, WITHIN)

@@ -10,7 +10,7 @@ use crate::apps::{records, volume_warnings};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
-use crate::state::store::objects::{Backups, Placement, Revision, Service, VolumeSet};
+use crate::state::store::objects::{Backups, LostVolumes, Placement, Revision, Service, VolumeSet};
 use crate::state::world::ObservedInstance;
 use atoll_api_types::states::VolumeState;
 use atoll_api_types::volumes::{VolumeMoveView, VolumesView};
@@ -162,7 +162,14 @@ pub(in crate::api) async fn remove(
         let lacks = |user: &Placement| {
             world.instances.get(&user.instance).is_some_and(ObservedInstance::lacks_volumes)
         };
-        let is_missing = users.first().is_some_and(lacks);
+        let recovery = change.get::<LostVolumes>(&VolumeSet::tail(&set.cluster, &set.id));
+        if recovery.as_ref().is_some_and(|one| one.failure == LostVolumes::CONFLICT)
+            && world.is_alive(&set.host)
+        {
+            let text = "the service would start empty: choose its volumes with `atoll volumes use ID` first";
+            return Err(Problem::conflict("volumes-in-conflict", "The service waits for a choice", text));
+        }
+        let is_missing = recovery.is_some() || users.first().is_some_and(lacks);
         if lost && !is_missing && (attached.is_attached(&set.host) || world.is_alive(&set.host)) {
             let text =
                 format!("host {} is there, with the data: remove the volumes without `lost`", set.host);

@@ -39,6 +39,7 @@ pub(crate) struct LostVolumes {
 
 impl LostVolumes {
     /// Why a service does not go on with the volumes of a host that has survived.
-    pub(crate) const CONFLICT: &'static str = "their host has survived, but the service may have got other volumes \
-        after control's last backup. Its owner chooses with `atoll volumes use ID`";
+    pub(crate) const CONFLICT: &'static str = "their host has survived, but they are probably outdated: the \
+        service seems to have got others after control's last backup. Look for `replaced` ones in `atoll volumes`, and \
+        choose with `atoll volumes use ID`";
 }
