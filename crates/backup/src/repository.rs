@@ -1,7 +1,10 @@
 //! Backs a folder up, keeps the newest backups, and restores one.
 
+mod contents;
 mod export;
 mod metadata;
+mod read_ahead;
+mod reader;
 mod restore;
 mod retention;
 mod verify;
@@ -13,7 +16,7 @@ use crate::source::{BackupSource, FirstReadError};
 use crate::storage::{Backend, FileName, RepositoryFileKind, Storage};
 use rustic_core::repofile::{IndexFile, SnapshotFile};
 use rustic_core::{
-    BackupOptions, ConfigOptions, Credentials, KeyOptions, PruneOptions, RepairIndexOptions,
+    BackupOptions, ConfigOptions, Credentials, KeyOptions, OpenStatus, PruneOptions, RepairIndexOptions,
     Repository as Restic, RepositoryBackends, RepositoryOptions, RusticError, RusticResult, SnapshotOptions,
 };
 use std::collections::BTreeSet;
@@ -69,6 +72,15 @@ pub enum BackupError {
     Failed(String),
 }
 
+impl BackupError {
+    fn of_write(path: &Path) -> impl Fn(std::io::Error) -> Self + Copy {
+        move |cause| match cause.kind() {
+            std::io::ErrorKind::StorageFull => Self::DiskFull,
+            _ => Self::Failed(format!("cannot write {}: {cause}", path.display())),
+        }
+    }
+}
+
 impl From<Box<RusticError>> for BackupError {
     fn from(error: Box<RusticError>) -> Self {
         // The whole text of an error is a page with advice for users of a command line.
@@ -83,6 +95,10 @@ impl Repository {
     fn connect(&self, read_error: FirstReadError) -> RusticResult<Restic<()>> {
         let storage = Arc::new(Backend { storage: Arc::clone(&self.storage), read_error });
         Restic::new(&RepositoryOptions::default().no_cache(true), &RepositoryBackends::new(storage, None))
+    }
+
+    fn open(&self, read_error: FirstReadError) -> Result<Restic<OpenStatus>, BackupError> {
+        Ok(self.connect(read_error)?.open(&Credentials::password(&self.password))?)
     }
 
     fn check_exists(&self, id: &str) -> Result<(), BackupError> {

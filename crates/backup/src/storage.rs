@@ -69,6 +69,13 @@ impl FileName {
         is_valid.then(|| Self { kind, id: id.to_owned() })
     }
 
+    pub(crate) fn of(file: FileType, id: &Id) -> Self {
+        let kind = RepositoryFileKind::of(file);
+        let id =
+            if kind == RepositoryFileKind::Config { String::new() } else { id.to_hex().as_str().to_owned() };
+        Self { kind, id }
+    }
+
     /// The file's kind.
     #[must_use]
     pub fn kind(&self) -> RepositoryFileKind {
@@ -130,18 +137,20 @@ pub trait Storage: Debug + Send + Sync + 'static {
 #[derive(Debug)]
 pub(crate) struct Backend {
     pub(crate) storage: Arc<dyn Storage>,
-    /// The library panics if it can't read a pack during a restore. This keeps the cause.
+    /// Tells a failure of the storage from damaged content, which the library's errors don't.
     pub(crate) read_error: FirstReadError,
 }
 
-fn name(file: FileType, id: &Id) -> FileName {
-    let kind = RepositoryFileKind::of(file);
-    let id = if kind == RepositoryFileKind::Config { String::new() } else { id.to_hex().as_str().to_owned() };
-    FileName { kind, id }
+pub(crate) fn failed(what: String) -> Box<RusticError> {
+    RusticError::new(ErrorKind::Backend, "{what}").attach_context("what", what)
 }
 
-fn failed(what: String) -> Box<RusticError> {
-    RusticError::new(ErrorKind::Backend, "{what}").attach_context("what", what)
+impl Backend {
+    fn read_failure(&self, path: &str, cause: &str) -> Box<RusticError> {
+        let cause = format!("{path}: {cause}");
+        self.read_error.note(cause.clone());
+        failed(cause)
+    }
 }
 
 impl ReadBackend for Backend {
@@ -150,7 +159,8 @@ impl ReadBackend for Backend {
     }
 
     fn list_with_size(&self, file: FileType) -> RusticResult<Vec<(Id, u32)>> {
-        let all = self.storage.list(RepositoryFileKind::of(file)).map_err(failed)?;
+        let kind = RepositoryFileKind::of(file);
+        let all = self.storage.list(kind).map_err(|cause| self.read_failure(kind.as_str(), &cause))?;
         // Others may have left files here.
         let id = |text: &str| if file == FileType::Config { Some(Id::default()) } else { text.parse().ok() };
         let entry = |(name, size): (String, u64)| Some((id(&name)?, u32::try_from(size).unwrap_or(u32::MAX)));
@@ -158,7 +168,8 @@ impl ReadBackend for Backend {
     }
 
     fn read_full(&self, file: FileType, id: &Id) -> RusticResult<Bytes> {
-        self.storage.read(&name(file, id), None).map_err(failed)
+        let name = FileName::of(file, id);
+        self.storage.read(&name, None).map_err(|cause| self.read_failure(&name.path(), &cause))
     }
 
     fn read_partial(
@@ -169,19 +180,15 @@ impl ReadBackend for Backend {
         offset: u32,
         length: u32,
     ) -> RusticResult<Bytes> {
-        let name = name(file, id);
+        let name = FileName::of(file, id);
         let content = self.storage.read(&name, Some(Range { offset, length })).and_then(|content| {
             if content.len() == length as usize { Ok(content) } else { Err("it is truncated".to_owned()) }
         });
-        content.map_err(|cause| {
-            let cause = format!("{}: {cause}", name.path());
-            self.read_error.note(cause.clone());
-            failed(cause)
-        })
+        content.map_err(|cause| self.read_failure(&name.path(), &cause))
     }
 
     fn warmup_path(&self, file: FileType, id: &Id) -> String {
-        name(file, id).path()
+        FileName::of(file, id).path()
     }
 }
 
@@ -192,11 +199,11 @@ impl WriteBackend for Backend {
             1 => parts.remove(0),
             _ => parts.concat().into(),
         };
-        self.storage.write(&name(file, id), content).map_err(failed)
+        self.storage.write(&FileName::of(file, id), content).map_err(failed)
     }
 
     fn remove(&self, file: FileType, id: &Id, _cacheable: bool) -> RusticResult<()> {
-        self.storage.remove(&name(file, id)).map_err(failed)
+        self.storage.remove(&FileName::of(file, id)).map_err(failed)
     }
 }
 

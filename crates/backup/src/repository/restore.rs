@@ -1,36 +1,35 @@
 //! Writes a backup into a folder, by the rules of a move: holes stay, set-id bits go, and all of it reaches the disk.
 
+use super::contents::{ContentWriter, remove};
+use super::reader::BackupReader;
 use super::{BackupError, Repository};
-use crate::source::FirstReadError;
+use crate::storage::failed;
 use rustic_core::repofile::Node;
-use rustic_core::{Credentials, LocalDestination, LsOptions, RestoreOptions};
-use std::any::Any;
+use rustic_core::{LocalDestination, RestoreOptions};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
-/// The chunker cuts a run of zeros into chunks of its minimum size, which all have this SHA-256.
-const ZERO_CHUNK_ID: &str = "07854d2fef297a06ba81685e660c332de36d5d18d546927d30daad6d7fda1541";
-const ZERO_CHUNK_BYTES: u64 = 512 << 10;
 /// Set-user-ID and set-group-ID, in the file modes of Go, which restic stores.
 const SET_ID_BITS: u32 = 0b11 << 22;
 
 impl Repository {
-    /// Writes the files of a backup into `folder`, which must be empty or absent.
+    /// Writes the files of a backup into `folder`, which nobody else uses, and removes all others from it.
     ///
     /// # Errors
     /// There is no such backup, the storage can't be read, or the folder can't be written.
     pub fn restore(&self, id: &str, folder: &Path) -> Result<(), BackupError> {
-        self.check_exists(id)?;
-        let disk_error = |cause| BackupError::Failed(format!("cannot write {}: {cause}", folder.display()));
+        let reader = BackupReader::open(self, id)?;
         // `syncfs` reports the write errors since its file was opened.
-        let root = std::fs::create_dir_all(folder).and_then(|()| File::open(folder)).map_err(disk_error)?;
-        let read_error = FirstReadError::default();
-        catch_unwind(AssertUnwindSafe(|| self.write_files(id, folder, read_error.clone())))
-            .map_err(|panic| read_error.first().map_or_else(|| cause_of(&*panic), BackupError::Storage))??;
-        rustix::fs::syncfs(root).map_err(|cause| disk_error(cause.into()))
+        let root = std::fs::create_dir_all(folder)
+            .and_then(|()| File::open(folder))
+            .map_err(BackupError::of_write(folder))?;
+        check_room(&reader, folder)?;
+        write_contents(&reader, folder)?;
+        write_metadata(&reader, folder)?;
+        rustix::fs::syncfs(root).map_err(Into::into).map_err(BackupError::of_write(folder))
     }
 
     /// Writes the folders and regular files of a backup one by one, for their owner alone, and syncs nothing. Returns
@@ -39,17 +38,12 @@ impl Repository {
     /// # Errors
     /// The list of files can't be read, or the folder can't be written.
     pub fn salvage(&self, id: &str, folder: &Path) -> Result<Vec<PathBuf>, BackupError> {
-        let repository =
-            self.connect(FirstReadError::default())?.open(&Credentials::password(&self.password))?;
-        let snapshot = repository.get_snapshot_from_str(id, |_| true)?;
-        let repository = repository.to_indexed()?;
+        let reader = BackupReader::open(self, id)?;
         let mut damaged = Vec::new();
-        for entry in
-            repository.ls(&repository.node_from_snapshot_and_path(&snapshot, "")?, &LsOptions::default())?
-        {
+        for entry in reader.entries()? {
             let (name, node) = entry?;
             let path = folder.join(&name);
-            let disk_error = |cause| BackupError::Failed(format!("cannot write {}: {cause}", path.display()));
+            let disk_error = BackupError::of_write(&path);
             if node.is_dir() {
                 atoll_process::files::private_dir(&path).map_err(disk_error)?;
             } else if node.is_file() {
@@ -60,12 +54,17 @@ impl Repository {
                     .mode(mode)
                     .open(&path)
                     .map_err(disk_error)?;
-                if repository.dump(&node, &mut file).is_err() {
-                    // A full disk is no damage.
-                    file.write_all(&[0; 8_192])
-                        .and_then(|()| std::fs::remove_file(&path))
-                        .map_err(disk_error)?;
-                    damaged.push(name);
+                let result = reader.chunks(&node).and_then(|chunks| {
+                    chunks
+                        .iter()
+                        .try_for_each(|chunk| file.write_all(&reader.read(chunk)?).map_err(disk_error))
+                });
+                match result {
+                    Err(BackupError::Damaged | BackupError::Storage(_)) => {
+                        remove(&path)?;
+                        damaged.push(name);
+                    }
+                    result => result?,
                 }
             }
         }
@@ -77,48 +76,80 @@ impl Repository {
     /// # Errors
     /// There is no such backup or file, or the storage can't be read.
     pub fn read_files(&self, id: &str, paths: &[String]) -> Result<Vec<Vec<u8>>, BackupError> {
-        let repository =
-            self.connect(FirstReadError::default())?.open(&Credentials::password(&self.password))?;
-        let snapshot = repository.get_snapshot_from_str(id, |_| true)?;
-        let repository = repository.to_indexed()?;
+        let reader = BackupReader::open(self, id)?;
         let read = |path: &String| {
-            let mut content = Vec::new();
-            repository.dump(&repository.node_from_snapshot_and_path(&snapshot, path)?, &mut content)?;
-            Ok(content)
+            let chunks = reader.chunks(&reader.node(path)?)?;
+            Ok(chunks.iter().map(|chunk| reader.read(chunk)).collect::<Result<Vec<_>, _>>()?.concat())
         };
         paths.iter().map(read).collect()
     }
+}
 
-    fn write_files(&self, id: &str, folder: &Path, read_error: FirstReadError) -> Result<(), BackupError> {
-        let repository = self.connect(read_error)?.open(&Credentials::password(&self.password))?;
-        let snapshot = repository.get_snapshot_from_str(id, |_| true)?;
-        let repository = repository.to_indexed()?;
-        let root = repository.node_from_snapshot_and_path(&snapshot, "")?;
-        let folder =
-            folder.to_str().ok_or_else(|| BackupError::Failed("the folder's name is no text".to_owned()))?;
-        let destination = LocalDestination::new(folder, true, false)?;
-        let mut options = RestoreOptions::default().delete(true).numeric_id(true);
-        // The library does not export this option's type.
-        options.sparse = serde_json::from_value("ByContent".into()).ok();
-        let (all, mut hole_bytes) = (LsOptions::default(), 0);
-        let entries = repository.ls(&root, &all)?.inspect(|entry| {
-            hole_bytes += entry.as_ref().map_or(0, |(_, node)| zero_bytes(node));
-        });
-        let plan = repository.prepare_restore(&options, entries, &destination, false)?;
-        let needed_bytes = plan.restore_size.saturating_sub(hole_bytes);
-        let free_bytes =
-            rustix::fs::statvfs(folder).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
-        if needed_bytes > free_bytes {
-            return Err(BackupError::Full(needed_bytes, free_bytes));
-        }
-        let entries = repository.ls(&root, &all)?.map(|entry| entry.map(without_set_id));
-        Ok(repository.restore(plan, &options, entries, &destination)?)
+/// The files that have several names, by device and inode.
+#[derive(Default)]
+struct HardLinks(BTreeSet<(u64, u64)>);
+
+impl HardLinks {
+    /// Whether this is the first name of a regular file. By the same rule, the library links the other names to it.
+    fn is_first(&mut self, node: &Node) -> bool {
+        let (device, inode) = (node.meta.device_id, node.meta.inode);
+        node.is_file() && (node.meta.links < 2 || device == 0 || inode == 0 || self.0.insert((device, inode)))
     }
 }
 
-fn zero_bytes(node: &Node) -> u64 {
-    let chunks = node.content.iter().flatten();
-    chunks.filter(|id| id.to_hex().as_str() == ZERO_CHUNK_ID).count() as u64 * ZERO_CHUNK_BYTES
+fn check_room(reader: &BackupReader, folder: &Path) -> Result<(), BackupError> {
+    let (mut needed_bytes, mut links) = (0, HardLinks::default());
+    for entry in reader.entries()? {
+        let (name, node) = entry?;
+        if links.is_first(&node) && !folder.join(name).exists() {
+            let chunks = reader.chunks(&node)?.into_iter().filter(|chunk| !chunk.is_hole());
+            needed_bytes += chunks.map(|chunk| chunk.length).sum::<u64>();
+        }
+    }
+    let free_bytes =
+        rustix::fs::statvfs(folder).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+    if needed_bytes > free_bytes { Err(BackupError::Full(needed_bytes, free_bytes)) } else { Ok(()) }
+}
+
+fn write_contents(reader: &BackupReader, folder: &Path) -> Result<(), BackupError> {
+    let (mut writer, mut links) = (ContentWriter::new(reader), HardLinks::default());
+    for entry in reader.entries()? {
+        let (name, node) = entry?;
+        if !name.components().all(|part| matches!(part, Component::Normal(_))) {
+            return Err(BackupError::Damaged);
+        }
+        let path = folder.join(name);
+        if links.is_first(&node) {
+            writer.add(&path, reader.chunks(&node)?)?;
+        } else if !node.is_dir() {
+            remove(&path)?;
+        } else if !path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir()) {
+            remove(&path)?;
+            std::fs::create_dir(&path).map_err(BackupError::of_write(&path))?;
+        }
+    }
+    writer.flush()
+}
+
+/// Has the library create links, and set owners, modes, times and extended attributes.
+fn write_metadata(reader: &BackupReader, folder: &Path) -> Result<(), BackupError> {
+    let name =
+        folder.to_str().ok_or_else(|| BackupError::Failed("the folder's name is no text".to_owned()))?;
+    let destination = LocalDestination::new(name, true, false)?;
+    let options = RestoreOptions::default().delete(true).numeric_id(true);
+    // The library leaves the content of a file alone if its size and time are those of its node.
+    let as_on_disk = |(name, mut node): (PathBuf, Node)| {
+        if let Ok(metadata) = folder.join(&name).symlink_metadata() {
+            node.meta.size = metadata.len();
+            node.meta.mtime = metadata.modified().ok().and_then(|time| time.try_into().ok());
+        }
+        (name, node)
+    };
+    let error = |error: BackupError| failed(error.to_string());
+    let entries = reader.entries()?.map(|entry| entry.map(as_on_disk).map_err(error));
+    let plan = reader.restic.prepare_restore(&options, entries, &destination, false)?;
+    let entries = reader.entries()?.map(|entry| entry.map(without_set_id).map_err(error));
+    Ok(reader.restic.restore(plan, &options, entries, &destination)?)
 }
 
 fn without_set_id((path, mut node): (PathBuf, Node)) -> (PathBuf, Node) {
@@ -126,15 +157,6 @@ fn without_set_id((path, mut node): (PathBuf, Node)) -> (PathBuf, Node) {
         node.meta.mode = node.meta.mode.map(|mode| mode & !SET_ID_BITS);
     }
     (path, node)
-}
-
-/// The library unwraps the results of decrypting and writing, so only the panic's text has the error.
-fn cause_of(panic: &(dyn Any + Send)) -> BackupError {
-    match panic.downcast_ref::<String>() {
-        Some(text) if text.contains("StorageFull") => BackupError::DiskFull,
-        Some(text) if text.contains("Cryptography") => BackupError::Damaged,
-        _ => BackupError::Failed("a file can't be written: the host's log says why".to_owned()),
-    }
 }
 
 #[cfg(test)]
@@ -168,13 +190,27 @@ mod tests {
         repository.restore(&id, &path("copy")).unwrap();
         assert!(fs::read(path("copy/file")).unwrap() == fs::read(path("data/file")).unwrap());
         let metadata = fs::metadata(path("copy/file")).unwrap();
-        assert!(metadata.blocks() * 512 <= 2 * ZERO_CHUNK_BYTES, "{} blocks", metadata.blocks());
+        assert!(metadata.blocks() * 512 <= 1 << 20, "{} blocks", metadata.blocks());
         assert_eq!(metadata.mode() & 0o7777, 0o755);
+    }
 
-        let restic = repository.connect(FirstReadError::default()).unwrap();
-        let restic = restic.open(&Credentials::password("a")).unwrap().to_indexed().unwrap();
-        let node = restic.node_from_snapshot_path(&format!("{id}:file"), |_| true).unwrap();
-        assert_eq!(zero_bytes(&node), (8 << 20) - ZERO_CHUNK_BYTES);
+    #[test]
+    fn links_and_times_come_back_also_after_an_interruption() {
+        let (folder, repository, _) = backup_of(|file| file.write_all_at(b"row", 0).unwrap());
+        let path = |name| folder.path().join(name);
+        fs::hard_link(path("data/file"), path("data/link")).unwrap();
+        fs::write(path("data/same"), "row").unwrap();
+        fs::write(path("data/empty"), "").unwrap();
+        let id = repository.back_up(&path("data"), &[], 1).unwrap().remove(0).id;
+        for _ in 0..2 {
+            repository.restore(&id, &path("copy")).unwrap();
+            let contents =
+                ["copy/link", "copy/same", "copy/empty"].map(|name| fs::read_to_string(path(name)).unwrap());
+            assert_eq!(contents, ["row", "row", ""]);
+            let [copy, original] = ["copy/file", "data/file"].map(|name| fs::metadata(path(name)).unwrap());
+            assert_eq!((copy.nlink(), copy.modified().unwrap()), (2, original.modified().unwrap()));
+            fs::write(path("copy/same"), [0; 3]).unwrap();
+        }
     }
 
     #[test]

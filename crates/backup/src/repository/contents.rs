@@ -1,0 +1,114 @@
+//! Writes the contents of a backup's files, in bounded memory. The library's own restore holds twenty packs at a time,
+//! each decompressed as a whole.
+
+use super::BackupError;
+use super::reader::{BackupReader, Chunk};
+use crate::storage::Range;
+use std::fs::File;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+/// Each worker holds one range of a pack, and one decompressed chunk of at most 8 MiB.
+const WORKERS: usize = 8;
+const RANGE_BYTES_MAX: u32 = 4 << 20;
+/// Unused bytes between two chunks that are cheaper than another request.
+const GAP_BYTES_MAX: u32 = 256 << 10;
+/// The number of chunks that are sorted by their packs together.
+const BATCH_MAX: usize = 65_536;
+
+struct ChunkWrite {
+    chunk: Chunk,
+    path: Arc<Path>,
+    position: u64,
+}
+
+pub(super) struct ContentWriter<'a> {
+    reader: &'a BackupReader,
+    batch: Vec<ChunkWrite>,
+}
+
+impl<'a> ContentWriter<'a> {
+    pub(super) const fn new(reader: &'a BackupReader) -> Self {
+        Self { reader, batch: Vec::new() }
+    }
+
+    /// Creates a file, unless an interrupted restore has finished it. It has its content after [`Self::flush`].
+    pub(super) fn add(&mut self, path: &Path, chunks: Vec<Chunk>) -> Result<(), BackupError> {
+        let size = chunks.iter().map(|chunk| chunk.length).sum();
+        if let Ok(metadata) = path.symlink_metadata() {
+            if metadata.is_file() && metadata.len() == size && has_content(path, &chunks) {
+                return Ok(());
+            }
+            remove(path)?;
+        }
+        let file = File::options().write(true).create_new(true).mode(0o600).open(path);
+        file.and_then(|file| file.set_len(size)).map_err(BackupError::of_write(path))?;
+        let (path, mut position) = (Arc::from(path), 0);
+        for chunk in chunks {
+            self.batch.extend((!chunk.is_hole()).then(|| ChunkWrite {
+                chunk,
+                path: Arc::clone(&path),
+                position,
+            }));
+            position += chunk.length;
+            if self.batch.len() >= BATCH_MAX {
+                self.flush()?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn flush(&mut self) -> Result<(), BackupError> {
+        let mut batch = std::mem::take(&mut self.batch);
+        batch.sort_by_key(|write| (write.chunk.pack, write.chunk.range.offset));
+        let runs = Mutex::new(batch.chunk_by(|one, next| share_request(&one.chunk, &next.chunk)));
+        let failure = OnceLock::new();
+        let next =
+            || runs.lock().unwrap_or_else(PoisonError::into_inner).next().filter(|_| failure.get().is_none());
+        std::thread::scope(|scope| {
+            for _ in 0..WORKERS {
+                scope.spawn(|| {
+                    if let Err(error) = std::iter::from_fn(next).try_for_each(|run| self.write_run(run)) {
+                        failure.get_or_init(|| error);
+                    }
+                });
+            }
+        });
+        failure.into_inner().map_or(Ok(()), Err)
+    }
+
+    fn write_run(&self, run: &[ChunkWrite]) -> Result<(), BackupError> {
+        let (first, last) = (run[0].chunk, run[run.len() - 1].chunk);
+        let length = (last.range.offset - first.range.offset).saturating_add(last.range.length);
+        let _range = self.reader.prefetch(&first.pack, Range { length, ..first.range })?;
+        for copies in run.chunk_by(|one, next| one.chunk.id == next.chunk.id) {
+            let content = self.reader.read(&copies[0].chunk)?;
+            for ChunkWrite { path, position, .. } in copies {
+                let file = File::options().write(true).open(path);
+                file.and_then(|file| file.write_all_at(&content, *position))
+                    .map_err(BackupError::of_write(path))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn share_request(one: &Chunk, next: &Chunk) -> bool {
+    one.pack == next.pack
+        && one.range.offset / RANGE_BYTES_MAX == next.range.offset / RANGE_BYTES_MAX
+        && (next.range.offset - one.range.offset).saturating_sub(one.range.length) <= GAP_BYTES_MAX
+}
+
+fn has_content(path: &Path, chunks: &[Chunk]) -> bool {
+    File::open(path).is_ok_and(|mut file| {
+        chunks.iter().all(|chunk| chunk.id.blob_matches_reader(chunk.length, &mut file))
+    })
+}
+
+/// Removes whatever is at `path`, and follows no link.
+pub(super) fn remove(path: &Path) -> Result<(), BackupError> {
+    let Ok(metadata) = path.symlink_metadata() else { return Ok(()) };
+    let result = if metadata.is_dir() { atoll_bundle::remove_tree(path) } else { std::fs::remove_file(path) };
+    result.map_err(BackupError::of_write(path))
+}
