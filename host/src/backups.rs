@@ -6,7 +6,7 @@ use crate::expand::expand;
 use crate::program;
 use crate::streams::{ExecContext, Isolation};
 use crate::volumes::size::SizeLimit;
-use atoll_backup::{BackupError, RemoteRepository, Repository, in_background};
+use atoll_backup::{BackupError, ReadBack, RemoteRepository, Repository, in_background};
 use atoll_model::ServiceSpec;
 use atoll_process::files::private_dir;
 use atoll_wire::node::{BackUpVolumes, KeptBackup, RestoreVolumes};
@@ -56,8 +56,9 @@ impl Backups {
         }
         check.await?;
         let keep = usize::try_from(question.keep).unwrap_or(usize::MAX);
+        let read_back = if question.read_back_all { ReadBack::All } else { ReadBack::Sample };
         let kept = self.work(question.ticket, question.password, move |repository| {
-            repository.back_up(&folder, &question.exclude, keep)
+            repository.back_up(&folder, &question.exclude, keep, read_back)
         });
         let kept = kept.await?.into_iter().map(|kept| KeptBackup {
             id: kept.id,
@@ -65,6 +66,7 @@ impl Backups {
             files: kept.files,
             bytes: kept.bytes,
             added_bytes: kept.added_bytes,
+            follows_repair: kept.follows_repair,
         });
         Ok(kept.collect())
     }

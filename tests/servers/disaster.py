@@ -223,8 +223,6 @@ def surviving_host(address, survivor):
         atoll(f"nodes add root@{survivor} --region sin --no-containers")
         [volumes] = [one for one in json.loads(atoll("volumes -o json", "acme")) if one["state"] == "used"]
         atoll(f"volumes move {volumes['id']} --to sin", "acme")
-        # Doctor's advice for the earlier backups, which lack a pack.
-        shutil.rmtree(rig.WORK / "inet/objects/acme/atoll/.control")
         atoll("platform backup")
         rig.rent("was", address)
         outdated = json.loads(atoll(f"{restore_command(address)} --dry-run -o json"))["backup"]["backup"]

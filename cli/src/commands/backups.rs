@@ -96,7 +96,7 @@ async fn create(of: &str, global: &Global) -> Outcome {
         wait(&api, app, set, async |volumes| {
             let result = outcome(asked_ms, volumes.backup_tried_ms, &volumes.backup_failure)?;
             if !volumes.verification_failure.is_empty() {
-                out::note("warning: their last verification has failed, and this backup may share the fault: run `atoll backups verify`");
+                out::note("warning: their last verification has failed: run `atoll backups verify` again");
             }
             Some(result)
         })

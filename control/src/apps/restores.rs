@@ -85,6 +85,11 @@ pub(crate) fn finish(
     match result {
         Ok(()) => take_over(change, set, Some(&restore.of), now_ms),
         Err(failure) => {
+            // If damage is the cause, the next backups would share it until the weekly verification.
+            if let Some(mut backups) = change.get::<Backups>(&Backups::tail(&set.cluster, &restore.of)) {
+                backups.verification.ask(now_ms);
+                change.put(&backups)?;
+            }
             let restoring = Some(RestoreInProgress { failure, ..restore });
             change.put(&VolumeSet { restoring, used_ms: now_ms, ..set })
         }

@@ -243,6 +243,7 @@ impl BackupLoop {
         let user = crate::apps::volumes::users(self.store.list(&format!("{}/", set.cluster)), &set.id)
             .into_iter()
             .next();
+        let earlier = self.store.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
         let question = BackUpVolumes {
             set: set.id.to_string(),
             ticket: permit.ticket,
@@ -251,10 +252,8 @@ impl BackupLoop {
             instance: user.map(|placement| placement.instance.to_string()).unwrap_or_default(),
             before: spec.before,
             exclude: spec.exclude,
-            has_backups: self
-                .store
-                .get::<Backups>(&Backups::tail(&set.cluster, &set.id))
-                .is_some_and(|backups| backups.expects_backups()),
+            has_backups: earlier.as_ref().is_some_and(Backups::expects_backups),
+            read_back_all: earlier.is_some_and(|backups| backups.verification.is_in_doubt()),
         };
         let backup = async {
             // Their data may be outdated, and would look like the service's newest.
@@ -285,8 +284,12 @@ impl BackupLoop {
             let set = change.get::<VolumeSet>(&VolumeSet::tail(&set.cluster, &set.id)).unwrap_or(set);
             let entry = Backups { tried_ms, ..Backups::of(set) };
             let before = change.get::<Backups>(&Backups::tail(&entry.cluster, &entry.set));
-            let Backups { kept, storage_failure, asked_ms, removing, verification, .. } =
+            let Backups { kept, storage_failure, asked_ms, removing, mut verification, .. } =
                 before.unwrap_or_else(|| entry.clone());
+            // A verification tells the owner whether earlier backups are lost.
+            if made.iter().flatten().last().is_some_and(|newest| newest.follows_repair) {
+                verification.ask(unix_ms());
+            }
             let entry = Backups { asked_ms, removing, verification, ..entry };
             change.put(&match made {
                 Ok(kept) => Backups { kept: kept.into_iter().map(Backup::from).collect(), ..entry },
@@ -368,7 +371,7 @@ impl BackupLoop {
 
 impl From<KeptBackup> for Backup {
     fn from(kept: KeptBackup) -> Self {
-        let KeptBackup { id, at_ms, files, bytes, added_bytes } = kept;
+        let KeptBackup { id, at_ms, files, bytes, added_bytes, .. } = kept;
         Self { id, at_ms, files, bytes, added_bytes }
     }
 }

@@ -235,7 +235,11 @@ mod tests {
         };
         let back_up = |replica: &Replica, text| {
             write(&root.path().join("data/file"), text).unwrap();
-            let id = open(replica).back_up(&root.path().join("data"), &[], 1).unwrap().remove(0).id;
+            let id = open(replica)
+                .back_up(&root.path().join("data"), &[], 1, crate::ReadBack::Sample)
+                .unwrap()
+                .remove(0)
+                .id;
             (id, replica.advance(NAME, 1).unwrap())
         };
         let copy = |version, room| {

@@ -5,26 +5,29 @@ mod export;
 mod metadata;
 mod read_ahead;
 mod reader;
+mod repair;
 mod restore;
 mod retention;
 mod verify;
 
 pub use metadata::RepositoryMetadata;
 pub use retention::Retention;
+pub use verify::ReadBack;
 
 use crate::source::{BackupSource, FirstReadError};
 use crate::storage::{Backend, FileName, RepositoryFileKind, Storage};
-use rustic_core::repofile::{IndexFile, SnapshotFile};
+use rustic_core::repofile::SnapshotFile;
 use rustic_core::{
-    BackupOptions, ConfigOptions, Credentials, KeyOptions, OpenStatus, PruneOptions, RepairIndexOptions,
+    BackupOptions, ConfigOptions, Credentials, KeyOptions, Open, OpenStatus, ParentOptions, PruneOptions,
     Repository as Restic, RepositoryBackends, RepositoryOptions, RusticError, RusticResult, SnapshotOptions,
 };
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Size of the files in which a repository keeps contents. Each is in memory while it is sent.
 const PACK_SIZE: &str = "16MiB";
+/// The tag of a backup that has found its repository damaged.
+const REPAIR_TAG: &str = "repair";
 
 /// The files of one folder over time. All calls block for as long as the work takes.
 #[derive(Debug, Clone)]
@@ -46,6 +49,8 @@ pub struct StoredBackup {
     pub bytes: u64,
     /// What it has added to the repository.
     pub added_bytes: u64,
+    /// Whether it has found the repository damaged. Earlier backups may be incomplete then.
+    pub follows_repair: bool,
 }
 
 /// Why a backup was not made or restored.
@@ -68,6 +73,12 @@ pub enum BackupError {
     /// An object of the repository does not match its authentication code.
     #[error("a part of the backup is damaged: try an earlier one")]
     Damaged,
+    /// The repository can't be opened without this file or folder.
+    #[error(
+        "`{0}` of these backups is missing or damaged in the storage: the operator can put it back; otherwise remove the \
+         backups, and make a new one"
+    )]
+    Unusable(&'static str),
     #[error("{0}")]
     Failed(String),
 }
@@ -98,7 +109,38 @@ impl Repository {
     }
 
     fn open(&self, read_error: FirstReadError) -> Result<Restic<OpenStatus>, BackupError> {
-        Ok(self.connect(read_error)?.open(&Credentials::password(&self.password))?)
+        // The library would call each of these an incorrect password.
+        self.connect(read_error)?.open(&Credentials::password(&self.password)).map_err(|error| {
+            let is_lost = |kind: &_| self.scan(*kind).is_ok_and(|scan| scan.intact == 0);
+            let lost = [RepositoryFileKind::Config, RepositoryFileKind::Keys].into_iter().find(is_lost);
+            lost.map_or_else(|| error.into(), |kind| BackupError::Unusable(kind.as_str()))
+        })
+    }
+
+    fn open_or_create(&self) -> Result<Restic<OpenStatus>, BackupError> {
+        let list = |kind| self.storage.list(kind).map_err(BackupError::Failed);
+        if !list(RepositoryFileKind::Config)?.is_empty() || !list(RepositoryFileKind::Snapshots)?.is_empty() {
+            return self.open(FirstReadError::default());
+        }
+        // An attempt that was interrupted may have left a key, which would open nothing but hide the new one.
+        for (id, _) in list(RepositoryFileKind::Keys)? {
+            if let Some(key) = FileName::new(RepositoryFileKind::Keys, &id) {
+                self.storage.remove(&key).map_err(BackupError::Failed)?;
+            }
+        }
+        let mut config = ConfigOptions::default().set_datapack_growfactor(0_u32);
+        config.set_datapack_size = PACK_SIZE.parse().ok();
+        let credentials = Credentials::password(&self.password);
+        Ok(self.connect(FirstReadError::default())?.init(&credentials, &KeyOptions::default(), &config)?)
+    }
+
+    /// Opens it with the key of `open`, which saves deriving that from the password again.
+    fn reopen(
+        &self,
+        open: &Restic<impl Open>,
+        read_error: FirstReadError,
+    ) -> RusticResult<Restic<OpenStatus>> {
+        self.connect(read_error)?.open(&Credentials::Masterkey(open.key()))
     }
 
     fn check_exists(&self, id: &str) -> Result<(), BackupError> {
@@ -112,6 +154,7 @@ impl Repository {
 
     /// Backs up what is in `folder`, and then removes all but the newest backups. Returns those that are left, oldest first.
     /// Files that did not change are not read again. `exclude` has paths below `folder` that are left out.
+    /// If reading it back reveals damage, the backup is made again without the damaged parts.
     ///
     /// # Errors
     /// A file or the storage can't be read or written. What was there before is still there.
@@ -120,8 +163,9 @@ impl Repository {
         folder: &Path,
         exclude: &[String],
         keep: usize,
+        read_back: ReadBack,
     ) -> Result<Vec<StoredBackup>, BackupError> {
-        self.archive(folder, &[folder.to_owned()], exclude, Retention { last: keep, daily: 0 })
+        self.archive(folder, &[folder.to_owned()], exclude, Retention { last: keep, daily: 0 }, read_back)
     }
 
     /// The same for those entries of `folder` that have one of these names.
@@ -133,6 +177,7 @@ impl Repository {
         folder: &Path,
         names: &[&str],
         retention: Retention,
+        read_back: ReadBack,
     ) -> Result<Vec<StoredBackup>, BackupError> {
         let mut paths = Vec::new();
         for path in names.iter().map(|name| folder.join(name)) {
@@ -147,7 +192,7 @@ impl Repository {
         paths.sort();
         match paths.is_empty() {
             true => Err(BackupError::Unreadable(format!("{} has nothing to back up", folder.display()))),
-            false => self.archive(folder, &paths, &[], retention),
+            false => self.archive(folder, &paths, &[], retention, read_back),
         }
     }
 
@@ -157,56 +202,52 @@ impl Repository {
         paths: &[PathBuf],
         exclude: &[String],
         retention: Retention,
+        read_back: ReadBack,
     ) -> Result<Vec<StoredBackup>, BackupError> {
-        let repository = self.connect(FirstReadError::default())?;
-        let credentials = Credentials::password(&self.password);
-        let repository = match repository.config_id()? {
-            Some(_) => repository.open(&credentials)?,
-            None => {
-                // An attempt that was interrupted may have left a key, which would open nothing but hide the new one.
-                for (id, _) in self.storage.list(RepositoryFileKind::Keys).map_err(BackupError::Failed)? {
-                    if let Some(key) = FileName::new(RepositoryFileKind::Keys, &id) {
-                        self.storage.remove(&key).map_err(BackupError::Failed)?;
-                    }
-                }
-                let mut config = ConfigOptions::default().set_datapack_growfactor(0_u32);
-                config.set_datapack_size = PACK_SIZE.parse().ok();
-                repository.init(&credentials, &KeyOptions::default(), &config)?
+        let restic = self.open_or_create()?;
+        let attempt = |follows_repair: bool| {
+            let unsound = |error| BackupError::Storage(BackupError::from(error).to_string());
+            let indexed =
+                self.reopen(&restic, FirstReadError::default())?.to_indexed_ids().map_err(unsound)?;
+            indexed.get_all_snapshots().map_err(unsound)?;
+            let unreadable = FirstReadError::default();
+            let source = BackupSource::new(folder, paths, exclude, unreadable.clone())?;
+            // The library trusts that the unchanged folders of the previous backup are still there.
+            let parent = ParentOptions::default().force(follows_repair);
+            let options =
+                BackupOptions::default().as_path(PathBuf::from("/")).no_scan(true).parent_opts(parent);
+            let snapshot = SnapshotOptions::default().host("atoll".to_owned());
+            let snapshot = if follows_repair { snapshot.add_tags(REPAIR_TAG)? } else { snapshot };
+            let made = indexed.archive(&options, &source, snapshot.to_snapshot()?, &[folder.to_owned()])?;
+            drop(indexed);
+            let result = match unreadable.first() {
+                Some(what) => Err(BackupError::Unreadable(what)),
+                None => verify::check(&restic, vec![made.tree], read_back),
+            };
+            if result.is_err() {
+                restic.delete_snapshots(&[made.id])?;
             }
+            result.map(|()| made)
         };
-        // The new backup must not rely on packs that the storage has lost.
-        let packs = self.storage.list(RepositoryFileKind::Data).map_err(BackupError::Failed)?;
-        let (packs, mut is_complete) = (BTreeSet::from_iter(packs.into_iter().map(|(id, _)| id)), true);
-        for index in repository.stream_files::<IndexFile>()? {
-            is_complete &= index?.1.packs.iter().all(|pack| packs.contains(pack.id.to_hex().as_str()));
-        }
-        if !is_complete {
-            tracing::warn!(
-                "the storage lacks parts of earlier backups; this one stores them again where it can"
-            );
-            repository.repair_index(&RepairIndexOptions::default(), false)?;
-        }
-        let unreadable = FirstReadError::default();
-        let source = BackupSource::new(folder, paths, exclude, unreadable.clone())?;
-        let options = BackupOptions::default().as_path(PathBuf::from("/")).no_scan(true);
-        let snapshot = SnapshotOptions::default().host("atoll".to_owned()).to_snapshot()?;
-        let indexed = repository.to_indexed_ids()?;
-        let made = indexed.archive(&options, &source, snapshot, &[folder.to_owned()])?;
-        if let Some(what) = unreadable.first() {
-            indexed.delete_snapshots(&[made.id])?;
-            return Err(BackupError::Unreadable(what));
-        }
-        let mut all = indexed.get_all_snapshots()?;
+        let made = match attempt(false) {
+            Err(BackupError::Storage(cause)) => {
+                tracing::warn!(cause, "earlier backups are damaged; this one stores its parts again");
+                self.repair(&restic)?;
+                attempt(true)?
+            }
+            result => result?,
+        };
+        let mut all = restic.get_all_snapshots()?;
         all.sort_by_key(|snapshot| snapshot.time.timestamp());
         let mut keeps = retention.keeps();
         // Backups from a clock that was ahead must not push out the new one.
         let (all, old): (Vec<_>, Vec<_>) =
             all.into_iter().rev().partition(|snapshot| keeps(kept(snapshot).at_ms) || snapshot.id == made.id);
         if !old.is_empty() {
-            indexed.delete_snapshots(&old.iter().map(|snapshot| snapshot.id).collect::<Vec<_>>())?;
+            restic.delete_snapshots(&old.iter().map(|snapshot| snapshot.id).collect::<Vec<_>>())?;
             let options = PruneOptions::default();
-            match indexed.prune_plan(&options) {
-                Ok(plan) => indexed.prune(&options, plan)?,
+            match restic.prune_plan(&options) {
+                Ok(plan) => restic.prune(&options, plan)?,
                 // An earlier backup may be incomplete, which its verification reports. The new one is whole.
                 Err(error) => {
                     tracing::warn!(error = %BackupError::from(error), "unused parts of backups stay for now")
@@ -225,6 +266,7 @@ fn kept(snapshot: &SnapshotFile) -> StoredBackup {
         files: summary.total_files_processed,
         bytes: summary.total_bytes_processed,
         added_bytes: summary.data_added_packed,
+        follows_repair: snapshot.tags.contains(REPAIR_TAG),
     }
 }
 
@@ -249,10 +291,10 @@ mod tests {
         fs::set_permissions(data.join("rows/one"), fs::Permissions::from_mode(0o640)).unwrap();
         std::os::unix::fs::symlink("rows/one", data.join("link")).unwrap();
 
-        let first = repository.back_up(&data, &[], 2).unwrap();
+        let first = repository.back_up(&data, &[], 2, ReadBack::Sample).unwrap();
         assert_eq!((first.len(), first[0].files), (1, 4));
         fs::write(data.join("rows/one"), "12").unwrap();
-        let second = repository.back_up(&data, &[], 2).unwrap();
+        let second = repository.back_up(&data, &[], 2, ReadBack::Sample).unwrap();
         assert_eq!(second.len(), 2);
         assert!(second[1].added_bytes < 10_000, "what did not change is not sent again: {second:?}");
 
@@ -270,7 +312,7 @@ mod tests {
         assert!(fs::read(unpacked.join("large")).unwrap() == large && unpacked.join("rows/empty").is_dir());
         assert_eq!(fs::read_to_string(unpacked.join("link")).unwrap(), "12");
 
-        let third = repository.back_up(&data, &[], 2).unwrap();
+        let third = repository.back_up(&data, &[], 2, ReadBack::Sample).unwrap();
         assert_eq!(third.len(), 2);
         assert_eq!(third[0], second[1]);
         assert!(matches!(repository.restore(&first[0].id, &back), Err(BackupError::Gone(_))));
@@ -278,11 +320,11 @@ mod tests {
         assert_eq!(fs::read_to_string(back.join("rows/one")).unwrap(), "12");
 
         fs::write(data.join("rows-copy"), "12").unwrap();
-        let partial = repository.back_up(&data, &["rows".to_owned()], 2).unwrap();
+        let partial = repository.back_up(&data, &["rows".to_owned()], 2, ReadBack::Sample).unwrap();
         repository.restore(&partial[1].id, &back).unwrap();
         assert_eq!((back.join("rows").exists(), back.join("rows-copy").exists()), (false, true));
 
         let stranger = Repository { password: "b".to_owned(), ..repository };
-        assert!(stranger.back_up(&data, &[], 2).is_err());
+        assert!(stranger.back_up(&data, &[], 2, ReadBack::Sample).is_err());
     }
 }

@@ -29,8 +29,14 @@ pub(in crate::api) async fn backups(State(api): State<Api>) -> Json<ControlBacku
     let [backup_ms, verified_ms, tried_ms] =
         [status.backup_ms, status.verification.backup_ms, status.tried_ms]
             .map(|at_ms| (at_ms > 0).then_some(at_ms));
-    let failure = if status.failure.is_empty() { status.verification.failure } else { status.failure };
-    Json(ControlBackupsView { location: Some(location), backup_ms, verified_ms, tried_ms, failure })
+
+    Json(ControlBackupsView {
+        location: Some(location),
+        backup_ms,
+        verified_ms,
+        tried_ms,
+        failure: status.failure,
+    })
 }
 
 /// Backs up control, and the volumes of all services that have backups, now

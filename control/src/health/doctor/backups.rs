@@ -32,7 +32,7 @@ pub(super) fn examine(store: &Store, config: &Config, now_ms: u64) -> Vec<Findin
 }
 
 fn of_control(status: &ControlBackups, now_ms: u64) -> Finding {
-    let ControlBackups { backup_ms, failure, verification, location, .. } = status;
+    let ControlBackups { backup_ms, failure, verification, .. } = status;
     let (check, advice) = (Check::ControlBackup, "remove the cause, and run `atoll platform backup`");
     let age = |at_ms: u64| match at_ms {
         0 => "none".to_owned(),
@@ -43,12 +43,6 @@ fn of_control(status: &ControlBackups, now_ms: u64) -> Finding {
     match () {
         () if !failure.is_empty() => {
             check.error(SUBJECT, &format!("its last backup failed: {failure} ({ages})"), advice)
-        }
-        () if !verification.failure.is_empty() => {
-            let advice = format!(
-                "run `atoll platform backup`; if the damage stays, delete {location}/.control/ first"
-            );
-            check.error(SUBJECT, &verification.failure, &advice)
         }
         () if now_ms.saturating_sub(*backup_ms) > AGE_MS_MAX => {
             check.warning(SUBJECT, &ages, "run `atoll platform backup`")

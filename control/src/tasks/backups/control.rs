@@ -9,7 +9,7 @@ use crate::state::store::snapshot::is_worth_backup;
 use crate::state::store::{Store, StoreError, StoredObject};
 use crate::state::world::World;
 use crate::tasks::ca::{CA_FOLDER, SEAL_KEY_FILE};
-use atoll_backup::{BackupError, Retention, StoredBackup};
+use atoll_backup::{BackupError, ReadBack, Retention, StoredBackup};
 use atoll_model::{RegionName, SiteName};
 use atoll_process::clock::unix_ms;
 use atoll_process::{Drain, files};
@@ -149,16 +149,15 @@ impl ControlBackupLoop {
     /// Makes a backup, and verifies it if that is due. Returns whether it was made.
     async fn attempt(&self, mut status: ControlBackups) -> Result<bool, StoreError> {
         let tried_ms = unix_ms().max(status.asked_ms);
-        let result = self.back_up().await;
+        let verifies = status.verification.is_due(0, tried_ms);
+        let result = self.back_up(if verifies { ReadBack::All } else { ReadBack::Structure }).await;
         let failure = result.as_ref().err().cloned().unwrap_or_default();
         match result {
-            Ok(StoredBackup { id, at_ms, .. }) => {
+            Ok(StoredBackup { at_ms, .. }) => {
                 self.metrics.control_backup_s.set(i64::try_from(at_ms / 1_000).unwrap_or(i64::MAX));
                 status.backup_ms = at_ms;
-                if status.verification.is_due(0, tried_ms) {
-                    let result =
-                        self.repositories.work(REPOSITORY, move |repository| repository.verify(&id)).await;
-                    status.verification.note(tried_ms, result.map(|()| at_ms));
+                if verifies {
+                    status.verification.note(tried_ms, Ok(at_ms));
                 }
             }
             Err(cause) => tracing::warn!(cause, "control is not backed up"),
@@ -174,7 +173,7 @@ impl ControlBackupLoop {
         Ok(succeeded && self.renew_lease().await.is_ok())
     }
 
-    async fn back_up(&self) -> Result<StoredBackup, String> {
+    async fn back_up(&self, read_back: ReadBack) -> Result<StoredBackup, String> {
         self.renew_lease().await?;
         // A recovery names the bucket itself, and must not write to the etcd of the platform that it replaces.
         let config = Config {
@@ -200,7 +199,12 @@ impl ControlBackupLoop {
             export(&store, &manifest, &folder).map_err(|cause| {
                 BackupError::Failed(format!("cannot write {}: {cause}", folder.display()))
             })?;
-            repository.back_up_entries(&data_dir, &[&KEPT[..], &[UPLOADS, EXPORT]].concat(), RETENTION)
+            repository.back_up_entries(
+                &data_dir,
+                &[&KEPT[..], &[UPLOADS, EXPORT]].concat(),
+                RETENTION,
+                read_back,
+            )
         });
         work.await?.pop().ok_or_else(|| "the bucket does not list the new backup".to_owned())
     }

@@ -1,17 +1,19 @@
 //! Reads the folders and the contents of one backup.
 
 use super::read_ahead::{PackRange, ReadAhead};
+use super::repair::WithoutFiles;
 use super::{BackupError, Repository};
 use crate::source::FirstReadError;
-use crate::storage::{FileName, Range};
+use crate::storage::{FileName, Range, RepositoryFileKind};
 use bytes::Bytes;
-use rustic_core::repofile::{BlobType, Node, SnapshotFile};
-use rustic_core::{DataId, FileType, Id, IndexedFullStatus, LsOptions, Repository as Restic};
+use rustic_core::repofile::{BlobType, Metadata, Node, NodeType};
+use rustic_core::{DataId, FileType, Id, IndexedFullStatus, LsOptions, Repository as Restic, TreeId};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 /// The chunker cuts a run of zeros into chunks of its minimum size, which all have this SHA-256.
 const ZERO_CHUNK_ID: &str = "07854d2fef297a06ba81685e660c332de36d5d18d546927d30daad6d7fda1541";
+static RECURSIVE: LazyLock<LsOptions> = LazyLock::new(LsOptions::default);
 
 /// A part of a file's content, and its place in the repository.
 #[derive(Debug, Clone, Copy)]
@@ -31,7 +33,8 @@ impl Chunk {
 
 pub(super) struct BackupReader {
     pub restic: Restic<IndexedFullStatus>,
-    snapshot: SnapshotFile,
+    tree: TreeId,
+    root: Node,
     storage: Arc<ReadAhead>,
     read_error: FirstReadError,
 }
@@ -44,12 +47,34 @@ impl BackupReader {
         let read_error = FirstReadError::default();
         let restic = repository.open(read_error.clone())?;
         let snapshot = restic.get_snapshot_from_str(id, |_| true).map_err(|_| cause(&read_error))?;
-        let restic = restic.to_indexed().map_err(|_| cause(&read_error))?;
-        Ok(Self { restic, snapshot, storage, read_error })
+        let with_index = |restic| Self {
+            restic,
+            tree: snapshot.tree,
+            root: Node {
+                subtree: Some(snapshot.tree),
+                ..Node::new_node("".as_ref(), NodeType::Dir, Metadata::default())
+            },
+            storage: Arc::clone(&storage),
+            read_error: read_error.clone(),
+        };
+        let reader = repository.reopen(&restic, read_error.clone())?.to_indexed().map(with_index);
+        if reader.as_ref().is_ok_and(Self::is_indexed) || read_error.first().is_some() {
+            return reader.map_err(|_| cause(&read_error));
+        }
+        // The index is damaged or incomplete, or a repair has taken packs out of it. Each pack lists its blobs too.
+        let hidden = repository.scan(RepositoryFileKind::Index)?.damaged;
+        let storage = Arc::new(WithoutFiles { storage: repository.storage, hidden });
+        let restic = Repository { storage, ..repository }.reopen(&restic, read_error.clone())?;
+        restic.to_indexed_checked().map(with_index).or(reader).map_err(|_| cause(&read_error))
+    }
+
+    fn is_indexed(&self) -> bool {
+        self.entries()
+            .is_ok_and(|mut all| all.all(|entry| entry.is_ok_and(|(_, node)| self.chunks(&node).is_ok())))
     }
 
     pub(super) fn node(&self, path: &str) -> Result<Node, BackupError> {
-        self.restic.node_from_snapshot_and_path(&self.snapshot, path).map_err(|_| cause(&self.read_error))
+        self.restic.node_from_path(self.tree, path.as_ref()).map_err(|_| cause(&self.read_error))
     }
 
     /// All folders and files, each folder before its entries.
@@ -57,8 +82,7 @@ impl BackupReader {
         &self,
     ) -> Result<impl Iterator<Item = Result<(PathBuf, Node), BackupError>>, BackupError> {
         let error = |_| cause(&self.read_error);
-        let root = self.node("")?;
-        let entries = self.restic.ls(&root, &LsOptions::default()).map_err(error)?;
+        let entries = self.restic.ls(&self.root, &RECURSIVE).map_err(error)?;
         Ok(entries.map(move |entry| entry.map_err(error)))
     }
 

@@ -856,6 +856,9 @@ pub struct BackUpVolumes {
     /// Earlier backups are kept. Volumes that have become empty must not push them out.
     #[prost(bool, tag = "7")]
     pub has_backups: bool,
+    /// The repository may be damaged: read the whole new backup back, and not only a sample.
+    #[prost(bool, tag = "8")]
+    pub read_back_all: bool,
     /// Files and folders that are left out, each as VOLUME/PATH.
     #[prost(string, repeated, tag = "90")]
     pub exclude: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -1297,6 +1300,9 @@ pub struct KeptBackup {
     /// What it has added to the repository.
     #[prost(uint64, tag = "5")]
     pub added_bytes: u64,
+    /// It has found the repository damaged, and has stored its own parts again. Earlier backups may be incomplete.
+    #[prost(bool, tag = "6")]
+    pub follows_repair: bool,
 }
 /// The members differ between versions of the edge.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

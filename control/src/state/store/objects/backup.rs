@@ -74,6 +74,15 @@ impl Verification {
         self.asked_ms > self.tried_ms || (now_ms >= first_ms && now_ms.abs_diff(self.tried_ms) >= interval_ms)
     }
 
+    pub(crate) fn ask(&mut self, now_ms: u64) {
+        self.asked_ms = now_ms.max(self.tried_ms + 1);
+    }
+
+    /// Whether the last one has failed, or one was asked for.
+    pub(crate) const fn is_in_doubt(&self) -> bool {
+        self.asked_ms > self.tried_ms || !self.failure.is_empty()
+    }
+
     /// Notes the result of an attempt, which is the time of the newest backup.
     pub(crate) fn note(&mut self, tried_ms: u64, result: Result<u64, String>) {
         self.tried_ms = tried_ms;

@@ -59,7 +59,7 @@ impl Repositories {
         }
         let new = blocking(move || metadata.backups(password).map_err(io::Error::other)).await;
         for backup in new.map_err(|_| ListingError::Locked(repository.to_owned()))? {
-            let StoredBackup { id, at_ms, files, bytes, added_bytes } = backup;
+            let StoredBackup { id, at_ms, files, bytes, added_bytes, .. } = backup;
             backups.push(Backup { id, at_ms, files, bytes, added_bytes });
         }
         backups.sort_by_key(|backup| backup.at_ms);
