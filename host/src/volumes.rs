@@ -196,18 +196,22 @@ impl Volumes {
         Identity::of_folder(set, &folder).and_then(|identity| identity.write(&folder)).map_err(disk(&folder))
     }
 
-    /// The sets whose data is on this host, the one that an instance got last first. A recovery relies on that order.
-    /// Blocks.
+    /// The sets whose data is on this host. Blocks.
     pub(crate) fn list(&self) -> io::Result<Vec<HostVolumes>> {
         self.upgrade();
         let listed = |identity: Identity| HostVolumes {
             set: identity.set.to_string(),
+            used_ms: identity::last_use_ms(&self.folder_of(&identity.set)).unwrap_or(0),
             cluster: identity.cluster.map(|cluster| cluster.to_string()).unwrap_or_default(),
             names: identity.names.iter().map(ToString::to_string).collect(),
         };
-        let mut sets = self.sets()?;
-        sets.sort_by_cached_key(|set| std::cmp::Reverse(identity::last_use(&self.folder_of(set))));
-        Ok(sets.iter().filter_map(|set| self.identity_of(set).ok()).take(LISTED_MAX).map(listed).collect())
+        Ok(self
+            .sets()?
+            .iter()
+            .filter_map(|set| self.identity_of(set).ok())
+            .take(LISTED_MAX)
+            .map(listed)
+            .collect())
     }
 
     fn sets(&self) -> io::Result<Vec<ObjectId>> {

@@ -125,6 +125,8 @@ pub(crate) enum VolumeProgress {
     /// Others have taken their place, or somebody has given them up.
     Done,
     NoBackup,
+    /// See [`NEWER_BACKUP`].
+    NewerBackup,
     /// No host can take them yet, for this reason.
     Waiting(String),
     /// This backup can be restored there.
@@ -143,8 +145,8 @@ pub(crate) fn progress(
     let siblings = store.list::<VolumeSet>(&prefix);
     let find = |id: &ObjectId| siblings.iter().find(|set| set.id == *id && !set.removing);
     let Some(set) = find(&lost.set).filter(|set| set.is_usable()) else { return VolumeProgress::Done };
-    if !lost.failure.is_empty() {
-        return VolumeProgress::Failed(lost.failure.clone());
+    if !lost.failure.is_empty() || lost.conflict.is_some() {
+        return VolumeProgress::Failed(lost.cause());
     }
     if let Some(attempt) = &lost.attempt {
         return match find(attempt).and_then(|set| set.restoring.as_ref()) {
@@ -157,9 +159,7 @@ pub(crate) fn progress(
     let (backups, backup) = match newest_backup(set, &siblings, &all) {
         Some((backups, backup)) if backup.at_ms >= lost.backup_ms => (backups, backup),
         None if lost.backup_ms == 0 => return VolumeProgress::NoBackup,
-        _ => {
-            return VolumeProgress::Failed(NEWER_BACKUP.to_owned());
-        }
+        _ => return VolumeProgress::NewerBackup,
     };
     let substitute = region_map.get(&set.region).filter(|_| !has_host(world, &set.region));
     match destination::choose(store, world, backups, substitute.map(RegionName::as_str)) {

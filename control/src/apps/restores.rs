@@ -122,7 +122,7 @@ pub(crate) fn take_over(
     let predecessor = lost.iter().map(|lost| &lost.set).filter(|_| is_unknown).find(|id| {
         sets.get(*id).is_some_and(|set| set.is_usable() && set.home_region() == new.home_region())
     });
-    if lost.iter().any(|lost| lost.set == new.id && lost.failure == LostVolumes::CONFLICT) {
+    if lost.iter().any(|lost| lost.set == new.id && lost.conflict.is_some()) {
         change.remove::<LostVolumes>(&VolumeSet::tail(&cluster, &new.id));
     }
     let own = origin(predecessor.or(of).unwrap_or(&new.id));

@@ -95,8 +95,7 @@ pub(crate) fn why_missing(
         ));
     }
     if let Some(lost) = store.get::<LostVolumes>(&VolumeSet::tail(&set.cluster, &set.id)) {
-        let cause = if lost.failure.is_empty() { "they are not restored yet" } else { &lost.failure };
-        return Some(format!("volumes {} wait after the platform's recovery: {cause}", set.id));
+        return Some(lost.describe());
     }
     let seen = world.instances.get(&users.first()?.instance).filter(|seen| seen.lacks_volumes())?;
     Some(format!("host {}: {}", set.host, seen.facts.detail))

@@ -142,6 +142,7 @@ impl Inventory {
                 set: set.id.clone(),
                 backup_ms: backup_ms.unwrap_or(0),
                 attempt: None,
+                conflict: None,
                 failure: String::new(),
             });
         }

@@ -1,16 +1,17 @@
 //! Restores the volumes of a platform that was rebuilt from its bucket, as soon as their regions have hosts.
 
-use crate::apps::recovery::{self, NEWER_BACKUP, VolumeProgress, has_host};
+use crate::apps::recovery::{self, VolumeProgress, has_host};
 use crate::apps::{Context, restores};
 use crate::state::attach::AttachedNodes;
-use crate::state::store::objects::{LostVolumes, Node, Recovery, VolumeSet};
+use crate::state::store::objects::{LostVolumes, Node, Recovery, VolumeConflict, VolumeSet};
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::world::World;
 use atoll_gossip::Gossip;
 use atoll_identity::TrustDomain;
-use atoll_model::{NodeName, OrgName};
+use atoll_model::{NodeName, ObjectId, OrgName};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
+use atoll_wire::node::HostVolumes;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -36,12 +37,12 @@ pub(crate) async fn begin(
     Ok(())
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 enum Survival {
     Lost,
     Current,
-    /// Their host has since given the service volumes that are unknown, or replaced, in control's backup.
-    Superseded,
+    /// Their host has since given the service these volumes, which are unknown or replaced in control's backup.
+    Superseded(ObjectId),
 }
 
 #[derive(Debug)]
@@ -94,22 +95,23 @@ impl RecoveryLoop {
         }
         world.hears_from(&set.host).then_some(())?;
         let listing = self.attached.list_volumes(&set.host, ANSWER_TIMEOUT).await.ok()?;
-        let Some(position) = listing.iter().position(|volumes| volumes.set == set.id.as_str()) else {
-            return Some(Survival::Lost);
+        let is_in_use = |id: &ObjectId| {
+            self.store.get::<VolumeSet>(&VolumeSet::tail(&set.cluster, id)).is_some_and(|set| set.is_usable())
         };
-        let mut used_later =
-            listing[..position].iter().filter(|other| other.cluster == set.cluster.to_string());
-        let is_in_use = |id| {
-            self.store
-                .get_raw::<VolumeSet>(&format!("{}/{id}", set.cluster))
-                .is_some_and(|set| set.is_usable())
-        };
-        Some(if used_later.all(|other| is_in_use(&other.set)) {
-            Survival::Current
-        } else {
-            Survival::Superseded
-        })
+        Some(survival_in(&listing, &set, is_in_use))
     }
+}
+
+fn survival_in(listing: &[HostVolumes], set: &VolumeSet, is_in_use: impl Fn(&ObjectId) -> bool) -> Survival {
+    let Some(own) = listing.iter().find(|volumes| volumes.set == set.id.as_str()) else {
+        return Survival::Lost;
+    };
+    // COMPAT(3a0bc0ae): an earlier host sends no times, so that all other volumes count as newer.
+    let newer = listing
+        .iter()
+        .filter(|other| other.cluster == set.cluster.to_string() && other.used_ms >= own.used_ms);
+    let newer = newer.filter_map(|other| Some((other.used_ms, other.set.parse().ok()?)));
+    newer.filter(|(_, id)| !is_in_use(id)).max().map_or(Survival::Current, |(_, id)| Survival::Superseded(id))
 }
 
 fn advance(
@@ -133,16 +135,15 @@ fn advance(
                     .filter(VolumeSet::is_being_restored)
                     .map(|set| crate::apps::volumes::give_up(change, set))
                     .transpose()?;
-                let is_doubtful = matches!(progress, VolumeProgress::Failed(cause)
-                    if cause == NEWER_BACKUP || cause == LostVolumes::CONFLICT);
-                if *survival == Survival::Current && !is_doubtful {
+                let conflict = match (survival, progress) {
+                    (Survival::Superseded(newer), _) => Some(VolumeConflict::NewerVolumes(newer.clone())),
+                    (_, VolumeProgress::NewerBackup) => Some(VolumeConflict::NewerBackup),
+                    _ => lost.conflict.clone(),
+                };
+                if conflict.is_none() {
                     change.remove::<LostVolumes>(tail);
-                } else if lost.failure != LostVolumes::CONFLICT {
-                    change.put(&LostVolumes {
-                        attempt: None,
-                        failure: LostVolumes::CONFLICT.to_owned(),
-                        ..lost
-                    })?;
+                } else if conflict != lost.conflict {
+                    change.put(&LostVolumes { attempt: None, conflict, ..lost })?;
                 }
             }
             VolumeProgress::Done => change.remove::<LostVolumes>(tail),
@@ -163,4 +164,34 @@ fn advance(
     let mappings = state.region_map.len();
     state.region_map.retain(|region, _| !has_host(world, region));
     if state.region_map.len() < mappings { recovery::set_region_map(change, context, state) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn surviving_volumes_are_current_only_if_they_were_used_last() {
+        let (cluster, region, host) =
+            ("acme/shop/db".parse().unwrap(), "cdg".parse().unwrap(), "cdg1-a".parse().unwrap());
+        let id = |number| ObjectId::from_parts(number, 0);
+        let set = VolumeSet::existing(id(1), (&cluster, &region, &host), Vec::new(), 0);
+        let listed = |&(number, used_ms): &(u64, u64)| HostVolumes {
+            set: id(number).to_string(),
+            cluster: set.cluster.to_string(),
+            names: Vec::new(),
+            used_ms,
+        };
+        // Volumes 2 are those of another instance.
+        for (listing, expected) in [
+            (&[(3, 5)][..], Survival::Lost),
+            (&[(3, 4), (2, 6), (1, 5)], Survival::Current),
+            (&[(1, 5), (3, 7), (4, 6)], Survival::Superseded(id(3))),
+            (&[(1, 0), (3, 0)], Survival::Superseded(id(3))),
+        ] {
+            let listing = Vec::from_iter(listing.iter().map(listed));
+            assert_eq!(survival_in(&listing, &set, |other| *other <= id(2)), expected);
+        }
+    }
 }

@@ -63,6 +63,7 @@ pub(super) fn touch(folder: &Path) -> io::Result<()> {
     file.set_modified(SystemTime::now()).and_then(|()| file.sync_all())
 }
 
-pub(super) fn last_use(folder: &Path) -> Option<SystemTime> {
-    std::fs::metadata(folder.join(FILE)).ok()?.modified().ok()
+pub(super) fn last_use_ms(folder: &Path) -> Option<u64> {
+    let time = std::fs::metadata(folder.join(FILE)).ok()?.modified().ok()?;
+    time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_millis().try_into().ok()
 }

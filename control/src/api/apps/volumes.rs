@@ -163,9 +163,7 @@ pub(in crate::api) async fn remove(
             world.instances.get(&user.instance).is_some_and(ObservedInstance::lacks_volumes)
         };
         let recovery = change.get::<LostVolumes>(&VolumeSet::tail(&set.cluster, &set.id));
-        if recovery.as_ref().is_some_and(|one| one.failure == LostVolumes::CONFLICT)
-            && world.is_alive(&set.host)
-        {
+        if recovery.as_ref().is_some_and(|one| one.conflict.is_some()) && world.is_alive(&set.host) {
             let text = "the service would start empty: choose its volumes with `atoll volumes use ID` first";
             return Err(Problem::conflict("volumes-in-conflict", "The service waits for a choice", text));
         }

@@ -170,6 +170,7 @@ fn volumes_view(
         VolumeProgress::NoBackup => (LostVolumesState::NoBackup, String::new()),
         VolumeProgress::Waiting(cause) => (LostVolumesState::Waiting, cause),
         VolumeProgress::Ready(..) | VolumeProgress::Restoring => (LostVolumesState::Restoring, String::new()),
+        VolumeProgress::NewerBackup => (LostVolumesState::Failed, recovery::NEWER_BACKUP.to_owned()),
         VolumeProgress::Failed(cause) => (LostVolumesState::Failed, cause),
     };
     Some(LostVolumesView {

@@ -44,7 +44,7 @@ pub(crate) use people::{
 };
 pub(crate) use protection::{AddressList, ChunkFacts, OrgQuotas, Quotas};
 pub(crate) use purges::{AppPurges, Purged};
-pub(crate) use recovery::{LostVolumes, Recovery};
+pub(crate) use recovery::{LostVolumes, Recovery, VolumeConflict};
 pub(crate) use release::{EndedRelease, OpenPages, Release};
 pub(crate) use secret::Secret;
 pub(crate) use seeding::{PreviewData, Scrub, SeededVolumes, Seeding, SeedingPhase};

@@ -832,6 +832,9 @@ pub struct HostVolumes {
     pub cluster: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "3")]
     pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// When an instance last got them, ms since 1970 by the host's clock. Earlier hosts send 0.
+    #[prost(uint64, tag = "4")]
+    pub used_ms: u64,
 }
 /// Tells the host to back up an instance's volumes. The answer is a BackupAnswer.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -35,11 +35,39 @@ pub(crate) struct LostVolumes {
     pub attempt: Option<ObjectId>,
     /// Why that restore has failed. It is repeated only on request.
     pub failure: String,
+    /// Set if their host has survived, but the service got other volumes after control's last backup. Only a person may
+    /// choose then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conflict: Option<VolumeConflict>,
+}
+
+/// The evidence that surviving volumes are outdated.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum VolumeConflict {
+    /// Their host has used these later.
+    NewerVolumes(ObjectId),
+    /// The bucket has a later backup of other volumes.
+    NewerBackup,
 }
 
 impl LostVolumes {
-    /// Why a service does not go on with the volumes of a host that has survived.
-    pub(crate) const CONFLICT: &'static str = "their host has survived, but they are probably outdated: the \
-        service seems to have got others after control's last backup. Look for `replaced` ones in `atoll volumes`, and \
-        choose with `atoll volumes use ID`";
+    /// Why their service does not start, and what its owner can do.
+    pub(crate) fn cause(&self) -> String {
+        let choice = match &self.conflict {
+            Some(VolumeConflict::NewerVolumes(newer)) => format!("`atoll volumes use {newer}`"),
+            Some(VolumeConflict::NewerBackup) => "`atoll backups restore` of the newest backup".to_owned(),
+            None if self.failure.is_empty() => return "they are not restored yet".to_owned(),
+            None => return self.failure.clone(),
+        };
+        format!(
+            "their host has survived, but the service seems to have got other volumes after control's last backup. Go on \
+             with those by {choice}, or with the older data by `atoll volumes use {}`",
+            self.set
+        )
+    }
+
+    pub(crate) fn describe(&self) -> String {
+        format!("volumes {} wait after the platform's recovery: {}", self.set, self.cause())
+    }
 }
