@@ -234,6 +234,11 @@ def surviving_host(address, survivor):
         refused("laptop", f"atoll nodes add root@{survivor} --region sin --no-containers", "atoll volumes use")
         assert get("acme", address) == "", "it must not start with older data"
         wait_until("the newer volumes are listed", 60, lambda: restored in atoll("volumes -o json", "acme"))
+        choice, tenant = f"atoll volumes use {restored}", "ATOLL_TOKEN=$(cat /share/acme.token) atoll"
+        assert choice in atoll("status acme 2>&1", "acme")
+        refused("laptop", f"{tenant} restart acme/web", choice)
+        refused("laptop", f"{tenant} volumes remove {volumes['id']}", "would start empty")
+        refused("laptop", f"{tenant} backups create acme/web", "recovery")
         atoll(f"volumes use {restored}", "acme")
         check_data("acme", address, {"latest", "survivor"})
         check_data("globex", address, set())

@@ -236,6 +236,10 @@ pub struct AppStatus {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     pub lacks_bucket: bool,
+    /// The reasons why instances can't start with their volumes, each after its service's name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub missing_volumes: Vec<String>,
 }
 
 /// Why telemetry has not arrived.

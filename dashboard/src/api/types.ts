@@ -246,6 +246,8 @@ export type AppStatus = {
   instances: InstanceView[];
   /** Whether the app has volumes, and the platform has no bucket for their backups. */
   lacks_bucket?: boolean;
+  /** The reasons why instances can't start with their volumes, each after its service's name. */
+  missing_volumes?: string[];
   services: ServiceView[];
   /** URLs of its public services. */
   urls: string[];

@@ -5,6 +5,7 @@ use super::lists::{instances_of, services_of};
 use crate::api::app_filter::app_name;
 use crate::api::{Api, Problem};
 use crate::apps::node_support::shares_network;
+use crate::apps::volumes;
 use crate::apps::{Caller, DeployRejection};
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, PlatformDefaults, VolumeSet};
@@ -41,13 +42,19 @@ pub(in crate::api) async fn app(
         https_address: seen.facts.edge_https_address.clone(),
     });
     let failure = api.traffic.state().collector_error(&format!("{}/{app}", caller.org));
+    let sets = api.store.list::<VolumeSet>(&prefix);
+    let missing_volumes = sets.iter().filter(|set| set.is_usable()).filter_map(|set| {
+        let users = volumes::users(api.store.list(&format!("{}/", set.cluster)), &set.id);
+        Some(format!("{}: {}", set.cluster.service, volumes::why_missing(&api.store, &world, set, &users)?))
+    });
     Ok(Json(AppStatus {
         collector_error: failure.map(|(failed, at_ms)| CollectorFailure {
             endpoint: failed.endpoint,
             error: failed.error,
             at_ms,
         }),
-        lacks_bucket: api.config.lacks_bucket() && !api.store.tails::<VolumeSet>(&prefix).is_empty(),
+        lacks_bucket: api.config.lacks_bucket() && !sets.is_empty(),
+        missing_volumes: missing_volumes.collect(),
         id: stored.id.to_string(),
         app: app.to_string(),
         created_ms: stored.created_ms,

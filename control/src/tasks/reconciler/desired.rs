@@ -205,6 +205,8 @@ impl DesiredState {
             .any(|revision| revision.failed && revision.spec.release.strategy == Strategy::Immediate);
         let mut volumes = store.list::<VolumeSet>(&prefix);
         volumes.retain(VolumeSet::is_usable);
+        let mut lost_volumes = store.list::<LostVolumes>(&prefix);
+        lost_volumes.retain(|lost| volumes.iter().any(|set| set.id == lost.set));
         let target = |revision: &Revision, regions| Target {
             revision: revision.id.clone(),
             alike: BTreeSet::new(),
@@ -299,6 +301,7 @@ impl DesiredState {
             target: Some(target),
             condemned: condemned.clone(),
             volumes: volumes.clone(),
+            lost_volumes: lost_volumes.clone(),
             jobs: Vec::new(),
         };
         let beside: Vec<DesiredService> = beside.iter().cloned().map(of).collect();
@@ -311,7 +314,15 @@ impl DesiredState {
         jobs.retain(|job| job.may_run() && (service.is_removed() || fencing::is_of_schedule(store, job)));
         self.services.insert(
             cluster.clone(),
-            DesiredService { cluster: cluster.clone(), target: main, condemned, placed, volumes, jobs },
+            DesiredService {
+                cluster: cluster.clone(),
+                target: main,
+                condemned,
+                placed,
+                volumes,
+                lost_volumes,
+                jobs,
+            },
         );
     }
 

@@ -10,7 +10,7 @@ mod repair;
 
 use super::memory::ObservationHistory;
 use crate::config::Timing;
-use crate::state::store::objects::{Job, Placement, PlacementState, VolumeSet};
+use crate::state::store::objects::{Job, LostVolumes, Placement, PlacementState, VolumeSet};
 use crate::state::world::{InstanceState, NodeSeen, World};
 use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, RevisionId, Role};
 use repair::Repair;
@@ -28,6 +28,8 @@ pub(crate) struct DesiredService {
     pub placed: Vec<PlacedInstance>,
     /// The volumes of the service's instances, also those that no instance uses.
     pub volumes: Vec<VolumeSet>,
+    /// Those that no instance may get yet: a recovery first checks that they are the newest.
+    pub lost_volumes: Vec<LostVolumes>,
     /// The jobs that must end first: all of a service that is being removed, and the scheduled ones of a singleton.
     pub jobs: Vec<Job>,
 }

@@ -18,8 +18,8 @@ use crate::metrics::ControlMetrics;
 use crate::state::attach::AttachedNodes;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{
-    App, Cause, Deploy, DeployState, Domain, KeptLine, Kill, LostVolumes, Placement, PlacementState,
-    Revision, SeedingPhase, Service, VolumeSet,
+    App, Cause, Deploy, DeployState, Domain, KeptLine, Kill, Placement, PlacementState, Revision,
+    SeedingPhase, Service, VolumeSet,
 };
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::world::{NodeSeen, World};
@@ -578,11 +578,7 @@ fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(),
             };
             let chosen =
                 volumes.as_ref().and_then(|id| change.get::<VolumeSet>(&VolumeSet::tail(&cluster, id)));
-            // A recovery first checks that a surviving host's volumes are the newest.
-            let is_lost =
-                |set: &VolumeSet| change.get::<LostVolumes>(&VolumeSet::tail(&cluster, &set.id)).is_some();
-            let is_there =
-                |set: &VolumeSet| set.is_usable() && set.host == host && !set.is_switching() && !is_lost(set);
+            let is_there = |set: &VolumeSet| set.is_usable() && set.host == host && !set.is_switching();
             if volumes.is_some() && !chosen.as_ref().is_some_and(is_there) {
                 // They have moved since the decision, or others have taken their place. The next one knows.
                 return Ok(());

@@ -130,6 +130,7 @@ impl Simulation {
                 regions,
             }),
             volumes: self.volumes.clone(),
+            lost_volumes: Vec::new(),
             jobs: Vec::new(),
             condemned: self.condemned.iter().map(|number| revision(*number)).collect(),
             placed: self

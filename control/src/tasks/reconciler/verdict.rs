@@ -320,7 +320,18 @@ fn failure(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>)
             return Some(Cause { code, ..cause(message, service, placement, situation) });
         }
     }
-    homeless(deploy, service, situation)
+    volume_conflict(service).or_else(|| homeless(deploy, service, situation))
+}
+
+/// Fails a service whose instance would wait until somebody chooses its volumes.
+fn volume_conflict(service: &DesiredService) -> Option<Cause> {
+    service.target.as_ref().filter(|target| target.has_volumes)?;
+    let lost = service.lost_volumes.iter().find(|lost| lost.conflict.is_some())?;
+    Some(Cause {
+        message: lost.describe(),
+        service: Some(service.cluster.service.clone()),
+        ..Cause::default()
+    })
 }
 
 fn instance_failure(

@@ -32,7 +32,7 @@ pub(super) fn place_with_data(
     let missing = want.saturating_sub(running);
     let mut hosts: Vec<(NodeName, Option<ObjectId>)> = Vec::new();
     for set in free.into_iter().take(missing) {
-        if situation.can_repair_on(&set.host) {
+        if situation.can_repair_on(&set.host) && service.lost_volumes.iter().all(|lost| lost.set != set.id) {
             hosts.push((set.host.clone(), Some(set.id.clone())));
         }
     }
