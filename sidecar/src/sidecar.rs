@@ -372,6 +372,7 @@ impl BoundSidecar {
             status.latency = counts.latency();
             status.requests = status.latency.iter().sum();
             status.failures = counts.failures();
+            status.abandoned = counts.abandoned();
             (status.concurrency_limit, status.concurrency_refused) = self.inbound.adaptive_limit();
             status.cohorts = self.inbound.outcomes.cohorts();
             self.outbound.tell(status) || news

@@ -35,6 +35,7 @@ impl HostView {
                 requests: said.requests,
                 failures: said.failures,
                 latency: said.latency,
+                abandoned: said.abandoned,
                 cohorts: said.cohorts,
                 busy_ms: said.busy_ms,
                 queue_length,

@@ -5,7 +5,7 @@ use atoll_proxy::http::headers::HOPS;
 use atoll_proxy::{Body, ByteCount, Side};
 use atoll_wire::stats::CohortStats;
 use http::Response;
-use http::header::CONTENT_LENGTH;
+use http::header::CONTENT_TYPE;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -29,6 +29,7 @@ impl Outcomes {
         let stats = (0..).zip(&self.cohorts).map(|(cohort, counts)| CohortStats {
             cohort,
             failures: counts.failures(),
+            abandoned: counts.abandoned(),
             latency: counts.latency(),
         });
         stats.filter(|stats| !stats.latency.is_empty()).collect()
@@ -66,11 +67,16 @@ impl PendingRequest<'_> {
         self.total_ms.map_or(Duration::MAX, |ms| Duration::from_millis(ms) * 3 / 4)
     }
 
-    /// Counts a failure, unless the client has broken its request off.
     pub(super) fn fail(&mut self) {
+        self.end(Counts::broke_off);
+    }
+
+    /// Counts the request with this outcome, unless the client has broken its body off.
+    fn end(&mut self, outcome: fn(&Counts)) {
         let is_whole = self.upload.as_ref().is_none_or(|upload| upload.failed().is_none());
         if let Some(outcomes) = self.outcomes.take().filter(|_| is_whole) {
-            outcomes.update(self.cohort, |counts| counts.answered(self.wait(), true));
+            outcomes.update(self.cohort, |counts| counts.answered(self.wait(), false));
+            outcomes.update(self.cohort, outcome);
         }
     }
 
@@ -88,8 +94,10 @@ impl PendingRequest<'_> {
         {
             return;
         }
-        // Without a length, it may be a stream that only its client ends.
-        let stall = if response.headers().contains_key(CONTENT_LENGTH) { HANG } else { Duration::MAX };
+        // Only its client ends a stream of events.
+        let content_type = response.headers().get(CONTENT_TYPE);
+        let is_endless = content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/event-stream"));
+        let stall = if is_endless { Duration::MAX } else { HANG };
         let guard = BodyGuard {
             outcomes: Rc::clone(outcomes),
             cohort: self.cohort,
@@ -104,7 +112,7 @@ impl PendingRequest<'_> {
 impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
         if self.outcomes.is_some() && self.wait() >= HANG.min(self.deadline()) {
-            self.fail();
+            self.end(Counts::abandon);
         }
     }
 }
@@ -120,12 +128,14 @@ struct BodyGuard {
 
 impl Drop for BodyGuard {
     fn drop(&mut self) {
-        let has_stalled = !self.download.ended() && self.download.starved_for() >= self.stall;
         // While the client still sends, as on a WebSocket, it may be the cause.
-        if (has_stalled || self.download.failed() == Some(Side::Upstream))
-            && self.upload.as_ref().is_none_or(ByteCount::ended)
-        {
+        if self.upload.as_ref().is_some_and(|upload| !upload.ended()) {
+            return;
+        }
+        if self.download.failed() == Some(Side::Upstream) {
             self.outcomes.update(self.cohort, Counts::broke_off);
+        } else if !self.download.ended() && self.download.starved_for() >= self.stall {
+            self.outcomes.update(self.cohort, Counts::abandon);
         }
     }
 }

@@ -31,6 +31,8 @@ pub(crate) struct Counts {
     pub requests: u64,
     /// Requests that were answered with a status of 500 or above, or not at all.
     pub failures: u64,
+    /// Requests whose callers have left after a long wait: hangs, or long polls.
+    pub abandoned: u64,
     /// Responses by the time to their head.
     pub latency: Vec<u64>,
     /// The part of these from each cohort of clients whose revision was not drawn at random.
@@ -41,6 +43,7 @@ impl Counts {
     pub(crate) fn add(&mut self, other: &Self) {
         self.requests += other.requests;
         self.failures += other.failures;
+        self.abandoned += other.abandoned;
         self.latency.resize(self.latency.len().max(other.latency.len()), 0);
         self.latency.iter_mut().zip(&other.latency).for_each(|(sum, count)| *sum += count);
         for (cohort, counts) in &other.cohorts {
@@ -70,9 +73,17 @@ impl Counts {
         Self {
             requests: self.requests.saturating_sub(before.requests),
             failures: self.failures.saturating_sub(before.failures),
+            abandoned: self.abandoned.saturating_sub(before.abandoned),
             latency: self.latency.iter().zip(old).map(|(now, old)| now.saturating_sub(old)).collect(),
             cohorts: BTreeMap::new(),
         }
+    }
+
+    /// Counts abandoned requests as failures, unless the previous revision has about as many.
+    fn with_hangs(self, old: &Self) -> Self {
+        let are_hangs = old.abandoned == 0
+            || is_clearly_higher((self.abandoned, self.requests), (old.abandoned, old.requests));
+        Self { failures: self.failures + if are_hangs { self.abandoned } else { 0 }, ..self }
     }
 
     pub(crate) fn failed_share(&self) -> f64 {
@@ -250,13 +261,14 @@ fn judge(
     has_all: bool,
 ) -> (Option<ReleaseStep>, Option<u32>) {
     let without = |cohort: Option<u32>| {
-        let worse =
-            is_worse(&record.new.without(cohort), &record.old.without(cohort)).map(ReleaseStep::Abort);
+        let previous = record.old.without(cohort);
+        let with_hangs = |new: &Counts| new.without(cohort).with_hangs(&previous);
+        let worse = is_worse(&with_hangs(&record.new), &previous).map(ReleaseStep::Abort);
         let broken = spec.abort_if.iter().filter_map(|rule| {
             // A rule that is longer than the step is about all of it.
             let whole_step = || is_over.then(|| (record.new.clone(), record.old.clone()));
             let (new, old) = record.last(now_ms, rule.ms).or_else(whole_step)?;
-            breaks(rule, &new.without(cohort), &old.without(cohort))
+            breaks(rule, &with_hangs(&new), &old.without(cohort))
         });
         worse.into_iter().chain(broken).min_by_key(|next| !matches!(next, ReleaseStep::Abort(_)))
     };
@@ -366,7 +378,18 @@ mod tests {
     fn counts(requests: u64, failures: u64, bucket: usize) -> Counts {
         let mut latency = vec![0; 73];
         latency[bucket] = requests;
-        Counts { requests, failures, latency, cohorts: BTreeMap::new() }
+        Counts { requests, failures, latency, ..Counts::default() }
+    }
+
+    #[test]
+    fn hangs_count_against_a_revision_and_long_polls_do_not() {
+        let spec = spec(r#"{"strategy":"canary","steps":["10% 1s"],"abort_if":["errors > 5% for 1m"]}"#);
+        let with_abandoned = |requests, abandoned| Counts { abandoned, ..counts(requests, 0, 0) };
+        for (new, old, expected) in [(20, 0, "Abort"), (20, 190, "Promote"), (60, 190, "Abort")] {
+            let record = record(with_abandoned(100, new), with_abandoned(1_000, old));
+            let verdict = decide(&release(Some(0)), &spec, &record, 2_000);
+            assert!(format!("{verdict:?}").starts_with(expected), "{new} and {old}: {verdict:?}");
+        }
     }
 
     #[test]

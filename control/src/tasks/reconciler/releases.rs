@@ -162,6 +162,7 @@ impl Releases {
             let counts = Counts {
                 requests: instance.requests,
                 failures: instance.failures,
+                abandoned: instance.abandoned,
                 latency: instance.latency,
                 cohorts: instance.cohorts.into_iter().take(COHORTS_MAX).map(cohort).collect(),
             };
@@ -182,8 +183,11 @@ impl Releases {
     }
 }
 
-fn cohort(CohortStats { cohort, failures, latency }: CohortStats) -> (u32, Counts) {
-    (cohort, Counts { requests: latency.iter().sum(), failures, latency, cohorts: BTreeMap::new() })
+fn cohort(CohortStats { cohort, failures, abandoned, latency }: CohortStats) -> (u32, Counts) {
+    (
+        cohort,
+        Counts { requests: latency.iter().sum(), failures, abandoned, latency, cohorts: BTreeMap::new() },
+    )
 }
 
 fn ask(

@@ -394,6 +394,9 @@ pub struct SidecarStatus {
     /// The sidecar takes connections from the host. Older ones do not.
     #[prost(bool, tag = "27")]
     pub takes_connections: bool,
+    /// As in InstanceStats.
+    #[prost(uint64, tag = "28")]
+    pub abandoned: u64,
 }
 /// What has come together since the previous status.
 #[derive(Clone, PartialEq, ::prost::Message)]

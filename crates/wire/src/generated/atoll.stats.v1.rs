@@ -204,6 +204,9 @@ pub struct CohortStats {
     /// As in ClusterStats.
     #[prost(uint64, repeated, tag = "3")]
     pub latency: ::prost::alloc::vec::Vec<u64>,
+    /// As in InstanceStats.
+    #[prost(uint64, tag = "4")]
+    pub abandoned: u64,
 }
 /// What apps have used since a ledger's previous batch. It is sent again, unchanged, until control has confirmed it.
 #[derive(Clone, PartialEq, ::prost::Message)]
