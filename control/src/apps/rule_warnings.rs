@@ -18,12 +18,13 @@ pub(crate) fn of_deploy(
     only: Option<&ServiceName>,
 ) -> Vec<String> {
     let Some(stored) = change.get::<App>(AppKey(org, &app.app)) else { return Vec::new() };
-    let mut warnings = untested_settings(change, org, app, only);
+    let mut replaced = replaced_services(change, org, app);
+    replaced.retain(|one| only.is_none_or(|only| *only == one.service.cluster.service));
+    let mut warnings = Vec::from_iter(replaced.iter().filter_map(untested_settings));
     let Some(service) = only else {
-        warnings.extend(
-            missing_authorizers(change, org, app).into_iter().chain(separate_releases(change, org, app)),
-        );
-        if !replaced_services(change, org, app).is_empty() {
+        warnings
+            .extend(missing_authorizers(change, org, app).into_iter().chain(separate_releases(&replaced)));
+        if !replaced.is_empty() {
             warnings.extend(late_refusal(&stored, app).into_iter().chain(early_change(&stored, app)));
         }
         return warnings;
@@ -37,38 +38,27 @@ pub(crate) fn of_deploy(
 }
 
 /// Warns of settings that proxies have once for each service, and so only get when a release is promoted.
-fn untested_settings(
-    change: &Change<'_>,
-    org: &OrgName,
-    app: &CompiledApp,
-    only: Option<&ServiceName>,
-) -> Vec<String> {
-    let warning = |service: Service| {
-        let name = &service.cluster.service;
-        let new = app.services.get(name).filter(|_| only.is_none_or(|only| only == name))?;
-        let old = super::records::target_of(change, &service)?.spec;
-        let ServiceSpec { limits, balance, traffic, allow, .. } = new.clone();
-        let keys = ServiceSpec { limits, balance, traffic, allow, ..old.clone() }.changed_keys(&old);
-        (starts_release(&service, new) && !old.runs_like(new) && !keys.is_empty()).then(|| {
-            format!(
-                "the release of `{name}` does not test the change of `{}`, which applies only after its promotion: deploy \
-                 that change by itself, and watch it",
-                keys.join("`, `")
-            )
-        })
-    };
-    change.list::<Service>(&format!("{org}/{}/", app.app)).into_iter().filter_map(warning).collect()
+fn untested_settings(Replacement { service, old, new }: &Replacement<'_>) -> Option<String> {
+    let ServiceSpec { limits, balance, traffic, allow, .. } = ServiceSpec::clone(new);
+    let keys = ServiceSpec { limits, balance, traffic, allow, ..old.clone() }.changed_keys(old);
+    (starts_release(service, new) && !keys.is_empty()).then(|| {
+        format!(
+            "the release of `{}` does not test the change of `{}`, which applies only after its promotion: deploy \
+             that change by itself, and watch it",
+            service.cluster.service,
+            keys.join("`, `")
+        )
+    })
 }
 
 /// Warns if the abort of one service's release would leave the new code of another in place.
-fn separate_releases(change: &Change<'_>, org: &OrgName, app: &CompiledApp) -> Option<String> {
-    let replaced = replaced_services(change, org, app);
-    let (first, _) =
-        replaced.iter().find(|(service, spec)| replaced.len() > 1 && starts_release(service, spec))?;
+fn separate_releases(replaced: &[Replacement<'_>]) -> Option<String> {
+    let first =
+        &replaced.iter().find(|one| replaced.len() > 1 && starts_release(&one.service, one.new))?.service;
     Some(format!(
         "each service is released by itself: if `{}` is aborted, the others can keep their new code; `atoll rollback {}` \
          undoes the whole deploy",
-        first.cluster.service, app.app
+        first.cluster.service, first.cluster.app
     ))
 }
 
@@ -91,16 +81,18 @@ pub(super) fn of_revision(change: &Change<'_>, stored: &App, revision: &Revision
     })
 }
 
-/// The services that get new code, each with its new specification.
-fn replaced_services<'a>(
-    change: &Change<'_>,
-    org: &OrgName,
-    app: &'a CompiledApp,
-) -> Vec<(Service, &'a ServiceSpec)> {
+/// A service that gets new code.
+struct Replacement<'a> {
+    service: Service,
+    old: ServiceSpec,
+    new: &'a ServiceSpec,
+}
+
+fn replaced_services<'a>(change: &Change<'_>, org: &OrgName, app: &'a CompiledApp) -> Vec<Replacement<'a>> {
     let with_spec = |service: Service| {
         let (old, new) =
             (super::records::target_of(change, &service)?, app.services.get(&service.cluster.service)?);
-        (!old.spec.runs_like(new)).then_some((service, new))
+        (!old.spec.runs_like(new)).then_some(Replacement { service, old: old.spec, new })
     };
     change.list::<Service>(&format!("{org}/{}/", app.app)).into_iter().filter_map(with_spec).collect()
 }
