@@ -164,11 +164,11 @@ async fn stop(api: &Api, id: &str, force: bool) -> Outcome<Value> {
             true => {
                 "warning: nothing waits for this job any more, but its program may run until its host has stopped it"
             }
-            false => "stopped; its program gets SIGTERM, and SIGKILL if it goes on",
+            false => "stopped; its program gets its stop signal, and SIGKILL if it goes on",
         });
         return Ok(job);
     }
-    out::note("its program gets SIGTERM, and SIGKILL if it goes on; waiting for its end…");
+    out::note("its program gets its stop signal, and SIGKILL if it goes on; waiting for its end…");
     loop {
         tokio::time::sleep(ASK_EVERY).await;
         // The job of a deleted app is gone once it has stopped.
