@@ -222,7 +222,7 @@ impl Repository {
             drop(indexed);
             let result = match unreadable.first() {
                 Some(what) => Err(BackupError::Unreadable(what)),
-                None => verify::check(&restic, vec![made.tree], read_back),
+                None => self.check(&restic, vec![made.tree], read_back),
             };
             if result.is_err() {
                 restic.delete_snapshots(&[made.id])?;

@@ -17,7 +17,7 @@ const BLOCKS_MAX: usize = 16;
 pub(super) struct PackRange {
     pack: FileName,
     offset: u32,
-    content: Bytes,
+    pub content: Bytes,
 }
 
 impl PackRange {
