@@ -12,12 +12,15 @@ use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
 
 /// Window for the slowest reader of a body that won't be stored, in bytes.
 const WINDOW_BYTES: u64 = 256 * 1024;
 /// Maximum readers of one response; further requests fetch for themselves.
 pub(crate) const READERS_MAX: usize = 100_000;
+/// Maximum requests at a time that no longer wait for one late response.
+const BYPASSES_MAX: usize = 64;
 
 /// The state of the response's head.
 #[derive(Debug, Clone)]
@@ -111,6 +114,8 @@ impl Budget {
 /// A response that is being fetched.
 #[derive(Debug)]
 pub(crate) struct InFlightResponse {
+    pub(crate) started: Instant,
+    pub(crate) bypasses: Semaphore,
     progress: watch::Sender<Progress>,
     body: Mutex<BodyState>,
     budget: Arc<Budget>,
@@ -161,6 +166,8 @@ impl InFlightResponse {
             outdated: false,
         };
         Arc::new(Self {
+            started: Instant::now(),
+            bypasses: Semaphore::new(BYPASSES_MAX),
             progress: watch::Sender::new(Progress::Pending),
             body: Mutex::new(body),
             budget,

@@ -30,6 +30,7 @@ use http::{Method, Response};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
 
 /// Maximum number of attempts, including the first. A request tries again if the fetch that it had joined failed.
 const ATTEMPTS_MAX: usize = 2;
@@ -37,6 +38,10 @@ const ATTEMPTS_MAX: usize = 2;
 /// How long a request with cookies waits for another one, if nothing says that the response will be shared. Most slow
 /// pages are personal, and the wait would be added to the request's own time.
 const UNPROVEN_WAIT: Duration = Duration::from_millis(250);
+
+/// The age of a fetch without a response, from which others no longer wait for it. One request that hangs must neither
+/// block its URL, nor hide from a release how many would.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A response, and how the cache produced it.
 #[derive(Debug)]
@@ -213,10 +218,7 @@ impl<O: Origin> CacheExchange<'_, O> {
             FetchRole::Follower(_) if self.request.is_edge && self.directives.no_cache => {
                 Attempt::Direct(why, Some("no-cache"))
             }
-            FetchRole::Follower(in_flight) if !was_shared && self.may_be_personal() => {
-                Box::pin(self.follow_briefly(&in_flight, why)).await
-            }
-            FetchRole::Follower(in_flight) => self.follow(&in_flight, why).await,
+            FetchRole::Follower(in_flight) => Box::pin(self.follow(&in_flight, why, was_shared)).await,
             FetchRole::Leader(leader) => {
                 let (leader_reply, outcome) = oneshot::channel();
                 let in_flight = Arc::clone(leader.response());
@@ -303,19 +305,26 @@ impl<O: Origin> CacheExchange<'_, O> {
         !has_ttl && self.request.head.headers.contains_key(COOKIE)
     }
 
-    /// Follows a fetch for a moment, and then asks the origin itself. Only so many requests do that at a time: the
+    /// Follows a fetch, and asks the origin itself if that takes too long. Only so many requests do that at a time: the
     /// response may be a popular one that is not stored yet.
-    async fn follow_briefly(&self, in_flight: &Arc<InFlightResponse>, why: ForwardReason) -> Attempt {
-        if tokio::time::timeout(UNPROVEN_WAIT, in_flight.progressed()).await.is_err()
-            && let Ok(_permit) = self.cache.early_fetches.try_acquire()
-        {
-            let fetched = direct(self.origin, self.request.for_fetch(), why, Some(NOT_AWAITED)).await;
-            return fetched.map_or_else(Attempt::Refused, Attempt::Served);
+    async fn follow(
+        &self,
+        in_flight: &Arc<InFlightResponse>,
+        why: ForwardReason,
+        was_shared: bool,
+    ) -> Attempt {
+        let early =
+            self.may_be_personal().then(|| (Instant::now() + UNPROVEN_WAIT, &self.cache.early_fetches));
+        let late = (in_flight.started + LOCK_TIMEOUT, &in_flight.bypasses);
+        // The shared fetch can fall back on the stored response.
+        for (deadline, permits) in early.into_iter().chain([late]).filter(|_| !was_shared) {
+            if timeout_at(deadline, in_flight.progressed()).await.is_err()
+                && let Ok(_permit) = permits.try_acquire()
+            {
+                let fetched = direct(self.origin, self.request.for_fetch(), why, Some(NOT_AWAITED)).await;
+                return fetched.map_or_else(Attempt::Refused, Attempt::Served);
+            }
         }
-        self.follow(in_flight, why).await
-    }
-
-    async fn follow(&self, in_flight: &Arc<InFlightResponse>, why: ForwardReason) -> Attempt {
         match in_flight.progressed().await {
             Progress::Pending | Progress::Unshareable => Attempt::Direct(why, Some(NOT_SHARED)),
             Progress::Failed(refusal) => Attempt::Failed(refusal),
