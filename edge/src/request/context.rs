@@ -84,6 +84,8 @@ struct ResponseSource {
     refused: Option<(Hop, Reason)>,
     /// Whether a filter has chosen the response's status.
     is_from_filter: bool,
+    /// Whether it was handed to the cache, which may let it wait for another request.
+    awaits_cache: bool,
 }
 
 /// What the edge adds to the response.
@@ -314,6 +316,10 @@ impl RequestContext {
     /// Notes the internal fields of a response: who made it, and how long each hop took.
     pub(crate) fn note_answer(&mut self, hop_fields: HeaderMap) {
         self.source.hop_fields = hop_fields;
+    }
+
+    pub(super) const fn note_cache_wait(&mut self) {
+        self.source.awaits_cache = true;
     }
 
     fn cache_status(&self) -> CacheStatus {

@@ -130,6 +130,7 @@ impl ClientRequests {
             accepted,
             is_edge: false,
         };
+        context.note_cache_wait();
         let CacheResponse { mut response, hop_fields, status } =
             respond(cache, &origin, cache_request, &shared.metrics).await?;
         context.note_cache(status);

@@ -85,7 +85,12 @@ impl Summary {
                 |example: &&RecentRequest| example.verdict.hop == Some(place) && example.status >= 500;
             let latest = self.examples.iter().find(has_failed).map(|example| &example.verdict);
             let cause = latest.map(|verdict| format!(" {}", verdict.summary)).unwrap_or_default();
-            let summary = format!("{count} of {all} requests failed {}.{cause}", place.phrase());
+            // Earlier failures must not hide a hang.
+            let slow = worst(|hop| hop.slow).filter(|(slow, _)| *slow > count);
+            let slow = slow
+                .map(|(slow, place)| format!(" Another {slow} were slow {}.", place.phrase()))
+                .unwrap_or_default();
+            let summary = format!("{count} of {all} requests failed {}.{cause}{slow}", place.phrase());
             return Verdict {
                 hop: Some(place),
                 summary,

@@ -65,7 +65,12 @@ impl RequestContext {
         let is_hit = self.source.cache.is_some_and(|cache| cache.forwarded.is_none());
         let mut remote = if is_hit { Default::default() } else { self.source.tries.remote.take() };
         let HopTimings { gateway_us, sidecar_us, app_us } = HopTimings::of(&self.source.hop_fields);
-        let is_collapsed = self.source.cache.is_some_and(|cache| cache.collapsed)
+        let is_collapsed = self
+            .source
+            .cache
+            .map_or(self.source.awaits_cache && status == Reason::ClientGone.status(), |cache| {
+                cache.collapsed
+            })
             || matches!(self.source.refused, Some((_, Reason::FetchFailed)));
         let lost = remote.lost().or_else(|| is_collapsed.then_some((Place::Instance, took)));
         let measured = EdgeTimings {
