@@ -10,7 +10,7 @@ mod utilization;
 use self::access::{DenyCause, PayloadKind, Source};
 use self::adaptive::AdaptiveLimit;
 use self::admission::{InFlight, Load};
-use self::outcomes::{Outcomes, PendingRequest};
+use self::outcomes::{Outcomes, PendingRequest, RequestState};
 use self::utilization::Utilization;
 use crate::state::InboundConfig;
 use crate::telemetry::Telemetry;
@@ -150,9 +150,10 @@ impl Inbound {
         self.rest.update(rest);
     }
 
-    /// Lets the instance sleep if it has had no request for long.
+    /// Lets the instance sleep if it has had no request for long, and counts stalls.
     pub(crate) fn look(&self) {
         self.rest.look(&self.presence, Instant::now());
+        self.outcomes.count_stalls();
     }
 
     /// How many requests are here, and the time that they and earlier ones have spent here, added up, ms.
@@ -175,17 +176,18 @@ impl Inbound {
         self.adaptive.borrow().as_ref().map(|limit| limit.status()).unwrap_or_default()
     }
 
-    fn pending(&self, exchange: &mut Exchange) -> PendingRequest<'_> {
+    fn pending(&self, exchange: &mut Exchange) -> PendingRequest {
         let cohort = exchange.request.headers().get(headers::COHORT);
         let cohort = cohort.and_then(|cohort| cohort.to_str().ok()?.parse().ok());
         let body = exchange.request.body_mut();
-        PendingRequest {
-            outcomes: Some(&self.outcomes),
+        self.outcomes.begin(RequestState {
             started: exchange.started,
             cohort,
             upload: (!body.is_end_stream()).then(|| body.counted()),
             total_ms: self.serving.borrow().limits.total_ms,
-        }
+            download: None,
+            may_stall: true,
+        })
     }
 
     /// How long a request waits for the instance to start.
@@ -361,7 +363,7 @@ impl Handler for Inbound {
     fn handle(&self, mut exchange: Exchange) -> impl Future<Output = Response<Body>> {
         async move {
             let asked = LoggedRequest::of(exchange.request.headers());
-            let mut pending = self.pending(&mut exchange);
+            let pending = self.pending(&mut exchange);
             let span = self.telemetry.trace(SpanKind::Server, &mut exchange);
             let mut answered = self.forward(&mut exchange).await;
             HopSpan::follow(span, &mut answered, 1);
@@ -374,7 +376,7 @@ impl Handler for Inbound {
                     if failure.is_the_instances() {
                         pending.fail();
                     } else if failure.reason != Reason::ClientGone {
-                        pending.outcomes = None;
+                        pending.ignore();
                     }
                     self.metrics.failed(Hop::Sidecar, failure.reason);
                     if failure.why.is_some() {

@@ -368,11 +368,11 @@ impl BoundSidecar {
             status.in_flight = in_flight;
             status.drained = drained;
             status.calls_refused = self.inbound.denied_requests();
-            let counts = self.inbound.outcomes.all();
+            let counts = &self.inbound.outcomes.all.responses;
             status.latency = counts.latency();
             status.requests = status.latency.iter().sum();
             status.failures = counts.failures();
-            status.abandoned = counts.abandoned();
+            status.stalls = Some(self.inbound.outcomes.all.stalls.get());
             (status.concurrency_limit, status.concurrency_refused) = self.inbound.adaptive_limit();
             status.cohorts = self.inbound.outcomes.cohorts();
             self.outbound.tell(status) || news

@@ -35,7 +35,7 @@ impl HostView {
                 requests: said.requests,
                 failures: said.failures,
                 latency: said.latency,
-                abandoned: said.abandoned,
+                stalls: said.stalls,
                 cohorts: said.cohorts,
                 busy_ms: said.busy_ms,
                 queue_length,

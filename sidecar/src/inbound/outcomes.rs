@@ -1,4 +1,4 @@
-//! Counts the instance's successes and failures, by which control judges a release.
+//! Counts the instance's successes, failures and stalls, by which control judges a release.
 
 use atoll_proxy::forward::counts::{COHORTS, Counts};
 use atoll_proxy::http::headers::HOPS;
@@ -6,136 +6,156 @@ use atoll_proxy::{Body, ByteCount, Side};
 use atoll_wire::stats::CohortStats;
 use http::Response;
 use http::header::CONTENT_TYPE;
+use slab::Slab;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// A caller that leaves after waiting this long has given up on the instance. Many clients wait for 5 s.
-const HANG: Duration = Duration::from_secs(4);
+/// A request has stalled once it has waited this long for the instance.
+const STALL: Duration = Duration::from_secs(10);
+/// It has also stalled if its caller leaves after this wait, which is most of a timeout of one second.
+const CANCELLED_STALL: Duration = Duration::from_millis(750);
+
+#[derive(Debug, Default)]
+pub(crate) struct OutcomeCounts {
+    pub responses: Counts,
+    pub stalls: Cell<u64>,
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Outcomes {
-    all: Counts,
+    pub all: OutcomeCounts,
     /// The part of `all` from each cohort of clients.
-    cohorts: [Counts; COHORTS],
+    cohorts: [OutcomeCounts; COHORTS],
+    /// The limits of the sidecar's connections and streams bound it.
+    requests: RefCell<Slab<RequestState>>,
+}
+
+#[derive(Debug)]
+pub(super) struct RequestState {
+    pub started: Instant,
+    pub cohort: Option<usize>,
+    pub upload: Option<ByteCount>,
+    /// The response's body, once its head has arrived.
+    pub download: Option<ByteCount>,
+    /// The service's `timeout.total`, which the first hop enforces by leaving.
+    pub total_ms: Option<u64>,
+    /// False once it has stalled, or if waiting is its purpose.
+    pub may_stall: bool,
+}
+
+impl RequestState {
+    /// The wait for the response's head without that for the client's body, or else the wait for the response's body.
+    fn wait(&self) -> Duration {
+        match &self.download {
+            None => self
+                .started
+                .elapsed()
+                .saturating_sub(self.upload.as_ref().map(ByteCount::starved_for).unwrap_or_default()),
+            Some(download) if download.ended() || self.is_uploading() => Duration::ZERO,
+            Some(download) => download.starved_for(),
+        }
+    }
+
+    /// While the client still sends, as on a WebSocket, it may be the cause of a wait or a reset.
+    fn is_uploading(&self) -> bool {
+        self.upload.as_ref().is_some_and(|upload| !upload.ended())
+    }
 }
 
 impl Outcomes {
-    pub(crate) const fn all(&self) -> &Counts {
-        &self.all
-    }
-
     /// The counts of each cohort of clients that has had requests.
     pub(crate) fn cohorts(&self) -> Vec<CohortStats> {
         let stats = (0..).zip(&self.cohorts).map(|(cohort, counts)| CohortStats {
             cohort,
-            failures: counts.failures(),
-            abandoned: counts.abandoned(),
-            latency: counts.latency(),
+            failures: counts.responses.failures(),
+            stalls: counts.stalls.get(),
+            latency: counts.responses.latency(),
         });
-        stats.filter(|stats| !stats.latency.is_empty()).collect()
+        stats.filter(|stats| !stats.latency.is_empty() || stats.stalls > 0).collect()
     }
 
-    fn update(&self, cohort: Option<usize>, change: impl Fn(&Counts)) {
+    pub(super) fn begin(self: &Rc<Self>, request: RequestState) -> PendingRequest {
+        PendingRequest { key: self.requests.borrow_mut().insert(request), outcomes: Rc::clone(self) }
+    }
+
+    /// Counts the stalls of requests whose callers still wait.
+    pub(super) fn count_stalls(&self) {
+        self.requests.borrow_mut().iter_mut().for_each(|(_, request)| self.count_stall(request, STALL));
+    }
+
+    fn count_stall(&self, request: &mut RequestState, wait_min: Duration) {
+        if request.may_stall && request.wait() >= wait_min {
+            request.may_stall = false;
+            self.update(request, |counts| counts.stalls.set(counts.stalls.get() + 1));
+        }
+    }
+
+    fn update(&self, request: &RequestState, change: impl Fn(&OutcomeCounts)) {
         change(&self.all);
-        if let Some(counts) = cohort.and_then(|cohort| self.cohorts.get(cohort)) {
+        if let Some(counts) = request.cohort.and_then(|cohort| self.cohorts.get(cohort)) {
             change(counts);
         }
     }
 }
 
-/// A request until it has a result. It is dropped before that if its caller leaves.
-pub(super) struct PendingRequest<'a> {
-    /// `None` once it is counted.
-    pub outcomes: Option<&'a Rc<Outcomes>>,
-    pub started: Instant,
-    pub cohort: Option<usize>,
-    pub upload: Option<ByteCount>,
-    /// The service's `timeout.total`, which the first hop enforces by leaving.
-    pub total_ms: Option<u64>,
+/// A request until its response has ended. It is dropped before that if its caller leaves.
+pub(super) struct PendingRequest {
+    outcomes: Rc<Outcomes>,
+    key: usize,
 }
 
-impl PendingRequest<'_> {
-    /// The time so far, without that which the client's body took to arrive.
-    fn wait(&self) -> Duration {
-        self.started
-            .elapsed()
-            .saturating_sub(self.upload.as_ref().map(ByteCount::starved_for).unwrap_or_default())
+impl PendingRequest {
+    /// Ends a request that says nothing about the instance.
+    pub(super) fn ignore(self) {
+        self.outcomes.requests.borrow_mut()[self.key].may_stall = false;
     }
 
-    /// A little less than the deadline, whose clock has started at an earlier hop.
-    fn deadline(&self) -> Duration {
-        self.total_ms.map_or(Duration::MAX, |ms| Duration::from_millis(ms) * 3 / 4)
-    }
-
-    pub(super) fn fail(&mut self) {
-        self.end(Counts::broke_off);
-    }
-
-    /// Counts the request with this outcome, unless the client has broken its body off.
-    fn end(&mut self, outcome: fn(&Counts)) {
-        let is_whole = self.upload.as_ref().is_none_or(|upload| upload.failed().is_none());
-        if let Some(outcomes) = self.outcomes.take().filter(|_| is_whole) {
-            outcomes.update(self.cohort, |counts| counts.answered(self.wait(), false));
-            outcomes.update(self.cohort, outcome);
+    /// Counts a failure, unless the client has broken its request off.
+    pub(super) fn fail(self) {
+        let request = &mut self.outcomes.requests.borrow_mut()[self.key];
+        request.may_stall = false;
+        if request.upload.as_ref().is_none_or(|upload| upload.failed().is_none()) {
+            self.outcomes.update(request, |counts| counts.responses.answered(request.wait(), true));
         }
     }
 
     /// Counts a response. It becomes a failure later if the instance does not finish its body.
-    pub(super) fn respond(&mut self, response: &mut Response<Body>) {
+    pub(super) fn respond(self, response: &mut Response<Body>) {
         if response.status().is_server_error() {
             return self.fail();
         }
-        let Some(outcomes) = self.outcomes.take() else { return };
-        outcomes.update(self.cohort, |counts| counts.answered(self.wait(), false));
+        let mut requests = self.outcomes.requests.borrow_mut();
+        let request = &mut requests[self.key];
+        self.outcomes.update(request, |counts| counts.responses.answered(request.wait(), false));
         // Byte streams and datagrams have no timings, and may end with a reset.
         if response.body().is_buffered()
             || !response.status().is_success()
             || !response.headers().contains_key(HOPS)
         {
+            request.may_stall = false;
             return;
         }
-        // Only its client ends a stream of events.
         let content_type = response.headers().get(CONTENT_TYPE);
-        let is_endless = content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/event-stream"));
-        let stall = if is_endless { Duration::MAX } else { HANG };
-        let guard = BodyGuard {
-            outcomes: Rc::clone(outcomes),
-            cohort: self.cohort,
-            stall: stall.min(self.deadline()),
-            upload: self.upload.take(),
-            download: response.body_mut().counted(),
-        };
-        *response.body_mut() = std::mem::take(response.body_mut()).holding(guard);
+        request.may_stall &=
+            !content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/event-stream"));
+        request.download = Some(response.body_mut().counted());
+        drop(requests);
+        *response.body_mut() = std::mem::take(response.body_mut()).holding(self);
     }
 }
 
-impl Drop for PendingRequest<'_> {
+impl Drop for PendingRequest {
     fn drop(&mut self) {
-        if self.outcomes.is_some() && self.wait() >= HANG.min(self.deadline()) {
-            self.end(Counts::abandon);
-        }
-    }
-}
-
-struct BodyGuard {
-    outcomes: Rc<Outcomes>,
-    cohort: Option<usize>,
-    /// A caller that has waited this long for the instance has left because of it.
-    stall: Duration,
-    upload: Option<ByteCount>,
-    download: ByteCount,
-}
-
-impl Drop for BodyGuard {
-    fn drop(&mut self) {
-        // While the client still sends, as on a WebSocket, it may be the cause.
-        if self.upload.as_ref().is_some_and(|upload| !upload.ended()) {
-            return;
-        }
-        if self.download.failed() == Some(Side::Upstream) {
-            self.outcomes.update(self.cohort, Counts::broke_off);
-        } else if !self.download.ended() && self.download.starved_for() >= self.stall {
-            self.outcomes.update(self.cohort, Counts::abandon);
+        let mut request = self.outcomes.requests.borrow_mut().remove(self.key);
+        if request.download.as_ref().and_then(ByteCount::failed) == Some(Side::Upstream)
+            && !request.is_uploading()
+        {
+            self.outcomes.update(&request, |counts| counts.responses.broke_off());
+        } else if request.may_stall {
+            // The deadline's clock has started at an earlier hop.
+            let deadline = request.total_ms.map_or(Duration::MAX, |ms| Duration::from_millis(ms) * 3 / 4);
+            self.outcomes.count_stall(&mut request, CANCELLED_STALL.min(deadline));
         }
     }
 }

@@ -4,6 +4,8 @@
 //! A client chooses its requests, and so perhaps errors and slow responses. Where chance decides about the revision,
 //! both get those alike. All other requests are counted by cohorts of clients, and no single cohort ends a release.
 
+mod stalls;
+
 use crate::apps::revision_shares::share_of;
 use crate::state::store::objects::Release;
 use atoll_model::Share;
@@ -31,8 +33,8 @@ pub(crate) struct Counts {
     pub requests: u64,
     /// Requests that were answered with a status of 500 or above, or not at all.
     pub failures: u64,
-    /// Requests whose callers have left after a long wait: hangs, or long polls.
-    pub abandoned: u64,
+    /// Requests that have waited long for the instance. They are among `requests` only if their response has begun.
+    pub stalls: u64,
     /// Responses by the time to their head.
     pub latency: Vec<u64>,
     /// The part of these from each cohort of clients whose revision was not drawn at random.
@@ -43,7 +45,7 @@ impl Counts {
     pub(crate) fn add(&mut self, other: &Self) {
         self.requests += other.requests;
         self.failures += other.failures;
-        self.abandoned += other.abandoned;
+        self.stalls += other.stalls;
         self.latency.resize(self.latency.len().max(other.latency.len()), 0);
         self.latency.iter_mut().zip(&other.latency).for_each(|(sum, count)| *sum += count);
         for (cohort, counts) in &other.cohorts {
@@ -73,17 +75,10 @@ impl Counts {
         Self {
             requests: self.requests.saturating_sub(before.requests),
             failures: self.failures.saturating_sub(before.failures),
-            abandoned: self.abandoned.saturating_sub(before.abandoned),
+            stalls: self.stalls.saturating_sub(before.stalls),
             latency: self.latency.iter().zip(old).map(|(now, old)| now.saturating_sub(old)).collect(),
             cohorts: BTreeMap::new(),
         }
-    }
-
-    /// Counts abandoned requests as failures, unless the previous revision has about as many.
-    fn with_hangs(self, old: &Self) -> Self {
-        let are_hangs = old.abandoned == 0
-            || is_clearly_higher((self.abandoned, self.requests), (old.abandoned, old.requests));
-        Self { failures: self.failures + if are_hangs { self.abandoned } else { 0 }, ..self }
     }
 
     pub(crate) fn failed_share(&self) -> f64 {
@@ -102,6 +97,8 @@ impl Counts {
 pub(crate) struct Record {
     pub new: Counts,
     pub old: Counts,
+    /// All requests that the instances of the old revision have had.
+    pub old_lifetime: Counts,
     /// Whether all instances serve that the new revision needs now.
     pub is_placed: bool,
     /// The counts of the new and the old revision at earlier times, ms, the oldest first.
@@ -261,16 +258,20 @@ fn judge(
     has_all: bool,
 ) -> (Option<ReleaseStep>, Option<u32>) {
     let without = |cohort: Option<u32>| {
-        let previous = record.old.without(cohort);
-        let with_hangs = |new: &Counts| new.without(cohort).with_hangs(&previous);
-        let worse = is_worse(&with_hangs(&record.new), &previous).map(ReleaseStep::Abort);
+        let (new, old) = (record.new.without(cohort), record.old.without(cohort));
+        let worse = is_worse(&new, &old).map(ReleaseStep::Abort);
+        let stalled = stalls::judge(&new, &old, &record.old_lifetime);
         let broken = spec.abort_if.iter().filter_map(|rule| {
             // A rule that is longer than the step is about all of it.
             let whole_step = || is_over.then(|| (record.new.clone(), record.old.clone()));
             let (new, old) = record.last(now_ms, rule.ms).or_else(whole_step)?;
-            breaks(rule, &with_hangs(&new), &old.without(cohort))
+            breaks(rule, &new.without(cohort), &old.without(cohort))
         });
-        worse.into_iter().chain(broken).min_by_key(|next| !matches!(next, ReleaseStep::Abort(_)))
+        worse
+            .into_iter()
+            .chain(broken)
+            .chain(stalled)
+            .min_by_key(|next| !matches!(next, ReleaseStep::Abort(_)))
     };
     let Some(objection) = without(None) else { return (None, None) };
     // The successes of clients that stay with the old revision can hide errors that both revisions have.
@@ -379,17 +380,6 @@ mod tests {
         let mut latency = vec![0; 73];
         latency[bucket] = requests;
         Counts { requests, failures, latency, ..Counts::default() }
-    }
-
-    #[test]
-    fn hangs_count_against_a_revision_and_long_polls_do_not() {
-        let spec = spec(r#"{"strategy":"canary","steps":["10% 1s"],"abort_if":["errors > 5% for 1m"]}"#);
-        let with_abandoned = |requests, abandoned| Counts { abandoned, ..counts(requests, 0, 0) };
-        for (new, old, expected) in [(20, 0, "Abort"), (20, 190, "Promote"), (60, 190, "Abort")] {
-            let record = record(with_abandoned(100, new), with_abandoned(1_000, old));
-            let verdict = decide(&release(Some(0)), &spec, &record, 2_000);
-            assert!(format!("{verdict:?}").starts_with(expected), "{new} and {old}: {verdict:?}");
-        }
     }
 
     #[test]

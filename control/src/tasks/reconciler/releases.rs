@@ -151,6 +151,7 @@ impl Releases {
             .map(|placement| &placement.region)
             .collect();
         let (mut new, mut old) = (Counts::default(), Counts::default());
+        let mut lifetime = Counts::default();
         for instance in stats.into_iter().flat_map(|stats| stats.instances) {
             let Some((id, placement)) =
                 instance.instance.parse().ok().and_then(|id: InstanceId| {
@@ -162,10 +163,14 @@ impl Releases {
             let counts = Counts {
                 requests: instance.requests,
                 failures: instance.failures,
-                abandoned: instance.abandoned,
+                stalls: instance.stalls.unwrap_or(0),
                 latency: instance.latency,
                 cohorts: instance.cohorts.into_iter().take(COHORTS_MAX).map(cohort).collect(),
             };
+            // COMPAT(3a0bc0ae): an earlier sidecar's requests would all seem to be without stalls.
+            if placement.revision != *new_revision && instance.stalls.is_some() {
+                lifetime.add(&counts);
+            }
             // The first look only tells where to count from. Instances that appear later began with nothing.
             let since = measured.last.insert(id, counts.clone());
             let is_new = measured.first_ms.is_some_and(|first_ms| placement.placed_ms > first_ms);
@@ -179,15 +184,13 @@ impl Releases {
         }
         measured.first_ms.get_or_insert(now_ms);
         measured.last.retain(|id, _| placed.contains_key(id));
+        measured.record.old_lifetime = lifetime;
         measured.record.add(now_ms, &new, &old);
     }
 }
 
-fn cohort(CohortStats { cohort, failures, abandoned, latency }: CohortStats) -> (u32, Counts) {
-    (
-        cohort,
-        Counts { requests: latency.iter().sum(), failures, abandoned, latency, cohorts: BTreeMap::new() },
-    )
+fn cohort(CohortStats { cohort, failures, stalls, latency }: CohortStats) -> (u32, Counts) {
+    (cohort, Counts { requests: latency.iter().sum(), failures, stalls, latency, cohorts: BTreeMap::new() })
 }
 
 fn ask(

@@ -15,7 +15,6 @@ pub struct Counts(OnceLock<Box<Cells>>);
 #[derive(Debug)]
 struct Cells {
     failures: AtomicU64,
-    abandoned: AtomicU64,
     latency: [AtomicU64; BUCKETS],
 }
 
@@ -23,9 +22,7 @@ impl Counts {
     /// Counts a response: the time to its head, and whether it was a failure (a status of 500 or above).
     pub fn answered(&self, took: Duration, failed: bool) {
         let none = || AtomicU64::new(0);
-        let new = || {
-            Box::new(Cells { failures: none(), abandoned: none(), latency: std::array::from_fn(|_| none()) })
-        };
+        let new = || Box::new(Cells { failures: none(), latency: std::array::from_fn(|_| none()) });
         let cells = self.0.get_or_init(new);
         cells.latency[bucket(took)].fetch_add(1, Ordering::Relaxed);
         if failed {
@@ -38,19 +35,6 @@ impl Counts {
         if let Some(cells) = self.0.get() {
             cells.failures.fetch_add(1, Ordering::Relaxed);
         }
-    }
-
-    /// Notes that the caller of a counted request has left after a long wait.
-    pub fn abandon(&self) {
-        if let Some(cells) = self.0.get() {
-            cells.abandoned.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-
-    /// Number of abandoned requests.
-    #[must_use]
-    pub fn abandoned(&self) -> u64 {
-        self.0.get().map_or(0, |cells| cells.abandoned.load(Ordering::Relaxed))
     }
 
     /// Number of failures.

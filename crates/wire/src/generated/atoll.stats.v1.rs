@@ -206,7 +206,7 @@ pub struct CohortStats {
     pub latency: ::prost::alloc::vec::Vec<u64>,
     /// As in InstanceStats.
     #[prost(uint64, tag = "4")]
-    pub abandoned: u64,
+    pub stalls: u64,
 }
 /// What apps have used since a ledger's previous batch. It is sent again, unchanged, until control has confirmed it.
 #[derive(Clone, PartialEq, ::prost::Message)]

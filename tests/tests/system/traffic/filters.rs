@@ -75,7 +75,8 @@ fn a_filter_that_fails_ends_the_canary_of_its_deploy_and_is_taken_back() {
 fn a_canary_ends_when_its_responses_are_late_or_cut_off() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));
-    let route = "[[host]]\n[[host.route]]\nto = \"web\"\ntimeout = { total = \"1s\" }\n";
+    // The sidecar would count the end of a longer timeout as a stall.
+    let route = "[[host]]\n[[host.route]]\nto = \"web\"\ntimeout = { total = \"500ms\" }\n";
     deploy_half(&platform, 1, route);
     let stricter = app(&platform, "shop", &format!("{CANARY}timeout.total = \"1ms\"\n{route}"));
     let plan = platform.atoll().run_in(&stricter, &["plan"]);
@@ -107,12 +108,31 @@ fn a_canary_ends_when_clients_give_up_on_it() {
                 for _ in 0..8 {
                     let request =
                         ask(&platform, "/", "x").header(&format!("x-version: {version}")).header(fault);
-                    scope.spawn(|| request.arguments(["--max-time", "5", "-da=1"]).run());
+                    scope.spawn(|| request.arguments(["--max-time", "3", "-da=1"]).run());
                 }
             });
             release_status(&platform).contains("aborted")
         });
     }
+}
+
+#[test]
+fn a_canary_ends_while_the_clients_of_one_url_still_wait_for_it() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    deploy_half(&platform, 1, "");
+    deploy_half(&platform, 2, "");
+    std::thread::scope(|scope| {
+        for _ in 0..60 {
+            // The edge collapses these, and none is cancelled or fails.
+            let request = ask(&platform, "/", "x").header("x-version: 2").header("x-delay: 25");
+            scope.spawn(|| request.arguments(["--max-time", "60"]).run());
+        }
+        wait_until("the release is aborted for its stalls", 2 * SOON, || {
+            let status = release_status(&platform);
+            status.contains("aborted") && status.contains("stalled")
+        });
+    });
 }
 
 /// Deploys a version of the app, as a canary with half of the requests.
