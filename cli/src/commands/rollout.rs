@@ -69,10 +69,13 @@ pub(super) async fn wait_to_the_end(
         }
         return Ok(());
     }
-    let response = wait(api, &id, app).await?;
+    let mut response = wait(api, &id, app).await?;
     let last: DeployStatus = decode(&response)?;
     let outcome = watch::conclude(api, &last, app).await;
     if global.output == Format::Json {
+        if let Some(fields) = response.as_object_mut().filter(|_| !accepted.warnings.is_empty()) {
+            fields.insert("warnings".to_owned(), [&accepted.warnings[..], &last.warnings].concat().into());
+        }
         out::json(&response);
     }
     outcome?;
