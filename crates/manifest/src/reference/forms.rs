@@ -35,6 +35,7 @@ pub(super) fn of(path: &str, row: &Row, section: impl Fn(&str) -> Value) -> Opti
         "regions" | "service.regions" => map(section("[regions]")),
         "service" => map(section("[service.NAME]")),
         "service.build" => either(string(), section("[service.NAME.build]")),
+        "service.stop_signal" => choice(&atoll_model::ContainerSpec::STOP_SIGNALS),
         "service.backup" => either(boolean(), section("[service.NAME.backup]")),
         "service.concurrency" => either(choice(&["auto"]), section("[service.NAME.concurrency]")),
         "service.egress" => list(either(string(), section("[[service.NAME.egress]]"))),
