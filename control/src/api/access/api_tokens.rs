@@ -140,7 +140,9 @@ pub(in crate::api) async fn remove(
         let of_org = change.list::<ApiToken>(&format!("{org}/"));
         let token = of_org.into_iter().find(|token| token.id() == id);
         let token = token
-            .ok_or_else(|| Problem::not_found(format!("there is no API token `{}`", id.escape_debug())))?;
+            .ok_or_else(|| {
+ let id = id.escape_debug();
+ Problem::not_found(format!("there is no API token `{id}` in the organization {org}")) })?;
         if token.role > role {
             return Err(Problem::role_needed(token.role, &name, role));
         }
