@@ -57,6 +57,7 @@ def lose_server():
         rig.off("sin")
         deploy("acme", "ledger", "was = { min = 1 }", "acme")
         write("first")
+        on("was", "cd /var/lib/atoll/node/volumes/*/data; mkdir shared; chown --reference=. shared; chmod 2775 shared")
         atoll("backups create acme/web", "acme")
     with step("the leader is lost, and the only copy loses its power"):
         rig.off("fra")
@@ -83,6 +84,7 @@ def move_and_download():
         atoll(f"volumes move {volumes['id']} --to fra", "acme")
         cut_power("fra", "was", "sin")
         check_data("acme", LOST["fra"], {"first", "second"})
+        assert on("fra", "stat -c %a /var/lib/atoll/node/volumes/*/data/shared").split() == ["2775"]
     with step("a download"):
         atoll("backups create acme/web", "acme")
         atoll(f"backups download {newest_backup()} /root/acme.tar", "acme")
