@@ -85,15 +85,18 @@ pub(crate) fn finish(
     match result {
         Ok(()) => take_over(change, set, Some(&restore.of), now_ms),
         Err(failure) => {
-            // If damage is the cause, the next backups would share it until the weekly verification.
-            if let Some(mut backups) = change.get::<Backups>(&Backups::tail(&set.cluster, &restore.of)) {
-                backups.verification.ask(now_ms);
-                change.put(&backups)?;
-            }
+            verify_soon(change, &Backups::tail(&set.cluster, &restore.of), now_ms)?;
             let restoring = Some(RestoreInProgress { failure, ..restore });
             change.put(&VolumeSet { restoring, used_ms: now_ms, ..set })
         }
     }
+}
+
+/// Asks for a verification of backups that could not be read. The next ones would share damage until the weekly one.
+pub(crate) fn verify_soon(change: &mut Change<'_>, tail: &str, now_ms: u64) -> Result<(), StoreError> {
+    let Some(mut backups) = change.get::<Backups>(tail) else { return Ok(()) };
+    backups.verification.ask(now_ms);
+    change.put(&backups)
 }
 
 /// Gives volumes to the instance that has `of`, or what came of the same ones, or else the youngest volumes of the region. It is

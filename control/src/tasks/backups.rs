@@ -253,7 +253,10 @@ impl BackupLoop {
             before: spec.before,
             exclude: spec.exclude,
             has_backups: earlier.as_ref().is_some_and(Backups::expects_backups),
-            read_back_all: earlier.is_some_and(|backups| backups.verification.is_in_doubt()),
+            read_back_all: earlier.filter(Backups::expects_backups).is_some_and(|backups| {
+                // Whoever asks for a backup is about to rely on it.
+                backups.asked_ms > backups.tried_ms || backups.verification.is_in_doubt()
+            }),
         };
         let backup = async {
             // Their data may be outdated, and would look like the service's newest.

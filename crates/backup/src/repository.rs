@@ -109,11 +109,14 @@ impl Repository {
     }
 
     fn open(&self, read_error: FirstReadError) -> Result<Restic<OpenStatus>, BackupError> {
-        // The library would call each of these an incorrect password.
-        self.connect(read_error)?.open(&Credentials::password(&self.password)).map_err(|error| {
-            let is_lost = |kind: &_| self.scan(*kind).is_ok_and(|scan| scan.intact == 0);
-            let lost = [RepositoryFileKind::Config, RepositoryFileKind::Keys].into_iter().find(is_lost);
-            lost.map_or_else(|| error.into(), |kind| BackupError::Unusable(kind.as_str()))
+        self.connect(read_error.clone())?.open(&Credentials::password(&self.password)).map_err(|error| {
+            let lacks_key = || self.scan(RepositoryFileKind::Keys).is_ok_and(|scan| scan.intact == 0);
+            match read_error.first() {
+                Some(_) => error.into(),
+                None if lacks_key() => BackupError::Unusable("keys"),
+                None if error.is_incorrect_password() => error.into(),
+                None => BackupError::Unusable("config"),
+            }
         })
     }
 

@@ -2,9 +2,12 @@
 
 use super::backups::{find, no_storage};
 use crate::api::{Api, Problem, audit_calls, auth};
+use crate::apps::restores::verify_soon;
 use crate::state::caller::Caller;
+use crate::state::store::objects::Backups;
 use crate::tasks::backups::repository;
 use atoll_model::OrgName;
+use atoll_process::clock::unix_ms;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Path, State};
@@ -91,6 +94,7 @@ pub(in crate::api) async fn download(
         return Err(Problem::not_of_app(&caller.name, &caller.apps));
     }
     let (sender, chunks) = mpsc::channel(4);
+    let (client, store) = (sender.clone(), api.store.clone());
     let mut writer = BufWriter::with_capacity(CHUNK_BYTES, BodyWriter::admit(&api, &caller, sender)?);
     caller.asked.note(&format!("download backup {id} of {}", backups.cluster));
     let export = tokio::spawn(async move {
@@ -101,7 +105,13 @@ pub(in crate::api) async fn download(
             drop(writer.into_parts());
             result
         });
-        work.await.inspect_err(|cause| tracing::warn!(repository = name, cause, "a download has failed"))
+        let result =
+            work.await.inspect_err(|cause| tracing::warn!(repository = name, cause, "a download has failed"));
+        if result.is_err() && !client.is_closed() {
+            let tail = Backups::tail(&backups.cluster, &backups.set);
+            let _is_weekly = store.change(move |change| verify_soon(change, &tail, unix_ms())).await.is_err();
+        }
+        result
     });
     let end = async { export.await.unwrap_or_else(|cause| Err(cause.to_string())).map(|()| Bytes::new()) };
     let mut body = ReceiverStream::new(chunks).map(Ok).chain(stream::once(end)).boxed();

@@ -36,7 +36,7 @@ impl Repository {
                 Err(cause) => Err(BackupError::Storage(format!("{}: {cause}", file.path()))),
             };
             // The second read rules out a fault on the way.
-            if kind == RepositoryFileKind::Config || is_intact()? || is_intact()? {
+            if is_intact()? || is_intact()? {
                 scan.intact += 1;
             } else {
                 scan.damaged.push(file);
@@ -194,5 +194,7 @@ mod tests {
             fs::rename(fixture.path("away"), file).unwrap();
         }
         fixture.repository.verify(&first.id).unwrap();
+        flip(&fixture.files(Config)[0], 40);
+        assert!(matches!(fixture.back_up(), Err(BackupError::Unusable("config"))));
     }
 }
