@@ -18,9 +18,11 @@ use crate::source::{BackupSource, FirstReadError};
 use crate::storage::{Backend, FileName, RepositoryFileKind, Storage};
 use rustic_core::repofile::SnapshotFile;
 use rustic_core::{
-    BackupOptions, ConfigOptions, Credentials, KeyOptions, Open, OpenStatus, ParentOptions, PruneOptions,
-    Repository as Restic, RepositoryBackends, RepositoryOptions, RusticError, RusticResult, SnapshotOptions,
+    BackupOptions, ConfigOptions, Credentials, KeyOptions, LimitOption, Open, OpenStatus, ParentOptions,
+    PruneOptions, Repository as Restic, RepositoryBackends, RepositoryOptions, RusticError, RusticResult,
+    SnapshotOptions,
 };
+use rustix::io::Errno;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -75,8 +77,8 @@ pub enum BackupError {
     Damaged,
     /// The repository can't be opened without this file or folder.
     #[error(
-        "`{0}` of these backups is missing or damaged in the storage: the operator can put it back; otherwise remove the \
-         backups, and make a new one"
+        "`{0}` of these backups is missing or damaged in the storage: the operator can put it back; otherwise \
+         remove the backups, and make a new one"
     )]
     Unusable(&'static str),
     #[error("{0}")]
@@ -84,6 +86,12 @@ pub enum BackupError {
 }
 
 impl BackupError {
+    /// The error of control's disk reaches a host only as text.
+    fn is_storage_full(&self) -> bool {
+        let text = self.to_string();
+        [Errno::NOSPC, Errno::DQUOT].iter().any(|errno| text.contains(&errno.to_string()))
+    }
+
     fn of_write(path: &Path) -> impl Fn(std::io::Error) -> Self + Copy {
         move |cause| match cause.kind() {
             std::io::ErrorKind::StorageFull => Self::DiskFull,
@@ -232,14 +240,21 @@ impl Repository {
             }
             result.map(|()| made)
         };
-        let made = match attempt(false) {
+        let result = match attempt(false) {
             Err(BackupError::Storage(cause)) => {
                 tracing::warn!(cause, "earlier backups are damaged; this one stores its parts again");
-                self.repair(&restic)?;
-                attempt(true)?
+                self.repair(&restic).and_then(|()| attempt(true))
             }
-            result => result?,
+            result => result,
         };
+        if result.as_ref().is_err_and(BackupError::is_storage_full) {
+            // Its packs would keep all other backups out. After other failures, the next attempt goes on with them.
+            let options = PruneOptions::default().instant_delete(true).max_repack(LimitOption::Percentage(0));
+            if let Err(error) = prune(&restic, &options) {
+                tracing::warn!(%error, "the parts of a failed backup stay for now");
+            }
+        }
+        let made = result?;
         let mut all = restic.get_all_snapshots()?;
         all.sort_by_key(|snapshot| snapshot.time.timestamp());
         let mut keeps = retention.keeps();
@@ -248,17 +263,18 @@ impl Repository {
             all.into_iter().rev().partition(|snapshot| keeps(kept(snapshot).at_ms) || snapshot.id == made.id);
         if !old.is_empty() {
             restic.delete_snapshots(&old.iter().map(|snapshot| snapshot.id).collect::<Vec<_>>())?;
-            let options = PruneOptions::default();
-            match restic.prune_plan(&options) {
-                Ok(plan) => restic.prune(&options, plan)?,
-                // An earlier backup may be incomplete, which its verification reports. The new one is whole.
-                Err(error) => {
-                    tracing::warn!(error = %BackupError::from(error), "unused parts of backups stay for now")
-                }
+            // An earlier backup may be incomplete, which its verification reports. The new one is whole.
+            if let Err(error) = prune(&restic, &PruneOptions::default()) {
+                tracing::warn!(%error, "unused parts of backups stay for now");
             }
         }
         Ok(all.iter().rev().map(kept).collect())
     }
+}
+
+/// Removes unused packs. It refuses while a backup lacks a part, which one of them might have.
+fn prune(restic: &Restic<OpenStatus>, options: &PruneOptions) -> Result<(), BackupError> {
+    Ok(restic.prune(options, restic.prune_plan(options)?)?)
 }
 
 fn kept(snapshot: &SnapshotFile) -> StoredBackup {
@@ -280,6 +296,50 @@ mod tests {
     use crate::folder::Folder;
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
+
+    /// A folder that has no room for an index, which a backup writes after its packs.
+    #[derive(Debug)]
+    struct FullFolder(Arc<dyn Storage>);
+
+    impl Storage for FullFolder {
+        fn list(&self, kind: RepositoryFileKind) -> Result<Vec<(String, u64)>, String> {
+            self.0.list(kind)
+        }
+
+        fn read(&self, file: &FileName, range: Option<crate::Range>) -> Result<bytes::Bytes, String> {
+            self.0.read(file, range)
+        }
+
+        fn write(&self, file: &FileName, content: bytes::Bytes) -> Result<(), String> {
+            match file.kind() {
+                RepositoryFileKind::Index => Err(std::io::Error::from(Errno::NOSPC).to_string()),
+                _ => self.0.write(file, content),
+            }
+        }
+
+        fn remove(&self, file: &FileName) -> Result<(), String> {
+            self.0.remove(file)
+        }
+    }
+
+    #[test]
+    fn a_backup_that_fills_the_storage_leaves_nothing() {
+        let [data, store] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let repository =
+            Repository { storage: Arc::new(Folder::new(store.path())), password: "a".to_owned() };
+        let back_up = |repository: &Repository, rows| {
+            fs::write(data.path().join("rows"), rows).unwrap();
+            repository.back_up(data.path(), &[], 2, ReadBack::Sample)
+        };
+        let first = back_up(&repository, "1").unwrap();
+        let full = Repository {
+            storage: Arc::new(FullFolder(Arc::clone(&repository.storage))),
+            ..repository.clone()
+        };
+        assert!(back_up(&full, "12").unwrap_err().is_storage_full());
+        assert_eq!(repository.storage.list(RepositoryFileKind::Data).unwrap().len(), 2);
+        repository.verify(&first[0].id).unwrap();
+    }
 
     #[test]
     fn what_was_backed_up_comes_back() {

@@ -50,6 +50,8 @@ pub(crate) async fn examine(sources: &Sources, prefix: String) -> Apps {
         {
             apps.findings.push(judge::backup_folder(replication.problem(&sources.store).as_deref()));
         }
+        let folder = sources.config.backups.as_ref().and_then(|backups| backups.folder.as_deref());
+        apps.findings.extend(folder.filter(|_| prefix.is_empty()).and_then(super::backups::of_folder));
         apps
     });
     // It is cancelled only when the process ends.

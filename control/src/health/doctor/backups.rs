@@ -5,6 +5,8 @@ use crate::config::Config;
 use crate::state::store::Store;
 use crate::state::store::objects::{ControlBackups, LostVolumes};
 use atoll_doctor::{Check, Finding};
+use atoll_wire::node::{Machine, Resource};
+use std::path::Path;
 
 const SUBJECT: &str = "control";
 /// Twice the longest pause between two backups.
@@ -29,6 +31,15 @@ pub(super) fn examine(store: &Store, config: &Config, now_ms: u64) -> Vec<Findin
     let of_recovery = (lost > 0)
         .then(|| Check::Recovery.error("volumes", &summary, "`atoll platform recover` says what they need"));
     of_bucket.into_iter().chain(of_recovery).collect()
+}
+
+/// The room in the leader's folder for backups, which may be on a disk of its own. Blocks.
+pub(super) fn of_folder(folder: &Path) -> Option<Finding> {
+    let disk = rustix::fs::statvfs(folder).ok()?;
+    let [used, limit] = [disk.f_blocks.saturating_sub(disk.f_bavail), disk.f_blocks]
+        .map(|blocks| blocks.saturating_mul(disk.f_frsize));
+    let (folder, disk_bytes) = (folder.display().to_string(), Some(Resource { used, limit }));
+    atoll_doctor::machine::disk("backups", &Machine { folder, disk_bytes, ..Machine::default() })
 }
 
 fn of_control(status: &ControlBackups, now_ms: u64) -> Finding {
