@@ -50,10 +50,15 @@ fn header_of(node: &Node) -> Option<Header> {
     });
     header.set_size(0);
     header.set_mode(node.meta.mode.unwrap_or(0o700) & 0o777);
-    header.set_uid(node.meta.uid.unwrap_or(0).into());
-    header.set_gid(node.meta.gid.unwrap_or(0).into());
+    header.set_uid(in_container(node.meta.uid));
+    header.set_gid(in_container(node.meta.gid));
     header.set_mtime(node.meta.mtime.and_then(|time| u64::try_from(time.as_second()).ok()).unwrap_or(0));
     Some(header)
+}
+
+/// Hosts give containers ranges of 2¹⁶ ids, which start at multiples of that.
+fn in_container(id: Option<u32>) -> u64 {
+    u64::from(id.unwrap_or(0)) % (1 << 16)
 }
 
 struct ChunkReader<I> {
