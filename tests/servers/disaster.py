@@ -203,6 +203,7 @@ def second_loss(address):
         command = f"cd /share; atoll {restore_command(address)} --region was --control-backup {outdated} --skip-damaged-files"
         refused("laptop", command, "uploads/default were damaged", "after control's last backup")
         assert get("acme", address) == "", "it must not start with older data"
+        assert "atoll backups restore" in atoll("status acme 2>&1", "acme")
         atoll(f"backups restore {latest}", "acme")
         check_data("acme", address, {"latest"})
         atoll("deploy -f hello/atoll.toml")

@@ -77,7 +77,7 @@ fn show(app: &str, mut response: Value) -> Outcome {
         &[Column("EDGE", "node"), Column("HTTPS", "https_address"), Column("HTTP", "http_address")],
     );
     warnings.iter().for_each(|line| out::note(line));
-    status.missing_volumes.iter().for_each(|cause| out::note(&format!("warning: {}", out::harmless(cause))));
+    super::warnings::note_warnings(&status.missing_volumes);
     if status.lacks_bucket {
         out::note(
             "warning: the platform has no bucket, so this app's backups are lost if control's servers are",

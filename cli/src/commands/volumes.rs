@@ -67,7 +67,10 @@ pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
             out::note(&match lost {
                 true => format!("{shown} is given up; an instance that waited for it begins without data"),
                 false => {
-                    format!("the data of {shown} is being removed; `atoll volumes` shows when it is gone")
+                    format!(
+                        "the data of {shown} is being removed; `atoll volumes` shows when it is gone. If its host is \
+                         gone for good, add `--lost`"
+                    )
                 }
             });
             if global.output == Format::Json {

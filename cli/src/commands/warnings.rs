@@ -26,6 +26,7 @@ pub(super) async fn note_after_deploy(api: &Api, app: &str, since_ms: u64) {
 pub(super) async fn note_lost_hosts(api: &Api, app: &str) {
     // The change itself reports an app that does not exist, or a control that does not answer.
     let status = api.get_as::<AppStatus>(&format!("/v1/status/{}", encode(app))).await.unwrap_or_default();
+    note_warnings(&status.missing_volumes);
     let lost = status.instances.iter().filter(|instance| instance.state == InstanceState::Unknown);
     for (host, service) in BTreeSet::from_iter(lost.map(|instance| (&instance.host, &instance.service))) {
         out::note(&format!(

@@ -83,6 +83,9 @@ pub(crate) fn why_missing(
     set: &VolumeSet,
     users: &[Placement],
 ) -> Option<String> {
+    if let Some(lost) = store.get::<LostVolumes>(&VolumeSet::tail(&set.cluster, &set.id)) {
+        return Some(lost.describe());
+    }
     let host = store.get::<Node>(&format!("{}/{}", OrgName::default_org(), set.host));
     if host.as_ref().is_some_and(|host| host.removed) {
         return Some(format!("host {}, which has the data of volumes {}, was removed", set.host, set.id));
@@ -93,9 +96,6 @@ pub(crate) fn why_missing(
              to another host",
             set.host, set.region, host.region, set.id
         ));
-    }
-    if let Some(lost) = store.get::<LostVolumes>(&VolumeSet::tail(&set.cluster, &set.id)) {
-        return Some(lost.describe());
     }
     let seen = world.instances.get(&users.first()?.instance).filter(|seen| seen.lacks_volumes())?;
     Some(format!("host {}: {}", set.host, seen.facts.detail))

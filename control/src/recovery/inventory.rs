@@ -143,6 +143,7 @@ impl Inventory {
                 backup_ms: backup_ms.unwrap_or(0),
                 attempt: None,
                 conflict: None,
+                lacks_backup: false,
                 failure: String::new(),
             });
         }

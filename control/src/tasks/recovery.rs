@@ -124,8 +124,13 @@ fn advance(
     let sets = change.list::<VolumeSet>("").into_iter();
     let mut busy_hosts = BTreeSet::from_iter(sets.filter(VolumeSet::is_being_restored).map(|set| set.host));
     for (tail, survival) in tails {
-        let Some(lost) = change.get::<LostVolumes>(tail) else { continue };
-        match recovery::progress(change, world, &state.region_map, &lost) {
+        let Some(mut lost) = change.get::<LostVolumes>(tail) else { continue };
+        let progress = recovery::progress(change, world, &state.region_map, &lost);
+        let lacks_backup = matches!(progress, VolumeProgress::NoBackup | VolumeProgress::NewerBackup);
+        if std::mem::replace(&mut lost.lacks_backup, lacks_backup) != lacks_backup {
+            change.put(&lost)?;
+        }
+        match progress {
             progress if *survival != Survival::Lost => {
                 let attempt = lost
                     .attempt

@@ -332,10 +332,22 @@ impl Reconciler {
                 true => format!("not every host has heard who may call its services: {}", behind.join(", ")),
                 false => format!("not every edge serves it: {}", why.collect::<Vec<_>>().join("; ")),
             };
+            let choice = deploy.services.keys().filter(|_| !served).find_map(|service| {
+                let cluster = ClusterName {
+                    org: deploy.org.clone(),
+                    app: deploy.app.clone(),
+                    service: service.clone(),
+                };
+                desired.wanted(&cluster).find_map(super::verdict::volume_choice)
+            });
             return Some(Step::Fail(
                 deploy.org.clone(),
                 deploy.id.clone(),
-                Cause { code: FailureCode::NodeUnavailable, message, ..Cause::default() },
+                choice.unwrap_or_else(|| Cause {
+                    code: FailureCode::NodeUnavailable,
+                    message,
+                    ..Cause::default()
+                }),
                 Vec::new(),
             ));
         }

@@ -320,13 +320,13 @@ fn failure(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>)
             return Some(Cause { code, ..cause(message, service, placement, situation) });
         }
     }
-    volume_conflict(service).or_else(|| homeless(deploy, service, situation))
+    volume_choice(service).or_else(|| homeless(deploy, service, situation))
 }
 
 /// Fails a service whose instance would wait until somebody chooses its volumes.
-fn volume_conflict(service: &DesiredService) -> Option<Cause> {
+pub(super) fn volume_choice(service: &DesiredService) -> Option<Cause> {
     service.target.as_ref().filter(|target| target.has_volumes)?;
-    let lost = service.lost_volumes.iter().find(|lost| lost.conflict.is_some())?;
+    let lost = service.lost_volumes.iter().find(|lost| lost.needs_choice())?;
     Some(Cause {
         message: lost.describe(),
         service: Some(service.cluster.service.clone()),

@@ -35,6 +35,9 @@ pub(crate) struct LostVolumes {
     pub attempt: Option<ObjectId>,
     /// Why that restore has failed. It is repeated only on request.
     pub failure: String,
+    /// Whether the bucket has no backup of them that is as new as `backup_ms`.
+    #[serde(default)]
+    pub lacks_backup: bool,
     /// Set if their host has survived, but the service got other volumes after control's last backup. Only a person may
     /// choose then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -57,14 +60,28 @@ impl LostVolumes {
         let choice = match &self.conflict {
             Some(VolumeConflict::NewerVolumes(newer)) => format!("`atoll volumes use {newer}`"),
             Some(VolumeConflict::NewerBackup) => "`atoll backups restore` of the newest backup".to_owned(),
+            None if self.lacks_backup && self.backup_ms == 0 => {
+                return format!(
+                    "they have no backup; `atoll volumes remove {} --lost` starts empty ones",
+                    self.set
+                );
+            }
+            None if self.lacks_backup => {
+                return "the service's newest backup is missing in the bucket, or is of other volumes: choose one from \
+                        `atoll backups` for `atoll backups restore`".to_owned();
+            }
             None if self.failure.is_empty() => return "they are not restored yet".to_owned(),
             None => return self.failure.clone(),
         };
         format!(
-            "their host has survived, but the service seems to have got other volumes after control's last backup. Go on \
-             with those by {choice}, or with the older data by `atoll volumes use {}`",
+            "their host has survived, but the service seems to have got other volumes after control's last backup. \
+             Go on with those by {choice}, or with the older data by `atoll volumes use {}`",
             self.set
         )
+    }
+
+    pub(crate) const fn needs_choice(&self) -> bool {
+        self.conflict.is_some() || self.lacks_backup
     }
 
     pub(crate) fn describe(&self) -> String {
