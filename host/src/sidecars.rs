@@ -245,7 +245,7 @@ fn without_counts(status: &SidecarStatus) -> SidecarStatus {
         egress_certificates: 0,
         requests: 0,
         failures: 0,
-        stalls: None,
+        stalls: Vec::new(),
         latency: Vec::new(),
         cohorts: Vec::new(),
         concurrency_limit: 0,

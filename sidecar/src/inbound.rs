@@ -184,7 +184,7 @@ impl Inbound {
             started: exchange.started,
             cohort,
             upload: (!body.is_end_stream()).then(|| body.counted()),
-            total_ms: self.serving.borrow().limits.total_ms,
+            path_bucket: outcomes::path_bucket(exchange.request.uri().path()),
             download: None,
             may_stall: true,
         })

@@ -372,7 +372,7 @@ impl BoundSidecar {
             status.latency = counts.latency();
             status.requests = status.latency.iter().sum();
             status.failures = counts.failures();
-            status.stalls = Some(self.inbound.outcomes.all.stalls.get());
+            status.stalls = self.inbound.outcomes.all.stalls();
             (status.concurrency_limit, status.concurrency_refused) = self.inbound.adaptive_limit();
             status.cohorts = self.inbound.outcomes.cohorts();
             self.outbound.tell(status) || news

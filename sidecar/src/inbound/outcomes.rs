@@ -13,13 +13,30 @@ use std::time::{Duration, Instant};
 
 /// A request has stalled once it has waited this long for the instance.
 const STALL: Duration = Duration::from_secs(10);
-/// It has also stalled if its caller leaves after this wait, which is most of a timeout of one second.
-const CANCELLED_STALL: Duration = Duration::from_millis(750);
+/// It has also stalled if its caller leaves after this wait.
+const CANCELLED_STALL: Duration = Duration::from_millis(100);
+/// Stalls are counted by a hash of their path, so that long polls don't hide another URL's hang.
+const PATH_BUCKETS: usize = 31;
 
 #[derive(Debug, Default)]
 pub(crate) struct OutcomeCounts {
     pub responses: Counts,
-    pub stalls: Cell<u64>,
+    stalls: [Cell<u64>; PATH_BUCKETS],
+}
+
+impl OutcomeCounts {
+    pub(crate) fn stalls(&self) -> Vec<u64> {
+        self.stalls.iter().map(Cell::get).collect()
+    }
+}
+
+/// Hashes the first three segments without digits; those with digits are mostly ids. Control compares the buckets of
+/// different versions, so this must not change.
+pub(super) fn path_bucket(path: &str) -> usize {
+    let segments = path.as_bytes().split(|byte| *byte == b'/').skip(1);
+    let bytes = segments.filter(|segment| !segment.iter().any(u8::is_ascii_digit)).take(3).flatten();
+    bytes.fold(0_u32, |hash, byte| hash.wrapping_mul(131).wrapping_add((*byte).into())) as usize
+        % PATH_BUCKETS
 }
 
 #[derive(Debug, Default)]
@@ -38,8 +55,7 @@ pub(super) struct RequestState {
     pub upload: Option<ByteCount>,
     /// The response's body, once its head has arrived.
     pub download: Option<ByteCount>,
-    /// The service's `timeout.total`, which the first hop enforces by leaving.
-    pub total_ms: Option<u64>,
+    pub path_bucket: usize,
     /// False once it has stalled, or if waiting is its purpose.
     pub may_stall: bool,
 }
@@ -69,10 +85,12 @@ impl Outcomes {
         let stats = (0..).zip(&self.cohorts).map(|(cohort, counts)| CohortStats {
             cohort,
             failures: counts.responses.failures(),
-            stalls: counts.stalls.get(),
+            stalls: counts.stalls(),
             latency: counts.responses.latency(),
         });
-        stats.filter(|stats| !stats.latency.is_empty() || stats.stalls > 0).collect()
+        stats
+            .filter(|stats| !stats.latency.is_empty() || stats.stalls.iter().any(|count| *count > 0))
+            .collect()
     }
 
     pub(super) fn begin(self: &Rc<Self>, request: RequestState) -> PendingRequest {
@@ -87,7 +105,7 @@ impl Outcomes {
     fn count_stall(&self, request: &mut RequestState, wait_min: Duration) {
         if request.may_stall && request.wait() >= wait_min {
             request.may_stall = false;
-            self.update(request, |counts| counts.stalls.set(counts.stalls.get() + 1));
+            self.update(request, |counts| counts.stalls[request.path_bucket].update(|count| count + 1));
         }
     }
 
@@ -152,10 +170,19 @@ impl Drop for PendingRequest {
             && !request.is_uploading()
         {
             self.outcomes.update(&request, |counts| counts.responses.broke_off());
-        } else if request.may_stall {
-            // The deadline's clock has started at an earlier hop.
-            let deadline = request.total_ms.map_or(Duration::MAX, |ms| Duration::from_millis(ms) * 3 / 4);
-            self.outcomes.count_stall(&mut request, CANCELLED_STALL.min(deadline));
+        } else {
+            self.outcomes.count_stall(&mut request, CANCELLED_STALL);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_do_not_change_a_path_s_bucket() {
+        assert_eq!(path_bucket("/v1/rooms/17/poll"), path_bucket("/v1/rooms/4f1c/poll"));
+        assert_ne!(path_bucket("/v1/rooms/17/poll"), path_bucket("/v1/rooms/17/members"));
     }
 }

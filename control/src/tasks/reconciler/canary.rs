@@ -33,8 +33,9 @@ pub(crate) struct Counts {
     pub requests: u64,
     /// Requests that were answered with a status of 500 or above, or not at all.
     pub failures: u64,
-    /// Requests that have waited long for the instance. They are among `requests` only if their response has begun.
-    pub stalls: u64,
+    /// Requests that have waited long for the instance, by a hash of their path. They are among `requests` only if their
+    /// response has begun.
+    pub stalls: Vec<u64>,
     /// Responses by the time to their head.
     pub latency: Vec<u64>,
     /// The part of these from each cohort of clients whose revision was not drawn at random.
@@ -45,9 +46,10 @@ impl Counts {
     pub(crate) fn add(&mut self, other: &Self) {
         self.requests += other.requests;
         self.failures += other.failures;
-        self.stalls += other.stalls;
-        self.latency.resize(self.latency.len().max(other.latency.len()), 0);
-        self.latency.iter_mut().zip(&other.latency).for_each(|(sum, count)| *sum += count);
+        for (sums, counts) in [(&mut self.stalls, &other.stalls), (&mut self.latency, &other.latency)] {
+            sums.resize(sums.len().max(counts.len()), 0);
+            sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
+        }
         for (cohort, counts) in &other.cohorts {
             self.cohorts.entry(*cohort).or_default().add(counts);
         }
@@ -71,12 +73,17 @@ impl Counts {
     }
 
     pub(super) fn minus(&self, before: &Self) -> Self {
-        let old = before.latency.iter().copied().chain(std::iter::repeat(0));
+        let difference = |now: &[u64], old: &[u64]| {
+            now.iter()
+                .zip(old.iter().chain(std::iter::repeat(&0)))
+                .map(|(now, old)| now.saturating_sub(*old))
+                .collect()
+        };
         Self {
             requests: self.requests.saturating_sub(before.requests),
             failures: self.failures.saturating_sub(before.failures),
-            stalls: self.stalls.saturating_sub(before.stalls),
-            latency: self.latency.iter().zip(old).map(|(now, old)| now.saturating_sub(old)).collect(),
+            stalls: difference(&self.stalls, &before.stalls),
+            latency: difference(&self.latency, &before.latency),
             cohorts: BTreeMap::new(),
         }
     }

@@ -163,12 +163,12 @@ impl Releases {
             let counts = Counts {
                 requests: instance.requests,
                 failures: instance.failures,
-                stalls: instance.stalls.unwrap_or(0),
+                stalls: instance.stalls,
                 latency: instance.latency,
                 cohorts: instance.cohorts.into_iter().take(COHORTS_MAX).map(cohort).collect(),
             };
             // COMPAT(3a0bc0ae): an earlier sidecar's requests would all seem to be without stalls.
-            if placement.revision != *new_revision && instance.stalls.is_some() {
+            if placement.revision != *new_revision && !counts.stalls.is_empty() {
                 lifetime.add(&counts);
             }
             // The first look only tells where to count from. Instances that appear later began with nothing.

@@ -1396,9 +1396,9 @@ pub struct InstanceStats {
     pub present: u32,
     #[prost(message, repeated, tag = "10")]
     pub cohorts: ::prost::alloc::vec::Vec<super::super::stats::v1::CohortStats>,
-    /// Requests that have waited long for the instance, as sidecars define it. Earlier ones don't count them.
-    #[prost(uint64, optional, tag = "11")]
-    pub stalls: ::core::option::Option<u64>,
+    /// Requests that have waited long for the instance, by a hash of their path. Empty from earlier sidecars.
+    #[prost(uint64, repeated, tag = "11")]
+    pub stalls: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProcessStats {

@@ -395,8 +395,8 @@ pub struct SidecarStatus {
     #[prost(bool, tag = "27")]
     pub takes_connections: bool,
     /// As in InstanceStats.
-    #[prost(uint64, optional, tag = "28")]
-    pub stalls: ::core::option::Option<u64>,
+    #[prost(uint64, repeated, tag = "28")]
+    pub stalls: ::prost::alloc::vec::Vec<u64>,
 }
 /// What has come together since the previous status.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -205,8 +205,8 @@ pub struct CohortStats {
     #[prost(uint64, repeated, tag = "3")]
     pub latency: ::prost::alloc::vec::Vec<u64>,
     /// As in InstanceStats.
-    #[prost(uint64, tag = "4")]
-    pub stalls: u64,
+    #[prost(uint64, repeated, tag = "4")]
+    pub stalls: ::prost::alloc::vec::Vec<u64>,
 }
 /// What apps have used since a ledger's previous batch. It is sent again, unchanged, until control has confirmed it.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -75,23 +75,23 @@ fn a_filter_that_fails_ends_the_canary_of_its_deploy_and_is_taken_back() {
 fn a_canary_ends_when_its_responses_are_late_or_cut_off() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));
-    // The sidecar would count the end of a longer timeout as a stall.
-    let route = "[[host]]\n[[host.route]]\nto = \"web\"\ntimeout = { total = \"500ms\" }\n";
+    let route = "[[host]]\n[[host.route]]\nto = \"web\"\ntimeout = { total = \"1s\" }\n";
     deploy_half(&platform, 1, route);
     let stricter = app(&platform, "shop", &format!("{CANARY}timeout.total = \"1ms\"\n{route}"));
     let plan = platform.atoll().run_in(&stricter, &["plan"]);
     assert!(plan.stderr.contains("does not test the change of `timeout`"), "{plan:?}");
-    // curl's arguments, and whether only the edges see the failure.
+    // curl's arguments, and whether it times out, which edges count as an error and the sidecar as a stall.
     let faults: [(&[&str], bool); 3] =
         [(&["-Hx-delay: 1.5", "-da=1"], true), (&["-Hx-cut: 1.5"], true), (&["-Hx-cut: 0.1"], false)];
-    for (version, (arguments, is_at_edges)) in (2..).zip(faults) {
+    for (version, (arguments, is_late)) in (2..).zip(faults) {
         deploy_half(&platform, version, route);
         assert!(!release_status(&platform).contains("aborted"));
         wait_until(&format!("the release with {arguments:?} is aborted"), SOON, || {
             let request = ask(&platform, "/", "x").header(&format!("x-version: {version}"));
             let _answer = request.arguments(arguments.iter().copied()).run();
             let status = release_status(&platform);
-            status.contains("aborted") && (!is_at_edges || status.contains("at the edges"))
+            status.contains("aborted")
+                && (!is_late || status.contains("at the edges") || status.contains("stalled"))
         });
     }
 }
@@ -108,7 +108,7 @@ fn a_canary_ends_when_clients_give_up_on_it() {
                 for _ in 0..8 {
                     let request =
                         ask(&platform, "/", "x").header(&format!("x-version: {version}")).header(fault);
-                    scope.spawn(|| request.arguments(["--max-time", "3", "-da=1"]).run());
+                    scope.spawn(|| request.arguments(["--max-time", "2", "-da=1"]).run());
                 }
             });
             release_status(&platform).contains("aborted")

@@ -2,10 +2,29 @@
 
 use super::{Counts, DOUBTFUL_ERROR_RATE, FAILURES_MIN, REQUESTS_MIN, ReleaseStep, is_clearly_higher};
 
-/// The objection to the new revision by its stalls. `old` is of the same time, which after a switch of all requests is
-/// too short to have any.
+/// The stalls of some paths, and the responses of all.
+#[derive(Clone, Copy)]
+struct Sample {
+    stalls: u64,
+    requests: u64,
+}
+
+/// The objection to the new revision by its stalls, in all or of one bucket of paths. `old` is of the same time, which
+/// after a switch of all requests is too short to have any.
 pub(super) fn judge(new: &Counts, old: &Counts, old_lifetime: &Counts) -> Option<ReleaseStep> {
-    let rate = |counts: &Counts| counts.stalls as f64 / counts.requests.max(1) as f64;
+    let of_bucket = |bucket: Option<usize>| {
+        compare([new, old, old_lifetime].map(|Counts { stalls, requests, .. }| Sample {
+            stalls:
+                bucket.map_or_else(|| stalls.iter().sum(), |bucket| stalls.get(bucket).copied().unwrap_or(0)),
+            requests: *requests,
+        }))
+    };
+    let buckets = std::iter::once(None).chain((0..new.stalls.len()).map(Some));
+    buckets.filter_map(of_bucket).min_by_key(|step| !matches!(step, ReleaseStep::Abort(_)))
+}
+
+fn compare([new, old, old_lifetime]: [Sample; 3]) -> Option<ReleaseStep> {
+    let rate = |counts: Sample| counts.stalls as f64 / counts.requests.max(1) as f64;
     let baseline =
         if old.requests >= REQUESTS_MIN && rate(old) > rate(old_lifetime) { old } else { old_lifetime };
     // The mix of requests changes with the time of day.
@@ -13,10 +32,10 @@ pub(super) fn judge(new: &Counts, old: &Counts, old_lifetime: &Counts) -> Option
         return None;
     }
     let finding = format!(
-        "{} of its requests have stalled, and {} responses have begun; the old one has {} stalls in {} responses",
+        "{} of its requests have stalled, and {} responses have begun; the old one has {} such stalls in {} responses",
         new.stalls, new.requests, baseline.stalls, baseline.requests
     );
-    let share = |counts: &Counts| (counts.stalls, counts.requests + counts.stalls);
+    let share = |counts: Sample| (counts.stalls, counts.requests + counts.stalls);
     if baseline.requests > 0 && is_clearly_higher(share(new), share(baseline)) {
         return Some(ReleaseStep::Abort(finding));
     }
@@ -29,6 +48,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn long_polls_do_not_hide_the_hang_of_another_path() {
+        let new = Counts { stalls: vec![30, 12], requests: 100, ..Counts::default() };
+        let old = Counts { stalls: vec![150, 0], requests: 500, ..Counts::default() };
+        assert!(matches!(judge(&new, &old, &old), Some(ReleaseStep::Abort(_))));
+    }
+
+    #[test]
     fn hangs_count_against_a_revision_and_long_polls_do_not() {
         for (sides, expected) in [
             ([(20, 0), (0, 0), (0, 100)], "Some(Abort"),
@@ -38,8 +64,11 @@ mod tests {
             ([(20, 100), (19, 100), (19, 9_000)], "None"),
             ([(20, 100), (0, 100), (0, 0)], "Some(Wait"),
         ] {
-            let [new, old, lifetime] =
-                sides.map(|(stalls, requests)| Counts { stalls, requests, ..Counts::default() });
+            let [new, old, lifetime] = sides.map(|(stalls, requests)| Counts {
+                stalls: vec![stalls],
+                requests,
+                ..Counts::default()
+            });
             let verdict = judge(&new, &old, &lifetime);
             assert!(format!("{verdict:?}").starts_with(expected), "{sides:?}: {verdict:?}");
         }
