@@ -156,6 +156,13 @@ impl RequestContext {
         let client_gone = Some((Hop::Edge, Reason::ClientGone));
         let Some(count) = &self.log.downloaded else { return client_gone };
         match count.failed() {
+            // The edge has reset the stream itself, as after a WebSocket that ends without `close_notify`.
+            Some(Side::Upstream)
+                if self.log.uploaded.as_ref().and_then(ByteCount::failed) == Some(Side::Client)
+                    && count.blame().is_none_or(|(_, reason)| reason == Reason::TunnelLost) =>
+            {
+                client_gone
+            }
             Some(Side::Upstream) if self.source.refused.is_none() => {
                 Some(count.blame().unwrap_or((Hop::Edge, Reason::TunnelLost)))
             }

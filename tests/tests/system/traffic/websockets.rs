@@ -1,6 +1,6 @@
 //! WebSockets, by a client and a server that nobody here wrote: over HTTP/1.1 and HTTP/2, and between services.
 
-use atoll_testkit::{Edge, Options, Platform, require, wait_until};
+use atoll_testkit::{Edge, Options, Platform, require, wait_for, wait_until};
 use atoll_tests::{client_script, python_with_clients};
 use rustix::process::Signal;
 use std::fs::{self, File};
@@ -41,9 +41,21 @@ fn a_denied_client_loses_its_open_websocket() {
     let Some(python) = python_with_clients() else { return };
     let platform = Platform::start(Options::regions(&["cdg"]));
     deploy(&platform, &python, "1", "1");
+    a_client_that_dies_is_not_a_lost_tunnel(&platform, &python);
     let (mut held, _) = hold(&platform, &python);
     let _denied = platform.atoll().run(&["addresses", "deny", "127.0.0.0/8"]).expect_code(0);
     wait_until("it has ended", Duration::from_secs(30), || held.try_wait().unwrap().is_some());
+}
+
+fn a_client_that_dies_is_not_a_lost_tunnel(platform: &Platform, python: &Path) {
+    let (mut held, _) = hold(platform, python);
+    held.kill().unwrap();
+    held.wait().unwrap();
+    let line = wait_for("the access log has it", Duration::from_secs(30), || {
+        let log = fs::read_to_string(platform.data().join("logs/cdg1-access.log")).ok()?;
+        log.lines().find(|line| line.contains("\"status\":101")).map(str::to_owned)
+    });
+    assert!(line.contains("\"reason\":\"client-"), "{line}");
 }
 
 /// Each process that passes its bytes on is replaced, the next one while those before still do so.
