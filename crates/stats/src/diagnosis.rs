@@ -81,7 +81,8 @@ impl Place {
                 "The region is far away, the line loses packets, or the gateway stalls. `atoll explain URL` shows round trips, and why nearer regions lost."
             }
             Self::Gateway => {
-                "The gateway tried several instances, or waited for a host or a sidecar that stalls. Look at `atoll instances`; an operator can run `atoll doctor`."
+                "The gateway tried several instances because one hung or failed, or waited for a host or a sidecar \
+                 that stalls. Look at `atoll instances`; an operator can run `atoll doctor`."
             }
             Self::Sidecar => {
                 "Requests waited for an instance that was asleep or at its limit. Raise `concurrency`, or add instances with `atoll scale`."

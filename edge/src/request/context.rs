@@ -117,6 +117,8 @@ struct RequestLog {
     head: Option<Head>,
     /// `None` without a body.
     uploaded: Option<ByteCount>,
+    /// Whether the response has a body that is still arriving, and that its client wants as a whole.
+    awaits_document: bool,
     downloaded: Option<ByteCount>,
 }
 
@@ -160,6 +162,7 @@ impl RequestContext {
                 span: None,
                 head: None,
                 uploaded,
+                awaits_document: false,
                 downloaded: None,
             },
             request: RequestInfo {
@@ -362,6 +365,7 @@ impl RequestContext {
         if self.request.head_only {
             response = without_content(response);
         }
+        self.log.awaits_document = !response.body().is_buffered() && finish::is_document(response.headers());
         let ResponseAdditions { edits, debug, page, .. } = &self.additions;
         if edits.is_some() || debug.is_some() || page.is_some() {
             CheckedFields::expand(&mut response);

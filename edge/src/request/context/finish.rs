@@ -16,6 +16,15 @@ use atoll_wire::otlp::KeyValue;
 use atoll_wire::stats::UsageAmounts;
 use std::time::Duration;
 
+/// Whether a response is a page or a result. Other types may be streams or downloads, which clients end as they please.
+pub(super) fn is_document(fields: &http::HeaderMap) -> bool {
+    let content_type = fields.get(http::header::CONTENT_TYPE).map_or(&[][..], http::HeaderValue::as_bytes);
+    matches!(
+        content_type.split(|byte| *byte == b';').next(),
+        Some(b"text/html" | b"application/json" | b"text/plain")
+    )
+}
+
 impl RequestContext {
     pub(super) fn spec(&self) -> Option<&TelemetrySpec> {
         self.routing.cluster.as_ref()?.to.rules.telemetry.as_deref()
@@ -175,10 +184,17 @@ impl RequestContext {
     fn record(&mut self, head: Head) -> Record {
         let (refused, duration_us) = (self.ending(), micros(self.request.started.elapsed()));
         let starved_us = self.log.downloaded.as_ref().map_or(0, |count| micros(count.starved_for()));
-        let measured = EdgeTimings {
+        let mut measured = EdgeTimings {
             download_us: duration_us.saturating_sub(head.measured.head_us + starved_us),
             ..head.measured
         };
+        if self.log.awaits_document
+            && matches!(refused, Some((_, Reason::ClientGone)))
+            && measured.lost.is_none()
+        {
+            measured.head_us += starved_us;
+            measured.lost = Some((Place::Instance, starved_us));
+        }
         if matches!(refused, Some((_, Reason::DeadlineExceeded))) {
             self.count_cut_response(&head, measured.download_us);
         }
