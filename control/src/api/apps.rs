@@ -29,7 +29,9 @@ use super::{Api, Problem, policy};
 use crate::apps::declared::DeclaredApp;
 use crate::apps::validate::{ineffective_settings, unused_hosts};
 use crate::apps::{Caller, DeployRejection, accept, accept_delete, plan_changes};
-use crate::apps::{Context, advertise, effect, preview, rule_warnings, seeding, volume_warnings};
+use crate::apps::{
+    Context, advertise, effect, node_support, preview, rule_warnings, seeding, volume_warnings,
+};
 use crate::artifacts::images::PinContext;
 use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, DeployKey};
@@ -243,6 +245,7 @@ pub(super) async fn deploy(
         api.store
             .read(|store| rule_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())),
     );
+    warnings.extend(node_support::warnings(&api.world(), &compiled));
     warnings.extend(ports::missing_at_present(&api.store, &caller.org, &compiled));
     if options.dry_run {
         let org = caller.org.clone();

@@ -8,6 +8,7 @@ use crate::state::store::objects::{App, PlatformDefaults, Service};
 use crate::state::world::{NodeSeen, World};
 use atoll_model::app::CompiledApp;
 use atoll_model::protection::FirewallMode;
+use atoll_model::release::Strategy;
 use atoll_model::spec::key::{Requirement, Scope};
 use atoll_model::spec::keys;
 use atoll_model::{ClientTag, Feature, HostSpec, NodeName, OrgName, Role, ServiceName, ServiceSpec};
@@ -21,12 +22,34 @@ pub(super) fn faults(change: &Change<'_>, world: &World, org: &OrgName, app: &Co
         let stored = change.get_raw::<Service>(&format!("{org}/{}/{name}", app.app));
         if stored.and_then(|service| standing(change, &service, None)).is_none_or(|old| old.spec != *spec) {
             faults.extend(of_service(world, &defaults, name, spec));
+            // Other deploys fail harmlessly with the host's own cause, or find the engine repaired.
+            let is_harmful = spec.schedule.is_some() || spec.release.strategy == Strategy::Immediate;
+            let message = missing_engine(world, spec).filter(|_| is_harmful);
+            faults.extend(message.map(|message| Fault { field: format!("services.{name}.image"), message }));
         }
     }
     if change.get::<App>(AppKey(org, &app.app)).is_none_or(|stored| stored.hosts != app.hosts) {
         faults.extend(app.hosts.iter().enumerate().filter_map(|(index, host)| of_host(world, index, host)));
     }
     faults
+}
+
+/// Warns of containers that would not start.
+pub(crate) fn warnings(world: &World, app: &CompiledApp) -> Vec<String> {
+    let warning = |(name, spec)| Some(format!("`{name}` can't start: {}", missing_engine(world, spec)?));
+    app.services.iter().filter_map(warning).collect()
+}
+
+/// Names a region of a container whose hosts all lack an engine.
+fn missing_engine(world: &World, spec: &ServiceSpec) -> Option<String> {
+    let region = spec.regions.keys().filter(|_| spec.image.is_some()).find(|region| {
+        let hosts =
+            || world.nodes.values().filter(|seen| seen.region == **region && seen.roles.has(Role::Host));
+        hosts().any(|seen| seen.alive) && !hosts().any(NodeSeen::may_have_engine)
+    })?;
+    Some(format!(
+        "no host in {region} has a container engine: choose another region, or have the operator install podman"
+    ))
 }
 
 /// Checks one service. Any host of its regions may get an instance or a job.

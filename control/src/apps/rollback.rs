@@ -9,7 +9,7 @@ use super::redeploy::{names, one, services_of};
 use super::rejection::DeployRejection;
 use super::start::{DeployWork, StartedDeploy, begin, restart};
 use super::undo::make_way;
-use super::{Context, history, release};
+use super::{Context, history, node_support, release};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
@@ -90,6 +90,7 @@ pub(crate) fn plan_rollback(
         }
     }));
     plan.warnings = caveats::check(change, org, &plan)?;
+    plan.warnings.extend(node_support::warnings(&context.world.borrow(), &plan.app));
     Ok(plan)
 }
 

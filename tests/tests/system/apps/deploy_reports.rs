@@ -1,10 +1,12 @@
 //! What a deploy reports of things that are not its own instances: edges, external services, and release commands.
 
 use crate::traffic::routes::APP;
-use atoll_testkit::{Options, Platform, require};
+use atoll_testkit::containers::{Engine, REGISTRY_PASSWORD, REGISTRY_USER};
+use atoll_testkit::{Options, Platform, require, wait_until};
 use atoll_tests::program_manifest;
 use std::net::TcpListener;
 use std::path::PathBuf;
+use std::time::Duration;
 
 fn folder(platform: &Platform, app: &str, more: &str) -> PathBuf {
     let manifest =
@@ -22,6 +24,35 @@ fn a_deploy_says_what_is_so() {
     advertise_must_select_an_edge(&platform);
     unreachable_endpoints_are_named(&platform);
     a_preview_shows_the_app_and_not_a_side_domain(&platform);
+}
+
+#[test]
+fn a_plan_names_a_region_without_a_container_engine() {
+    require!("basics", "root", "containers", "busybox");
+    let Some(engine) = Engine::start() else { return };
+    let image = engine.push("shop/web:v1", "amd64", &[("start", "")]);
+    let platform = Platform::start(
+        Options::regions(&["cdg"])
+            .arguments(&["--engine", "unix:///nonexistent/podman.sock", "--registry", &engine.registry()])
+            .arguments(&["--registry-ca", engine.registry_ca().to_str().unwrap()]),
+    );
+    drop(
+        platform
+            .atoll()
+            .run_with(&["secrets", "set", "registry"], REGISTRY_PASSWORD.as_bytes())
+            .expect_code(0),
+    );
+    let manifest = format!(
+        "manifest = 1\napp = \"shop\"\nregions.cdg.min = 1\n[service.web]\n\
+         image = {{ name = {image:?}, user = {REGISTRY_USER:?}, password = {{ secret = \"registry\" }} }}"
+    );
+    for (keys, code) in [("", 0), ("schedule = \"0 3 * * *\"", 2), ("release.strategy = \"immediate\"", 2)] {
+        let folder = platform.manifest("shop", &format!("{manifest}\n{keys}"));
+        wait_until(&format!("a plan with `{keys}` names it"), Duration::from_secs(60), || {
+            let plan = platform.atoll().run_in(&folder, &["plan"]);
+            plan.code == code && plan.stderr.contains("no host in cdg has a container engine")
+        });
+    }
 }
 
 fn a_migration_finds_the_new_database(platform: &Platform) {
