@@ -3,7 +3,7 @@
 use super::{api, ids, interrupted};
 use crate::api::{Api, FrameReceiver, FrameSender};
 use crate::args::{ForwardArgs, Global};
-use crate::failure::{self, Failure, Outcome};
+use crate::failure::{self, Exit, Failure, Outcome};
 use crate::out::{self, Format};
 use atoll_streams::{Channel, DATA_BYTES_MAX, Frame, Request, Target};
 use bytes::BytesMut;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
 
 /// Maximum connections at a time. Further ones wait.
 const CONNECTIONS_MAX: usize = 128;
@@ -54,7 +54,7 @@ pub(super) async fn run(args: ForwardArgs, global: &Global) -> Outcome {
     }
     out::note(&format!("leads to {app}/{service} until Ctrl-C"));
     tokio::select! {
-        () = accept(&listener, &way) => Ok(()),
+        failure = accept(&listener, &way) => Err(failure),
         _ = tokio::signal::ctrl_c() => Err(interrupted()),
     }
 }
@@ -75,25 +75,32 @@ impl ForwardTarget {
     }
 }
 
-async fn accept(listener: &TcpListener, way: &Arc<ForwardTarget>) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+/// Returns when control refuses the token, since no later connection could succeed.
+async fn accept(listener: &TcpListener, target: &Arc<ForwardTarget>) -> Failure {
+    let mut connections = JoinSet::new();
+    let mut refusal = None;
     loop {
-        let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
-        let connection = match listener.accept().await {
-            Ok((connection, _)) => connection,
-            Err(error) => {
-                out::note(&format!("a connection was not accepted: {error}"));
-                tokio::time::sleep(PAUSE).await;
-                continue;
-            }
-        };
-        let way = Arc::clone(way);
-        tokio::spawn(async move {
-            if let Err(failure) = carry(connection, &way).await {
-                failure.print();
-            }
-            drop(place);
-        });
+        // An open connection resets its client when control ends its stream.
+        if let Some(failure) = refusal.take_if(|_| connections.is_empty()) {
+            return failure;
+        }
+        tokio::select! {
+            accepted = listener.accept(), if refusal.is_none() && connections.len() < CONNECTIONS_MAX => match accepted {
+                Ok((connection, _)) => {
+                    let target = Arc::clone(target);
+                    connections.spawn(async move { carry(connection, &target).await });
+                }
+                Err(error) => {
+                    out::note(&format!("a connection was not accepted: {error}"));
+                    tokio::time::sleep(PAUSE).await;
+                }
+            },
+            Some(outcome) = connections.join_next() => match outcome {
+                Ok(Err(failure)) if failure.exit == Exit::NotAuthorized => refusal = Some(failure),
+                Ok(Err(failure)) => failure.print(),
+                Ok(Ok(())) | Err(_) => {}
+            },
+        }
     }
 }
 

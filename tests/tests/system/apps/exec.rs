@@ -194,6 +194,16 @@ fn others_get_nothing(platform: &Platform) {
         let refused = reader.run(words).expect_code(7);
         assert!(refused.stderr.contains("needs the role `deploy`"), "{refused:?}");
     }
+
+    let leaver = with(&["leaver", "--role", "deploy", "--org", "globex"]);
+    let mut forward = start(&leaver, &["forward", "work/cache", "0"]);
+    let address = format!("127.0.0.1:{}", port_of(&mut forward));
+    let tokens = platform.admin().run(&["tokens", "api", "list", "-o", "json"]).expect_code(0).json();
+    let token = tokens.as_array().unwrap().iter().find(|token| token["name"] == "leaver").unwrap();
+    drop(platform.admin().run(&["tokens", "api", "revoke", token["id"].as_str().unwrap()]).expect_code(0));
+    let _connection = std::net::TcpStream::connect(address).unwrap();
+    wait_until("the command ends with its token", SOON, || forward.try_wait().unwrap().is_some());
+    assert_eq!(forward.wait().unwrap().code(), Some(7));
 }
 
 fn uses_are_in_the_audit_log(platform: &Platform) {
