@@ -49,11 +49,18 @@ fn header_of(node: &Node) -> Option<Header> {
         () => return None,
     });
     header.set_size(0);
-    header.set_mode(node.meta.mode.unwrap_or(0o700) & 0o777);
+    header.set_mode(mode_of(node));
     header.set_uid(in_container(node.meta.uid));
     header.set_gid(in_container(node.meta.gid));
     header.set_mtime(node.meta.mtime.and_then(|time| u64::try_from(time.as_second()).ok()).unwrap_or(0));
     Some(header)
+}
+
+/// The permissions, with the sticky and set-group-ID bits of a folder. restic stores them in the file modes of Go.
+fn mode_of(node: &Node) -> u32 {
+    let mode = node.meta.mode.unwrap_or(0o700);
+    let bits = [(1 << 20, 0o1000), (1 << 22, 0o2000)].into_iter();
+    bits.filter(|(go, _)| node.is_dir() && mode & go != 0).fold(mode & 0o777, |mode, (_, unix)| mode | unix)
 }
 
 /// Hosts give containers ranges of 2¹⁶ ids, which start at multiples of that.
@@ -73,5 +80,34 @@ impl<I: Iterator<Item = Result<Bytes, BackupError>>> Read for ChunkReader<I> {
             self.unread = chunk.map_err(io::Error::other)?;
         }
         (&mut self.unread).reader().read(buffer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::{Folder, ReadBack};
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt;
+    use std::sync::Arc;
+
+    #[test]
+    fn only_folders_keep_their_special_bits() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name| folder.path().join(name);
+        fs::create_dir_all(path("data/shared")).unwrap();
+        fs::write(path("data/shared/program"), "").unwrap();
+        for name in ["data/shared", "data/shared/program"] {
+            fs::set_permissions(path(name), fs::Permissions::from_mode(0o3775)).unwrap();
+        }
+        let repository =
+            Repository { storage: Arc::new(Folder::new(&path("store"))), password: "a".to_owned() };
+        let id = repository.back_up(&path("data"), &[], 1, ReadBack::Sample).unwrap().remove(0).id;
+        let mut archive = Vec::new();
+        repository.export(&id, &mut archive).unwrap();
+        let mut archive = tar::Archive::new(&archive[..]);
+        let modes = archive.entries().unwrap().map(|entry| entry.unwrap().header().mode().unwrap());
+        assert_eq!(Vec::from_iter(modes), [0o3775, 0o775]);
     }
 }
