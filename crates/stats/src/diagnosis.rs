@@ -14,6 +14,9 @@ const COLLAPSING: &str =
     " Its time at the edge was a wait for another request for the same URL (request collapsing).";
 const COLLAPSING_ADVICE: &str = "If this URL's responses are personal, give it a `[[host.cache]]` rule with `off = true`: nobody waits then.";
 
+/// A request has stalled if its caller leaves after this wait.
+pub const CANCELLED_STALL: Duration = Duration::from_millis(100);
+
 /// A part of a request's way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "lowercase")]
@@ -154,8 +157,11 @@ impl Outcome {
         let (status, total_ms) = (self.status, self.times.total().as_millis());
         let is_gone = matches!(self.reason, Some((_, Reason::ClientGone)));
         // A client that gives up on a slow request is not to blame.
-        let reason = self.reason.filter(|_| !(is_gone && self.is_problem()));
-        match (reason, self.failed_at(), self.slow_at()) {
+        let has_stalled =
+            is_gone && status == Reason::ClientGone.status() && self.times.total() >= CANCELLED_STALL;
+        let reason = self.reason.filter(|_| !(has_stalled || is_gone && self.is_problem()));
+        let slow_at = self.slow_at().or_else(|| has_stalled.then(|| self.times.longest().0));
+        match (reason, self.failed_at(), slow_at) {
             (Some((Place::Tunnel, Reason::NoRegion)), ..) => {
                 let summary = "The edge reaches none of the service's regions.".to_owned();
                 at(

@@ -3,6 +3,7 @@
 use atoll_proxy::forward::counts::{COHORTS, Counts};
 use atoll_proxy::http::headers::HOPS;
 use atoll_proxy::{Body, ByteCount, Side};
+use atoll_stats::diagnosis::CANCELLED_STALL;
 use atoll_wire::stats::CohortStats;
 use http::Response;
 use http::header::CONTENT_TYPE;
@@ -13,8 +14,6 @@ use std::time::{Duration, Instant};
 
 /// A request has stalled once it has waited this long for the instance.
 const STALL: Duration = Duration::from_secs(10);
-/// It has also stalled if its caller leaves after this wait.
-const CANCELLED_STALL: Duration = Duration::from_millis(100);
 /// Stalls are counted by a hash of their path, so that long polls don't hide another URL's hang.
 const PATH_BUCKETS: usize = 31;
 

@@ -73,8 +73,8 @@ fn a_client_that_gives_up_on_a_slow_app_is_not_to_blame() {
         )
     };
     assert_eq!(
-        [gone(5_000_000).verdict().hop, gone(5_000).verdict().hop],
-        [Some(Place::Instance), Some(Place::Client)]
+        [5_000_000, 600_000, 5_000].map(|head_us| gone(head_us).verdict().hop),
+        [Place::Instance, Place::Instance, Place::Client].map(Some)
     );
 }
 

@@ -81,6 +81,9 @@ impl RequestContext {
                 cache.collapsed
             })
             || matches!(self.source.refused, Some((_, Reason::FetchFailed)));
+        if remote.has_open_attempt() {
+            self.source.tries.spend(1);
+        }
         let lost = remote.lost().or_else(|| is_collapsed.then_some((Place::Instance, took)));
         let measured = EdgeTimings {
             head_us: micros(took),

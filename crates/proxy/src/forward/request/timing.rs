@@ -53,6 +53,12 @@ impl AttemptLog {
         self.lost = Some((if time >= before { place } else { earlier }, before + time));
     }
 
+    /// Whether an attempt still waits for its response. It is not among those counted yet.
+    #[must_use]
+    pub const fn has_open_attempt(&self) -> bool {
+        self.open.is_some()
+    }
+
     /// The time that brought no response, once the request waits no more. An attempt that is still open counts for the
     /// instance: a tunnel or a gateway that stalls is cut by its pings.
     pub fn lost(&mut self) -> Option<(Place, Duration)> {
