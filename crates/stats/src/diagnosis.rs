@@ -78,7 +78,8 @@ impl Place {
         match self {
             Self::Client => "The client sent or read slowly. Smaller bodies help, or an edge nearer to it.",
             Self::Edge => {
-                "Look for a route with a delay and for protections that wait, with `atoll explain URL`. An operator sees a busy edge in `atoll top`."
+                "Look for a route with a delay and for protections that wait, such as forward auth, with \
+                 `atoll explain URL`. An operator sees a busy edge in `atoll top`."
             }
             Self::Tunnel => {
                 "The region is far away, the line loses packets, or the gateway stalls. `atoll explain URL` shows round trips, and why nearer regions lost."

@@ -86,6 +86,8 @@ struct ResponseSource {
     is_from_filter: bool,
     /// Whether it was handed to the cache, which may let it wait for another request.
     awaits_cache: bool,
+    /// Whether it waits for a forward-auth service or an identity provider.
+    awaits_authentication: bool,
 }
 
 /// What the edge adds to the response.
@@ -323,6 +325,14 @@ impl RequestContext {
 
     pub(super) const fn note_cache_wait(&mut self) {
         self.source.awaits_cache = true;
+    }
+
+    /// Waits for a server that decides about the request, so that a client which gives up meanwhile counts against it.
+    pub(crate) async fn await_authentication<T>(&mut self, answer: impl Future<Output = T>) -> T {
+        self.source.awaits_authentication = true;
+        let answer = answer.await;
+        self.source.awaits_authentication = false;
+        answer
     }
 
     fn cache_status(&self) -> CacheStatus {

@@ -17,6 +17,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Edges need a moment for new settings, and a report can have requests from two seconds before its interval.
 const REPORT_LAG_MS: u64 = 3_000;
+/// Authentication that hangs fails its requests only after 10 s, while those of other paths pass.
+const AUTH_WATCH_MS_MIN: u64 = 16_000;
 /// Maximum time for which a deploy is held at one stage.
 const WATCH_MS_MAX: u64 = 20_000;
 
@@ -102,6 +104,9 @@ impl FilterWatches {
         let counts = ErrorScope::Edges.counts(since(began_ms + REPORT_LAG_MS));
         let verdict = judge(&counts, &watch.baseline, now_ms.abs_diff(began_ms));
         if verdict == FilterVerdict::Pass {
+            if now_ms.abs_diff(began_ms) < AUTH_WATCH_MS_MIN && has_remote_authentication(store, deploy) {
+                return FilterVerdict::Pending;
+            }
             watch.stages.pop_front();
             watch.began_ms = None;
             watch.is_unverified |= counts.requests < REQUESTS_MIN || counts.failures > 0;
@@ -138,6 +143,13 @@ fn stages(store: &Store, deploy: &Deploy) -> VecDeque<WatchStage> {
     let before = (has_new_rules && !adds_service).then_some(WatchStage::BeforeInstances);
     let after = (has_new_rules && adds_service || has_new_authorizer).then_some(WatchStage::AfterInstances);
     before.into_iter().chain(after).collect()
+}
+
+/// Whether the edges ask another server about the app's requests.
+fn has_remote_authentication(store: &Store, deploy: &Deploy) -> bool {
+    let hosts = store.get::<App>(AppKey(&deploy.org, &deploy.app)).map(|app| app.hosts).unwrap_or_default();
+    let mut rules = hosts.iter().flat_map(|host| &host.protection.auth);
+    rules.any(|rule| rule.forward.is_some() || rule.jwt.is_some() || rule.oidc.is_some())
 }
 
 fn judge(counts: &Counts, baseline: &Counts, watched_ms: u64) -> FilterVerdict {

@@ -18,6 +18,7 @@ use atoll_process::clock::unix_ms;
 use atoll_proxy::Exchange;
 use atoll_routing::condition::cookies;
 use http::header::{AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue, WWW_AUTHENTICATE};
+use std::pin::pin;
 use std::sync::Arc;
 
 /// Edges of every version remove `X-Forwarded-*` from what clients send.
@@ -113,7 +114,8 @@ impl Attempt<'_> {
             found = known(self.by_password().await);
         }
         if found.is_none() {
-            found = known(self.by_token().await).or_else(|| known(sign_in::by_session(self)));
+            found = known(context.await_authentication(pin!(self.by_token())).await)
+                .or_else(|| known(sign_in::by_session(self)));
         }
         let Auth { spec, sign_in, .. } = &self.rule.does;
         match (found, &spec.forward, gravest, sign_in) {
@@ -121,7 +123,7 @@ impl Attempt<'_> {
             (_, Some(service), ..) => Box::pin(forward::ask(self, service, context)).await,
             (_, _, Some(refusal), _) if is_grave(&refusal) => Err(refusal),
             (.., Some(sign_in)) if is_navigation(self.exchange) => {
-                Err(Box::pin(sign_in::begin(sign_in, self)).await?)
+                Err(context.await_authentication(Box::pin(sign_in::begin(sign_in, self))).await?)
             }
             (_, _, refusal, _) => Err(self.challenge(refusal)),
         }

@@ -261,6 +261,17 @@ fn a_deploy_that_breaks_the_forward_auth_service_fails() {
     assert_eq!(failed.json()["cause"]["code"], "edge-errors", "{failed:?}");
     wait_until("the previous code decides", SOON, || ask(&platform, "/", "x").run().status == 200);
     assert!(!load.stop().failures.is_empty());
+
+    let hanging = folder("SERVER\nenv.VERSION = \"2\"");
+    std::thread::scope(|scope| {
+        let deploy = scope.spawn(|| platform.atoll().run_in(&hanging, &["deploy", "-o", "json"]));
+        wait_until("the deploy of a service that hangs has ended", 2 * SOON, || {
+            let request = ask(&platform, "/", "x").header("x-version: 2").header("x-delay: 8");
+            drop(request.arguments(["--max-time", "1"]).run());
+            deploy.is_finished()
+        });
+        assert_eq!(deploy.join().unwrap().expect_code(3).json()["cause"]["code"], "edge-errors");
+    });
 }
 
 #[test]

@@ -16,6 +16,7 @@ use atoll_routing::fields::are_alike;
 use http::header::{self, HeaderMap, HeaderName, SET_COOKIE};
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Limited};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,7 +41,8 @@ pub(crate) async fn ask(
     service: &ForwardAuth,
     context: &mut RequestContext,
 ) -> CheckResult<AuthenticatedUser> {
-    let answered = tokio::time::timeout(ANSWER_WAIT, send(attempt, service))
+    let answered = context
+        .await_authentication(pin!(tokio::time::timeout(ANSWER_WAIT, send(attempt, service))))
         .await
         .unwrap_or(Err(Reason::InstanceTimeout));
     let response = answered.map_err(|why| {
