@@ -6,6 +6,8 @@
 
 mod stalls;
 
+pub(super) use stalls::AppStalls;
+
 use crate::apps::revision_shares::share_of;
 use crate::state::store::objects::Release;
 use atoll_model::Share;

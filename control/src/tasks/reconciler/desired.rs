@@ -99,6 +99,17 @@ impl DesiredState {
         self.wanted(cluster).flat_map(|wanted| &wanted.placed).map(|placed| &placed.placement)
     }
 
+    /// Every placement of a service's app.
+    pub(super) fn placed_in_app<'a>(
+        &'a self,
+        cluster: &'a ClusterName,
+    ) -> impl Iterator<Item = &'a Placement> {
+        let is_sibling = |other: &&ClusterName| (&other.org, &other.app) == (&cluster.org, &cluster.app);
+        let before = self.services.range(..cluster).rev().map(|(name, _)| name).take_while(is_sibling);
+        let after = self.services.range(cluster..).map(|(name, _)| name).take_while(is_sibling);
+        before.chain(after).flat_map(|sibling| self.placed(sibling))
+    }
+
     /// What a deploy changes: of a service with a release, the new revision.
     pub(super) fn services_of(&self, deploy: &Deploy) -> Vec<&DesiredService> {
         let of = |(service, change): (&ServiceName, &ServiceChange)| {

@@ -1,7 +1,7 @@
 //! Measures what the revisions of services under release do, and lets the judge decide.
 
 use super::baselines::Baselines;
-use super::canary::{Counts, Record, ReleaseStep, decide};
+use super::canary::{AppStalls, Counts, Record, ReleaseStep, decide};
 use super::desired::DesiredState;
 use super::edge_errors::EdgeMeasurements;
 use super::plan::{DesiredService, Situation, is_at_rest};
@@ -37,6 +37,7 @@ struct ReleaseMeasurements {
     /// The step that the record is about.
     step: Option<usize>,
     record: Record,
+    app: AppStalls,
     /// The last counts of each instance.
     last: BTreeMap<InstanceId, Counts>,
     /// When the first answer came, ms since 1970.
@@ -103,6 +104,9 @@ impl Releases {
                 .values()
                 .any(|deploy| (&deploy.org, &deploy.app) == (&cluster.org, &cluster.app));
             let mut next = decide(&releasing.release, &releasing.spec, &measured.record, now_ms);
+            if releasing.error_scope.is_some() && !matches!(next, ReleaseStep::Abort(_)) {
+                next = measured.app.judge().unwrap_or(next);
+            }
             if let Some(edges) = &measured.edges {
                 next = edges.review(next, &releasing.release, &releasing.spec, now_ms);
             }
@@ -142,7 +146,7 @@ impl Releases {
         };
         measured.is_asking = false;
         let placed: BTreeMap<&InstanceId, &Placement> =
-            desired.placed(&cluster).map(|placement| (&placement.instance, placement)).collect();
+            desired.placed_in_app(&cluster).map(|placement| (&placement.instance, placement)).collect();
         let new_revision = &releasing.release.revision;
         // The old revision counts only where the new one has requests too.
         let regions: BTreeSet<&RegionName> = placed
@@ -168,17 +172,29 @@ impl Releases {
                 cohorts: instance.cohorts.into_iter().take(COHORTS_MAX).map(cohort).collect(),
             };
             // COMPAT(3a0bc0ae): an earlier sidecar's requests would all seem to be without stalls.
-            if placement.revision != *new_revision && !counts.stalls.is_empty() {
+            let counts_stalls = !counts.stalls.is_empty();
+            let is_previous = placement.cluster == cluster && placement.revision != *new_revision;
+            if counts_stalls && is_previous {
                 lifetime.add(&counts);
+            }
+            if counts_stalls
+                && placement.placed_ms < releasing.release.started_ms
+                && !measured.last.contains_key(&id)
+            {
+                measured.app.before.add(&counts);
             }
             // The first look only tells where to count from. Instances that appear later began with nothing.
             let since = measured.last.insert(id, counts.clone());
             let is_new = measured.first_ms.is_some_and(|first_ms| placement.placed_ms > first_ms);
             let Some(since) = since.or_else(|| is_new.then(Counts::default)) else { continue };
             let grown = counts.since(&since);
+            if counts_stalls && releasing.release.step.is_some() {
+                let AppStalls { replaced, remaining, .. } = &mut measured.app;
+                Counts::add(if is_previous { replaced } else { remaining }, &grown);
+            }
             if placement.revision == *new_revision {
                 new.add(&grown);
-            } else if regions.contains(&placement.region) {
+            } else if is_previous && regions.contains(&placement.region) {
                 old.add(&grown);
             }
         }
@@ -200,7 +216,8 @@ fn ask(
     cluster: &ClusterName,
     sender: mpsc::Sender<Answer>,
 ) {
-    let hosts: BTreeSet<NodeName> = desired.placed(cluster).map(|placement| placement.host.clone()).collect();
+    let hosts: BTreeSet<NodeName> =
+        desired.placed_in_app(cluster).map(|placement| placement.host.clone()).collect();
     let alive: Vec<NodeName> = world
         .alive_with(Role::Host)
         .map(|(name, _)| name.clone())
@@ -208,7 +225,7 @@ fn ask(
         .collect();
     let (attached, cluster) = (attached.clone(), cluster.clone());
     tokio::spawn(async move {
-        let prefix = cluster.to_string();
+        let prefix = format!("{}/{}/", cluster.org, cluster.app);
         let asked = stream::iter(alive).map(|host| {
             let (attached, prefix) = (&attached, &prefix);
             async move { attached.read_stats(&host, prefix, ANSWER_WAIT).await.ok() }

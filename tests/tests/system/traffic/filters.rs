@@ -289,6 +289,24 @@ fn a_canary_ends_when_the_route_of_its_deploy_fails() {
     assert!(status.contains("aborted") && status.contains("with its deploy's routes"), "{status}");
 }
 
+#[test]
+fn a_canary_ends_when_its_route_leads_to_a_service_that_hangs() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    deploy_half(&platform, 1, "");
+    let request = || ask(&platform, "/cart", "x").header("x-version: cart").header("x-delay: 8");
+    (0..10).for_each(|_| assert_eq!(request().run().status, 200));
+    let cart = "[service.cart]\nSERVER\nenv.VERSION = \"cart\"\n";
+    deploy_half(
+        &platform,
+        2,
+        &format!("{cart}[[host]]\nroute = [{{ match.path = \"/cart\", to = \"cart\" }}]"),
+    );
+    wait_until("the route is gone", SOON, || request().arguments(["--max-time", "1"]).run().status == 200);
+    let status = release_status(&platform);
+    assert!(status.contains("aborted") && status.contains("the app's requests have stalled"), "{status}");
+}
+
 /// Starts a load on these paths, and waits until control has a baseline from it.
 fn known_load(platform: &Platform, paths: &[&str]) -> Load {
     let load = Load::start(paths.iter().flat_map(|path| platform.load_targets("shop", path)).collect(), 10);
