@@ -415,7 +415,7 @@ impl Ca {
         while let Some(Ok(mut authorization)) = all.next().await {
             let Ok(now) = authorization.refresh().await else { return None };
             if let Some(problem) = now.challenges.iter().find_map(|challenge| challenge.error.as_ref()) {
-                return Some(Failure::of_problem(problem));
+                return Some(Failure::of_challenge(problem));
             }
         }
         None

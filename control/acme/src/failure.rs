@@ -80,6 +80,14 @@ impl Failure {
         Some(Self { kind, text, retry_after })
     }
 
+    /// The error of a challenge is about the domain, which its owner can repair, also if its type is `malformed`.
+    pub(crate) fn of_challenge(problem: &Problem) -> Self {
+        match Self::of_problem(problem) {
+            Self { kind: FailureKind::Refused, text, .. } => Self::new(FailureKind::Validation, text),
+            failure => failure,
+        }
+    }
+
     /// Sorts a CA's answer by its type (RFC 8555, section 6.7).
     pub(crate) fn of_problem(problem: &Problem) -> Self {
         let kind = problem.r#type.as_deref().unwrap_or_default();
@@ -169,6 +177,9 @@ mod tests {
             problem(r#"{"type":"urn:ietf:params:acme:error:serverInternal","status":500}"#).kind,
             FailureKind::Unavailable
         );
+        let malformed =
+            serde_json::from_str(r#"{"type":"urn:ietf:params:acme:error:malformed","status":400}"#).unwrap();
+        assert_eq!(Failure::of_challenge(&malformed).kind, FailureKind::Validation);
         let nonce = r#"{"type":"urn:ietf:params:acme:error:badNonce","status":400}"#;
         assert_eq!(problem(nonce).kind, FailureKind::NotReady);
         assert_eq!(problem("{}").text, "the CA gives no reason");

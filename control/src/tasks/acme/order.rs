@@ -21,6 +21,9 @@ const SPREAD_WAIT: Duration = Duration::from_secs(15);
 /// How long nodes may take to be seen after control has started.
 const JOIN_WAIT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(200);
+/// After so many failures in a row, a name of the zone waits for its address: once both challenges have failed, for
+/// about six hours. The CA is asked again then, since it may see records that control's resolver does not.
+const ADDRESS_WAIT_FAILURES: std::ops::Range<u32> = 2..80;
 const DNS_PORT: u16 = 53;
 
 fn purpose(tail: &str) -> String {
@@ -51,8 +54,10 @@ impl Orders {
         let ways = match domain.own {
             true => self.prove(&key, &domain).await?,
             false if kind == KeyKind::Ecdsa && self.share_with(&domain).await? => return Ok(()),
-            // The zone leads here: that is how it was set up.
-            false => vec![ChallengeKind::Http01, ChallengeKind::TlsAlpn01],
+            false => {
+                self.check_address(&key, &domain).await?;
+                vec![ChallengeKind::Http01, ChallengeKind::TlsAlpn01]
+            }
         };
         if self.restore(&domain).await? {
             return Ok(());
@@ -67,6 +72,22 @@ impl Orders {
         let wanted = CertificateRequest { domain: &domain.domain, kind, way };
         let (chain, private) = self.issue(tail, wanted, challenge_label(&key, plain(&domain.domain))).await?;
         self.keep(tail.to_owned(), kind, chain, private).await
+    }
+
+    /// Fails while a name of the zone has no address. Each failure at the CA would lengthen the pause, up to hours.
+    async fn check_address(&self, key: &str, domain: &Domain) -> Result<(), OrderError> {
+        let order = self.store.get::<CertificateOrder>(&domain.tail());
+        let has_failed = order.is_some_and(|order| ADDRESS_WAIT_FAILURES.contains(&order.failures));
+        if has_failed && !self.is_ours(&domain.certificate) {
+            let facts = self.dns.look(key, &domain.domain, None, Default::default()).await.facts;
+            if facts.failed.is_none() && facts.addresses.is_empty() {
+                let zone = &self.context.zone;
+                return Err(OrderError::BeforeCa(format!(
+                    "it has no address: the operator must point `*.{zone}` at the edges"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Gives a domain the certificates that it had before its app was deleted. Returns false if there are none.
