@@ -83,7 +83,12 @@ pub(crate) fn finish(
     let event = Event::of_service(&set.cluster, now_ms, EventKind::Restore, level, &message);
     timeline::append(change, &Event { region: Some(set.region.clone()), ..event })?;
     match result {
-        Ok(()) => take_over(change, set, Some(&restore.of), now_ms),
+        Ok(()) => take_over(
+            change,
+            VolumeSet { source_backup: Some(restore.backup), ..set },
+            Some(&restore.of),
+            now_ms,
+        ),
         Err(failure) => {
             verify_soon(change, &Backups::tail(&set.cluster, &restore.of), now_ms)?;
             let restoring = Some(RestoreInProgress { failure, ..restore });
@@ -128,7 +133,8 @@ pub(crate) fn take_over(
     if lost.iter().any(|lost| lost.set == new.id && lost.conflict.is_some()) {
         change.remove::<LostVolumes>(&VolumeSet::tail(&cluster, &new.id));
     }
-    let own = origin(predecessor.or(of).unwrap_or(&new.id));
+    let recovered = lost.iter().find(|lost| lost.attempt.as_ref() == Some(&new.id)).map(|lost| &lost.set);
+    let own = origin(recovered.or(predecessor).or(of).unwrap_or(&new.id));
     let is_near = |placement: &Placement| {
         let has_same_home = |id| {
             sets.get(id)

@@ -113,16 +113,16 @@ impl Inventory {
         let (present, earlier) = (snapshot.list::<Backups>(&prefix), snapshot.list::<LostVolumes>(&prefix));
         for set in sets.iter().filter(|set| set.is_usable()) {
             let [known_ms, present_ms] =
-                [&known, &present].map(|all| newest_backup(set, &sets, all).map(|(_, backup)| backup.at_ms));
+                [&known, &present].map(|all| newest_backup(set, all).map(|(_, backup)| backup.at_ms));
             let earlier_ms = earlier
                 .iter()
                 .find(|lost| lost.set == set.id && lost.backup_ms > 0)
                 .map(|lost| lost.backup_ms);
             let backup_ms = known_ms.max(present_ms).max(earlier_ms).max(successor_ms);
-            let (state, detail) = match newest_backup(set, &sets, &present) {
+            let (state, detail) = match newest_backup(set, &present) {
                 _ if present_ms < backup_ms => (LostVolumesState::Failed, NEWER_BACKUP),
                 Some((backups, _)) if backups.set != set.id => {
-                    (LostVolumesState::Waiting, "from before their last restore")
+                    (LostVolumesState::Waiting, "the one from which they were restored")
                 }
                 Some(_) => (LostVolumesState::Waiting, ""),
                 None => (LostVolumesState::NoBackup, "they have no backup"),

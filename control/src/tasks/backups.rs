@@ -429,6 +429,7 @@ mod tests {
             restoring: None,
             replaced: false,
             restored_of: None,
+            source_backup: None,
             manifest_region: None,
             latest_move: None,
             stale_copies: Vec::new(),

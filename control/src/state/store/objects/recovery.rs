@@ -62,7 +62,8 @@ impl LostVolumes {
             Some(VolumeConflict::NewerBackup) => "`atoll backups restore` of the newest backup".to_owned(),
             None if self.lacks_backup && self.backup_ms == 0 => {
                 return format!(
-                    "they have no backup; `atoll volumes remove {} --lost` starts empty ones",
+                    "they have no backup: restore one of the service's earlier volumes if `atoll backups` lists any, or \
+                     start empty ones with `atoll volumes remove {} --lost`",
                     self.set
                 );
             }

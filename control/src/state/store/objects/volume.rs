@@ -35,6 +35,9 @@ pub(crate) struct VolumeSet {
     /// The volumes of which they got a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_of: Option<ObjectId>,
+    /// The id of the backup with which they began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_backup: Option<String>,
     /// The region of the manifest from which they were moved. While a manifest lists that one and not theirs, its
     /// instances run where they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -99,6 +102,7 @@ impl VolumeSet {
             restoring: None,
             replaced: false,
             restored_of: None,
+            source_backup: None,
             manifest_region: None,
             latest_move: None,
             stale_copies: Vec::new(),
