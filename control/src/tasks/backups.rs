@@ -193,6 +193,10 @@ impl BackupLoop {
                 });
             }
             let backups = self.store.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
+            // A new backup would be removed with the others.
+            if backups.as_ref().is_some_and(|backups| backups.removing) {
+                return None;
+            }
             let is_misdated =
                 backups.as_ref().is_some_and(|backups| is_of_wrong_clock(backups.tried_ms, now_ms));
             let is_due = |spec: &BackupSpec| {
@@ -207,8 +211,7 @@ impl BackupLoop {
                 return Some(Task::BackUp(set, BackupSpec { keep, ..spec }));
             }
             let is_possible = can_verify(&self.world.borrow(), &set.host);
-            let Backups { mut kept, verification, .. } =
-                backups.filter(|backups| is_possible && !backups.removing)?;
+            let Backups { mut kept, verification, .. } = backups.filter(|_| is_possible)?;
             let is_due = verification.is_due(kept.first()?.at_ms.saturating_add(VERIFY_AFTER_MS), now_ms);
             kept.pop().filter(|_| is_due).map(|newest| Task::Verify(set, newest))
         };
@@ -295,6 +298,9 @@ impl BackupLoop {
             }
             let entry = Backups { asked_ms, removing, verification, ..entry };
             change.put(&match made {
+                Ok(_) if removing => {
+                    Backups { failure: "somebody has removed the backups meanwhile".to_owned(), ..entry }
+                }
                 Ok(kept) => Backups { kept: kept.into_iter().map(Backup::from).collect(), ..entry },
                 Err(why) => Backups { kept, storage_failure, failure: why, ..entry },
             })
@@ -358,18 +364,41 @@ impl BackupLoop {
             self.repositories.check_not_replaced(generation(&self.store)).await?;
             self.repositories.remove(&self.store, &repository(&backups.cluster, &backups.set)).await
         };
-        if let Err(why) = removal.await {
-            tracing::warn!(volumes = %backups.set, cluster = %backups.cluster, why, "backups are not removed yet");
-            return Ok(false);
+        let result = removal.await;
+        match &result {
+            Ok(()) => {
+                tracing::info!(volumes = %backups.set, cluster = %backups.cluster, "backups are removed")
+            }
+            Err(why) => {
+                tracing::warn!(volumes = %backups.set, cluster = %backups.cluster, why, "backups are not removed yet");
+            }
         }
-        tracing::info!(volumes = %backups.set, cluster = %backups.cluster, "backups are removed");
-        let tail = Backups::tail(&backups.cluster, &backups.set);
-        let stored = self.store.change(move |change| {
-            change.remove::<Backups>(&tail);
-            Ok::<_, StoreError>(())
-        });
-        stored.await.map(|_| true)
+        let (tail, succeeded) = (Backups::tail(&backups.cluster, &backups.set), result.is_ok());
+        self.store
+            .change(move |change| finish_removal(change, &tail, result, unix_ms()))
+            .await
+            .map(|_| succeeded)
     }
+}
+
+/// A backup that was asked for meanwhile follows the removal, or fails with it.
+fn finish_removal(
+    change: &mut Change<'_>,
+    tail: &str,
+    result: Result<(), String>,
+    now_ms: u64,
+) -> Result<(), StoreError> {
+    let Some(backups) = change.get::<Backups>(tail) else { return Ok(()) };
+    let is_asked = backups.asked_ms > backups.tried_ms;
+    if let Err(why) = result {
+        let tried_ms = if is_asked { now_ms } else { backups.tried_ms };
+        let failure = format!("the removal of the earlier ones must end first: {why}");
+        let is_news = is_asked || backups.failure.is_empty();
+        return if is_news { change.put(&Backups { tried_ms, failure, ..backups }) } else { Ok(()) };
+    }
+    change.remove::<Backups>(tail);
+    let set = change.get::<VolumeSet>(tail).filter(|set| is_asked && set.is_usable());
+    set.map_or(Ok(()), |set| change.put(&Backups { asked_ms: backups.asked_ms, ..Backups::of(set) }))
 }
 
 impl From<KeptBackup> for Backup {

@@ -126,6 +126,14 @@ fn in_an_object_store(platform: &Platform, visit: &dyn Fn() -> String) {
     let left =
         || platform.api("/v1/backups").as_array().unwrap().iter().any(|kept| kept["volumes_id"] == volumes);
     wait_until("they are removed", PATIENCE, || !left());
+
+    run(&["backups", "create", "diary/web"], 0);
+    let removed = newest(platform);
+    run(&["backups", "remove", removed["volumes_id"].as_str().unwrap()], 0);
+    run(&["backups", "create", "diary/web"], 0);
+    let next = newest(platform);
+    assert!(next["volumes_id"] == removed["volumes_id"] && next["id"] != removed["id"], "{next}");
+    assert_eq!(downloaded_visits(platform, &next), 6);
 }
 
 fn use_bucket(config: &Path, port: &str, credentials: &Path) {
