@@ -73,12 +73,12 @@ pub enum BackupError {
     #[error("a part of the backup can't be read: {0}")]
     Storage(String),
     /// An object of the repository does not match its authentication code.
-    #[error("a part of the backup is damaged: try an earlier one")]
+    #[error("a part of the backup is damaged: try another one")]
     Damaged,
     /// The repository can't be opened without this file or folder.
     #[error(
-        "`{0}` of these backups is missing or damaged in the storage: the operator can put it back; otherwise \
-         remove the backups, and make a new one"
+        "`{0}` of these backups is missing or damaged in the storage: the operator can put it back. If not, and the \
+         volumes still have their data, remove the backups and make a new one"
     )]
     Unusable(&'static str),
     #[error("{0}")]

@@ -229,7 +229,8 @@ pub fn backup_verification(cluster: &ClusterName, age_ms: u64, failure: &str) ->
         );
     }
     let advice = format!(
-        "repeat `atoll backups verify {}/{}`. New backups share a damaged part: start over with `atoll backups remove` and `create`",
+        "run `atoll backups create {}/{}`, which stores damaged parts again, and then `verify`. An earlier backup that \
+         stays incomplete is reported until it expires",
         cluster.app, cluster.service
     );
     check.error(&subject, failure, &advice)

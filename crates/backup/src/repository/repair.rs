@@ -20,10 +20,17 @@ impl Repository {
                 self.storage.remove(&file).map_err(BackupError::Failed)?;
             }
         }
-        let hidden = self.scan(RepositoryFileKind::Data)?.damaged;
-        let storage = Arc::new(WithoutFiles { storage: Arc::clone(&self.storage), hidden });
-        let restic = Self { storage, ..self.clone() }.reopen(restic, FirstReadError::default())?;
+        let restic = self.without_damaged_packs()?.reopen(restic, FirstReadError::default())?;
         Ok(restic.repair_index(&RepairIndexOptions::default(), false)?)
+    }
+
+    /// A view in which damaged packs seem to be missing.
+    pub(super) fn without_damaged_packs(&self) -> Result<Self, BackupError> {
+        let hidden = self.scan(RepositoryFileKind::Data)?.damaged;
+        Ok(Self {
+            storage: Arc::new(WithoutFiles { storage: Arc::clone(&self.storage), hidden }),
+            ..self.clone()
+        })
     }
 
     /// Compares the files of a kind with their names, which are their hashes.
@@ -173,13 +180,10 @@ mod tests {
         flip(fixture.files(Data).last().unwrap(), 1_000);
         let newest = fixture.back_up().unwrap();
         assert_eq!(fixture.restored(&earlier.id, "deleted"), b"data/deleted");
+        let finding = fixture.repository.verify(&newest.id).unwrap_err().to_string();
         assert!(
-            fixture
-                .repository
-                .verify(&newest.id)
-                .unwrap_err()
-                .to_string()
-                .contains("is whole, but an earlier")
+            finding.contains("is whole, but an earlier") && finding.contains(&earlier.id[..8]),
+            "{finding}"
         );
     }
 

@@ -40,10 +40,23 @@ impl Repository {
         let newest = restic.get_snapshot_from_str(id, |_| true).map_err(BackupError::from);
         Err(BackupError::Failed(
             match newest.and_then(|newest| self.check(&restic, vec![newest.tree], ReadBack::All)) {
-                Ok(()) => format!("backup {id:.8} is whole, but an earlier one is not: {fault}"),
+                Ok(()) => {
+                    let affected = self.affected_backups(&restic).unwrap_or_default().join(", ");
+                    let list =
+                        if affected.is_empty() { affected } else { format!(" (affected: {affected})") };
+                    format!("backup {id:.8} is whole, but an earlier one is not: {fault}{list}")
+                }
                 Err(fault) => format!("{fault}; make a new backup, which stores damaged parts again"),
             },
         ))
+    }
+
+    /// The short ids of the backups that need a missing or damaged pack. Downloads the whole repository.
+    fn affected_backups(&self, restic: &Restic<OpenStatus>) -> Result<Vec<String>, BackupError> {
+        let intact = self.without_damaged_packs()?;
+        let mut snapshots = restic.get_all_snapshots()?;
+        snapshots.retain(|snapshot| intact.check(restic, vec![snapshot.tree], ReadBack::Structure).is_err());
+        Ok(snapshots.iter().map(|snapshot| format!("{:.8}", snapshot.id.to_hex().as_str())).collect())
     }
 
     /// Checks the backups with these root folders. A fault is a [`BackupError::Storage`].
