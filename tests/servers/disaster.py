@@ -204,6 +204,7 @@ def second_loss(address):
         refused("laptop", command, "uploads/default were damaged", "after control's last backup")
         assert get("acme", address) == "", "it must not start with older data"
         assert "atoll backups restore" in atoll("status acme 2>&1", "acme")
+        refused("laptop", "ATOLL_TOKEN=$(cat /share/acme.token) atoll doctor -a acme", "waits for its data")
         atoll(f"backups restore {latest}", "acme")
         check_data("acme", address, {"latest"})
         atoll("deploy -f hello/atoll.toml")

@@ -33,6 +33,14 @@ pub(super) fn examine(store: &Store, config: &Config, now_ms: u64) -> Vec<Findin
     of_bucket.into_iter().chain(of_recovery).collect()
 }
 
+pub(super) fn of_lost_volumes(lost: &LostVolumes) -> Finding {
+    Check::Volumes.error(
+        &lost.cluster.to_string(),
+        &format!("an instance waits for its data: {}", lost.describe()),
+        "the operator's `atoll platform recover` says what they need, such as a server in their region",
+    )
+}
+
 /// The room in the leader's folder for backups, which may be on a disk of its own. Blocks.
 pub(super) fn of_folder(folder: &Path) -> Option<Finding> {
     let disk = rustix::fs::statvfs(folder).ok()?;
