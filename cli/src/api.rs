@@ -269,7 +269,8 @@ impl Api {
     fn unreachable(&self, what: &str) -> Failure {
         Failure::new(Exit::Unreachable, format!("cannot reach control: {what}"))
             .place(format!("{} (context {})", self.base, self.name))
-            .fix("check that this platform is running; `atoll context use` selects another, `atoll dev` starts one on this machine")
+            .fix("check that this platform is running; `atoll context set` changes its address, `atoll context use` selects \
+                 another, `atoll dev` starts one on this machine")
     }
 
     fn no_response(&self, error: &atoll_http_client::Error) -> Failure {

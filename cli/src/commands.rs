@@ -127,7 +127,7 @@ fn dispatch(command: Command, global: &Global) -> Outcome<ExitCode> {
         Command::Help { topic, below } => {
             help::run(topic.as_deref(), below.as_deref(), global.output).map(done)
         }
-        Command::Context(command) => context::run(command, global).map(done),
+        Command::Context(command) => block_on(context::run(command, global)).map(done),
         Command::Deploy(args) => block_on(deploy::run(args, global)).map(done),
         Command::Plan(args) => block_on(deploy::plan(args, global)).map(done),
         Command::Delete(args) => block_on(delete::run(args, global)).map(done),

@@ -506,6 +506,7 @@ Examples:
   atoll context list
   atoll context add prod --api https://control.example:7400 --ca root.pem --token-file token
   atoll context use prod
+  atoll context set prod --api https://198.51.100.20:7400
   atoll --context dev status    use another context for one command";
 
 pub(super) const HELP: &str = "\

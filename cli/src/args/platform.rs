@@ -232,6 +232,14 @@ pub(crate) enum ContextCommand {
         #[arg(long, value_name = "FILE")]
         ca: Option<PathBuf>,
     },
+    /// Change a context's address, and keep its CA, token and session
+    Set {
+        /// The context's name
+        name: String,
+        /// The new URL of the same platform's API; several have commas between them
+        #[arg(long)]
+        api: String,
+    },
     /// Remove a context
     Remove {
         /// The context's name

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 /// Maximum size of a token or CA file.
 const FILE_BYTES_MAX: u64 = 256 * 1024;
 
-pub(super) fn run(command: ContextCommand, global: &Global) -> Outcome {
+pub(super) async fn run(command: ContextCommand, global: &Global) -> Outcome {
     let file = ContextsFile::of_user()?;
     match command {
         ContextCommand::List => list(&file, global),
@@ -38,6 +38,7 @@ pub(super) fn run(command: ContextCommand, global: &Global) -> Outcome {
             Ok(())
         }),
         ContextCommand::Add { name, api, token_file, ca } => add(&file, name, api, token_file, ca),
+        ContextCommand::Set { name, api } => set(&file, &name, api).await,
     }
 }
 
@@ -115,10 +116,53 @@ fn add(
     Ok(())
 }
 
+async fn set(file: &ContextsFile, name: &str, api: String) -> Outcome {
+    let session_file = file.session(name);
+    let _lock = session_file.lock().await?;
+    file.change(|contexts| {
+        let old = contexts.contexts.get(name).ok_or_else(|| unknown(name, contexts))?.clone();
+        let context = Context { api: api.clone(), ..old };
+        Api::new(&SelectedContext { name: name.to_owned(), context: context.clone() })?;
+        if let Some(mut session) = session_file.read(&old.api)? {
+            session.api.clone_from(&api);
+            session_file.write(&session)?;
+        }
+        contexts.contexts.insert(name.to_owned(), context);
+        Ok(())
+    })?;
+    out::note(&format!("context {name} now uses {}", out::harmless(&api)));
+    Ok(())
+}
+
 fn read(path: &Path) -> Outcome<String> {
     let read = match path == Path::new("-") {
         true => text::read(std::io::stdin(), FILE_BYTES_MAX),
         false => text::read_file(path, FILE_BYTES_MAX),
     };
     read.map_err(|error| failure::io(format!("cannot read {}", path.display()), &error))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[tokio::test]
+    async fn a_new_address_keeps_the_token_and_the_session() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = ContextsFile::at(folder.path().join("contexts.toml"));
+        let [old, new] = ["http://127.0.0.1:1", "http://127.0.0.1:2"];
+        assert!(set(&file, "prod", new.to_owned()).await.is_err());
+        let context = Context { api: old.to_owned(), token: Some("token".to_owned()), ca: None };
+        file.change(|contexts| Ok(contexts.contexts.insert("prod".to_owned(), context.clone()))).unwrap();
+        let session = json!({
+            "api": old, "name": "ann", "org": "acme", "access_token": "a", "refresh_token": "r", "refresh_at_ms": 0,
+            "expires_ms": 0,
+        });
+        file.session("prod").write(&serde_json::from_value(session).unwrap()).unwrap();
+        assert!(set(&file, "prod", "ftp://localhost".to_owned()).await.is_err());
+        set(&file, "prod", new.to_owned()).await.unwrap();
+        assert!(file.read().unwrap().contexts["prod"] == Context { api: new.to_owned(), ..context });
+        assert_eq!(file.session("prod").read(new).unwrap().unwrap().refresh_token, "r");
+    }
 }
