@@ -24,6 +24,9 @@ pub(crate) fn of_deploy(
     let Some(service) = only else {
         warnings
             .extend(missing_authorizers(change, org, app).into_iter().chain(separate_releases(&replaced)));
+        if replaced.iter().any(|one| starts_release(&one.service, one.new)) {
+            warnings.extend(new_external_route(&stored, app));
+        }
         if !replaced.is_empty() {
             warnings.extend(late_refusal(&stored, app).into_iter().chain(early_change(&stored, app)));
         }
@@ -49,6 +52,19 @@ fn untested_settings(Replacement { service, old, new }: &Replacement<'_>) -> Opt
             keys.join("`, `")
         )
     })
+}
+
+/// Warns of a new route to an external service, which has no sidecar to count its stalls.
+fn new_external_route(stored: &App, app: &CompiledApp) -> Option<String> {
+    let is_new = |route: &&RouteSpec| stored.hosts.iter().all(|host| !host.routes.contains(route));
+    let mut targets =
+        app.hosts.iter().flat_map(|host| &host.routes).filter(is_new).flat_map(RouteSpec::targets);
+    let (service, _) =
+        targets.find(|(name, _)| app.services.get(*name).is_some_and(ServiceSpec::is_external))?;
+    Some(format!(
+        "the release notices a hang of the external service `{service}` only by its timeouts: keep the route's \
+         `timeout.headers` shorter than a step and than clients wait, or use `promote = \"manual\"` and try the route"
+    ))
 }
 
 /// Warns if the abort of one service's release would leave the new code of another in place.

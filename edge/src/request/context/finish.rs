@@ -139,17 +139,11 @@ impl RequestContext {
                 | Reason::ReplayLoop,
             )) => true,
             Some((_, Reason::DeadlineExceeded)) => self.is_app_late(took, Duration::ZERO),
-            None if status == Reason::ClientGone.status() => self.has_stalled_without_sidecar(took),
+            // Its client has given up.
+            None if self.source.awaits_authentication => took >= CANCELLED_STALL,
             // A filter that answers 503 closes the app on purpose, as for maintenance.
             _ => self.source.is_from_filter && status >= 500 && status != 503,
         }
-    }
-
-    /// Whether the client has given up on authentication or on an external service.
-    fn has_stalled_without_sidecar(&self, took: Duration) -> bool {
-        let upload = self.log.uploaded.as_ref().map(ByteCount::starved_for).unwrap_or_default();
-        let is_external = self.routing.cluster.as_ref().is_some_and(|cluster| cluster.is_external);
-        (self.source.awaits_authentication || is_external) && took >= upload + CANCELLED_STALL
     }
 
     /// Whether a missed deadline is the app's fault. A client can miss one at will: by a shorter one of its own, or by a

@@ -305,6 +305,12 @@ fn a_canary_ends_when_its_route_leads_to_a_service_that_hangs() {
     wait_until("the route is gone", SOON, || request().arguments(["--max-time", "1"]).run().status == 200);
     let status = release_status(&platform);
     assert!(status.contains("aborted") && status.contains("the app's requests have stalled"), "{status}");
+
+    let external = "[service.old]\nendpoints = [\"old.example.com:80\"]\n\
+                    [[host]]\nroute = [{ match.path = \"/cart\", to = \"old\" }]";
+    let folder = app(&platform, "shop", &format!("{CANARY}env.VERSION = \"3\"\n{external}"));
+    let plan = platform.atoll().run_in(&folder, &["plan"]).expect_code(0);
+    assert!(plan.stderr.contains("a hang of the external service `old`"), "{plan:?}");
 }
 
 /// Starts a load on these paths, and waits until control has a baseline from it.
