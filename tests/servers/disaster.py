@@ -247,6 +247,21 @@ def surviving_host(address, survivor):
         atoll("platform recover")
 
 
+def loss_after_restore(address, others):
+    with step("a loss right after the restore of an older backup"):
+        atoll("backups create acme/web", "acme")
+        good = newest_backup()
+        wait_until("the app accepts a write", 60, lambda: get("acme", others["sin"], "/write/mistake") == "written")
+        atoll("backups create acme/web", "acme")
+        atoll(f"backups restore {good}", "acme")
+        for name in others:
+            rig.lose(name)
+        rig.rent("spare", address)
+        atoll(f"{restore_command(address)} --region sin")
+        check_data("acme", address, {"survivor"})
+        assert "mistake" not in get("acme", address)
+
+
 def newest_backup():
     return json.loads(atoll("backups acme -o json", "acme"))[0]["id"]
 
@@ -284,4 +299,6 @@ def disaster():
         check_data("acme", NEW["fra"], {"later"})
         atoll("platform backup")
     second_loss("203.0.113.30")
-    surviving_host("203.0.113.40", "192.0.2.40")
+    last = {"was": "203.0.113.40", "sin": "192.0.2.40"}
+    surviving_host(last["was"], last["sin"])
+    loss_after_restore("192.0.2.50", last)

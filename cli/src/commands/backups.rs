@@ -2,7 +2,7 @@
 
 mod download;
 
-use super::volumes::progress::{healthy, wait};
+use super::volumes::progress::{healthy, recoverable, wait};
 use super::{api, api_to_change, ids, lists};
 use crate::api::{Api, encode};
 use crate::args::{BackupsArgs, BackupsCommand, Global};
@@ -101,6 +101,7 @@ async fn create(of: &str, global: &Global) -> Outcome {
             Some(result)
         })
         .await?;
+        recoverable(&api, app, set).await?;
     }
     match global.output {
         Format::Json => out::json(&asked),
@@ -200,6 +201,7 @@ async fn restore(id: &str, to: Option<String>, global: &Global) -> Outcome {
             ))
         })?;
     }
+    recoverable(&api, &app, &set).await?;
     super::volumes::note_lost_volumes(&api, &decode(&response)?).await;
     match global.output {
         Format::Json => out::json(&response),

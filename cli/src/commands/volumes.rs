@@ -42,13 +42,15 @@ pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
             note_lost_volumes(&api, &volumes).await;
             let is_sibling =
                 |other: &VolumesView| other.app == volumes.app && other.service == volumes.service;
-            if before.iter().any(|other| is_sibling(other) && other.instance.is_some()) {
+            let result = if before.iter().any(|other| is_sibling(other) && other.instance.is_some()) {
                 out::note("an instance is being replaced by one that has them");
                 progress::healthy(&api, &volumes.app, &volumes.id).await?;
-                out::note("done: an instance runs with them");
+                "done: an instance runs with them"
             } else {
-                out::note("done: the service's next instance gets them");
-            }
+                "done: the service's next instance gets them"
+            };
+            progress::recoverable(&api, &volumes.app, &volumes.id).await?;
+            out::note(result);
             if global.output == Format::Json {
                 out::json(&used);
             }

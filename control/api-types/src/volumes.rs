@@ -24,6 +24,10 @@ pub struct VolumesView {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     pub host_lost: bool,
+    /// Whether control's newest backup in the bucket is from before the service got them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub awaits_control_backup: bool,
     /// Why they are missing, or in the response to a restore, why no instance will get them; otherwise empty.
     pub detail: String,
     pub created_ms: u64,

@@ -164,7 +164,15 @@ pub(crate) fn take_over(
         }
     }
     let restored_of = Some(own).filter(|own| *own != new.id);
-    change.put(&VolumeSet { restoring: None, replaced: false, restored_of, used_ms: now_ms, ..new })?;
+    let chosen_ms = Some(now_ms);
+    change.put(&VolumeSet {
+        restoring: None,
+        replaced: false,
+        restored_of,
+        chosen_ms,
+        used_ms: now_ms,
+        ..new
+    })?;
     let users = given_up.map(|id| crate::apps::volumes::users(placed.clone(), id)).unwrap_or_default();
     let mut running = users.into_iter().filter(|placement| placement.state == PlacementState::Run);
     running.try_for_each(|placement| records::drain(change, placement, now_ms))

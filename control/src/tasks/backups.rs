@@ -459,6 +459,7 @@ mod tests {
             replaced: false,
             restored_of: None,
             source_backup: None,
+            chosen_ms: None,
             manifest_region: None,
             latest_move: None,
             stale_copies: Vec::new(),

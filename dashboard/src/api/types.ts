@@ -3407,6 +3407,8 @@ export type VolumeName = string;
 /** The volumes of one instance. */
 export type VolumesView = {
   app: string;
+  /** Whether control's newest backup in the bucket is from before the service got them. */
+  awaits_control_backup?: boolean;
   /** Why the last attempt to back them up, or to restore them, failed; empty if it did not. */
   backup_failure: string;
   /** When the last backup was made, ms since 1970. */

@@ -9,6 +9,7 @@ use atoll_api_types::volumes::VolumesView;
 use std::time::{Duration, Instant};
 
 const ASK_EVERY: Duration = Duration::from_millis(300);
+const CONTROL_BACKUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often it says that it still waits.
 pub(in crate::commands) const SAY_EVERY: Duration = Duration::from_secs(15);
 
@@ -29,6 +30,18 @@ pub(in crate::commands) async fn healthy(api: &Api, app: &str, set: &str) -> Out
         }
     })
     .await
+}
+
+/// Waits until a recovery from the bucket would give the service these volumes, or warns.
+pub(in crate::commands) async fn recoverable(api: &Api, app: &str, set: &str) -> Outcome {
+    let backup = wait(api, app, set, async |volumes| (!volumes.awaits_control_backup).then_some(Ok(())));
+    tokio::time::timeout(CONTROL_BACKUP_TIMEOUT, backup).await.unwrap_or_else(|_| {
+        out::note(
+            "warning: control's backup does not know yet that the service has these volumes, so a recovery of the \
+             platform would not return to them; the operator's `atoll doctor` says why",
+        );
+        Ok(())
+    })
 }
 
 /// Waits until `ended` says how it went.

@@ -4,13 +4,16 @@ use crate::api::auth::has_app;
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::pages::check_all_orgs;
 use crate::api::{Api, Problem};
+use crate::apps::recovery::is_rehearsal;
 use crate::apps::restores::take_over;
 use crate::apps::volumes::{give_up, users, why_missing};
 use crate::apps::{records, volume_warnings};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
-use crate::state::store::objects::{Backups, LostVolumes, Placement, Revision, Service, VolumeSet};
+use crate::state::store::objects::{
+    Backups, ControlBackups, LostVolumes, Placement, Revision, Service, VolumeSet,
+};
 use crate::state::world::ObservedInstance;
 use atoll_api_types::states::VolumeState;
 use atoll_api_types::volumes::{VolumeMoveView, VolumesView};
@@ -70,6 +73,7 @@ pub(in crate::api) fn view(
         },
         latest_move: move_view(&set),
         host_lost: false,
+        awaits_control_backup: false,
         detail: missing.unwrap_or_default(),
         instance,
         created_ms: set.created_ms,
@@ -129,6 +133,9 @@ pub(in crate::api) async fn list(
     let all = api.store.list::<VolumeSet>(&prefix).into_iter();
     let wanted =
         all.filter(|set| of.is_of(&set.cluster) && has_app(&api.store, &caller, set.cluster.app.as_str()));
+    let bucket = api.config.bucket_location().filter(|_| !is_rehearsal(&api.store));
+    let of_control =
+        bucket.map(|bucket| ControlBackups::in_location(api.store.get(ControlBackups::TAIL), &bucket));
     Ok(Json(
         wanted
             .map(|set| {
@@ -137,7 +144,9 @@ pub(in crate::api) async fn list(
                 let missing = why_missing(&api.store, &world, &set, &users);
                 let backups = api.store.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
                 let host_lost = missing.is_none() && !world.hears_from(&set.host);
-                VolumesView { host_lost, ..view(set, instance, backups, missing) }
+                let awaits_control_backup =
+                    of_control.as_ref().is_some_and(|backup| backup.volumes_ms < set.assigned_ms());
+                VolumesView { host_lost, awaits_control_backup, ..view(set, instance, backups, missing) }
             })
             .collect(),
     ))

@@ -150,12 +150,14 @@ impl ControlBackupLoop {
     async fn attempt(&self, mut status: ControlBackups) -> Result<bool, StoreError> {
         let tried_ms = unix_ms().max(status.asked_ms);
         let verifies = status.verification.is_due(0, tried_ms);
+        let volumes_ms =
+            self.store.list::<VolumeSet>("").iter().map(VolumeSet::assigned_ms).max().unwrap_or(0);
         let result = self.back_up(if verifies { ReadBack::All } else { ReadBack::Structure }).await;
         let failure = result.as_ref().err().cloned().unwrap_or_default();
         match result {
             Ok(StoredBackup { at_ms, .. }) => {
                 self.metrics.control_backup_s.set(i64::try_from(at_ms / 1_000).unwrap_or(i64::MAX));
-                status.backup_ms = at_ms;
+                (status.backup_ms, status.volumes_ms) = (at_ms, volumes_ms);
                 if verifies {
                     status.verification.note(tried_ms, Ok(at_ms));
                 }

@@ -148,6 +148,8 @@ pub(crate) struct ControlBackups {
     pub tried_ms: u64,
     /// The time of the newest backup.
     pub backup_ms: u64,
+    /// The latest [`VolumeSet::assigned_ms`] in it.
+    pub volumes_ms: u64,
     /// Why the last attempt has failed; empty if it has not.
     pub failure: String,
     pub verification: Verification,

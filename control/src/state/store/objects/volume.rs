@@ -38,6 +38,9 @@ pub(crate) struct VolumeSet {
     /// The id of the backup with which they began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_backup: Option<String>,
+    /// When they last took the place of others, ms since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chosen_ms: Option<u64>,
     /// The region of the manifest from which they were moved. While a manifest lists that one and not theirs, its
     /// instances run where they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -71,6 +74,11 @@ impl RestoreInProgress {
 }
 
 impl VolumeSet {
+    /// When they became their service's, ms since 1970.
+    pub(crate) fn assigned_ms(&self) -> u64 {
+        self.chosen_ms.unwrap_or(self.created_ms)
+    }
+
     /// Whether a service with this specification runs where they are.
     pub(crate) fn is_in_region_of(&self, spec: &atoll_model::ServiceSpec) -> bool {
         self.manifest_region.iter().chain([&self.region]).any(|region| spec.regions.contains_key(region))
@@ -103,6 +111,7 @@ impl VolumeSet {
             replaced: false,
             restored_of: None,
             source_backup: None,
+            chosen_ms: None,
             manifest_region: None,
             latest_move: None,
             stale_copies: Vec::new(),
