@@ -195,7 +195,9 @@ fn plan_service(
         && sorted.iter().any(|(_, want, here)| *want == 0 && here.draining > 0);
     let must_wait = (stops_first && has_old) || is_relocating || !service.jobs.is_empty();
     // Without hosts for the new ones, the old ones stay.
-    let has_hosts = regions.iter().all(|(region, want)| *want == 0 || situation.can_start(service, region));
+    let has_hosts = regions.iter().all(|(region, want)| {
+        *want == 0 || (situation.can_start(service, region) && !situation.lacks_engine(service, region))
+    });
     let mut actions = data::confirmations(service, situation);
     for (region, want, here) in sorted {
         here.end_what_is_over(&mut actions);
@@ -235,7 +237,7 @@ fn plan_service(
 
 /// Whether old instances stop before new ones are placed. A single instance with volumes needs no such rule: its host
 /// starts the next program only when the previous one has ended.
-fn stops_first(service: &DesiredService) -> bool {
+pub(super) fn stops_first(service: &DesiredService) -> bool {
     service.target.as_ref().is_some_and(|target| target.stops_first && !data::is_single(service, target))
 }
 
@@ -438,6 +440,12 @@ impl Situation<'_> {
     /// Whether a region has a host for the service that can also fetch its secrets and files.
     pub(super) fn can_start(&self, service: &DesiredService, region: &RegionName) -> bool {
         self.hosts_for(service, region).any(|host| !self.world.detached.contains(host))
+    }
+
+    /// Whether a container could only go to hosts without an engine, which would report why.
+    pub(super) fn lacks_engine(&self, service: &DesiredService, region: &RegionName) -> bool {
+        service.target.as_ref().is_some_and(|target| target.has_image)
+            && self.hosts_for(service, region).all(|host| self.world.lacks_engine(host))
     }
 
     /// Whether a missing or failed instance can be replaced on the host that has its volumes. A drain does not prevent

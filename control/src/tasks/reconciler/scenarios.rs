@@ -54,6 +54,19 @@ fn containers_wait_for_the_only_host_with_an_engine() {
 }
 
 #[test]
+fn a_container_is_not_stopped_for_one_that_no_engine_could_start() {
+    let mut simulation = deployed(&[("was", 1)]);
+    simulation.stops_first = true;
+    simulation.world.nodes.get_mut("was1-host").unwrap().facts.host_features = Some(Default::default());
+    simulation.target = Some((2, regions(&[("was", 1)])));
+    let start = simulation.now_ms;
+    (0..10).for_each(|_| simulation.step());
+    let verdict = format!("{:?}", simulation.verdict(Some(2), start));
+    assert!(verdict.contains("ContainerEngine"), "{verdict}");
+    assert_eq!((simulation.placements.len(), simulation.serving("was")), (1, 1));
+}
+
+#[test]
 fn a_roll_replaces_one_by_one_and_never_loses_capacity() {
     let mut simulation = deployed(&[("fra", 3), ("was", 1)]);
     simulation.target = Some((2, regions(&[("fra", 3), ("was", 1)])));

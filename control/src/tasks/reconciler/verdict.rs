@@ -1,7 +1,7 @@
 //! Judges a deploy: whether it failed and why, has settled, or how far it is.
 
 use super::lost_regions;
-use super::plan::{DesiredService, PlacedInstance, Situation};
+use super::plan::{DesiredService, PlacedInstance, Situation, stops_first};
 use crate::apps::fencing;
 use crate::state::store::objects::{
     Cause, Deploy, Placement, PlacementState, SeededVolumes, Seeding, VolumeSet,
@@ -320,7 +320,30 @@ fn failure(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>)
             return Some(Cause { code, ..cause(message, service, placement, situation) });
         }
     }
-    volume_choice(service).or_else(|| homeless(deploy, service, situation))
+    volume_choice(service)
+        .or_else(|| without_engine(service, situation))
+        .or_else(|| homeless(deploy, service, situation))
+}
+
+/// Fails a container whose old instances are not stopped, because no new one could start.
+fn without_engine(service: &DesiredService, situation: &Situation<'_>) -> Option<Cause> {
+    let target = service.target.as_ref().filter(|target| target.has_image && stops_first(service))?;
+    let mut placements = service.placed.iter().map(|placed| &placed.placement);
+    placements.find(|old| old.state == PlacementState::Run && !target.is_run_by(old))?;
+    let (region, _) = target.regions.iter().find(|(region, want)| {
+        let mut hosts =
+            situation.hosts_for(service, region).filter_map(|host| situation.world.nodes.get(host));
+        **want > 0 && situation.can_start(service, region) && hosts.all(|host| !host.may_have_engine())
+    })?;
+    Some(Cause {
+        code: FailureCode::ContainerEngine,
+        message: format!(
+            "no host in {region} has a working container engine; the operator's `atoll doctor` says why"
+        ),
+        service: Some(service.cluster.service.clone()),
+        region: Some(region.clone()),
+        ..Cause::default()
+    })
 }
 
 /// Fails a service whose instance would wait until somebody chooses its volumes.
