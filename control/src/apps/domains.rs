@@ -17,6 +17,19 @@ use atoll_routing::hosts::wildcard_of;
 /// Maximum custom domains of an app. A change of the app looks at all of them.
 pub(crate) const OWN_DOMAINS_MAX: usize = 5_000;
 
+/// Warns if one of an app's names in the zone still has its stand-in certificate, because an order has failed.
+pub(crate) fn certificate_warning(store: &Store, org: &OrgName, app: &AppName) -> Option<String> {
+    store.filed_tails::<Domain>(&format!("{org}/{app}/")).into_iter().find_map(|tail| {
+        let error = store.get::<CertificateOrder>(&tail)?.error?;
+        let domain =
+            store.get::<Domain>(&tail).filter(|domain| !domain.own && domain.certificate.issuer.is_none())?;
+        Some(format!(
+            "browsers refuse {} until it has its certificate: {error}; see `atoll domains`",
+            domain.domain
+        ))
+    })
+}
+
 /// Why a domain was not taken, or not found.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum DomainRefusal {

@@ -293,6 +293,9 @@ impl Reconciler {
         match objection {
             FilterVerdict::Pass => {
                 warnings.extend(watches.warning(deploy));
+                if self.config.acme.is_some() && !deploy.delete {
+                    warnings.extend(domains::certificate_warning(&self.store, &org, &deploy.app));
+                }
                 Some(Step::Promote(org, id, warnings))
             }
             FilterVerdict::Fail(cause) => Some(Step::Fail(org, id, *cause, Vec::new())),
