@@ -4,7 +4,7 @@ use super::volume_moves::Destination;
 use super::volumes::{OfApp, view};
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
-use crate::apps::recovery::is_rehearsal;
+use crate::apps::recovery::{is_rehearsal, newest_backup};
 use crate::apps::restores::{self, destination};
 use crate::apps::volumes::give_up;
 use crate::state::caller::Caller;
@@ -218,7 +218,7 @@ pub(in crate::api) async fn remove(
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     check_place(&api).and_then(|()| check_writable(&api))?;
-    let caller = request.caller.clone();
+    let (caller, now_ms) = (request.caller.clone(), api.context().now_ms);
     change(&api, request, move |change| {
         let all: Vec<Backups> = change.list(&format!("{}/", caller.org));
         let found = all.into_iter().find(|backups| backups.set.as_str() == volumes_id && !backups.removing);
@@ -226,8 +226,23 @@ pub(in crate::api) async fn remove(
             Problem::not_found(format!("there are no backups of volumes `{}`", volumes_id.escape_debug()))
         })?;
         let removed = backups.kept.len();
+        back_up_dependents(change, &backups, now_ms)?;
         change.put(&Backups { removing: true, ..backups })?;
         Ok((StatusCode::OK, BackupsRemoved { volumes_id, removed }))
     })
     .await
+}
+
+/// Asks for the first backup of restored volumes that could so far be recovered only from `removed`.
+fn back_up_dependents(change: &mut Change<'_>, removed: &Backups, asked_ms: u64) -> Result<(), Problem> {
+    let all = change.list::<Backups>(&format!("{}/", removed.cluster));
+    for set in usable_volumes(change, &removed.cluster).unwrap_or_default() {
+        if set.id != removed.set
+            && newest_backup(&set, &all).is_some_and(|(source, _)| source.set == removed.set)
+        {
+            let own = all.iter().find(|own| own.set == set.id).cloned().unwrap_or_else(|| Backups::of(set));
+            change.put(&Backups { asked_ms, ..own })?;
+        }
+    }
+    Ok(())
 }
