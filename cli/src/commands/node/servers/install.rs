@@ -10,6 +10,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 const STOPPED_WITHIN: Duration = Duration::from_secs(120);
+const LOCK_FILE: &str = "/run/atoll-setup.lock";
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1_800);
 pub(super) const UNIT: &str = "atoll-node";
 pub(super) const CONFIG_FOLDER: &str = "/etc/atoll";
 pub(super) const DATA_DIR: &str = "/var/lib/atoll/node";
@@ -27,7 +29,7 @@ pub(super) const FILES: [(&str, &str); 4] = [
 ];
 
 /// Checks that this is a server on which `command` can work.
-pub(super) fn check_machine(command: &str, is_dry_run: bool) -> Outcome {
+fn check_machine(command: &str, is_dry_run: bool) -> Outcome {
     if !Path::new("/run/systemd/system").is_dir() {
         return Err(Failure::failed("this machine does not run systemd").fix(
             "use a Debian or Ubuntu server; elsewhere, run `atoll node --config FILE` under your own service manager, \
@@ -60,6 +62,30 @@ pub(super) fn check_ports(config: &NodeConfig) -> Outcome {
     Err(Failure::failed("a port that Atoll needs is not free; nothing was changed")
         .details(problems)
         .fix("find the program with `ss -tulpn`, stop it, and run this command again"))
+}
+
+/// Checks the machine, and waits for any other command that changes it. One whose ssh was interrupted runs on.
+pub(super) fn lock_machine(command: &str, is_dry_run: bool) -> Outcome<Option<files::FileLock>> {
+    check_machine(command, is_dry_run)?;
+    if is_dry_run {
+        return Ok(None);
+    }
+    let mut deadline = None;
+    loop {
+        match files::lock(Path::new(LOCK_FILE)) {
+            Ok(lock) => return Ok(Some(lock)),
+            Err(held @ files::LockError::Held { .. }) if deadline.is_none_or(|at| Instant::now() < at) => {
+                deadline.get_or_insert_with(|| {
+                    out::note(&format!(
+                        "waiting for an earlier command that still runs on this server: {held}"
+                    ));
+                    Instant::now() + LOCK_TIMEOUT
+                });
+                std::thread::sleep(Duration::from_millis(200));
+            }
+            Err(error) => return Err(Failure::failed(format!("cannot change this server: {error}"))),
+        }
+    }
 }
 
 /// Installs what is missing. Programs that a node already runs stay: replacing them is an upgrade.

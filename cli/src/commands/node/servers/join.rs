@@ -29,7 +29,7 @@ const SET_CLOCK: &str =
 
 pub(in crate::commands) async fn run(args: JoinArgs, global: &Global) -> Outcome {
     let token = token(&args.token)?;
-    install::check_machine("join", args.machine.dry_run)?;
+    let _lock = install::lock_machine("join", args.machine.dry_run)?;
     let mut journal = Journal::new(args.machine.dry_run);
     let mut file = NodeFile::open(&mut journal)?;
     let existing = file.existing()?;

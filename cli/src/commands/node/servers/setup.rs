@@ -109,7 +109,7 @@ async fn here(
     args: &mut SetupArgs,
     bucket: Option<&BackupsConfig>,
 ) -> Outcome<(Summary, Option<SelectedContext>)> {
-    install::check_machine("setup", args.machine.dry_run)?;
+    let _lock = install::lock_machine("setup", args.machine.dry_run)?;
     let mut journal = Journal::new(args.machine.dry_run);
     let mut file = NodeFile::open(&mut journal)?;
     let existing = file.existing()?;

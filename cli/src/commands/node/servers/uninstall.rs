@@ -17,7 +17,7 @@ const DROP_IN: &str = "/run/systemd/system/atoll-node.service.d/uninstall.conf";
 const LAST_CONFIG: &str = "/run/atoll-uninstall.toml";
 
 pub(in crate::commands) fn run(args: &UninstallArgs, global: &Global) -> Outcome {
-    install::check_machine("uninstall", args.dry_run)?;
+    let _lock = install::lock_machine("uninstall", args.dry_run)?;
     check_no_other_units()?;
     let mut journal = Journal::new(args.dry_run);
     let mut file =
