@@ -1,10 +1,16 @@
 //! Answers control's questions about volumes and their backups.
 
 use super::HostView;
+use crate::supervisor::State;
 use crate::volumes;
 use atoll_wire::node::{BackUpVolumes, HostVolumes, KeptBackup, RestoreVolumes};
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const START_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl HostView {
     /// Backs up an instance's volumes. Returns the backups that are kept. The error is for the app's developer.
@@ -14,8 +20,24 @@ impl HostView {
         let _not_moved = self.volume_streams.exclude_moves(&set).await;
         let has_backups = question.has_backups;
         let check = blocking(move || volumes.check_for_backup(&set, has_backups));
+        if !question.before.is_empty() && !question.instance.is_empty() {
+            self.await_start(&question.instance).await;
+        }
         let instance = self.running(&question.instance).ok().map(|running| running.surroundings);
         self.backups.clone().back_up(folder, instance, question, check).await
+    }
+
+    /// Waits for an instance that is about to run, as after a reboot: its files would not be at rest for long.
+    async fn await_start(&self, instance: &str) {
+        let is_starting = || {
+            let board = self.board.lock().unwrap_or_else(PoisonError::into_inner);
+            let view = board.iter().find(|(id, _)| id.as_str() == instance).map(|(_, shown)| &shown.view);
+            view.is_none_or(|view| view.holding || matches!(view.state, State::Starting | State::Exited))
+        };
+        let deadline = Instant::now() + START_TIMEOUT;
+        while is_starting() && Instant::now() < deadline {
+            sleep(START_POLL_INTERVAL).await;
+        }
     }
 
     /// Writes the files of a backup into new volumes.
