@@ -550,5 +550,8 @@ pub(crate) enum BackupsCommand {
     Remove {
         /// The id of the volumes, as `atoll backups` shows it
         volumes: String,
+        /// Don't first back up the service's other volumes that have no backup yet
+        #[arg(long)]
+        force: bool,
     },
 }

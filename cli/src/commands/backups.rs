@@ -6,7 +6,7 @@ use super::volumes::progress::{healthy, recoverable, wait};
 use super::{api, api_to_change, ids, lists};
 use crate::api::{Api, encode};
 use crate::args::{BackupsArgs, BackupsCommand, Global};
-use crate::failure::{Exit, Outcome};
+use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_api_types::decode;
 use atoll_api_types::states::VolumeState;
@@ -41,9 +41,15 @@ pub(super) async fn run(args: BackupsArgs, global: &Global) -> Outcome {
         }
         Some(BackupsCommand::Download { id, file }) => download::run(&id, file, global).await,
         Some(BackupsCommand::Restore { id, to }) => restore(&id, to, global).await,
-        Some(BackupsCommand::Remove { volumes }) => {
+        Some(BackupsCommand::Remove { volumes, force }) => {
             let api = api_to_change(global)?;
-            let path = format!("/v1/backups/{}", encode(&volumes_of(&api, &volumes).await?));
+            let volumes = volumes_of(&api, &volumes).await?;
+            if !force {
+                back_up_successors(&api, &volumes).await.map_err(|failure| {
+                    failure.fix("nothing was removed; remove the cause, or add --force to leave the service without a backup")
+                })?;
+            }
+            let path = format!("/v1/backups/{}", encode(&volumes));
             let removed = api.change(Method::DELETE, &path, None).await?;
             out::note(&format!("{} backups are being removed", decode::<BackupsRemoved>(&removed)?.removed));
             if global.output == Format::Json {
@@ -82,9 +88,39 @@ async fn list(app: Option<String>, global: &Global) -> Outcome {
     Ok(())
 }
 
+/// Restored volumes depend on the backups of their predecessors until they have one of their own.
+async fn back_up_successors(api: &Api, removed: &str) -> Outcome {
+    let backups: Vec<BackupView> = api.list_as("/v1/backups").await?;
+    let Some(BackupView { app, service, .. }) = backups.iter().find(|backup| backup.volumes_id == removed)
+    else {
+        return Ok(());
+    };
+    let mut others: Vec<VolumesView> = api.list_as(&format!("/v1/volumes?app={}", encode(app))).await?;
+    others.retain(|other| other.service == *service && other.id != removed && other.backup_ms.is_none());
+    if others.iter().any(|other| other.state == VolumeState::Restoring && other.backup_failure.is_empty()) {
+        return Err(Failure::failed("a backup of this service is being restored"));
+    }
+    let is_current = |other: &VolumesView| {
+        !matches!(other.state, VolumeState::Replaced | VolumeState::Removing | VolumeState::Restoring)
+    };
+    if others.iter().any(is_current) {
+        out::note("the service's present volumes have no backup yet, so they get one first");
+        back_up(api, app, service).await?;
+    }
+    Ok(())
+}
+
 async fn create(of: &str, global: &Global) -> Outcome {
     let (app, service) = super::support::app_and_service(of)?;
-    let api = api_to_change(global)?;
+    let response = back_up(&api_to_change(global)?, app, service).await?;
+    match global.output {
+        Format::Json => out::json(&response),
+        Format::Table => out::note("done; `atoll backups` lists them"),
+    }
+    Ok(())
+}
+
+async fn back_up(api: &Api, app: &str, service: &str) -> Outcome<Value> {
     let path = format!("/v1/apps/{}/services/{}/backups", encode(app), encode(service));
     let asked = api.change(Method::POST, &path, None).await?;
     let BackupResponse { volumes: sets, asked_ms } = decode(&asked)?;
@@ -93,7 +129,7 @@ async fn create(of: &str, global: &Global) -> Outcome {
         count => format!("backing up the volumes of {count} instances"),
     });
     for set in &sets {
-        wait(&api, app, set, async |volumes| {
+        wait(api, app, set, async |volumes| {
             let result = outcome(asked_ms, volumes.backup_tried_ms, &volumes.backup_failure)?;
             if !volumes.verification_failure.is_empty() {
                 out::note("warning: their last verification has failed: run `atoll backups verify` again");
@@ -101,13 +137,9 @@ async fn create(of: &str, global: &Global) -> Outcome {
             Some(result)
         })
         .await?;
-        recoverable(&api, app, set).await?;
+        recoverable(api, app, set).await?;
     }
-    match global.output {
-        Format::Json => out::json(&asked),
-        Format::Table => out::note("done; `atoll backups` lists them"),
-    }
-    Ok(())
+    Ok(asked)
 }
 
 /// The result of the first attempt since a request; `None` until that has ended. Both times are control's.

@@ -127,10 +127,11 @@ fn in_an_object_store(platform: &Platform, visit: &dyn Fn() -> String) {
         || platform.api("/v1/backups").as_array().unwrap().iter().any(|kept| kept["volumes_id"] == volumes);
     wait_until("they are removed", PATIENCE, || !left());
 
-    wait_until("the restored volumes have their own backup", PATIENCE, || {
-        let all = platform.api("/v1/volumes");
-        all.as_array().unwrap().iter().any(|one| one["state"] == "used" && !one["backup_ms"].is_null())
-    });
+    let all = platform.api("/v1/volumes");
+    assert!(
+        all.as_array().unwrap().iter().any(|one| one["state"] == "used" && !one["backup_ms"].is_null()),
+        "{all}"
+    );
     let removed = newest(platform);
     run(&["backups", "remove", removed["volumes_id"].as_str().unwrap()], 0);
     run(&["backups", "create", "diary/web"], 0);
