@@ -257,7 +257,12 @@ def loss_after_restore(address, others):
         for name in others:
             rig.lose(name)
         rig.rent("spare", address)
-        atoll(f"{restore_command(address)} --region sin")
+        command = f"{restore_command(address)} --region sin"
+        on("laptop", f"cd /share; setsid atoll {command} >/root/output 2>&1 </dev/null & echo $! >/root/pid")
+        wait_until("the recovery has begun", 120, lambda: "no longer runs" in on("laptop", "cat /root/output"))
+        on("laptop", "kill -- -$(cat /root/pid)")
+        on("spare", "flock -w 300 /run/atoll-setup.lock test ! -e /etc/atoll")
+        atoll(command)
         check_data("acme", address, {"survivor"})
         assert "mistake" not in get("acme", address)
 

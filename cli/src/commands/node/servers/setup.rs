@@ -105,6 +105,17 @@ async fn over_ssh(server: &str, args: &mut SetupArgs) -> Outcome<(Summary, Optio
     Ok((summary, Some(context)))
 }
 
+/// Ctrl-C on the laptop ends only ssh. This side learns of it when it writes.
+fn note_unless_interrupted(line: &str) -> Outcome {
+    use std::io::Write;
+    match writeln!(std::io::stderr(), "{line}") {
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {
+            Err(Failure::silent(Exit::Interrupted))
+        }
+        _ => Ok(()),
+    }
+}
+
 async fn here(
     args: &mut SetupArgs,
     bucket: Option<&BackupsConfig>,
@@ -138,7 +149,7 @@ async fn here(
     let plan = engine::plan(&config, &args.machine, &journal)?;
     let has_containers = plan == engine::EnginePlan::Install;
 
-    out::note(&format!("setting up {node} at {public}"));
+    note_unless_interrupted(&format!("setting up {node} at {public}"))?;
     install::install(&config, existing.is_some(), &mut journal)?;
     let no_etcd = etcd::install(&mut journal).await?;
     let engine_warning = engine::install(plan, &config, &mut journal).await?;
@@ -152,6 +163,7 @@ async fn here(
     summary.backup = backup.as_ref().map(|backup| backup.inventory.clone());
     if let Some((backup, source)) = backup.zip(source).filter(|_| !journal.is_dry_run) {
         summary.warnings = restore::download(backup, source, &config, &args.recovery).await?;
+        note_unless_interrupted("starting the recovered platform")?;
     }
     install::start(has_changed, &mut journal)?;
 
