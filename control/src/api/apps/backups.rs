@@ -87,7 +87,7 @@ pub(in crate::api) async fn create(
             return Err(Problem::conflict(
                 "restoring",
                 "A backup is being restored",
-                "its volumes were lost, and are not restored yet",
+                "its volumes wait after the platform's recovery; `atoll status` says for what",
             ));
         }
         let volumes = sets.iter().map(|set| set.id.to_string()).collect();
