@@ -126,6 +126,10 @@ pub(super) async fn run(context: &HostContext, support: &watch::Sender<ImageSupp
         tokio::select! {
             () = changed => {}
             () = engine_is_suspect(context, &mut trusted_until), if runs_containers => {}
+            () = engine_is_gone(context), if runs_containers => {
+                // Control must stop no container for a successor while the next probe builds its image.
+                support.send_modify(|support| support.containers = ProbeResult::Pending);
+            }
         }
     }
 }
@@ -140,6 +144,19 @@ async fn engine_is_suspect(context: &HostContext, trusted_until: &mut Instant) {
                 return;
             }
             () = sleep(PING_EVERY) => if engine.ping().await.is_err() { return },
+        }
+    }
+}
+
+/// Waits until the engine's socket refuses connections. Unlike a ping, a connection leaves no line in the engine's log.
+async fn engine_is_gone(context: &HostContext) {
+    loop {
+        sleep(LOOK_EVERY).await;
+        if let Some(socket) = context.config.engine_socket()
+            && let Err(error) = tokio::net::UnixStream::connect(socket).await
+            && error.kind() == io::ErrorKind::ConnectionRefused
+        {
+            return;
         }
     }
 }
