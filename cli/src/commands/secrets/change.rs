@@ -77,6 +77,7 @@ fn check_is_user(secret: &SecretView, here: &str) -> Outcome {
 
 /// Follows the deploys that give apps new instances. `restarts` has their ids by app.
 pub(super) async fn follow(api: &Api, restarts: &BTreeMap<String, String>, wait: bool) -> Outcome {
+    let mut first_failure = None;
     for (app, id) in restarts {
         let shown = out::harmless(app);
         if !wait {
@@ -84,7 +85,7 @@ pub(super) async fn follow(api: &Api, restarts: &BTreeMap<String, String>, wait:
             continue;
         }
         let last: DeployStatus = decode(&rollout::wait(api, id, app).await?)?;
-        watch::conclude(api, &last, app).await.map_err(|failure| {
+        let result = watch::conclude(api, &last, app).await.map_err(|failure| {
             if last.cause.as_ref().is_some_and(|cause| !cause.stopped.is_empty()) {
                 // Its new instances have the new value too, and the failure says whether they run.
                 return failure;
@@ -92,8 +93,12 @@ pub(super) async fn follow(api: &Api, restarts: &BTreeMap<String, String>, wait:
             failure.fix(format!(
                 "{shown} keeps running with the previous value; set another one, or try this one again with `atoll restart {shown}`"
             ))
-        })?;
-        out::note(&format!("{shown} runs with the new value"));
+        });
+        match result {
+            Ok(_) => out::note(&format!("{shown} runs with the new value")),
+            Err(failure) if first_failure.is_some() => failure.print(),
+            Err(failure) => first_failure = Some(failure),
+        }
     }
-    Ok(())
+    first_failure.map_or(Ok(()), Err)
 }
