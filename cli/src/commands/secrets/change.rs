@@ -88,7 +88,8 @@ pub(super) async fn follow(api: &Api, restarts: &BTreeMap<String, String>, wait:
         let result = watch::conclude(api, &last, app).await.map_err(|failure| {
             if last.cause.as_ref().is_some_and(|cause| !cause.stopped.is_empty()) {
                 // Its new instances have the new value too, and the failure says whether they run.
-                return failure;
+                let Some(fix) = failure.fix.clone() else { return failure };
+                return failure.fix(format!("{fix}. It has the new value too: if that is the cause, set the previous one again"));
             }
             failure.fix(format!(
                 "{shown} keeps running with the previous value; set another one, or try this one again with `atoll restart {shown}`"
