@@ -87,5 +87,9 @@ fn add_found(change: &mut Change<'_>, set: VolumeSet) -> Result<(), StoreError> 
     let replaced = !change.tails::<LostVolumes>(&format!("{}/", set.cluster)).is_empty()
         || placed.iter().any(|placement| placement.region == set.region && placement.volumes.is_some());
     tracing::warn!(id = %set.id, cluster = %set.cluster, host = %set.host, "a host has volumes that were unknown");
-    change.put(&VolumeSet { replaced, ..set })
+    // A host does not know that a move has brought the service to its region.
+    let siblings = change.list::<VolumeSet>(&format!("{}/", set.cluster));
+    let neighbor = siblings.into_iter().find(|other| other.is_usable() && other.region == set.region);
+    let manifest_region = neighbor.and_then(|other| other.manifest_region);
+    change.put(&VolumeSet { replaced, manifest_region, ..set })
 }
