@@ -68,7 +68,7 @@ impl BackupCatalog {
         is_in_order
     }
 
-    pub(super) async fn scan(&self, cluster: &ClusterName, set: ObjectId) -> Result<bool, StoreError> {
+    async fn scan(&self, cluster: &ClusterName, set: ObjectId) -> Result<bool, StoreError> {
         let tail = Backups::tail(cluster, &set);
         let before = self.store.get::<Backups>(&tail);
         let entry = before.clone().or_else(|| self.new_entry(cluster, &set));

@@ -1,6 +1,6 @@
 //! Verifies the backups of some volumes: their host checks every file, and a database starts on the newest one.
 
-use super::{BackupCatalog, BackupLoop, repository};
+use super::{BackupLoop, repository};
 use crate::apps::node_support::shares_network;
 use crate::apps::{Context, restore_test, seeding};
 use crate::state::attach::AskError;
@@ -34,12 +34,6 @@ impl BackupLoop {
             Err(AskError::Gone) => return Ok(false),
             result => result.map(|()| newest.at_ms).map_err(|error| error.to_string()),
         };
-        if result.is_err() {
-            // A backup that is gone must not stay listed until the next scan.
-            let catalog =
-                BackupCatalog { store: self.store.clone(), repositories: self.repositories.clone() };
-            catalog.scan(&set.cluster, set.id.clone()).await?;
-        }
         let test = if result.is_ok() { self.test_restore(&set, newest).await } else { None };
         if let Some(RestoreTest { healthy: Some(false), cause, .. }) = &test {
             result = Err(format!("the database does not start on its newest backup: {cause}"));
