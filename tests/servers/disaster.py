@@ -235,7 +235,7 @@ def surviving_host(address, survivor):
         atoll(f"{restore_command(address)} --control-backup {outdated}")
         refused("laptop", f"atoll nodes add root@{survivor} --region sin --no-containers", "atoll volumes use")
         assert get("acme", address) == "", "it must not start with older data"
-        wait_until("the newer volumes are listed", 60, lambda: restored in atoll("volumes -o json", "acme"))
+        wait_until("the newer volumes are listed", 60, lambda: restored in volume_ids())
         choice, tenant = f"atoll volumes use {restored}", "ATOLL_TOKEN=$(cat /share/acme.token) atoll"
         assert choice in atoll("status acme 2>&1", "acme")
         refused("laptop", f"{tenant} restart acme/web", choice)
@@ -265,6 +265,10 @@ def loss_after_restore(address, others):
         atoll(command)
         check_data("acme", address, {"survivor"})
         assert "mistake" not in get("acme", address)
+
+
+def volume_ids():
+    return [one["id"] for one in json.loads(atoll("volumes -o json", "acme"))]
 
 
 def newest_backup():
