@@ -28,7 +28,7 @@ pub(crate) struct DesiredService {
     pub placed: Vec<PlacedInstance>,
     /// The volumes of the service's instances, also those that no instance uses.
     pub volumes: Vec<VolumeSet>,
-    /// Those that no instance may get yet: a recovery first checks that they are the newest.
+    /// The volumes that await recovery. No instance gets them, since their data may be outdated.
     pub lost_volumes: Vec<LostVolumes>,
     /// The jobs that must end first: all of a service that is being removed, and the scheduled ones of a singleton.
     pub jobs: Vec<Job>,
