@@ -550,7 +550,7 @@ pub(crate) enum BackupsCommand {
     Remove {
         /// The id of the volumes, as `atoll backups` shows it
         volumes: String,
-        /// Don't first back up the service's other volumes that have no backup yet
+        /// Remove them at once, even if restored volumes have no other backup yet
         #[arg(long)]
         force: bool,
     },

@@ -6,7 +6,7 @@ use super::volumes::progress::{healthy, recoverable, wait};
 use super::{api, api_to_change, ids, lists};
 use crate::api::{Api, encode};
 use crate::args::{BackupsArgs, BackupsCommand, Global};
-use crate::failure::{Exit, Failure, Outcome};
+use crate::failure::{Exit, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_api_types::decode;
 use atoll_api_types::states::VolumeState;
@@ -43,15 +43,17 @@ pub(super) async fn run(args: BackupsArgs, global: &Global) -> Outcome {
         Some(BackupsCommand::Restore { id, to }) => restore(&id, to, global).await,
         Some(BackupsCommand::Remove { volumes, force }) => {
             let api = api_to_change(global)?;
-            let volumes = volumes_of(&api, &volumes).await?;
-            if !force {
-                back_up_successors(&api, &volumes).await.map_err(|failure| {
-                    failure.fix("nothing was removed; remove the cause, or add --force to leave the service without a backup")
-                })?;
-            }
-            let path = format!("/v1/backups/{}", encode(&volumes));
+            let query = if force { "?force=true" } else { "" };
+            let path = format!("/v1/backups/{}{query}", encode(&volumes_of(&api, &volumes).await?));
             let removed = api.change(Method::DELETE, &path, None).await?;
-            out::note(&format!("{} backups are being removed", decode::<BackupsRemoved>(&removed)?.removed));
+            let BackupsRemoved { removed: count, deferred, .. } = decode(&removed)?;
+            out::note(&match deferred {
+                true => format!(
+                    "{count} backups stay until the volumes that were restored from them have their own, which is made \
+                     as soon as their service is deployed; `atoll volumes` shows it, and --force does not wait for it"
+                ),
+                false => format!("{count} backups are being removed"),
+            });
             if global.output == Format::Json {
                 out::json(&removed);
             }
@@ -88,39 +90,9 @@ async fn list(app: Option<String>, global: &Global) -> Outcome {
     Ok(())
 }
 
-/// Restored volumes depend on the backups of their predecessors until they have one of their own.
-async fn back_up_successors(api: &Api, removed: &str) -> Outcome {
-    let backups: Vec<BackupView> = api.list_as("/v1/backups").await?;
-    let Some(BackupView { app, service, .. }) = backups.iter().find(|backup| backup.volumes_id == removed)
-    else {
-        return Ok(());
-    };
-    let mut others: Vec<VolumesView> = api.list_as(&format!("/v1/volumes?app={}", encode(app))).await?;
-    others.retain(|other| other.service == *service && other.id != removed && other.backup_ms.is_none());
-    if others.iter().any(|other| other.state == VolumeState::Restoring && other.backup_failure.is_empty()) {
-        return Err(Failure::failed("a backup of this service is being restored"));
-    }
-    let is_current = |other: &VolumesView| {
-        !matches!(other.state, VolumeState::Replaced | VolumeState::Removing | VolumeState::Restoring)
-    };
-    if others.iter().any(is_current) {
-        out::note("the service's present volumes have no backup yet, so they get one first");
-        back_up(api, app, service).await?;
-    }
-    Ok(())
-}
-
 async fn create(of: &str, global: &Global) -> Outcome {
     let (app, service) = super::support::app_and_service(of)?;
-    let response = back_up(&api_to_change(global)?, app, service).await?;
-    match global.output {
-        Format::Json => out::json(&response),
-        Format::Table => out::note("done; `atoll backups` lists them"),
-    }
-    Ok(())
-}
-
-async fn back_up(api: &Api, app: &str, service: &str) -> Outcome<Value> {
+    let api = api_to_change(global)?;
     let path = format!("/v1/apps/{}/services/{}/backups", encode(app), encode(service));
     let asked = api.change(Method::POST, &path, None).await?;
     let BackupResponse { volumes: sets, asked_ms } = decode(&asked)?;
@@ -129,7 +101,7 @@ async fn back_up(api: &Api, app: &str, service: &str) -> Outcome<Value> {
         count => format!("backing up the volumes of {count} instances"),
     });
     for set in &sets {
-        wait(api, app, set, async |volumes| {
+        wait(&api, app, set, async |volumes| {
             let result = outcome(asked_ms, volumes.backup_tried_ms, &volumes.backup_failure)?;
             if !volumes.verification_failure.is_empty() {
                 out::note("warning: their last verification has failed: run `atoll backups verify` again");
@@ -137,9 +109,13 @@ async fn back_up(api: &Api, app: &str, service: &str) -> Outcome<Value> {
             Some(result)
         })
         .await?;
-        recoverable(api, app, set).await?;
+        recoverable(&api, app, set).await?;
     }
-    Ok(asked)
+    match global.output {
+        Format::Json => out::json(&asked),
+        Format::Table => out::note("done; `atoll backups` lists them"),
+    }
+    Ok(())
 }
 
 /// The result of the first attempt since a request; `None` until that has ended. Both times are control's.

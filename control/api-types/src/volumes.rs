@@ -131,4 +131,8 @@ pub struct BackupResponse {
 pub struct BackupsRemoved {
     pub volumes_id: String,
     pub removed: usize,
+    /// Whether they stay until the volumes that were restored from them have a backup of their own.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub deferred: bool,
 }

@@ -4,6 +4,7 @@
 
 mod catalog;
 pub(crate) mod control;
+pub(crate) mod removal;
 mod repositories;
 mod verification;
 
@@ -89,6 +90,7 @@ enum Task {
     Verify(VolumeSet, Backup),
     ExpireRestore(VolumeSet),
     DiscardRestore(VolumeSet),
+    ResumeRemoval(Backups),
     Remove(Backups),
 }
 
@@ -98,7 +100,7 @@ impl Task {
         match self {
             Self::BackUp(set, _) | Self::Verify(set, _) | Self::Restore(set, _) => (&set.id, Some(&set.host)),
             Self::ExpireRestore(set) | Self::DiscardRestore(set) => (&set.id, None),
-            Self::Remove(backups) => (&backups.set, None),
+            Self::ResumeRemoval(backups) | Self::Remove(backups) => (&backups.set, None),
         }
     }
 }
@@ -149,6 +151,7 @@ impl BackupLoop {
                     | Task::Verify(..)
                     | Task::ExpireRestore(_)
                     | Task::DiscardRestore(_)
+                    | Task::ResumeRemoval(_)
                     | Task::Remove(_) => None,
                 };
                 let handle = tasks.spawn(async move { carrier.carry_out(task).await });
@@ -199,8 +202,10 @@ impl BackupLoop {
             }
             let is_misdated =
                 backups.as_ref().is_some_and(|backups| is_of_wrong_clock(backups.tried_ms, now_ms));
+            let is_awaited = backups.is_none() && self.store.read(|store| removal::awaits(store, &set));
             let is_due = |spec: &BackupSpec| {
-                due(spec, &set, backups.as_ref()).is_some_and(|due_ms| due_ms <= now_ms || is_misdated)
+                is_awaited
+                    || due(spec, &set, backups.as_ref()).is_some_and(|due_ms| due_ms <= now_ms || is_misdated)
             };
             if let Some(spec) = self
                 .store
@@ -215,10 +220,16 @@ impl BackupLoop {
             let is_due = verification.is_due(kept.first()?.at_ms.saturating_add(VERIFY_AFTER_MS), now_ms);
             kept.pop().filter(|_| is_due).map(|newest| Task::Verify(set, newest))
         };
-        let removed = self.store.list::<Backups>("").into_iter();
-        let removed =
-            removed.filter(|backups| may_write && backups.removing && !sources.contains(&backups.set));
-        sets.filter_map(task).chain(removed.map(Task::Remove)).collect()
+        let removals =
+            self.store.list::<Backups>("").into_iter().filter(|_| may_write).filter_map(|backups| {
+                if backups.removing {
+                    return (!sources.contains(&backups.set)).then_some(Task::Remove(backups));
+                }
+                self.store
+                    .read(|store| removal::can_resume(store, &backups))
+                    .then_some(Task::ResumeRemoval(backups))
+            });
+        sets.filter_map(task).chain(removals).collect()
     }
 
     /// Returns whether it succeeded.
@@ -233,6 +244,10 @@ impl BackupLoop {
             }
             Task::DiscardRestore(set) => {
                 self.store.change(move |change| give_up(change, set)).await.map(|_| true)
+            }
+            Task::ResumeRemoval(backups) => {
+                let tail = Backups::tail(&backups.cluster, &backups.set);
+                self.store.change(move |change| removal::resume(change, &tail)).await.map(|_| true)
             }
             Task::Remove(backups) => self.remove(backups).await,
         };
@@ -290,13 +305,20 @@ impl BackupLoop {
             let set = change.get::<VolumeSet>(&VolumeSet::tail(&set.cluster, &set.id)).unwrap_or(set);
             let entry = Backups { tried_ms, ..Backups::of(set) };
             let before = change.get::<Backups>(&Backups::tail(&entry.cluster, &entry.set));
-            let Backups { kept, storage_failure, asked_ms, removing, mut verification, .. } =
-                before.unwrap_or_else(|| entry.clone());
+            let Backups {
+                kept,
+                storage_failure,
+                asked_ms,
+                removing,
+                is_removal_deferred,
+                mut verification,
+                ..
+            } = before.unwrap_or_else(|| entry.clone());
             // A verification tells the owner whether earlier backups are lost.
             if made.iter().flatten().last().is_some_and(|newest| newest.follows_repair) {
                 verification.ask(unix_ms());
             }
-            let entry = Backups { asked_ms, removing, verification, ..entry };
+            let entry = Backups { asked_ms, removing, is_removal_deferred, verification, ..entry };
             change.put(&match made {
                 Ok(_) if removing => {
                     Backups { failure: "somebody has removed the backups meanwhile".to_owned(), ..entry }
@@ -358,47 +380,6 @@ impl BackupLoop {
             .await
             .map(|_| succeeded)
     }
-
-    async fn remove(&self, backups: Backups) -> Result<bool, StoreError> {
-        let removal = async {
-            self.repositories.check_not_replaced(generation(&self.store)).await?;
-            self.repositories.remove(&self.store, &repository(&backups.cluster, &backups.set)).await
-        };
-        let result = removal.await;
-        match &result {
-            Ok(()) => {
-                tracing::info!(volumes = %backups.set, cluster = %backups.cluster, "backups are removed")
-            }
-            Err(why) => {
-                tracing::warn!(volumes = %backups.set, cluster = %backups.cluster, why, "backups are not removed yet");
-            }
-        }
-        let (tail, succeeded) = (Backups::tail(&backups.cluster, &backups.set), result.is_ok());
-        self.store
-            .change(move |change| finish_removal(change, &tail, result, unix_ms()))
-            .await
-            .map(|_| succeeded)
-    }
-}
-
-/// A backup that was asked for meanwhile follows the removal, or fails with it.
-fn finish_removal(
-    change: &mut Change<'_>,
-    tail: &str,
-    result: Result<(), String>,
-    now_ms: u64,
-) -> Result<(), StoreError> {
-    let Some(backups) = change.get::<Backups>(tail) else { return Ok(()) };
-    let is_asked = backups.asked_ms > backups.tried_ms;
-    if let Err(why) = result {
-        let tried_ms = if is_asked { now_ms } else { backups.tried_ms };
-        let failure = format!("the removal of the earlier ones must end first: {why}");
-        let is_news = is_asked || backups.failure.is_empty();
-        return if is_news { change.put(&Backups { tried_ms, failure, ..backups }) } else { Ok(()) };
-    }
-    change.remove::<Backups>(tail);
-    let set = change.get::<VolumeSet>(tail).filter(|set| is_asked && set.is_usable());
-    set.map_or(Ok(()), |set| change.put(&Backups { asked_ms: backups.asked_ms, ..Backups::of(set) }))
 }
 
 impl From<KeptBackup> for Backup {

@@ -4,13 +4,13 @@ use super::volume_moves::Destination;
 use super::volumes::{OfApp, view};
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
-use crate::apps::recovery::{is_rehearsal, newest_backup};
+use crate::apps::recovery::is_rehearsal;
 use crate::apps::restores::{self, destination};
 use crate::apps::volumes::give_up;
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::objects::{Backups, LostVolumes, RestoreInProgress, VolumeSet};
-use crate::tasks::backups::can_verify;
+use crate::tasks::backups::{can_verify, removal};
 use atoll_api_types::volumes::{BackupResponse, BackupView, BackupsRemoved, VolumesView};
 use atoll_model::ClusterName;
 use axum::extract::{Path, Query, State};
@@ -207,14 +207,22 @@ pub(super) fn find(change: &Change<'_>, prefix: &str, id: &str) -> Result<(Backu
     }
 }
 
+#[derive(Debug, Default, serde::Deserialize)]
+#[serde(default)]
+pub(in crate::api) struct RemovalOptions {
+    force: bool,
+}
+
 /// Removes all backups of a set of volumes
 #[utoipa::path(delete, path = "/v1/backups/{volumes_id}",
     params(("volumes_id" = String, Path, description = "the id of the volumes"),
+        ("force" = Option<bool>, Query, description = "at once, even if restored volumes have no other backup"),
         ("Idempotency-Key" = Option<String>, Header,)),
     responses((status = 200, body = BackupsRemoved), (status = 404, body = Problem), (status = 409, body = Problem)))]
 pub(in crate::api) async fn remove(
     State(api): State<Api>,
     Path(volumes_id): Path<String>,
+    Query(RemovalOptions { force }): Query<RemovalOptions>,
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     check_place(&api).and_then(|()| check_writable(&api))?;
@@ -226,23 +234,8 @@ pub(in crate::api) async fn remove(
             Problem::not_found(format!("there are no backups of volumes `{}`", volumes_id.escape_debug()))
         })?;
         let removed = backups.kept.len();
-        back_up_dependents(change, &backups, now_ms)?;
-        change.put(&Backups { removing: true, ..backups })?;
-        Ok((StatusCode::OK, BackupsRemoved { volumes_id, removed }))
+        let deferred = removal::request(change, backups, force, now_ms)?;
+        Ok((StatusCode::OK, BackupsRemoved { volumes_id, removed, deferred }))
     })
     .await
-}
-
-/// Asks for the first backup of restored volumes that could so far be recovered only from `removed`.
-fn back_up_dependents(change: &mut Change<'_>, removed: &Backups, asked_ms: u64) -> Result<(), Problem> {
-    let all = change.list::<Backups>(&format!("{}/", removed.cluster));
-    for set in usable_volumes(change, &removed.cluster).unwrap_or_default() {
-        if set.id != removed.set
-            && newest_backup(&set, &all).is_some_and(|(source, _)| source.set == removed.set)
-        {
-            let own = all.iter().find(|own| own.set == set.id).cloned().unwrap_or_else(|| Backups::of(set));
-            change.put(&Backups { asked_ms, ..own })?;
-        }
-    }
-    Ok(())
 }

@@ -122,9 +122,14 @@ fn in_an_object_store(platform: &Platform, visit: &dyn Fn() -> String) {
     restore(platform, &kept);
     assert_eq!(visit(), "6");
     let volumes = kept["volumes_id"].as_str().unwrap();
-    run(&["backups", "remove", &volumes[..16]], 0);
+    with_key("UNKNOWN");
+    assert_eq!(run(&["backups", "remove", &volumes[..16], "-o", "json"], 0).json()["deferred"], true);
+    run(&["backups", "create", "diary/web"], 1);
     let left =
         || platform.api("/v1/backups").as_array().unwrap().iter().any(|kept| kept["volumes_id"] == volumes);
+    assert!(left(), "the restored volumes have no other backup");
+    with_key("S3RVER");
+    run(&["backups", "create", "diary/web"], 0);
     wait_until("they are removed", PATIENCE, || !left());
 
     let all = platform.api("/v1/volumes");

@@ -40,6 +40,9 @@ pub(crate) struct Backups {
     /// Whether all of them are being removed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub removing: bool,
+    /// Whether their removal waits for the first backup of volumes that were restored from them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_removal_deferred: bool,
     #[serde(default, skip_serializing_if = "Verification::is_default")]
     pub verification: Verification,
 }
@@ -120,6 +123,7 @@ impl Backups {
             failure: String::new(),
             storage_failure: String::new(),
             is_region_unknown: false,
+            is_removal_deferred: false,
             asked_ms: 0,
             removing: false,
             verification: Verification::default(),
