@@ -184,7 +184,7 @@ impl Host {
             VolumeStreams::new(Arc::clone(&volumes), config.bundles_keep_free_bytes, metrics.clone());
         let retired_logs =
             RetiredLogs::new(&handles.data_dir, config.retired_log_bytes_max, &handles.metrics);
-        let containers = Containers::new(&config, &handles.data_dir);
+        let containers = Arc::new(Containers::new(&config, &handles.data_dir));
         let sandboxes =
             Sandboxes::open(&config, &handles.data_dir, &handles.launcher).map_err(BindError::Sandbox)?;
         let sandboxes = Arc::new(sandboxes);
@@ -202,7 +202,7 @@ impl Host {
                 network: network.clone(),
                 helper_program: handles.relay_program.clone(),
                 ports: Ports::default(),
-                containers,
+                containers: Arc::clone(&containers),
                 sandboxes: Arc::clone(&sandboxes),
             },
             storage: Storage {
@@ -247,6 +247,7 @@ impl Host {
             sandboxes,
             network,
             workloads,
+            containers,
             image_support: watch::Sender::new(probe::before_probe(&context)),
         };
         Ok(BoundHost {
@@ -411,6 +412,7 @@ pub struct HostView {
     sandboxes: Arc<Sandboxes>,
     network: network::NetworkSupport,
     workloads: Arc<Workloads>,
+    containers: Arc<Containers>,
     image_support: watch::Sender<ImageSupport>,
 }
 
@@ -419,6 +421,11 @@ impl HostView {
     #[must_use]
     pub fn image_support(&self) -> ImageSupport {
         self.image_support.borrow().clone()
+    }
+
+    /// Checks that the container engine answers now. If not, the host stops announcing it, and probes it again.
+    pub async fn check_engine(&self) -> Result<(), String> {
+        probe::check_engine(&self.containers, &self.image_support).await
     }
 
     /// Removes an instance's volumes, with their data. The error says why that can't be.

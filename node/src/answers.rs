@@ -42,6 +42,9 @@ pub(crate) type ReadCounts = dyn Fn(&ReadStats) -> Stats + Send + Sync;
 /// Opens a stream to an instance.
 pub(crate) type StreamOpener = dyn Fn(OpenStream) -> BoxFuture<'static, Result<(), String>> + Send + Sync;
 
+/// Says why the container engine does not answer.
+pub(crate) type EngineCheck = dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync;
+
 /// The questions that this node can answer.
 #[derive(Clone, Default)]
 pub(crate) struct QuestionHandlers {
@@ -61,6 +64,8 @@ pub(crate) struct QuestionHandlers {
     pub counts: Option<Arc<ReadCounts>>,
     /// Streams to instances of the role host.
     pub open_stream: Option<Arc<StreamOpener>>,
+    /// Container engine of the role host.
+    pub engine: Option<Arc<EngineCheck>>,
     /// Mesh certificates, of any node.
     pub certificates: Option<Arc<Certificates>>,
     /// The machine and the tunnels, of any node.
@@ -78,6 +83,7 @@ impl fmt::Debug for QuestionHandlers {
             .field("cache", &self.cache.is_some())
             .field("counts", &self.counts.is_some())
             .field("open_stream", &self.open_stream.is_some())
+            .field("engine", &self.engine.is_some())
             .field("certificates", &self.certificates.is_some())
             .field("health", &self.health.is_some())
             .finish()
@@ -141,6 +147,11 @@ pub(crate) fn of_roles(
                 }
             }
             .boxed()
+        }));
+        let engine = host.clone();
+        answers.engine = Some(Arc::new(move || {
+            let host = engine.clone();
+            async move { host.check_engine().await }.boxed()
         }));
         let streams = host.clone();
         answers.open_stream = Some(Arc::new(move |question| {

@@ -138,25 +138,19 @@ impl Question {
         let Self { id, answers, send, window } = self;
         match (ask, &answers.read_log, &answers.serves, answers.counts.clone()) {
             (Ask::CanServe(question), _, Some(serves), _) => {
-                let (serves, why_not) = match serves(&question) {
-                    Ok(()) => (true, String::new()),
-                    Err(why_not) => (false, why_not),
-                };
-                tell(&send, id, Answer::Serve(ServeAnswer { serves, why_not }), true).await;
+                tell(&send, id, serve_answer(serves(&question).err()), true).await;
             }
             (Ask::PurgeApplied(question), ..) if answers.purged.is_some() => {
                 let purged = answers.purged.as_ref().map(|purged| purged(&question));
                 let why_not = purged.and_then(Result::err);
-                let answer = ServeAnswer { serves: why_not.is_none(), why_not: why_not.unwrap_or_default() };
-                tell(&send, id, Answer::Serve(answer), true).await;
+                tell(&send, id, serve_answer(why_not), true).await;
             }
             (Ask::RemoveVolumes(question), ..) if answers.remove_volumes.is_some() => {
                 let remove = move || answers.remove_volumes.map(|remove| remove(&question));
                 let removed = tokio::task::spawn_blocking(remove).await;
                 let why_not =
                     removed.map_or_else(|cause| Some(cause.to_string()), |done| done.and_then(Result::err));
-                let answer = ServeAnswer { serves: why_not.is_none(), why_not: why_not.unwrap_or_default() };
-                tell(&send, id, Answer::Serve(answer), true).await;
+                tell(&send, id, serve_answer(why_not), true).await;
             }
             (ask @ (Ask::BackUpVolumes(_) | Ask::RestoreVolumes(_) | Ask::ListVolumes(_)), ..)
                 if answers.backup.is_some() =>
@@ -178,8 +172,11 @@ impl Question {
             (Ask::OpenStream(question), ..) if answers.open_stream.is_some() => {
                 let Some(open) = &answers.open_stream else { return };
                 let why_not = open(question).await.err();
-                let answer = ServeAnswer { serves: why_not.is_none(), why_not: why_not.unwrap_or_default() };
-                tell(&send, id, Answer::Serve(answer), true).await;
+                tell(&send, id, serve_answer(why_not), true).await;
+            }
+            (Ask::CheckEngine(_), ..) if answers.engine.is_some() => {
+                let Some(check) = &answers.engine else { return };
+                tell(&send, id, serve_answer(check().await.err()), true).await;
             }
             (Ask::CheckCertificates(wanted), ..) if answers.certificates.is_some() => {
                 let Some(certificates) = &answers.certificates else { return };
@@ -221,6 +218,10 @@ impl Question {
             }
         }
     }
+}
+
+fn serve_answer(why_not: Option<String>) -> Answer {
+    Answer::Serve(ServeAnswer { serves: why_not.is_none(), why_not: why_not.unwrap_or_default() })
 }
 
 async fn tell(send: &mpsc::Sender<NodeMessage>, id: u64, answer: Answer, last: bool) {

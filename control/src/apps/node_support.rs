@@ -42,11 +42,8 @@ pub(crate) fn warnings(world: &World, app: &CompiledApp) -> Vec<String> {
 
 /// Names a region of a container whose hosts all lack an engine.
 fn missing_engine(world: &World, spec: &ServiceSpec) -> Option<String> {
-    let region = spec.regions.keys().filter(|_| spec.image.is_some()).find(|region| {
-        let hosts =
-            || world.nodes.values().filter(|seen| seen.region == **region && seen.roles.has(Role::Host));
-        hosts().any(|seen| seen.alive) && !hosts().any(NodeSeen::may_have_engine)
-    })?;
+    let region =
+        spec.regions.keys().find(|region| spec.image.is_some() && world.region_lacks_engine(region))?;
     Some(format!(
         "no host in {region} has a container engine: choose another region, or have the operator install podman"
     ))

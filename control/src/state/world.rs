@@ -201,6 +201,14 @@ impl World {
             .is_some_and(|host| !host.container_engine)
     }
 
+    /// Whether a region has a live host, and all of its hosts have found that they can't run containers.
+    #[must_use]
+    pub(crate) fn region_lacks_engine(&self, region: &RegionName) -> bool {
+        let hosts =
+            || self.nodes.values().filter(|seen| seen.region == *region && seen.roles.has(Role::Host));
+        hosts().any(|seen| seen.alive) && !hosts().any(NodeSeen::may_have_engine)
+    }
+
     /// Whether a container must wait for another host of the region, even one that is drained, restarting or away. In a
     /// region without any engine, it goes to a host that then reports the cause.
     #[must_use]

@@ -1,6 +1,7 @@
 //! Builds and runs a tiny image, so that the host announces only what it has seen work.
 
 use crate::builder::{BuildProgram, BuilderTask, WORK_FOLDER};
+use crate::container::Containers;
 use crate::instance::HostContext;
 use crate::sandbox::Cgroups;
 use atoll_bundle::{Digest, remove_tree};
@@ -23,6 +24,7 @@ const RETRY_MIN: Duration = Duration::from_secs(5);
 const RETRY_MAX: Duration = Duration::from_secs(300);
 /// How often a working engine is asked whether it still answers.
 const PING_EVERY: Duration = Duration::from_secs(20);
+const PING_TIMEOUT: Duration = Duration::from_secs(15);
 /// Failed starts cause at most one probe in this time, since any tenant can make them.
 const SUSPICION_EVERY: Duration = Duration::from_secs(300);
 const ERROR_LINES_MAX: usize = 3;
@@ -125,38 +127,39 @@ pub(super) async fn run(context: &HostContext, support: &watch::Sender<ImageSupp
         };
         tokio::select! {
             () = changed => {}
-            () = engine_is_suspect(context, &mut trusted_until), if runs_containers => {}
-            () = engine_is_gone(context), if runs_containers => {
-                // Control must stop no container for a successor while the next probe builds its image.
-                support.send_modify(|support| support.containers = ProbeResult::Pending);
-            }
+            () = engine_is_suspect(context, support, &mut trusted_until), if runs_containers => {}
         }
     }
 }
 
-/// Waits until the engine does not answer, or a container's start has failed in a way that may be its fault.
-async fn engine_is_suspect(context: &HostContext, trusted_until: &mut Instant) {
-    let engine = &context.runtime.containers;
-    loop {
+/// Pings the engine, and withdraws a passed probe if it does not answer.
+pub(super) async fn check_engine(
+    engine: &Containers,
+    support: &watch::Sender<ImageSupport>,
+) -> Result<(), String> {
+    let late = |_| Err(format!("the container engine has not answered within {} s", PING_TIMEOUT.as_secs()));
+    let result = timeout(PING_TIMEOUT, engine.ping()).await.unwrap_or_else(late);
+    if result.is_err() && support.borrow().containers == ProbeResult::Passed {
+        support.send_modify(|support| support.containers = ProbeResult::Pending);
+    }
+    result
+}
+
+/// Waits until the engine has failed a check, or a container's start has failed in a way that may be its fault.
+async fn engine_is_suspect(
+    context: &HostContext,
+    support: &watch::Sender<ImageSupport>,
+    trusted_until: &mut Instant,
+) {
+    let (engine, mut results) = (&context.runtime.containers, support.subscribe());
+    while results.borrow_and_update().containers == ProbeResult::Passed {
         tokio::select! {
             () = engine.suspicion.notified(), if Instant::now() >= *trusted_until => {
                 *trusted_until = Instant::now() + SUSPICION_EVERY;
                 return;
             }
-            () = sleep(PING_EVERY) => if engine.ping().await.is_err() { return },
-        }
-    }
-}
-
-/// Waits until the engine's socket refuses connections. Unlike a ping, a connection leaves no line in the engine's log.
-async fn engine_is_gone(context: &HostContext) {
-    loop {
-        sleep(LOOK_EVERY).await;
-        if let Some(socket) = context.config.engine_socket()
-            && let Err(error) = tokio::net::UnixStream::connect(socket).await
-            && error.kind() == io::ErrorKind::ConnectionRefused
-        {
-            return;
+            () = sleep(PING_EVERY) => drop(check_engine(engine, support).await),
+            _ = results.changed() => {}
         }
     }
 }

@@ -76,7 +76,7 @@ pub(crate) struct Runtime {
     /// Puts programs into network namespaces, and records the exits of jobs.
     pub(crate) helper_program: PathBuf,
     pub(crate) ports: Ports,
-    pub(crate) containers: Containers,
+    pub(crate) containers: Arc<Containers>,
     /// Isolates programs without a container.
     pub(crate) sandboxes: Arc<Sandboxes>,
 }

@@ -162,6 +162,13 @@ impl Engine {
         });
     }
 
+    /// Stops the engine's API. Its socket and its containers stay, as after `systemctl stop`.
+    pub fn stop_service(&mut self) {
+        if let Some(mut service) = self.service.take() {
+            let _ended = (service.kill(), service.wait());
+        }
+    }
+
     /// Stops the registry.
     pub fn stop_registry(&mut self) {
         if let Some(mut registry) = self.registry.take() {

@@ -1,12 +1,14 @@
-//! Finds out sooner than the connection's keep-alive whether a node still answers.
+//! Finds out sooner than the connection's keep-alive whether a node, or its container engine, still answers.
 
-use super::{AttachedNodes, lock};
+use super::{AskError, AttachedNodes, UNKNOWN, lock, serve_answer};
 use atoll_model::NodeName;
-use atoll_wire::node::ControlMessage;
+use atoll_wire::node::{CheckEngine, ControlMessage, control_message::Ask};
 use std::time::{Duration, Instant};
 
 /// How long a ping may go unanswered, and the longest time for which a message proves that its node answers.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longer than the host's own wait for its engine.
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The last signs of life on one connection.
 #[derive(Debug, Default)]
@@ -14,6 +16,8 @@ pub(super) struct Liveness {
     heard_at: Option<Instant>,
     /// When the ping was sent that no message has followed yet.
     pinged_at: Option<Instant>,
+    engine_heard_at: Option<Instant>,
+    is_checking_engine: bool,
 }
 
 impl Liveness {
@@ -21,13 +25,13 @@ impl Liveness {
         (self.heard_at, self.pinged_at) = (Some(now), None);
     }
 
-    fn is_confirmed(&self, now: Instant, within: Duration) -> bool {
-        self.heard_at.is_some_and(|at| now - at < within.min(PING_TIMEOUT))
-    }
-
     fn is_silent(&self, now: Instant) -> bool {
         self.pinged_at.is_some_and(|at| now - at >= PING_TIMEOUT)
     }
+}
+
+fn is_recent(heard_at: Option<Instant>, within: Duration) -> bool {
+    heard_at.is_some_and(|at| at.elapsed() < within.min(PING_TIMEOUT))
 }
 
 impl AttachedNodes {
@@ -41,13 +45,35 @@ impl AttachedNodes {
     pub(crate) fn awaits_ping(&self, node: &NodeName, within: Duration) -> bool {
         let Some(line) = lock(&self.0).lines.get(node).cloned() else { return false };
         let (mut liveness, now) = (lock(&line.liveness), Instant::now());
-        if liveness.is_confirmed(now, within) {
+        if is_recent(liveness.heard_at, within) {
             return false;
         }
         if liveness.pinged_at.is_none() {
             liveness.pinged_at = Some(now);
             // Nodes of every version answer an empty question. A full queue has questions that they answer, too.
             let _full = line.to_node.try_send(Ok(ControlMessage { id: 0, ask: None })).is_err();
+        }
+        true
+    }
+
+    /// The same for a host's container engine. A host whose engine fails the check stops announcing it.
+    pub(crate) fn awaits_engine(&self, host: &NodeName, within: Duration) -> bool {
+        let Some(line) = lock(&self.0).lines.get(host).cloned() else { return false };
+        let mut liveness = lock(&line.liveness);
+        if is_recent(liveness.engine_heard_at, within) {
+            return false;
+        }
+        if !std::mem::replace(&mut liveness.is_checking_engine, true) {
+            drop(liveness);
+            let answers = self.ask(host, Ask::CheckEngine(CheckEngine {}));
+            tokio::spawn(async move {
+                let result = async { serve_answer(answers?, ENGINE_TIMEOUT).await }.await;
+                // COMPAT(3a0bc0ae): its hosts don't know the question.
+                let is_confirmed = result.is_ok() || result == Err(AskError::Node(UNKNOWN.to_owned()));
+                let mut liveness = lock(&line.liveness);
+                (liveness.engine_heard_at, liveness.is_checking_engine) =
+                    (is_confirmed.then(Instant::now), false);
+            });
         }
         true
     }

@@ -227,7 +227,7 @@ impl Reconciler {
     }
 
     /// Whether an action would stop a singleton although the hosts for its successor have not just answered. A cut link
-    /// goes unnoticed for 20 s otherwise, and behind it the successor gets no secrets or files.
+    /// goes unnoticed for 20 s otherwise, and behind it the successor gets no secrets or files. So does a stopped engine.
     fn awaits_hosts(&self, action: &Action, view: &View) -> bool {
         let Action::Drain { placement, leaves_gap: true, .. } = action else { return false };
         let target = view.desired.services.get(&placement.cluster).and_then(|one| one.target.as_ref());
@@ -240,8 +240,13 @@ impl Reconciler {
         let deploy = view.desired.deploys.values().find(|deploy| (&deploy.org, &deploy.app) == (org, app));
         let age =
             deploy.map_or(Duration::MAX, |one| Duration::from_millis(unix_ms().abs_diff(one.started_ms)));
+        let needs_engine = |host| target.has_image && !view.world.lacks_engine(host);
+        let is_awaited = |host| {
+            self.attached.awaits_ping(host, age)
+                || (needs_engine(host) && self.attached.awaits_engine(host, age))
+        };
         // Counted, so that all of them are pinged at once.
-        hosts.filter(|(name, _)| self.attached.awaits_ping(name, age)).count() > 0
+        hosts.filter(|(name, _)| is_awaited(*name)).count() > 0
     }
 
     fn steps(

@@ -330,11 +330,10 @@ fn without_engine(service: &DesiredService, situation: &Situation<'_>) -> Option
     let target = service.target.as_ref().filter(|target| target.has_image && stops_first(service))?;
     let mut placements = service.placed.iter().map(|placed| &placed.placement);
     placements.find(|old| old.state == PlacementState::Run && !target.is_run_by(old))?;
-    let (region, _) = target.regions.iter().find(|(region, want)| {
-        let mut hosts =
-            situation.hosts_for(service, region).filter_map(|host| situation.world.nodes.get(host));
-        **want > 0 && situation.can_start(service, region) && hosts.all(|host| !host.may_have_engine())
-    })?;
+    let (region, _) = target
+        .regions
+        .iter()
+        .find(|(region, want)| **want > 0 && situation.world.region_lacks_engine(region))?;
     Some(Cause {
         code: FailureCode::ContainerEngine,
         message: format!(

@@ -323,7 +323,7 @@ pub struct ControlMessage {
     pub id: u64,
     #[prost(
         oneof = "control_message::Ask",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 30, 31"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 30, 31"
     )]
     pub ask: ::core::option::Option<control_message::Ask>,
 }
@@ -357,6 +357,8 @@ pub mod control_message {
         CheckCertificates(super::CheckCertificates),
         #[prost(message, tag = "24")]
         ListVolumes(super::ListVolumes),
+        #[prost(message, tag = "25")]
+        CheckEngine(super::CheckEngine),
         #[prost(message, tag = "30")]
         ReadHealth(super::ReadHealth),
         #[prost(message, tag = "31")]
@@ -392,6 +394,9 @@ pub struct CertificatesAnswer {
     #[prost(uint32, tag = "3")]
     pub handshakes: u32,
 }
+/// Asks a host whether its container engine answers now. The answer is a ServeAnswer.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckEngine {}
 /// Asks for the state of the node's machine and connections. The answer is a Health.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadHealth {}

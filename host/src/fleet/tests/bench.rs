@@ -166,7 +166,7 @@ impl Bench {
                 network: crate::network::NetworkSupport::default(),
                 helper_program: python().into(),
                 ports: Ports::default(),
-                containers: Containers::new(&self.config, &data_dir),
+                containers: Arc::new(Containers::new(&self.config, &data_dir)),
                 sandboxes: Arc::new(Sandboxes::open(&self.config, &data_dir, Path::new("")).unwrap()),
             },
             storage: Storage {

@@ -116,6 +116,24 @@ fn images_run_like_any_program() {
     wait_until("no container is left", SOON, || engine.containers().is_empty());
 }
 
+#[test]
+fn a_container_is_not_stopped_for_a_successor_that_has_no_engine() {
+    require!("basics", "root", "containers", "busybox");
+    let Some(mut engine) = Engine::start() else { return };
+    let image = engine.push("shop/web:v1", "amd64", &[("start", START), ("www/name", "first")]);
+    let platform = Platform::start(engine.options(&["cdg"]));
+    set(&platform, "registry", REGISTRY_PASSWORD);
+    set(&platform, "key", "a key file");
+    let manifest = manifest(&image, atoll_testkit::free_port())
+        .replace("xds = true", "release.strategy = \"immediate\"");
+    platform.deploy(&platform.manifest("boxed", &manifest));
+    let before = platform.instance_ids("boxed");
+    engine.stop_service();
+    let failed = platform.atoll().run(&["restart", "boxed/web", "-o", "json"]).expect_code(3);
+    assert_eq!(failed.json()["cause"]["code"], "container-engine", "{failed:?}");
+    assert_eq!((platform.instance_ids("boxed"), get(&platform, "/name")), (before, "first".to_owned()));
+}
+
 fn manifest(image: &str, port: u16) -> String {
     let image = format!(
         "image = {{ name = \"{image}\", user = \"{REGISTRY_USER}\", password = {{ secret = \"registry\" }} }}"
