@@ -27,6 +27,7 @@ pub(crate) mod nodes;
 pub(crate) mod pending;
 pub(crate) mod plan;
 pub(crate) mod preview;
+pub(crate) mod previous_secrets;
 pub(crate) mod purges;
 pub(crate) mod quotas;
 mod record_size;
@@ -283,6 +284,7 @@ pub(crate) fn collect(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> 
         return Ok(());
     }
     let prefix = format!("{org}/{app}/");
+    previous_secrets::collect(change, org, app)?;
     // What a rollback needs stays, also of services that the app no longer has.
     let mut used = history::collect(change, org, app);
     let mut left = BTreeSet::new();
@@ -340,6 +342,7 @@ fn purge(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Result<(), St
     }
     jobs::forget(change, &prefix);
     history::forget(change, org, app);
+    previous_secrets::collect(change, org, app)?;
     for domain in domain_ownership::of_app(change, org, app) {
         domain_ownership::retire(change, &domain)?;
     }

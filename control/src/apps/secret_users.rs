@@ -5,7 +5,7 @@ use crate::state::store::objects::{Revision, Secret, Service};
 use crate::state::store::{Change, Store};
 use atoll_model::protection::SecretFormat;
 use atoll_model::spec::secrets::SecretField;
-use atoll_model::{AppName, ClusterName, OrgName, SecretName};
+use atoll_model::{AppName, ClusterName, OrgName, RevisionId, SecretName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How a service uses a secret.
@@ -95,13 +95,16 @@ fn owners(secrets: Vec<Secret>) -> BTreeMap<SecretName, BTreeSet<AppName>> {
     owners
 }
 
+pub(super) fn running_revisions(service: &Service) -> BTreeSet<&RevisionId> {
+    let released = service.release.as_ref().map(|release| &release.revision);
+    service.target.iter().chain(&service.current).chain(released).chain(&service.kept).collect()
+}
+
 /// Finds the services that name secrets, by the revisions that run.
 fn service_users(services: Vec<Service>, find: impl Fn(&str) -> Option<Revision>) -> ServiceUsers {
     let mut users = ServiceUsers::new();
     for service in services {
-        let released = service.release.as_ref().map(|release| &release.revision);
-        let running = service.target.iter().chain(&service.current).chain(released).chain(&service.kept);
-        let running: BTreeSet<_> = running.collect();
+        let running = running_revisions(&service);
         let revisions = running.into_iter().filter_map(|id| find(&Revision::tail(&service.cluster, id)));
         for Revision { spec, .. } in revisions {
             for (field, name) in spec.secret_references() {

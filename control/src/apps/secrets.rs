@@ -1,6 +1,7 @@
 //! Sets and removes secrets, and restarts the services that use them.
 
 use super::pending::{removal, unfinished};
+use super::previous_secrets::PreviousSecrets;
 use super::rejection::DeployRejection;
 use super::secret_users::{UsedBy, manifest_table};
 use super::secret_values::{limit_reached, open, purpose};
@@ -78,18 +79,24 @@ pub(crate) fn set(
     // A removal that is under way takes the present values with it, so an equal one is stored anew.
     let stored_app = app.and_then(|app| change.get::<App>(AppKey(org, app)));
     let is_deleted = stored_app.is_some_and(|app| removal(change, &app).is_some());
+    let previous = PreviousSecrets::read(change, org);
     for (name, value) in values {
         if value.len() > SECRET_BYTES_MAX {
             return Err(SecretRefusal::TooLong(name.clone(), value.len()));
         }
         let known = change.get::<Secret>(&Secret::tail(org, app, name));
         // A value that can't be opened any more counts as another one.
-        if !is_deleted
-            && known.as_ref().is_some_and(|known| open(sealer, known).is_ok_and(|before| before == *value))
-        {
-            secrets.extend(known);
+        let is_same =
+            |known: &Secret| !is_deleted && open(sealer, known).is_ok_and(|before| before == *value);
+        if let Some(known) = known.clone().filter(is_same) {
+            let services = users.services(&known).into_iter();
+            for (user, _) in services.filter(|(user, _)| previous.is_behind(user, name)) {
+                affected.services.entry(user.app).or_default().insert(user.service);
+            }
+            secrets.push(known);
             continue;
         }
+        let replaced = known.clone().or_else(|| change.get::<Secret>(&Secret::tail(org, None, name)));
         let secret = Secret {
             org: org.clone(),
             app: app.cloned(),
@@ -102,14 +109,21 @@ pub(crate) fn set(
             set_ms: context.now_ms,
             by: caller.name.clone(),
         };
-        affected.add(&users, &secret, value)?;
+        let restarted = affected.add(&users, &secret, value)?;
+        if let Some(replaced) = replaced.filter(|_| restarts) {
+            previous.keep(change, replaced, &restarted, context.now_ms)?;
+        }
         change.put(&secret)?;
         let app = app.map(AppName::as_str);
         tracing::info!(%org, app, secret = %name, version = secret.version, by = caller.name, "secret set");
         secrets.push(secret);
     }
     if !restarts {
-        affected.services.clear();
+        // The instances that start later get the new values, even after a failed rotation.
+        let services = std::mem::take(&mut affected.services);
+        previous.release(change, |_, user, name| {
+            values.contains_key(name) && services.contains_key(&user.cluster.app)
+        })?;
     }
     Ok(SecretChange { secrets, restarts: affected.update(change, context, caller)? })
 }
@@ -132,7 +146,10 @@ pub(crate) fn remove(
     let (users, mut affected) = (UsedBy::read(change, org), SecretConsumers::default());
     let shared = app.and_then(|_| change.get::<Secret>(&Secret::tail(org, None, name)));
     match shared.and_then(|shared| open(context.certificates.sealer(), &shared).ok()) {
-        Some(value) => affected.add(&users, &secret, &value)?,
+        Some(value) => {
+            let restarted = affected.add(&users, &secret, &value)?;
+            PreviousSecrets::read(change, org).keep(change, secret.clone(), &restarted, context.now_ms)?;
+        }
         None if users.names(&secret).is_empty() => {}
         None => return Err(SecretRefusal::InUse { name: name.clone(), users: users.names(&secret) }),
     }
@@ -181,13 +198,20 @@ struct SecretConsumers {
 }
 
 impl SecretConsumers {
-    /// Adds the users of a secret. Fails if one of them can't use the value.
-    fn add(&mut self, users: &UsedBy, secret: &Secret, value: &[u8]) -> Result<(), SecretRefusal> {
+    /// Adds the users of a secret, and returns those that restart. Fails if one of them can't use the value.
+    fn add(
+        &mut self,
+        users: &UsedBy,
+        secret: &Secret,
+        value: &[u8],
+    ) -> Result<Vec<ClusterName>, SecretRefusal> {
+        let mut restarted = Vec::new();
         for (user, usage) in users.services(secret) {
             if usage.needs_text && !is_text(value) {
                 return Err(SecretRefusal::NotText(secret.name.clone(), user));
             }
             if usage.restarts {
+                restarted.push(user.clone());
                 self.services.entry(user.app).or_default().insert(user.service);
             }
         }
@@ -202,7 +226,7 @@ impl SecretConsumers {
                 })?;
             self.edges.insert(app);
         }
-        Ok(())
+        Ok(restarted)
     }
 
     /// Hands out the values that are in the store now. Returns the deploys, by app.

@@ -248,6 +248,8 @@ export type AppStatus = {
   lacks_bucket?: boolean;
   /** The reasons why instances can't start with their volumes, each after its service's name. */
   missing_volumes?: string[];
+  /** A warning for each service that has returned to the previous value of a secret. */
+  previous_secrets?: string[];
   services: ServiceView[];
   /** URLs of its public services. */
   urls: string[];
@@ -384,6 +386,8 @@ export type BackupView = {
 
 /** Backups that are being removed. */
 export type BackupsRemoved = {
+  /** Whether they stay until the volumes that were restored from them have a backup of their own. */
+  deferred?: boolean;
   removed: number;
   volumes_id: string;
 };

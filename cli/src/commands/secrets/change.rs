@@ -3,7 +3,7 @@
 use crate::api::Api;
 use crate::args::SecretChangeArgs;
 use crate::commands::{rollout, support};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Exit, Failure, Outcome};
 use crate::{out, watch};
 use atoll_api_types::decode;
 use atoll_api_types::deploys::DeployStatus;
@@ -77,7 +77,7 @@ fn check_is_user(secret: &SecretView, here: &str) -> Outcome {
 
 /// Follows the deploys that give apps new instances. `restarts` has their ids by app.
 pub(super) async fn follow(api: &Api, restarts: &BTreeMap<String, String>, wait: bool) -> Outcome {
-    let mut first_failure = None;
+    let mut failures = Vec::new();
     for (app, id) in restarts {
         let shown = out::harmless(app);
         if !wait {
@@ -86,20 +86,21 @@ pub(super) async fn follow(api: &Api, restarts: &BTreeMap<String, String>, wait:
         }
         let last: DeployStatus = decode(&rollout::wait(api, id, app).await?)?;
         let result = watch::conclude(api, &last, app).await.map_err(|failure| {
-            if last.cause.as_ref().is_some_and(|cause| !cause.stopped.is_empty()) {
-                // Its new instances have the new value too, and the failure says whether they run.
-                let Some(fix) = failure.fix.clone() else { return failure };
-                return failure.fix(format!("{fix}. It has the new value too: if that is the cause, set the previous one again"));
+            if failure.exit != Exit::RolledBack {
+                return failure;
             }
             failure.fix(format!(
-                "{shown} keeps running with the previous value; set another one, or try this one again with `atoll restart {shown}`"
+                "{shown} runs with the previous value; remove the cause, and set the secret again or run `atoll restart {shown}`"
             ))
         });
         match result {
             Ok(_) => out::note(&format!("{shown} runs with the new value")),
-            Err(failure) if first_failure.is_some() => failure.print(),
-            Err(failure) => first_failure = Some(failure),
+            Err(failure) => failures.push(failure),
         }
     }
-    first_failure.map_or(Ok(()), Err)
+    // The exit code must not say that everything still runs if one app does not.
+    failures.sort_by_key(|failure| failure.exit != Exit::RolledBack);
+    let gravest = failures.pop();
+    failures.iter().for_each(Failure::print);
+    gravest.map_or(Ok(()), Err)
 }

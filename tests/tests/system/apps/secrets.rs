@@ -29,6 +29,29 @@ fn secrets_reach_who_uses_them_and_nobody_else() {
     values_are_nowhere_else(&platform);
 }
 
+#[test]
+fn a_service_that_stops_first_returns_to_the_previous_value() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    keep(&platform, &["DB_URL"], FIRST.as_bytes());
+    keep(&platform, &["tls.key"], KEY);
+    platform.deploy(
+        &platform.manifest("vault", &(manifest() + "[service.web.release]\nstrategy = \"immediate\"\n")),
+    );
+    let is_warned =
+        || platform.atoll().run(&["status", "vault"]).stderr.contains("previous value of the secret");
+    // The same value is tried again, and the app's own replaces one that has never worked.
+    for arguments in [&["DB_URL"][..], &["DB_URL"], &["DB_URL", "--app", "vault"]] {
+        let _failed = set(&platform, arguments, b"wrong").expect_code(3);
+        assert!(is_warned());
+    }
+    let job = platform.atoll().run(&["run", "vault/web", "--", "printenv", "DB_URL"]).expect_code(0);
+    assert_eq!(job.stdout.trim(), FIRST);
+    keep(&platform, &["DB_URL", "--app", "vault"], SECOND.as_bytes());
+    assert_eq!(served(&platform, "url"), SECOND.as_bytes());
+    assert!(!is_warned());
+}
+
 /// Serves what it was given. It refuses to start with the value `wrong`.
 fn manifest() -> String {
     let script = "[ \"$$DB_URL\" != wrong ] || exit 3; d=$$(mktemp -d); printf %s \"$$DB_URL\" > $$d/url; \

@@ -1,6 +1,6 @@
 //! What the store keeps of the secrets of organizations and apps.
 
-use atoll_model::{AppName, OrgName, SecretName};
+use atoll_model::{AppName, ClusterName, ObjectId, OrgName, RevisionId, SecretName};
 use serde::{Deserialize, Serialize};
 
 /// A value that services get, and that nobody reads back.
@@ -45,4 +45,27 @@ impl Secret {
     ) -> Option<Self> {
         get(&Self::tail(org, Some(app), name)).or_else(|| get(&Self::tail(org, None, name)))
     }
+}
+
+/// A replaced value, for the services that don't run with the new one yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PreviousSecret {
+    pub id: ObjectId,
+    pub secret: Secret,
+    pub users: Vec<InstanceGeneration>,
+}
+
+impl PreviousSecret {
+    pub(crate) fn tail(&self) -> String {
+        format!("{}/{}", self.secret.org, self.id)
+    }
+}
+
+/// The instances of one revision between two restarts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct InstanceGeneration {
+    pub cluster: ClusterName,
+    pub revision: RevisionId,
+    /// See [`super::Service::restart`].
+    pub restart: Option<ObjectId>,
 }
