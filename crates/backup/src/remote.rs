@@ -10,6 +10,7 @@ use http::Method;
 use md5::{Digest, Md5};
 use std::fmt;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -33,6 +34,8 @@ pub struct RemoteRepository {
     stop: CancellationToken,
     /// The client for an object store, made when control first points there.
     http: OnceLock<Result<StorageClient, String>>,
+    /// Whether control has taken a file itself. Only a bucket needs the MD5 of what is written.
+    is_folder: AtomicBool,
 }
 
 impl fmt::Debug for RemoteRepository {
@@ -74,7 +77,7 @@ impl RemoteRepository {
     /// Its requests run on `runtime`, and fail once `stop` is cancelled.
     #[must_use]
     pub fn new(node_plane: Channel, ticket: u64, runtime: Handle, stop: CancellationToken) -> Self {
-        Self { node_plane, ticket, runtime, stop, http: OnceLock::new() }
+        Self { node_plane, ticket, runtime, stop, http: OnceLock::new(), is_folder: AtomicBool::new(false) }
     }
 
     fn run(&self, action: FileAction, content: Bytes) -> Result<ActionResult, String> {
@@ -130,6 +133,7 @@ impl RemoteRepository {
                 }
                 // The end of the messages is the end of the file.
                 Some(What::Ready(_)) => {
+                    self.is_folder.store(true, Ordering::Relaxed);
                     let Some(sender) = sender.take() else { continue };
                     for start in (0..content.len()).step_by(PIECE) {
                         let piece = content.slice(start..content.len().min(start + PIECE)).to_vec();
@@ -191,7 +195,11 @@ impl Storage for RemoteRepository {
             u32::try_from(content.len()).map_err(|_| "a file of the repository is too long".to_owned())?;
         let action = FileAction {
             length,
-            md5: Md5::digest(&content).to_vec(),
+            md5: if self.is_folder.load(Ordering::Relaxed) {
+                Vec::new()
+            } else {
+                Md5::digest(&content).to_vec()
+            },
             ..action(file_action::Kind::Write, file.kind(), file.id())
         };
         self.run(action, content).map(drop)
