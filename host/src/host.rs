@@ -489,6 +489,7 @@ fn shown(shown: &InstanceSnapshot) -> Value {
         "bundle": shown.saved.spec.bundle.as_ref().map(|bundle| &bundle.digest),
         "network": if shown.saved.is_isolated { "isolated" } else { "shared" },
         "log": shown.log.path(),
+        "requests": shown.sidecar.borrow().requests,
         "now": shown.view,
     })
 }

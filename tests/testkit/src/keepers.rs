@@ -224,6 +224,13 @@ impl Platform {
         text.lines().filter(is_it).filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
     }
 
+    /// Returns a page of a node's admin socket.
+    #[must_use]
+    pub fn admin_page(&self, node: &str, path: &str) -> String {
+        let socket = self.data().join(format!("nodes/{node}/admin.sock")).display().to_string();
+        Curl::new(format!("http://localhost{path}")).arguments(["--unix-socket", &socket]).run().text()
+    }
+
     /// Returns the pids of an app's instances and of their sidecars, sorted.
     #[must_use]
     pub fn instance_processes(&self, app: &str) -> Vec<u32> {

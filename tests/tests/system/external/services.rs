@@ -87,13 +87,7 @@ fn ask(platform: &Platform, sql: &str) -> Ran {
 
 /// What the gateway in `cdg` knows of a cluster.
 pub(crate) fn explain(platform: &Platform, cluster: &str) -> String {
-    let explained = Command::new("curl")
-        .args(["--silent", "--unix-socket"])
-        .arg(platform.data().join("nodes/cdg1-gateway/admin.sock"))
-        .arg(format!("http://localhost/explain?cluster={cluster}"))
-        .output()
-        .unwrap();
-    String::from_utf8_lossy(&explained.stdout).into_owned()
+    platform.admin_page("cdg1-gateway", &format!("/explain?cluster={cluster}"))
 }
 
 #[test]

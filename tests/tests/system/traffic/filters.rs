@@ -296,6 +296,11 @@ fn a_canary_ends_when_its_route_leads_to_a_service_that_hangs() {
     deploy_half(&platform, 1, "");
     let request = || ask(&platform, "/cart", "x").header("x-version: cart").header("x-delay: 8");
     (0..10).for_each(|_| assert_eq!(request().run().status, 200));
+    // Sidecars report once a second, and without a baseline the release would only wait.
+    wait_until("the host knows of these requests", SOON, || {
+        let state: serde_json::Value = platform.admin_page("cdg1-host", "/state").parse().unwrap();
+        state["host"]["instances"][0]["requests"].as_u64().unwrap() >= 10
+    });
     let cart = "[service.cart]\nSERVER\nenv.VERSION = \"cart\"\n";
     deploy_half(
         &platform,
