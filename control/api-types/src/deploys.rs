@@ -116,7 +116,7 @@ impl DeploySource {
     }
 }
 
-/// The kind of a deploy's failure. Later versions add codes.
+/// The kind of a deploy's or a job's failure. Later versions add codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FailureCode {
@@ -139,7 +139,7 @@ pub enum FailureCode {
     /// The program can't be executed.
     Program,
     OutOfMemory,
-    /// The program ended again and again.
+    /// A service's program ended again and again, or a job's with an error.
     Exited,
     /// The program runs, and fails its checks.
     Unhealthy,

@@ -30,6 +30,10 @@ pub struct JobView {
     pub signal: Option<i32>,
     /// Why it has no exit status.
     pub why: String,
+    /// The kind of its failure, with the codes of a deploy's cause. Absent unless it has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub code: Option<crate::deploys::FailureCode>,
     /// Whether it was stopped, and its host has not confirmed yet that the program has ended. Its state is `failed`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stopping: bool,

@@ -282,8 +282,10 @@ fn tell_deploy(
         (why, _) => format!("has no result: {why}"),
     };
     let code = match &job.scrub {
-        // The command may be sound: its host was lost, or somebody stopped it.
-        _ if !end.why.is_empty() => FailureCode::Unknown,
+        // The command may be sound: its host was lost, or somebody stopped it. That is no cancelled deploy.
+        _ if !end.why.is_empty() && end.code != Some(FailureCode::Program) => {
+            end.code.filter(|code| *code != FailureCode::Cancelled).unwrap_or_default()
+        }
         Some(_) => FailureCode::ScrubCommand,
         None => FailureCode::ReleaseCommand,
     };
@@ -305,7 +307,8 @@ pub(super) fn cancel(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), Sto
         let tail = format!("{}/{}/{service}/{id}", deploy.org, deploy.app);
         let Some(job) = change.get::<Job>(&tail).filter(|job| job.end.is_none()) else { continue };
         let why = "its deploy was ended".to_owned();
-        let end = JobEnd { at_ms: job.created_ms, status: -1, why, ..JobEnd::default() };
+        let end =
+            JobEnd { at_ms: job.created_ms, status: -1, signal: 0, why, code: Some(FailureCode::Cancelled) };
         stop_program(change, Job { end: Some(end), ..job })?;
     }
     Ok(())
@@ -316,6 +319,7 @@ pub(crate) fn stop(
     change: &mut Change<'_>,
     context: &Context,
     job: &Job,
+    code: FailureCode,
     why: String,
     output: Vec<KeptLine>,
 ) -> Result<(), StoreError> {
@@ -326,7 +330,7 @@ pub(crate) fn stop(
         change,
         context,
         &job,
-        JobEnd { at_ms: context.now_ms, status: -1, why, ..JobEnd::default() },
+        JobEnd { at_ms: context.now_ms, status: -1, signal: 0, why, code: Some(code) },
         output,
     )?;
     collect_removed_service(change, &job)

@@ -10,6 +10,7 @@ use crate::state::store::objects::{
 };
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::world::World;
+use atoll_api_types::deploys::FailureCode;
 use atoll_identity::TrustDomain;
 use atoll_model::{NodeName, ObjectId, RegionName, Role};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,6 +54,7 @@ pub(crate) fn begin(
             change,
             context,
             job,
+            FailureCode::NodeUnavailable,
             "the platform was restored from a backup; it may have done its work".to_owned(),
             Vec::new(),
         )?;

@@ -1,8 +1,9 @@
 //! The current state of nodes and instances, as they report it: a snapshot that is replaced on each change.
 
+use atoll_api_types::deploys::FailureCode;
 use atoll_model::{InstanceId, NodeName, RegionName, Role, Roles};
 use atoll_routing::ShardedMap;
-use atoll_wire::record::{self, NodeFacts};
+use atoll_wire::record::{self, NodeFacts, exit::StartFailure};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -23,6 +24,19 @@ pub(crate) struct World {
     pub cut_off: BTreeSet<NodeName>,
     /// Live hosts without a working connection to control. Gossip brings them placements, but no secrets or files.
     pub detached: BTreeSet<NodeName>,
+}
+
+/// The code of an exit that counts as a failure.
+pub(crate) fn failure_code(exit: &record::Exit) -> FailureCode {
+    if exit.start_error.is_empty() {
+        return if exit.oom_kill.is_empty() { FailureCode::Exited } else { FailureCode::OutOfMemory };
+    }
+    match exit.start_failure() {
+        StartFailure::Program => FailureCode::Program,
+        StartFailure::Image => FailureCode::Image,
+        StartFailure::Engine => FailureCode::ContainerEngine,
+        StartFailure::Other => FailureCode::Unknown,
+    }
 }
 
 impl World {

@@ -15,7 +15,8 @@ use crate::state::store::objects::{
     App, Job, JobBuild, JobEnd, JobPlace, KeptLine, Placement, Revision, Service,
 };
 use crate::state::store::{Change, Store, StoreError, StoredObject};
-use crate::state::world::{InstanceState, World};
+use crate::state::world::{InstanceState, World, failure_code};
+use atoll_api_types::deploys::FailureCode;
 use atoll_model::{ClusterName, InstanceId, NodeName, RegionName, Role, Schedule, ServiceSpec};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
@@ -51,7 +52,7 @@ enum JobAction {
     /// It has ended. Its last output can be read from its host.
     Ended(JobEnd),
     /// Nobody will know how it ended, or it can't start.
-    GiveUp(String),
+    GiveUp(FailureCode, String),
     /// Its host need not keep it any more.
     Release,
 }
@@ -88,7 +89,7 @@ fn next(
             }
             None if waited_ms > PLACED_WITHIN_MS => {
                 let regions: Vec<&str> = job.regions.iter().map(RegionName::as_str).collect();
-                JobAction::GiveUp(format!("no host in {} takes it", regions.join(", ")))
+                JobAction::GiveUp(FailureCode::NoHost, format!("no host in {} takes it", regions.join(", ")))
             }
             None => JobAction::Wait,
         };
@@ -99,6 +100,7 @@ fn next(
     if let Some(exit) = ended.and_then(|seen| seen.facts.last_exit.as_ref()) {
         let is_unknown = exit.status < 0 && exit.signal == 0 && exit.start_error.is_empty();
         let why = if is_unknown { "its host was restarted meanwhile" } else { &exit.start_error };
+        let code = if is_unknown { FailureCode::NodeUnavailable } else { failure_code(exit) };
         // The host's clock may be wrong, and the schedule goes on from here.
         let at_ms = exit.at_ms.max(place.at_ms).min(now_ms);
         return JobAction::Ended(JobEnd {
@@ -106,21 +108,31 @@ fn next(
             status: exit.status,
             signal: exit.signal,
             why: why.to_owned(),
+            code: (exit.status != 0 || exit.signal != 0).then_some(code),
         });
     }
     let most_ms = if job.deploy.is_some() { RELEASE_MS_MAX } else { RUNS_MS_MAX };
     if now_ms.saturating_sub(place.at_ms) > most_ms {
         let hours = most_ms / 3_600_000;
-        return JobAction::GiveUp(format!("it was ended after {hours} h, the longest time for such a job"));
+        return JobAction::GiveUp(
+            FailureCode::Unknown,
+            format!("it was ended after {hours} h, the longest time for such a job"),
+        );
     }
     if !world.hears_from(host) {
         return match waited_ms > AWAY_MS_MAX {
-            true => JobAction::GiveUp(format!("its host {host} is gone; it may have done some of its work")),
+            true => JobAction::GiveUp(
+                FailureCode::NodeUnavailable,
+                format!("its host {host} is gone; it may have done some of its work"),
+            ),
             false => JobAction::Wait,
         };
     }
     if seen.is_none() && waited_ms > TAKEN_WITHIN_MS {
-        return JobAction::GiveUp(format!("the host {host} did not start it; it may be older than control"));
+        return JobAction::GiveUp(
+            FailureCode::NodeUnavailable,
+            format!("the host {host} did not start it; it may be older than control"),
+        );
     }
     JobAction::Wait
 }
@@ -148,10 +160,10 @@ fn next_for_build(
             JobAction::Place(JobPlace { region, host, at_ms: now_ms })
         }
         HostChoice::Busy if waited_ms > QUEUED_MS_MAX => {
-            JobAction::GiveUp("it has waited an hour for other builds".to_owned())
+            JobAction::GiveUp(FailureCode::NoHost, "it has waited an hour for other builds".to_owned())
         }
         HostChoice::None if waited_ms > PLACED_WITHIN_MS => {
-            JobAction::GiveUp("no host of its regions takes it".to_owned())
+            JobAction::GiveUp(FailureCode::NoHost, "no host of its regions takes it".to_owned())
         }
         HostChoice::Busy | HostChoice::None => JobAction::Wait,
     }
@@ -278,7 +290,7 @@ enum Step {
     Place(Job, JobPlace),
     End(Job, JobEnd, Vec<KeptLine>),
     /// It ends without a result, for this reason.
-    Stop(Job, String),
+    Stop(Job, FailureCode, String),
     /// Its host may forget it. The lines are those of a job that was stopped.
     Release(Job, Vec<KeptLine>),
     /// The time of a preview is over.
@@ -331,7 +343,7 @@ impl Jobs {
                     JobAction::Wait => {}
                     JobAction::Place(place) => steps.push(Step::Place(job.clone(), place)),
                     JobAction::Ended(end) => ending.start(&self.attached, job, Some(end)),
-                    JobAction::GiveUp(why) => steps.push(Step::Stop(job.clone(), why)),
+                    JobAction::GiveUp(code, why) => steps.push(Step::Stop(job.clone(), code, why)),
                     JobAction::Release if job.is_stopping => ending.start(&self.attached, job, None),
                     JobAction::Release => steps.push(Step::Release(job.clone(), Vec::new())),
                 }
@@ -384,11 +396,14 @@ impl Jobs {
         if let Some(earlier) = known.predecessor(job) {
             return match jobs::lost_host(&self.store, world, earlier).filter(|_| waited_ms > PLACED_WITHIN_MS)
             {
-                Some(host) => JobAction::GiveUp(format!(
-                    "it waits for job {} of an earlier deploy, and {}; `atoll jobs stop --force` gives up that wait",
-                    earlier.id,
-                    fencing::unconfirmed_stop(&host)
-                )),
+                Some(host) => JobAction::GiveUp(
+                    FailureCode::NodeUnavailable,
+                    format!(
+                        "it waits for job {} of an earlier deploy, and {}; `atoll jobs stop --force` gives up that wait",
+                        earlier.id,
+                        fencing::unconfirmed_stop(&host)
+                    ),
+                ),
                 None => JobAction::Wait,
             };
         }
@@ -402,11 +417,12 @@ impl Jobs {
         let revision = || self.store.get::<Revision>(RevisionKey(&job.cluster, &job.revision));
         let spec = job.place.is_none().then(revision).flatten().map(|revision| revision.spec);
         match next(job, world, since_ms, now_ms, rand::random(), spec.as_ref()) {
-            JobAction::Wait if is_host_removed => {
-                JobAction::GiveUp("its host was removed; it may have done some of its work".to_owned())
-            }
+            JobAction::Wait if is_host_removed => JobAction::GiveUp(
+                FailureCode::NodeUnavailable,
+                "its host was removed; it may have done some of its work".to_owned(),
+            ),
             JobAction::Wait | JobAction::Place(_) if let Some(why) = stop_reason => {
-                JobAction::GiveUp(why.to_owned())
+                JobAction::GiveUp(FailureCode::Cancelled, why.to_owned())
             }
             action => action,
         }
@@ -451,7 +467,7 @@ fn apply(change: &mut Change<'_>, context: &Context, step: Step) -> Result<(), S
     match step {
         Step::Place(job, place) => jobs::place(change, context, &job, place),
         Step::End(job, end, output) => jobs::end(change, context, &job, end, output),
-        Step::Stop(job, why) => jobs::stop(change, context, &job, why, Vec::new()),
+        Step::Stop(job, code, why) => jobs::stop(change, context, &job, code, why, Vec::new()),
         Step::Release(job, output) => {
             jobs::keep_output(change, &job, output)?;
             jobs::release(change, &job)

@@ -1684,6 +1684,8 @@ export type JobView = {
   app: string;
   /** The name of the token that started it; empty for a schedule. */
   by: string;
+  /** The kind of its failure, with the codes of a deploy's cause. Absent unless it has failed. */
+  code?: string | null;
   created_ms: number;
   /** The time of its schedule, ms since 1970. */
   due_ms?: number | null;

@@ -9,6 +9,7 @@ use crate::state::caller::Caller;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Job, JobOutput, KeptLine, PlatformDefaults, Revision};
 use crate::tasks::reconciler::last_output;
+use atoll_api_types::deploys::FailureCode;
 use atoll_api_types::jobs::{JobLine, JobReport, JobView, NewJob};
 use atoll_api_types::states::JobState;
 use atoll_model::{ClusterName, InstanceId, NameError, OrgName, RegionName, ServiceName};
@@ -31,6 +32,7 @@ fn view(job: &Job, revision: Option<&Revision>) -> JobView {
         _ => JobState::Failed,
     };
     JobView {
+        code: end.filter(|_| state == JobState::Failed).map(|end| end.code.unwrap_or_default()),
         id: job.id.to_string(),
         app: job.cluster.app.to_string(),
         service: job.cluster.service.to_string(),
@@ -179,7 +181,14 @@ pub(in crate::api) async fn stop(
         if !job.may_run() {
             return Err(JobRefusal::Ended(job.id).into());
         }
-        jobs::stop(change, &context, &job, format!("{} stopped it", caller.name), output)?;
+        jobs::stop(
+            change,
+            &context,
+            &job,
+            FailureCode::Cancelled,
+            format!("{} stopped it", caller.name),
+            output,
+        )?;
         // The job of a removed service goes with that, once nothing waits for it.
         let job = change.get::<Job>(&job.tail()).unwrap_or(job);
         let view = shown(&known, &job);

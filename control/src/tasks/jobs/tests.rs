@@ -58,7 +58,8 @@ fn a_job_goes_to_the_first_region_with_a_host() {
     assert_eq!((place.region.as_str(), place.host.as_str()), ("was", "was1-host"));
     let empty = World::default();
     assert_eq!(next(&job(None), &empty, 0, PLACED_WITHIN_MS, 0), JobAction::Wait);
-    let JobAction::GiveUp(why) = next(&job(None), &empty, 0, PLACED_WITHIN_MS + 1, 0) else {
+    let JobAction::GiveUp(FailureCode::NoHost, why) = next(&job(None), &empty, 0, PLACED_WITHIN_MS + 1, 0)
+    else {
         panic!("it waits")
     };
     assert_eq!(why, "no host in fra, was takes it");
@@ -96,9 +97,9 @@ fn a_job_ends_as_its_host_reports() {
     let job = placed(job(None));
     assert_eq!(next(&job, &reported(State::Healthy, None), 0, RUNS_MS_MAX, 0), JobAction::Wait);
     let late = next(&job, &reported(State::Healthy, None), 0, RUNS_MS_MAX + 1, 0);
-    assert!(matches!(late, JobAction::GiveUp(why) if why.contains("24 h")));
+    assert!(matches!(late, JobAction::GiveUp(_, why) if why.contains("24 h")));
     let exit = record::Exit { status: 3, at_ms: 9, ..Default::default() };
-    let end = JobEnd { at_ms: 9, status: 3, ..JobEnd::default() };
+    let end = JobEnd { at_ms: 9, status: 3, code: Some(FailureCode::Exited), ..JobEnd::default() };
     assert_eq!(next(&job, &reported(State::Stopped, Some(exit)), 0, 10, 0), JobAction::Ended(end));
     let exit = record::Exit { status: -1, ..Default::default() };
     let JobAction::Ended(end) = next(&job, &reported(State::Stopped, Some(exit)), 0, 10, 0) else { panic!() };
@@ -110,12 +111,12 @@ fn silence_of_the_host_has_an_end() {
     let job = placed(job(None));
     assert_eq!(next(&job, &world(), 0, TAKEN_WITHIN_MS, 0), JobAction::Wait);
     assert!(
-        matches!(next(&job, &world(), 0, TAKEN_WITHIN_MS + 1, 0), JobAction::GiveUp(why) if why.contains("older"))
+        matches!(next(&job, &world(), 0, TAKEN_WITHIN_MS + 1, 0), JobAction::GiveUp(FailureCode::NodeUnavailable, why) if why.contains("older"))
     );
     let gone = World::default();
     assert_eq!(next(&job, &gone, 0, AWAY_MS_MAX, 0), JobAction::Wait);
     assert!(
-        matches!(next(&job, &gone, 0, AWAY_MS_MAX + 1, 0), JobAction::GiveUp(why) if why.contains("is gone"))
+        matches!(next(&job, &gone, 0, AWAY_MS_MAX + 1, 0), JobAction::GiveUp(FailureCode::NodeUnavailable, why) if why.contains("is gone"))
     );
 }
 
@@ -127,7 +128,7 @@ fn a_job_waits_for_a_host_that_is_cut_off_and_for_its_return() {
     for (world, now_ms) in [(&world(), 0), (&cut, 10_000), (&cut, MINUTE_MS), (&world(), 2 * MINUTE_MS)] {
         assert_eq!(at(world, now_ms), JobAction::Wait, "{now_ms}");
     }
-    assert!(matches!(at(&world(), 3 * MINUTE_MS), JobAction::GiveUp(_)));
+    assert!(matches!(at(&world(), 3 * MINUTE_MS), JobAction::GiveUp(..)));
 }
 
 #[test]
@@ -179,7 +180,7 @@ fn builds_of_an_app_run_one_at_a_time_on_hosts_that_can_and_have_room() {
         match next_for_build((&job, build), world, &mut running, (0, 2 * MINUTE_MS)) {
             JobAction::Place(_) => "place",
             JobAction::Wait => "wait",
-            JobAction::Ended(_) | JobAction::GiveUp(_) | JobAction::Release => "give up",
+            JobAction::Ended(_) | JobAction::GiveUp(..) | JobAction::Release => "give up",
         }
     };
     assert_eq!(decide("a", &build, &world), "give up", "the host is of an earlier version");

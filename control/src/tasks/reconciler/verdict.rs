@@ -6,12 +6,11 @@ use crate::apps::fencing;
 use crate::state::store::objects::{
     Cause, Deploy, Placement, PlacementState, SeededVolumes, Seeding, VolumeSet,
 };
-use crate::state::world::{InstanceState, ObservedInstance};
+use crate::state::world::{InstanceState, ObservedInstance, failure_code};
 use atoll_api_types::deploys::FailureCode;
 pub(crate) use atoll_api_types::deploys::{AwaitedInstance, Counts};
 use atoll_api_types::states;
 use atoll_model::{InstanceId, NodeName, RegionName, ServiceName};
-use atoll_wire::record::exit::StartFailure;
 use std::collections::BTreeMap;
 
 /// Lines of output that a failed deploy shows.
@@ -371,20 +370,13 @@ fn instance_failure(
     }
     let exit = seen.and_then(|seen| seen.facts.last_exit.as_ref());
     if let Some(exit) = exit.filter(|exit| !exit.start_error.is_empty()) {
-        let code = match exit.start_failure() {
-            StartFailure::Program => FailureCode::Program,
-            StartFailure::Image => FailureCode::Image,
-            StartFailure::Engine => FailureCode::ContainerEngine,
-            StartFailure::Other => FailureCode::Unknown,
-        };
-        return Some((code, format!("the program could not be started: {}", exit.start_error)));
+        return Some((failure_code(exit), format!("the program could not be started: {}", exit.start_error)));
     }
     if let (Some(seen), Some(exit)) = (seen, exit)
         && failed_starts(placement, seen, situation) >= FAILED_STARTS + u32::from(healthy)
     {
-        let code = if exit.oom_kill.is_empty() { FailureCode::Exited } else { FailureCode::OutOfMemory };
         return Some((
-            code,
+            failure_code(exit),
             match exit.signal {
                 0 => format!("the instance exited with status {}", exit.status),
                 signal => format!("the instance was ended by signal {signal}"),

@@ -1,6 +1,7 @@
 //! What the store keeps of jobs: commands that run to their end.
 
 use super::{KeptLine, Placement, PlacementState, Scrub, SeededVolumes};
+use atoll_api_types::deploys::FailureCode;
 use atoll_model::build::{BuildOrder, BuildResult};
 use atoll_model::{
     Bundle, ClusterName, InstanceId, NodeName, ObjectId, RegionName, RevisionId, ServiceName, ServiceSpec,
@@ -87,6 +88,9 @@ pub(crate) struct JobEnd {
     /// Why there is no exit status.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub why: String,
+    /// The kind of its failure. Earlier versions stored none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<FailureCode>,
 }
 
 /// The last lines of a job that has ended. They are by themselves, so that lists of jobs stay small.
