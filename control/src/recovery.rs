@@ -116,16 +116,18 @@ impl RecoverySource {
         format!("{} {} rehearsal={} ", self.location, self.repositories.key_id(), self.is_rehearsal)
     }
 
-    /// Whether an earlier run of the same recovery has filled the data folder. `backup` is the beginning of an id.
+    /// Whether a node has run on the data of the same recovery. `backup` is the beginning of an id. One that was
+    /// interrupted earlier begins anew, because the platform may have returned since.
     ///
     /// # Errors
     /// The folder belongs to something else.
-    pub fn is_installed(&self, data_dir: &Path, backup: Option<&str>) -> Result<bool, RecoveryError> {
-        let is_used = [STORE, "identity"].iter().any(|name| data_dir.join(name).exists());
-        let expected = self.marker() + backup.unwrap_or_default();
+    pub fn has_started(&self, data_dir: &Path, backup: Option<&str>) -> Result<bool, RecoveryError> {
+        let has_started = data_dir.join("identity").exists();
+        let is_used = has_started || data_dir.join(STORE).exists();
+        let expected = self.marker() + backup.filter(|_| has_started).unwrap_or_default();
         let is_ours =
             fs::read_to_string(data_dir.join(MARKER_FILE)).is_ok_and(|marker| marker.starts_with(&expected));
-        if is_used && !is_ours { Err(RecoveryError::Occupied) } else { Ok(is_used) }
+        if is_used && !is_ours { Err(RecoveryError::Occupied) } else { Ok(has_started) }
     }
 
     /// Reads the newest backup of control, or the one whose id begins with `wanted`, and looks for those of its volumes.
@@ -199,6 +201,14 @@ impl RecoveryPlan {
         if age < LEASE_TIMEOUT * 20 {
             tokio::time::sleep(LEASE_TIMEOUT).await;
         }
+        self.check_is_still_lost().await
+    }
+
+    /// Checks that the platform has not returned since its backup was read.
+    ///
+    /// # Errors
+    /// It has, or the bucket can't be read.
+    pub async fn check_is_still_lost(&self) -> Result<(), RecoveryError> {
         let now = self.source.repositories.lease().await.map_err(RecoveryError::Bucket)?;
         if now == self.lease { Ok(()) } else { Err(RecoveryError::Alive) }
     }

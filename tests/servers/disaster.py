@@ -258,13 +258,19 @@ def loss_after_restore(address, others):
             rig.lose(name)
         rig.rent("spare", address)
         command = f"{restore_command(address)} --region sin"
-        on("laptop", f"cd /share; setsid atoll {command} >/root/output 2>&1 </dev/null & echo $! >/root/pid")
-        wait_until("the recovery has begun", 120, lambda: "no longer runs" in on("laptop", "cat /root/output"))
-        on("laptop", "kill -- -$(cat /root/pid)")
-        on("spare", "flock -w 300 /run/atoll-setup.lock test ! -e /etc/atoll")
-        atoll(command)
+        interrupt(command, "no longer runs", "! -e /etc/atoll")
+        interrupt(command, "setting up", "-e /var/lib/atoll/node/control.redb")
+        assert "no longer runs" in atoll(f"{command} 2>&1"), "the platform may have returned meanwhile"
         check_data("acme", address, {"survivor"})
         assert "mistake" not in get("acme", address)
+
+
+def interrupt(command, line, condition):
+    """Ends a recovery on the laptop once it has printed `line`, and tests what it leaves on the server."""
+    on("laptop", f"cd /share; : >/root/output; setsid atoll {command} >/root/output 2>&1 </dev/null & echo $! >/root/pid")
+    wait_until(line, 240, lambda: line in on("laptop", "cat /root/output"))
+    on("laptop", "kill -- -$(cat /root/pid)")
+    on("spare", f"flock -w 300 /run/atoll-setup.lock test {condition}")
 
 
 def volume_ids():

@@ -20,8 +20,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 const DOWNLOAD_ADVICE: &str = "remove the cause, and run this command again. If the backup is damaged, go on without those \
     files by --skip-damaged-files, or choose an earlier one with --control-backup ID";
 
-/// Reads the backup, shows what it has, and fills in the options that follow from it. `None`: an earlier run has put it
-/// in place.
+/// Reads the backup, shows what it has, and fills in the options that follow from it. `None`: an earlier run has started
+/// the node on it.
 pub(super) async fn plan(
     args: &mut SetupArgs,
     bucket: &BackupsConfig,
@@ -31,7 +31,7 @@ pub(super) async fn plan(
     let source = RecoverySource::new(bucket, &key, args.recovery.rehearsal).map_err(failure)?;
     let data_dir = existing.map_or_else(|| Path::new(DATA_DIR), |config| &config.data_dir);
     let wanted = args.recovery.control_backup.as_deref();
-    if source.is_installed(data_dir, wanted).map_err(failure)? {
+    if source.has_started(data_dir, wanted).map_err(failure)? {
         args.zone = Some(existing.ok_or_else(|| failure(RecoveryError::Occupied))?.control.zone.clone());
         out::note("the backup is in place already; continuing");
         return Ok(None);
@@ -105,6 +105,10 @@ pub(super) async fn download(
             }
         }
     };
+    if !args.rehearsal {
+        // Packages and the download take minutes.
+        plan.check_is_still_lost().await.map_err(failure)?;
+    }
     plan.install(&config.data_dir, bucket::settings(bucket)?, &args.map_region).map_err(failure)?;
     let warning = |folder: &PathBuf| {
         format!(
