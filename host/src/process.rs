@@ -216,6 +216,21 @@ fn has_ended(pid: u32) -> bool {
     !matches!(waitid(WaitId::Pid(pid), options), Ok(None))
 }
 
+/// Reads a signal that stops programs, as a manifest or an image names it: `SIGINT`, `INT` or `2`.
+pub(crate) fn parse_signal(name: &str) -> Option<Signal> {
+    Some(match name.to_ascii_uppercase().trim_start_matches("SIG") {
+        "TERM" => Signal::TERM,
+        "INT" => Signal::INT,
+        "QUIT" => Signal::QUIT,
+        "HUP" => Signal::HUP,
+        "USR1" => Signal::USR1,
+        "USR2" => Signal::USR2,
+        "WINCH" => Signal::WINCH,
+        "KILL" => Signal::KILL,
+        number => Signal::from_named_raw(number.parse().ok()?)?,
+    })
+}
+
 /// Signals every process of a group. An empty group is not an error.
 pub(crate) fn signal_group(group: u32, signal: Signal) {
     let Some(group) = i32::try_from(group).ok().filter(|group| *group > 1).and_then(Pid::from_raw) else {

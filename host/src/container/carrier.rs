@@ -3,6 +3,8 @@
 //!
 //! To the host it is a program like any other. It goes on when the host restarts, so that no output is lost.
 
+mod signals;
+
 use super::diagnosis::diagnose;
 use super::disk;
 use super::engine::{Engine, EngineError};
@@ -12,14 +14,12 @@ use atoll_model::size::format_size;
 use http::Method;
 use http_body_util::BodyExt;
 use serde_json::Value;
+use signals::SignalRelay;
 use std::cell::RefCell;
 use std::convert::Infallible;
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::signal::unix::{SignalKind, signal};
 
 /// How long the last output may take after the end of the container.
 const LAST_OUTPUT: Duration = Duration::from_secs(5);
@@ -31,6 +31,8 @@ const TAIL_BYTES: usize = 2 << 10;
 pub(crate) const NOT_STARTED: u8 = 126;
 /// The status of a program that was killed.
 const KILLED: u8 = 128 + 9;
+/// The status if the engine has not told it.
+const UNKNOWN: u8 = u8::MAX;
 
 /// Which container to stand for.
 #[derive(Debug, Clone)]
@@ -77,18 +79,14 @@ impl ContainerShim<'_> {
         let name = &self.config.container;
         let facts = self.inspect().await.unwrap_or_default();
         let chosen = self.config.stop_signal.clone().map(Value::from);
-        let stop = stop_signal(chosen.as_ref().unwrap_or_else(|| &facts["Config"]["StopSignal"]));
+        let stop = chosen.as_ref().unwrap_or_else(|| &facts["Config"]["StopSignal"]);
         let mut is_over_disk = false;
-        let is_stopped = pass_signals(&self.engine, name, &stop)?;
+        let signals = SignalRelay::start(&self.engine, name, stop)?;
         let status = match self.start().await {
             Ok(output) => {
-                if is_stopped.load(Ordering::Relaxed) {
-                    // It was asked to end before it ran, and the engine passes on nothing to such a container.
-                    let path = format!("/containers/{name}/kill?signal={stop}");
-                    let _gone = self.engine.ask(Method::POST, &path, None).await;
-                }
+                signals.note_start().await;
                 tokio::select! {
-                    status = self.follow(output) => status,
+                    status = self.follow(output, &signals) => status,
                     never = self.limit_disk(&facts, &mut is_over_disk) => match never {},
                 }
             }
@@ -103,7 +101,7 @@ impl ContainerShim<'_> {
                 format_size(limit)
             )),
             None if status == KILLED => self.explain().await,
-            None if status == 0 || is_stopped.load(Ordering::Relaxed) => {}
+            None if status == 0 || signals.is_stopped() => {}
             None => {
                 let is_writable = facts["HostConfig"]["ReadonlyRootfs"] != true;
                 diagnose(&String::from_utf8_lossy(&self.tail.take()), is_writable)
@@ -146,7 +144,7 @@ impl ContainerShim<'_> {
     }
 
     /// Copies the output until the container has ended. If the engine restarts meanwhile, its container may go on.
-    async fn follow(&self, mut output: Body) -> u8 {
+    async fn follow(&self, mut output: Body, signals: &SignalRelay) -> u8 {
         loop {
             let mut copying = Box::pin(copy(output, &self.tail));
             let ended = tokio::select! {
@@ -159,7 +157,7 @@ impl ContainerShim<'_> {
                 }
                 return status;
             }
-            match self.attach_again().await {
+            match self.attach_again(signals).await {
                 Ok(next) => output = next,
                 Err(status) => return status,
             }
@@ -167,7 +165,7 @@ impl ContainerShim<'_> {
     }
 
     /// Waits for the engine. An error is the status of a container that has ended.
-    async fn attach_again(&self) -> Result<Body, u8> {
+    async fn attach_again(&self, signals: &SignalRelay) -> Result<Body, u8> {
         loop {
             tokio::time::sleep(AGAIN).await;
             match self.inspect().await {
@@ -178,6 +176,7 @@ impl ContainerShim<'_> {
                 }
                 Ok(facts) => return Err(status(&facts["State"]["ExitCode"])),
                 Err(error) if error.is_not_found() => return Err(KILLED),
+                Err(_away) if signals.has_stopped() => return Err(UNKNOWN),
                 Err(_away) => {}
             }
         }
@@ -205,46 +204,6 @@ pub(crate) fn over_memory(likely: &str, limit: u64) -> String {
     format!("{likely}it needed more than its limit of {}", format_size(limit))
 }
 
-/// Passes on the signals that ask a program to do something. The image may name another one than SIGTERM for its end.
-/// Returns whether that has come.
-fn pass_signals(engine: &Engine, container: &str, stop: &str) -> io::Result<Arc<AtomicBool>> {
-    let is_stopped = Arc::<AtomicBool>::default();
-    let signals = [
-        (SignalKind::terminate(), stop),
-        (SignalKind::interrupt(), "SIGINT"),
-        (SignalKind::hangup(), "SIGHUP"),
-        (SignalKind::user_defined1(), "SIGUSR1"),
-        (SignalKind::user_defined2(), "SIGUSR2"),
-    ];
-    for (kind, name) in signals {
-        let (mut heard, engine) = (signal(kind)?, engine.clone());
-        let path = format!("/containers/{container}/kill?signal={name}");
-        let is_stopped = Arc::clone(&is_stopped);
-        tokio::spawn(async move {
-            while heard.recv().await.is_some() {
-                is_stopped.fetch_or(kind == SignalKind::terminate(), Ordering::Relaxed);
-                if let Err(error) = engine.ask(Method::POST, &path, None).await {
-                    tell(&format!("a signal did not reach the container: {error}"));
-                }
-            }
-        });
-    }
-    Ok(is_stopped)
-}
-
-/// The image's signal for a stop, as it goes into a query: a name such as `SIGRTMIN+3`, or a number.
-fn stop_signal(named: &Value) -> String {
-    let name = named
-        .as_u64()
-        .map_or_else(|| named.as_str().unwrap_or_default().to_owned(), |number| number.to_string());
-    let is_valid = name.bytes().all(|b| b.is_ascii_alphanumeric() || b"+-".contains(&b));
-    if is_valid && !matches!(name.as_str(), "" | "0") {
-        name.replace('+', "%2B")
-    } else {
-        "SIGTERM".to_owned()
-    }
-}
-
 async fn copy(mut output: Body, tail: &RefCell<Vec<u8>>) {
     let mut frames = Frames::default();
     while let Some(Ok(frame)) = output.frame().await {
@@ -267,26 +226,5 @@ fn tell(what: &str) {
 }
 
 fn status(said: &Value) -> u8 {
-    said.as_i64().and_then(|status| u8::try_from(status).ok()).unwrap_or(u8::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn the_stop_signal_is_the_image_s_in_any_form() {
-        for (named, expected) in [
-            (json!("SIGQUIT"), "SIGQUIT"),
-            (json!("SIGRTMIN+3"), "SIGRTMIN%2B3"),
-            (json!("3"), "3"),
-            (json!(3), "3"),
-            (json!("0"), "SIGTERM"),
-            (json!(null), "SIGTERM"),
-            (json!("a&b"), "SIGTERM"),
-        ] {
-            assert_eq!(stop_signal(&named), expected);
-        }
-    }
+    said.as_i64().and_then(|status| u8::try_from(status).ok()).unwrap_or(UNKNOWN)
 }

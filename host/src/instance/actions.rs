@@ -3,6 +3,7 @@
 use super::{Instance, Report, remove_folder, saved_process};
 use crate::check::{CheckError, exec};
 use crate::container;
+use crate::process::parse_signal;
 use crate::program::{self, ProgramError};
 use crate::supervisor::{Action, CheckFailure, Event, ProcessKind};
 use atoll_model::{CheckKind, ServiceSpec};
@@ -104,16 +105,8 @@ impl Instance {
 
     /// The signal that asks a process to end. A container's shim passes the container's own on.
     fn stop_signal(&self, who: ProcessKind) -> Signal {
-        match self.saved.spec.stop_signal.as_deref().filter(|_| who == ProcessKind::Program) {
-            Some("SIGINT") => Signal::INT,
-            Some("SIGQUIT") => Signal::QUIT,
-            Some("SIGHUP") => Signal::HUP,
-            Some("SIGUSR1") => Signal::USR1,
-            Some("SIGUSR2") => Signal::USR2,
-            Some("SIGWINCH") => Signal::WINCH,
-            Some("SIGKILL") => Signal::KILL,
-            _ => Signal::TERM,
-        }
+        let name = self.saved.spec.stop_signal.as_deref().filter(|_| who == ProcessKind::Program);
+        name.and_then(parse_signal).unwrap_or(Signal::TERM)
     }
 
     fn signal(&self, who: ProcessKind, signal: Signal) {

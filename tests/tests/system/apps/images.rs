@@ -117,21 +117,27 @@ fn images_run_like_any_program() {
 }
 
 #[test]
-fn a_container_is_not_stopped_for_a_successor_that_has_no_engine() {
+fn without_its_engine_a_container_is_not_replaced_and_stops_gracefully() {
     require!("basics", "root", "containers", "busybox");
     let Some(mut engine) = Engine::start() else { return };
-    let image = engine.push("shop/web:v1", "amd64", &[("start", START), ("www/name", "first")]);
+    let start = "#!/bin/busybox sh\nbusybox httpd -p $PORT -h /www\nexec 3>/tmp/signal\n\
+                 trap 'echo stopped >&3; exit' TERM\nbusybox sleep 600 & wait\n";
+    let image = engine.push("shop/web:v1", "amd64", &[("start", start), ("www/name", "first")]);
     let platform = Platform::start(engine.options(&["cdg"]));
     set(&platform, "registry", REGISTRY_PASSWORD);
     set(&platform, "key", "a key file");
     let manifest = manifest(&image, atoll_testkit::free_port())
         .replace("xds = true", "release.strategy = \"immediate\"");
     platform.deploy(&platform.manifest("boxed", &manifest));
+    let pid = engine.run(&["inspect", "--format", "{{.State.Pid}}", &engine.containers()[0]]);
+    let signal = fs::File::open(format!("/proc/{}/fd/3", pid.trim())).unwrap();
     let before = platform.instance_ids("boxed");
     engine.stop_service();
     let failed = platform.atoll().run(&["restart", "boxed/web", "-o", "json"]).expect_code(3);
     assert_eq!(failed.json()["cause"]["code"], "container-engine", "{failed:?}");
     assert_eq!((platform.instance_ids("boxed"), get(&platform, "/name")), (before, "first".to_owned()));
+    let _deleted = platform.atoll().run(&["delete", "boxed"]).expect_code(0);
+    assert_eq!(std::io::read_to_string(signal).unwrap(), "stopped\n");
 }
 
 fn manifest(image: &str, port: u16) -> String {
