@@ -267,6 +267,7 @@ pub(crate) fn fail(
     (deploy.cause, deploy.output) = (Some(cause), output);
     change.put(&deploy)?;
     if undo {
+        previous_secrets::unstage(change, &deploy)?;
         release_commands::after_undo(change, context, None, &deploy)?;
     }
     collect(change, &deploy.org, &deploy.app)

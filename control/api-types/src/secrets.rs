@@ -31,7 +31,7 @@ pub struct SecretView {
 pub struct SecretResponse {
     #[serde(flatten, deserialize_with = "crate::decode::flattened")]
     pub secret: SecretView,
-    /// The deploys that give its users new instances, by app. Empty if the value is the same as before.
+    /// The deploys that give its users new instances, by app. Empty if they all have this value.
     #[serde(default)]
     #[schema(required = true)]
     pub restarts: BTreeMap<String, String>,

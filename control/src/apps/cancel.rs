@@ -3,7 +3,7 @@
 use super::pending::unfinished;
 use super::rejection::DeployRejection;
 use super::undo::undo;
-use super::{Context, collect, records, release_commands};
+use super::{Context, collect, previous_secrets, records, release_commands};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
@@ -39,6 +39,7 @@ pub(crate) fn accept_cancel(
         ..Cause::default()
     });
     change.put(&running)?;
+    previous_secrets::unstage(change, &running)?;
     release_commands::after_undo(change, context, Some(caller), &running)?;
     collect(change, org, app)?;
     Ok(running.id)

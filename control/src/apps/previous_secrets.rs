@@ -5,7 +5,8 @@ use super::pending::replacing_instances;
 use super::secret_users::running_revisions;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{
-    InstanceGeneration, Placement, PlacementState, PreviousSecret, Revision, Secret, Service,
+    Deploy, InstanceGeneration, Placement, PlacementState, PreviousSecret, PreviousSecretUse, Revision,
+    Secret, Service,
 };
 use crate::state::store::{Change, StoreError};
 use atoll_model::{AppName, ClusterName, OrgName, RevisionId, SecretName};
@@ -20,18 +21,19 @@ impl PreviousSecrets {
         Self(store.list(&format!("{org}/")))
     }
 
-    fn uses(&self) -> impl Iterator<Item = (&InstanceGeneration, &Secret)> {
-        self.0.iter().flat_map(|previous| previous.users.iter().map(|user| (user, &previous.secret)))
+    fn uses(&self) -> impl Iterator<Item = (&PreviousSecretUse, &Secret)> {
+        self.0.iter().flat_map(|previous| previous.uses.iter().map(|usage| (usage, &previous.secret)))
     }
 
     /// The secrets that these instances get in place of the present ones.
     pub(crate) fn of(&self, generation: &InstanceGeneration) -> Vec<&Secret> {
-        self.uses().filter(|(user, _)| *user == generation).map(|(_, secret)| secret).collect()
+        let uses = self.uses().filter(|(usage, _)| usage.user == *generation && usage.staged_ms.is_none());
+        uses.map(|(_, secret)| secret).collect()
     }
 
     /// Whether a service has not yet changed to the present value of a secret.
     pub(super) fn is_behind(&self, cluster: &ClusterName, name: &SecretName) -> bool {
-        self.uses().any(|(user, secret)| user.cluster == *cluster && secret.name == *name)
+        self.uses().any(|(usage, secret)| usage.user.cluster == *cluster && secret.name == *name)
     }
 
     /// Keeps a value for the instances to which a failed restart of these services would return.
@@ -61,58 +63,94 @@ impl PreviousSecrets {
                 }
             }));
         }
-        // After one failed rotation, the value that works is the one from before that.
-        users.retain(|user| self.of(user).iter().all(|earlier| earlier.name != secret.name));
+        // After a failed or staged rotation, the value that works is the one from before that.
+        users.retain(|user| {
+            !self.uses().any(|(usage, earlier)| usage.user == *user && earlier.name == secret.name)
+        });
         if users.is_empty() {
             return Ok(());
         }
-        change.put(&PreviousSecret { id: object_id(now_ms), secret, users })
-    }
-
-    /// Ends some uses, and removes the values that have none left.
-    pub(super) fn release(
-        self,
-        change: &mut Change<'_>,
-        is_over: impl Fn(&Change<'_>, &InstanceGeneration, &SecretName) -> bool,
-    ) -> Result<(), StoreError> {
-        for mut previous in self.0 {
-            let count = previous.users.len();
-            previous.users.retain(|user| !is_over(change, user, &previous.secret.name));
-            if previous.users.is_empty() {
-                change.remove::<PreviousSecret>(&previous.tail());
-            } else if previous.users.len() < count {
-                change.put(&previous)?;
-            }
-        }
-        Ok(())
+        let uses = users.into_iter().map(|user| PreviousSecretUse { user, staged_ms: None }).collect();
+        change.put(&PreviousSecret { id: object_id(now_ms), secret, uses })
     }
 }
 
-fn is_running(store: &Change<'_>, user: &InstanceGeneration) -> bool {
-    let service = store.get::<Service>(&user.cluster).filter(|service| service.restart == user.restart);
-    // Instances outlast their revision if the next one runs the same.
-    let is_of_it = |one: &Placement| one.revision == user.revision && one.state == PlacementState::Run;
-    service.is_some_and(|service| {
-        running_revisions(&service).contains(&user.revision)
-            || store.list(&format!("{}/", user.cluster)).iter().any(is_of_it)
+/// Changes the uses of an app, keeps those for which `edit` returns true, and removes the values that have none left.
+fn retain(
+    change: &mut Change<'_>,
+    (org, app): (&OrgName, &AppName),
+    edit: impl Fn(&Change<'_>, &mut PreviousSecretUse, &SecretName) -> bool,
+) -> Result<(), StoreError> {
+    for mut previous in PreviousSecrets::read(change, org).0 {
+        let before = previous.uses.clone();
+        previous
+            .uses
+            .retain_mut(|usage| usage.user.cluster.app != *app || edit(change, usage, &previous.secret.name));
+        if previous.uses.is_empty() {
+            change.remove::<PreviousSecret>(&previous.tail());
+        } else if previous.uses != before {
+            change.put(&previous)?;
+        }
+    }
+    Ok(())
+}
+
+/// Gives an app's later instances the present values of some secrets.
+pub(super) fn stage(
+    change: &mut Change<'_>,
+    app: (&OrgName, &AppName),
+    is_staged: impl Fn(&SecretName) -> bool,
+    now_ms: u64,
+) -> Result<(), StoreError> {
+    retain(change, app, |store, usage, name| {
+        if is_staged(name) {
+            usage.staged_ms.get_or_insert(now_ms);
+        }
+        !is_staged(name) || has_instances(store, usage)
+    })
+}
+
+/// Withdraws staged values from the services that an undone deploy has restarted or stopped.
+pub(super) fn unstage(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), StoreError> {
+    let stopped = deploy.cause.iter().flat_map(|cause| &cause.stopped);
+    let services = BTreeSet::from_iter(deploy.restart_before.keys().chain(stopped));
+    retain(change, (&deploy.org, &deploy.app), |_, usage, _| {
+        usage.staged_ms.take_if(|_| services.contains(&usage.user.cluster.service));
+        true
     })
 }
 
 /// Removes the values that an app without an unfinished deploy does not run with.
 pub(super) fn collect(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Result<(), StoreError> {
-    PreviousSecrets::read(change, org)
-        .release(change, |store, user, _| user.cluster.app == *app && !is_running(store, user))
+    retain(change, (org, app), |store, usage, _| is_needed(store, usage))
 }
 
-/// Names the services of an app that have returned to a previous value.
+fn has_instances(store: &Change<'_>, PreviousSecretUse { user, staged_ms }: &PreviousSecretUse) -> bool {
+    store.list::<Placement>(&format!("{}/", user.cluster)).iter().any(|one| {
+        (&one.restart, one.state) == (&user.restart, PlacementState::Run)
+            && staged_ms.map_or_else(|| one.revision == user.revision, |staged_ms| one.placed_ms <= staged_ms)
+    })
+}
+
+fn is_needed(store: &Change<'_>, usage: &PreviousSecretUse) -> bool {
+    let service =
+        store.get::<Service>(&usage.user.cluster).filter(|service| service.restart == usage.user.restart);
+    service.is_some_and(|service| {
+        let is_wanted =
+            usage.staged_ms.is_none() && running_revisions(&service).contains(&usage.user.revision);
+        is_wanted || has_instances(store, usage)
+    })
+}
+
+/// Names the services of an app that run with a previous value.
 pub(crate) fn warnings(store: &Change<'_>, org: &OrgName, app: &AppName) -> Vec<String> {
     let previous = PreviousSecrets::read(store, org);
-    let uses = previous.uses().filter(|(user, _)| user.cluster.app == *app && is_running(store, user));
-    let warnings = uses.map(|(user, Secret { name, version, .. })| {
+    let uses = previous.uses().filter(|(usage, _)| usage.user.cluster.app == *app && is_needed(store, usage));
+    let warnings = uses.map(|(usage, Secret { name, version, .. })| {
         format!(
-            "`{}` still has a previous value of the secret `{name}` (version {version}), because its restart was \
-             undone; `atoll restart {app}` tries the present one again",
-            user.cluster.service
+            "`{}` still has a previous value of the secret `{name}` (version {version}); `atoll restart {app}` tries \
+             the present one",
+            usage.user.cluster.service
         )
     });
     BTreeSet::from_iter(warnings).into_iter().collect()

@@ -1,7 +1,7 @@
 //! Sets and removes secrets, and restarts the services that use them.
 
 use super::pending::{removal, unfinished};
-use super::previous_secrets::PreviousSecrets;
+use super::previous_secrets::{self, PreviousSecrets};
 use super::rejection::DeployRejection;
 use super::secret_users::{UsedBy, manifest_table};
 use super::secret_values::{limit_reached, open, purpose};
@@ -110,7 +110,7 @@ pub(crate) fn set(
             by: caller.name.clone(),
         };
         let restarted = affected.add(&users, &secret, value)?;
-        if let Some(replaced) = replaced.filter(|_| restarts) {
+        if let Some(replaced) = replaced {
             previous.keep(change, replaced, &restarted, context.now_ms)?;
         }
         change.put(&secret)?;
@@ -119,11 +119,9 @@ pub(crate) fn set(
         secrets.push(secret);
     }
     if !restarts {
-        // The instances that start later get the new values, even after a failed rotation.
-        let services = std::mem::take(&mut affected.services);
-        previous.release(change, |_, user, name| {
-            values.contains_key(name) && services.contains_key(&user.cluster.app)
-        })?;
+        for app in std::mem::take(&mut affected.services).keys() {
+            previous_secrets::stage(change, (org, app), |name| values.contains_key(name), context.now_ms)?;
+        }
     }
     Ok(SecretChange { secrets, restarts: affected.update(change, context, caller)? })
 }

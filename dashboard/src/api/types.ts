@@ -248,7 +248,7 @@ export type AppStatus = {
   lacks_bucket?: boolean;
   /** The reasons why instances can't start with their volumes, each after its service's name. */
   missing_volumes?: string[];
-  /** A warning for each service that has returned to the previous value of a secret. */
+  /** A warning for each service that runs with a previous value of a secret. */
   previous_secrets?: string[];
   services: ServiceView[];
   /** URLs of its public services. */
@@ -2723,7 +2723,7 @@ export type Schedule = {
 
 /** A secret that was set or removed. */
 export type SecretAnswer = SecretView & {
-  /** The deploys that give its users new instances, by app. Empty if the value is the same as before. */
+  /** The deploys that give its users new instances, by app. Empty if they all have this value. */
   restarts: Record<string, string>;
 };
 

@@ -46,7 +46,7 @@ pub(crate) use protection::{AddressList, ChunkFacts, OrgQuotas, Quotas};
 pub(crate) use purges::{AppPurges, Purged};
 pub(crate) use recovery::{LostVolumes, Recovery, VolumeConflict};
 pub(crate) use release::{EndedRelease, OpenPages, Release};
-pub(crate) use secret::{InstanceGeneration, PreviousSecret, Secret};
+pub(crate) use secret::{InstanceGeneration, PreviousSecret, PreviousSecretUse, Secret};
 pub(crate) use seeding::{PreviewData, Scrub, SeededVolumes, Seeding, SeedingPhase};
 pub(crate) use settings::StoredSettings;
 pub(crate) use token::{AdminTokenHistory, ApiToken, CiTrust, JoinToken};

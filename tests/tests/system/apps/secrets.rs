@@ -40,7 +40,9 @@ fn a_service_that_stops_first_returns_to_the_previous_value() {
     );
     let is_warned =
         || platform.atoll().run(&["status", "vault"]).stderr.contains("previous value of the secret");
-    // The same value is tried again, and the app's own replaces one that has never worked.
+    keep(&platform, &["DB_URL", "--no-restart"], b"wrong");
+    assert!(is_warned());
+    // A staged or failed value is tried again, and the app's own replaces one that has never worked.
     for arguments in [&["DB_URL"][..], &["DB_URL"], &["DB_URL", "--app", "vault"]] {
         let _failed = set(&platform, arguments, b"wrong").expect_code(3);
         assert!(is_warned());

@@ -52,7 +52,15 @@ impl Secret {
 pub(crate) struct PreviousSecret {
     pub id: ObjectId,
     pub secret: Secret,
-    pub users: Vec<InstanceGeneration>,
+    pub uses: Vec<PreviousSecretUse>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PreviousSecretUse {
+    pub user: InstanceGeneration,
+    /// When the secret was changed without a restart, ms since 1970. Later instances get the new value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub staged_ms: Option<u64>,
 }
 
 impl PreviousSecret {
