@@ -45,7 +45,7 @@ fn missing_engine(world: &World, spec: &ServiceSpec) -> Option<String> {
     let region =
         spec.regions.keys().find(|region| spec.image.is_some() && world.region_lacks_engine(region))?;
     Some(format!(
-        "no host in {region} has a container engine: choose another region, or have the operator install podman"
+        "no host in {region} has a container engine: choose another region, or have the operator install or start podman"
     ))
 }
 
