@@ -95,6 +95,27 @@ fn retain(
     Ok(())
 }
 
+/// Extends the uses of a deploy's previous revisions to those successors that take over their instances.
+pub(super) fn inherit(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), StoreError> {
+    for mut previous in PreviousSecrets::read(change, &deploy.org).0 {
+        let successor = |usage: &PreviousSecretUse| {
+            let InstanceGeneration { cluster, revision, .. } = &usage.user;
+            let service = deploy.services.get(&cluster.service).filter(|_| cluster.app == deploy.app)?;
+            let next = service.to.as_ref().filter(|_| service.from.as_ref() == Some(revision))?;
+            let [before, after] = [revision, next].map(|id| change.get::<Revision>(RevisionKey(cluster, id)));
+            let user = InstanceGeneration { revision: next.clone(), ..usage.user.clone() };
+            let is_new = previous.uses.iter().all(|other| other.user != user);
+            (is_new && after?.spec.runs_like(&before?.spec)).then_some(PreviousSecretUse { user, ..*usage })
+        };
+        let successors = Vec::from_iter(previous.uses.iter().filter_map(successor));
+        if !successors.is_empty() {
+            previous.uses.extend(successors);
+            change.put(&previous)?;
+        }
+    }
+    Ok(())
+}
+
 /// Gives an app's later instances the present values of some secrets.
 pub(super) fn stage(
     change: &mut Change<'_>,
@@ -106,7 +127,7 @@ pub(super) fn stage(
         if is_staged(name) {
             usage.staged_ms.get_or_insert(now_ms);
         }
-        !is_staged(name) || has_instances(store, usage)
+        !is_staged(name) || !is_superseded(store, usage)
     })
 }
 
@@ -125,10 +146,11 @@ pub(super) fn collect(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> 
     retain(change, (org, app), |store, usage, _| is_needed(store, usage))
 }
 
-fn has_instances(store: &Change<'_>, PreviousSecretUse { user, staged_ms }: &PreviousSecretUse) -> bool {
-    store.list::<Placement>(&format!("{}/", user.cluster)).iter().any(|one| {
-        (&one.restart, one.state) == (&user.restart, PlacementState::Run)
-            && staged_ms.map_or_else(|| one.revision == user.revision, |staged_ms| one.placed_ms <= staged_ms)
+/// Whether all instances have started with a staged value.
+fn is_superseded(store: &Change<'_>, usage: &PreviousSecretUse) -> bool {
+    usage.staged_ms.is_some_and(|staged_ms| {
+        let placed = store.list::<Placement>(&format!("{}/", usage.user.cluster));
+        placed.iter().all(|one| one.state != PlacementState::Run || one.placed_ms > staged_ms)
     })
 }
 
@@ -136,9 +158,7 @@ fn is_needed(store: &Change<'_>, usage: &PreviousSecretUse) -> bool {
     let service =
         store.get::<Service>(&usage.user.cluster).filter(|service| service.restart == usage.user.restart);
     service.is_some_and(|service| {
-        let is_wanted =
-            usage.staged_ms.is_none() && running_revisions(&service).contains(&usage.user.revision);
-        is_wanted || has_instances(store, usage)
+        running_revisions(&service).contains(&usage.user.revision) && !is_superseded(store, usage)
     })
 }
 

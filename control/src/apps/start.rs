@@ -239,5 +239,6 @@ pub(super) fn start(
         seeding,
     };
     change.put(&deploy)?;
+    super::previous_secrets::inherit(change, &deploy)?;
     Ok(deploy)
 }

@@ -35,9 +35,8 @@ fn a_service_that_stops_first_returns_to_the_previous_value() {
     let platform = Platform::start(Options::regions(&["cdg"]));
     keep(&platform, &["DB_URL"], FIRST.as_bytes());
     keep(&platform, &["tls.key"], KEY);
-    platform.deploy(
-        &platform.manifest("vault", &(manifest() + "[service.web.release]\nstrategy = \"immediate\"\n")),
-    );
+    let manifest = manifest() + "[service.web.release]\nstrategy = \"immediate\"\n";
+    platform.deploy(&platform.manifest("vault", &manifest));
     let is_warned =
         || platform.atoll().run(&["status", "vault"]).stderr.contains("previous value of the secret");
     keep(&platform, &["DB_URL", "--no-restart"], b"wrong");
@@ -47,6 +46,8 @@ fn a_service_that_stops_first_returns_to_the_previous_value() {
         let _failed = set(&platform, arguments, b"wrong").expect_code(3);
         assert!(is_warned());
     }
+    assert!(manifest.contains("min = 1"));
+    platform.deploy(&platform.manifest("vault", &manifest.replace("min = 1", "min = 2")));
     let job = platform.atoll().run(&["run", "vault/web", "--", "printenv", "DB_URL"]).expect_code(0);
     assert_eq!(job.stdout.trim(), FIRST);
     keep(&platform, &["DB_URL", "--app", "vault"], SECOND.as_bytes());
