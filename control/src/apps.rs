@@ -14,6 +14,7 @@ pub(crate) mod domains;
 pub(crate) mod drains;
 pub(crate) mod edge_secrets;
 pub(crate) mod effect;
+pub(crate) mod effective_regions;
 pub(crate) mod fault;
 pub(crate) mod fencing;
 pub(crate) mod filters;

@@ -146,6 +146,10 @@ def rehearse(address, writes):
     assert (summary["dns_records"], summary["recovery"]["missing_regions"]) == ([], ["sin"]), summary
     check_data("acme", address, writes["acme"])
     wait_until("an app of the mapped region answers", 60, lambda: get("hello", address) == "hello")
+    manifest = (rig.SHARE / "acme/atoll.toml").read_text()
+    (rig.SHARE / "acme/later.toml").write_text(manifest.replace('app = "acme"', 'app = "later"'))
+    atoll(f"deploy -f later.toml {REHEARSAL}", "acme")
+    assert [one["region"] for one in json.loads(atoll(f"volumes later {REHEARSAL} -o json", "acme"))] == ["fra"]
     assert get("globex", address) == "", "it must not start without its data"
     refused("laptop", f"atoll platform backup {REHEARSAL}", "only reads the bucket")
     assert 'current = "apps.example.com"' in on("laptop", "cat ~/.config/atoll/contexts.toml")

@@ -2,18 +2,20 @@
 //!
 //! Lost volumes stay in the store until a restore has replaced them, so that their service never starts with empty ones.
 
+use super::effective_regions::RegionMap;
 use super::restores::destination::{self, DestinationError};
 use super::{Context, drains, jobs, nodes, records};
+use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{
-    Backup, Backups, DrainMarker, Job, LostVolumes, Node, Placement, Recovery, RestoreMarker, Service,
-    VolumeLocation, VolumeSet,
+    Backup, Backups, Deploy, DrainMarker, Job, LostVolumes, Node, Placement, Recovery, RestoreMarker,
+    Revision, Service, VolumeLocation, VolumeSet,
 };
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::world::World;
 use atoll_api_types::deploys::FailureCode;
 use atoll_identity::TrustDomain;
 use atoll_model::{NodeName, ObjectId, RegionName, Role};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Why volumes don't get their newest backup by themselves.
 pub(crate) const NEWER_BACKUP: &str = "the service's newest backup is missing in the bucket, which control reads every 30 s, \
@@ -76,6 +78,26 @@ pub(crate) fn begin(
     set_region_map(change, context, Recovery { has_begun: true, ..recovery })
 }
 
+/// The regions without a host for which others stand in.
+pub(crate) fn region_map(store: &Change<'_>) -> RegionMap {
+    store.get::<Recovery>(Recovery::TAIL).unwrap_or_default().region_map
+}
+
+/// Gives the services of a deploy the mappings that their new revisions need.
+pub(super) fn map_regions(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), StoreError> {
+    for (lost, substitute) in region_map(change) {
+        for mut service in change.list::<Service>(&format!("{}/{}/", deploy.org, deploy.app)) {
+            let id = deploy.services.get(&service.cluster.service).and_then(|one| one.to.as_ref());
+            let revision = id.and_then(|id| change.get::<Revision>(RevisionKey(&service.cluster, id)));
+            if revision.is_some_and(|revision| revision.spec.regions.contains_key(&lost)) {
+                service.region_map.insert(lost.clone(), substitute.clone());
+                change.put(&service)?;
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Stores a recovery, and gives each service its part of the region map.
 pub(crate) fn set_region_map(
     change: &mut Change<'_>,
@@ -131,7 +153,7 @@ pub(crate) enum VolumeProgress {
 pub(crate) fn progress(
     store: &Change<'_>,
     world: &World,
-    region_map: &BTreeMap<RegionName, RegionName>,
+    region_map: &RegionMap,
     lost: &LostVolumes,
 ) -> VolumeProgress {
     let prefix = format!("{}/", lost.cluster);

@@ -4,7 +4,7 @@ use super::fault::Fault;
 use super::jobs::{self, JobParameters, JobRefusal};
 use super::plan::PlannedChange;
 use super::rejection::DeployRejection;
-use super::{Context, object_id, records};
+use super::{Context, object_id, previous_secrets, records, recovery};
 use crate::state::caller::Caller;
 use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::{
@@ -239,6 +239,7 @@ pub(super) fn start(
         seeding,
     };
     change.put(&deploy)?;
-    super::previous_secrets::inherit(change, &deploy)?;
+    previous_secrets::inherit(change, &deploy)?;
+    recovery::map_regions(change, &deploy)?;
     Ok(deploy)
 }

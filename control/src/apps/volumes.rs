@@ -1,7 +1,7 @@
 //! Gives volumes to instances, and takes them away.
 
-use super::records;
-use crate::state::store::objects::{LostVolumes, Node, Placement, VolumeSet};
+use super::{effective_regions, records};
+use crate::state::store::objects::{LostVolumes, Node, Placement, Service, VolumeSet};
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::world::World;
 use atoll_model::{ClusterName, NodeName, ObjectId, OrgName, RegionName, ServiceSpec};
@@ -22,7 +22,10 @@ pub(crate) fn assign(
         Some(chosen) => VolumeSet { names, used_ms: now_ms, ..chosen },
         None => {
             let id = ObjectId::from_parts(now_ms, rand::random());
-            VolumeSet { is_new: true, ..VolumeSet::existing(id, place, names, now_ms) }
+            let service = change.get::<Service>(place.0);
+            let manifest_region =
+                service.and_then(|service| effective_regions::home_of(change, &service, spec, place.1));
+            VolumeSet { is_new: true, manifest_region, ..VolumeSet::existing(id, place, names, now_ms) }
         }
     };
     change.put(&set)?;

@@ -5,7 +5,7 @@ use crate::api::app_filter::app_name;
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
 use crate::apps::builds::{self, BuildRefusal};
-use crate::apps::{pending, preview};
+use crate::apps::{pending, preview, recovery};
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Job};
 use atoll_api_types::builds::{BuildRequest, BuildView};
@@ -106,6 +106,8 @@ fn regions(api: &Api, asked: &[RegionName]) -> Result<Vec<RegionName>, Problem> 
             format!("unknown region `{unknown}`; the regions are {}", known.join(", ")),
         ));
     }
+    let map = api.store.read(recovery::region_map);
+    let asked = Vec::from_iter(asked.iter().map(|region| map.get(region).unwrap_or(region)));
     Ok(known.iter().filter(|region| asked.is_empty() || asked.contains(region)).cloned().collect())
 }
 

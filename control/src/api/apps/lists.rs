@@ -4,7 +4,7 @@ use crate::api::pages::PageQuery;
 use crate::api::{Api, Problem};
 use crate::apps::Caller;
 use crate::apps::release::is_released;
-use crate::apps::{fencing, jobs};
+use crate::apps::{effective_regions, fencing, jobs};
 use crate::health::external::regions_of;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Domain, Job, Kill, Placement, PlacementState, Revision, Service};
@@ -44,13 +44,16 @@ fn service_view(api: &Api) -> impl FnMut(Service) -> ServiceView {
         let revision = id.and_then(|id| api.store.get::<Revision>(RevisionKey(&service.cluster, id)));
         let mut regions = std::collections::BTreeMap::<String, RegionView>::new();
         let spec = revision.as_ref().map(|revision| &revision.spec);
-        for (region, scale, spec) in spec
-            .into_iter()
-            .flat_map(|spec| spec.regions.iter().map(move |(region, scale)| (region, scale, spec)))
-        {
-            let wanted = service.wanted(region, spec);
-            let view = RegionView { min: scale.min, max: scale.max, wanted, ..RegionView::default() };
-            regions.insert(region.to_string(), view);
+        if let Some(spec) = spec {
+            for (region, scale) in &spec.regions {
+                regions.insert(
+                    region.to_string(),
+                    RegionView { min: scale.min, max: scale.max, ..RegionView::default() },
+                );
+            }
+            for (region, wanted) in api.store.read(|store| effective_regions::wanted(store, &service, spec)) {
+                regions.entry(region.to_string()).or_default().wanted = wanted;
+            }
         }
         let mut kills: Vec<Kill> = service.last_kill.iter().cloned().collect();
         for placement in api.store.list::<Placement>(&format!("{}/", service.cluster)) {

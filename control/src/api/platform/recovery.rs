@@ -3,8 +3,8 @@
 use crate::api::apps::backups::check_writable;
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
-use crate::apps::records;
 use crate::apps::recovery::{self, VolumeProgress, has_host};
+use crate::apps::{effective_regions, records};
 use crate::state::store::Change;
 use crate::state::store::objects::{
     Backups, ControlBackups, LostVolumes, Placement, Recovery, Service, VolumeSet,
@@ -14,7 +14,6 @@ use crate::tasks::backups::backup_spec;
 use atoll_api_types::recovery::{ControlBackupsView, LostVolumesView, RecoveryRequest, RecoveryView};
 use atoll_api_types::states::LostVolumesState;
 use atoll_api_types::volumes::BackupResponse;
-use atoll_model::RegionName;
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
@@ -130,13 +129,14 @@ fn view(store: &Change<'_>, world: &World) -> RecoveryView {
     for service in store.list::<Service>("") {
         let target = records::target_of(store, &service).filter(|target| target.spec.site.is_none());
         let Some(spec) = target.map(|target| target.spec) else { continue };
-        let is_served =
-            |region: &&RegionName| has_host(world, service.region_map.get(*region).unwrap_or(region));
-        let (served, missing): (Vec<_>, Vec<_>) = spec.regions.keys().partition(is_served);
-        missing_regions.extend(missing.iter().map(ToString::to_string));
-        let should_run = !spec.is_external()
-            && spec.schedule.is_none()
-            && served.iter().any(|region| service.wanted(region, &spec) > 0);
+        let wanted = effective_regions::wanted(store, &service, &spec);
+        // Lost volumes are in a mapped region until they are restored.
+        let (served, missing): (Vec<_>, Vec<_>) = wanted
+            .iter()
+            .partition(|(region, _)| has_host(world, state.region_map.get(*region).unwrap_or(region)));
+        missing_regions.extend(missing.iter().map(|(region, _)| region.to_string()));
+        let should_run =
+            !spec.is_external() && spec.schedule.is_none() && served.iter().any(|(_, count)| **count > 0);
         let name = service.cluster.to_string();
         let is_healthy = store.list::<Placement>(&format!("{name}/")).iter().any(|placement| {
             world.instances.get(&placement.instance).is_some_and(|seen| seen.state == InstanceState::Healthy)

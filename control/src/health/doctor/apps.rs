@@ -2,7 +2,7 @@
 
 use super::Sources;
 use super::dns::Name;
-use crate::apps::fencing;
+use crate::apps::{effective_regions, fencing};
 use crate::domains::certificates::{EXPIRING_MS, overdue_ms};
 use crate::health::external::regions_of;
 use crate::state::store::keys::RevisionKey;
@@ -14,7 +14,7 @@ use crate::state::store::{Store, StoredObject};
 use crate::state::world::{InstanceState, World};
 use atoll_doctor::Finding;
 use atoll_doctor::apps::{self as judge, Certificate};
-use atoll_model::{ClusterName, NodeName, RegionName, Role};
+use atoll_model::{ClusterName, NodeName, Role};
 use atoll_process::clock::unix_ms;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,14 +63,14 @@ pub(crate) async fn examine(sources: &Sources, prefix: String) -> Apps {
 
 /// The finding for a service without placements, if it has run before and no host could take it now.
 fn without_host(store: &Store, world: &World, service: &Service) -> Option<Finding> {
-    // A recovery has a finding of its own, and may run the service in another region.
-    let is_recovering = !service.region_map.is_empty()
-        || !store.tails::<LostVolumes>(&format!("{}/", service.cluster)).is_empty();
+    // A recovery has a finding of its own.
+    let is_recovering = !store.tails::<LostVolumes>(&format!("{}/", service.cluster)).is_empty();
     let target = service.target.as_ref().filter(|_| service.current.is_some() && !is_recovering)?;
     let Revision { spec, .. } = store.get(RevisionKey(&service.cluster, target))?;
     let has_instances = !spec.is_external() && spec.site.is_none() && spec.schedule.is_none();
-    let wanted = spec.regions.keys().filter(|region| has_instances && service.wanted(region, &spec) > 0);
-    let regions: Vec<&str> = wanted.map(RegionName::as_str).collect();
+    let wanted = store.read(|store| effective_regions::wanted(store, service, &spec));
+    let wanted = wanted.iter().filter(|(_, count)| has_instances && **count > 0);
+    let regions: Vec<&str> = wanted.map(|(region, _)| region.as_str()).collect();
     let has_host = world.alive_with(Role::Host).any(|(_, seen)| regions.contains(&seen.region.as_str()));
     (!regions.is_empty() && !has_host).then(|| judge::without_host(&service.cluster, &regions))
 }

@@ -4,7 +4,7 @@ use super::baselines::ErrorScope;
 use super::plan::{DesiredService, Load, PlacedInstance, Target};
 use super::scaling::Share;
 use crate::apps::history;
-use crate::apps::{drains, fencing, release};
+use crate::apps::{drains, effective_regions, fencing, release};
 use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::Release;
 use crate::state::store::objects::{
@@ -227,11 +227,7 @@ impl DesiredState {
             has_volumes: !revision.spec.volumes.is_empty(),
             has_image: revision.spec.image.is_some(),
             stops_first: fencing::stops_first(&revision.spec) || fails_alone,
-            regions: if revision.spec.volumes.is_empty() {
-                follow_map(regions, &service.region_map, &revision.spec)
-            } else {
-                follow_volumes(regions, &volumes)
-            },
+            regions: effective_regions::relocate(regions, &service.region_map, &revision.spec, &volumes),
         };
         let full = |revision: &Revision| -> BTreeMap<RegionName, u32> {
             let regions = revision.spec.regions.keys();
@@ -381,37 +377,6 @@ impl DesiredState {
         self.removed_nodes = removed;
         self.drained_nodes = drained;
     }
-}
-
-/// Replaces each region for which another one stands in.
-fn follow_map(
-    mut regions: BTreeMap<RegionName, u32>,
-    map: &BTreeMap<RegionName, RegionName>,
-    spec: &ServiceSpec,
-) -> BTreeMap<RegionName, u32> {
-    for (lost, substitute) in map {
-        let Some(count) = regions.remove(lost) else { continue };
-        // Requests wake a service only in the regions of its manifest.
-        let count =
-            count.max(u32::from(spec.sleep_after_ms.is_some() && !spec.regions.contains_key(substitute)));
-        let there = regions.entry(substitute.clone()).or_default();
-        *there = count.max(*there);
-    }
-    regions
-}
-
-/// Replaces each region whose volumes were moved to one that is not listed.
-fn follow_volumes(
-    mut regions: BTreeMap<RegionName, u32>,
-    volumes: &[VolumeSet],
-) -> BTreeMap<RegionName, u32> {
-    for set in volumes {
-        let listed = set.manifest_region.as_ref().filter(|_| !regions.contains_key(&set.region));
-        if let Some(count) = listed.and_then(|listed| regions.remove(listed)) {
-            regions.insert(set.region.clone(), count);
-        }
-    }
-    regions
 }
 
 /// How a service scales by itself; `None` if nothing decides about that, or nowhere.

@@ -1,0 +1,102 @@
+//! Decides where a service runs: in its manifest's regions, unless its volumes have moved, or a recovery has mapped one
+//! region to another.
+
+use crate::state::store::Change;
+use crate::state::store::objects::{Service, VolumeSet};
+use atoll_model::{RegionName, ServiceSpec};
+use std::collections::BTreeMap;
+
+type InstanceCounts = BTreeMap<RegionName, u32>;
+pub(crate) type RegionMap = BTreeMap<RegionName, RegionName>;
+
+/// The instances that a service should have in each region.
+pub(crate) fn wanted(store: &Change<'_>, service: &Service, spec: &ServiceSpec) -> InstanceCounts {
+    let counts = spec.regions.keys().map(|region| (region.clone(), service.wanted(region, spec))).collect();
+    relocate(counts, &service.region_map, spec, &usable_volumes(store, service))
+}
+
+/// The manifest's region for which new volumes in `region` stand, if that is another one.
+pub(super) fn home_of(
+    store: &Change<'_>,
+    service: &Service,
+    spec: &ServiceSpec,
+    region: &RegionName,
+) -> Option<RegionName> {
+    let substitutes = substitutes(&service.region_map, spec, &usable_volumes(store, service));
+    substitutes.into_iter().find(|(_, substitute)| substitute == region).map(|(home, _)| home)
+}
+
+fn usable_volumes(store: &Change<'_>, service: &Service) -> Vec<VolumeSet> {
+    store.list(&format!("{}/", service.cluster)).into_iter().filter(VolumeSet::is_usable).collect()
+}
+
+/// Moves the counts of the manifest's regions to those that stand in for them.
+pub(crate) fn relocate(
+    mut counts: InstanceCounts,
+    map: &RegionMap,
+    spec: &ServiceSpec,
+    volumes: &[VolumeSet],
+) -> InstanceCounts {
+    for (home, substitute) in substitutes(map, spec, volumes) {
+        let Some(count) = counts.remove(&home) else { continue };
+        // Requests wake a service only in the regions of its manifest.
+        let least = u32::from(spec.sleep_after_ms.is_some() && !spec.regions.contains_key(&substitute));
+        let there = counts.entry(substitute).or_default();
+        *there = count.max(least).max(*there);
+    }
+    counts
+}
+
+/// A service with volumes follows those. The map applies only between two regions that have none of them, so that no
+/// instance starts empty while its data is elsewhere.
+fn substitutes(map: &RegionMap, spec: &ServiceSpec, volumes: &[VolumeSet]) -> RegionMap {
+    if spec.volumes.is_empty() {
+        return map.clone();
+    }
+    let is_empty =
+        |region: &RegionName| volumes.iter().all(|set| set.region != *region && set.home_region() != region);
+    let moved = volumes.iter().filter_map(|set| Some((set.manifest_region.as_ref()?, &set.region)));
+    let mapped = map.iter().filter(|(home, substitute)| is_empty(home) && is_empty(substitute));
+    let mut substitutes = RegionMap::new();
+    for (home, substitute) in moved.chain(mapped) {
+        let is_taken =
+            spec.regions.contains_key(substitute) || substitutes.values().any(|one| one == substitute);
+        if spec.regions.contains_key(home) && !is_taken {
+            substitutes.entry(home.clone()).or_insert_with(|| substitute.clone());
+        }
+    }
+    substitutes
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use atoll_model::{ObjectId, Scale};
+
+    #[test]
+    fn a_service_with_volumes_follows_the_map_only_while_it_has_no_data() {
+        let region = |name: &str| name.parse::<RegionName>().unwrap();
+        let spec = ServiceSpec {
+            regions: [(region("was"), Scale { min: 1, max: 1 })].into(),
+            volumes: serde_json::from_str(r#"[{"name": "data"}]"#).unwrap(),
+            ..ServiceSpec::default()
+        };
+        let (cluster, host) = ("acme/shop/db".parse().unwrap(), "cdg1-a".parse().unwrap());
+        let set = |(at, home): (&str, Option<&str>)| VolumeSet {
+            manifest_region: home.map(region),
+            ..VolumeSet::existing(ObjectId::from_parts(1, 1), (&cluster, &region(at), &host), Vec::new(), 0)
+        };
+        let map = RegionMap::from([(region("was"), region("cdg"))]);
+        for (case, volumes, expected) in [
+            ("new, or given up", None, "cdg"),
+            ("not restored yet", Some(("was", None)), "was"),
+            ("restored", Some(("cdg", Some("was"))), "cdg"),
+            ("moved elsewhere", Some(("sin", Some("was"))), "sin"),
+            ("left from an earlier manifest", Some(("cdg", None)), "was"),
+        ] {
+            let counts = relocate([(region("was"), 1)].into(), &map, &spec, volumes.map(set).as_slice());
+            assert_eq!(counts, [(region(expected), 1)].into(), "{case}");
+        }
+    }
+}
