@@ -96,7 +96,9 @@ async fn a_listener_that_an_init_started_in_its_own_session_counts_and_ends_with
         "import os,sys,time\nif os.fork() == 0:\n  os.setsid()\n  \
          os.execve(sys.executable, ['python', '-c', {child:?}], {{'PORT': os.environ['PORT']}})\ntime.sleep(600)"
     );
-    let instance = bench.place(run(&code), 30_000);
+    let mut spec = bench.spec(run(&code), 30_000);
+    spec.stop_timeout_ms = Some(30_000);
+    let instance = bench.place_spec(spec, Vec::new());
     let healthy = bench.wait(&instance, |record| record.state() == State::Healthy).await;
     let family = crate::family::ProcessFamily::new(healthy.pid, INSTANCE_VARIABLE, instance.as_str());
     let members = family.members();
@@ -118,7 +120,7 @@ async fn a_program_gets_the_signal_that_its_service_names() {
          signal.signal(signal.SIGQUIT, end)\n{LISTENER}"
     );
     let mut spec = bench.spec(run(&code), 30_000);
-    spec.stop_signal = Some("SIGQUIT".to_owned());
+    (spec.stop_signal, spec.stop_timeout_ms) = (Some("SIGQUIT".to_owned()), Some(30_000));
     let instance = bench.place_spec(spec, Vec::new());
     bench.wait(&instance, |record| record.state() == State::Healthy).await;
     bench.remove(&instance);
