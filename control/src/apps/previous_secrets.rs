@@ -36,6 +36,14 @@ impl PreviousSecrets {
         self.uses().any(|(usage, secret)| usage.user.cluster == *cluster && secret.name == *name)
     }
 
+    /// Whether all of the app's instances have a staged value. Until then, its schedules may have to return with them.
+    fn is_superseded(&self, store: &Change<'_>, usage: &PreviousSecretUse) -> bool {
+        !self.uses().any(|(other, _)| {
+            (&other.user.cluster.app, other.staged_ms) == (&usage.user.cluster.app, usage.staged_ms)
+                && is_in_effect(store, other)
+        })
+    }
+
     /// Keeps a value for the instances to which a failed restart of these services would return.
     pub(super) fn keep(
         &self,
@@ -123,12 +131,14 @@ pub(super) fn stage(
     is_staged: impl Fn(&SecretName) -> bool,
     now_ms: u64,
 ) -> Result<(), StoreError> {
-    retain(change, app, |store, usage, name| {
+    retain(change, app, |_, usage, name| {
         if is_staged(name) {
             usage.staged_ms.get_or_insert(now_ms);
         }
-        !is_staged(name) || !is_superseded(store, usage)
-    })
+        true
+    })?;
+    let all = PreviousSecrets::read(change, app.0);
+    retain(change, app, |store, usage, name| !is_staged(name) || !all.is_superseded(store, usage))
 }
 
 /// Withdraws staged values from the services that an undone deploy has restarted or stopped.
@@ -143,29 +153,33 @@ pub(super) fn unstage(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), St
 
 /// Removes the values that an app without an unfinished deploy does not run with.
 pub(super) fn collect(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Result<(), StoreError> {
-    retain(change, (org, app), |store, usage, _| is_needed(store, usage))
-}
-
-/// Whether all instances have started with a staged value.
-fn is_superseded(store: &Change<'_>, usage: &PreviousSecretUse) -> bool {
-    usage.staged_ms.is_some_and(|staged_ms| {
-        let placed = store.list::<Placement>(&format!("{}/", usage.user.cluster));
-        placed.iter().all(|one| one.state != PlacementState::Run || one.placed_ms > staged_ms)
+    let all = PreviousSecrets::read(change, org);
+    retain(change, (org, app), |store, usage, _| {
+        is_wanted(store, &usage.user) && !all.is_superseded(store, usage)
     })
 }
 
-fn is_needed(store: &Change<'_>, usage: &PreviousSecretUse) -> bool {
-    let service =
-        store.get::<Service>(&usage.user.cluster).filter(|service| service.restart == usage.user.restart);
+/// Whether the service runs with the previous value: after an undone restart, or in an instance from before the staging.
+fn is_in_effect(store: &Change<'_>, usage: &PreviousSecretUse) -> bool {
+    usage.staged_ms.is_none_or(|staged_ms| {
+        let placed = store.list::<Placement>(&format!("{}/", usage.user.cluster));
+        placed.iter().any(|one| one.state == PlacementState::Run && one.placed_ms <= staged_ms)
+    })
+}
+
+fn is_wanted(store: &Change<'_>, user: &InstanceGeneration) -> bool {
+    let service = store.get::<Service>(&user.cluster);
     service.is_some_and(|service| {
-        running_revisions(&service).contains(&usage.user.revision) && !is_superseded(store, usage)
+        service.restart == user.restart && running_revisions(&service).contains(&user.revision)
     })
 }
 
 /// Names the services of an app that run with a previous value.
 pub(crate) fn warnings(store: &Change<'_>, org: &OrgName, app: &AppName) -> Vec<String> {
     let previous = PreviousSecrets::read(store, org);
-    let uses = previous.uses().filter(|(usage, _)| usage.user.cluster.app == *app && is_needed(store, usage));
+    let uses = previous.uses().filter(|(usage, _)| {
+        usage.user.cluster.app == *app && is_wanted(store, &usage.user) && is_in_effect(store, usage)
+    });
     let warnings = uses.map(|(usage, Secret { name, version, .. })| {
         format!(
             "`{}` still has a previous value of the secret `{name}` (version {version}); `atoll restart {app}` tries \

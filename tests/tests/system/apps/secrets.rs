@@ -35,7 +35,9 @@ fn a_service_that_stops_first_returns_to_the_previous_value() {
     let platform = Platform::start(Options::regions(&["cdg"]));
     keep(&platform, &["DB_URL"], FIRST.as_bytes());
     keep(&platform, &["tls.key"], KEY);
-    let manifest = manifest() + "[service.web.release]\nstrategy = \"immediate\"\n";
+    let manifest = manifest()
+        + "[service.web.release]\nstrategy = \"immediate\"\n\
+           [service.report]\nrun = [\"true\"]\nschedule = \"0 3 * * *\"\nenv.DB_URL.secret = \"DB_URL\"\n";
     platform.deploy(&platform.manifest("vault", &manifest));
     let is_warned =
         || platform.atoll().run(&["status", "vault"]).stderr.contains("previous value of the secret");
@@ -48,8 +50,10 @@ fn a_service_that_stops_first_returns_to_the_previous_value() {
     }
     assert!(manifest.contains("min = 1"));
     platform.deploy(&platform.manifest("vault", &manifest.replace("min = 1", "min = 2")));
-    let job = platform.atoll().run(&["run", "vault/web", "--", "printenv", "DB_URL"]).expect_code(0);
-    assert_eq!(job.stdout.trim(), FIRST);
+    for service in ["vault/web", "vault/report"] {
+        let job = platform.atoll().run(&["run", service, "--", "printenv", "DB_URL"]).expect_code(0);
+        assert_eq!(job.stdout.trim(), FIRST, "{service}");
+    }
     keep(&platform, &["DB_URL", "--app", "vault"], SECOND.as_bytes());
     assert_eq!(served(&platform, "url"), SECOND.as_bytes());
     assert!(!is_warned());
