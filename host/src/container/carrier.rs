@@ -157,6 +157,9 @@ impl ContainerShim<'_> {
                 }
                 return status;
             }
+            if matches!(ended, Err(EngineError::Away { .. })) {
+                tell("the container engine does not answer, so output is lost until it does");
+            }
             match self.attach_again(signals).await {
                 Ok(next) => output = next,
                 Err(status) => return status,
