@@ -91,7 +91,7 @@ pub enum CandidateStatus {
 impl fmt::Display for CandidateStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Chosen => "chosen: the nearest that can serve",
+            Self::Chosen => "chosen: the nearest that can serve this request",
             Self::Kept => "kept: no other is enough nearer",
             Self::Home => "chosen: the own region, and no other is enough nearer",
             Self::ChosenInPanic => "chosen although no region is known to be healthy",
