@@ -287,6 +287,7 @@ pub(crate) fn collect(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> 
     }
     let prefix = format!("{org}/{app}/");
     previous_secrets::collect(change, org, app)?;
+    effective_regions::rehome_volumes(change, org, app)?;
     // What a rollback needs stays, also of services that the app no longer has.
     let mut used = history::collect(change, org, app);
     let mut left = BTreeSet::new();

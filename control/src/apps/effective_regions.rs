@@ -1,9 +1,10 @@
 //! Decides where a service runs: in its manifest's regions, unless its volumes have moved, or a recovery has mapped one
 //! region to another.
 
-use crate::state::store::Change;
-use crate::state::store::objects::{Service, VolumeSet};
-use atoll_model::{RegionName, ServiceSpec};
+use crate::state::store::keys::RevisionKey;
+use crate::state::store::objects::{Backups, Revision, Service, VolumeSet};
+use crate::state::store::{Change, StoreError};
+use atoll_model::{AppName, ClusterName, OrgName, RegionName, ServiceSpec};
 use std::collections::BTreeMap;
 
 type InstanceCounts = BTreeMap<RegionName, u32>;
@@ -24,6 +25,38 @@ pub(super) fn home_of(
 ) -> Option<RegionName> {
     let substitutes = substitutes(&service.region_map, spec, &usable_volumes(store, service));
     substitutes.into_iter().find(|(_, substitute)| substitute == region).map(|(home, _)| home)
+}
+
+/// Gives moved volumes to the region that they are in, once an app runs both there and in their earlier one. They would
+/// otherwise displace the newer data of that region later. Call it only when no deploy can be undone.
+pub(super) fn rehome_volumes(
+    change: &mut Change<'_>,
+    org: &OrgName,
+    app: &AppName,
+) -> Result<(), StoreError> {
+    let prefix = format!("{org}/{app}/");
+    let runs_in_both = |store: &Change<'_>, cluster: &ClusterName, region: RegionName, home| {
+        let current =
+            || store.get::<Revision>(RevisionKey(cluster, &store.get::<Service>(cluster)?.current?));
+        current()
+            .is_some_and(|current| [region, home].iter().all(|one| current.spec.regions.contains_key(one)))
+    };
+    for mut set in change.list::<VolumeSet>(&prefix) {
+        if set
+            .manifest_region
+            .take()
+            .is_some_and(|home| runs_in_both(change, &set.cluster, set.region.clone(), home))
+        {
+            change.put(&set)?;
+        }
+    }
+    for mut backups in change.list::<Backups>(&prefix) {
+        let home = backups.manifest_region.take();
+        if home.is_some_and(|home| runs_in_both(change, &backups.cluster, backups.region.clone(), home)) {
+            change.put(&backups)?;
+        }
+    }
+    Ok(())
 }
 
 fn usable_volumes(store: &Change<'_>, service: &Service) -> Vec<VolumeSet> {

@@ -3,7 +3,7 @@
 use super::pending::unfinished;
 use super::records::undone_rules;
 use super::rejection::DeployRejection;
-use super::{Context, guards, history, jobs, purge_replaced, purges, release};
+use super::{Context, effective_regions, guards, history, jobs, purge_replaced, purges, release};
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{App, Cause, Deploy, DeployState, Revision, Service};
 use crate::state::store::{Change, StoreError};
@@ -33,6 +33,7 @@ pub(super) fn make_way(
         DeployState::Running => undo(change, &running, context.now_ms)?,
         _ => {}
     }
+    effective_regions::rehome_volumes(change, org, app)?;
     tracing::info!(%app, deploy = %running.id, "a newer deploy takes its place");
     running.state = DeployState::Failed;
     running.state_ms = context.now_ms;

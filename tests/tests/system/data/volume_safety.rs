@@ -255,3 +255,17 @@ fn data_that_a_service_leaves_behind_is_named() {
     assert!(run(&["rollback", "diary"], 1).stderr.contains("--leave-data"));
     assert!(run(&["rollback", "diary", "--leave-data"], 0).stderr.contains("leaves was without its data"));
 }
+
+#[test]
+fn moved_volumes_do_not_displace_the_later_ones_of_their_first_region() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg", "was"]));
+    let (manifest, folder) = deploy_diary(&platform);
+    let run = |words: &[&str], code: i32| platform.atoll().run_in(&folder, words).expect_code(code);
+    run(&["volumes", "move", volumes_in(&platform, "used")[0]["id"].as_str().unwrap(), "--to", "was"], 0);
+    platform.deploy(&platform.manifest("diary", &manifest.replace("cdg =", "was.min = 1\ncdg =")));
+    assert!(run(&["rollback", "diary"], 1).stderr.contains("leaves was without its data"));
+    run(&["rollback", "diary", "--leave-data"], 0);
+    wait_until("one region's volumes are free", PATIENCE, || volumes_in(&platform, "free").len() == 1);
+    assert_eq!(volumes_in(&platform, "used")[0]["region"], "cdg");
+}
