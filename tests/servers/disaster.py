@@ -275,6 +275,7 @@ def interrupt(command, line, condition):
     wait_until(line, 240, lambda: line in on("laptop", "cat /root/output"))
     on("laptop", "kill -- -$(cat /root/pid)")
     on("spare", f"flock -w 300 /run/atoll-setup.lock test {condition}")
+    wait_until("the copy of the key is gone", 30, lambda: "atoll-setup" not in on("spare", "ls /var/lib"))
 
 
 def volume_ids():

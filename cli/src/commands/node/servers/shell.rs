@@ -189,6 +189,7 @@ impl Shell {
         // Not in /tmp or /run, where programs may not be run.
         let folder = self.run("mktemp -d /var/lib/atoll-setup.XXXXXX", Input::Nothing)?;
         let folder = folder.lines().last().unwrap_or_default();
+        let clean_up = format!("rm -rf -- {}", quoted(folder));
         let run = || {
             let mut words = vec![self.place_program(&program, folder)?];
             words.extend(arguments.iter().cloned().chain(["-o".to_owned(), "json".to_owned()]));
@@ -197,11 +198,10 @@ impl Shell {
                 self.upload(file, &sha256_of(file)?, &copy)?;
                 words.push(format!("{option}={copy}"));
             }
-            let ended = self.finish(
-                &Vec::from_iter(words.iter().map(|word| quoted(word))).join(" "),
-                input,
-                Stdio::inherit(),
-            )?;
+            let command = Vec::from_iter(words.iter().map(|word| quoted(word))).join(" ");
+            // After Ctrl-C, only the server can remove the copies of keys.
+            let script = format!("trap {} EXIT; {command}", quoted(&clean_up));
+            let ended = self.finish(&script, input, Stdio::inherit())?;
             match ended.status.code() {
                 Some(0) => Ok(String::from_utf8_lossy(&ended.stdout).into_owned()),
                 Some(1 | 3..=7) => Err(Failure::silent(Exit::Failed)),
@@ -215,7 +215,7 @@ impl Shell {
             }
         };
         let result = run();
-        let _is_unreachable = self.run(&format!("rm -rf -- {}", quoted(folder)), Input::Nothing);
+        let _is_unreachable = self.run(&clean_up, Input::Nothing);
         result
     }
 
