@@ -65,7 +65,8 @@ fn abandonments(
         .filter_map(|set| {
             let next = app.services.get(&set.cluster.service);
             let needs_confirmation = !set.is_new && (next.is_some() || may_be_rename);
-            Some(Abandonment { description: abandonment(&set, next)?, needs_confirmation })
+            let description = abandonment(&set, next).or_else(|| emptied_region(change, &set, next?))?;
+            Some(Abandonment { description, needs_confirmation })
         })
         .collect()
 }
@@ -93,6 +94,20 @@ fn abandonment(set: &VolumeSet, next: Option<&ServiceSpec>) -> Option<String> {
         "`{service}` no longer gets the data of its volume `{dropped}`, which stays in {id} on {host}; a volume with \
          another name starts empty"
     ))
+}
+
+/// Describes a region that moved volumes stand for now, and that the next specification lists beside theirs.
+fn emptied_region(change: &Change<'_>, set: &VolumeSet, next: &ServiceSpec) -> Option<String> {
+    let (home, region) = (set.manifest_region.as_ref()?, &set.region);
+    let now = super::records::target_of(change, &change.get::<Service>(&set.cluster)?)?.spec;
+    let is_added = next.regions.contains_key(region) && !now.regions.contains_key(region);
+    (is_added && next.regions.contains_key(home)).then(|| {
+        format!(
+            "`{}` starts in {home} without its data, which has moved to {region}; to keep one set of volumes, list only \
+             one of these regions",
+            set.cluster.service
+        )
+    })
 }
 
 /// Why no instance of their service would get these volumes; `None` if one would, or if the service is gone.

@@ -263,7 +263,9 @@ fn moved_volumes_do_not_displace_the_later_ones_of_their_first_region() {
     let (manifest, folder) = deploy_diary(&platform);
     let run = |words: &[&str], code: i32| platform.atoll().run_in(&folder, words).expect_code(code);
     run(&["volumes", "move", volumes_in(&platform, "used")[0]["id"].as_str().unwrap(), "--to", "was"], 0);
-    platform.deploy(&platform.manifest("diary", &manifest.replace("cdg =", "was.min = 1\ncdg =")));
+    drop(platform.manifest("diary", &manifest.replace("cdg =", "was.min = 1\ncdg =")));
+    assert!(run(&["deploy"], 1).stderr.contains("starts in cdg without its data"));
+    run(&["deploy", "--leave-data"], 0);
     assert!(run(&["rollback", "diary"], 1).stderr.contains("leaves was without its data"));
     run(&["rollback", "diary", "--leave-data"], 0);
     wait_until("one region's volumes are free", PATIENCE, || volumes_in(&platform, "free").len() == 1);
