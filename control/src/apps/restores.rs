@@ -5,11 +5,11 @@ pub(crate) mod destination;
 use super::{Context, records, seeding};
 use crate::state::store::objects::{
     Backups, Event, EventKind, EventLevel, LostVolumes, Placement, PlacementState, RestoreInProgress,
-    VolumeLocation, VolumeSet,
+    Service, VolumeLocation, VolumeSet,
 };
 use crate::state::store::{Change, StoreError};
 use crate::state::timeline;
-use atoll_model::ObjectId;
+use atoll_model::{ObjectId, ServiceSpec};
 use std::collections::BTreeMap;
 
 /// A restore that has not begun so long after its request fails: the service may have newer data by then, and nobody
@@ -135,15 +135,16 @@ pub(crate) fn take_over(
     }
     let recovered = lost.iter().find(|lost| lost.attempt.as_ref() == Some(&new.id)).map(|lost| &lost.set);
     let own = origin(recovered.or(predecessor).or(of).unwrap_or(&new.id));
-    let is_near = |placement: &Placement| {
-        let has_same_home = |id| {
-            sets.get(id)
-                .is_some_and(|set| set.home_region() == new.home_region() || set.region == *new.home_region())
-        };
-        placement.volumes.as_ref().is_some_and(|id| placement.region == new.region || has_same_home(id))
-    };
-    let placed: Vec<Placement> =
-        change.list::<Placement>(&format!("{cluster}/")).into_iter().filter(is_near).collect();
+    let target = change.get::<Service>(&cluster).and_then(|service| records::target_of(change, &service));
+    let spec = target.as_ref().map(|target| &target.spec);
+    let is_near = |set: &VolumeSet| serve_same_region(set, &new, spec);
+    let mut placed = change.list::<Placement>(&format!("{cluster}/"));
+    placed.retain(|placement| {
+        placement
+            .volumes
+            .as_ref()
+            .is_some_and(|id| placement.region == new.region || sets.get(id).is_some_and(is_near))
+    });
     let rank = |placement: &&Placement| {
         let id = placement.volumes.as_ref();
         let is_kin = id.is_some_and(|id| origin(id) == own);
@@ -155,11 +156,16 @@ pub(crate) fn take_over(
     let may_yield =
         |placement: &&Placement| !was_lost || placement.volumes.as_ref().is_some_and(|id| origin(id) == own);
     let user = placed.iter().filter(may_yield).max_by_key(rank).cloned();
-    let given_up = user.as_ref().and_then(|placement| placement.volumes.as_ref());
+    // If the instance comes from another region, those that run here are left from an undone deploy.
+    let is_relocation = user.as_ref().is_some_and(|user| user.region != new.region);
+    let leftovers = placed.iter().filter(|placement| is_relocation && placement.region == new.region);
+    let given_up =
+        Vec::from_iter(user.iter().chain(leftovers).filter_map(|placement| placement.volumes.as_ref()));
     let is_used = |id: &ObjectId| placed.iter().any(|placement| placement.volumes.as_ref() == Some(id));
     for old in sets.values().filter(|old| old.id != new.id && old.is_usable()) {
+        let serves_elsewhere = !is_near(old) && spec.is_none_or(|spec| old.is_in_region_of(spec));
         // Those of an earlier restore that nobody uses yet must not come to the next instance.
-        if Some(&old.id) == given_up || (origin(&old.id) == own && !is_used(&old.id)) {
+        if given_up.contains(&&old.id) || (origin(&old.id) == own && !is_used(&old.id) && !serves_elsewhere) {
             change.put(&VolumeSet { replaced: true, ..old.clone() })?;
         }
     }
@@ -173,9 +179,21 @@ pub(crate) fn take_over(
         used_ms: now_ms,
         ..new
     })?;
-    let users = given_up.map(|id| crate::apps::volumes::users(placed.clone(), id)).unwrap_or_default();
-    let mut running = users.into_iter().filter(|placement| placement.state == PlacementState::Run);
-    running.try_for_each(|placement| records::drain(change, placement, now_ms))
+    let users =
+        placed.iter().filter(|placement| placement.volumes.as_ref().is_some_and(|id| given_up.contains(&id)));
+    let mut running = users.filter(|placement| placement.state == PlacementState::Run);
+    running.try_for_each(|placement| records::drain(change, placement.clone(), now_ms))
+}
+
+/// Whether two sets of volumes are for the same region of the manifest, wherever they are.
+fn serve_same_region(one: &VolumeSet, other: &VolumeSet, spec: Option<&ServiceSpec>) -> bool {
+    let is_listed = |set: &VolumeSet| spec.is_some_and(|spec| spec.regions.contains_key(&set.region));
+    if is_listed(one) && is_listed(other) {
+        return one.region == other.region;
+    }
+    [&one.region, one.home_region()]
+        .iter()
+        .any(|region| [&other.region, other.home_region()].contains(region))
 }
 
 #[cfg(test)]

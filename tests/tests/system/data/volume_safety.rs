@@ -257,15 +257,19 @@ fn data_that_a_service_leaves_behind_is_named() {
 }
 
 #[test]
-fn moved_volumes_do_not_displace_the_later_ones_of_their_first_region() {
+fn moved_volumes_and_those_of_their_first_region_do_not_displace_each_other() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg", "was"]));
     let (manifest, folder) = deploy_diary(&platform);
     let run = |words: &[&str], code: i32| platform.atoll().run_in(&folder, words).expect_code(code);
-    run(&["volumes", "move", volumes_in(&platform, "used")[0]["id"].as_str().unwrap(), "--to", "was"], 0);
+    run(&["backups", "create", "diary/web"], 0);
+    let backup = &platform.api("/v1/backups")[0];
+    run(&["backups", "restore", backup["id"].as_str().unwrap(), "--to", "was"], 0);
     drop(platform.manifest("diary", &manifest.replace("cdg =", "was.min = 1\ncdg =")));
     assert!(run(&["deploy"], 1).stderr.contains("starts in cdg without its data"));
     run(&["deploy", "--leave-data"], 0);
+    run(&["volumes", "use", backup["volumes_id"].as_str().unwrap()], 0);
+    assert!(volumes_in(&platform, "used").iter().any(|one| one["region"] == "was"));
     assert!(run(&["rollback", "diary"], 1).stderr.contains("leaves was without its data"));
     run(&["rollback", "diary", "--leave-data"], 0);
     wait_until("one region's volumes are free", PATIENCE, || volumes_in(&platform, "free").len() == 1);
