@@ -94,12 +94,16 @@ fn volumes_are_created_once_and_missing_data_fails_a_deploy() {
 
 #[test]
 fn a_deploy_with_fewer_instances_keeps_the_oldest_data() {
-    let mut simulation = database(3);
-    let oldest = simulation.volumes.iter().map(|set| set.id.clone()).min();
-    simulation.target = Some((1, regions(&[("fra", 1)])));
-    assert_eq!(deploy(&mut simulation, Behaviour::Works, |s| assert!(s.serving("fra") >= 1)), None);
-    simulation.until(5_000, |s| s.placements.len() == 1);
-    assert_eq!(simulation.placements.values().next().unwrap().volumes, oldest);
+    for is_restored in [false, true] {
+        let mut simulation = database(3);
+        simulation.volumes.sort_by_key(|set| set.id.clone());
+        simulation.volumes[2].restored_of = is_restored.then(|| ObjectId::from_parts(0, 0));
+        let oldest = simulation.volumes[if is_restored { 2 } else { 0 }].id.clone();
+        simulation.target = Some((1, regions(&[("fra", 1)])));
+        assert_eq!(deploy(&mut simulation, Behaviour::Works, |s| assert!(s.serving("fra") >= 1)), None);
+        simulation.until(5_000, |s| s.placements.len() == 1);
+        assert_eq!(simulation.placements.values().next().unwrap().volumes, Some(oldest));
+    }
 }
 
 #[test]

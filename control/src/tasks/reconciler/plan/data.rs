@@ -101,7 +101,12 @@ impl InRegion<'_> {
         // Unhealthy ones lose nothing by the pause. If some will have no successor, those with the oldest data go on.
         let has_excess = self.new.len() + left.len() > want;
         let candidates = left.into_iter().filter(|old| can_start(old) && (may_go_on || has_failed(old)));
-        let next = candidates.min_by_key(|old| (is_healthy(old) != has_excess, old.volumes.clone()));
+        // Restored volumes are as old as those that they stand for.
+        let origin = |old: &Placement| {
+            let set = service.volumes.iter().find(|set| Some(&set.id) == old.volumes.as_ref())?;
+            Some(set.restored_of.as_ref().unwrap_or(&set.id))
+        };
+        let next = candidates.min_by_key(|old| (is_healthy(old) != has_excess, origin(old)));
         actions.extend(next.map(|old| Action::Place {
             cluster: service.cluster.clone(),
             revision: target.revision.clone(),
