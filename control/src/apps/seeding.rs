@@ -10,7 +10,8 @@ use super::{Context, object_id, records, start_order};
 use crate::state::caller::Caller;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{
-    App, Backups, Cause, Deploy, RestoreInProgress, Scrub, SeededVolumes, Seeding, SeedingPhase, VolumeSet,
+    App, Backups, Cause, Deploy, Placement, RestoreInProgress, Scrub, SeededVolumes, Seeding, SeedingPhase,
+    VolumeSet,
 };
 use crate::state::store::{Change, StoreError};
 use crate::state::world::World;
@@ -122,7 +123,10 @@ fn latest(
     let all = change.list::<Backups>(&format!("{source}/")).into_iter();
     let usable =
         all.filter(|backups| backups.region == *region && !backups.removing && !backups.kept.is_empty());
-    let newest = usable.max_by_key(|backups| backups.kept.last().map(|backup| backup.at_ms));
+    let placed = change.list::<Placement>(&format!("{source}/"));
+    let is_used = |backups: &Backups| placed.iter().any(|one| one.volumes.as_ref() == Some(&backups.set));
+    let newest =
+        usable.max_by_key(|backups| (is_used(backups), backups.kept.last().map(|backup| backup.at_ms)));
     let mut newest = newest.ok_or_else(|| format!("{name} has no backup in {region}: {fix}"))?;
     if let Some(volume) = spec.volumes.iter().find(|volume| !newest.names.contains(&volume.name)) {
         return Err(format!("{name} has no backup of the volume `{}` in {region}: {fix}", volume.name));
