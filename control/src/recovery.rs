@@ -29,6 +29,8 @@ use std::{fs, io};
 const STAGING: &str = "recovering";
 /// Says which recovery has filled the data folder, so that the same command can continue.
 const MARKER_FILE: &str = "recovered";
+/// The CA's audit log. It changes often, and so shares packs with the apps' files.
+pub const CA_LOG: &str = "mesh-ca/issued.log";
 const STORE: &str = "control.redb";
 /// A living platform has renewed its lease within this time.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(Lease::RENEW_INTERVAL.as_secs() + 15);
@@ -236,13 +238,14 @@ impl RecoveryPlan {
         });
         let failure = |cause| unusable(&self.backups, &self.inventory.backup, cause);
         let damaged = download.await.map_err(failure)?;
-        if let Some(key) = damaged.iter().find(|path| !path.starts_with(UPLOADS) && !path.starts_with("git"))
+        if let Some(key) =
+            damaged.iter().find(|path| ![UPLOADS, "git", CA_LOG].iter().any(|one| path.starts_with(one)))
         {
             return Err(failure(format!("{} can't be read, and control needs it", key.display())));
         }
         let folders =
             BTreeSet::from_iter(damaged.iter().map(|path| PathBuf::from_iter(path.components().take(2))));
-        for folder in &folders {
+        for folder in folders.iter().filter(|folder| !folder.starts_with(CA_LOG)) {
             forget_incomplete(&staging, folder)?;
         }
         Ok(folders)

@@ -10,7 +10,7 @@ use crate::commands::platform::recovery::note_volumes;
 use crate::failure::{Failure, Outcome};
 use crate::out;
 use atoll_control::BackupsConfig;
-use atoll_control::recovery::{Inventory, RecoveryError, RecoveryPlan, RecoverySource};
+use atoll_control::recovery::{CA_LOG, Inventory, RecoveryError, RecoveryPlan, RecoverySource};
 use atoll_node::config::NodeConfig;
 use atoll_process::clock::unix_ms;
 use std::path::{Path, PathBuf};
@@ -111,6 +111,9 @@ pub(super) async fn download(
     }
     plan.install(&config.data_dir, bucket::settings(bucket)?, &args.map_region).map_err(failure)?;
     let warning = |folder: &PathBuf| {
+        if folder.starts_with(CA_LOG) {
+            return format!("{CA_LOG} was damaged: the CA's audit log begins anew");
+        }
         format!(
             "files in {} were damaged: that organization must deploy its apps that don't start again",
             folder.display()
