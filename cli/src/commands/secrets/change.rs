@@ -90,7 +90,7 @@ pub(super) async fn follow(api: &Api, restarts: &BTreeMap<String, String>, wait:
                 return failure;
             }
             failure.fix(format!(
-                "{shown} returns to the previous value; remove the cause, then set it again or run `atoll restart {shown}`"
+                "{shown} returns to the previous value; fix the cause, and set it again or run `atoll restart {shown}`"
             ))
         });
         match result {

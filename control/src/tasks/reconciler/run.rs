@@ -227,7 +227,7 @@ impl Reconciler {
     }
 
     /// Whether an action would stop a singleton although the hosts for its successor have not just answered. A cut link
-    /// goes unnoticed for 20 s otherwise, and behind it the successor gets no secrets or files. So does a stopped engine.
+    /// or a stopped engine goes unnoticed for 20 s otherwise, and the successor could not start.
     fn awaits_hosts(&self, action: &Action, view: &View) -> bool {
         let Action::Drain { placement, leaves_gap: true, .. } = action else { return false };
         let target = view.desired.services.get(&placement.cluster).and_then(|one| one.target.as_ref());
