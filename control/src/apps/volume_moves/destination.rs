@@ -45,7 +45,10 @@ pub(crate) enum MoveRefusal {
     Unknown(String),
     #[error("region {0} has no other host: add one, or name another region with `--to`")]
     Alone(RegionName),
-    #[error("the service runs in region {0} too, with other data: choose a host in another region")]
+    #[error(
+        "the service runs in region {0} too, or has other volumes there: choose another region, or remove those if \
+         `atoll volumes` shows them as free"
+    )]
     RegionInUse(RegionName),
     #[error(
         "the service has several instances' volumes in region {0}, and only a single one can leave its region"
