@@ -131,6 +131,11 @@ impl AskError {
     fn said(node: &NodeName, error: String) -> Self {
         if error == UNKNOWN { Self::TooOld(node.clone()) } else { Self::Node(error) }
     }
+
+    /// Tells a node that does not know the question from one that refuses it.
+    fn of_node(self, node: &NodeName) -> Self {
+        if let Self::Node(error) = self { Self::said(node, error) } else { self }
+    }
 }
 
 /// Control's end of a node's connection, held by the task that serves its stream.
@@ -299,12 +304,9 @@ impl AttachedNodes {
         question: RestoreVolumes,
         within: Duration,
     ) -> Result<(), AskError> {
-        serve_answer(self.ask(host, Ask::RestoreVolumes(question))?, within).await.map_err(
-            |error| match error {
-                AskError::Node(why) => AskError::said(host, why),
-                error => error,
-            },
-        )
+        serve_answer(self.ask(host, Ask::RestoreVolumes(question))?, within)
+            .await
+            .map_err(|error| error.of_node(host))
     }
 
     /// Asks an edge about its cache. Returns the answer's JSON unparsed.

@@ -1,6 +1,6 @@
 //! Finds out sooner than the connection's keep-alive whether a node, or its container engine, still answers.
 
-use super::{AskError, AttachedNodes, UNKNOWN, lock, serve_answer};
+use super::{AskError, AttachedNodes, lock, serve_answer};
 use atoll_model::NodeName;
 use atoll_wire::node::{CheckEngine, ControlMessage, control_message::Ask};
 use std::time::{Duration, Instant};
@@ -65,11 +65,17 @@ impl AttachedNodes {
         }
         if !std::mem::replace(&mut liveness.is_checking_engine, true) {
             drop(liveness);
-            let answers = self.ask(host, Ask::CheckEngine(CheckEngine {}));
+            let (answers, host) = (self.ask(host, Ask::CheckEngine(CheckEngine {})), host.clone());
             tokio::spawn(async move {
                 let result = async { serve_answer(answers?, ENGINE_TIMEOUT).await }.await;
-                // COMPAT(3a0bc0ae): its hosts don't know the question.
-                let is_confirmed = result.is_ok() || result == Err(AskError::Node(UNKNOWN.to_owned()));
+                let is_confirmed = match result.map_err(|error| error.of_node(&host)) {
+                    // COMPAT(3a0bc0ae): its hosts don't know the question.
+                    Ok(()) | Err(AskError::TooOld(_)) => true,
+                    Err(error) => {
+                        tracing::warn!(%host, %error, "the container engine does not answer, so no container is stopped");
+                        false
+                    }
+                };
                 let mut liveness = lock(&line.liveness);
                 (liveness.engine_heard_at, liveness.is_checking_engine) =
                     (is_confirmed.then(Instant::now), false);
