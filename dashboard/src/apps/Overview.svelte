@@ -29,6 +29,10 @@
 </script>
 
 {#if status.deploy && status.deploy.state !== "done"}<Progress {app} deploy={status.deploy} />{/if}
+{#each status.missing_volumes ?? [] as text}<Notice tone="warn" {text} />{/each}
+{#each status.services as { service, warnings } (service)}
+  {#each warnings ?? [] as text}<Notice tone="warn" title={service} {text} />{/each}
+{/each}
 <Loaded resource={traffic}>{#snippet children(traffic)}<Headline {traffic} />{/snippet}</Loaded>
 {#if stream.error && !stream.error.isOutage}
   <Notice tone="warn" title="Waiting for the figures of regions and instances" text={stream.error.message} />
