@@ -155,8 +155,8 @@ pub(crate) fn deploy_id(answer: &Value) -> Outcome<String> {
 /// Like [`outcome`]. If the deploy had stopped or replaced instances, waits until they run again: the exit status says
 /// whether they do.
 pub(crate) async fn conclude(api: &Api, deploy: &DeployStatus, app: &str) -> Outcome {
+    deploy.warnings.iter().for_each(|warning| out::note(&format!("warning: {}", out::harmless(warning))));
     let Err(mut failure) = outcome(deploy, app) else {
-        deploy.warnings.iter().for_each(|warning| out::note(&format!("warning: {}", out::harmless(warning))));
         return Ok(());
     };
     if failure.exit != Exit::RolledBack {

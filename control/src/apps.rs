@@ -55,6 +55,7 @@ mod start_order;
 mod undo;
 pub(crate) mod validate;
 pub(crate) mod volume_moves;
+pub(crate) mod volume_order;
 pub(crate) mod volume_warnings;
 pub(crate) mod volumes;
 
@@ -261,6 +262,7 @@ pub(crate) fn fail(
     );
     if undo {
         undo::undo(change, &deploy, context.now_ms)?;
+        deploy.warnings = volume_warnings::of_undo(change, &deploy);
         records::publish(change, context, &deploy.org, &deploy.app)?;
     }
     deploy.state = if undo { DeployState::RolledBack } else { DeployState::Failed };

@@ -14,10 +14,10 @@ use atoll_api_types::volumes::{BackupResponse, BackupView, BackupsRemoved, Resto
 use atoll_model::size::format_size;
 use http::Method;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
-const COLUMNS: [Column; 8] = [
+const COLUMNS: [Column; 9] = [
     Column("ID", "id"),
     Column("APP", "app"),
     Column("SERVICE", "service"),
@@ -26,6 +26,7 @@ const COLUMNS: [Column; 8] = [
     Column("SIZE", "bytes"),
     Column("AGE", "created_ms"),
     Column("VERIFIED", "verified"),
+    Column("VOLUMES STATE", "volumes_state"),
 ];
 /// Characters of an id that people need.
 const SHORT: usize = 8;
@@ -75,13 +76,18 @@ async fn volumes_of(api: &Api, begins: &str) -> Outcome<String> {
 
 async fn list(app: Option<String>, global: &Global) -> Outcome {
     let query = app.map(|app| format!("?app={}", encode(&app))).unwrap_or_default();
-    let mut rows = api(global)?.list(&format!("/v1/backups{query}")).await?;
+    let api = api(global)?;
+    let mut rows = api.list(&format!("/v1/backups{query}")).await?;
     if global.output == Format::Json {
         out::json(&Value::Array(rows));
         return Ok(());
     }
+    let volumes: Vec<VolumesView> = api.list_as(&format!("/v1/volumes{query}")).await?;
+    let states = BTreeMap::from_iter(volumes.iter().map(|set| (&set.id, &set.state)));
     for row in &mut rows {
         let backup: BackupView = decode(row)?;
+        row["volumes_state"] =
+            states.get(&backup.volumes_id).map_or_else(|| json!("gone"), |state| json!(state));
         row["id"] = backup.id.chars().take(SHORT).collect::<String>().into();
         row["bytes"] = format_size(backup.bytes).into();
     }
@@ -167,7 +173,7 @@ async fn verify(of: &str, global: &Global) -> Outcome {
 async fn restore(id: &str, to: Option<String>, global: &Global) -> Outcome {
     let api = api_to_change(global)?;
     let path = format!("/v1/backups/{}/restore{}", encode(id), crate::api::query(&[("to", to.clone())]));
-    let response = api.change(Method::POST, &path, None).await?;
+    let mut response = api.change(Method::POST, &path, None).await?;
     let VolumesView { id: set, app, host, service, region, detail, .. } = decode(&response)?;
     out::note(&format!(
         "host {} gets the data, in new volumes {}",
@@ -184,11 +190,16 @@ async fn restore(id: &str, to: Option<String>, global: &Global) -> Outcome {
     let all: Vec<VolumesView> = api.list_as(&format!("/v1/volumes?app={}", encode(&app))).await?;
     // Also an instance that waits for missing data gets the new volumes.
     let runs = all.iter().any(|other| other.instance.is_some() && is_sibling(other));
+    let unused = OnceLock::new();
     let restored = wait(&api, &app, &set, async |volumes| match volumes.state {
         VolumeState::Restoring if volumes.backup_failure.is_empty() => None,
         VolumeState::Restoring => Some(Err(volumes.backup_failure.clone())),
         VolumeState::Replaced | VolumeState::Removing => {
             Some(Err("the restored volumes were replaced or given up; `atoll events` may say why".to_owned()))
+        }
+        VolumeState::Free if !volumes.detail.is_empty() => {
+            unused.get_or_init(|| volumes.detail.clone());
+            Some(Ok(()))
         }
         // The service's next instance gets them.
         VolumeState::Free if runs => None,
@@ -200,7 +211,10 @@ async fn restore(id: &str, to: Option<String>, global: &Global) -> Outcome {
         }
         _ => failure.fix("the restore goes on; `atoll events` shows how it ends"),
     })?;
+    let detail = unused.into_inner().unwrap_or(detail);
+    let runs = runs && detail.is_empty();
     if runs {
+        note_unused_source(&api, id, &all).await;
         healthy(&api, &app, &set).await.map_err(|failure| {
             failure.fix(format!(
                 "`atoll logs {}` says why. The previous volumes are `replaced` in `atoll volumes`, and \
@@ -211,15 +225,36 @@ async fn restore(id: &str, to: Option<String>, global: &Global) -> Outcome {
     }
     recoverable(&api, &app, &set).await?;
     super::volumes::note_lost_volumes(&api, &decode(&response)?).await;
+    if !detail.is_empty() {
+        out::note(&format!(
+            "warning: the data is restored into the volumes {}, but {}",
+            out::harmless(&set),
+            out::harmless(&detail)
+        ));
+        response["detail"] = json!(detail);
+    }
     match global.output {
         Format::Json => out::json(&response),
         Format::Table if runs => out::note(
             "done: an instance runs with them. The previous volumes stay as `replaced`, until `atoll volumes remove`",
         ),
-        Format::Table if !detail.is_empty() => {
-            out::note(&format!("warning: the data is restored, but {}", out::harmless(&detail)));
-        }
+        Format::Table if !detail.is_empty() => {}
         Format::Table => out::note("done: the service's next instance gets them"),
     }
     Ok(())
+}
+
+/// Warns if an instance gets the backup of volumes that none had. `volumes` are from before the restore.
+async fn note_unused_source(api: &Api, id: &str, volumes: &[VolumesView]) {
+    // The data is restored, whatever becomes of this.
+    let backups: Vec<BackupView> = api.list_as("/v1/backups").await.unwrap_or_default();
+    let source = backups.iter().find(|backup| backup.id.starts_with(id)).map(|backup| &backup.volumes_id);
+    if volumes
+        .iter()
+        .any(|set| Some(&set.id) == source && set.state == VolumeState::Free && !set.detail.is_empty())
+    {
+        out::note(
+            "warning: this backup is of volumes that were not in use, and it replaces the data of a running instance",
+        );
+    }
 }

@@ -42,7 +42,9 @@ pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
             note_lost_volumes(&api, &volumes).await;
             let is_sibling =
                 |other: &VolumesView| other.app == volumes.app && other.service == volumes.service;
-            let result = if before.iter().any(|other| is_sibling(other) && other.instance.is_some()) {
+            let result = if !volumes.detail.is_empty() {
+                &format!("warning: the volumes are kept, but {}", out::harmless(&volumes.detail))
+            } else if before.iter().any(|other| is_sibling(other) && other.instance.is_some()) {
                 out::note("an instance is being replaced by one that has them");
                 progress::healthy(&api, &volumes.app, &volumes.id).await?;
                 "done: an instance runs with them"
@@ -135,6 +137,9 @@ async fn list(app: Option<String>, all_orgs: bool, global: &Global) -> Outcome {
         all.iter().filter_map(|row| row.latest_move.as_ref()).filter(|now| now.state != MoveState::Done)
     {
         out::note(&format!("the move of {}: {}", out::cell(&now.volumes), moves::describe(now)));
+    }
+    for row in all.iter().filter(|row| row.state == VolumeState::Free && !row.detail.is_empty()) {
+        out::note(&out::harmless(&format!("{} is not in use: {}", row.id, row.detail)));
     }
     for row in all.iter().filter(|row| row.state == VolumeState::Missing) {
         out::note(&format!("error: {}; {}", out::cell(&row.detail), missing_advice(&out::cell(&row.app))));

@@ -15,7 +15,7 @@ const KILL_SHOWN_MS: u64 = 24 * 3_600_000;
 
 /// Prints the warnings after a deploy that began at `since_ms`.
 pub(super) async fn note_after_deploy(api: &Api, app: &str, since_ms: u64) {
-    // The deploy has succeeded, whatever becomes of this.
+    // The deploy has ended, whatever becomes of this.
     if let Ok(status) = api.get_as(&format!("/v1/status/{}", encode(app))).await {
         of_status(&status, since_ms, unix_ms()).iter().for_each(|line| out::note(line));
     }

@@ -240,10 +240,6 @@ pub struct AppStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     pub missing_volumes: Vec<String>,
-    /// A warning for each service that runs with a previous value of a secret.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
-    pub previous_secrets: Vec<String>,
 }
 
 /// Why telemetry has not arrived.

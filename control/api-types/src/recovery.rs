@@ -50,6 +50,10 @@ pub struct LostVolumesView {
     pub state: LostVolumesState,
     /// Why they wait, or why their restore has failed.
     pub detail: String,
+    /// Whether no instance waits for them: their service has fewer instances now, or is not deployed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub unused: bool,
 }
 
 /// Continues a recovery.

@@ -28,7 +28,7 @@ pub struct VolumesView {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     pub awaits_control_backup: bool,
-    /// Why they are missing, or in the response to a restore, why no instance will get them; otherwise empty.
+    /// Why they are missing, or why no instance will get them; otherwise empty.
     pub detail: String,
     pub created_ms: u64,
     /// When the last backup was made, ms since 1970.

@@ -3,7 +3,7 @@
 use super::pending::unfinished;
 use super::rejection::DeployRejection;
 use super::undo::undo;
-use super::{Context, collect, previous_secrets, records, release_commands};
+use super::{Context, collect, previous_secrets, records, release_commands, volume_warnings};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
@@ -29,6 +29,7 @@ pub(crate) fn accept_cancel(
         return Err(DeployRejection::Irreversible(running.id));
     }
     undo(change, &running, context.now_ms)?;
+    running.warnings = volume_warnings::of_undo(change, &running);
     records::publish(change, context, org, app)?;
     tracing::info!(%app, deploy = %running.id, by = caller.name, "deploy cancelled");
     running.state = DeployState::RolledBack;

@@ -1,19 +1,20 @@
 //! Decides where a service runs: in its manifest's regions, unless its volumes have moved, or a recovery has mapped one
 //! region to another.
 
+use super::volume_order;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Backups, Revision, Service, VolumeSet};
 use crate::state::store::{Change, StoreError};
 use atoll_model::{AppName, ClusterName, OrgName, RegionName, ServiceSpec};
 use std::collections::BTreeMap;
 
-type InstanceCounts = BTreeMap<RegionName, u32>;
+pub(crate) type InstanceCounts = BTreeMap<RegionName, u32>;
 pub(crate) type RegionMap = BTreeMap<RegionName, RegionName>;
 
 /// The instances that a service should have in each region.
 pub(crate) fn wanted(store: &Change<'_>, service: &Service, spec: &ServiceSpec) -> InstanceCounts {
     let counts = spec.regions.keys().map(|region| (region.clone(), service.wanted(region, spec))).collect();
-    relocate(counts, &service.region_map, spec, &usable_volumes(store, service))
+    relocate(counts, &service.region_map, spec, &volume_order::sorted(store, &service.cluster))
 }
 
 /// The manifest's region for which new volumes in `region` stand, if that is another one.
@@ -23,7 +24,7 @@ pub(super) fn home_of(
     spec: &ServiceSpec,
     region: &RegionName,
 ) -> Option<RegionName> {
-    let substitutes = substitutes(&service.region_map, spec, &usable_volumes(store, service));
+    let substitutes = substitutes(&service.region_map, spec, &volume_order::sorted(store, &service.cluster));
     substitutes.into_iter().find(|(_, substitute)| substitute == region).map(|(home, _)| home)
 }
 
@@ -59,10 +60,6 @@ pub(super) fn rehome_volumes(
     Ok(())
 }
 
-fn usable_volumes(store: &Change<'_>, service: &Service) -> Vec<VolumeSet> {
-    store.list(&format!("{}/", service.cluster)).into_iter().filter(VolumeSet::is_usable).collect()
-}
-
 /// Moves the counts of the manifest's regions to those that stand in for them.
 pub(crate) fn relocate(
     mut counts: InstanceCounts,
@@ -88,7 +85,9 @@ fn substitutes(map: &RegionMap, spec: &ServiceSpec, volumes: &[VolumeSet]) -> Re
     }
     let is_empty =
         |region: &RegionName| volumes.iter().all(|set| set.region != *region && set.home_region() != region);
-    let moved = volumes.iter().filter_map(|set| Some((set.manifest_region.as_ref()?, &set.region)));
+    // The choice between two substitutes must not change with the ordinals.
+    let by_age = BTreeMap::from_iter(volumes.iter().map(|set| (&set.id, set)));
+    let moved = by_age.into_values().filter_map(|set| Some((set.manifest_region.as_ref()?, &set.region)));
     let mapped = map.iter().filter(|(home, substitute)| is_empty(home) && is_empty(substitute));
     let mut substitutes = RegionMap::new();
     for (home, substitute) in moved.chain(mapped) {

@@ -87,13 +87,14 @@ impl PreviousSecrets {
 fn retain(
     change: &mut Change<'_>,
     (org, app): (&OrgName, &AppName),
-    edit: impl Fn(&Change<'_>, &mut PreviousSecretUse, &SecretName) -> bool,
+    edit: impl Fn(&Change<'_>, &PreviousSecrets, &mut PreviousSecretUse, &SecretName) -> bool,
 ) -> Result<(), StoreError> {
-    for mut previous in PreviousSecrets::read(change, org).0 {
+    let all = PreviousSecrets::read(change, org);
+    for mut previous in all.0.iter().cloned() {
         let before = previous.uses.clone();
-        previous
-            .uses
-            .retain_mut(|usage| usage.user.cluster.app != *app || edit(change, usage, &previous.secret.name));
+        previous.uses.retain_mut(|usage| {
+            usage.user.cluster.app != *app || edit(change, &all, usage, &previous.secret.name)
+        });
         if previous.uses.is_empty() {
             change.remove::<PreviousSecret>(&previous.tail());
         } else if previous.uses != before {
@@ -131,21 +132,20 @@ pub(super) fn stage(
     is_staged: impl Fn(&SecretName) -> bool,
     now_ms: u64,
 ) -> Result<(), StoreError> {
-    retain(change, app, |_, usage, name| {
+    retain(change, app, |_, _, usage, name| {
         if is_staged(name) {
             usage.staged_ms.get_or_insert(now_ms);
         }
         true
     })?;
-    let all = PreviousSecrets::read(change, app.0);
-    retain(change, app, |store, usage, name| !is_staged(name) || !all.is_superseded(store, usage))
+    retain(change, app, |store, all, usage, name| !is_staged(name) || !all.is_superseded(store, usage))
 }
 
 /// Withdraws staged values from the services that an undone deploy has restarted or stopped.
 pub(super) fn unstage(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), StoreError> {
     let stopped = deploy.cause.iter().flat_map(|cause| &cause.stopped);
     let services = BTreeSet::from_iter(deploy.restart_before.keys().chain(stopped));
-    retain(change, (&deploy.org, &deploy.app), |_, usage, _| {
+    retain(change, (&deploy.org, &deploy.app), |_, _, usage, _| {
         usage.staged_ms.take_if(|_| services.contains(&usage.user.cluster.service));
         true
     })
@@ -153,8 +153,7 @@ pub(super) fn unstage(change: &mut Change<'_>, deploy: &Deploy) -> Result<(), St
 
 /// Removes the values that an app without an unfinished deploy does not run with.
 pub(super) fn collect(change: &mut Change<'_>, org: &OrgName, app: &AppName) -> Result<(), StoreError> {
-    let all = PreviousSecrets::read(change, org);
-    retain(change, (org, app), |store, usage, _| {
+    retain(change, (org, app), |store, all, usage, _| {
         is_wanted(store, &usage.user) && !all.is_superseded(store, usage)
     })
 }
@@ -174,17 +173,17 @@ fn is_wanted(store: &Change<'_>, user: &InstanceGeneration) -> bool {
     })
 }
 
-/// Names the services of an app that run with a previous value.
-pub(crate) fn warnings(store: &Change<'_>, org: &OrgName, app: &AppName) -> Vec<String> {
-    let previous = PreviousSecrets::read(store, org);
+/// Names the secrets with whose previous value a service runs.
+pub(crate) fn warnings(store: &Change<'_>, cluster: &ClusterName) -> Vec<String> {
+    let previous = PreviousSecrets::read(store, &cluster.org);
     let uses = previous.uses().filter(|(usage, _)| {
-        usage.user.cluster.app == *app && is_wanted(store, &usage.user) && is_in_effect(store, usage)
+        usage.user.cluster == *cluster && is_wanted(store, &usage.user) && is_in_effect(store, usage)
     });
-    let warnings = uses.map(|(usage, Secret { name, version, .. })| {
+    let warnings = uses.map(|(_, Secret { name, version, .. })| {
         format!(
-            "`{}` still has a previous value of the secret `{name}` (version {version}); `atoll restart {app}` tries \
-             the present one",
-            usage.user.cluster.service
+            "it still has a previous value of the secret `{name}` (version {version}); `atoll restart {}` tries the \
+             present one",
+            cluster.app
         )
     });
     BTreeSet::from_iter(warnings).into_iter().collect()

@@ -4,7 +4,7 @@
 
 use super::effective_regions::RegionMap;
 use super::restores::destination::{self, DestinationError};
-use super::{Context, drains, jobs, nodes, records};
+use super::{Context, drains, jobs, nodes, records, volume_order};
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{
     Backup, Backups, Deploy, DrainMarker, Job, LostVolumes, Node, Placement, Recovery, RestoreMarker,
@@ -41,6 +41,7 @@ pub(crate) fn begin(
     recovery: Recovery,
     (own, trust_domain): (&NodeName, &TrustDomain),
 ) -> Result<(), StoreError> {
+    volume_order::pin_all(change)?;
     let mut members = change.list::<Node>("");
     members.retain(|node| !node.removed);
     for node in &members {

@@ -1,9 +1,10 @@
 //! Deploys the running revisions again: with new instances, or at another scale.
 
-use super::Context;
 use super::pending::{removal, unfinished};
 use super::rejection::DeployRejection;
 use super::start::{DeployWork, StartedDeploy, begin, restart};
+use super::volume_order::VolumeOrder;
+use super::{Context, volume_warnings};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, RevisionKey};
@@ -67,10 +68,18 @@ pub(crate) fn accept_scale(
             Some(count) => drop(stored.scale.insert(region.clone(), *count)),
         }
     }
+    let volumes = VolumeOrder::read(change, &stored.cluster);
     change.put(&stored)?;
+    let warnings = volume_warnings::of_scale_up(
+        &volumes,
+        &VolumeOrder::read(change, &stored.cluster).counts(&revision.spec),
+    );
     let services = [(service.clone(), ServiceChange { from: target.clone(), to: target })].into();
     let scale_before = [(service.clone(), before)].into();
-    begin(change, context, caller, app, DeployWork { services, scale_before, ..DeployWork::default() })
+    let mut started =
+        begin(change, context, caller, app, DeployWork { services, scale_before, ..DeployWork::default() })?;
+    started.warnings.extend(warnings);
+    Ok(started)
 }
 
 /// The app's services, or an error if a deploy of the app is unfinished.

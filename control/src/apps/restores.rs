@@ -1,16 +1,17 @@
 //! The outcomes of a restore of volumes, as changes of the store. `tasks::backups` has the hosts do the work.
 
 pub(crate) mod destination;
+mod succession;
+
+pub(crate) use succession::take_over;
 
 use super::{Context, records, seeding};
 use crate::state::store::objects::{
-    Backups, Event, EventKind, EventLevel, LostVolumes, Placement, PlacementState, RestoreInProgress,
-    Service, VolumeLocation, VolumeSet,
+    Backups, Event, EventKind, EventLevel, RestoreInProgress, VolumeLocation, VolumeSet,
 };
 use crate::state::store::{Change, StoreError};
 use crate::state::timeline;
-use atoll_model::{ObjectId, ServiceSpec};
-use std::collections::BTreeMap;
+use atoll_model::ObjectId;
 
 /// A restore that has not begun so long after its request fails: the service may have newer data by then, and nobody
 /// may be waiting any more.
@@ -102,98 +103,6 @@ pub(crate) fn verify_soon(change: &mut Change<'_>, tail: &str, now_ms: u64) -> R
     let Some(mut backups) = change.get::<Backups>(tail) else { return Ok(()) };
     backups.verification.ask(now_ms);
     change.put(&backups)
-}
-
-/// Gives volumes to the instance that has `of`, or what came of the same ones, or else the youngest volumes of the region. It is
-/// replaced for that, and its present volumes stay as `replaced`. Where no instance runs, the next one gets them.
-pub(crate) fn take_over(
-    change: &mut Change<'_>,
-    new: VolumeSet,
-    of: Option<&ObjectId>,
-    now_ms: u64,
-) -> Result<(), StoreError> {
-    let cluster = new.cluster.clone();
-    let sets: BTreeMap<ObjectId, VolumeSet> = change
-        .list::<VolumeSet>(&format!("{cluster}/"))
-        .into_iter()
-        .map(|set| (set.id.clone(), set))
-        .collect();
-    // Restored ones count as those with which it began.
-    let origin =
-        |id: &ObjectId| sets.get(id).and_then(|set| set.restored_of.clone()).unwrap_or_else(|| id.clone());
-    let lost = change.list::<LostVolumes>(&format!("{cluster}/"));
-    // After a recovery, volumes that the store never knew, or a backup of them, are for lost ones of their region.
-    let is_unknown = of.map_or_else(
-        || lost.iter().all(|lost| origin(&lost.set) != origin(&new.id)),
-        |id| !sets.contains_key(id),
-    );
-    let predecessor = lost.iter().map(|lost| &lost.set).filter(|_| is_unknown).find(|id| {
-        sets.get(*id).is_some_and(|set| set.is_usable() && set.home_region() == new.home_region())
-    });
-    if lost.iter().any(|lost| lost.set == new.id && lost.conflict.is_some()) {
-        change.remove::<LostVolumes>(&VolumeSet::tail(&cluster, &new.id));
-    }
-    let recovered = lost.iter().find(|lost| lost.attempt.as_ref() == Some(&new.id)).map(|lost| &lost.set);
-    let own = origin(recovered.or(predecessor).or(of).unwrap_or(&new.id));
-    let target = change.get::<Service>(&cluster).and_then(|service| records::target_of(change, &service));
-    let spec = target.as_ref().map(|target| &target.spec);
-    let is_near = |set: &VolumeSet| serve_same_region(set, &new, spec);
-    let mut placed = change.list::<Placement>(&format!("{cluster}/"));
-    placed.retain(|placement| {
-        placement
-            .volumes
-            .as_ref()
-            .is_some_and(|id| placement.region == new.region || sets.get(id).is_some_and(is_near))
-    });
-    let rank = |placement: &&Placement| {
-        let id = placement.volumes.as_ref();
-        let is_kin = id.is_some_and(|id| origin(id) == own);
-        let created_ms = id.and_then(|id| sets.get(id)).map_or(0, |set| set.created_ms);
-        (id == of, is_kin, placement.state == PlacementState::Run, created_ms)
-    };
-    // Volumes that come back in a recovery take their own place, and not that of another instance's.
-    let was_lost = lost.iter().any(|lost| origin(&lost.set) == own);
-    let may_yield =
-        |placement: &&Placement| !was_lost || placement.volumes.as_ref().is_some_and(|id| origin(id) == own);
-    let user = placed.iter().filter(may_yield).max_by_key(rank).cloned();
-    // If the instance comes from another region, those that run here are left from an undone deploy.
-    let is_relocation = user.as_ref().is_some_and(|user| user.region != new.region);
-    let leftovers = placed.iter().filter(|placement| is_relocation && placement.region == new.region);
-    let given_up =
-        Vec::from_iter(user.iter().chain(leftovers).filter_map(|placement| placement.volumes.as_ref()));
-    let is_used = |id: &ObjectId| placed.iter().any(|placement| placement.volumes.as_ref() == Some(id));
-    for old in sets.values().filter(|old| old.id != new.id && old.is_usable()) {
-        let serves_elsewhere = !is_near(old) && spec.is_none_or(|spec| old.is_in_region_of(spec));
-        // Those of an earlier restore that nobody uses yet must not come to the next instance.
-        if given_up.contains(&&old.id) || (origin(&old.id) == own && !is_used(&old.id) && !serves_elsewhere) {
-            change.put(&VolumeSet { replaced: true, ..old.clone() })?;
-        }
-    }
-    let restored_of = Some(own).filter(|own| *own != new.id);
-    let chosen_ms = Some(now_ms);
-    change.put(&VolumeSet {
-        restoring: None,
-        replaced: false,
-        restored_of,
-        chosen_ms,
-        used_ms: now_ms,
-        ..new
-    })?;
-    let users =
-        placed.iter().filter(|placement| placement.volumes.as_ref().is_some_and(|id| given_up.contains(&id)));
-    let mut running = users.filter(|placement| placement.state == PlacementState::Run);
-    running.try_for_each(|placement| records::drain(change, placement.clone(), now_ms))
-}
-
-/// Whether two sets of volumes are for the same region of the manifest, wherever they are.
-fn serve_same_region(one: &VolumeSet, other: &VolumeSet, spec: Option<&ServiceSpec>) -> bool {
-    let is_listed = |set: &VolumeSet| spec.is_some_and(|spec| spec.regions.contains_key(&set.region));
-    if is_listed(one) && is_listed(other) {
-        return one.region == other.region;
-    }
-    [&one.region, one.home_region()]
-        .iter()
-        .any(|region| [&other.region, other.home_region()].contains(region))
 }
 
 #[cfg(test)]

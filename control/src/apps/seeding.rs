@@ -6,12 +6,12 @@
 use super::fault::Fault;
 use super::jobs::{self, JobParameters, JobRefusal};
 use super::rejection::DeployRejection;
+use super::volume_order::VolumeOrder;
 use super::{Context, object_id, records, start_order};
 use crate::state::caller::Caller;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{
-    App, Backups, Cause, Deploy, Placement, RestoreInProgress, Scrub, SeededVolumes, Seeding, SeedingPhase,
-    VolumeSet,
+    App, Backups, Cause, Deploy, RestoreInProgress, Scrub, SeededVolumes, Seeding, SeedingPhase, VolumeSet,
 };
 use crate::state::store::{Change, StoreError};
 use crate::state::world::World;
@@ -109,7 +109,7 @@ fn has_data_of(
     }
 }
 
-/// The backups that have a service's newest one in a region, with only that one in `kept`. The error is for the user.
+/// The backups of a service's first instance in a region, with only the newest in `kept`. The error is for the user.
 fn latest(
     change: &Change<'_>,
     source: &ClusterName,
@@ -120,19 +120,18 @@ fn latest(
     let fix = format!(
         "make one with `atoll backups create {name}`, or give the service `backup = false` to start empty"
     );
-    let all = change.list::<Backups>(&format!("{source}/")).into_iter();
-    let usable =
-        all.filter(|backups| backups.region == *region && !backups.removing && !backups.kept.is_empty());
-    let placed = change.list::<Placement>(&format!("{source}/"));
-    let is_used = |backups: &Backups| placed.iter().any(|one| one.volumes.as_ref() == Some(&backups.set));
-    let newest =
-        usable.max_by_key(|backups| (is_used(backups), backups.kept.last().map(|backup| backup.at_ms)));
-    let mut newest = newest.ok_or_else(|| format!("{name} has no backup in {region}: {fix}"))?;
+    let order = VolumeOrder::read(change, source);
+    let mut all = change.list::<Backups>(&format!("{source}/"));
+    all.retain(|backups| backups.region == *region && !backups.removing && !order.is_surplus(&backups.set));
+    let of_instance = order.active().find_map(|set| super::recovery::newest_backup(set, &all));
+    let others = all.iter().filter_map(|backups| Some((backups, backups.kept.last()?)));
+    let (newest, backup) = of_instance
+        .or_else(|| others.max_by_key(|(_, backup)| backup.at_ms))
+        .ok_or_else(|| format!("{name} has no backup in {region}: {fix}"))?;
     if let Some(volume) = spec.volumes.iter().find(|volume| !newest.names.contains(&volume.name)) {
         return Err(format!("{name} has no backup of the volume `{}` in {region}: {fix}", volume.name));
     }
-    newest.kept = newest.kept.pop().into_iter().collect();
-    Ok(newest)
+    Ok(Backups { kept: vec![backup.clone()], ..newest.clone() })
 }
 
 /// New volumes of the preview that get the backup. If there is a choice, they don't share the original's disk.
@@ -291,6 +290,8 @@ fn start_scrub(
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
+    use crate::state::store::Store;
+    use crate::state::store::objects::Backup;
     use atoll_model::Volume;
     use std::collections::BTreeMap;
 
@@ -303,6 +304,23 @@ mod tests {
             scrub_command: vec!["scrub".to_owned()],
             ..ServiceSpec::default()
         }
+    }
+
+    #[tokio::test]
+    async fn a_preview_gets_the_backup_of_the_first_instance() {
+        let store = Store::volatile(None).unwrap();
+        let chosen = store.change(|change| {
+            let (cluster, region, host) =
+                ("acme/shop/db".parse().unwrap(), "cdg".parse().unwrap(), "cdg1-a".parse().unwrap());
+            for (ordinal, at_ms) in [(1, 10), (0, 20), (2, 30)] {
+                let set = VolumeSet::existing(object_id(at_ms), (&cluster, &region, &host), Vec::new(), 0);
+                change.put(&VolumeSet { ordinal: Some(ordinal), ..set.clone() })?;
+                let kept = vec![Backup { id: String::new(), at_ms, files: 1, bytes: 1, added_bytes: 1 }];
+                change.put(&Backups { kept, ..Backups::of(set) })?;
+            }
+            Ok::<_, StoreError>(latest(change, &cluster, &region, &ServiceSpec::default()))
+        });
+        assert_eq!(chosen.await.unwrap().0.unwrap().kept[0].at_ms, 20);
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 pub(crate) mod destination;
 
+use super::volume_order::{self, VolumeOrder};
 use super::volumes::users;
 use super::{Context, object_id, records};
 use crate::state::store::keys::RevisionKey;
@@ -224,9 +225,16 @@ impl MoveStep<'_, '_> {
     /// Makes the copy there the valid one. A backup is restored where its volumes are.
     fn relocate(&mut self, to: &VolumeLocation) -> Result<(), StoreError> {
         let VolumeLocation { host, region, manifest_region } = to.clone();
+        let order = VolumeOrder::read(self.change, &self.set.cluster);
+        let is_active = order.active().any(|set| set.id == self.set.id);
+        if region != self.set.region {
+            if is_active {
+                order.retire_surplus(self.change, &[&self.set.region, &region])?;
+            }
+            self.set.ordinal = Some(volume_order::next_ordinal(self.change, &self.set.cluster, &region)?);
+        }
         let follows = |backups: &Backups| {
-            let moves_region =
-                self.set.is_usable() && backups.region == self.set.region && region != backups.region;
+            let moves_region = is_active && backups.region == self.set.region && region != backups.region;
             backups.set == self.set.id
                 || (moves_region && self.now.from.manifest_region != self.now.to.manifest_region)
         };
@@ -247,7 +255,7 @@ impl MoveStep<'_, '_> {
         self.set.stale_copies.push(StaleCopy { host: at.host.clone(), kept_as: Some(id.clone()) });
         self.change.put(&VolumeSet {
             replaced: true,
-            restored_of: self.set.restored_of.clone().or_else(|| Some(self.set.id.clone())),
+            restored_of: Some(self.set.origin().clone()),
             manifest_region: at.manifest_region.clone(),
             ..VolumeSet::existing(id, place, self.set.names.clone(), self.now_ms)
         })

@@ -1,13 +1,15 @@
 //! Says when a service would go on without the data in its volumes.
 
+use super::effective_regions::InstanceCounts;
 use super::rejection::DeployRejection;
+use super::volume_order::{self, VolumeOrder};
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{
-    Placement, PlacementState, PlatformDefaults, Revision, Service, VolumeSet,
+    Deploy, Placement, PlacementState, PlatformDefaults, Revision, Service, VolumeSet,
 };
 use atoll_model::app::CompiledApp;
-use atoll_model::{OrgName, ServiceName, ServiceSpec};
+use atoll_model::{ClusterName, OrgName, ServiceName, ServiceSpec};
 
 /// Volumes whose data a deploy leaves behind.
 struct Abandonment {
@@ -16,14 +18,71 @@ struct Abandonment {
     needs_confirmation: bool,
 }
 
-/// Warns of volumes that a deploy leaves behind. With `only`, just that service is deployed.
+/// Warns of volumes that a deploy leaves behind or adds. With `only`, just that service is deployed.
 pub(crate) fn of_deploy(
     change: &Change<'_>,
     org: &OrgName,
     app: &CompiledApp,
     only: Option<&ServiceName>,
 ) -> Vec<String> {
-    abandonments(change, org, app, only).into_iter().map(|one| one.description).collect()
+    let services = app.services.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
+    let additions = services.flat_map(|(name, next)| {
+        let order = VolumeOrder::read(
+            change,
+            &ClusterName { org: org.clone(), app: app.app.clone(), service: name.clone() },
+        );
+        of_scale_up(&order, &order.counts(next))
+    });
+    abandonments(change, org, app, only).into_iter().map(|one| one.description).chain(additions).collect()
+}
+
+/// Warns that further instances don't have the data of the present ones.
+pub(super) fn of_scale_up(order: &VolumeOrder, next: &InstanceCounts) -> Vec<String> {
+    let (Some(spec), Some(first)) = (&order.spec, order.active().next()) else { return Vec::new() };
+    let now = order.counts(spec);
+    let grows = next.values().sum::<u32>() > now.values().sum();
+    let regions = next.iter().filter(|(region, count)| grows && now.get(*region) < Some(*count));
+    let warnings = regions.map(|(region, _)| {
+        let data = order.surplus().find(|set| set.region == *region && !set.is_new).map_or_else(
+            || "empty volumes".to_owned(),
+            |set| format!("the volumes that earlier ones have left, such as {}", set.id),
+        );
+        format!(
+            "`{}` gets further instances in {region}, which serve requests with {data}: Atoll copies no data between instances",
+            first.cluster.service
+        )
+    });
+    warnings.collect()
+}
+
+/// Says that surplus volumes may have data that their service lacks; `None` for other volumes.
+pub(crate) fn of_surplus(order: &VolumeOrder, set: &VolumeSet) -> Option<String> {
+    let cause = why_unused(order, set).filter(|_| order.is_surplus(&set.id) && !set.is_new)?;
+    Some(format!("the volumes {} on {} keep what was written to them, but {cause}", set.id, set.host))
+}
+
+/// Warns of the volumes of the further instances that an undone deploy had started.
+pub(super) fn of_undo(store: &Change<'_>, deploy: &Deploy) -> Vec<String> {
+    let of_service = |service: &ServiceName| {
+        let cluster =
+            ClusterName { org: deploy.org.clone(), app: deploy.app.clone(), service: service.clone() };
+        let order = VolumeOrder::read(store, &cluster);
+        let used = order.surplus().filter(|set| set.used_ms >= deploy.started_ms);
+        Vec::from_iter(used.filter_map(|set| of_surplus(&order, set)))
+    };
+    deploy.services.keys().flat_map(of_service).collect()
+}
+
+/// Why the service's next instance does not get these usable volumes; `None` if it does, or if one has them.
+pub(crate) fn why_unused(order: &VolumeOrder, set: &VolumeSet) -> Option<String> {
+    let is_unused = |needed: &u32| order.is_surplus(&set.id) || (order.spec.is_none() && *needed > 1);
+    let needed = order.instances_needed(&set.id).filter(is_unused)?;
+    Some(of_attachment(order, set).unwrap_or_else(|| {
+        format!(
+            "`{}` gets them only with {needed} instances in {}; `atoll volumes use {}` switches to them",
+            set.cluster.service, set.region, set.id
+        )
+    }))
 }
 
 /// Refuses a deploy after which a service would run without its data. Earlier platforms only warn.
@@ -50,25 +109,44 @@ fn abandonments(
     running.retain(|placement| placement.state == PlacementState::Run);
     // A service that gets volumes with this deploy: empty ones, or those that it had earlier.
     let is_starting = |name: &ServiceName| {
+        let cluster = ClusterName { org: org.clone(), app: app.app.clone(), service: name.clone() };
         app.services.get(name).is_some_and(|spec| !spec.volumes.is_empty())
-            && running.iter().all(|one| one.cluster.service != *name || one.volumes.is_none())
+            && change
+                .get::<Service>(&cluster)
+                .and_then(|service| change.get::<Revision>(RevisionKey(&cluster, &service.current?)))
+                .is_none_or(|current| current.spec.volumes.is_empty())
     };
     let may_be_rename = app.services.keys().any(is_starting);
-    let is_current = |set: &VolumeSet| {
-        let is_used = running.iter().any(|one| one.volumes.as_ref() == Some(&set.id));
-        // An app that was deleted may come back with other names.
-        set.is_usable()
-            && (is_used || is_starting(&set.cluster.service) || (running.is_empty() && may_be_rename))
+    // An app that was deleted may come back with other names.
+    let is_current = |set: &VolumeSet, order: &VolumeOrder| {
+        let is_dormant = order.spec.is_some()
+            || is_starting(&set.cluster.service)
+            || (running.is_empty() && may_be_rename);
+        running.iter().any(|one| one.volumes.as_ref() == Some(&set.id))
+            || (is_dormant && !order.is_surplus(&set.id))
     };
-    let sets = change.list::<VolumeSet>(&prefix).into_iter().filter(is_current);
-    sets.filter(|set| only.is_none_or(|only| *only == set.cluster.service))
-        .filter_map(|set| {
-            let next = app.services.get(&set.cluster.service);
+    let clusters = volume_order::services(change, &prefix);
+    let mut all = Vec::new();
+    for cluster in clusters.iter().filter(|cluster| only.is_none_or(|only| *only == cluster.service)) {
+        let (order, next) = (VolumeOrder::read(change, cluster), app.services.get(&cluster.service));
+        let surplus = next.map(|next| order.surplus_with(next)).unwrap_or_default();
+        all.extend(order.sets.iter().filter(|set| is_current(set, &order)).filter_map(|set| {
             let needs_confirmation = !set.is_new && (next.is_some() || may_be_rename);
-            let description = abandonment(&set, next).or_else(|| emptied_region(change, &set, next?))?;
+            let description = abandonment(set, next)
+                .or_else(|| emptied_region(set, order.spec.as_ref()?, next?))
+                .or_else(|| surplus.contains(&set.id).then(|| scale_down(set)))?;
             Some(Abandonment { description, needs_confirmation })
-        })
-        .collect()
+        }));
+    }
+    all
+}
+
+fn scale_down(VolumeSet { id, cluster, region, host, .. }: &VolumeSet) -> String {
+    format!(
+        "`{}` has fewer instances in {region} than before, and goes on without the data in the volumes {id} on {host}, \
+         which stay",
+        cluster.service
+    )
 }
 
 /// Describes the data that the service's next specification does not use; `None` if it uses all.
@@ -97,9 +175,8 @@ fn abandonment(set: &VolumeSet, next: Option<&ServiceSpec>) -> Option<String> {
 }
 
 /// Describes a region that moved volumes stand for now, and that the next specification lists beside theirs.
-fn emptied_region(change: &Change<'_>, set: &VolumeSet, next: &ServiceSpec) -> Option<String> {
+fn emptied_region(set: &VolumeSet, now: &ServiceSpec, next: &ServiceSpec) -> Option<String> {
     let (home, region) = (set.manifest_region.as_ref()?, &set.region);
-    let now = super::records::target_of(change, &change.get::<Service>(&set.cluster)?)?.spec;
     let is_added = next.regions.contains_key(region) && !now.regions.contains_key(region);
     (is_added && next.regions.contains_key(home)).then(|| {
         format!(
@@ -111,15 +188,14 @@ fn emptied_region(change: &Change<'_>, set: &VolumeSet, next: &ServiceSpec) -> O
 }
 
 /// Why no instance of their service would get these volumes; `None` if one would, or if the service is gone.
-pub(crate) fn of_attachment(change: &Change<'_>, set: &VolumeSet) -> Option<String> {
-    let target = change.get::<Service>(&set.cluster)?.target?;
-    let Revision { spec, .. } = change.get(RevisionKey(&set.cluster, &target))?;
+pub(crate) fn of_attachment(order: &VolumeOrder, set: &VolumeSet) -> Option<String> {
+    let spec = order.spec.as_ref()?;
     let (service, region) = (&set.cluster.service, &set.region);
     match () {
         () if spec.volumes.is_empty() => {
             Some(format!("`{service}` has no volumes now, so no instance gets these"))
         }
-        () if !set.is_in_region_of(&spec) => Some(format!(
+        () if !set.is_in_region_of(spec) => Some(format!(
             "`{service}` does not run in {region} now, so no instance gets these volumes until its manifest \
              lists that region; `atoll backups restore BACKUP --to REGION` puts a backup where it runs"
         )),

@@ -1,8 +1,12 @@
 //! Gives volumes to instances, and takes them away.
 
-use super::{effective_regions, records};
-use crate::state::store::objects::{LostVolumes, Node, Placement, Service, VolumeSet};
+use super::volume_order::{self, VolumeOrder};
+use super::{effective_regions, records, volume_warnings};
+use crate::state::store::objects::{
+    Event, EventKind, EventLevel, LostVolumes, Node, Placement, Service, VolumeSet,
+};
 use crate::state::store::{Change, Store, StoreError};
+use crate::state::timeline;
 use crate::state::world::World;
 use atoll_model::{ClusterName, NodeName, ObjectId, OrgName, RegionName, ServiceSpec};
 
@@ -10,7 +14,7 @@ use atoll_model::{ClusterName, NodeName, ObjectId, OrgName, RegionName, ServiceS
 pub(crate) fn assign(
     change: &mut Change<'_>,
     place: (&ClusterName, &RegionName, &NodeName),
-    chosen: Option<VolumeSet>,
+    chosen: Option<&ObjectId>,
     spec: &ServiceSpec,
     now_ms: u64,
 ) -> Result<Option<ObjectId>, StoreError> {
@@ -18,14 +22,20 @@ pub(crate) fn assign(
         return Ok(None);
     }
     let names = spec.volumes.iter().map(|volume| volume.name.clone()).collect();
-    let set = match chosen {
+    let ordinal = Some(volume_order::next_ordinal(change, place.0, place.1)?);
+    let set = match chosen.and_then(|id| change.get::<VolumeSet>(&VolumeSet::tail(place.0, id))) {
         Some(chosen) => VolumeSet { names, used_ms: now_ms, ..chosen },
         None => {
             let id = ObjectId::from_parts(now_ms, rand::random());
             let service = change.get::<Service>(place.0);
             let manifest_region =
                 service.and_then(|service| effective_regions::home_of(change, &service, spec, place.1));
-            VolumeSet { is_new: true, manifest_region, ..VolumeSet::existing(id, place, names, now_ms) }
+            VolumeSet {
+                is_new: true,
+                ordinal,
+                manifest_region,
+                ..VolumeSet::existing(id, place, names, now_ms)
+            }
         }
     };
     change.put(&set)?;
@@ -66,17 +76,26 @@ pub(crate) fn give_up_all(change: &mut Change<'_>, prefix: &str) -> Result<(), S
     all.into_iter().try_for_each(|set| give_up(change, set))
 }
 
-/// Notes that an instance no longer uses its volumes. The next one gets those that were used last.
+/// Notes that an instance no longer uses its volumes. Call it while that is still placed.
 pub(crate) fn released(
     change: &mut Change<'_>,
     cluster: &ClusterName,
     id: &ObjectId,
     now_ms: u64,
 ) -> Result<(), StoreError> {
-    match change.get::<VolumeSet>(&VolumeSet::tail(cluster, id)) {
-        Some(set) => change.put(&VolumeSet { used_ms: now_ms, ..set }),
-        None => Ok(()),
+    volume_order::pin(change, cluster)?;
+    let Some(set) = change.get::<VolumeSet>(&VolumeSet::tail(cluster, id)) else { return Ok(()) };
+    if let Some(warning) = volume_warnings::of_surplus(&VolumeOrder::read(change, cluster), &set) {
+        let event = Event::of_service(cluster, now_ms, EventKind::Scale, EventLevel::Warning, &warning);
+        timeline::append(change, &Event { region: Some(set.region.clone()), ..event })?;
     }
+    change.put(&VolumeSet { used_ms: now_ms, ..set })
+}
+
+/// Whether these lost volumes keep no instance waiting: they are surplus, or their service is not deployed.
+pub(crate) fn is_unused(store: &Change<'_>, lost: &LostVolumes) -> bool {
+    let order = VolumeOrder::read(store, &lost.cluster);
+    order.spec.is_none() || order.is_surplus(&lost.set)
 }
 
 /// Why the data of some volumes is out of reach for good, unless somebody acts; `None` if it is not.

@@ -136,6 +136,7 @@ impl Inventory {
                 backup_ms,
                 state,
                 detail: detail.to_owned(),
+                unused: false,
             });
             snapshot.put(&LostVolumes {
                 cluster: cluster.clone(),

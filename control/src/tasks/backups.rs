@@ -42,6 +42,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 const GATHER: Duration = Duration::from_millis(500);
 /// When the first backup of new volumes is made, if they have no schedule.
 const FIRST_AFTER_MS: u64 = 10 * 60_000;
+/// How late a first backup may be before it is reported.
+const OVERDUE_MS: u64 = 3_600_000;
 /// How long after their first backup volumes are verified.
 const VERIFY_AFTER_MS: u64 = 3_600_000;
 /// Wait after an attempt that failed.
@@ -66,6 +68,13 @@ fn due(spec: &BackupSpec, set: &VolumeSet, backups: Option<&Backups>) -> Option<
         }
     };
     asked.into_iter().chain(by_plan).min()
+}
+
+/// Whether volumes without a backup should have had one long ago. Their host may be down, or busy with others.
+pub(crate) fn is_first_overdue(store: &Store, set: &VolumeSet, now_ms: u64) -> bool {
+    let spec = store.read(|store| backup_spec(store, &set.cluster)).filter(|_| !is_rehearsal(store));
+    spec.and_then(|spec| due(&spec, set, None))
+        .is_some_and(|due_ms| now_ms.saturating_sub(due_ms) > OVERDUE_MS)
 }
 
 /// How a service's volumes are backed up; `None` if it is not deployed.
@@ -426,25 +435,10 @@ mod tests {
     #[test]
     fn backups_follow_their_plan_and_failed_ones_are_repeated() {
         const HOUR: u64 = 3_600_000;
-        let set = VolumeSet {
-            id: ObjectId::from_parts(1, 1),
-            cluster: "default/shop/db".parse().unwrap(),
-            region: "fra".parse().unwrap(),
-            host: "fra1-host".parse().unwrap(),
-            names: Vec::new(),
-            created_ms: HOUR,
-            used_ms: 0,
-            is_new: false,
-            removing: false,
-            restoring: None,
-            replaced: false,
-            restored_of: None,
-            source_backup: None,
-            chosen_ms: None,
-            manifest_region: None,
-            latest_move: None,
-            stale_copies: Vec::new(),
-        };
+        let (cluster, region, host) =
+            ("default/shop/db".parse().unwrap(), "fra".parse().unwrap(), "fra1-host".parse().unwrap());
+        let set =
+            VolumeSet::existing(ObjectId::from_parts(1, 1), (&cluster, &region, &host), Vec::new(), HOUR);
         let backups = |tried_ms, asked_ms, failure: &str| Backups {
             tried_ms,
             asked_ms,

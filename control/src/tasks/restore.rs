@@ -4,7 +4,7 @@
 //! volumes exist: gossip still has that, in the records of the store before. Instances that are adopted here are then
 //! replaced one by one, as in a deploy.
 
-use crate::apps::{Context, object_id, records};
+use crate::apps::{Context, object_id, records, volume_order};
 use crate::state::store::objects::{Node, Placement, PlacementState, RestoreMarker, Service, VolumeSet};
 use crate::state::store::{Change, Store, StoreError};
 use atoll_gossip::{Entry, Gossip, Scope};
@@ -127,6 +127,7 @@ pub(crate) fn adopt(
 ) -> Result<(), StoreError> {
     adopt_nodes(change, context, remains.nodes, remains.denials)?;
     let running: BTreeSet<&str> = remains.placements.iter().map(|(_, body)| body.instance.as_str()).collect();
+    volume_order::pin_all(change)?;
     let (stored, sets_before) = (change.list::<Placement>(""), change.list::<VolumeSet>(""));
     for placement in &stored {
         if remains.regions.contains(&placement.region) && !running.contains(placement.instance.as_str()) {
@@ -139,6 +140,7 @@ pub(crate) fn adopt(
         }
     }
     supersede_volumes(change, &stored)?;
+    volume_order::put_running_first(change)?;
     // The backup's records don't lead to a region to which volumes have gone since.
     let before = BTreeMap::from_iter(sets_before.iter().map(|set| (&set.id, set.location())));
     for set in change.list::<VolumeSet>("") {
@@ -169,7 +171,7 @@ fn supersede_volumes(change: &mut Change<'_>, stored: &[Placement]) -> Result<()
         let Some((index, _)) = candidates.max_by_key(|(_, old)| is_beside(old, &new)) else { continue };
         let old = former.swap_remove(index);
         let manifest_region = Some(old.home_region().clone()).filter(|home| *home != new.region);
-        change.put(&VolumeSet { manifest_region, ..new })?;
+        change.put(&VolumeSet { manifest_region, ordinal: old.ordinal, ..new })?;
         change.put(&VolumeSet { replaced: true, ..old })?;
     }
     Ok(())
@@ -229,9 +231,12 @@ fn adopt_instance(
     if let Some(id) = &placement.volumes {
         let volumes = body.spec.iter().flat_map(|spec| &spec.volumes);
         let names = volumes.filter_map(|volume| volume.name.parse().ok()).collect();
+        let ordinal = Some(volume_order::next_ordinal(change, cluster, region)?);
         let known = change.get::<VolumeSet>(&VolumeSet::tail(cluster, id));
-        let set =
-            known.unwrap_or_else(|| VolumeSet::existing(id.clone(), (cluster, region, host), names, now_ms));
+        let set = known.unwrap_or_else(|| VolumeSet {
+            ordinal,
+            ..VolumeSet::existing(id.clone(), (cluster, region, host), names, now_ms)
+        });
         // They have the service's latest data, whatever the backup says of them.
         let runs = placement.state == PlacementState::Run;
         let is_new = body.volumes_origin() == record::placement::VolumesOrigin::New;

@@ -248,8 +248,6 @@ export type AppStatus = {
   lacks_bucket?: boolean;
   /** The reasons why instances can't start with their volumes, each after its service's name. */
   missing_volumes?: string[];
-  /** A warning for each service that runs with a previous value of a secret. */
-  previous_secrets?: string[];
   services: ServiceView[];
   /** URLs of its public services. */
   urls: string[];
@@ -1827,6 +1825,8 @@ export type LostVolumesView = {
   region: string;
   /** `waiting` for a host, `restoring`, `no-backup` or `failed`. */
   state: string;
+  /** Whether no instance waits for them: their service has fewer instances now, or is not deployed. */
+  unused?: boolean;
 };
 
 /** A site that serves requests. */
@@ -3422,7 +3422,7 @@ export type VolumesView = {
   /** When the last attempt to back them up was begun. */
   backup_tried_ms?: number | null;
   created_ms: number;
-  /** Why they are missing, or in the response to a restore, why no instance will get them; otherwise empty. */
+  /** Why they are missing, or why no instance will get them; otherwise empty. */
   detail: string;
   host: string;
   /** Whether control has lost contact with their host, which may still run an instance with them. */

@@ -166,7 +166,10 @@ pub(in crate::commands) fn report(view: &RecoveryView) -> Outcome {
     if !unhealthy.is_empty() {
         out::note(&format!("warning: no healthy instance yet: {unhealthy}"));
     }
-    let has = |state| view.volumes.iter().any(|lost| lost.state == state);
+    let needed = Vec::from_iter(
+        view.volumes.iter().filter(|lost| !lost.unused || lost.state == LostVolumesState::Failed),
+    );
+    let has = |state| needed.iter().any(|lost| lost.state == state);
     let (what, fix) = match () {
         () if has(LostVolumesState::Failed) => (
             "some volumes were not restored",
@@ -177,13 +180,20 @@ pub(in crate::commands) fn report(view: &RecoveryView) -> Outcome {
             "in the app's organization, `atoll volumes remove ID --lost` replaces `no-backup` volumes with empty ones",
         ),
         () if !view.missing_regions.is_empty() => return Ok(()),
-        () if !view.volumes.is_empty() => {
+        () if !needed.is_empty() => {
             ("some volumes still wait", "add a server in their region with `atoll nodes add`")
         }
         () if !unhealthy.is_empty() => (
             "not all services do",
             "`atoll status APP` in the app's organization says why; `atoll platform recover` waits again",
         ),
+        () if !view.volumes.is_empty() => {
+            out::note(
+                "warning: all services run, but the volumes above are not back. No instance needs them now; in the app's \
+                 organization, `atoll volumes remove ID --lost` gives them up",
+            );
+            return Ok(());
+        }
         () => {
             out::note("the recovery is complete: all volumes are back, and all services run");
             return Ok(());

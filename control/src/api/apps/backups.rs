@@ -6,10 +6,12 @@ use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
 use crate::apps::recovery::is_rehearsal;
 use crate::apps::restores::{self, destination};
+use crate::apps::volume_order::VolumeOrder;
 use crate::apps::volumes::give_up;
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::objects::{Backups, LostVolumes, RestoreInProgress, VolumeSet};
+use crate::state::world::World;
 use crate::tasks::backups::{can_verify, removal};
 use atoll_api_types::volumes::{BackupResponse, BackupView, BackupsRemoved, VolumesView};
 use atoll_model::ClusterName;
@@ -80,10 +82,10 @@ pub(in crate::api) async fn create(
 ) -> Result<Response, Problem> {
     check_place(&api).and_then(|()| check_writable(&api))?;
     let cluster = cluster_of(&request.caller, &app, &service)?;
-    let now_ms = api.context().now_ms;
+    let (world, now_ms) = (api.world(), api.context().now_ms);
     change(&api, request, move |change| {
-        let sets = usable_volumes(change, &cluster)?;
-        if !change.tails::<LostVolumes>(&format!("{cluster}/")).is_empty() {
+        let sets = selected_volumes(change, &cluster, |set| needs_last_backup(change, &world, set))?;
+        if sets.iter().any(|set| is_lost(change, set)) {
             return Err(Problem::conflict(
                 "restoring",
                 "A backup is being restored",
@@ -115,7 +117,9 @@ pub(in crate::api) async fn verify(
     let (world, asked_ms) = (api.world(), api.context().now_ms);
     change(&api, request, move |change| {
         let mut volumes = Vec::new();
-        for set in usable_volumes(change, &cluster)? {
+        let can_be_read =
+            |set: &VolumeSet| world.hears_from(&set.host) && newest_backup_ms(change, set).is_some();
+        for set in selected_volumes(change, &cluster, can_be_read)? {
             let backups = change.get::<Backups>(&Backups::tail(&cluster, &set.id));
             let mut backups =
                 backups.filter(|backups| !backups.removing && !backups.kept.is_empty()).ok_or_else(|| {
@@ -142,9 +146,35 @@ fn cluster_of(caller: &Caller, app: &str, service: &str) -> Result<ClusterName, 
     cluster.map_err(|error| Problem::not_found(error.to_string()))
 }
 
-fn usable_volumes(change: &Change<'_>, cluster: &ClusterName) -> Result<Vec<VolumeSet>, Problem> {
-    let mut sets: Vec<VolumeSet> = change.list(&format!("{cluster}/"));
-    sets.retain(VolumeSet::is_usable);
+fn is_lost(store: &Change<'_>, set: &VolumeSet) -> bool {
+    store.get::<LostVolumes>(&VolumeSet::tail(&set.cluster, &set.id)).is_some()
+}
+
+fn newest_backup_ms(store: &Change<'_>, set: &VolumeSet) -> Option<u64> {
+    let backups =
+        store.get::<Backups>(&Backups::tail(&set.cluster, &set.id)).filter(|backups| !backups.removing)?;
+    backups.kept.last().map(|backup| backup.at_ms)
+}
+
+/// Whether surplus volumes can be backed up, and may have changed since they were.
+fn needs_last_backup(store: &Change<'_>, world: &World, set: &VolumeSet) -> bool {
+    !set.is_new
+        && world.hears_from(&set.host)
+        && !is_lost(store, set)
+        && newest_backup_ms(store, set) < Some(set.used_ms)
+}
+
+/// The volumes of a service's instances, and the surplus ones that pass `filter`.
+fn selected_volumes(
+    store: &Change<'_>,
+    cluster: &ClusterName,
+    filter: impl Fn(&VolumeSet) -> bool,
+) -> Result<Vec<VolumeSet>, Problem> {
+    let order = VolumeOrder::read(store, cluster);
+    let has_active = order.active().next().is_some();
+    let sets = Vec::from_iter(
+        order.active().chain(order.surplus().filter(|set| !has_active || filter(set))).cloned(),
+    );
     match sets.is_empty() {
         true => Err(Problem::not_found(format!("`{}/{}` has no volumes", cluster.app, cluster.service))),
         false => Ok(sets),
@@ -187,7 +217,9 @@ pub(in crate::api) async fn restore(
         let location = destination::choose(change, &world, &backups, to.as_deref())
             .map_err(|error| Problem::conflict("no-host", "No host", error.to_string()))?;
         let set = restores::start(change, &context, backups, backup, location)?;
-        let detail = crate::apps::volume_warnings::of_attachment(change, &set).unwrap_or_default();
+        let detail =
+            crate::apps::volume_warnings::of_attachment(&VolumeOrder::read(change, &set.cluster), &set)
+                .unwrap_or_default();
         Ok((StatusCode::ACCEPTED, VolumesView { detail, ..view(set, None, None, None) }))
     })
     .await

@@ -4,7 +4,8 @@ use crate::api::pages::PageQuery;
 use crate::api::{Api, Problem};
 use crate::apps::Caller;
 use crate::apps::release::is_released;
-use crate::apps::{effective_regions, fencing, jobs};
+use crate::apps::volume_order::VolumeOrder;
+use crate::apps::{effective_regions, fencing, jobs, previous_secrets, volume_warnings};
 use crate::health::external::regions_of;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Domain, Job, Kill, Placement, PlacementState, Revision, Service};
@@ -88,8 +89,14 @@ fn service_view(api: &Api) -> impl FnMut(Service) -> ServiceView {
             };
             Some(format!("{effect} waits for job {}; {}", job.id, fencing::unconfirmed_stop(&host)))
         };
+        let mut warnings = Vec::from_iter(jobs.iter().filter_map(blocker));
+        api.store.read(|store| {
+            warnings.extend(previous_secrets::warnings(store, &service.cluster));
+            let order = VolumeOrder::read(store, &service.cluster);
+            warnings.extend(order.surplus().filter_map(|set| volume_warnings::of_surplus(&order, set)));
+        });
         ServiceView {
-            warnings: jobs.iter().filter_map(blocker).collect(),
+            warnings,
             endpoints,
             id: service.id.to_string(),
             app: service.cluster.app.to_string(),

@@ -5,8 +5,8 @@ use super::lists::{instances_of, services_of};
 use crate::api::app_filter::app_name;
 use crate::api::{Api, Problem};
 use crate::apps::node_support::shares_network;
+use crate::apps::volumes;
 use crate::apps::{Caller, DeployRejection};
-use crate::apps::{previous_secrets, volumes};
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, PlatformDefaults, VolumeSet};
 use atoll_api_types::apps::{AppStatus, CollectorFailure, EdgeView};
@@ -55,7 +55,6 @@ pub(in crate::api) async fn app(
         }),
         lacks_bucket: api.config.lacks_bucket() && !sets.is_empty(),
         missing_volumes: missing_volumes.collect(),
-        previous_secrets: api.store.read(|store| previous_secrets::warnings(store, &caller.org, &app)),
         id: stored.id.to_string(),
         app: app.to_string(),
         created_ms: stored.created_ms,

@@ -3,11 +3,12 @@
 use super::volumes::{find, move_subject, move_view};
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
+use crate::apps::drains;
 use crate::apps::volume_moves::destination::{CandidateHost, MoveRefusal, MoveSubject, choose};
 use crate::apps::volume_moves::{self, MoveEvent};
-use crate::apps::{drains, records};
+use crate::apps::volume_order::VolumeOrder;
 use crate::state::store::Change;
-use crate::state::store::objects::{DrainMarker, DrainRequest, Service, VolumeSet};
+use crate::state::store::objects::{DrainMarker, DrainRequest, VolumeSet};
 use atoll_api_types::states::MoveState;
 use atoll_api_types::volumes::VolumeMoveView;
 use atoll_model::Role;
@@ -125,14 +126,9 @@ fn ask_for(
     to: Option<&str>,
     now_ms: u64,
 ) -> Result<Result<VolumeMoveView, MoveRefusal>, Problem> {
-    let revision =
-        change.get::<Service>(&set.cluster).and_then(|service| records::target_of(change, &service));
-    let siblings = change.list(&format!("{}/", set.cluster));
-    let subject = MoveSubject {
-        set: &set,
-        siblings: &siblings,
-        spec: revision.as_ref().map(|revision| &revision.spec),
-    };
+    let order = VolumeOrder::read(change, &set.cluster);
+    let siblings = Vec::from_iter(order.active().cloned());
+    let subject = MoveSubject { set: &set, siblings: &siblings, spec: order.spec.as_ref() };
     let to = match choose(subject, hosts, to) {
         Ok(to) => to,
         Err(refusal) => return Ok(Err(refusal)),

@@ -6,14 +6,12 @@ use crate::api::pages::check_all_orgs;
 use crate::api::{Api, Problem};
 use crate::apps::recovery::is_rehearsal;
 use crate::apps::restores::take_over;
+use crate::apps::volume_order::VolumeOrder;
 use crate::apps::volumes::{give_up, users, why_missing};
 use crate::apps::{records, volume_warnings};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
-use crate::state::store::keys::RevisionKey;
-use crate::state::store::objects::{
-    Backups, ControlBackups, LostVolumes, Placement, Revision, Service, VolumeSet,
-};
+use crate::state::store::objects::{Backups, ControlBackups, LostVolumes, Placement, VolumeSet};
 use crate::state::world::ObservedInstance;
 use atoll_api_types::states::VolumeState;
 use atoll_api_types::volumes::{VolumeMoveView, VolumesView};
@@ -23,6 +21,7 @@ use axum::response::Response;
 use axum::{Extension, Json};
 use http::StatusCode;
 use serde::Deserialize;
+use std::collections::BTreeMap;
 
 /// Selects the volumes of an app.
 #[derive(Debug, Deserialize)]
@@ -86,12 +85,6 @@ pub(in crate::api) fn view(
     }
 }
 
-/// Whether a service runs containers; `None` if it is gone.
-fn has_image(change: &Change<'_>, cluster: &ClusterName) -> Option<bool> {
-    let target = change.get::<Service>(cluster)?.target?;
-    Some(change.get::<Revision>(RevisionKey(cluster, &target))?.spec.image.is_some())
-}
-
 /// The latest move of some volumes.
 pub(in crate::api) fn move_view(set: &VolumeSet) -> Option<VolumeMoveView> {
     let now = set.latest_move.as_ref()?;
@@ -136,6 +129,7 @@ pub(in crate::api) async fn list(
     let bucket = api.config.bucket_location().filter(|_| !is_rehearsal(&api.store));
     let of_control =
         bucket.map(|bucket| ControlBackups::in_location(api.store.get(ControlBackups::TAIL), &bucket));
+    let mut orders = BTreeMap::new();
     Ok(Json(
         wanted
             .map(|set| {
@@ -146,7 +140,17 @@ pub(in crate::api) async fn list(
                 let host_lost = missing.is_none() && !world.hears_from(&set.host);
                 let awaits_control_backup =
                     of_control.as_ref().is_some_and(|backup| backup.volumes_ms < set.assigned_ms());
-                VolumesView { host_lost, awaits_control_backup, ..view(set, instance, backups, missing) }
+                let order = orders
+                    .entry(set.cluster.clone())
+                    .or_insert_with(|| api.store.read(|store| VolumeOrder::read(store, &set.cluster)));
+                let detail =
+                    missing.clone().or_else(|| volume_warnings::why_unused(order, &set)).unwrap_or_default();
+                VolumesView {
+                    host_lost,
+                    awaits_control_backup,
+                    detail,
+                    ..view(set, instance, backups, missing)
+                }
             })
             .collect(),
     ))
@@ -185,6 +189,10 @@ pub(in crate::api) async fn remove(
         if let Some(user) = users.first().filter(|_| !lost) {
             return Err(in_use(&set, user));
         }
+        let order = VolumeOrder::read(change, &set.cluster);
+        if order.active().any(|active| active.id == set.id) {
+            order.retire_surplus(change, &[&set.region, set.home_region()])?;
+        }
         // They wait for data that will not come back. The next one begins without it.
         users.iter().for_each(|user| records::displace(change, user));
         let answer = view(VolumeSet { removing: true, ..set.clone() }, None, None, None);
@@ -210,7 +218,8 @@ pub(in crate::api) async fn make_used(
     let (org, now_ms, world) = (request.caller.org.clone(), api.context().now_ms, api.world());
     change(&api, request, move |change| {
         let set = find(change, &org, &id).and_then(at_rest)?;
-        if let Some(text) = volume_warnings::of_attachment(change, &set) {
+        let order = VolumeOrder::read(change, &set.cluster);
+        if let Some(text) = volume_warnings::of_attachment(&order, &set) {
             return Err(Problem::conflict("volumes-not-usable", "The service can't use the volumes", text));
         }
         // A drained host starts the instances whose volumes it has.
@@ -229,7 +238,7 @@ pub(in crate::api) async fn make_used(
             );
             return Err(Problem::conflict("no-host", "No host", text));
         }
-        if has_image(change, &set.cluster) == Some(true) && world.lacks_engine(&set.host) {
+        if order.spec.is_some_and(|spec| spec.image.is_some()) && world.lacks_engine(&set.host) {
             let text = format!("host {} has the data, and runs no containers now", set.host);
             return Err(Problem::conflict("no-host", "No host", text));
         }
@@ -238,9 +247,13 @@ pub(in crate::api) async fn make_used(
             let text = "only volumes in the state `replaced` or `free` can be taken back".to_owned();
             return Err(Problem::conflict("volumes-not-replaced", "The volumes are not replaced", text));
         }
-        let answer = view(VolumeSet { replaced: false, ..set.clone() }, None, None, None);
-        take_over(change, set, None, now_ms)?;
-        Ok((StatusCode::OK, answer))
+        take_over(change, set.clone(), None, now_ms)?;
+        let detail =
+            volume_warnings::why_unused(&VolumeOrder::read(change, &set.cluster), &set).unwrap_or_default();
+        Ok((
+            StatusCode::OK,
+            VolumesView { detail, ..view(VolumeSet { replaced: false, ..set }, None, None, None) },
+        ))
     })
     .await
 }

@@ -4,7 +4,7 @@ use crate::api::apps::backups::check_writable;
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
 use crate::apps::recovery::{self, VolumeProgress, has_host};
-use crate::apps::{effective_regions, records};
+use crate::apps::{effective_regions, records, volumes};
 use crate::state::store::Change;
 use crate::state::store::objects::{
     Backups, ControlBackups, LostVolumes, Placement, Recovery, Service, VolumeSet,
@@ -124,7 +124,8 @@ fn view(store: &Change<'_>, world: &World) -> RecoveryView {
     let volumes = Vec::from_iter(
         store.list::<LostVolumes>("").iter().filter_map(|lost| volumes_view(store, world, &state, lost)),
     );
-    let without_data = BTreeSet::from_iter(volumes.iter().map(|lost| lost.cluster.as_str()));
+    let without_data =
+        BTreeSet::from_iter(volumes.iter().filter(|lost| !lost.unused).map(|lost| lost.cluster.as_str()));
     let (mut missing_regions, mut unhealthy_services) = (BTreeSet::new(), Vec::new());
     for service in store.list::<Service>("") {
         let target = records::target_of(store, &service).filter(|target| target.spec.site.is_none());
@@ -180,5 +181,6 @@ fn volumes_view(
         backup_ms: Some(lost.backup_ms).filter(|at_ms| *at_ms > 0),
         state,
         detail,
+        unused: volumes::is_unused(store, lost),
     })
 }

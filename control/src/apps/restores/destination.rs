@@ -1,11 +1,11 @@
 //! Chooses the host to which a backup is restored.
 
-use crate::apps::records;
 use crate::apps::volume_moves::destination::{MoveRefusal, MoveSubject, location};
+use crate::apps::volume_order::VolumeOrder;
 use crate::state::store::Change;
-use crate::state::store::objects::{Backups, Service, VolumeLocation, VolumeSet};
+use crate::state::store::objects::{Backups, VolumeLocation, VolumeSet};
 use crate::state::world::World;
-use atoll_model::{ObjectId, Role};
+use atoll_model::Role;
 use std::collections::BTreeSet;
 
 /// Why no host can take a backup.
@@ -38,11 +38,9 @@ pub(crate) fn choose(
     backups: &Backups,
     to: Option<&str>,
 ) -> Result<VolumeLocation, DestinationError> {
-    let siblings: Vec<VolumeSet> = change.list(&format!("{}/", backups.cluster));
-    let target =
-        change.get::<Service>(&backups.cluster).and_then(|service| records::target_of(change, &service));
-    let spec = target.as_ref().map(|target| &target.spec);
-    let set = present_volumes(backups, &siblings);
+    let order = VolumeOrder::read(change, &backups.cluster);
+    let (siblings, spec) = (Vec::from_iter(order.active().cloned()), order.spec.as_ref());
+    let set = present_volumes(change, backups, &order);
     let hosts = Vec::from_iter(world.alive_with(Role::Host).filter(|(name, seen)| {
         let can_run = match spec {
             // The instance that serves now would be stopped for one that can't start.
@@ -60,7 +58,7 @@ pub(crate) fn choose(
         return Err(DestinationError::NoHost { wanted: wanted.escape_debug().to_string(), regions });
     };
     if backups.is_region_unknown {
-        let there = siblings.iter().find(|set| set.is_usable() && set.region == seen.region);
+        let there = siblings.iter().find(|set| set.region == seen.region);
         let manifest_region = there.and_then(|set| set.manifest_region.clone());
         let location = VolumeLocation { host: (*host).clone(), region: seen.region.clone(), manifest_region };
         return to.map(|_| location).ok_or(DestinationError::UnknownRegion);
@@ -70,18 +68,22 @@ pub(crate) fn choose(
 
 /// The volumes whose place the restored ones take: those of the backup, or their successors. If there are none, a
 /// description of the former.
-fn present_volumes(backups: &Backups, siblings: &[VolumeSet]) -> VolumeSet {
+fn present_volumes(store: &Change<'_>, backups: &Backups, order: &VolumeOrder) -> VolumeSet {
     let place = (&backups.cluster, &backups.region, &backups.host);
     let former = VolumeSet {
         manifest_region: backups.manifest_region.clone(),
         ..VolumeSet::existing(backups.set.clone(), place, Vec::new(), 0)
     };
-    let origin = |set: &VolumeSet| -> ObjectId { set.restored_of.as_ref().unwrap_or(&set.id).clone() };
-    let own = origin(siblings.iter().find(|set| set.id == backups.set).unwrap_or(&former));
-    let usable = || siblings.iter().filter(|set| set.is_usable());
-    let successor = usable().filter(|set| origin(set) == own).max_by_key(|set| set.used_ms);
+    let stored = store.get::<VolumeSet>(&VolumeSet::tail(&backups.cluster, &backups.set));
+    let origin = stored.as_ref().unwrap_or(&former).origin();
+    let successor = order
+        .sets
+        .iter()
+        .filter(|set| set.origin() == origin)
+        .max_by_key(|set| (set.id == backups.set, set.used_ms));
     successor
-        .or_else(|| usable().find(|set| set.home_region() == former.home_region()))
+        .or_else(|| order.active().rfind(|set| set.home_region() == former.home_region()))
+        .or_else(|| order.active().rfind(|set| set.region == former.region))
         .cloned()
         .unwrap_or(former)
 }

@@ -20,7 +20,7 @@ pub(crate) struct CandidateHost {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MoveSubject<'a> {
     pub set: &'a VolumeSet,
-    /// All volumes of its service.
+    /// The volumes that its service's instances get.
     pub siblings: &'a [VolumeSet],
     /// `None` if the service is not deployed.
     pub spec: Option<&'a ServiceSpec>,
@@ -45,10 +45,7 @@ pub(crate) enum MoveRefusal {
     Unknown(String),
     #[error("region {0} has no other host: add one, or name another region with `--to`")]
     Alone(RegionName),
-    #[error(
-        "the service runs in region {0} too, or has other volumes there: choose another region, or remove those if \
-         `atoll volumes` shows them as free"
-    )]
+    #[error("the service runs in region {0} too, or has other volumes there: choose another region")]
     RegionInUse(RegionName),
     #[error(
         "the service has several instances' volumes in region {0}, and only a single one can leave its region"
@@ -81,9 +78,8 @@ pub(crate) fn choose(
         None => hosts.iter().filter(|host| host.region.as_str() == name && host.name != set.host).collect(),
     };
     // Instances of a service keep apart.
-    let has_sibling = |host: &CandidateHost| {
-        subject.siblings.iter().any(|other| other.is_usable() && other.next_location().host == host.name)
-    };
+    let has_sibling =
+        |host: &CandidateHost| subject.siblings.iter().any(|other| other.next_location().host == host.name);
     let ranked = named.into_iter().map(|host| (can_take(subject, host), host));
     match ranked.min_by_key(|(fits, host)| (fits.is_err(), has_sibling(host), host.volume_count)) {
         Some((fits, host)) => fits.and_then(|()| location(subject, &host.name, &host.region)),
@@ -129,7 +125,7 @@ pub(crate) fn location(
         return at(Some(home.clone()).filter(|home| *home != *target && !is_listed(target)));
     }
     let others_in = |region: &RegionName| {
-        let mut others = siblings.iter().filter(|other| other.id != set.id && other.is_usable());
+        let mut others = siblings.iter().filter(|other| other.id != set.id);
         others.any(|other| other.region == *region || other.next_location().region == *region)
     };
     if others_in(&set.region) {

@@ -2,6 +2,7 @@
 
 use super::Sources;
 use super::dns::Name;
+use crate::apps::volume_order::VolumeOrder;
 use crate::apps::{effective_regions, fencing};
 use crate::domains::certificates::{EXPIRING_MS, overdue_ms};
 use crate::health::external::regions_of;
@@ -12,6 +13,7 @@ use crate::state::store::objects::{
 };
 use crate::state::store::{Store, StoredObject};
 use crate::state::world::{InstanceState, World};
+use crate::tasks::backups::is_first_overdue;
 use atoll_doctor::Finding;
 use atoll_doctor::apps::{self as judge, Certificate};
 use atoll_model::{ClusterName, NodeName, Role};
@@ -47,7 +49,7 @@ pub(crate) async fn examine(sources: &Sources, prefix: String) -> Apps {
         apps.schedules(&sources, &prefix);
         apps.external_services(&sources, &prefix);
         apps.error_rates(&sources, &prefix);
-        apps.backups(&sources.store, &volumes);
+        apps.backups(&sources, &prefix);
         if let Some(replication) = sources.backups.as_ref().and_then(|backups| backups.replication.as_ref())
             && prefix.is_empty()
         {
@@ -125,7 +127,7 @@ impl Apps {
         }
     }
 
-    /// Returns the keys of the volumes that are in use, which are also those of their backups.
+    /// Returns the keys of the volumes that are in use.
     fn instances(&mut self, sources: &Sources, prefix: &str) -> BTreeSet<String> {
         let world = sources.world.borrow().clone();
         let (mut services, mut volumes) = (BTreeMap::<ClusterName, (u64, u64)>::new(), BTreeSet::new());
@@ -198,12 +200,27 @@ impl Apps {
         );
     }
 
-    /// Volumes that nobody uses get no further backup, so their last failure would never end.
-    fn backups(&mut self, store: &Store, in_use: &BTreeSet<String>) {
+    /// Examines the volumes that instances have, or get when their service wakes.
+    fn backups(&mut self, sources: &Sources, prefix: &str) {
+        let store = &sources.store;
+        let clusters = BTreeSet::from_iter(each::<VolumeSet>(store, prefix).map(|set| set.cluster));
+        let orders = clusters.iter().map(|cluster| store.read(|store| VolumeOrder::read(store, cluster)));
+        let sets = orders
+            .filter(|order| order.spec.is_some())
+            .flat_map(|order| Vec::from_iter(order.active().cloned()));
         let mut services = BTreeMap::<ClusterName, Option<String>>::new();
         // For each service, that of the volumes with the oldest verified backup. A failure counts as the oldest.
         let mut verifications = BTreeMap::<ClusterName, Verification>::new();
-        for backups in in_use.iter().filter_map(|tail| store.get::<Backups>(tail)) {
+        for set in sets {
+            let Some(backups) = store.get::<Backups>(&Backups::tail(&set.cluster, &set.id)) else {
+                if sources.backups.is_some() && is_first_overdue(store, &set, unix_ms()) {
+                    services.insert(
+                        set.cluster,
+                        Some(format!("volumes {} on {} have no backup yet", set.id, set.host)),
+                    );
+                }
+                continue;
+            };
             let Verification { tried_ms, backup_ms, .. } = backups.verification;
             if tried_ms > 0
                 && backups.kept.first().is_some_and(|oldest| backup_ms == 0 || oldest.at_ms <= backup_ms)

@@ -214,8 +214,7 @@ impl DesiredState {
             .iter()
             .filter_map(|placed| find(&placed.placement.revision))
             .any(|revision| revision.failed && revision.spec.release.strategy == Strategy::Immediate);
-        let mut volumes = store.list::<VolumeSet>(&prefix);
-        volumes.retain(VolumeSet::is_usable);
+        let volumes = store.read(|store| crate::apps::volume_order::sorted(store, cluster));
         let mut lost_volumes = store.list::<LostVolumes>(&prefix);
         lost_volumes.retain(|lost| volumes.iter().any(|set| set.id == lost.set));
         let target = |revision: &Revision, regions| Target {

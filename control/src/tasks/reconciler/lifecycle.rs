@@ -8,6 +8,7 @@ mod control;
 mod data;
 mod guards;
 mod hosts;
+mod ordinals;
 mod platform;
 mod repair;
 

@@ -26,7 +26,7 @@ pub(crate) struct DesiredService {
     pub condemned: BTreeSet<RevisionId>,
     /// Every placement of the service, whatever its revision.
     pub placed: Vec<PlacedInstance>,
-    /// The volumes of the service's instances, also those that no instance uses.
+    /// The service's usable volumes, in the order in which each region's instances get them.
     pub volumes: Vec<VolumeSet>,
     /// The volumes that await recovery. No instance gets them, since their data may be outdated.
     pub lost_volumes: Vec<LostVolumes>,
@@ -143,10 +143,12 @@ pub(crate) fn plan<'a>(
 pub(crate) fn is_at_rest(service: &DesiredService, situation: &Situation<'_>) -> bool {
     let Some(target) = &service.target else { return service.placed.is_empty() };
     let mut placed: BTreeMap<&RegionName, u32> = BTreeMap::new();
+    let surplus = service.surplus_volumes();
     for PlacedInstance { placement, .. } in &service.placed {
         let stays = placement.state == PlacementState::Run
             && target.is_run_by(placement)
             && situation.is_settled(placement)
+            && placement.volumes.as_ref().is_none_or(|id| !surplus.contains(id))
             && !data::has_new_volumes(service, placement)
             && situation.world.is_alive(&placement.host)
             && situation.memory.dead_for(&placement.host, situation.now_ms).is_none()
@@ -201,6 +203,7 @@ fn plan_service(
     let mut actions = data::confirmations(service, situation);
     for (region, want, here) in sorted {
         here.end_what_is_over(&mut actions);
+        here.drain_surplus(service, want as usize, situation, &mut actions);
         if want == 0 {
             if may_leave {
                 here.drain_all(&mut actions);
@@ -246,6 +249,8 @@ pub(super) fn stops_first(service: &DesiredService) -> bool {
 struct InRegion<'a> {
     new: Vec<&'a Placement>,
     old: Vec<&'a Placement>,
+    /// Instances on surplus volumes, of any revision. They get no successor.
+    surplus: Vec<&'a Placement>,
     draining: usize,
     /// Instances that wait for volumes, and are not wanted any more. They count as draining.
     superseded: Vec<&'a Placement>,
@@ -258,11 +263,13 @@ impl<'a> InRegion<'a> {
         let target = service.target.as_ref();
         let stops_first = stops_first(service);
         let has_volumes = want > 0 && target.is_some_and(|target| target.has_volumes);
+        let surplus = service.surplus_volumes();
         for placed in service.placed.iter().filter(|placed| placed.placement.region == *region) {
             let placement = &placed.placement;
             let healthy = situation.memory.is_healthy(&placement.instance);
             // Its sidecar may hold requests, which its successor can still serve.
             let hands_over = has_volumes && placement.volumes.is_some();
+            let is_of_target = target.is_some_and(|target| target.is_run_by(placement));
             let repair = situation.repair(service, placement, want);
             if repair == Repair::Remove {
                 here.over.push((placement, "its host is gone"));
@@ -283,9 +290,12 @@ impl<'a> InRegion<'a> {
                 && !hands_over
             {
                 here.over.push((placement, "its deploy failed"));
-            } else if target.is_some_and(|target| target.is_run_by(placement))
-                && !situation.moves(service, placement)
+            } else if placement.volumes.as_ref().is_some_and(|id| surplus.contains(id))
+                && (want > 0 || service.condemned.contains(&placement.revision))
+                && (is_of_target || !stops_first)
             {
+                here.surplus.push(placement);
+            } else if is_of_target && !situation.moves(service, placement) {
                 here.new.push(placement);
             } else {
                 here.old.push(placement);

@@ -609,7 +609,8 @@ fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(),
             let state = PlacementState::Run;
             let restart = service.restart;
             let place = (&cluster, &region, &host);
-            let volumes = apps::volumes::assign(change, place, chosen, &stored.spec, context.now_ms)?;
+            let volumes =
+                apps::volumes::assign(change, place, volumes.as_ref(), &stored.spec, context.now_ms)?;
             let placement = Placement {
                 instance,
                 cluster,
@@ -630,16 +631,17 @@ fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(),
         Action::Drain { placement, why, .. } => {
             let Some(placement) = change.get::<Placement>(&placement.tail()) else { return Ok(()) };
             tracing::info!(instance = %placement.instance, cluster = %placement.cluster, why, "draining an instance");
+            apps::volume_order::pin(change, &placement.cluster)?;
             records::drain(change, placement, context.now_ms)
         }
         Action::Remove { placement, why } => {
             tracing::info!(instance = %placement.instance, cluster = %placement.cluster, why, "removing an instance");
-            records::displace(change, &placement);
-            crate::state::timeline::retire(change, &placement, context.now_ms)?;
-            purges::after_removal(change, &placement, context.now_ms)?;
             if let Some(id) = &placement.volumes {
                 apps::volumes::released(change, &placement.cluster, id, context.now_ms)?;
             }
+            records::displace(change, &placement);
+            crate::state::timeline::retire(change, &placement, context.now_ms)?;
+            purges::after_removal(change, &placement, context.now_ms)?;
             records::review_undone_rules(change, context, &placement.cluster)?;
             apps::collect(change, &placement.cluster.org, &placement.cluster.app)
         }

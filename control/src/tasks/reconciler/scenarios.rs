@@ -554,7 +554,7 @@ fn an_instance_goes_back_to_where_its_data_is() {
     });
     assert_eq!(hosts(&simulation), before);
     // A host that is away keeps its instance, and a drained one too.
-    simulation.kill_host("fra1-host");
+    simulation.kill_host("fra2-host");
     for _ in 0..3_000 {
         simulation.step();
     }

@@ -260,8 +260,10 @@ fn is_settled(service: &DesiredService, deploy: &Deploy, situation: &Situation<'
         let age = situation.now_ms.saturating_sub(placement.state_ms);
         placement.state == PlacementState::Drain && age >= settle_ms
     };
+    let surplus = service.surplus_volumes();
     let others_out = service.placed.iter().map(|placed| &placed.placement).all(|placement| {
         let is_new = placement.state == PlacementState::Run
+            && placement.volumes.as_ref().is_none_or(|id| !surplus.contains(id))
             && target.is_some_and(|target| {
                 target.is_run_by(placement) && target.regions.contains_key(&placement.region)
             });
@@ -321,7 +323,37 @@ fn failure(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>)
     }
     volume_choice(service)
         .or_else(|| without_engine(service, situation))
+        .or_else(|| blocked_scale_down(deploy, service, situation))
         .or_else(|| homeless(deploy, service, situation))
+}
+
+/// Fails a scale-down that would stop a region's healthy instances, and keep only others.
+fn blocked_scale_down(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>) -> Option<Cause> {
+    let waited_ms = situation.memory.watched_for(deploy.started_ms, situation.now_ms);
+    let target = service.target.as_ref().filter(|_| waited_ms > situation.timing.healthy_deadline_ms)?;
+    let surplus = service.surplus_volumes();
+    let healthy = service.placed.iter().map(|placed| &placed.placement).filter(|placement| {
+        placement.state == PlacementState::Run
+            && target.is_run_by(placement)
+            && situation.memory.is_healthy(&placement.instance)
+    });
+    let (leaving, staying): (Vec<_>, Vec<_>) =
+        healthy.partition(|one| one.volumes.as_ref().is_some_and(|id| surplus.contains(id)));
+    let is_blocked = |region: &RegionName| {
+        leaving.iter().any(|one| one.region == *region) && staying.iter().all(|one| one.region != *region)
+    };
+    let set = service.volumes.iter().find(|set| !surplus.contains(&set.id) && is_blocked(&set.region))?;
+    Some(Cause {
+        code: FailureCode::Unhealthy,
+        message: format!(
+            "with fewer instances it would keep the volumes {} on {}, whose instance is not healthy: repair that one, or \
+             restore its backup",
+            set.id, set.host
+        ),
+        service: Some(service.cluster.service.clone()),
+        region: Some(set.region.clone()),
+        ..Cause::default()
+    })
 }
 
 /// Fails a container whose old instances are not stopped, because no new one could start.
@@ -346,8 +378,13 @@ fn without_engine(service: &DesiredService, situation: &Situation<'_>) -> Option
 
 /// Fails a service whose instance would wait until somebody chooses its volumes.
 pub(super) fn volume_choice(service: &DesiredService) -> Option<Cause> {
-    service.target.as_ref().filter(|target| target.has_volumes)?;
-    let lost = service.lost_volumes.iter().find(|lost| lost.needs_choice())?;
+    let target = service.target.as_ref().filter(|target| target.has_volumes)?;
+    let surplus = service.surplus_volumes();
+    let is_asleep = target.regions.values().all(|want| *want == 0);
+    let lost = service
+        .lost_volumes
+        .iter()
+        .find(|lost| lost.needs_choice() && (is_asleep || !surplus.contains(&lost.set)))?;
     Some(Cause {
         message: lost.describe(),
         service: Some(service.cluster.service.clone()),

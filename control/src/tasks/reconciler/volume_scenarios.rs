@@ -93,16 +93,31 @@ fn volumes_are_created_once_and_missing_data_fails_a_deploy() {
 }
 
 #[test]
-fn a_deploy_with_fewer_instances_keeps_the_oldest_data() {
-    for is_restored in [false, true] {
+fn a_scale_down_neither_changes_the_data_nor_stops_the_last_healthy_instance() {
+    let mut simulation = database(2);
+    let (first, start) = (simulation.volumes[0].clone(), simulation.now_ms);
+    simulation.on_disk.remove(&first.id);
+    simulation.until(5_000, |s| s.healthy("fra", 1) == 1);
+    simulation.target = Some((1, regions(&[("fra", 1)])));
+    simulation.until(3_600_000, |s| s.verdict_of(Some(1), Some(1), start) != Verdict::Underway);
+    let verdict = simulation.verdict_of(Some(1), Some(1), start);
+    assert!(
+        matches!(&verdict, Verdict::Failed(cause) if cause.message.contains(first.id.as_str())),
+        "{verdict:?}"
+    );
+    assert_eq!((simulation.placements.len(), simulation.serving("fra")), (2, 1));
+}
+
+#[test]
+fn a_deploy_with_fewer_instances_keeps_the_first_volumes() {
+    for rotation in 0..3 {
         let mut simulation = database(3);
-        simulation.volumes.sort_by_key(|set| set.id.clone());
-        simulation.volumes[2].restored_of = is_restored.then(|| ObjectId::from_parts(0, 0));
-        let oldest = simulation.volumes[if is_restored { 2 } else { 0 }].id.clone();
+        simulation.volumes.rotate_left(rotation);
+        let first = simulation.volumes[0].id.clone();
         simulation.target = Some((1, regions(&[("fra", 1)])));
         assert_eq!(deploy(&mut simulation, Behaviour::Works, |s| assert!(s.serving("fra") >= 1)), None);
         simulation.until(5_000, |s| s.placements.len() == 1);
-        assert_eq!(simulation.placements.values().next().unwrap().volumes, Some(oldest));
+        assert_eq!(simulation.placements.values().next().unwrap().volumes, Some(first));
     }
 }
 

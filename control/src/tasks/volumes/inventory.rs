@@ -1,6 +1,7 @@
 //! Finds volumes that hosts have and the store lacks: those that are younger than the backup from which control was
 //! restored, and those that were given up as lost before their host came back.
 
+use crate::apps::volume_order;
 use crate::state::attach::AttachedNodes;
 use crate::state::store::objects::{LostVolumes, Node, Org, Placement, VolumeSet};
 use crate::state::store::{Change, Store, StoreError};
@@ -91,5 +92,6 @@ fn add_found(change: &mut Change<'_>, set: VolumeSet) -> Result<(), StoreError> 
     let siblings = change.list::<VolumeSet>(&format!("{}/", set.cluster));
     let neighbor = siblings.into_iter().find(|other| other.is_usable() && other.region == set.region);
     let manifest_region = neighbor.and_then(|other| other.manifest_region);
-    change.put(&VolumeSet { replaced, manifest_region, ..set })
+    let ordinal = Some(volume_order::next_ordinal(change, &set.cluster, &set.region)?);
+    change.put(&VolumeSet { replaced, ordinal, manifest_region, ..set })
 }

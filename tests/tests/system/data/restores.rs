@@ -118,3 +118,49 @@ fn the_storage_says_which_backups_there_are() {
     });
     assert_eq!(visit(&platform, &edge), "2");
 }
+
+#[test]
+fn the_volumes_of_a_further_instance_are_named_and_serve_only_on_request() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let (manifest, folder) = deploy_diary(&platform);
+    let (edge, file) = (platform.edges().remove(0), folder.join("atoll.toml"));
+    let run = |words: &[&str], code| platform.atoll().run(words).expect_code(code);
+    let deploy = |options: &[&str], code| {
+        run(&[&["deploy", "-f", file.to_str().unwrap()], options].concat(), code).stderr
+    };
+    let free = || {
+        let all = platform.api("/v1/volumes");
+        all.as_array()
+            .unwrap()
+            .iter()
+            .find(|set| set["state"] == "free")
+            .map(|set| set["id"].as_str().unwrap().to_owned())
+    };
+    assert_eq!(visit(&platform, &edge), "1");
+    back_up(&platform);
+
+    fs::write(&file, manifest.replace("min = 1", "min = 2")).unwrap();
+    assert!(deploy(&[], 0).contains("with empty volumes"));
+    fs::write(&file, &manifest).unwrap();
+    assert!(deploy(&[], 1).contains("fewer instances"));
+    deploy(&["--leave-data"], 0);
+    wait_until("the second instance has stopped", PATIENCE, || free().is_some());
+    let surplus = free().unwrap();
+    assert!(
+        run(&["status", "diary"], 0).stderr.contains(&surplus)
+            && run(&["events", "diary"], 0).stdout.contains(&surplus)
+    );
+
+    back_up(&platform);
+    let backups = platform.api("/v1/backups");
+    let backup = backups.as_array().unwrap().iter().find(|backup| backup["volumes_id"] == *surplus).unwrap();
+    assert!(
+        run(&["backups", "restore", backup["id"].as_str().unwrap()], 0)
+            .stderr
+            .contains("only with 2 instances")
+    );
+    assert_eq!(visit(&platform, &edge), "2");
+    run(&["volumes", "use", &free().unwrap()], 0);
+    assert_eq!(visit(&platform, &edge), "1");
+}

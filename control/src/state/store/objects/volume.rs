@@ -20,6 +20,9 @@ pub(crate) struct VolumeSet {
     /// When an instance was placed with them last, or gave them back, or their restore failed, ms since 1970.
     #[serde(default)]
     pub used_ms: u64,
+    /// Their place among the service's usable volumes in their region: see `apps::volume_order`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ordinal: Option<u32>,
     /// Whether no host has reported their folders yet. Only then may the host create them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_new: bool,
@@ -79,6 +82,11 @@ impl VolumeSet {
         self.chosen_ms.unwrap_or(self.created_ms)
     }
 
+    /// The volumes with which their data began, before any restore.
+    pub(crate) fn origin(&self) -> &ObjectId {
+        self.restored_of.as_ref().unwrap_or(&self.id)
+    }
+
     /// Whether a service with this specification runs where they are.
     pub(crate) fn is_in_region_of(&self, spec: &atoll_model::ServiceSpec) -> bool {
         self.manifest_region.iter().chain([&self.region]).any(|region| spec.regions.contains_key(region))
@@ -105,6 +113,7 @@ impl VolumeSet {
             names,
             created_ms: now_ms,
             used_ms: now_ms,
+            ordinal: None,
             is_new: false,
             removing: false,
             restoring: None,

@@ -5,10 +5,10 @@
 //! its program. If a host is away, its instances wait for it: elsewhere they would begin without their data.
 
 use super::{Action, DesiredService, InRegion, PlannedLoad, Situation, Target};
+use crate::apps::volume_order;
 use crate::state::store::objects::{Placement, PlacementState, VolumeSet};
 use atoll_model::{NodeName, ObjectId, RegionName};
 use atoll_wire::record::instance::Volumes;
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 /// Places instances on the hosts with free volumes, and on others only if there are fewer volumes than instances. Returns
@@ -23,15 +23,16 @@ pub(super) fn place_with_data(
     let used: BTreeSet<&ObjectId> =
         placements(service).filter_map(|placement| placement.volumes.as_ref()).collect();
     let here: Vec<&VolumeSet> = service.volumes.iter().filter(|set| set.region == *region).collect();
-    // The newest data is that which was used last.
-    let mut free: Vec<&&VolumeSet> = here.iter().filter(|set| !used.contains(&set.id)).collect();
-    free.sort_by_key(|set| Reverse(set.used_ms));
-    // An old instance is replaced with its own volumes.
+    let free = here.iter().take(want).filter(|set| !used.contains(&set.id));
+    // An old instance is replaced with its own volumes, and one whose volumes are replaced stops first.
+    let surplus = service.surplus_volumes();
     let near = placements(service).filter(|placement| placement.region == *region);
-    let running = near.filter_map(|placement| placement.volumes.as_ref()).collect::<BTreeSet<_>>().len();
+    let running = BTreeSet::from_iter(near.filter_map(|placement| placement.volumes.as_ref()))
+        .difference(&surplus)
+        .count();
     let missing = want.saturating_sub(running);
     let mut hosts: Vec<(NodeName, Option<ObjectId>)> = Vec::new();
-    for set in free.into_iter().take(missing) {
+    for set in free.take(missing) {
         if situation.can_repair_on(&set.host) && service.lost_volumes.iter().all(|lost| lost.set != set.id) {
             hosts.push((set.host.clone(), Some(set.id.clone())));
         }
@@ -52,6 +53,25 @@ pub(super) fn place_with_data(
 }
 
 impl InRegion<'_> {
+    /// Stops instances on surplus volumes once the others serve. Those of a failed deploy stop at once: they would take
+    /// writes that the service then lacks.
+    pub(super) fn drain_surplus(
+        &self,
+        service: &DesiredService,
+        want: usize,
+        situation: &Situation<'_>,
+        actions: &mut Vec<Action>,
+    ) {
+        let is_healthy = |placement: &Placement| situation.memory.is_healthy(&placement.instance);
+        let may_stop = |placement: &Placement| match &service.target {
+            _ if service.condemned.contains(&placement.revision) || !is_healthy(placement) => true,
+            Some(target) if target.is_run_by(placement) => self.new.iter().any(|kept| is_healthy(kept)),
+            _ => self.settled(situation) >= want && self.is_proven(service, situation),
+        };
+        let stopped = self.surplus.iter().filter(|placement| may_stop(placement));
+        actions.extend(stopped.map(|placement| Action::drain(placement, "more than wanted")));
+    }
+
     /// Stops old instances whose successors are prepared, and places the next successor once the new ones run.
     pub(super) fn replace_with_data(
         &self,
@@ -98,15 +118,9 @@ impl InRegion<'_> {
             let is_repair = service.condemned.contains(&old.revision) && situation.can_repair_on(&old.host);
             is_usable(old) && (is_repair || situation.hosts(&old.region).any(|host| *host == old.host))
         };
-        // Unhealthy ones lose nothing by the pause. If some will have no successor, those with the oldest data go on.
-        let has_excess = self.new.len() + left.len() > want;
         let candidates = left.into_iter().filter(|old| can_start(old) && (may_go_on || has_failed(old)));
-        // Restored volumes are as old as those that they stand for.
-        let origin = |old: &Placement| {
-            let set = service.volumes.iter().find(|set| Some(&set.id) == old.volumes.as_ref())?;
-            Some(set.restored_of.as_ref().unwrap_or(&set.id))
-        };
-        let next = candidates.min_by_key(|old| (is_healthy(old) != has_excess, origin(old)));
+        // Unhealthy ones lose nothing by the pause.
+        let next = candidates.min_by_key(|old| (is_healthy(old), &old.volumes));
         actions.extend(next.map(|old| Action::Place {
             cluster: service.cluster.clone(),
             revision: target.revision.clone(),
@@ -161,6 +175,15 @@ pub(super) fn is_single(service: &DesiredService, target: &Target) -> bool {
 }
 
 impl DesiredService {
+    /// The volumes that are beyond the target's number of instances.
+    pub(crate) fn surplus_volumes(&self) -> BTreeSet<&ObjectId> {
+        let target = self.target.iter().filter(|target| target.has_volumes);
+        target
+            .flat_map(|target| volume_order::surplus(&self.volumes, &target.regions))
+            .map(|set| &set.id)
+            .collect()
+    }
+
     /// The instances that were placed on the same volumes before this one.
     pub(crate) fn predecessors<'a>(
         &'a self,
