@@ -4,6 +4,7 @@
 
 use super::effective_regions::RegionMap;
 use super::restores::destination::{self, DestinationError};
+use super::volume_order::VolumeOrder;
 use super::{Context, drains, jobs, nodes, records, volume_order};
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{
@@ -177,7 +178,9 @@ pub(crate) fn progress(
         None if lost.backup_ms == 0 => return VolumeProgress::NoBackup,
         _ => return VolumeProgress::NewerBackup,
     };
-    let substitute = region_map.get(&set.region).filter(|_| !has_host(world, &set.region));
+    // Surplus volumes wait for their own region: in another one, an instance would get them.
+    let is_surplus = VolumeOrder::read(store, &set.cluster).is_surplus(&set.id);
+    let substitute = region_map.get(&set.region).filter(|_| !is_surplus && !has_host(world, &set.region));
     match destination::choose(store, world, backups, substitute.map(RegionName::as_str)) {
         // A restore that somebody has asked for comes first.
         Ok(_) if siblings.iter().any(VolumeSet::is_being_restored) => VolumeProgress::Restoring,

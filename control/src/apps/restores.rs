@@ -74,6 +74,7 @@ pub(crate) fn finish(
     if restore.source.is_some() {
         return seeding::note_restore(change, set, result);
     }
+    let result = result.and_then(|()| succession::check_recovery(change, &set));
     let (backup, id, host) = (&restore.backup, &set.id, &set.host);
     let (level, message) = match &result {
         Ok(()) => {

@@ -92,6 +92,11 @@ pub(crate) fn released(
     change.put(&VolumeSet { used_ms: now_ms, ..set })
 }
 
+/// Whether a recovery of the platform has not brought these volumes back yet.
+pub(crate) fn is_lost(store: &Change<'_>, set: &VolumeSet) -> bool {
+    store.get::<LostVolumes>(&VolumeSet::tail(&set.cluster, &set.id)).is_some()
+}
+
 /// Whether these lost volumes keep no instance waiting: they are surplus, or their service is not deployed.
 pub(crate) fn is_unused(store: &Change<'_>, lost: &LostVolumes) -> bool {
     let order = VolumeOrder::read(store, &lost.cluster);

@@ -132,14 +132,7 @@ fn advance(
         }
         match progress {
             progress if *survival != Survival::Lost => {
-                let attempt = lost
-                    .attempt
-                    .as_ref()
-                    .and_then(|id| change.get::<VolumeSet>(&VolumeSet::tail(&lost.cluster, id)));
-                attempt
-                    .filter(VolumeSet::is_being_restored)
-                    .map(|set| crate::apps::volumes::give_up(change, set))
-                    .transpose()?;
+                cancel_restore(change, &lost)?;
                 let conflict = match (survival, progress) {
                     (Survival::Superseded(newer), _) => Some(VolumeConflict::NewerVolumes(newer.clone())),
                     (_, VolumeProgress::NewerBackup) => Some(VolumeConflict::NewerBackup),
@@ -151,7 +144,10 @@ fn advance(
                     change.put(&LostVolumes { attempt: None, conflict, ..lost })?;
                 }
             }
-            VolumeProgress::Done => change.remove::<LostVolumes>(tail),
+            VolumeProgress::Done => {
+                cancel_restore(change, &lost)?;
+                change.remove::<LostVolumes>(tail);
+            }
             VolumeProgress::Ready(backups, backup, location)
                 if busy_hosts.len() < RESTORES_MAX && !busy_hosts.contains(&location.host) =>
             {
@@ -169,6 +165,15 @@ fn advance(
     let mappings = state.region_map.len();
     state.region_map.retain(|region, _| !has_host(world, region));
     if state.region_map.len() < mappings { recovery::set_region_map(change, context, state) } else { Ok(()) }
+}
+
+/// Ends a restore that is no longer needed. It would replace the data that the service has got meanwhile.
+fn cancel_restore(change: &mut Change<'_>, lost: &LostVolumes) -> Result<(), StoreError> {
+    let attempt =
+        lost.attempt.as_ref().and_then(|id| change.get::<VolumeSet>(&VolumeSet::tail(&lost.cluster, id)));
+    attempt
+        .filter(VolumeSet::is_being_restored)
+        .map_or(Ok(()), |set| crate::apps::volumes::give_up(change, set))
 }
 
 #[cfg(test)]

@@ -7,10 +7,10 @@ use crate::api::{Api, Problem};
 use crate::apps::recovery::is_rehearsal;
 use crate::apps::restores::{self, destination};
 use crate::apps::volume_order::VolumeOrder;
-use crate::apps::volumes::give_up;
+use crate::apps::volumes::{give_up, is_lost};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
-use crate::state::store::objects::{Backups, LostVolumes, RestoreInProgress, VolumeSet};
+use crate::state::store::objects::{Backups, RestoreInProgress, VolumeSet};
 use crate::state::world::World;
 use crate::tasks::backups::{can_verify, removal};
 use atoll_api_types::volumes::{BackupResponse, BackupView, BackupsRemoved, VolumesView};
@@ -144,10 +144,6 @@ pub(in crate::api) async fn verify(
 fn cluster_of(caller: &Caller, app: &str, service: &str) -> Result<ClusterName, Problem> {
     let cluster = format!("{}/{app}/{service}", caller.org).parse::<ClusterName>();
     cluster.map_err(|error| Problem::not_found(error.to_string()))
-}
-
-fn is_lost(store: &Change<'_>, set: &VolumeSet) -> bool {
-    store.get::<LostVolumes>(&VolumeSet::tail(&set.cluster, &set.id)).is_some()
 }
 
 fn newest_backup_ms(store: &Change<'_>, set: &VolumeSet) -> Option<u64> {

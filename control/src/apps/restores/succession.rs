@@ -2,6 +2,7 @@
 
 use crate::apps::records;
 use crate::apps::volume_order::{self, VolumeOrder};
+use crate::apps::volumes::is_lost;
 use crate::state::store::objects::{LostVolumes, Placement, PlacementState, PlatformDefaults, VolumeSet};
 use crate::state::store::{Change, StoreError};
 use atoll_model::{ObjectId, ServiceSpec};
@@ -25,10 +26,16 @@ pub(crate) fn take_over(
         .iter()
         .filter(is_near)
         .filter(|set| *set.origin() == origin && (may_stay_surplus || !order.is_surplus(&set.id)));
-    // Volumes that come back in a recovery take their own place, and not that of another instance's.
-    let has_place = was_lost || (order.spec.is_some() && order.active().any(|set| set.id == new.id));
-    let last = || order.active().rfind(is_near).filter(|_| !has_place && order.spec.is_some());
-    let predecessor = kin.min_by_key(|set| Some(&set.id) != of).or_else(last);
+    let is_usable = order.sets.iter().any(|set| set.id == new.id);
+    let has_place = is_usable && (was_lost || (order.spec.is_some() && !order.is_surplus(&new.id)));
+    // The backups of several instances of another region must not all go to the same one.
+    let is_from_elsewhere = order.surplus().any(|set| *set.origin() == origin && set.region != new.region);
+    let last = || {
+        let candidates = order.active().filter(is_near).filter(|_| !has_place && order.spec.is_some());
+        candidates.max_by_key(|set| is_from_elsewhere && set.restored_of.is_none())
+    };
+    let recovered = recovered_by(change, &new).and_then(|id| order.sets.iter().find(|set| set.id == id));
+    let predecessor = recovered.or_else(|| kin.min_by_key(|set| Some(&set.id) != of)).or_else(last);
 
     let place = predecessor.map(|set| &set.id).or_else(|| has_place.then_some(&new.id));
     let mut sets = order.sets.clone();
@@ -49,9 +56,14 @@ pub(crate) fn take_over(
     let former_region = predecessor
         .filter(|set| set.region != new.region && !order.is_surplus(&set.id))
         .map(|set| &set.region);
+    if former_region.is_some() {
+        sets.sort_by_key(|set| set.id != new.id);
+    }
     let is_outdated = |set: &VolumeSet| {
-        *set.origin() == origin
-            || former_region.is_some_and(|former| [former, &new.region].contains(&&set.region))
+        // A recovery still has to bring these back, or to name them.
+        let is_awaited = set.manifest_region.is_none() && is_lost(change, set);
+        let is_in_the_way = former_region.is_some_and(|former| [former, &new.region].contains(&&set.region));
+        *set.origin() == origin || (is_in_the_way && !is_awaited)
     };
     let outdated = Vec::from_iter(
         sets.extract_if(.., |set| set.id != new.id && order.is_surplus(&set.id) && is_outdated(set)),
@@ -62,6 +74,23 @@ pub(crate) fn take_over(
         change.remove::<LostVolumes>(&tail);
     }
     predecessor.into_iter().chain(&outdated).try_for_each(|old| replace(change, old, now_ms))
+}
+
+/// The lost volumes for which a recovery has begun the restore into `new`.
+fn recovered_by(store: &Change<'_>, new: &VolumeSet) -> Option<ObjectId> {
+    let lost = store.list::<LostVolumes>(&format!("{}/", new.cluster));
+    lost.into_iter().find(|lost| lost.attempt.as_ref() == Some(&new.id)).map(|lost| lost.set)
+}
+
+/// Nobody confirms the restores of a recovery, so each may only take the place of its own lost volumes.
+pub(super) fn check_recovery(store: &Change<'_>, new: &VolumeSet) -> Result<(), String> {
+    let Some(id) = recovered_by(store, new) else { return Ok(()) };
+    let order = VolumeOrder::read(store, &new.cluster);
+    let may_relocate = !order.is_surplus(&id) && order.active().all(|set| set.region != new.region);
+    match order.sets.iter().any(|set| set.id == id && (set.region == new.region || may_relocate)) {
+        true => Ok(()),
+        false => Err("the service has changed meanwhile, and keeps its present volumes".to_owned()),
+    }
 }
 
 fn replace(change: &mut Change<'_>, old: &VolumeSet, now_ms: u64) -> Result<(), StoreError> {
@@ -83,15 +112,16 @@ fn lineage(store: &Change<'_>, order: &VolumeOrder, new: &VolumeSet, of: Option<
     let stored = |id: &ObjectId| store.get::<VolumeSet>(&VolumeSet::tail(&new.cluster, id));
     let origin_of = |id: &ObjectId| stored(id).map_or_else(|| id.clone(), |set| set.origin().clone());
     let lost = store.list::<LostVolumes>(&format!("{}/", new.cluster));
-    let is_lost = |origin: &ObjectId| lost.iter().any(|lost| origin_of(&lost.set) == *origin);
-    let recovered = lost.iter().find(|lost| lost.attempt.as_ref() == Some(&new.id)).map(|lost| &lost.set);
+    let is_missed = |origin: &ObjectId| lost.iter().any(|lost| origin_of(&lost.set) == *origin);
+    let recovered = recovered_by(store, new);
     // After a recovery, volumes that the store never knew, or a backup of them, are for lost ones of their region.
-    let is_unknown = of.map_or_else(|| !is_lost(new.origin()), |id| stored(id).is_none());
+    let is_unknown = of.map_or_else(|| !is_missed(new.origin()), |id| stored(id).is_none());
     let awaited = order.active().find(|set| {
         is_unknown && set.home_region() == new.home_region() && lost.iter().any(|lost| lost.set == set.id)
     });
-    let origin = origin_of(recovered.or_else(|| awaited.map(|set| &set.id)).or(of).unwrap_or(&new.id));
-    Lineage { was_lost: is_lost(&origin), origin }
+    let origin =
+        origin_of(recovered.as_ref().or_else(|| awaited.map(|set| &set.id)).or(of).unwrap_or(&new.id));
+    Lineage { was_lost: is_missed(&origin), origin }
 }
 
 /// Whether two sets of volumes are for the same region of the manifest, wherever they are.

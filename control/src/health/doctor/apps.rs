@@ -44,7 +44,9 @@ pub(crate) async fn examine(sources: &Sources, prefix: String) -> Apps {
         let volumes = apps.instances(&sources, &prefix);
         apps.volumes(&sources, &volumes);
         // The whole platform's report has one finding for all of them.
-        let lost = each::<LostVolumes>(&sources.store, &prefix).filter(|_| !prefix.is_empty());
+        let lost = each::<LostVolumes>(&sources.store, &prefix).filter(|lost| {
+            !prefix.is_empty() && !sources.store.read(|store| crate::apps::volumes::is_unused(store, lost))
+        });
         apps.findings.extend(lost.map(|lost| super::backups::of_lost_volumes(&lost)));
         apps.schedules(&sources, &prefix);
         apps.external_services(&sources, &prefix);

@@ -1,6 +1,7 @@
 //! Finds out whether the platform would survive the loss of its servers.
 
 use crate::apps::recovery::is_rehearsal;
+use crate::apps::volumes::is_unused;
 use crate::config::Config;
 use crate::state::store::Store;
 use crate::state::store::objects::{ControlBackups, LostVolumes};
@@ -26,7 +27,8 @@ pub(super) fn examine(store: &Store, config: &Config, now_ms: u64) -> Vec<Findin
             "repeat `atoll setup` with `--backups s3://BUCKET`, or set `backups.s3` with `atoll platform set`",
         )),
     };
-    let lost = store.tails::<LostVolumes>("").len();
+    let lost = store
+        .read(|store| store.list::<LostVolumes>("").iter().filter(|lost| !is_unused(store, lost)).count());
     let summary = format!("instances wait for their volumes after the recovery: {lost}");
     let of_recovery = (lost > 0)
         .then(|| Check::Recovery.error("volumes", &summary, "`atoll platform recover` says what they need"));

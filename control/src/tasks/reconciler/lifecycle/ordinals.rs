@@ -6,11 +6,14 @@
 use super::control::{Control, compile_text};
 use super::hosts::{Host, records};
 use super::{Story, seeds, shop};
+use crate::apps::recovery::{self, VolumeProgress};
 use crate::apps::restores::{self, destination};
 use crate::apps::volume_order::VolumeOrder;
 use crate::apps::{self, Context, volume_warnings};
 use crate::config::Timing;
-use crate::state::store::objects::{Backups, DeployState, PlatformDefaults, VolumeSet};
+use crate::state::store::objects::{
+    Backup, Backups, DeployState, LostVolumes, PlatformDefaults, VolumeLocation, VolumeSet,
+};
 use crate::state::world::{ObservedInstance, World};
 use crate::testing::node;
 use atoll_model::{Kind, Role};
@@ -297,4 +300,44 @@ async fn instances_run_on_the_first_volumes_of_their_region() {
             trial.run(story.1[story.1.len() - 1]).await;
         }
     }
+}
+
+#[tokio::test]
+async fn a_recovery_never_maps_surplus_volumes_onto_live_ones() {
+    let real = crate::testing::Platform::start().await;
+    let mut trial = Trial::start(&real.parts.context).await;
+    for counts in [[1, 1], [1, 0]] {
+        trial.run(Command::Deploy { counts, is_immediate: false }).await;
+    }
+    let [live, left] = [0, 1].map(|region| trial.stored(&trial.volumes[region][0]));
+    let mut world = World::default();
+    let (name, seen) = node("fra", "fra", Role::Host);
+    world.nodes.insert(name, seen);
+    let attempt = trial.control.command(move |change, context, _| {
+        let lost = LostVolumes {
+            cluster: left.cluster.clone(),
+            set: left.id.clone(),
+            backup_ms: 1,
+            attempt: None,
+            conflict: None,
+            lacks_backup: false,
+            failure: String::new(),
+        };
+        let kept = vec![Backup { id: String::new(), at_ms: 1, files: 1, bytes: 1, added_bytes: 1 }];
+        let backups = Backups { kept, ..Backups::of(left.clone()) };
+        change.put(&backups)?;
+        let progress =
+            recovery::progress(change, &world, &[(left.region.clone(), live.region.clone())].into(), &lost);
+        // This restore began while the service still ran in the lost region.
+        let location = VolumeLocation { manifest_region: Some(left.region), ..live.location() };
+        let new = restores::start(change, context, backups, String::new(), location)?;
+        change.put(&LostVolumes { attempt: Some(new.id.clone()), ..lost })?;
+        restores::finish(change, &new, Ok(()), context.now_ms)?;
+        Ok((progress, new.id.to_string()))
+    });
+    let (progress, id) = attempt.await.unwrap();
+    assert!(matches!(progress, VolumeProgress::Waiting(_)), "{progress:?}");
+    assert!(trial.stored(&id).restoring.unwrap().has_failed());
+    trial.known.insert(id);
+    trial.run(Command::Restart).await;
 }
