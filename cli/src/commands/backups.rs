@@ -50,7 +50,7 @@ pub(super) async fn run(args: BackupsArgs, global: &Global) -> Outcome {
             let BackupsRemoved { removed: count, deferred, .. } = decode(&removed)?;
             out::note(&match deferred {
                 true => format!(
-                    "{count} backups stay until the volumes that were restored from them have their own, which is made \
+                    "{count} backups stay until the volumes that are restored from them have their own, which is made \
                      as soon as their service is deployed; `atoll volumes` shows it, and --force does not wait for it"
                 ),
                 false => format!("{count} backups are being removed"),

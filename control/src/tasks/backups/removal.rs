@@ -2,6 +2,7 @@
 
 use super::{BackupLoop, repository};
 use crate::apps::recovery::{generation, newest_backup};
+use crate::apps::volumes::is_lost;
 use crate::state::store::objects::{Backups, VolumeSet};
 use crate::state::store::{Change, StoreError};
 use atoll_process::clock::unix_ms;
@@ -15,7 +16,7 @@ pub(crate) fn request(
 ) -> Result<bool, StoreError> {
     let dependents = dependents(change, &backups);
     let is_removal_deferred = !force && !dependents.is_empty();
-    for set in dependents {
+    for set in dependents.into_iter().filter(|set| set.id != backups.set) {
         let own =
             change.get::<Backups>(&Backups::tail(&set.cluster, &set.id)).unwrap_or_else(|| Backups::of(set));
         change.put(&Backups { asked_ms, ..own })?;
@@ -24,7 +25,7 @@ pub(crate) fn request(
     Ok(is_removal_deferred)
 }
 
-/// The other volumes that could be recovered only from `backups`.
+/// The restored or lost volumes that could be recovered only from `backups`.
 fn dependents(store: &Change<'_>, backups: &Backups) -> Vec<VolumeSet> {
     let prefix = format!("{}/", backups.cluster);
     let all = store.list::<Backups>(&prefix);
@@ -33,7 +34,10 @@ fn dependents(store: &Change<'_>, backups: &Backups) -> Vec<VolumeSet> {
         None => newest_backup(set, &all).is_some_and(|(source, _)| source.set == backups.set),
     };
     let sets = store.list::<VolumeSet>(&prefix).into_iter();
-    sets.filter(|set| set.id != backups.set && !set.removing && !set.replaced && depends(set)).collect()
+    sets.filter(|set| {
+        (set.id != backups.set || is_lost(store, set)) && !set.removing && !set.replaced && depends(set)
+    })
+    .collect()
 }
 
 /// Whether a deferred removal waits for a backup of these volumes. A recovery may have made them since its request.
