@@ -16,6 +16,7 @@ use http::Method;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
+use std::time::{Duration, Instant};
 
 const COLUMNS: [Column; 9] = [
     Column("ID", "id"),
@@ -28,6 +29,8 @@ const COLUMNS: [Column; 9] = [
     Column("VERIFIED", "verified"),
     Column("VOLUMES STATE", "volumes_state"),
 ];
+/// How long a backup waits for a host that may only be restarting.
+const HOST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Characters of an id that people need.
 const SHORT: usize = 8;
 
@@ -106,9 +109,18 @@ async fn create(of: &str, global: &Global) -> Outcome {
         1 => "backing up the volumes of 1 instance".to_owned(),
         count => format!("backing up the volumes of {count} instances"),
     });
+    let start = Instant::now();
     for set in &sets {
         wait(&api, app, set, async |volumes| {
-            let result = outcome(asked_ms, volumes.backup_tried_ms, &volumes.backup_failure)?;
+            let result = outcome(asked_ms, volumes.backup_tried_ms, &volumes.backup_failure).or_else(|| {
+                (volumes.host_lost && start.elapsed() > HOST_TIMEOUT).then(|| {
+                    Err(format!(
+                        "host {} does not answer, so the volumes {set} are backed up only when it returns; `atoll \
+                         volumes` shows the backups of the others",
+                        volumes.host
+                    ))
+                })
+            })?;
             if !volumes.verification_failure.is_empty() {
                 out::note("warning: their last verification has failed: run `atoll backups verify` again");
             }

@@ -63,7 +63,7 @@ pub(in crate::commands) async fn back_up_control(api: &Api) -> Outcome<BackupRes
 pub(super) async fn back_up(api: &Api, format: Format) -> Outcome {
     let request = back_up_control(api).await?;
     let name = |set: &VolumesView| {
-        out::harmless(&format!("{}/{}/{} in {}", set.org, set.app, set.service, set.region))
+        out::harmless(&format!("{}/{}/{} in {} ({})", set.org, set.app, set.service, set.region, set.id))
     };
     let result_of = |set: &VolumesView| {
         outcome(request.asked_ms, set.backup_tried_ms, &set.backup_failure).or_else(|| match set.state {
@@ -93,11 +93,14 @@ pub(super) async fn back_up(api: &Api, format: Format) -> Outcome {
         })
     });
     let (asked, others) = ended.await?;
-    for set in others.iter().filter(|set| matches!(set.state, VolumeState::Used | VolumeState::Free)) {
-        out::note(&format!(
-            "note: {} is left out: it has `backup = false`, is a preview, or is not deployed",
-            name(set)
-        ));
+    for set in &others {
+        let cause = match set.state {
+            VolumeState::Used | VolumeState::Free | VolumeState::Moving => {
+                "it has `backup = false`, is a preview, or is not deployed".to_owned()
+            }
+            _ => format!("these volumes are {}", set.state),
+        };
+        out::note(&format!("note: {} is left out: {cause}", name(set)));
     }
     let failures = Vec::from_iter(
         asked
@@ -112,7 +115,8 @@ pub(super) async fn back_up(api: &Api, format: Format) -> Outcome {
     match format {
         Format::Json => out::json(&json!(request)),
         Format::Table => {
-            out::note(&format!("done: control and all volumes ({}) are in the bucket", asked.len()))
+            let which = if others.is_empty() { "all" } else { "the other" };
+            out::note(&format!("done: control and {which} volumes ({}) are in the bucket", asked.len()));
         }
     }
     Ok(())

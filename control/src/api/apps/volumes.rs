@@ -13,6 +13,7 @@ use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::objects::{Backups, ControlBackups, LostVolumes, Placement, VolumeSet};
 use crate::state::world::ObservedInstance;
+use crate::tasks::backups::backup_spec;
 use atoll_api_types::states::VolumeState;
 use atoll_api_types::volumes::{VolumeMoveView, VolumesView};
 use atoll_model::{ClusterName, OrgName, Role};
@@ -248,6 +249,13 @@ pub(in crate::api) async fn make_used(
             return Err(Problem::conflict("volumes-not-replaced", "The volumes are not replaced", text));
         }
         take_over(change, set.clone(), None, now_ms)?;
+        // Replaced volumes get no backups, so theirs may lack the writes for which they are taken back.
+        if set.replaced
+            && backup_spec(change, &set.cluster).is_some_and(|spec| !spec.off)
+            && let Some(backups) = change.get::<Backups>(&Backups::tail(&set.cluster, &set.id))
+        {
+            change.put(&Backups { asked_ms: now_ms, ..backups })?;
+        }
         let detail =
             volume_warnings::why_unused(&VolumeOrder::read(change, &set.cluster), &set).unwrap_or_default();
         Ok((

@@ -60,6 +60,10 @@ pub(in crate::api) async fn back_up(
         )?;
         let mut sets = change.list::<VolumeSet>("");
         sets.retain(|set| set.is_usable() && backup_spec(change, &set.cluster).is_some_and(|spec| !spec.off));
+        let unused =
+            change.list::<LostVolumes>("").into_iter().filter(|lost| volumes::is_unused(change, lost));
+        let unused = BTreeSet::from_iter(unused.map(|lost| lost.set));
+        sets.retain(|set| !unused.contains(&set.id));
         let volumes = sets.iter().map(|set| set.id.to_string()).collect();
         for set in sets {
             let before = change.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
