@@ -129,6 +129,16 @@ fn abandonments(
     let mut all = Vec::new();
     for cluster in clusters.iter().filter(|cluster| only.is_none_or(|only| *only == cluster.service)) {
         let (order, next) = (VolumeOrder::read(change, cluster), app.services.get(&cluster.service));
+        // A rename can also take two deploys: one adds a service with volumes, and the next removes the older one.
+        let first_ms = |cluster: &ClusterName| {
+            change.list::<VolumeSet>(&format!("{cluster}/")).iter().map(|set| set.created_ms).min()
+        };
+        let has_successor = || {
+            clusters
+                .iter()
+                .any(|other| app.services.contains_key(&other.service) && first_ms(other) > first_ms(cluster))
+        };
+        let may_be_rename = may_be_rename || (next.is_none() && has_successor());
         let surplus = next.map(|next| order.surplus_with(next)).unwrap_or_default();
         all.extend(order.sets.iter().filter(|set| is_current(set, &order)).filter_map(|set| {
             let needs_confirmation = !set.is_new && (next.is_some() || may_be_rename);
@@ -143,8 +153,8 @@ fn abandonments(
 
 fn scale_down(VolumeSet { id, cluster, region, host, .. }: &VolumeSet) -> String {
     format!(
-        "`{}` has fewer instances in {region} than before, and goes on without the data in the volumes {id} on {host}, \
-         which stay",
+        "`{}` has fewer instances than volumes in {region}, and goes on without the data in {id} on {host}, which \
+         stays",
         cluster.service
     )
 }
@@ -197,7 +207,8 @@ pub(crate) fn of_attachment(order: &VolumeOrder, set: &VolumeSet) -> Option<Stri
         }
         () if !set.is_in_region_of(spec) => Some(format!(
             "`{service}` does not run in {region} now, so no instance gets these volumes until its manifest \
-             lists that region; `atoll backups restore BACKUP --to REGION` puts a backup where it runs"
+             lists that region; to use them where it runs, run `atoll volumes move ID --to REGION` and `atoll volumes use \
+             ID`, or, if their host is lost, `atoll backups restore BACKUP --to REGION`"
         )),
         () => None,
     }

@@ -48,7 +48,8 @@ pub(crate) enum MoveRefusal {
     #[error("the service runs in region {0} too, or has other volumes there: choose another region")]
     RegionInUse(RegionName),
     #[error(
-        "the service has several instances' volumes in region {0}, and only a single one can leave its region"
+        "the service has several instances' volumes in region {0}, and only a single one can leave its region: \
+         if that has no host, ask the operator to add one"
     )]
     Several(RegionName),
 }
