@@ -1,7 +1,6 @@
 //! Decides where a service runs: in its manifest's regions, unless its volumes have moved, or a recovery has mapped one
 //! region to another.
 
-use super::volume_order;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Backups, Revision, Service, VolumeSet};
 use crate::state::store::{Change, StoreError};
@@ -14,7 +13,7 @@ pub(crate) type RegionMap = BTreeMap<RegionName, RegionName>;
 /// The instances that a service should have in each region.
 pub(crate) fn wanted(store: &Change<'_>, service: &Service, spec: &ServiceSpec) -> InstanceCounts {
     let counts = spec.regions.keys().map(|region| (region.clone(), service.wanted(region, spec))).collect();
-    relocate(counts, &service.region_map, spec, &volume_order::sorted(store, &service.cluster))
+    relocate(counts, &service.region_map, spec, &usable_volumes(store, service))
 }
 
 /// The manifest's region for which new volumes in `region` stand, if that is another one.
@@ -24,7 +23,7 @@ pub(super) fn home_of(
     spec: &ServiceSpec,
     region: &RegionName,
 ) -> Option<RegionName> {
-    let substitutes = substitutes(&service.region_map, spec, &volume_order::sorted(store, &service.cluster));
+    let substitutes = substitutes(&service.region_map, spec, &usable_volumes(store, service));
     substitutes.into_iter().find(|(_, substitute)| substitute == region).map(|(home, _)| home)
 }
 
@@ -58,6 +57,10 @@ pub(super) fn rehome_volumes(
         }
     }
     Ok(())
+}
+
+fn usable_volumes(store: &Change<'_>, service: &Service) -> Vec<VolumeSet> {
+    store.list(&format!("{}/", service.cluster)).into_iter().filter(VolumeSet::is_usable).collect()
 }
 
 /// Moves the counts of the manifest's regions to those that stand in for them.

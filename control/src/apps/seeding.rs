@@ -123,7 +123,7 @@ fn latest(
     let order = VolumeOrder::read(change, source);
     let mut all = change.list::<Backups>(&format!("{source}/"));
     all.retain(|backups| backups.region == *region && !backups.removing && !order.is_surplus(&backups.set));
-    let of_instance = order.active().find_map(|set| super::recovery::newest_backup(set, &all));
+    let of_instance = order.active().find_map(|set| super::volumes::newest_backup(set, &all));
     let others = all.iter().filter_map(|backups| Some((backups, backups.kept.last()?)));
     let (newest, backup) = of_instance
         .or_else(|| others.max_by_key(|(_, backup)| backup.at_ms))

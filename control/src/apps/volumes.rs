@@ -3,7 +3,7 @@
 use super::volume_order::{self, VolumeOrder};
 use super::{effective_regions, records, volume_warnings};
 use crate::state::store::objects::{
-    Event, EventKind, EventLevel, LostVolumes, Node, Placement, Service, VolumeSet,
+    Backup, Backups, Event, EventKind, EventLevel, LostVolumes, Node, Placement, Service, VolumeSet,
 };
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::timeline;
@@ -126,4 +126,46 @@ pub(crate) fn why_missing(
     }
     let seen = world.instances.get(&users.first()?.instance).filter(|seen| seen.lacks_volumes())?;
     Some(format!("host {}: {}", set.host, seen.facts.detail))
+}
+
+/// The newest backup of some volumes, among `all` of their service. Restored ones that have none yet use the one with
+/// which they began: other backups have data that their owner has decided against.
+pub(crate) fn newest_backup<'a>(set: &VolumeSet, all: &'a [Backups]) -> Option<(&'a Backups, &'a Backup)> {
+    let present = all.iter().filter(|backups| !backups.removing);
+    let kept =
+        || present.clone().flat_map(|backups| backups.kept.iter().map(move |backup| (backups, backup)));
+    let own = kept().rfind(|(backups, _)| backups.set == set.id);
+    own.or_else(|| kept().find(|(_, backup)| set.source_backup.as_ref() == Some(&backup.id)))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn volumes_come_back_from_their_own_backup_or_the_one_with_which_they_began() {
+        let (cluster, region, host) =
+            ("acme/shop/db".parse().unwrap(), "cdg".parse().unwrap(), "cdg1-a".parse().unwrap());
+        let set = |number| {
+            VolumeSet::existing(ObjectId::from_parts(number, 0), (&cluster, &region, &host), Vec::new(), 0)
+        };
+        let backup = |at_ms: u64| Backup { id: at_ms.to_string(), at_ms, files: 1, bytes: 1, added_bytes: 1 };
+        let all = [(1, [10, 11]), (2, [20, 21])]
+            .map(|(number, times)| Backups { kept: times.map(backup).into(), ..Backups::of(set(number)) });
+        for (number, source, expected) in
+            [(2, Some("10"), Some(21)), (3, Some("10"), Some(10)), (3, Some("9"), None), (3, None, None)]
+        {
+            let set = VolumeSet {
+                restored_of: Some(set(1).id),
+                source_backup: source.map(Into::into),
+                ..set(number)
+            };
+            assert_eq!(
+                newest_backup(&set, &all).map(|(_, backup)| backup.at_ms),
+                expected,
+                "{number} {source:?}"
+            );
+        }
+    }
 }

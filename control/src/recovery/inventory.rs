@@ -1,6 +1,7 @@
 //! Compares a backup of control with the bucket, which may have newer backups of its volumes, or lack some.
 
-use crate::apps::recovery::{NEWER_BACKUP, newest_backup};
+use crate::apps::recovery::NEWER_BACKUP;
+use crate::apps::volumes::newest_backup;
 use crate::state::store::objects::{App, Backup, Backups, LostVolumes, Node, Service, VolumeSet};
 use crate::state::store::snapshot::Snapshot;
 use crate::tasks::backups::{ListingError, Repositories, repository};

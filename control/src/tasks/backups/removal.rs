@@ -1,8 +1,8 @@
 //! Removes the backups of a set of volumes, once no restored volumes depend on them.
 
 use super::{BackupLoop, repository};
-use crate::apps::recovery::{generation, newest_backup};
-use crate::apps::volumes::is_lost;
+use crate::apps::recovery::generation;
+use crate::apps::volumes::{is_lost, newest_backup};
 use crate::state::store::objects::{Backups, VolumeSet};
 use crate::state::store::{Change, StoreError};
 use atoll_process::clock::unix_ms;
