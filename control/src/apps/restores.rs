@@ -74,7 +74,9 @@ pub(crate) fn finish(
     if restore.source.is_some() {
         return seeding::note_restore(change, set, result);
     }
-    let result = result.and_then(|()| succession::check_recovery(change, &set));
+    let restored = VolumeSet { source_backup: Some(restore.backup.clone()), ..set.clone() };
+    let result =
+        if result.is_ok() { take_over(change, restored, Some(&restore.of), now_ms)? } else { result };
     let (backup, id, host) = (&restore.backup, &set.id, &set.host);
     let (level, message) = match &result {
         Ok(()) => {
@@ -84,19 +86,10 @@ pub(crate) fn finish(
     };
     let event = Event::of_service(&set.cluster, now_ms, EventKind::Restore, level, &message);
     timeline::append(change, &Event { region: Some(set.region.clone()), ..event })?;
-    match result {
-        Ok(()) => take_over(
-            change,
-            VolumeSet { source_backup: Some(restore.backup), ..set },
-            Some(&restore.of),
-            now_ms,
-        ),
-        Err(failure) => {
-            verify_soon(change, &Backups::tail(&set.cluster, &restore.of), now_ms)?;
-            let restoring = Some(RestoreInProgress { failure, ..restore });
-            change.put(&VolumeSet { restoring, used_ms: now_ms, ..set })
-        }
-    }
+    let Err(failure) = result else { return Ok(()) };
+    verify_soon(change, &Backups::tail(&set.cluster, &restore.of), now_ms)?;
+    let restoring = Some(RestoreInProgress { failure, ..restore });
+    change.put(&VolumeSet { restoring, used_ms: now_ms, ..set })
 }
 
 /// Asks for a verification of backups that could not be read. The next ones would share damage until the weekly one.

@@ -77,7 +77,15 @@ pub(super) fn of_undo(store: &Change<'_>, deploy: &Deploy) -> Vec<String> {
 pub(crate) fn why_unused(order: &VolumeOrder, set: &VolumeSet) -> Option<String> {
     let is_unused = |needed: &u32| order.is_surplus(&set.id) || (order.spec.is_none() && *needed > 1);
     let needed = order.instances_needed(&set.id).filter(is_unused)?;
-    Some(of_attachment(order, set).unwrap_or_else(|| {
+    let substitute =
+        order.active().find(|other| other.region != set.region && other.home_region() == set.home_region());
+    let elsewhere = substitute.map(|VolumeSet { region, .. }| {
+        format!(
+            "`{}` runs in {region} now; `atoll volumes move {} --to {region}` takes them there",
+            set.cluster.service, set.id
+        )
+    });
+    Some(elsewhere.or_else(|| of_attachment(order, set)).unwrap_or_else(|| {
         format!(
             "`{}` gets them only with {needed} instances in {}; `atoll volumes use {}` switches to them",
             set.cluster.service, set.region, set.id

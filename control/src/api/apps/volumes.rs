@@ -248,7 +248,10 @@ pub(in crate::api) async fn make_used(
             let text = "only volumes in the state `replaced` or `free` can be taken back".to_owned();
             return Err(Problem::conflict("volumes-not-replaced", "The volumes are not replaced", text));
         }
-        take_over(change, set.clone(), None, now_ms)?;
+        take_over(change, set.clone(), None, now_ms)?.map_err(|refusal| {
+            let text = format!("{refusal}: run `atoll volumes move {} --to REGION` first", set.id);
+            Problem::conflict("volumes-not-usable", "The service can't use the volumes", text)
+        })?;
         // Replaced volumes get no backups, so theirs may lack the writes for which they are taken back.
         if set.replaced
             && backup_spec(change, &set.cluster).is_some_and(|spec| !spec.off)

@@ -8,14 +8,18 @@ use crate::state::store::{Change, StoreError};
 use atoll_model::{ObjectId, ServiceSpec};
 
 /// Gives `new` the ordinal of the volumes with the same origin, or else that of the region's last instance. Those stay as
-/// `replaced`, and their instance stops. `of` names the volumes whose backup `new` has just got.
+/// `replaced`, and their instance stops. `of` names the volumes whose backup `new` has just got. The inner error
+/// says why nothing was changed.
 pub(crate) fn take_over(
     change: &mut Change<'_>,
     new: VolumeSet,
     of: Option<&ObjectId>,
     now_ms: u64,
-) -> Result<(), StoreError> {
+) -> Result<Result<(), String>, StoreError> {
     let order = VolumeOrder::read(change, &new.cluster);
+    if let Err(refusal) = check_recovery(change, &order, &new) {
+        return Ok(Err(refusal));
+    }
     let Lineage { origin, was_lost } = lineage(change, &order, &new, of);
     let defaults: PlatformDefaults = change.get(PlatformDefaults::TAIL).unwrap_or_default();
     // COMPAT(3a0bc0ae): on its platforms, an instance gets even the backup of surplus volumes.
@@ -52,13 +56,21 @@ pub(crate) fn take_over(
         Some(set) => *set = successor,
         None => sets.insert(0, successor),
     }
-    // Surplus volumes would bring the replaced data back, or come first in a region that the instance leaves or enters.
-    let former_region = predecessor
-        .filter(|set| set.region != new.region && !order.is_surplus(&set.id))
-        .map(|set| &set.region);
-    if former_region.is_some() {
-        sets.sort_by_key(|set| set.id != new.id);
+    let remote = predecessor.filter(|set| set.region != new.region);
+    let former_region = remote.filter(|set| !order.is_surplus(&set.id)).map(|set| &set.region);
+    if let Some(region) = former_region
+        && order.active().filter(|set| set.region == *region).count() > 1
+    {
+        return Ok(Err(format!(
+            "the service has several instances in {region}, and only a single one can follow its data to {}",
+            new.region
+        )));
     }
+    // In another region, volumes come first if an instance follows them, and otherwise last.
+    if remote.is_some() {
+        sets.sort_by_key(|set| (set.id == new.id) != former_region.is_some());
+    }
+    // Surplus volumes would bring the replaced data back, or come first in a region that the instance leaves or enters.
     let is_outdated = |set: &VolumeSet| {
         // A recovery still has to bring these back, or to name them.
         let is_awaited = set.manifest_region.is_none() && is_lost(change, set);
@@ -73,7 +85,7 @@ pub(crate) fn take_over(
     if change.get::<LostVolumes>(&tail).is_some_and(|lost| lost.conflict.is_some()) {
         change.remove::<LostVolumes>(&tail);
     }
-    predecessor.into_iter().chain(&outdated).try_for_each(|old| replace(change, old, now_ms))
+    predecessor.into_iter().chain(&outdated).try_for_each(|old| replace(change, old, now_ms)).map(Ok)
 }
 
 /// The lost volumes for which a recovery has begun the restore into `new`.
@@ -83,9 +95,8 @@ fn recovered_by(store: &Change<'_>, new: &VolumeSet) -> Option<ObjectId> {
 }
 
 /// Nobody confirms the restores of a recovery, so each may only take the place of its own lost volumes.
-pub(super) fn check_recovery(store: &Change<'_>, new: &VolumeSet) -> Result<(), String> {
+fn check_recovery(store: &Change<'_>, order: &VolumeOrder, new: &VolumeSet) -> Result<(), String> {
     let Some(id) = recovered_by(store, new) else { return Ok(()) };
-    let order = VolumeOrder::read(store, &new.cluster);
     let may_relocate = !order.is_surplus(&id) && order.active().all(|set| set.region != new.region);
     match order.sets.iter().any(|set| set.id == id && (set.region == new.region || may_relocate)) {
         true => Ok(()),

@@ -121,7 +121,9 @@ pub(crate) fn location(
     }
     let is_listed = |region: &RegionName| spec.is_some_and(|spec| spec.regions.contains_key(region));
     let home = set.manifest_region.as_ref().filter(|_| !is_listed(&set.region)).unwrap_or(&set.region);
-    if set.replaced || (spec.is_some() && !is_listed(home)) {
+    let joins_instances = siblings.iter().all(|other| other.id != set.id)
+        && siblings.iter().any(|other| other.region == *target && other.home_region() == home);
+    if set.replaced || joins_instances || (spec.is_some() && !is_listed(home)) {
         // No instance gets them where they are.
         return at(Some(home.clone()).filter(|home| *home != *target && !is_listed(target)));
     }

@@ -193,6 +193,7 @@ impl Trial {
         self.control
             .command(|change, context, _| Ok(restores::take_over(change, set, None, context.now_ms)?))
             .await
+            .unwrap()
             .unwrap();
     }
 
@@ -339,5 +340,20 @@ async fn a_recovery_never_maps_surplus_volumes_onto_live_ones() {
     assert!(matches!(progress, VolumeProgress::Waiting(_)), "{progress:?}");
     assert!(trial.stored(&id).restoring.unwrap().has_failed());
     trial.known.insert(id);
+    trial.run(Command::Restart).await;
+}
+
+#[tokio::test]
+async fn one_of_several_instances_cannot_follow_volumes_to_another_region() {
+    let real = crate::testing::Platform::start().await;
+    let mut trial = Trial::start(&real.parts.context).await;
+    let first = trial.volumes[0][0].clone();
+    trial.run(Command::Relocate).await;
+    trial.run(Command::Deploy { counts: [2, 0], is_immediate: false }).await;
+    let set = trial.stored(&first);
+    let result = trial
+        .control
+        .command(|change, context, _| Ok(restores::take_over(change, set, None, context.now_ms)?));
+    assert!(result.await.unwrap().unwrap_err().contains("several instances in sin"));
     trial.run(Command::Restart).await;
 }
