@@ -111,7 +111,9 @@ pub(crate) fn why_missing(
     users: &[Placement],
 ) -> Option<String> {
     if let Some(lost) = store.get::<LostVolumes>(&VolumeSet::tail(&set.cluster, &set.id)) {
-        return Some(lost.describe());
+        let remark =
+            if store.read(|store| is_unused(store, &lost)) { " (no instance needs them now)" } else { "" };
+        return Some(lost.describe() + remark);
     }
     let host = store.get::<Node>(&format!("{}/{}", OrgName::default_org(), set.host));
     if host.as_ref().is_some_and(|host| host.removed) {

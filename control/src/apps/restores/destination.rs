@@ -5,7 +5,7 @@ use crate::apps::volume_order::VolumeOrder;
 use crate::state::store::Change;
 use crate::state::store::objects::{Backups, VolumeLocation, VolumeSet};
 use crate::state::world::World;
-use atoll_model::Role;
+use atoll_model::{RegionName, Role};
 use std::collections::BTreeSet;
 
 /// Why no host can take a backup.
@@ -20,6 +20,10 @@ pub(crate) enum DestinationError {
         "control has found this backup in the storage, and does not know its region: name that with `--to`"
     )]
     UnknownRegion,
+    #[error(
+        "no instance needs the data of these volumes, and their region {0} has no live host; `atoll backups download` gets their files"
+    )]
+    Surplus(RegionName),
     #[error(transparent)]
     Region(#[from] MoveRefusal),
 }
@@ -54,6 +58,10 @@ pub(crate) fn choose(
     let by_name = hosts.iter().find(|(name, _)| to == Some(name.as_str()));
     let in_region = hosts.iter().filter(|(_, seen)| seen.region.as_str() == wanted);
     let Some((host, seen)) = by_name.or_else(|| in_region.min_by_key(|(name, _)| **name != set.host)) else {
+        // In another region, it would replace live data, so that is no advice.
+        if to.is_none() && order.is_surplus(&set.id) {
+            return Err(DestinationError::Surplus(set.region));
+        }
         let regions = hosts.iter().map(|(_, seen)| seen.region.to_string()).collect();
         return Err(DestinationError::NoHost { wanted: wanted.escape_debug().to_string(), regions });
     };
