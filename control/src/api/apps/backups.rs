@@ -10,7 +10,7 @@ use crate::apps::volume_order::VolumeOrder;
 use crate::apps::volumes::{give_up, is_lost};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
-use crate::state::store::objects::{Backups, RestoreInProgress, Service, VolumeSet};
+use crate::state::store::objects::{Backups, RestoreInProgress, VolumeSet};
 use crate::state::world::World;
 use crate::tasks::backups::{can_verify, removal};
 use atoll_api_types::volumes::{BackupResponse, BackupView, BackupsRemoved, VolumesView};
@@ -85,10 +85,6 @@ pub(in crate::api) async fn create(
     let (world, now_ms) = (api.world(), api.context().now_ms);
     change(&api, request, move |change| {
         let sets = selected_volumes(change, &cluster, |set| needs_last_backup(change, &world, set))?;
-        if change.get::<Service>(&cluster).is_none() {
-            let text = format!("`{}` is not deployed: deploy it to back its volumes up", cluster.service);
-            return Err(Problem::conflict("not-deployed", "The service is not deployed", text));
-        }
         if sets.iter().any(|set| is_lost(change, set)) {
             return Err(Problem::conflict(
                 "restoring",
