@@ -100,10 +100,13 @@ pub(crate) fn check_unconfirmed(
     app: &CompiledApp,
 ) -> Result<(), DeployRejection> {
     let defaults: PlatformDefaults = change.get(PlatformDefaults::TAIL).unwrap_or_default();
-    match abandonments(change, org, app, None).into_iter().find(|one| one.needs_confirmation) {
-        Some(first) if defaults.confirm_left_data => Err(DeployRejection::LeavesData(first.description)),
-        _ => Ok(()),
+    // One flag confirms all of them, so the refusal names each.
+    let all = abandonments(change, org, app, None);
+    if defaults.confirm_left_data && all.iter().any(|one| one.needs_confirmation) {
+        let descriptions = Vec::from_iter(all.into_iter().map(|one| one.description));
+        return Err(DeployRejection::LeavesData(descriptions.join(". ")));
     }
+    Ok(())
 }
 
 fn abandonments(
