@@ -100,7 +100,7 @@ pub(crate) fn sorted(store: &Change<'_>, cluster: &ClusterName) -> Vec<VolumeSet
     sets
 }
 
-/// Those of some sorted volumes that are beyond their region's number of instances.
+/// The surplus volumes for these instance counts. `sets` must be sorted.
 pub(crate) fn surplus<'a>(
     sets: &'a [VolumeSet],
     counts: &InstanceCounts,
