@@ -16,7 +16,7 @@ pub(crate) fn wanted(store: &Change<'_>, service: &Service, spec: &ServiceSpec) 
     relocate(counts, &service.region_map, spec, &usable_volumes(store, service))
 }
 
-/// The manifest's region for which new volumes in `region` stand, if that is another one.
+/// The manifest's region for which instances and new volumes in `region` stand, if that is another one.
 pub(super) fn home_of(
     store: &Change<'_>,
     service: &Service,

@@ -4,7 +4,7 @@ use super::pending::{removal, unfinished};
 use super::rejection::DeployRejection;
 use super::start::{DeployWork, StartedDeploy, begin, restart};
 use super::volume_order::VolumeOrder;
-use super::{Context, volume_warnings};
+use super::{Context, effective_regions, volume_warnings};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
 use crate::state::store::keys::{AppKey, RevisionKey};
@@ -50,6 +50,12 @@ pub(crate) fn accept_scale(
         )?;
     let before = stored.scale.clone();
     for (region, count) in regions {
+        // `status` shows moved or mapped instances in the region where they run.
+        let home = effective_regions::home_of(change, &stored, &revision.spec, region);
+        let region = home
+            .as_ref()
+            .filter(|home| !revision.spec.regions.contains_key(region) && !regions.contains_key(*home))
+            .unwrap_or(region);
         let Some(bounds) = revision.spec.regions.get(region).copied() else {
             let known = revision.spec.regions.keys().map(ToString::to_string).collect();
             return Err(DeployRejection::NotInRegion {
