@@ -6,8 +6,9 @@ use super::volumes::progress::{healthy, recoverable, wait};
 use super::{api, api_to_change, ids, lists};
 use crate::api::{Api, encode};
 use crate::args::{BackupsArgs, BackupsCommand, Global};
-use crate::failure::{Exit, Outcome};
+use crate::failure::{Exit, Failure, Outcome};
 use crate::out::{self, Column, Format};
+use atoll_api_types::apps::ServiceView;
 use atoll_api_types::decode;
 use atoll_api_types::states::VolumeState;
 use atoll_api_types::volumes::{BackupResponse, BackupView, BackupsRemoved, RestoreTest, VolumesView};
@@ -105,6 +106,8 @@ async fn create(of: &str, global: &Global) -> Outcome {
     let path = format!("/v1/apps/{}/services/{}/backups", encode(app), encode(service));
     let asked = api.change(Method::POST, &path, None).await?;
     let BackupResponse { volumes: sets, asked_ms } = decode(&asked)?;
+    check_deployed(&api, app, service).await?;
+    note_missing(&api, (app, service), &sets).await;
     out::note(&match sets.len() {
         1 => "backing up the volumes of 1 instance".to_owned(),
         count => format!("backing up the volumes of {count} instances"),
@@ -134,6 +137,28 @@ async fn create(of: &str, global: &Global) -> Outcome {
         Format::Table => out::note("done; `atoll backups` lists them"),
     }
     Ok(())
+}
+
+/// Control keeps the request of a service that is not deployed, since only its manifest says how to back it up.
+async fn check_deployed(api: &Api, app: &str, service: &str) -> Outcome {
+    match api.list_as::<ServiceView>(&format!("/v1/services?app={}", encode(app))).await {
+        Ok(all) if all.iter().all(|view| view.service != service) => {
+            let text = format!("{app}/{service} is not deployed, so its volumes are not backed up now");
+            Err(Failure::failed(out::harmless(&text))
+                .fix("deploy it again; the backup then follows by itself"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Warns of the volumes that control has left out of a request, because a recovery has not brought them back.
+async fn note_missing(api: &Api, (app, service): (&str, &str), asked: &[String]) {
+    let all: Vec<VolumesView> =
+        api.list_as(&format!("/v1/volumes?app={}", encode(app))).await.unwrap_or_default();
+    let missing = all.iter().filter(|set| set.service == service && set.state == VolumeState::Missing);
+    for set in missing.filter(|set| !asked.contains(&set.id)) {
+        out::note(&format!("warning: left out: {}", out::harmless(&set.detail)));
+    }
 }
 
 /// The result of the first attempt since a request; `None` until that has ended. Both times are control's.

@@ -10,6 +10,9 @@ use crate::watch;
 use atoll_api_types::apps::AppStatus;
 use atoll_api_types::decode;
 use atoll_api_types::domains::DomainView;
+use atoll_api_types::states::VolumeState;
+use atoll_api_types::volumes::VolumesView;
+use atoll_os::clock::unix_ms;
 use http::Method;
 use serde_json::json;
 use std::io::IsTerminal;
@@ -24,6 +27,7 @@ pub(super) async fn run(args: DeleteArgs, global: &Global) -> Outcome {
     }
     let app = app_or_here(args.app)?;
     let api = api_to_change(global)?;
+    note_volumes(&api, &app).await;
     if on_terminal && !args.yes {
         let what = what_goes(&api, &app).await?;
         if !super::support::agreed(&format!("{what}; delete it?"))? {
@@ -31,6 +35,22 @@ pub(super) async fn run(args: DeleteArgs, global: &Global) -> Outcome {
         }
     }
     delete(&api, &app, args.no_wait, global).await
+}
+
+/// Says how much a lost host would cost afterwards, while a last backup is still possible.
+async fn note_volumes(api: &Api, app: &str) {
+    let all: Vec<VolumesView> =
+        api.list_as(&format!("/v1/volumes?app={}", encode(app))).await.unwrap_or_default();
+    for set in all.iter().filter(|set| set.state == VolumeState::Used) {
+        let last = set.backup_ms.map_or_else(
+            || "they have none".to_owned(),
+            |at_ms| format!("the last one is {} old", out::age(unix_ms(), at_ms)),
+        );
+        out::note(&out::harmless(&format!(
+            "note: the volumes {} of {} get no further backups; {last}",
+            set.id, set.service
+        )));
+    }
 }
 
 /// Deletes an app and waits until all its instances and jobs have stopped.

@@ -84,8 +84,9 @@ pub(in crate::api) async fn create(
     let cluster = cluster_of(&request.caller, &app, &service)?;
     let (world, now_ms) = (api.world(), api.context().now_ms);
     change(&api, request, move |change| {
-        let sets = selected_volumes(change, &cluster, |set| needs_last_backup(change, &world, set))?;
-        if sets.iter().any(|set| is_lost(change, set)) {
+        let mut sets = selected_volumes(change, &cluster, |set| needs_last_backup(change, &world, set))?;
+        sets.retain(|set| !is_lost(change, set));
+        if sets.is_empty() {
             return Err(Problem::conflict(
                 "restoring",
                 "A backup is being restored",
