@@ -14,7 +14,7 @@ use atoll_model::{ClusterName, OrgName, ServiceName, ServiceSpec};
 /// Volumes whose data a deploy leaves behind.
 struct Abandonment {
     description: String,
-    /// Whether a service goes on without that data. None does if its service is only removed.
+    /// Whether the volumes may have data.
     needs_confirmation: bool,
 }
 
@@ -48,7 +48,8 @@ pub(super) fn of_scale_up(order: &VolumeOrder, next: &InstanceCounts) -> Vec<Str
             |set| format!("the volumes that earlier ones have left, such as {}", set.id),
         );
         format!(
-            "`{}` gets further instances in {region}, which serve requests with {data}: Atoll copies no data between instances",
+            "`{}` gets further instances in {region}, which serve requests with {data}: Atoll copies no data \
+             between instances",
             first.cluster.service
         )
     });
@@ -93,7 +94,8 @@ pub(crate) fn why_unused(order: &VolumeOrder, set: &VolumeSet) -> Option<String>
     }))
 }
 
-/// Refuses a deploy after which a service would run without its data. Earlier platforms only warn.
+/// Refuses a deploy after which an app would run without some of its data. That includes the removal of a service,
+/// which may be one half of a rename. Earlier platforms only warn.
 pub(crate) fn check_unconfirmed(
     change: &Change<'_>,
     org: &OrgName,
@@ -140,23 +142,12 @@ fn abandonments(
     let mut all = Vec::new();
     for cluster in clusters.iter().filter(|cluster| only.is_none_or(|only| *only == cluster.service)) {
         let (order, next) = (VolumeOrder::read(change, cluster), app.services.get(&cluster.service));
-        // A rename can also take two deploys: one adds a service with volumes, and the next removes the older one.
-        let first_ms = |cluster: &ClusterName| {
-            change.list::<VolumeSet>(&format!("{cluster}/")).iter().map(|set| set.created_ms).min()
-        };
-        let has_successor = || {
-            clusters
-                .iter()
-                .any(|other| app.services.contains_key(&other.service) && first_ms(other) > first_ms(cluster))
-        };
-        let may_be_rename = may_be_rename || (next.is_none() && has_successor());
         let surplus = next.map(|next| order.surplus_with(next)).unwrap_or_default();
         all.extend(order.sets.iter().filter(|set| is_current(set, &order)).filter_map(|set| {
-            let needs_confirmation = !set.is_new && (next.is_some() || may_be_rename);
             let description = abandonment(set, next)
                 .or_else(|| emptied_region(set, order.spec.as_ref()?, next?))
                 .or_else(|| surplus.contains(&set.id).then(|| scale_down(set)))?;
-            Some(Abandonment { description, needs_confirmation })
+            Some(Abandonment { description, needs_confirmation: !set.is_new })
         }));
     }
     all

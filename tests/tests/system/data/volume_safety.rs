@@ -220,7 +220,14 @@ fn earlier_volumes_and_a_second_region_are_no_confirmation() {
     assert!(is_refused(&manifest, "deploy") && is_refused(&manifest, "rollback"));
     let _output = run(&renamed.replace("cdg =", "was.min = 1\ncdg ="), &["deploy"]).expect_code(0);
     assert!(is_refused(&renamed.replace("cdg =", "was ="), "deploy"));
-    let _output = run(&renamed, &["delete", "diary", "--yes"]).expect_code(0);
+    // The removal of a service may be the first half of a rename. One flag confirms the loss in both regions.
+    let stateless =
+        "manifest = 1\napp = \"diary\"\nregions.cdg.min = 1\nservice.other.run = [\"/bin/true\"]\n";
+    let refusal = run(stateless, &["deploy"]).expect_code(1).stderr;
+    assert_eq!(refusal.matches("`api` is removed").count(), 2, "{refusal}");
+    let deleted = run(&renamed, &["delete", "diary", "--yes"]).expect_code(0).stderr;
+    assert!(deleted.contains("no further backups"), "{deleted}");
+    assert!(run(&renamed, &["backups", "create", "api"]).expect_code(1).stderr.contains("is not deployed"));
     assert!(is_refused(&manifest.replace("service.web", "service.site"), "deploy"));
 }
 
@@ -265,6 +272,7 @@ fn moved_volumes_and_those_of_their_first_region_do_not_displace_each_other() {
     run(&["backups", "create", "diary/web"], 0);
     let backup = &platform.api("/v1/backups")[0];
     run(&["backups", "restore", backup["id"].as_str().unwrap(), "--to", "was"], 0);
+    run(&["scale", "web", "was=1"], 0);
     drop(platform.manifest("diary", &manifest.replace("cdg =", "was.min = 1\ncdg =")));
     assert!(run(&["deploy"], 1).stderr.contains("starts in cdg without its data"));
     run(&["deploy", "--leave-data"], 0);
