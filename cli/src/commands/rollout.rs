@@ -115,7 +115,8 @@ fn shortfalls(deploy: &DeployStatus, unchanged: &[String], app: &str) -> Vec<Str
         let name = format!("{app}/{}", out::harmless(service));
         (healthy < wanted).then(|| match unchanged.contains(service) {
             true => format!(
-                "{name} is unchanged, but only {healthy} of {wanted} instances are healthy; `atoll restart {name}` restarts them"
+                "{name} is unchanged, but only {healthy} of {wanted} instances are healthy; `atoll status {app}` \
+                 says why, and `atoll restart {name}` restarts them"
             ),
             false => format!("only {healthy} of {wanted} instances of {name} are healthy; `atoll status {app}` says why"),
         })

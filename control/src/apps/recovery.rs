@@ -176,9 +176,13 @@ pub(crate) fn progress(
         // A restore that somebody has asked for comes first.
         Ok(_) if siblings.iter().any(VolumeSet::is_being_restored) => VolumeProgress::Restoring,
         Ok(location) => VolumeProgress::Ready(Box::new(backups.clone()), backup.id.clone(), location),
-        Err(DestinationError::NoHost { wanted, .. }) => {
-            VolumeProgress::Waiting(format!("{wanted} has no host that can run the service"))
-        }
+        Err(DestinationError::NoHost { wanted, .. }) => VolumeProgress::Waiting(format!(
+            "{wanted} has no host that can run the service, until the operator adds one"
+        )),
+        Err(DestinationError::Region(_)) => VolumeProgress::Waiting(format!(
+            "the service's instances can't all follow the mapping, so they wait until the operator adds a host in {}",
+            set.region
+        )),
         Err(error) => VolumeProgress::Waiting(error.to_string()),
     }
 }

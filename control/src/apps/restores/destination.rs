@@ -21,7 +21,8 @@ pub(crate) enum DestinationError {
     )]
     UnknownRegion,
     #[error(
-        "no instance needs the data of these volumes, and their region {0} has no live host; `atoll backups download` gets their files"
+        "no instance needs the data of these volumes, and their region {0} has no live host; `atoll backups \
+         download` gets their files"
     )]
     Surplus(RegionName),
     #[error(transparent)]
@@ -30,7 +31,7 @@ pub(crate) enum DestinationError {
 
 fn alternatives(regions: &BTreeSet<String>) -> String {
     match Vec::from_iter(regions.iter().map(String::as_str)).join(", ").as_str() {
-        "" => "No other region has one either".to_owned(),
+        "" => "No other region can take the data, so ask the operator to add a host".to_owned(),
         names => format!("Name another region with `--to`: {names}"),
     }
 }
@@ -54,6 +55,7 @@ pub(crate) fn choose(
         };
         can_run && seen.takes_instances() && world.hears_from(name) && !world.detached.contains(*name)
     }));
+    let subject = MoveSubject { set: &set, siblings: &siblings, spec };
     let wanted = to.unwrap_or_else(|| set.region.as_str());
     let by_name = hosts.iter().find(|(name, _)| to == Some(name.as_str()));
     let in_region = hosts.iter().filter(|(_, seen)| seen.region.as_str() == wanted);
@@ -62,7 +64,10 @@ pub(crate) fn choose(
         if to.is_none() && order.is_surplus(&set.id) {
             return Err(DestinationError::Surplus(set.region));
         }
-        let regions = hosts.iter().map(|(_, seen)| seen.region.to_string()).collect();
+        let possible = hosts.iter().filter(|(name, seen)| {
+            backups.is_region_unknown || location(subject, name, &seen.region).is_ok()
+        });
+        let regions = possible.map(|(_, seen)| seen.region.to_string()).collect();
         return Err(DestinationError::NoHost { wanted: wanted.escape_debug().to_string(), regions });
     };
     if backups.is_region_unknown {
@@ -71,7 +76,7 @@ pub(crate) fn choose(
         let location = VolumeLocation { host: (*host).clone(), region: seen.region.clone(), manifest_region };
         return to.map(|_| location).ok_or(DestinationError::UnknownRegion);
     }
-    Ok(location(MoveSubject { set: &set, siblings: &siblings, spec }, host, &seen.region)?)
+    Ok(location(subject, host, &seen.region)?)
 }
 
 /// The volumes whose place the restored ones take: those of the backup, or their successors. If there are none, a

@@ -506,7 +506,13 @@ fn homeless(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>
     {
         return Some(Cause {
             code: FailureCode::NodeUnavailable,
-            message: format!("host {} has the data of an instance, and takes no instances now", set.host),
+            message: match situation.removed_nodes.contains(&set.host) {
+                true => format!(
+                    "host {}, which had the data of an instance, was removed: `atoll status` says more",
+                    set.host
+                ),
+                false => format!("host {} has the data of an instance, and takes no instances now", set.host),
+            },
             service: Some(service.cluster.service.clone()),
             region: Some(set.region.clone()),
             ..Cause::default()
