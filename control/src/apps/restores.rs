@@ -75,8 +75,15 @@ pub(crate) fn finish(
         return seeding::note_restore(change, set, result);
     }
     let restored = VolumeSet { source_backup: Some(restore.backup.clone()), ..set.clone() };
-    let result =
-        if result.is_ok() { take_over(change, restored, Some(&restore.of), now_ms)? } else { result };
+    let result = match result {
+        Ok(()) => {
+            take_over(change, restored, Some(&restore.of), now_ms)?.map_err(|refusal| refusal.to_string())
+        }
+        Err(cause) => {
+            verify_soon(change, &Backups::tail(&set.cluster, &restore.of), now_ms)?;
+            Err(cause)
+        }
+    };
     let (backup, id, host) = (&restore.backup, &set.id, &set.host);
     let (level, message) = match &result {
         Ok(()) => {
@@ -87,7 +94,6 @@ pub(crate) fn finish(
     let event = Event::of_service(&set.cluster, now_ms, EventKind::Restore, level, &message);
     timeline::append(change, &Event { region: Some(set.region.clone()), ..event })?;
     let Err(failure) = result else { return Ok(()) };
-    verify_soon(change, &Backups::tail(&set.cluster, &restore.of), now_ms)?;
     let restoring = Some(RestoreInProgress { failure, ..restore });
     change.put(&VolumeSet { restoring, used_ms: now_ms, ..set })
 }

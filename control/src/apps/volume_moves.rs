@@ -229,9 +229,9 @@ impl MoveStep<'_, '_> {
         let is_active = order.active().any(|set| set.id == self.set.id);
         if region != self.set.region {
             if is_active {
-                order.retire_surplus(self.change, &[&self.set.region, &region])?;
+                order.retire_surplus(self.change, &[&self.set.region, &region], self.now_ms)?;
             }
-            self.set.ordinal = Some(volume_order::next_ordinal(self.change, &self.set.cluster, &region)?);
+            self.set.ordinal = Some(volume_order::allocate_ordinal(self.change, &self.set.cluster, &region)?);
         }
         let follows = |backups: &Backups| {
             let moves_region = is_active && backups.region == self.set.region && region != backups.region;

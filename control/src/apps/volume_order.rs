@@ -5,8 +5,11 @@
 
 use super::effective_regions::{self, InstanceCounts};
 use super::records;
-use crate::state::store::objects::{Placement, PlacementState, Service, VolumeSet};
+use crate::state::store::objects::{
+    Event, EventKind, EventLevel, Placement, PlacementState, Service, VolumeSet,
+};
 use crate::state::store::{Change, StoreError};
+use crate::state::timeline;
 use atoll_model::{ClusterName, ObjectId, RegionName, ServiceSpec};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +22,7 @@ pub(crate) struct VolumeOrder {
     /// `None` if the service is not deployed. No volumes are surplus then.
     pub spec: Option<ServiceSpec>,
     service: Option<Service>,
+    ordinals: BTreeMap<ObjectId, u32>,
     surplus: BTreeSet<ObjectId>,
 }
 
@@ -27,7 +31,9 @@ impl VolumeOrder {
         let service = store.get::<Service>(cluster);
         let spec =
             service.as_ref().and_then(|service| records::target_of(store, service)).map(|target| target.spec);
-        let order = Self { sets: sorted(store, cluster), spec, service, surplus: BTreeSet::new() };
+        let sets = sorted(store, cluster);
+        let ordinals = numbered(&sets).map(|(ordinal, set)| (set.id.clone(), ordinal)).collect();
+        let order = Self { sets, ordinals, spec, service, surplus: BTreeSet::new() };
         Self {
             surplus: order.spec.as_ref().map(|spec| order.surplus_with(spec)).unwrap_or_default(),
             ..order
@@ -49,7 +55,7 @@ impl VolumeOrder {
 
     /// The number of instances that their region needs for one to get these volumes; `None` if they are not usable.
     pub(crate) fn instances_needed(&self, id: &ObjectId) -> Option<u32> {
-        numbered(&self.sets).find(|(_, set)| set.id == *id).map(|(ordinal, _)| ordinal + 1)
+        self.ordinals.get(id).map(|ordinal| ordinal + 1)
     }
 
     /// The volumes that no instance would get with this specification.
@@ -68,15 +74,27 @@ impl VolumeOrder {
         effective_regions::relocate(counts.collect(), &map, spec, &self.sets)
     }
 
-    /// Marks the surplus volumes of these regions as replaced, so that they can't come first when others leave or arrive.
+    /// Retires the surplus volumes of these regions, so that they can't come first when others leave or arrive.
     pub(crate) fn retire_surplus(
         &self,
         change: &mut Change<'_>,
         regions: &[&RegionName],
+        now_ms: u64,
     ) -> Result<(), StoreError> {
         let mut sets = self.surplus().filter(|set| regions.contains(&&set.region));
-        sets.try_for_each(|set| change.put(&VolumeSet { replaced: true, ..set.clone() }))
+        sets.try_for_each(|set| retire(change, set, now_ms))
     }
+}
+
+/// Marks surplus volumes as replaced. An event says so, since the command that has caused it named other ones.
+pub(super) fn retire(change: &mut Change<'_>, set: &VolumeSet, now_ms: u64) -> Result<(), StoreError> {
+    let message = format!(
+        "the free volumes {} on {} are now `replaced`: no further instance gets them, and they get no more backups",
+        set.id, set.host
+    );
+    let event = Event::of_service(&set.cluster, now_ms, EventKind::Scale, EventLevel::Warning, &message);
+    timeline::append(change, &Event { region: Some(set.region.clone()), ..event })?;
+    change.put(&VolumeSet { replaced: true, ..set.clone() })
 }
 
 /// The usable volumes of a service, in the order in which each region's instances get them.
@@ -153,8 +171,8 @@ pub(super) fn services(store: &Change<'_>, prefix: &str) -> BTreeSet<ClusterName
     store.list::<VolumeSet>(prefix).into_iter().map(|set| set.cluster).collect()
 }
 
-/// The ordinal that puts further volumes behind all that a region has.
-pub(crate) fn next_ordinal(
+/// Stores the present order, and returns the ordinal that puts further volumes behind all that a region has.
+pub(crate) fn allocate_ordinal(
     change: &mut Change<'_>,
     cluster: &ClusterName,
     region: &RegionName,

@@ -22,7 +22,7 @@ pub(crate) fn assign(
         return Ok(None);
     }
     let names = spec.volumes.iter().map(|volume| volume.name.clone()).collect();
-    let ordinal = Some(volume_order::next_ordinal(change, place.0, place.1)?);
+    let ordinal = Some(volume_order::allocate_ordinal(change, place.0, place.1)?);
     let set = match chosen.and_then(|id| change.get::<VolumeSet>(&VolumeSet::tail(place.0, id))) {
         Some(chosen) => VolumeSet { names, used_ms: now_ms, ..chosen },
         None => {

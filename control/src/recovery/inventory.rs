@@ -139,15 +139,7 @@ impl Inventory {
                 detail: detail.to_owned(),
                 unused: false,
             });
-            snapshot.put(&LostVolumes {
-                cluster: cluster.clone(),
-                set: set.id.clone(),
-                backup_ms: backup_ms.unwrap_or(0),
-                attempt: None,
-                conflict: None,
-                lacks_backup: false,
-                failure: String::new(),
-            });
+            snapshot.put(&LostVolumes::of(set, backup_ms.unwrap_or(0)));
         }
         Ok(())
     }

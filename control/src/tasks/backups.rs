@@ -15,15 +15,13 @@ pub(crate) use repositories::{
 
 use crate::apps::recovery::{generation, is_rehearsal};
 use crate::apps::restores::{self, RestoreStep};
-use crate::apps::volumes::give_up;
+use crate::apps::volumes::{give_up, is_lost};
 use crate::apps::{Context, records};
 use crate::metrics::BackupMetrics;
 use crate::state::attach::{AskError, AttachedNodes};
 use crate::state::steady_clock::is_of_wrong_clock;
 use crate::state::store::keys::{AppKey, RevisionKey};
-use crate::state::store::objects::{
-    App, Backup, Backups, LostVolumes, RestoreInProgress, Revision, Service, VolumeSet,
-};
+use crate::state::store::objects::{App, Backup, Backups, RestoreInProgress, Revision, Service, VolumeSet};
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::world::World;
 use atoll_model::{BackupSpec, ClusterName, Feature, NodeName, ObjectId};
@@ -287,7 +285,7 @@ impl BackupLoop {
         };
         let backup = async {
             // Their data may be outdated, and would look like the service's newest.
-            if self.store.get::<LostVolumes>(&VolumeSet::tail(&set.cluster, &set.id)).is_some() {
+            if self.store.read(|store| is_lost(store, &set)) {
                 return Err("they wait for the platform's recovery".to_owned());
             }
             self.repositories.check_not_replaced(generation(&self.store)).await?;

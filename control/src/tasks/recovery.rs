@@ -38,7 +38,7 @@ pub(crate) async fn begin(
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Survival {
+pub(super) enum Survival {
     Lost,
     Current,
     /// Their host has since given the service these volumes, which are unknown or replaced in control's backup.
@@ -114,7 +114,7 @@ fn survival_in(listing: &[HostVolumes], set: &VolumeSet, is_in_use: impl Fn(&Obj
     newer.filter(|(_, id)| !is_in_use(id)).max().map_or(Survival::Current, |(_, id)| Survival::Superseded(id))
 }
 
-fn advance(
+pub(super) fn advance(
     change: &mut Change<'_>,
     context: &Context,
     world: &World,
@@ -127,7 +127,10 @@ fn advance(
         let Some(mut lost) = change.get::<LostVolumes>(tail) else { continue };
         let progress = recovery::progress(change, world, &state.region_map, &lost);
         let lacks_backup = matches!(progress, VolumeProgress::NoBackup | VolumeProgress::NewerBackup);
-        if std::mem::replace(&mut lost.lacks_backup, lacks_backup) != lacks_backup {
+        let obstacle =
+            if let VolumeProgress::Waiting(cause) = &progress { cause.clone() } else { String::new() };
+        if (lost.lacks_backup, &lost.obstacle) != (lacks_backup, &obstacle) {
+            (lost.lacks_backup, lost.obstacle) = (lacks_backup, obstacle);
             change.put(&lost)?;
         }
         match progress {

@@ -231,7 +231,7 @@ fn adopt_instance(
     if let Some(id) = &placement.volumes {
         let volumes = body.spec.iter().flat_map(|spec| &spec.volumes);
         let names = volumes.filter_map(|volume| volume.name.parse().ok()).collect();
-        let ordinal = Some(volume_order::next_ordinal(change, cluster, region)?);
+        let ordinal = Some(volume_order::allocate_ordinal(change, cluster, region)?);
         let known = change.get::<VolumeSet>(&VolumeSet::tail(cluster, id));
         let set = known.unwrap_or_else(|| VolumeSet {
             ordinal,

@@ -170,6 +170,7 @@ pub(in crate::api) async fn remove(
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     let (org, world, attached) = (request.caller.org.clone(), api.world(), api.attached.clone());
+    let now_ms = api.context().now_ms;
     change(&api, request, move |change| {
         let set = find(change, &org, &id).and_then(at_rest)?;
         let users = users(change.list(&format!("{}/", set.cluster)), &set.id);
@@ -192,7 +193,7 @@ pub(in crate::api) async fn remove(
         }
         let order = VolumeOrder::read(change, &set.cluster);
         if order.active().any(|active| active.id == set.id) {
-            order.retire_surplus(change, &[&set.region, set.home_region()])?;
+            order.retire_surplus(change, &[&set.region, set.home_region()], now_ms)?;
         }
         // They wait for data that will not come back. The next one begins without it.
         users.iter().for_each(|user| records::displace(change, user));
@@ -228,7 +229,10 @@ pub(in crate::api) async fn make_used(
             seen.serves(Role::Host) && world.hears_from(&set.host) && !world.detached.contains(&set.host)
         });
         let Some(host) = host else {
-            let text = format!("host {} has the data, and takes no instances now", set.host);
+            let text = format!(
+                "host {} has the data, and takes no instances now; if it is lost, use `atoll backups restore`",
+                set.host
+            );
             return Err(Problem::conflict("no-host", "No host", text));
         };
         if host.region != set.region {

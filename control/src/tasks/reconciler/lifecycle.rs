@@ -10,6 +10,7 @@ mod guards;
 mod hosts;
 mod ordinals;
 mod platform;
+mod recoveries;
 mod repair;
 
 use crate::apps::release_commands::{self, ReleaseCommand};

@@ -92,6 +92,6 @@ fn add_found(change: &mut Change<'_>, set: VolumeSet) -> Result<(), StoreError> 
     let siblings = change.list::<VolumeSet>(&format!("{}/", set.cluster));
     let neighbor = siblings.into_iter().find(|other| other.is_usable() && other.region == set.region);
     let manifest_region = neighbor.and_then(|other| other.manifest_region);
-    let ordinal = Some(volume_order::next_ordinal(change, &set.cluster, &set.region)?);
+    let ordinal = Some(volume_order::allocate_ordinal(change, &set.cluster, &set.region)?);
     change.put(&VolumeSet { replaced, ordinal, manifest_region, ..set })
 }

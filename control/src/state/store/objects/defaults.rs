@@ -14,7 +14,8 @@ pub(crate) struct PlatformDefaults {
     pub optional_consent: bool,
     /// Whether a preview's builds, egress rules and external services are denied the organization's secrets.
     pub isolate_previews: bool,
-    /// Whether a deploy after which a service runs without its data needs a confirmation.
+    /// Whether a service leaves its data only on an explicit request: a deploy needs a confirmation, and the backup of
+    /// surplus volumes does not replace it.
     pub confirm_left_data: bool,
 }
 

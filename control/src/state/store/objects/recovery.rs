@@ -1,5 +1,6 @@
 //! A platform that was rebuilt from its bucket.
 
+use super::volume::VolumeSet;
 use atoll_model::{ClusterName, ObjectId, RegionName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -38,6 +39,9 @@ pub(crate) struct LostVolumes {
     /// Whether the bucket has no backup of them that is as new as `backup_ms`.
     #[serde(default)]
     pub lacks_backup: bool,
+    /// Why no host can take them yet; empty if one can.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub obstacle: String,
     /// Set if their host has survived, but the service got other volumes after control's last backup. Only a person may
     /// choose then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -55,6 +59,19 @@ pub(crate) enum VolumeConflict {
 }
 
 impl LostVolumes {
+    pub(crate) fn of(set: &VolumeSet, backup_ms: u64) -> Self {
+        Self {
+            cluster: set.cluster.clone(),
+            set: set.id.clone(),
+            backup_ms,
+            attempt: None,
+            failure: String::new(),
+            lacks_backup: false,
+            obstacle: String::new(),
+            conflict: None,
+        }
+    }
+
     /// Why their service does not start, and what its owner can do.
     pub(crate) fn cause(&self) -> String {
         let choice = match &self.conflict {
@@ -71,6 +88,7 @@ impl LostVolumes {
                 return "the service's newest backup is missing in the bucket, or is of other volumes: choose one from \
                         `atoll backups` for `atoll backups restore`".to_owned();
             }
+            None if !self.obstacle.is_empty() => return self.obstacle.clone(),
             None if self.failure.is_empty() => return "they are not restored yet".to_owned(),
             None => return self.failure.clone(),
         };

@@ -299,6 +299,7 @@ async fn instances_run_on_the_first_volumes_of_their_region() {
         for _ in 0..12 {
             story.1.push(draw(&mut random));
             trial.run(story.1[story.1.len() - 1]).await;
+            super::recoveries::check(&trial.control, REGIONS, DATABASE).await;
         }
     }
 }
@@ -315,15 +316,7 @@ async fn a_recovery_never_maps_surplus_volumes_onto_live_ones() {
     let (name, seen) = node("fra", "fra", Role::Host);
     world.nodes.insert(name, seen);
     let attempt = trial.control.command(move |change, context, _| {
-        let lost = LostVolumes {
-            cluster: left.cluster.clone(),
-            set: left.id.clone(),
-            backup_ms: 1,
-            attempt: None,
-            conflict: None,
-            lacks_backup: false,
-            failure: String::new(),
-        };
+        let lost = LostVolumes::of(&left, 1);
         let kept = vec![Backup { id: String::new(), at_ms: 1, files: 1, bytes: 1, added_bytes: 1 }];
         let backups = Backups { kept, ..Backups::of(left.clone()) };
         change.put(&backups)?;
@@ -354,6 +347,6 @@ async fn one_of_several_instances_cannot_follow_volumes_to_another_region() {
     let result = trial
         .control
         .command(|change, context, _| Ok(restores::take_over(change, set, None, context.now_ms)?));
-    assert!(result.await.unwrap().unwrap_err().contains("several instances in sin"));
+    assert!(result.await.unwrap().unwrap_err().to_string().contains("several instances in sin"));
     trial.run(Command::Restart).await;
 }
