@@ -67,6 +67,7 @@ impl Backups {
             bytes: kept.bytes,
             added_bytes: kept.added_bytes,
             follows_repair: kept.follows_repair,
+            warning: kept.warning,
         });
         Ok(kept.collect())
     }

@@ -37,6 +37,9 @@ pub struct VolumesView {
     pub backup_tried_ms: Option<u64>,
     /// Why the last attempt to back them up, or to restore them, failed; empty if it did not.
     pub backup_failure: String,
+    /// Why their newest backup may be inconsistent.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub backup_warning: String,
     /// When the last attempt to verify their backups was begun.
     pub verification_tried_ms: Option<u64>,
     /// Why that attempt failed; empty if it did not.
@@ -115,6 +118,9 @@ pub struct BackupView {
     pub added_bytes: u64,
     /// Whether the last verification has read it back, and found it whole.
     pub verified: bool,
+    /// Why its files may be inconsistent; empty if nothing was noticed.
+    #[serde(default)]
+    pub warning: String,
 }
 
 /// Volumes that are being backed up, or whose backups are being verified.

@@ -152,7 +152,14 @@ mod tests {
         let set = |number| {
             VolumeSet::existing(ObjectId::from_parts(number, 0), (&cluster, &region, &host), Vec::new(), 0)
         };
-        let backup = |at_ms: u64| Backup { id: at_ms.to_string(), at_ms, files: 1, bytes: 1, added_bytes: 1 };
+        let backup = |at_ms: u64| Backup {
+            id: at_ms.to_string(),
+            at_ms,
+            files: 1,
+            bytes: 1,
+            added_bytes: 1,
+            warning: String::new(),
+        };
         let all = [(1, [10, 11]), (2, [20, 21])]
             .map(|(number, times)| Backups { kept: times.map(backup).into(), ..Backups::of(set(number)) });
         for (number, source, expected) in

@@ -15,13 +15,15 @@ pub(crate) use repositories::{
 
 use crate::apps::recovery::{generation, is_rehearsal};
 use crate::apps::restores::{self, RestoreStep};
-use crate::apps::volumes::{give_up, is_lost};
+use crate::apps::volumes::{give_up, is_lost, users};
 use crate::apps::{Context, records};
 use crate::metrics::BackupMetrics;
 use crate::state::attach::{AskError, AttachedNodes};
 use crate::state::steady_clock::is_of_wrong_clock;
 use crate::state::store::keys::{AppKey, RevisionKey};
-use crate::state::store::objects::{App, Backup, Backups, RestoreInProgress, Revision, Service, VolumeSet};
+use crate::state::store::objects::{
+    App, Backup, Backups, PlacementState, RestoreInProgress, Revision, Service, VolumeSet,
+};
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::world::World;
 use atoll_model::{BackupSpec, ClusterName, Feature, NodeName, ObjectId};
@@ -44,6 +46,8 @@ const FIRST_AFTER_MS: u64 = 10 * 60_000;
 const OVERDUE_MS: u64 = 3_600_000;
 /// How long after their first backup volumes are verified.
 const VERIFY_AFTER_MS: u64 = 3_600_000;
+/// How long a backup of restored or chosen volumes waits for their instance, while the previous one drains.
+const PLACEMENT_TIMEOUT_MS: u64 = 120_000;
 /// Wait after an attempt that failed.
 const AGAIN_AFTER_MS: u64 = 15 * 60_000;
 /// The least time between a failed task and the next one for the same volumes.
@@ -217,7 +221,7 @@ impl BackupLoop {
             if let Some(spec) = self
                 .store
                 .read(|store| backup_spec(store, &set.cluster))
-                .filter(|spec| may_write && is_due(spec))
+                .filter(|spec| may_write && is_due(spec) && !self.awaits_instance(&set, spec, now_ms))
             {
                 let keep = if sources.contains(&set.id) { Some(u32::MAX) } else { spec.keep };
                 return Some(Task::BackUp(set, BackupSpec { keep, ..spec }));
@@ -237,6 +241,14 @@ impl BackupLoop {
                     .then_some(Task::ResumeRemoval(backups))
             });
         sets.filter_map(task).chain(removals).collect()
+    }
+
+    /// Whether volumes have just replaced others, and the instance that would run `before` is not placed yet.
+    fn awaits_instance(&self, set: &VolumeSet, spec: &BackupSpec, now_ms: u64) -> bool {
+        let users = || users(self.store.list(&format!("{}/", set.cluster)), &set.id);
+        !spec.before.is_empty()
+            && set.chosen_ms.is_some_and(|chosen_ms| now_ms.abs_diff(chosen_ms) < PLACEMENT_TIMEOUT_MS)
+            && users().first().is_none_or(|user| user.state != PlacementState::Run)
     }
 
     /// Returns whether it succeeded.
@@ -265,9 +277,7 @@ impl BackupLoop {
     async fn back_up(&self, set: VolumeSet, spec: BackupSpec) -> Result<bool, StoreError> {
         let (tried_ms, name) = (unix_ms(), repository(&set.cluster, &set.id));
         let permit = self.repositories.permit(&set.host, &name);
-        let user = crate::apps::volumes::users(self.store.list(&format!("{}/", set.cluster)), &set.id)
-            .into_iter()
-            .next();
+        let user = users(self.store.list(&format!("{}/", set.cluster)), &set.id).into_iter().next();
         let earlier = self.store.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
         let question = BackUpVolumes {
             set: set.id.to_string(),
@@ -391,8 +401,8 @@ impl BackupLoop {
 
 impl From<KeptBackup> for Backup {
     fn from(kept: KeptBackup) -> Self {
-        let KeptBackup { id, at_ms, files, bytes, added_bytes, .. } = kept;
-        Self { id, at_ms, files, bytes, added_bytes }
+        let KeptBackup { id, at_ms, files, bytes, added_bytes, warning, .. } = kept;
+        Self { id, at_ms, files, bytes, added_bytes, warning: Self::bounded_warning(&warning) }
     }
 }
 

@@ -19,8 +19,6 @@ const REPLACED: &str = "replaced";
 const ID_FILE: &str = ".folder-id";
 /// The parts of a repository's name.
 const NAME_PARTS: usize = 4;
-/// Copies leave a tenth of the disk free, but at most this much.
-const RESERVE_BYTES_MAX: u64 = 5 << 30;
 
 /// The folder with all repositories. All calls block.
 #[derive(Debug, Clone)]
@@ -134,9 +132,7 @@ impl Replica {
 
     /// The bytes that copies may take.
     pub fn room(&self) -> io::Result<u64> {
-        let disk = rustix::fs::statvfs(&self.0)?;
-        let reserve = (disk.f_blocks.saturating_mul(disk.f_frsize) / 10).min(RESERVE_BYTES_MAX);
-        Ok(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(reserve))
+        crate::folder::spare_bytes(&self.0)
     }
 
     /// The repository of this name.

@@ -14,7 +14,7 @@ pub use metadata::RepositoryMetadata;
 pub use retention::Retention;
 pub use verify::ReadBack;
 
-use crate::source::{BackupSource, FirstReadError};
+use crate::source::{BackupSource, ConcurrentWrites, FirstReadError};
 use crate::storage::{Backend, FileName, RepositoryFileKind, Storage};
 use rustic_core::repofile::SnapshotFile;
 use rustic_core::{
@@ -25,6 +25,7 @@ use rustic_core::{
 use rustix::io::Errno;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 /// Size of the files in which a repository keeps contents. Each is in memory while it is sent.
 const PACK_SIZE: &str = "16MiB";
@@ -53,6 +54,8 @@ pub struct StoredBackup {
     pub added_bytes: u64,
     /// Whether it has found the repository damaged. Earlier backups may be incomplete then.
     pub follows_repair: bool,
+    /// Why its files may be inconsistent; empty if nothing was noticed.
+    pub warning: String,
 }
 
 /// Why a backup was not made or restored.
@@ -222,7 +225,10 @@ impl Repository {
                 self.reopen(&restic, FirstReadError::default())?.to_indexed_ids().map_err(unsound)?;
             indexed.get_all_snapshots().map_err(unsound)?;
             let unreadable = FirstReadError::default();
-            let source = BackupSource::new(folder, paths, exclude, unreadable.clone())?;
+            // Only control backs up single entries, and it changes none of their files in place.
+            let writes =
+                (paths == [folder]).then(|| Arc::new(ConcurrentWrites::new(folder, SystemTime::now())));
+            let source = BackupSource::new(folder, paths, exclude, unreadable.clone(), writes.clone())?;
             // The library trusts that the unchanged folders of the previous backup are still there.
             let parent = ParentOptions::default().force(follows_repair);
             let options =
@@ -231,6 +237,10 @@ impl Repository {
             let snapshot = if follows_repair { snapshot.add_tags(REPAIR_TAG)? } else { snapshot };
             let made = indexed.archive(&options, &source, snapshot.to_snapshot()?, &[folder.to_owned()])?;
             drop(indexed);
+            let made = match writes.and_then(|writes| writes.warning()) {
+                Some(warning) => describe(&restic, &made, warning)?,
+                None => made,
+            };
             let result = match unreadable.first() {
                 Some(what) => Err(BackupError::Unreadable(what)),
                 None => self.check(&restic, vec![made.tree], read_back),
@@ -272,6 +282,21 @@ impl Repository {
     }
 }
 
+/// Replaces a snapshot with one that has this description. Its id changes, which is the hash of its file.
+fn describe(
+    restic: &Restic<OpenStatus>,
+    snapshot: &SnapshotFile,
+    text: String,
+) -> Result<SnapshotFile, BackupError> {
+    let saved = restic.save_snapshots(vec![SnapshotFile { description: Some(text), ..snapshot.clone() }]);
+    restic.delete_snapshots(&[snapshot.id]).and(saved)?;
+    let replacement = restic
+        .get_all_snapshots()?
+        .into_iter()
+        .find(|other| other.tree == snapshot.tree && other.description.is_some());
+    replacement.ok_or_else(|| BackupError::Failed("the storage does not list the new backup".to_owned()))
+}
+
 /// Removes unused packs. It refuses while a backup lacks a part, which one of them might have.
 fn prune(restic: &Restic<OpenStatus>, options: &PruneOptions) -> Result<(), BackupError> {
     Ok(restic.prune(options, restic.prune_plan(options)?)?)
@@ -286,6 +311,7 @@ fn kept(snapshot: &SnapshotFile) -> StoredBackup {
         bytes: summary.total_bytes_processed,
         added_bytes: summary.data_added_packed,
         follows_repair: snapshot.tags.contains(REPAIR_TAG),
+        warning: snapshot.description.clone().unwrap_or_default(),
     }
 }
 

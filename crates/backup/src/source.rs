@@ -1,15 +1,24 @@
 //! Reads a folder for a backup, and keeps what could not be read. The library leaves such files out and goes on.
 
+mod root;
+mod sqlite;
+mod writes;
+
+pub(crate) use writes::ConcurrentWrites;
+
+use root::Root;
+use rustic_core::jiff::Timestamp;
 use rustic_core::{
     ErrorKind, Excludes, LocalSource, LocalSourceFilterOptions, LocalSourceSaveOptions, ReadSource,
     ReadSourceEntry, ReadSourceOpen, RusticError, RusticResult,
 };
-use rustix::fs::{Mode, OFlags, ResolveFlags, open, openat, openat2};
-use rustix::io::Errno;
+use sqlite::FileCopy;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error as _;
 use std::fs;
 use std::io::{self, Read};
-use std::os::fd::OwnedFd;
+use std::iter::Peekable;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -49,43 +58,15 @@ impl FirstReadError {
 /// other rights than the program's. So files are opened below the folder, and never through a link.
 pub(crate) struct BackupSource {
     files: LocalSource,
+    context: Arc<ReadContext>,
+}
+
+struct ReadContext {
+    root: Root,
     excluded: Vec<PathBuf>,
-    root: Arc<Root>,
     unreadable: FirstReadError,
-}
-
-struct Root {
-    path: PathBuf,
-    folder: OwnedFd,
-}
-
-impl Root {
-    fn open(&self, path: &Path) -> io::Result<fs::File> {
-        let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::NOFOLLOW;
-        let below = path.strip_prefix(&self.path).map_err(io::Error::other)?;
-        let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
-        let file = match openat2(&self.folder, below, flags, Mode::empty(), resolve) {
-            // Linux before 5.6, and some containers.
-            Err(Errno::NOSYS | Errno::PERM) => self.open_by_parts(below, flags)?,
-            opened => opened?,
-        };
-        let file = fs::File::from(file);
-        match file.metadata()?.is_file() {
-            true => Ok(file),
-            false => Err(io::Error::other("it is no file any more")),
-        }
-    }
-
-    fn open_by_parts(&self, below: &Path, flags: OFlags) -> io::Result<OwnedFd> {
-        let mut at = self.folder.try_clone()?;
-        let folders = below.parent().into_iter().flat_map(Path::components);
-        let folder = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-        for part in folders {
-            at = openat(&at, part.as_os_str(), folder, Mode::empty())?;
-        }
-        let name = below.file_name().ok_or_else(|| io::Error::other("it has no name"))?;
-        Ok(openat(&at, name, flags, Mode::empty())?)
-    }
+    /// `None` if no program writes to the files.
+    writes: Option<Arc<ConcurrentWrites>>,
 }
 
 impl BackupSource {
@@ -95,6 +76,7 @@ impl BackupSource {
         paths: &[PathBuf],
         exclude: &[String],
         unreadable: FirstReadError,
+        writes: Option<Arc<ConcurrentWrites>>,
     ) -> RusticResult<Self> {
         let files = LocalSource::new(
             LocalSourceSaveOptions::default(),
@@ -102,18 +84,15 @@ impl BackupSource {
             &LocalSourceFilterOptions::default(),
             paths,
         )?;
-        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let opened = open(folder, flags, Mode::empty()).map_err(|cause| {
-            RusticError::with_source(
-                ErrorKind::InputOutput,
-                "The folder can't be opened.",
-                io::Error::from(cause),
-            )
+        let root = Root::new(folder).map_err(|cause| {
+            RusticError::with_source(ErrorKind::InputOutput, "The folder can't be opened.", cause)
         })?;
-        let root = Arc::new(Root { path: folder.to_owned(), folder: opened });
         let excluded =
             exclude.iter().map(String::as_str).chain([IDENTITY_FILE]).map(|path| folder.join(path));
-        Ok(Self { files, excluded: excluded.collect(), root, unreadable })
+        Ok(Self {
+            files,
+            context: Arc::new(ReadContext { root, excluded: excluded.collect(), unreadable, writes }),
+        })
     }
 }
 
@@ -126,8 +105,12 @@ impl ReadSource for BackupSource {
     }
 
     fn entries(&self) -> Entries {
-        let (root, unreadable) = (Arc::clone(&self.root), self.unreadable.clone());
-        Entries { files: self.files.entries(), excluded: self.excluded.clone(), root, unreadable }
+        Entries {
+            files: self.files.entries().peekable(),
+            copies: BTreeMap::new(),
+            superseded: BTreeSet::new(),
+            context: Arc::clone(&self.context),
+        }
     }
 }
 
@@ -135,54 +118,107 @@ impl ReadSource for BackupSource {
 /// get their own.
 pub const IDENTITY_FILE: &str = ".identity.json";
 
+/// The files in the order of their paths, with copies in place of SQLite databases.
 pub(crate) struct Entries {
-    files: <LocalSource as ReadSource>::Iter,
-    excluded: Vec<PathBuf>,
-    root: Arc<Root>,
-    unreadable: FirstReadError,
+    files: Peekable<<LocalSource as ReadSource>::Iter>,
+    /// Copies whose turn has not come yet. The folder's listing may lack a journal that is younger than it.
+    copies: BTreeMap<PathBuf, ReadSourceEntry<File>>,
+    /// The files of copied databases that are still ahead.
+    superseded: BTreeSet<PathBuf>,
+    context: Arc<ReadContext>,
 }
 
 impl Iterator for Entries {
     type Item = RusticResult<ReadSourceEntry<File>>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let is_excluded = |path: &Path| self.excluded.iter().any(|excluded| path.starts_with(excluded));
-        let entry = self.files.find(|entry| !entry.as_ref().is_ok_and(|entry| is_excluded(&entry.path)))?;
-        let entry = entry.inspect_err(|error| self.unreadable.note_error(error, None));
-        Some(entry.map(|ReadSourceEntry { path, node, open }| {
-            let file = |_by_path| File {
-                root: Arc::clone(&self.root),
-                path: path.clone(),
-                unreadable: self.unreadable.clone(),
+        loop {
+            let is_next = |copy: &PathBuf| {
+                self.files.peek().is_none_or(|file| file.as_ref().is_ok_and(|file| *copy <= file.path))
             };
-            let open = open.map(file);
-            ReadSourceEntry { path, node, open }
-        }))
+            if self.copies.keys().next().is_some_and(is_next) {
+                return self.copies.pop_first().map(|(_, copy)| Ok(copy));
+            }
+            let ReadSourceEntry { path, node, open } = match self.files.next()? {
+                Ok(entry) => entry,
+                Err(error) => {
+                    self.context.unreadable.note_error(&error, None);
+                    return Some(Err(error));
+                }
+            };
+            self.superseded.retain(|ahead| *ahead >= path);
+            if self.is_excluded(&path) || (node.is_file() && self.superseded.contains(&path)) {
+                continue;
+            }
+            let entry = ReadSourceEntry { open: open.map(|_by_path| self.file(&path, None)), path, node };
+            if !self.copy_database(&entry) {
+                return Some(Ok(entry));
+            }
+        }
+    }
+}
+
+impl Entries {
+    fn is_excluded(&self, path: &Path) -> bool {
+        self.context.excluded.iter().any(|excluded| path.starts_with(excluded))
+    }
+
+    fn file(&self, path: &Path, copy: Option<fs::File>) -> File {
+        File { path: path.to_owned(), copy, context: Arc::clone(&self.context) }
+    }
+
+    /// Returns whether the entry is a database, and copies have taken its place.
+    fn copy_database(&mut self, entry: &ReadSourceEntry<File>) -> bool {
+        let ReadContext { root, writes: Some(writes), .. } = &*self.context else { return false };
+        if !entry.node.is_file() || !sqlite::is_in_use(root, &entry.path, entry.node.meta.size) {
+            return false;
+        }
+        let result = sqlite::snapshot(root, &entry.path);
+        let Ok(copies) = result.inspect_err(|cause| writes.note_failed_copy(&entry.path, cause)) else {
+            return false;
+        };
+        self.superseded.extend(sqlite::side_files(&entry.path));
+        for FileCopy { suffix, file, metadata } in copies {
+            let (path, mut node) = (sqlite::with_suffix(&entry.path, suffix), entry.node.clone());
+            node.name += suffix;
+            // By the size and the times, the library decides whether the previous backup has this content.
+            (node.meta.size, node.meta.inode, node.meta.links) =
+                (metadata.len(), metadata.ino(), metadata.nlink());
+            node.meta.mtime = metadata.modified().ok().and_then(|time| Timestamp::try_from(time).ok());
+            node.meta.ctime = Timestamp::try_from(writes::change_time(&metadata)).ok();
+            if !self.is_excluded(&path) {
+                let open = Some(self.file(&path, Some(file)));
+                self.copies.insert(path.clone(), ReadSourceEntry { path, node, open });
+            }
+        }
+        true
     }
 }
 
 pub(crate) struct File {
-    root: Arc<Root>,
     path: PathBuf,
-    unreadable: FirstReadError,
+    copy: Option<fs::File>,
+    context: Arc<ReadContext>,
 }
 
 impl ReadSourceOpen for File {
     type Reader = FileReader;
 
     fn open(self) -> RusticResult<FileReader> {
-        let Self { root, path, unreadable } = self;
-        let file = root.open(&path).map_err(|cause| {
+        let Self { path, copy, context } = self;
+        let writes = context.writes.clone().filter(|_| copy.is_none());
+        let file = copy.map_or_else(|| context.root.open(&path), Ok).map_err(|cause| {
             RusticError::with_source(ErrorKind::InputOutput, "A file can't be opened.", cause)
         });
-        let file = file.inspect_err(|error| unreadable.note_error(error, Some(&path)))?;
-        Ok(FileReader { file, path, unreadable })
+        let file = file.inspect_err(|error| context.unreadable.note_error(error, Some(&path)))?;
+        Ok(FileReader { file, path, writes, unreadable: context.unreadable.clone() })
     }
 }
 
 pub(crate) struct FileReader {
     file: fs::File,
     path: PathBuf,
+    writes: Option<Arc<ConcurrentWrites>>,
     unreadable: FirstReadError,
 }
 
@@ -196,26 +232,13 @@ impl Read for FileReader {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-    use super::*;
-
-    #[test]
-    fn no_link_leads_out() {
-        let folder = tempfile::tempdir().unwrap();
-        let root = folder.path().join("data");
-        fs::create_dir_all(root.join("a")).unwrap();
-        fs::write(folder.path().join("other"), "x").unwrap();
-        fs::write(root.join("a/own"), "x").unwrap();
-        std::os::unix::fs::symlink(folder.path(), root.join("up")).unwrap();
-        std::os::unix::fs::symlink("../other", root.join("link")).unwrap();
-        let opened = open(&root, OFlags::PATH | OFlags::DIRECTORY, Mode::empty()).unwrap();
-        let source = Root { path: root.clone(), folder: opened };
-        for (name, is_own) in [("a/own", true), ("link", false), ("up/other", false), ("a", false)] {
-            assert_eq!(source.open(&root.join(name)).is_ok(), is_own, "{name}");
-            let by_parts = source.open_by_parts(Path::new(name), OFlags::RDONLY | OFlags::NOFOLLOW);
-            assert_eq!(by_parts.is_ok(), is_own || name == "a", "{name}");
+impl Drop for FileReader {
+    fn drop(&mut self) {
+        if let Some(writes) = &self.writes {
+            writes.check(&self.path, &self.file);
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -218,6 +218,17 @@ pub fn backup(cluster: &ClusterName, failure: Option<&str>) -> Finding {
     Check::Backup.warning(&subject, why, &advice)
 }
 
+/// A last backup during which its service has written to its files.
+#[must_use]
+pub fn inconsistent_backup(cluster: &ClusterName, cause: &str) -> Finding {
+    let advice = "have `backup.before` write a dump, or leave the file out with `backup.exclude`";
+    Check::Backup.warning(
+        &cluster.to_string(),
+        &format!("the last backup may be inconsistent: {cause}"),
+        advice,
+    )
+}
+
 /// The last verification of a service's backups, with the age of the newest one that it has found whole.
 #[must_use]
 pub fn backup_verification(cluster: &ClusterName, age_ms: u64, failure: &str) -> Finding {

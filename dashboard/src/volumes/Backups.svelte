@@ -49,7 +49,10 @@
       >
         {#snippet cells(backup)}
           <td class="wrap">{dateTime(backup.created_ms)}<small>{backup.id.slice(0, 8)}</small></td>
-          <td>{backup.service} in {backup.region}</td>
+          <td class="wrap">
+            {backup.service} in {backup.region}
+            {#if backup.warning}<small>May be inconsistent: {backup.warning}</small>{/if}
+          </td>
           <td class="number">{count(backup.files)}</td>
           <td class="number">{bytes(backup.bytes)}</td>
           {#if rights.changeOrg}

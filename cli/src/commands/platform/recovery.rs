@@ -102,6 +102,13 @@ pub(super) async fn back_up(api: &Api, format: Format) -> Outcome {
         };
         out::note(&format!("note: {} is left out: {cause}", name(set)));
     }
+    for set in asked.iter().filter(|set| !set.backup_warning.is_empty()) {
+        out::note(&format!(
+            "warning: the backup of {} may be inconsistent: {}",
+            name(set),
+            out::harmless(&set.backup_warning)
+        ));
+    }
     let failures = Vec::from_iter(
         asked
             .iter()

@@ -33,6 +33,7 @@ pub(super) fn shown(backups: &Backups) -> impl Iterator<Item = BackupView> {
         bytes: kept.bytes,
         added_bytes: kept.added_bytes,
         verified: kept.at_ms <= backups.verification.backup_ms,
+        warning: kept.warning.clone(),
     })
 }
 

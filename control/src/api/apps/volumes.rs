@@ -54,6 +54,7 @@ pub(in crate::api) fn view(
 ) -> VolumesView {
     let restoring = set.restoring.as_ref().map(|restoring| restoring.failure.clone());
     let verification = backups.as_ref().map(|backups| backups.verification.clone()).unwrap_or_default();
+    let newest = backups.as_ref().and_then(|backups| backups.kept.last());
     VolumesView {
         id: set.id.to_string(),
         org: set.cluster.org.to_string(),
@@ -77,7 +78,8 @@ pub(in crate::api) fn view(
         detail: missing.unwrap_or_default(),
         instance,
         created_ms: set.created_ms,
-        backup_ms: backups.as_ref().and_then(|backups| backups.kept.last()).map(|backup| backup.at_ms),
+        backup_ms: newest.map(|backup| backup.at_ms),
+        backup_warning: newest.map(|backup| backup.warning.clone()).unwrap_or_default(),
         backup_tried_ms: backups.as_ref().map(|backups| backups.tried_ms).filter(|at_ms| *at_ms > 0),
         verification_tried_ms: Some(verification.tried_ms).filter(|at_ms| *at_ms > 0),
         verification_failure: verification.failure,

@@ -13,7 +13,7 @@ use crate::state::store::objects::{
 };
 use crate::state::store::{Store, StoredObject};
 use crate::state::world::{InstanceState, World};
-use crate::tasks::backups::is_first_overdue;
+use crate::tasks::backups::{backup_spec, is_first_overdue};
 use atoll_doctor::Finding;
 use atoll_doctor::apps::{self as judge, Certificate};
 use atoll_model::{ClusterName, NodeName, Role};
@@ -211,6 +211,7 @@ impl Apps {
             .filter(|order| order.spec.is_some())
             .flat_map(|order| Vec::from_iter(order.active().cloned()));
         let mut services = BTreeMap::<ClusterName, Option<String>>::new();
+        let mut warnings = BTreeMap::new();
         // For each service, that of the volumes with the oldest verified backup. A failure counts as the oldest.
         let mut verifications = BTreeMap::<ClusterName, Verification>::new();
         for set in sets {
@@ -230,6 +231,17 @@ impl Apps {
             {
                 verifications.insert(backups.cluster.clone(), backups.verification);
             }
+            // With `before`, the backup has a dump beside the files in use.
+            let lacks_dump = || {
+                store
+                    .read(|store| backup_spec(store, &set.cluster))
+                    .is_some_and(|spec| spec.before.is_empty())
+            };
+            if let Some(newest) =
+                backups.kept.last().filter(|newest| !newest.warning.is_empty() && lacks_dump())
+            {
+                warnings.insert(set.cluster, newest.warning.clone());
+            }
             let failure = services.entry(backups.cluster).or_default();
             if !backups.failure.is_empty() {
                 *failure = Some(format!("the last backup failed: {}", backups.failure));
@@ -237,8 +249,12 @@ impl Apps {
                 *failure = Some(format!("no backup can be restored: {}", backups.storage_failure));
             }
         }
-        self.findings
-            .extend(services.iter().map(|(cluster, failure)| judge::backup(cluster, failure.as_deref())));
+        self.findings.extend(services.iter().map(|(cluster, failure)| {
+            match (failure, warnings.get(cluster)) {
+                (None, Some(warning)) => judge::inconsistent_backup(cluster, warning),
+                _ => judge::backup(cluster, failure.as_deref()),
+            }
+        }));
         let mut verifications = Vec::from_iter(verifications);
         verifications.sort_by_key(|(_, last)| last.backup_ms);
         self.findings.extend(verifications.iter().map(|(cluster, last)| {

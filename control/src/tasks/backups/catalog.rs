@@ -138,8 +138,14 @@ mod tests {
         let (cluster, region, host) =
             ("acme/shop/db".parse().unwrap(), "cdg".parse().unwrap(), "cdg1-a".parse().unwrap());
         let set = VolumeSet::existing(ObjectId::from_parts(1, 1), (&cluster, &region, &host), Vec::new(), 0);
-        let backup =
-            |at_ms: &u64| Backup { id: at_ms.to_string(), at_ms: *at_ms, files: 1, bytes: 1, added_bytes: 1 };
+        let backup = |at_ms: &u64| Backup {
+            id: at_ms.to_string(),
+            at_ms: *at_ms,
+            files: 1,
+            bytes: 1,
+            added_bytes: 1,
+            warning: String::new(),
+        };
         let mut entry = Backups::of(set);
         // The storage's backups; then how many are listed, whether one is requested, and whether doctor warns.
         let scans: [(Option<&[u64]>, _); 8] = [

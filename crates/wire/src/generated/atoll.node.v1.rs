@@ -1311,6 +1311,9 @@ pub struct KeptBackup {
     /// It has found the repository damaged, and has stored its own parts again. Earlier backups may be incomplete.
     #[prost(bool, tag = "6")]
     pub follows_repair: bool,
+    /// Why its files may be inconsistent; empty if nothing was noticed.
+    #[prost(string, tag = "7")]
+    pub warning: ::prost::alloc::string::String,
 }
 /// The members differ between versions of the edge.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

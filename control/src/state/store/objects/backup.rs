@@ -105,6 +105,16 @@ pub(crate) struct Backup {
     pub bytes: u64,
     /// What it has added to the repository.
     pub added_bytes: u64,
+    /// Why its files may be inconsistent; empty if nothing was noticed.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub warning: String,
+}
+
+impl Backup {
+    /// Cuts a warning to the length that the store keeps. A host wrote it.
+    pub(crate) fn bounded_warning(text: &str) -> String {
+        text[..text.floor_char_boundary(400)].to_owned()
+    }
 }
 
 impl Backups {

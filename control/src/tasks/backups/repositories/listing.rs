@@ -59,8 +59,15 @@ impl Repositories {
         }
         let new = blocking(move || metadata.backups(password).map_err(io::Error::other)).await;
         for backup in new.map_err(|_| ListingError::Locked(repository.to_owned()))? {
-            let StoredBackup { id, at_ms, files, bytes, added_bytes, .. } = backup;
-            backups.push(Backup { id, at_ms, files, bytes, added_bytes });
+            let StoredBackup { id, at_ms, files, bytes, added_bytes, warning, .. } = backup;
+            backups.push(Backup {
+                id,
+                at_ms,
+                files,
+                bytes,
+                added_bytes,
+                warning: Backup::bounded_warning(&warning),
+            });
         }
         backups.sort_by_key(|backup| backup.at_ms);
         Ok(backups)
