@@ -51,6 +51,7 @@ use crate::state::store::{Change, Store, StoreError};
 use crate::state::traffic::Traffic;
 use crate::state::world::World;
 use crate::tasks::acme::RetryTriggers;
+use crate::tasks::backups::LeaseStatus;
 use crate::tasks::ca::LeadingCa;
 use crate::tasks::publisher::HeldRemovals;
 use crate::tasks::reconciler::progress::DeployStatuses;
@@ -153,6 +154,10 @@ impl std::ops::Deref for Api {
 }
 
 impl Api {
+    pub(crate) fn lease_status(&self) -> LeaseStatus {
+        self.backups.as_ref().map(|backups| backups.lease_status.clone()).unwrap_or_default()
+    }
+
     #[must_use]
     pub(crate) fn new(parts: Parts) -> Self {
         Self {

@@ -215,9 +215,13 @@ def second_loss(address):
         wait_until("the damaged app answers again", 120, lambda: get("hello", address) == "hello")
         atoll("platform recover")
     with step("the earlier servers return"):
+        boot_ms = time.time() * 1000
         rig.boot(*NEW)
         wait_until("their control answers", 90, lambda: run("fra", "atoll nodes").returncode == 0)
         refused("fra", "ATOLL_TOKEN=$(cat /share/acme.token) atoll backups create acme/web", "restored on other servers")
+        refused("fra", "ATOLL_TOKEN=$(cat /share/acme.token) atoll restart acme", "restored on other servers")
+        jobs = json.loads(on("fra", "ATOLL_TOKEN=$(cat /share/acme.token) atoll jobs acme -o json"))
+        assert all(job["created_ms"] < boot_ms for job in jobs), jobs
 
 
 def surviving_host(address, survivor):

@@ -5,7 +5,7 @@ mod scope;
 pub(super) use crate::state::tokens::{hash, new_token};
 pub(super) use scope::{check_invitation, has_app};
 
-use super::operation::Operation;
+use super::operation::{Operation, RequiredRole};
 use super::{Api, Problem};
 use crate::state::caller::{AuditedRequest, Caller};
 use crate::state::store::objects::{ApiToken, ClientKind};
@@ -82,7 +82,18 @@ fn admit(api: &Api, operation: &Operation, request: &Request, id: &str) -> Resul
     };
     api.metrics.requests.inc();
     known_parameters(operation, request.uri().query().unwrap_or_default())?;
+    check_not_replaced(api, operation)?;
     Ok(caller)
+}
+
+/// Refuses changes that would have no effect where the apps now run. The settings can still name another bucket.
+fn check_not_replaced(api: &Api, operation: &Operation) -> Result<(), Problem> {
+    let is_change = operation.method != Method::GET
+        && !matches!(operation.least, RequiredRole::Anyone | RequiredRole::Read)
+        && operation.template != "/v1/platform/settings";
+    let message = is_change.then(|| api.lease_status().replacement()).flatten();
+    message
+        .map_or(Ok(()), |message| Err(Problem::conflict("replaced", "This platform was replaced", message)))
 }
 
 fn forbidden(api: &Api, operation: &Operation, caller: &Caller) {

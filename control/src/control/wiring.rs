@@ -182,6 +182,7 @@ impl Wiring {
         };
         tasks.spawn_vital("control reconciler", reconciler.run(drain.clone()));
         let jobs = Jobs {
+            lease_status: api.lease_status(),
             clock: self.steady_clock(),
             store: store(),
             world: api.world.clone(),

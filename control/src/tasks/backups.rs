@@ -10,7 +10,7 @@ mod verification;
 
 pub(crate) use catalog::BackupCatalog;
 pub(crate) use repositories::{
-    InBucket, Lease, ListingError, Repositories, RepositoryLocation, repository, serve_replica,
+    InBucket, Lease, LeaseStatus, ListingError, Repositories, RepositoryLocation, repository, serve_replica,
 };
 
 use crate::apps::recovery::{generation, is_rehearsal};

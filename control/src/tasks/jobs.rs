@@ -16,6 +16,7 @@ use crate::state::store::objects::{
 };
 use crate::state::store::{Change, Store, StoreError, StoredObject};
 use crate::state::world::{InstanceState, World, failure_code};
+use crate::tasks::backups::LeaseStatus;
 use atoll_api_types::deploys::FailureCode;
 use atoll_model::{ClusterName, InstanceId, NodeName, RegionName, Role, Schedule, ServiceSpec};
 use atoll_process::Drain;
@@ -308,6 +309,7 @@ pub(crate) struct Jobs {
     /// What deploys need that wait for a job.
     pub context: Context,
     pub clock: SteadyClock,
+    pub lease_status: LeaseStatus,
 }
 
 impl Jobs {
@@ -317,7 +319,7 @@ impl Jobs {
         let mut check = tokio::time::interval(LOOK_EVERY);
         let (mut known, mut ending) = (JobSnapshot::default(), OutputReads::default());
         let mut silence = SilentJobs::default();
-        let follows_schedules = !crate::apps::recovery::is_rehearsal(&self.store);
+        let is_rehearsal = crate::apps::recovery::is_rehearsal(&self.store);
         loop {
             let ended = tokio::select! {
                 () = drain.draining() => return,
@@ -348,6 +350,7 @@ impl Jobs {
                     JobAction::Release => steps.push(Step::Release(job.clone(), Vec::new())),
                 }
             }
+            let follows_schedules = !is_rehearsal && self.lease_status.allows_schedules();
             let due = known.due.iter().filter(|(_, due_ms)| follows_schedules && **due_ms <= now_ms);
             steps.extend(due.map(|(cluster, due_ms)| Step::Start(cluster.clone(), *due_ms)));
             let over = known.expire.iter().filter(|(_, expires_ms)| **expires_ms <= earliest_ms);

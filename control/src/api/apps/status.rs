@@ -33,7 +33,8 @@ pub(in crate::api) async fn app(
     let stored = found.ok_or_else(|| Problem::from(DeployRejection::NoApp(app.clone())))?;
     let prefix = format!("{}/{app}/", caller.org);
     let instances = instances_of(&api, &prefix);
-    let services = services_of(&api, &prefix);
+    let mut services = services_of(&api, &prefix);
+    services.iter_mut().for_each(|service| service.warnings.extend(api.lease_status().replacement()));
     let world = api.world();
     let edges = world.alive_with(Role::Edge).map(|(name, seen)| EdgeView {
         node: name.to_string(),

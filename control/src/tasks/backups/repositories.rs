@@ -6,7 +6,7 @@ mod listing;
 mod replication;
 mod sharing;
 
-pub(crate) use lease::Lease;
+pub(crate) use lease::{Lease, LeaseStatus};
 pub(crate) use listing::ListingError;
 pub(crate) use replication::{Replication, serve_replica};
 
@@ -66,6 +66,7 @@ pub(crate) struct Repositories {
     pub place: RepositoryLocation,
     /// Set for a folder.
     pub replication: Option<Replication>,
+    pub lease_status: LeaseStatus,
     key: Arc<hmac::Key>,
     permits: Arc<Mutex<BTreeMap<u64, (NodeName, String)>>>,
 }
@@ -100,6 +101,7 @@ impl Repositories {
     pub(crate) fn with_key(place: RepositoryLocation, key: &str) -> Self {
         Self {
             replication: place.folder().map(Replication::new),
+            lease_status: LeaseStatus::new(place.folder().is_none()),
             place,
             key: Arc::new(hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes())),
             permits: Arc::default(),

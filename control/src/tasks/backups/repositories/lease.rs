@@ -3,10 +3,13 @@
 use super::Repositories;
 use atoll_backup::{FileName, HttpError, RepositoryFileKind};
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 /// No organization's name begins with a dot.
 const FOLDER: &str = ".lease";
+/// How long schedules wait for the first reading of the lease. A bucket that is down must not stop them.
+const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lease {
@@ -22,6 +25,48 @@ pub(crate) struct Lease {
 
 impl Lease {
     pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(30);
+}
+
+/// Whether a recovery has replaced this platform, by the last reading of the lease. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct LeaseStatus(Arc<Mutex<Standing>>);
+
+#[derive(Debug, Clone, Default)]
+enum Standing {
+    UnknownSince(Instant),
+    #[default]
+    Current,
+    /// With the message for users.
+    Replaced(String),
+}
+
+impl LeaseStatus {
+    pub(super) fn new(has_bucket: bool) -> Self {
+        let standing = if has_bucket { Standing::UnknownSince(Instant::now()) } else { Standing::Current };
+        Self(Arc::new(Mutex::new(standing)))
+    }
+
+    /// Says that this platform was replaced, and what to do.
+    pub(crate) fn replacement(&self) -> Option<String> {
+        if let Standing::Replaced(message) = self.standing() { Some(message) } else { None }
+    }
+
+    /// Whether cron jobs may start. The successor of a replaced platform runs the same ones.
+    pub(crate) fn allows_schedules(&self) -> bool {
+        match self.standing() {
+            Standing::UnknownSince(start) => start.elapsed() > FIRST_READ_TIMEOUT,
+            Standing::Current => true,
+            Standing::Replaced(_) => false,
+        }
+    }
+
+    fn standing(&self) -> Standing {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn set(&self, standing: Standing) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = standing;
+    }
 }
 
 impl Repositories {
@@ -47,32 +92,34 @@ impl Repositories {
 
     /// Fails if the lease belongs to another platform, or to a successor of this one. Returns whether there is one.
     pub(crate) async fn check_lease(&self, generation: u64) -> Result<bool, String> {
-        match self.lease().await? {
+        let lease = self.lease().await?;
+        self.check_generation(lease.as_ref(), generation)?;
+        match lease {
             Some(lease) if lease.key_id != self.key_id() => Err(
                 "a platform with another key has its backups under this prefix: choose another prefix, or bring that \
                  platform back with `atoll setup --restore`".to_owned()),
-            Some(lease) => self.check_generation(&lease, generation).map(|()| true),
-            None => Ok(false),
+            lease => Ok(lease.is_some()),
         }
     }
 
     /// Fails if a successor of this platform has the lease. Backups of volumes would push out those that it relies on.
     pub(crate) async fn check_not_replaced(&self, generation: u64) -> Result<(), String> {
         let lease = if self.bucket().is_ok() { self.lease().await? } else { None };
-        lease
-            .filter(|lease| lease.key_id == self.key_id())
-            .map_or(Ok(()), |lease| self.check_generation(&lease, generation))
+        self.check_generation(lease.as_ref(), generation)
     }
 
-    fn check_generation(&self, lease: &Lease, generation: u64) -> Result<(), String> {
-        if lease.generation <= generation {
+    fn check_generation(&self, lease: Option<&Lease>, generation: u64) -> Result<(), String> {
+        if lease.is_none_or(|lease| lease.key_id != self.key_id() || lease.generation <= generation) {
+            self.lease_status.set(Standing::Current);
             return Ok(());
         }
-        Err(format!(
-            "this platform was restored on other servers, which use the bucket now. If those are off for good, delete \
-             the object {}/config",
+        let message = format!(
+            "this platform was restored on other servers, which use the bucket now: reach them with `atoll context set \
+             NAME --api URL`. If those are off for good, the operator deletes the object {}/config",
             self.bucket()?.prefix(FOLDER)
-        ))
+        );
+        self.lease_status.set(Standing::Replaced(message.clone()));
+        Err(message)
     }
 
     pub(crate) async fn write_lease(&self, lease: &Lease) -> Result<(), String> {
