@@ -52,6 +52,12 @@ pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
                 "done: the service's next instance gets them"
             };
             progress::recoverable(&api, &volumes.app, &volumes.id).await?;
+            if before.iter().any(|set| set.id == volumes.id && set.state == VolumeState::Replaced) {
+                out::note(&out::harmless(&format!(
+                    "note: their backup may be outdated for a while; `atoll backups create {}/{}` waits for a new one",
+                    volumes.app, volumes.service
+                )));
+            }
             out::note(result);
             if global.output == Format::Json {
                 out::json(&used);

@@ -167,7 +167,7 @@ pub(crate) fn put_running_first(change: &mut Change<'_>) -> Result<(), StoreErro
 }
 
 /// The services with volumes whose names start with `prefix`, also those that are not deployed.
-pub(super) fn services(store: &Change<'_>, prefix: &str) -> BTreeSet<ClusterName> {
+pub(crate) fn services(store: &Change<'_>, prefix: &str) -> BTreeSet<ClusterName> {
     store.list::<VolumeSet>(prefix).into_iter().map(|set| set.cluster).collect()
 }
 

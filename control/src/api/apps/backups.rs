@@ -6,7 +6,7 @@ use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
 use crate::apps::recovery::is_rehearsal;
 use crate::apps::restores::{self, destination};
-use crate::apps::volume_order::VolumeOrder;
+use crate::apps::volume_order::{self, VolumeOrder};
 use crate::apps::volumes::{give_up, is_lost};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
@@ -173,10 +173,18 @@ fn selected_volumes(
     let sets = Vec::from_iter(
         order.active().chain(order.surplus().filter(|set| !has_active || filter(set))).cloned(),
     );
-    match sets.is_empty() {
-        true => Err(Problem::not_found(format!("`{}/{}` has no volumes", cluster.app, cluster.service))),
-        false => Ok(sets),
+    if sets.is_empty() {
+        let others = volume_order::services(store, &format!("{}/{}/", cluster.org, cluster.app));
+        let other = others.iter().find(|other| *other != cluster);
+        let hint = other.map(|other| format!("; name a service that has some, such as `{}`", other.service));
+        return Err(Problem::not_found(format!(
+            "`{}/{}` has no volumes{}",
+            cluster.app,
+            cluster.service,
+            hint.unwrap_or_default()
+        )));
     }
+    Ok(sets)
 }
 
 /// Restores a backup into new volumes

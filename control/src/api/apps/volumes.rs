@@ -220,6 +220,7 @@ pub(in crate::api) async fn make_used(
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     let (org, now_ms, world) = (request.caller.org.clone(), api.context().now_ms, api.world());
+    let has_storage = api.backups.is_some();
     change(&api, request, move |change| {
         let set = find(change, &org, &id).and_then(at_rest)?;
         let order = VolumeOrder::read(change, &set.cluster);
@@ -261,8 +262,10 @@ pub(in crate::api) async fn make_used(
         // Replaced volumes get no backups, so theirs may lack the writes for which they are taken back.
         if set.replaced
             && backup_spec(change, &set.cluster).is_some_and(|spec| !spec.off)
-            && let Some(backups) = change.get::<Backups>(&Backups::tail(&set.cluster, &set.id))
+            && has_storage
         {
+            let stored = change.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
+            let backups = stored.unwrap_or_else(|| Backups::of(set.clone()));
             change.put(&Backups { asked_ms: now_ms, ..backups })?;
         }
         let detail =
