@@ -173,6 +173,10 @@ fn regions_get_what_the_policy_says() {
     };
     deploy("");
     let spread = Spread { platform: &platform, state: state.clone() };
+    // A deploy ends once each edge reaches any region, which need not be its own yet.
+    wait_until("the edge's own region serves", SOON, || {
+        platform.curl(&platform.edges()[0], "far", "/").run().header("atoll-region") == Some("cdg")
+    });
     let (all, _) = spread.ask("far", "/", 100);
     assert_eq!(all.len(), 1, "the nearest region alone: {all:?}");
     let near = all.into_keys().next().unwrap();
