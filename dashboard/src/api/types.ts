@@ -380,6 +380,8 @@ export type BackupView = {
   volumes: string[];
   /** The id of the volumes. */
   volumes_id: string;
+  /** Why its files may be inconsistent; empty if nothing was noticed. */
+  warning?: string;
 };
 
 /** Backups that are being removed. */
@@ -3421,6 +3423,8 @@ export type VolumesView = {
   backup_ms?: number | null;
   /** When the last attempt to back them up was begun. */
   backup_tried_ms?: number | null;
+  /** Why their newest backup may be inconsistent. */
+  backup_warning?: string;
   created_ms: number;
   /** Why they are missing, or why no instance will get them; otherwise empty. */
   detail: string;
