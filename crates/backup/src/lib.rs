@@ -8,6 +8,7 @@
 
 mod background;
 mod credentials;
+mod disk;
 mod folder;
 mod http;
 mod remote;

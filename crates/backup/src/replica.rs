@@ -132,7 +132,7 @@ impl Replica {
 
     /// The bytes that copies may take.
     pub fn room(&self) -> io::Result<u64> {
-        crate::folder::spare_bytes(&self.0)
+        crate::disk::spare_bytes(&self.0)
     }
 
     /// The repository of this name.

@@ -5,7 +5,7 @@
 
 use super::root::Root;
 use super::writes::change_time;
-use crate::folder::spare_bytes;
+use crate::disk::spare_bytes;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use std::fs::{File, Metadata};
