@@ -12,6 +12,7 @@ use rustic_core::{
     ErrorKind, Excludes, LocalSource, LocalSourceFilterOptions, LocalSourceSaveOptions, ReadSource,
     ReadSourceEntry, ReadSourceOpen, RusticError, RusticResult,
 };
+use rustix::io::Errno;
 use sqlite::FileCopy;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error as _;
@@ -47,6 +48,10 @@ impl FirstReadError {
             cause = next.source();
         }
         let what = last.unwrap_or_else(|| error.to_string());
+        // The errors of the folder's walk have their cause only as text.
+        if what.ends_with(&Errno::NOENT.to_string()) {
+            return;
+        }
         self.note(match path {
             Some(path) => format!("{}: {what}", path.display()),
             None => what,

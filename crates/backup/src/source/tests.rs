@@ -1,8 +1,10 @@
 //! Backups of files that a program writes meanwhile.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+use super::{BackupSource, ConcurrentWrites, FirstReadError};
 use crate::{Folder, ReadBack, Repository};
 use atoll_testkit::require;
+use rustic_core::ReadSource;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -91,9 +93,28 @@ fn only_writes_to_earlier_binary_files_are_reported() {
         fs::metadata(data.path().join("log")).unwrap().modified().unwrap() > start
     });
     ["upload", "pages"].into_iter().for_each(write);
-    let writes = super::ConcurrentWrites::new(data.path(), start);
+    let writes = ConcurrentWrites::new(data.path(), start);
     for path in ["idle", "log", "upload", "pages"].map(|name| data.path().join(name)) {
         writes.check(&path, &fs::File::open(&path).unwrap());
     }
     assert_eq!(writes.warning().unwrap(), "`pages` was written during the backup");
+}
+
+#[test]
+fn what_is_removed_after_its_folder_was_listed_is_no_fault() {
+    let data = tempfile::tempdir().unwrap();
+    let path = |name: &str| data.path().join(name);
+    for name in ["a", "b", "file", "last"] {
+        fs::write(path(name), "").unwrap();
+    }
+    fs::create_dir(path("folder")).unwrap();
+    let unreadable = FirstReadError::default();
+    let source =
+        BackupSource::new(data.path(), &[data.path().to_owned()], &[], unreadable.clone(), None).unwrap();
+    let mut paths = source.entries().flatten().map(|entry| entry.path);
+    assert!(paths.any(|one| one == path("a")));
+    fs::remove_file(path("file")).unwrap();
+    fs::remove_dir(path("folder")).unwrap();
+    assert_eq!(Vec::from_iter(paths), [path("b"), path("last")]);
+    assert_eq!(unreadable.first(), None);
 }
