@@ -6,7 +6,7 @@ use super::volumes::progress::{healthy, recoverable, wait};
 use super::{api, api_to_change, ids, lists};
 use crate::api::{Api, encode};
 use crate::args::{BackupsArgs, BackupsCommand, Global};
-use crate::failure::{Exit, Failure, Outcome};
+use crate::failure::{Exit, Outcome};
 use crate::out::{self, Column, Format};
 use atoll_api_types::apps::ServiceView;
 use atoll_api_types::decode;
@@ -110,7 +110,6 @@ async fn create(of: &str, global: &Global) -> Outcome {
     let path = format!("/v1/apps/{}/services/{}/backups", encode(app), encode(service));
     let asked = api.change(Method::POST, &path, None).await?;
     let BackupResponse { volumes: sets, asked_ms } = decode(&asked)?;
-    check_deployed(&api, app, service).await?;
     note_missing(&api, (app, service), &sets).await;
     out::note(&match sets.len() {
         1 => "backing up the volumes of 1 instance".to_owned(),
@@ -119,7 +118,11 @@ async fn create(of: &str, global: &Global) -> Outcome {
     let start = Instant::now();
     for set in &sets {
         wait(&api, app, set, async |volumes| {
-            let result = outcome(asked_ms, volumes.backup_tried_ms, &volumes.backup_failure).or_else(|| {
+            let result = outcome(asked_ms, volumes.backup_tried_ms, &volumes.backup_failure);
+            if result.is_none() && volumes.instance.is_none() && is_removed(&api, app, service).await {
+                return Some(Err(format!("{app}/{service} is not deployed: its volumes are backed up once it is again")));
+            }
+            let result = result.or_else(|| {
                 (volumes.host_lost && start.elapsed() > HOST_TIMEOUT).then(|| {
                     Err(format!(
                         "host {} does not answer, so the volumes {set} are backed up only when it returns; `atoll \
@@ -163,15 +166,9 @@ fn note_inconsistency(BackupView { id, warning, .. }: &BackupView) {
 }
 
 /// Control keeps the request of a service that is not deployed, since only its manifest says how to back it up.
-async fn check_deployed(api: &Api, app: &str, service: &str) -> Outcome {
-    match api.list_as::<ServiceView>(&format!("/v1/services?app={}", encode(app))).await {
-        Ok(all) if all.iter().all(|view| view.service != service) => {
-            let text = format!("{app}/{service} is not deployed, so its volumes are not backed up now");
-            Err(Failure::failed(out::harmless(&text))
-                .fix("deploy it again; the backup then follows by itself"))
-        }
-        _ => Ok(()),
-    }
+async fn is_removed(api: &Api, app: &str, service: &str) -> bool {
+    let services = api.list_as::<ServiceView>(&format!("/v1/services?app={}", encode(app))).await;
+    services.is_ok_and(|all| all.iter().all(|view| view.service != service))
 }
 
 /// Warns of the volumes that control has left out of a request, because a recovery has not brought them back.
