@@ -120,7 +120,7 @@ async fn create(of: &str, global: &Global) -> Outcome {
         wait(&api, app, set, async |volumes| {
             let result = outcome(asked_ms, volumes.backup_tried_ms, &volumes.backup_failure);
             if result.is_none() && volumes.instance.is_none() && is_removed(&api, app, service).await {
-                return Some(Err(format!("{app}/{service} is not deployed: its volumes are backed up once it is again")));
+                return Some(Err(format!("{app}/{service} is not deployed: the backup follows its next deploy")));
             }
             let result = result.or_else(|| {
                 (volumes.host_lost && start.elapsed() > HOST_TIMEOUT).then(|| {

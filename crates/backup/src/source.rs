@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error as _;
 use std::fs;
 use std::io::{self, Read};
-use std::iter::Peekable;
+use std::iter::{Peekable, successors};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -35,28 +35,6 @@ impl FirstReadError {
     pub(crate) fn note(&self, what: String) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(what);
     }
-
-    /// Programs remove files while the backup runs. That is no fault.
-    fn note_error(&self, error: &RusticError, path: Option<&Path>) {
-        let mut cause = error.source();
-        let mut last = None;
-        while let Some(next) = cause {
-            if next.downcast_ref::<io::Error>().is_some_and(|io| io.kind() == io::ErrorKind::NotFound) {
-                return;
-            }
-            last = Some(next.to_string());
-            cause = next.source();
-        }
-        let what = last.unwrap_or_else(|| error.to_string());
-        // The errors of the folder's walk have their cause only as text.
-        if what.ends_with(&Errno::NOENT.to_string()) {
-            return;
-        }
-        self.note(match path {
-            Some(path) => format!("{}: {what}", path.display()),
-            None => what,
-        });
-    }
 }
 
 /// The files below a folder. The program that writes there may exchange a file for a link at any moment, and this reads with
@@ -72,6 +50,19 @@ struct ReadContext {
     unreadable: FirstReadError,
     /// `None` if no program writes to the files.
     writes: Option<Arc<ConcurrentWrites>>,
+}
+
+impl ReadContext {
+    fn is_excluded(&self, path: &Path) -> bool {
+        self.excluded.iter().any(|excluded| path.starts_with(excluded))
+    }
+
+    /// A file that is gone does not fail the backup, but marks it: under a new name, it would be missing.
+    fn note_removal(&self, path: &Path) {
+        if let Some(writes) = self.writes.as_ref().filter(|_| !self.is_excluded(path)) {
+            writes.note_removal(path);
+        }
+    }
 }
 
 impl BackupSource {
@@ -147,12 +138,12 @@ impl Iterator for Entries {
             let ReadSourceEntry { path, node, open } = match self.files.next()? {
                 Ok(entry) => entry,
                 Err(error) => {
-                    self.context.unreadable.note_error(&error, None);
+                    self.note_error(&error);
                     return Some(Err(error));
                 }
             };
             self.superseded.retain(|ahead| *ahead >= path);
-            if self.is_excluded(&path) || (node.is_file() && self.superseded.contains(&path)) {
+            if self.context.is_excluded(&path) || (node.is_file() && self.superseded.contains(&path)) {
                 continue;
             }
             let entry = ReadSourceEntry { open: open.map(|_by_path| self.file(&path, None)), path, node };
@@ -164,8 +155,20 @@ impl Iterator for Entries {
 }
 
 impl Entries {
-    fn is_excluded(&self, path: &Path) -> bool {
-        self.context.excluded.iter().any(|excluded| path.starts_with(excluded))
+    /// The errors of the library's walk have their cause and their path only as text.
+    fn note_error(&self, error: &RusticError) {
+        let causes =
+            Vec::from_iter(successors(error.source(), |cause| (*cause).source()).map(ToString::to_string));
+        let cause = causes.last().cloned().unwrap_or_else(|| error.to_string());
+        if !cause.ends_with(&Errno::NOENT.to_string()) {
+            return self.context.unreadable.note(cause);
+        }
+        let (text, folder) = (causes.join(": "), &self.context.root.path);
+        let rest = text.split_once(&format!("{}/", folder.display())).map(|(_, rest)| rest);
+        let path = folder.join(rest.and_then(|rest| rest.split([':', '`', '"']).next()).unwrap_or("…"));
+        if !self.superseded.contains(&path) {
+            self.context.note_removal(&path);
+        }
     }
 
     fn file(&self, path: &Path, copy: Option<fs::File>) -> File {
@@ -191,7 +194,7 @@ impl Entries {
                 (metadata.len(), metadata.ino(), metadata.nlink());
             node.meta.mtime = metadata.modified().ok().and_then(|time| Timestamp::try_from(time).ok());
             node.meta.ctime = Timestamp::try_from(writes::change_time(&metadata)).ok();
-            if !self.is_excluded(&path) {
+            if !self.context.is_excluded(&path) {
                 let open = Some(self.file(&path, Some(file)));
                 self.copies.insert(path.clone(), ReadSourceEntry { path, node, open });
             }
@@ -213,9 +216,12 @@ impl ReadSourceOpen for File {
         let Self { path, copy, context } = self;
         let writes = context.writes.clone().filter(|_| copy.is_none());
         let file = copy.map_or_else(|| context.root.open(&path), Ok).map_err(|cause| {
+            match cause.kind() {
+                io::ErrorKind::NotFound => context.note_removal(&path),
+                _ => context.unreadable.note(format!("{}: {cause}", path.display())),
+            }
             RusticError::with_source(ErrorKind::InputOutput, "A file can't be opened.", cause)
-        });
-        let file = file.inspect_err(|error| context.unreadable.note_error(error, Some(&path)))?;
+        })?;
         Ok(FileReader { file, path, writes, unreadable: context.unreadable.clone() })
     }
 }

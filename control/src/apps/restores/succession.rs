@@ -69,7 +69,7 @@ struct Succession {
     /// The usable volumes from now on, in their order.
     sets: Vec<VolumeSet>,
     predecessor: Option<VolumeSet>,
-    /// Surplus volumes that would bring the replaced data back, or come first after the instance has changed its region.
+    /// Surplus volumes that would bring the replaced data back, or come first after a change of the region.
     outdated: Vec<VolumeSet>,
 }
 

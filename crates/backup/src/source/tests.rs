@@ -101,20 +101,29 @@ fn only_writes_to_earlier_binary_files_are_reported() {
 }
 
 #[test]
-fn what_is_removed_after_its_folder_was_listed_is_no_fault() {
+fn what_is_removed_after_its_folder_was_listed_only_marks_the_backup() {
     let data = tempfile::tempdir().unwrap();
     let path = |name: &str| data.path().join(name);
-    for name in ["a", "b", "file", "last"] {
+    for name in ["a", "b", "excluded", "file", "last"] {
         fs::write(path(name), "").unwrap();
     }
     fs::create_dir(path("folder")).unwrap();
+    let writes = Arc::new(ConcurrentWrites::new(data.path(), SystemTime::now()));
     let unreadable = FirstReadError::default();
-    let source =
-        BackupSource::new(data.path(), &[data.path().to_owned()], &[], unreadable.clone(), None).unwrap();
+    let source = BackupSource::new(
+        data.path(),
+        &[data.path().to_owned()],
+        &["excluded".to_owned()],
+        unreadable.clone(),
+        Some(Arc::clone(&writes)),
+    )
+    .unwrap();
     let mut paths = source.entries().flatten().map(|entry| entry.path);
     assert!(paths.any(|one| one == path("a")));
+    fs::remove_file(path("excluded")).unwrap();
     fs::remove_file(path("file")).unwrap();
     fs::remove_dir(path("folder")).unwrap();
     assert_eq!(Vec::from_iter(paths), [path("b"), path("last")]);
     assert_eq!(unreadable.first(), None);
+    assert_eq!(writes.warning().unwrap(), "`file` was removed or renamed during the backup");
 }

@@ -15,12 +15,19 @@ pub(crate) struct ConcurrentWrites {
     folder: PathBuf,
     start: SystemTime,
     first_file: OnceLock<PathBuf>,
+    first_removal: OnceLock<PathBuf>,
     failed_copy: OnceLock<String>,
 }
 
 impl ConcurrentWrites {
     pub(crate) fn new(folder: &Path, start: SystemTime) -> Self {
-        Self { folder: folder.to_owned(), start, first_file: OnceLock::new(), failed_copy: OnceLock::new() }
+        Self {
+            folder: folder.to_owned(),
+            start,
+            first_file: OnceLock::new(),
+            first_removal: OnceLock::new(),
+            failed_copy: OnceLock::new(),
+        }
     }
 
     /// Examines a file that has been read. Text files and new ones don't count: logs and uploads would mark every
@@ -38,6 +45,10 @@ impl ConcurrentWrites {
         }
     }
 
+    pub(super) fn note_removal(&self, path: &Path) {
+        self.first_removal.get_or_init(|| path.to_owned());
+    }
+
     /// Notes why a database is read in place. That matters only if it is written meanwhile.
     pub(super) fn note_failed_copy(&self, path: &Path, cause: &io::Error) {
         self.failed_copy
@@ -46,9 +57,10 @@ impl ConcurrentWrites {
 
     /// Why the backup may be inconsistent.
     pub(crate) fn warning(&self) -> Option<String> {
-        let (name, remark) =
-            (self.name(self.first_file.get()?), self.failed_copy.get().map_or("", String::as_str));
-        Some(format!("`{name}` was written during the backup{remark}"))
+        let written = self.first_file.get().map(|path| (path, "written"));
+        let (path, change) = written.or_else(|| Some((self.first_removal.get()?, "removed or renamed")))?;
+        let remark = self.failed_copy.get().map_or("", String::as_str);
+        Some(format!("`{}` was {change} during the backup{remark}", self.name(path)))
     }
 
     fn name(&self, path: &Path) -> String {
