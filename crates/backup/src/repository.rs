@@ -9,6 +9,7 @@ mod reader;
 mod repair;
 mod restore;
 mod retention;
+mod staging;
 mod verify;
 
 pub use metadata::RepositoryMetadata;
@@ -186,50 +187,6 @@ mod tests {
     use crate::folder::Folder;
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
-
-    /// A folder that has no room for an index, which a backup writes after its packs.
-    #[derive(Debug)]
-    struct FullFolder(Arc<dyn Storage>);
-
-    impl Storage for FullFolder {
-        fn list(&self, kind: RepositoryFileKind) -> Result<Vec<(String, u64)>, String> {
-            self.0.list(kind)
-        }
-
-        fn read(&self, file: &FileName, range: Option<crate::Range>) -> Result<bytes::Bytes, String> {
-            self.0.read(file, range)
-        }
-
-        fn write(&self, file: &FileName, content: bytes::Bytes) -> Result<(), String> {
-            match file.kind() {
-                RepositoryFileKind::Index => Err(std::io::Error::from(Errno::NOSPC).to_string()),
-                _ => self.0.write(file, content),
-            }
-        }
-
-        fn remove(&self, file: &FileName) -> Result<(), String> {
-            self.0.remove(file)
-        }
-    }
-
-    #[test]
-    fn a_backup_that_fills_the_storage_leaves_nothing() {
-        let [data, store] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let repository =
-            Repository { storage: Arc::new(Folder::new(store.path())), password: "a".to_owned() };
-        let back_up = |repository: &Repository, rows| {
-            fs::write(data.path().join("rows"), rows).unwrap();
-            repository.back_up(data.path(), &[], 2, ReadBack::Sample)
-        };
-        let first = back_up(&repository, "1").unwrap();
-        let full = Repository {
-            storage: Arc::new(FullFolder(Arc::clone(&repository.storage))),
-            ..repository.clone()
-        };
-        assert!(back_up(&full, "12").unwrap_err().is_storage_full());
-        assert_eq!(repository.storage.list(RepositoryFileKind::Data).unwrap().len(), 2);
-        repository.verify(&first[0].id).unwrap();
-    }
 
     #[test]
     fn what_was_backed_up_comes_back() {

@@ -1,5 +1,6 @@
 //! Makes a backup, and removes those that have expired.
 
+use super::staging::SnapshotStaging;
 use super::{BackupError, REPAIR_TAG, ReadBack, Repository, Retention, StoredBackup, kept};
 use crate::source::{BackupSource, ConcurrentWrites, FirstReadError};
 use rustic_core::repofile::SnapshotFile;
@@ -10,6 +11,16 @@ use rustic_core::{
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
+
+/// The files of one backup.
+struct Selection<'a> {
+    folder: &'a Path,
+    /// The folder itself, or sorted entries of it.
+    paths: &'a [PathBuf],
+    exclude: &'a [String],
+    /// Whether a program may write to them meanwhile.
+    is_in_use: bool,
+}
 
 impl Repository {
     /// Backs up what is in `folder`, and then removes all but the newest backups. Returns those that are left, oldest first.
@@ -25,10 +36,11 @@ impl Repository {
         keep: usize,
         read_back: ReadBack,
     ) -> Result<Vec<StoredBackup>, BackupError> {
-        self.archive(folder, &[folder.to_owned()], exclude, Retention { last: keep, daily: 0 }, read_back)
+        let selection = Selection { folder, paths: &[folder.to_owned()], exclude, is_in_use: true };
+        self.archive(&selection, Retention { last: keep, daily: 0 }, read_back)
     }
 
-    /// The same for those entries of `folder` that have one of these names.
+    /// The same for those entries of `folder` that have one of these names. Their files must not change in place.
     ///
     /// # Errors
     /// As for [`Self::back_up`].
@@ -50,56 +62,27 @@ impl Repository {
             paths.extend(path.try_exists().unwrap_or(true).then_some(path));
         }
         paths.sort();
-        match paths.is_empty() {
-            true => Err(BackupError::Unreadable(format!("{} has nothing to back up", folder.display()))),
-            false => self.archive(folder, &paths, &[], retention, read_back),
+        if paths.is_empty() {
+            return Err(BackupError::Unreadable(format!("{} has nothing to back up", folder.display())));
         }
+        self.archive(
+            &Selection { folder, paths: &paths, exclude: &[], is_in_use: false },
+            retention,
+            read_back,
+        )
     }
 
     fn archive(
         &self,
-        folder: &Path,
-        paths: &[PathBuf],
-        exclude: &[String],
+        selection: &Selection<'_>,
         retention: Retention,
         read_back: ReadBack,
     ) -> Result<Vec<StoredBackup>, BackupError> {
         let restic = self.open_or_create()?;
-        let attempt = |follows_repair: bool| {
-            let unsound = |error| BackupError::Storage(BackupError::from(error).to_string());
-            let indexed =
-                self.reopen(&restic, FirstReadError::default())?.to_indexed_ids().map_err(unsound)?;
-            indexed.get_all_snapshots().map_err(unsound)?;
-            let unreadable = FirstReadError::default();
-            // Only control backs up single entries, and it changes none of their files in place.
-            let writes =
-                (paths == [folder]).then(|| Arc::new(ConcurrentWrites::new(folder, SystemTime::now())));
-            let source = BackupSource::new(folder, paths, exclude, unreadable.clone(), writes.clone())?;
-            // The library trusts that the unchanged folders of the previous backup are still there.
-            let parent = ParentOptions::default().force(follows_repair);
-            let options =
-                BackupOptions::default().as_path(PathBuf::from("/")).no_scan(true).parent_opts(parent);
-            let snapshot = SnapshotOptions::default().host("atoll".to_owned());
-            let snapshot = if follows_repair { snapshot.add_tags(REPAIR_TAG)? } else { snapshot };
-            let made = indexed.archive(&options, &source, snapshot.to_snapshot()?, &[folder.to_owned()])?;
-            drop(indexed);
-            let made = match writes.and_then(|writes| writes.warning()) {
-                Some(warning) => describe(&restic, &made, warning)?,
-                None => made,
-            };
-            let result = match unreadable.first() {
-                Some(what) => Err(BackupError::Unreadable(what)),
-                None => self.check(&restic, vec![made.tree], read_back),
-            };
-            if result.is_err() {
-                restic.delete_snapshots(&[made.id])?;
-            }
-            result.map(|()| made)
-        };
-        let result = match attempt(false) {
+        let result = match self.attempt(&restic, selection, read_back, false) {
             Err(BackupError::Storage(cause)) => {
                 tracing::warn!(cause, "earlier backups are damaged; this one stores its parts again");
-                self.repair(&restic).and_then(|()| attempt(true))
+                self.repair(&restic).and_then(|()| self.attempt(&restic, selection, read_back, true))
             }
             result => result,
         };
@@ -110,40 +93,81 @@ impl Repository {
                 tracing::warn!(%error, "the parts of a failed backup stay for now");
             }
         }
-        let made = result?;
-        let mut all = restic.get_all_snapshots()?;
-        all.sort_by_key(|snapshot| snapshot.time.timestamp());
-        let mut keeps = retention.keeps();
-        // Backups from a clock that was ahead must not push out the new one.
-        let (all, old): (Vec<_>, Vec<_>) =
-            all.into_iter().rev().partition(|snapshot| keeps(kept(snapshot).at_ms) || snapshot.id == made.id);
-        if !old.is_empty() {
-            restic.delete_snapshots(&old.iter().map(|snapshot| snapshot.id).collect::<Vec<_>>())?;
-            // An earlier backup may be incomplete, which its verification reports. The new one is whole.
-            if let Err(error) = prune(&restic, &PruneOptions::default()) {
-                tracing::warn!(%error, "unused parts of backups stay for now");
-            }
+        expire(&restic, retention, &result?)
+    }
+
+    /// Returns the new backup's id. If it fails, the storage has no new snapshot.
+    fn attempt(
+        &self,
+        restic: &Restic<OpenStatus>,
+        selection: &Selection<'_>,
+        read_back: ReadBack,
+        follows_repair: bool,
+    ) -> Result<String, BackupError> {
+        let staging = Arc::new(SnapshotStaging::new(Arc::clone(&self.storage)));
+        let staged = Self { storage: Arc::<SnapshotStaging>::clone(&staging), ..self.clone() };
+        // The library trusts that the unchanged folders of the previous backup are still there.
+        let parent = ParentOptions::default().force(follows_repair);
+        let mut snapshot = staged.pass(restic, selection, parent)?;
+        self.check(restic, vec![snapshot.tree], read_back)?;
+        if follows_repair {
+            snapshot.tags.add(REPAIR_TAG.to_owned());
         }
-        Ok(all.iter().rev().map(kept).collect())
+        staged.reopen(restic, FirstReadError::default())?.save_snapshots(vec![snapshot])?;
+        staging.commit_last().map_err(BackupError::Failed)
+    }
+
+    /// Stores the files that differ from those of the parent. The snapshot's description is its warning.
+    fn pass(
+        &self,
+        restic: &Restic<OpenStatus>,
+        &Selection { folder, paths, exclude, is_in_use }: &Selection<'_>,
+        parent: ParentOptions,
+    ) -> Result<SnapshotFile, BackupError> {
+        let unsound = |error| BackupError::Storage(BackupError::from(error).to_string());
+        let indexed = self.reopen(restic, FirstReadError::default())?.to_indexed_ids().map_err(unsound)?;
+        indexed.get_all_snapshots().map_err(unsound)?;
+        let unreadable = FirstReadError::default();
+        let writes = is_in_use.then(|| Arc::new(ConcurrentWrites::new(folder, SystemTime::now())));
+        let source = BackupSource::new(folder, paths, exclude, unreadable.clone(), writes.clone())?;
+        let options = BackupOptions::default().as_path(PathBuf::from("/")).no_scan(true).parent_opts(parent);
+        let snapshot = SnapshotOptions::default().host("atoll".to_owned()).to_snapshot()?;
+        let snapshot = indexed.archive(&options, &source, snapshot, &[folder.to_owned()])?;
+        if let Some(what) = unreadable.first() {
+            return Err(BackupError::Unreadable(what));
+        }
+        Ok(SnapshotFile { description: writes.and_then(|writes| writes.warning()), ..snapshot })
     }
 }
 
-/// Replaces a snapshot with one that has this description. Its id changes, which is the hash of its file.
-fn describe(
+/// Removes the backups that `retention` does not keep. Returns the others, oldest first.
+fn expire(
     restic: &Restic<OpenStatus>,
-    snapshot: &SnapshotFile,
-    text: String,
-) -> Result<SnapshotFile, BackupError> {
-    let saved = restic.save_snapshots(vec![SnapshotFile { description: Some(text), ..snapshot.clone() }]);
-    restic.delete_snapshots(&[snapshot.id]).and(saved)?;
-    let replacement = restic
-        .get_all_snapshots()?
-        .into_iter()
-        .find(|other| other.tree == snapshot.tree && other.description.is_some());
-    replacement.ok_or_else(|| BackupError::Failed("the storage does not list the new backup".to_owned()))
+    retention: Retention,
+    new_id: &str,
+) -> Result<Vec<StoredBackup>, BackupError> {
+    let mut all = restic.get_all_snapshots()?;
+    all.sort_by_key(|snapshot| snapshot.time.timestamp());
+    let mut keeps = retention.keeps();
+    // Backups from a clock that was ahead must not push out the new one.
+    let (all, old): (Vec<_>, Vec<_>) = all.into_iter().rev().partition(|snapshot| {
+        let backup = kept(snapshot);
+        keeps(backup.at_ms) || backup.id == new_id
+    });
+    if !old.is_empty() {
+        restic.delete_snapshots(&old.iter().map(|snapshot| snapshot.id).collect::<Vec<_>>())?;
+        // An earlier backup may be incomplete, which its verification reports. The new one is whole.
+        if let Err(error) = prune(restic, &PruneOptions::default()) {
+            tracing::warn!(%error, "unused parts of backups stay for now");
+        }
+    }
+    Ok(all.iter().rev().map(kept).collect())
 }
 
 /// Removes unused packs. It refuses while a backup lacks a part, which one of them might have.
 fn prune(restic: &Restic<OpenStatus>, options: &PruneOptions) -> Result<(), BackupError> {
     Ok(restic.prune(options, restic.prune_plan(options)?)?)
 }
+
+#[cfg(test)]
+mod tests;

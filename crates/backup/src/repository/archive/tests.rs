@@ -1,0 +1,76 @@
+//! Backups that meet a fault of the storage, or a change of their files.
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+use crate::{FileName, Folder, Range, ReadBack, Repository, RepositoryFileKind, Storage};
+use bytes::Bytes;
+use rustix::io::Errno;
+use std::sync::Arc;
+use std::{fmt, fs, io};
+
+/// A folder that calls a function before each write, which may refuse it. It removes no snapshot, as after a crash.
+struct HookedFolder<F>(Folder, F);
+
+impl<F> fmt::Debug for HookedFolder<F> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
+
+impl<F: Fn(RepositoryFileKind) -> Result<(), String> + Send + Sync + 'static> Storage for HookedFolder<F> {
+    fn list(&self, kind: RepositoryFileKind) -> Result<Vec<(String, u64)>, String> {
+        Storage::list(&self.0, kind)
+    }
+
+    fn read(&self, file: &FileName, range: Option<Range>) -> Result<Bytes, String> {
+        Storage::read(&self.0, file, range)
+    }
+
+    fn write(&self, file: &FileName, content: Bytes) -> Result<(), String> {
+        self.1(file.kind()).and_then(|()| Storage::write(&self.0, file, content))
+    }
+
+    fn remove(&self, file: &FileName) -> Result<(), String> {
+        match file.kind() {
+            RepositoryFileKind::Snapshots => Err("the host is gone".to_owned()),
+            _ => Storage::remove(&self.0, file),
+        }
+    }
+}
+
+fn repository(storage: impl Storage) -> Repository {
+    Repository { storage: Arc::new(storage), password: "a".to_owned() }
+}
+
+#[test]
+fn a_backup_that_fills_the_storage_leaves_nothing() {
+    let [data, store] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let back_up = |repository: &Repository, rows| {
+        fs::write(data.path().join("rows"), rows).unwrap();
+        repository.back_up(data.path(), &[], 2, ReadBack::Sample)
+    };
+    let plain = repository(Folder::new(store.path()));
+    let first = back_up(&plain, "1").unwrap();
+    // A backup writes its index after its packs.
+    let full = repository(HookedFolder(Folder::new(store.path()), |kind| match kind {
+        RepositoryFileKind::Index => Err(io::Error::from(Errno::NOSPC).to_string()),
+        _ => Ok(()),
+    }));
+    assert!(back_up(&full, "12").unwrap_err().is_storage_full());
+    assert_eq!(plain.storage.list(RepositoryFileKind::Data).unwrap().len(), 2);
+    plain.verify(&first[0].id).unwrap();
+}
+
+#[test]
+fn a_backup_that_fails_its_check_is_never_listed() {
+    let [data, store] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    fs::write(data.path().join("rows"), "1").unwrap();
+    let packs = store.path().join("data");
+    let lossy = repository(HookedFolder(Folder::new(store.path()), move |kind| {
+        if kind == RepositoryFileKind::Index {
+            let _absent = fs::remove_dir_all(&packs);
+        }
+        Ok(())
+    }));
+    lossy.back_up(data.path(), &[], 2, ReadBack::Sample).unwrap_err();
+    assert_eq!(lossy.storage.list(RepositoryFileKind::Snapshots).unwrap(), []);
+}
