@@ -6,7 +6,7 @@ use crate::expand::expand;
 use crate::program;
 use crate::streams::{ExecContext, Isolation};
 use crate::volumes::size::SizeLimit;
-use atoll_backup::{BackupError, ReadBack, RemoteRepository, Repository, in_background};
+use atoll_backup::{BackupError, ReadBack, RemoteRepository, Repository, Retention, in_background};
 use atoll_model::ServiceSpec;
 use atoll_process::files::private_dir;
 use atoll_wire::node::{BackUpVolumes, KeptBackup, RestoreVolumes};
@@ -48,6 +48,9 @@ impl Backups {
             // The backup would have an outdated copy in place of the excluded files.
             return Err("the service does not run, and its backup needs what `before` writes".to_owned());
         }
+        let keep = usize::try_from(question.keep).unwrap_or(usize::MAX);
+        // With a dump, a warning about the files beside it says nothing about the backup's worth.
+        let retention = Retention { unmarked: question.before.is_empty(), ..Retention::last(keep) };
         // Without a program, its files are at rest.
         if let Some(instance) = instance.filter(|_| !question.before.is_empty()) {
             run_before(instance, question.before)
@@ -55,10 +58,9 @@ impl Backups {
                 .map_err(|error| format!("the command `before`: {error}"))?;
         }
         check.await?;
-        let keep = usize::try_from(question.keep).unwrap_or(usize::MAX);
         let read_back = if question.read_back_all { ReadBack::All } else { ReadBack::Sample };
         let kept = self.work(question.ticket, question.password, move |repository| {
-            repository.back_up(&folder, &question.exclude, keep, read_back)
+            repository.back_up(&folder, &question.exclude, retention, read_back)
         });
         let kept = kept.await?.into_iter().map(|kept| KeptBackup {
             id: kept.id,

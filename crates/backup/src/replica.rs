@@ -232,7 +232,7 @@ mod tests {
         let back_up = |replica: &Replica, text| {
             write(&root.path().join("data/file"), text).unwrap();
             let id = open(replica)
-                .back_up(&root.path().join("data"), &[], 1, crate::ReadBack::Sample)
+                .back_up(&root.path().join("data"), &[], crate::Retention::last(1), crate::ReadBack::Sample)
                 .unwrap()
                 .remove(0)
                 .id;

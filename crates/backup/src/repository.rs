@@ -201,10 +201,10 @@ mod tests {
         fs::set_permissions(data.join("rows/one"), fs::Permissions::from_mode(0o640)).unwrap();
         std::os::unix::fs::symlink("rows/one", data.join("link")).unwrap();
 
-        let first = repository.back_up(&data, &[], 2, ReadBack::Sample).unwrap();
+        let first = repository.back_up(&data, &[], Retention::last(2), ReadBack::Sample).unwrap();
         assert_eq!((first.len(), first[0].files), (1, 4));
         fs::write(data.join("rows/one"), "12").unwrap();
-        let second = repository.back_up(&data, &[], 2, ReadBack::Sample).unwrap();
+        let second = repository.back_up(&data, &[], Retention::last(2), ReadBack::Sample).unwrap();
         assert_eq!(second.len(), 2);
         assert!(second[1].added_bytes < 10_000, "what did not change is not sent again: {second:?}");
 
@@ -222,7 +222,7 @@ mod tests {
         assert!(fs::read(unpacked.join("large")).unwrap() == large && unpacked.join("rows/empty").is_dir());
         assert_eq!(fs::read_to_string(unpacked.join("link")).unwrap(), "12");
 
-        let third = repository.back_up(&data, &[], 2, ReadBack::Sample).unwrap();
+        let third = repository.back_up(&data, &[], Retention::last(2), ReadBack::Sample).unwrap();
         assert_eq!(third.len(), 2);
         assert_eq!(third[0], second[1]);
         assert!(matches!(repository.restore(&first[0].id, &back), Err(BackupError::Gone(_))));
@@ -230,11 +230,12 @@ mod tests {
         assert_eq!(fs::read_to_string(back.join("rows/one")).unwrap(), "12");
 
         fs::write(data.join("rows-copy"), "12").unwrap();
-        let partial = repository.back_up(&data, &["rows".to_owned()], 2, ReadBack::Sample).unwrap();
+        let partial =
+            repository.back_up(&data, &["rows".to_owned()], Retention::last(2), ReadBack::Sample).unwrap();
         repository.restore(&partial[1].id, &back).unwrap();
         assert_eq!((back.join("rows").exists(), back.join("rows-copy").exists()), (false, true));
 
         let stranger = Repository { password: "b".to_owned(), ..repository };
-        assert!(stranger.back_up(&data, &[], 2, ReadBack::Sample).is_err());
+        assert!(stranger.back_up(&data, &[], Retention::last(2), ReadBack::Sample).is_err());
     }
 }

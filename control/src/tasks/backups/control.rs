@@ -35,7 +35,7 @@ pub(crate) const MANIFEST_FILE: &str = "manifest.json";
 pub(crate) const STORE_FILE: &str = "store.jsonl";
 pub(crate) const FORMAT: u32 = 1;
 
-const RETENTION: Retention = Retention { last: 10, daily: 14 };
+const RETENTION: Retention = Retention { daily: 14, ..Retention::last(10) };
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The usual time between two backups while the store changes.
 const PAUSE_MIN: Duration = Duration::from_secs(30);

@@ -23,7 +23,7 @@ struct Selection<'a> {
 }
 
 impl Repository {
-    /// Backs up what is in `folder`, and then removes all but the newest backups. Returns those that are left, oldest first.
+    /// Backs up what is in `folder`, and then removes the expired backups. Returns those that are left, oldest first.
     /// Files that did not change are not read again. `exclude` has paths below `folder` that are left out.
     /// If reading it back reveals damage, the backup is made again without the damaged parts.
     ///
@@ -33,11 +33,11 @@ impl Repository {
         &self,
         folder: &Path,
         exclude: &[String],
-        keep: usize,
+        retention: Retention,
         read_back: ReadBack,
     ) -> Result<Vec<StoredBackup>, BackupError> {
         let selection = Selection { folder, paths: &[folder.to_owned()], exclude, is_in_use: true };
-        self.archive(&selection, Retention { last: keep, daily: 0 }, read_back)
+        self.archive(&selection, retention, read_back)
     }
 
     /// The same for those entries of `folder` that have one of these names. Their files must not change in place.
@@ -152,7 +152,7 @@ fn expire(
     // Backups from a clock that was ahead must not push out the new one.
     let (all, old): (Vec<_>, Vec<_>) = all.into_iter().rev().partition(|snapshot| {
         let backup = kept(snapshot);
-        keeps(backup.at_ms) || backup.id == new_id
+        keeps((backup.at_ms, !backup.warning.is_empty())) || backup.id == new_id
     });
     if !old.is_empty() {
         restic.delete_snapshots(&old.iter().map(|snapshot| snapshot.id).collect::<Vec<_>>())?;

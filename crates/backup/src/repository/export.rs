@@ -87,7 +87,7 @@ impl<I: Iterator<Item = Result<Bytes, BackupError>>> Read for ChunkReader<I> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::{Folder, ReadBack};
+    use crate::{Folder, ReadBack, Retention};
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
     use std::sync::Arc;
@@ -103,7 +103,11 @@ mod tests {
         }
         let repository =
             Repository { storage: Arc::new(Folder::new(&path("store"))), password: "a".to_owned() };
-        let id = repository.back_up(&path("data"), &[], 1, ReadBack::Sample).unwrap().remove(0).id;
+        let id = repository
+            .back_up(&path("data"), &[], Retention::last(1), ReadBack::Sample)
+            .unwrap()
+            .remove(0)
+            .id;
         let mut archive = Vec::new();
         repository.export(&id, &mut archive).unwrap();
         let mut archive = tar::Archive::new(&archive[..]);

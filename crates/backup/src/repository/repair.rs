@@ -90,7 +90,7 @@ impl Storage for WithoutFiles {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::{Folder, ReadBack};
+    use crate::{Folder, ReadBack, Retention};
     use RepositoryFileKind::{Config, Data, Index, Keys, Snapshots};
     use std::fs;
     use std::path::PathBuf;
@@ -111,7 +111,11 @@ mod tests {
         }
 
         fn back_up(&self) -> Result<crate::StoredBackup, BackupError> {
-            Ok(self.repository.back_up(&self.path("data"), &[], 9, ReadBack::Sample)?.pop().unwrap())
+            Ok(self
+                .repository
+                .back_up(&self.path("data"), &[], Retention::last(9), ReadBack::Sample)?
+                .pop()
+                .unwrap())
         }
 
         fn path(&self, name: &str) -> PathBuf {

@@ -163,7 +163,7 @@ fn without_set_id((path, mut node): (PathBuf, Node)) -> (PathBuf, Node) {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::{FileName, Folder, ReadBack, RepositoryFileKind};
+    use crate::{FileName, Folder, ReadBack, RepositoryFileKind, Retention};
     use std::fs;
     use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
     use std::sync::Arc;
@@ -175,7 +175,7 @@ mod tests {
         fs::create_dir(&data).unwrap();
         fill(&File::create(data.join("file")).unwrap());
         let repository = Repository { storage: Arc::new(Folder::new(&store)), password: "a".to_owned() };
-        let id = repository.back_up(&data, &[], 1, ReadBack::Sample).unwrap().remove(0).id;
+        let id = repository.back_up(&data, &[], Retention::last(1), ReadBack::Sample).unwrap().remove(0).id;
         (folder, repository, id)
     }
 
@@ -201,7 +201,11 @@ mod tests {
         fs::hard_link(path("data/file"), path("data/link")).unwrap();
         fs::write(path("data/same"), "row").unwrap();
         fs::write(path("data/empty"), "").unwrap();
-        let id = repository.back_up(&path("data"), &[], 1, ReadBack::Sample).unwrap().remove(0).id;
+        let id = repository
+            .back_up(&path("data"), &[], Retention::last(1), ReadBack::Sample)
+            .unwrap()
+            .remove(0)
+            .id;
         for _ in 0..2 {
             repository.restore(&id, &path("copy")).unwrap();
             let contents =
@@ -240,7 +244,7 @@ mod tests {
         let rest = tempfile::tempdir().unwrap();
         assert_eq!(repository.salvage(&id, rest.path()).unwrap(), [PathBuf::from("file")]);
         assert!(!rest.path().join("file").exists());
-        repository.back_up(&folder.path().join("data"), &[], 2, ReadBack::Sample).unwrap();
+        repository.back_up(&folder.path().join("data"), &[], Retention::last(2), ReadBack::Sample).unwrap();
         repository.verify(&id).expect("the next backup stores the missing part again");
     }
 }

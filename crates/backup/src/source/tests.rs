@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::{BackupSource, ConcurrentWrites, FirstReadError};
-use crate::{Folder, ReadBack, Repository};
+use crate::{Folder, ReadBack, Repository, Retention};
 use atoll_testkit::require;
 use rustic_core::ReadSource;
 use std::fs;
@@ -71,7 +71,11 @@ fn sqlite_is_consistent_under_writes() {
     fs::write(data.path().join("wal-files/one"), "1").unwrap();
     let (mut writer, repository) = (start(TRANSFERS, data.path()), repository(store.path()));
     for _ in 0..3 {
-        let backup = repository.back_up(data.path(), &[], 3, ReadBack::Sample).unwrap().pop().unwrap();
+        let backup = repository
+            .back_up(data.path(), &[], Retention::last(3), ReadBack::Sample)
+            .unwrap()
+            .pop()
+            .unwrap();
         assert_eq!(backup.warning, "");
         let restored = tempfile::tempdir().unwrap();
         repository.restore(&backup.id, restored.path()).unwrap();

@@ -1,7 +1,7 @@
 //! Backups that meet a fault of the storage, or a change of their files.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use crate::{FileName, Folder, Range, ReadBack, Repository, RepositoryFileKind, Storage};
+use crate::{FileName, Folder, Range, ReadBack, Repository, RepositoryFileKind, Retention, Storage};
 use bytes::Bytes;
 use rustix::io::Errno;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ fn a_backup_that_fills_the_storage_leaves_nothing() {
     let [data, store] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let back_up = |repository: &Repository, rows| {
         fs::write(data.path().join("rows"), rows).unwrap();
-        repository.back_up(data.path(), &[], 2, ReadBack::Sample)
+        repository.back_up(data.path(), &[], Retention::last(2), ReadBack::Sample)
     };
     let plain = repository(Folder::new(store.path()));
     let first = back_up(&plain, "1").unwrap();
@@ -71,6 +71,6 @@ fn a_backup_that_fails_its_check_is_never_listed() {
         }
         Ok(())
     }));
-    lossy.back_up(data.path(), &[], 2, ReadBack::Sample).unwrap_err();
+    lossy.back_up(data.path(), &[], Retention::last(2), ReadBack::Sample).unwrap_err();
     assert_eq!(lossy.storage.list(RepositoryFileKind::Snapshots).unwrap(), []);
 }
