@@ -2,26 +2,27 @@
 
 mod root;
 mod sqlite;
+mod walk;
 mod writes;
 
-pub(crate) use writes::ConcurrentWrites;
+pub(crate) use writes::Inconsistency;
 
+use ignore::{DirEntry, Walk};
 use root::Root;
 use rustic_core::jiff::Timestamp;
 use rustic_core::{
-    ErrorKind, Excludes, LocalSource, LocalSourceFilterOptions, LocalSourceSaveOptions, ReadSource,
-    ReadSourceEntry, ReadSourceOpen, RusticError, RusticResult,
+    ErrorKind, LocalSourceSaveOptions, ReadSource, ReadSourceEntry, ReadSourceOpen, RusticError, RusticResult,
 };
-use rustix::io::Errno;
 use sqlite::FileCopy;
 use std::collections::{BTreeMap, BTreeSet};
-use std::error::Error as _;
 use std::fs;
 use std::io::{self, Read};
-use std::iter::{Peekable, successors};
+use std::iter::{Flatten, Peekable};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::SystemTime;
+use writes::{Change, ConcurrentWrites, ContentSample};
 
 /// The first file that could not be read, with the cause.
 #[derive(Debug, Clone, Default)]
@@ -39,56 +40,69 @@ impl FirstReadError {
 
 /// The files below a folder. The program that writes there may exchange a file for a link at any moment, and this reads with
 /// other rights than the program's. So files are opened below the folder, and never through a link.
-pub(crate) struct BackupSource {
-    files: LocalSource,
-    context: Arc<ReadContext>,
+pub(crate) struct BackupSource(Arc<ReadContext>);
+
+/// The files of one backup.
+pub(crate) struct Selection<'a> {
+    pub folder: &'a Path,
+    /// The folder itself, or sorted entries of it.
+    pub paths: &'a [PathBuf],
+    /// Paths below the folder that are left out.
+    pub exclude: &'a [String],
+    /// Whether a program may write to them meanwhile.
+    pub is_in_use: bool,
 }
 
 struct ReadContext {
     root: Root,
+    paths: Vec<PathBuf>,
     excluded: Vec<PathBuf>,
     unreadable: FirstReadError,
     /// `None` if no program writes to the files.
-    writes: Option<Arc<ConcurrentWrites>>,
+    writes: Option<ConcurrentWrites>,
 }
 
+type Listing = Flatten<std::option::IntoIter<Walk>>;
+
 impl ReadContext {
-    fn is_excluded(&self, path: &Path) -> bool {
-        self.excluded.iter().any(|excluded| path.starts_with(excluded))
+    fn list(&self) -> Listing {
+        walk::walk(&self.paths, &self.excluded).into_iter().flatten()
     }
 
     /// A file that is gone does not fail the backup, but marks it: under a new name, it would be missing.
-    fn note_removal(&self, path: &Path) {
-        if let Some(writes) = self.writes.as_ref().filter(|_| !self.is_excluded(path)) {
-            writes.note_removal(path);
+    fn note_error(&self, path: &Path, error: &(dyn std::error::Error + 'static)) {
+        if !walk::is_gone(error) {
+            self.unreadable.note(format!("{}: {error}", path.display()));
+        } else if let Some(writes) = &self.writes {
+            writes.note(Change::Removed, path);
         }
     }
 }
 
 impl BackupSource {
-    /// Reads `paths`, which are `folder` itself, or sorted entries of it.
     pub(crate) fn new(
-        folder: &Path,
-        paths: &[PathBuf],
-        exclude: &[String],
-        unreadable: FirstReadError,
-        writes: Option<Arc<ConcurrentWrites>>,
+        &Selection { folder, paths, exclude, is_in_use }: &Selection<'_>,
     ) -> RusticResult<Self> {
-        let files = LocalSource::new(
-            LocalSourceSaveOptions::default(),
-            &Excludes::default(),
-            &LocalSourceFilterOptions::default(),
-            paths,
-        )?;
         let root = Root::new(folder).map_err(|cause| {
             RusticError::with_source(ErrorKind::InputOutput, "The folder can't be opened.", cause)
         })?;
         let excluded =
             exclude.iter().map(String::as_str).chain([IDENTITY_FILE]).map(|path| folder.join(path));
-        Ok(Self {
-            files,
-            context: Arc::new(ReadContext { root, excluded: excluded.collect(), unreadable, writes }),
-        })
+        Ok(Self(Arc::new(ReadContext {
+            root,
+            paths: paths.to_vec(),
+            excluded: excluded.collect(),
+            unreadable: FirstReadError::default(),
+            writes: is_in_use.then(|| ConcurrentWrites::new(folder, SystemTime::now())),
+        })))
+    }
+
+    /// Judges what was read. The error names a file that could not be read.
+    pub(crate) fn finish(&self) -> Result<Option<Inconsistency>, String> {
+        let ReadContext { root, unreadable, writes, .. } = &*self.0;
+        unreadable
+            .first()
+            .map_or_else(|| Ok(writes.as_ref().and_then(|one| one.finish(root, self.0.list()))), Err)
     }
 }
 
@@ -97,15 +111,15 @@ impl ReadSource for BackupSource {
     type Iter = Entries;
 
     fn size(&self) -> RusticResult<Option<u64>> {
-        self.files.size()
+        Ok(None)
     }
 
     fn entries(&self) -> Entries {
         Entries {
-            files: self.files.entries().peekable(),
+            files: self.0.list().peekable(),
             copies: BTreeMap::new(),
             superseded: BTreeSet::new(),
-            context: Arc::clone(&self.context),
+            context: Arc::clone(&self.0),
         }
     }
 }
@@ -116,7 +130,7 @@ pub const IDENTITY_FILE: &str = ".identity.json";
 
 /// The files in the order of their paths, with copies in place of SQLite databases.
 pub(crate) struct Entries {
-    files: Peekable<<LocalSource as ReadSource>::Iter>,
+    files: Peekable<Listing>,
     /// Copies whose turn has not come yet. The folder's listing may lack a journal that is younger than it.
     copies: BTreeMap<PathBuf, ReadSourceEntry<File>>,
     /// The files of copied databases that are still ahead.
@@ -130,24 +144,21 @@ impl Iterator for Entries {
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             let is_next = |copy: &PathBuf| {
-                self.files.peek().is_none_or(|file| file.as_ref().is_ok_and(|file| *copy <= file.path))
+                self.files
+                    .peek()
+                    .is_none_or(|file| file.as_ref().is_ok_and(|file| copy.as_path() <= file.path()))
             };
             if self.copies.keys().next().is_some_and(is_next) {
                 return self.copies.pop_first().map(|(_, copy)| Ok(copy));
             }
-            let ReadSourceEntry { path, node, open } = match self.files.next()? {
-                Ok(entry) => entry,
+            let entry = match self.files.next()? {
+                Ok(listed) => self.examine(listed),
                 Err(error) => {
-                    self.note_error(&error);
-                    return Some(Err(error));
+                    self.context.note_error(walk::path_of(&error).unwrap_or(&self.context.root.path), &error);
+                    None
                 }
             };
-            self.superseded.retain(|ahead| *ahead >= path);
-            if self.context.is_excluded(&path) || (node.is_file() && self.superseded.contains(&path)) {
-                continue;
-            }
-            let entry = ReadSourceEntry { open: open.map(|_by_path| self.file(&path, None)), path, node };
-            if !self.copy_database(&entry) {
+            if let Some(entry) = entry.filter(|entry| !self.copy_database(entry)) {
                 return Some(Ok(entry));
             }
         }
@@ -155,20 +166,19 @@ impl Iterator for Entries {
 }
 
 impl Entries {
-    /// The errors of the library's walk have their cause and their path only as text.
-    fn note_error(&self, error: &RusticError) {
-        let causes =
-            Vec::from_iter(successors(error.source(), |cause| (*cause).source()).map(ToString::to_string));
-        let cause = causes.last().cloned().unwrap_or_else(|| error.to_string());
-        if !cause.ends_with(&Errno::NOENT.to_string()) {
-            return self.context.unreadable.note(cause);
+    /// Reads the metadata of a listed file. Returns `None` if the backup does not have it.
+    fn examine(&mut self, listed: DirEntry) -> Option<ReadSourceEntry<File>> {
+        let (path, kind) = (listed.path().to_owned(), listed.file_type()?);
+        if let Some(writes) = &self.context.writes {
+            writes.note_listed(&listed);
         }
-        let (text, folder) = (causes.join(": "), &self.context.root.path);
-        let rest = text.split_once(&format!("{}/", folder.display())).map(|(_, rest)| rest);
-        let path = folder.join(rest.and_then(|rest| rest.split([':', '`', '"']).next()).unwrap_or("…"));
-        if !self.superseded.contains(&path) {
-            self.context.note_removal(&path);
+        self.superseded.retain(|ahead| *ahead >= path);
+        if (kind.is_dir() && listed.depth() == 0) || (kind.is_file() && self.superseded.contains(&path)) {
+            return None;
         }
+        let result = LocalSourceSaveOptions::default().map_entry(listed);
+        let node = result.inspect_err(|error| self.context.note_error(&path, error)).ok()?.node;
+        Some(ReadSourceEntry { open: Some(self.file(&path, None)), path, node })
     }
 
     fn file(&self, path: &Path, copy: Option<fs::File>) -> File {
@@ -193,8 +203,8 @@ impl Entries {
             (node.meta.size, node.meta.inode, node.meta.links) =
                 (metadata.len(), metadata.ino(), metadata.nlink());
             node.meta.mtime = metadata.modified().ok().and_then(|time| Timestamp::try_from(time).ok());
-            node.meta.ctime = Timestamp::try_from(writes::change_time(&metadata)).ok();
-            if !self.context.is_excluded(&path) {
+            node.meta.ctime = Timestamp::try_from(sqlite::change_time(&metadata)).ok();
+            if !walk::is_below(&path, &self.context.excluded) {
                 let open = Some(self.file(&path, Some(file)));
                 self.copies.insert(path.clone(), ReadSourceEntry { path, node, open });
             }
@@ -214,39 +224,39 @@ impl ReadSourceOpen for File {
 
     fn open(self) -> RusticResult<FileReader> {
         let Self { path, copy, context } = self;
-        let writes = context.writes.clone().filter(|_| copy.is_none());
+        let sample = (context.writes.is_some() && copy.is_none()).then(ContentSample::default);
         let file = copy.map_or_else(|| context.root.open(&path), Ok).map_err(|cause| {
-            match cause.kind() {
-                io::ErrorKind::NotFound => context.note_removal(&path),
-                _ => context.unreadable.note(format!("{}: {cause}", path.display())),
-            }
+            context.note_error(&path, &cause);
             RusticError::with_source(ErrorKind::InputOutput, "A file can't be opened.", cause)
         })?;
-        Ok(FileReader { file, path, writes, unreadable: context.unreadable.clone() })
+        Ok(FileReader { file, path, sample, context })
     }
 }
 
 pub(crate) struct FileReader {
     file: fs::File,
     path: PathBuf,
-    writes: Option<Arc<ConcurrentWrites>>,
-    unreadable: FirstReadError,
+    /// `None` if nobody writes to this file.
+    sample: Option<ContentSample>,
+    context: Arc<ReadContext>,
 }
 
 impl Read for FileReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.file.read(into).inspect_err(|cause| {
+        let length = self.file.read(into).inspect_err(|cause| {
             if cause.kind() != io::ErrorKind::Interrupted {
-                self.unreadable.note(format!("{}: {cause}", self.path.display()));
+                self.context.unreadable.note(format!("{}: {cause}", self.path.display()));
             }
-        })
+        })?;
+        self.sample.iter_mut().for_each(|sample| sample.add(&into[..length]));
+        Ok(length)
     }
 }
 
 impl Drop for FileReader {
     fn drop(&mut self) {
-        if let Some(writes) = &self.writes {
-            writes.check(&self.path, &self.file);
+        if let Some((writes, sample)) = self.context.writes.as_ref().zip(self.sample.as_ref()) {
+            writes.check(&self.path, &self.file, sample);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::staging::SnapshotStaging;
 use super::{BackupError, REPAIR_TAG, ReadBack, Repository, Retention, StoredBackup, kept};
-use crate::source::{BackupSource, ConcurrentWrites, FirstReadError};
+use crate::source::{BackupSource, FirstReadError, Inconsistency, Selection};
 use rustic_core::repofile::SnapshotFile;
 use rustic_core::{
     BackupOptions, LimitOption, OpenStatus, ParentOptions, PruneOptions, Repository as Restic,
@@ -10,17 +10,10 @@ use rustic_core::{
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
 
-/// The files of one backup.
-struct Selection<'a> {
-    folder: &'a Path,
-    /// The folder itself, or sorted entries of it.
-    paths: &'a [PathBuf],
-    exclude: &'a [String],
-    /// Whether a program may write to them meanwhile.
-    is_in_use: bool,
-}
+/// Maximum passes over files in use. Each reads only what has changed since the one before, and so is less likely to
+/// meet a change.
+const PASSES_MAX: u32 = 4;
 
 impl Repository {
     /// Backs up what is in `folder`, and then removes the expired backups. Returns those that are left, oldest first.
@@ -108,7 +101,17 @@ impl Repository {
         let staged = Self { storage: Arc::<SnapshotStaging>::clone(&staging), ..self.clone() };
         // The library trusts that the unchanged folders of the previous backup are still there.
         let parent = ParentOptions::default().force(follows_repair);
-        let mut snapshot = staged.pass(restic, selection, parent)?;
+        let (mut snapshot, mut inconsistency) = staged.pass(restic, selection, parent)?;
+        for _ in 1..PASSES_MAX {
+            if !inconsistency.as_ref().is_some_and(Inconsistency::is_transient) {
+                break;
+            }
+            let StoredBackup { id, added_bytes, .. } = kept(&snapshot);
+            (snapshot, inconsistency) =
+                staged.pass(restic, selection, ParentOptions::default().parents(vec![id]))?;
+            snapshot.summary.iter_mut().for_each(|summary| summary.data_added_packed += added_bytes);
+        }
+        snapshot.description = inconsistency.map(|cause| cause.to_string());
         self.check(restic, vec![snapshot.tree], read_back)?;
         if follows_repair {
             snapshot.tags.add(REPAIR_TAG.to_owned());
@@ -117,26 +120,21 @@ impl Repository {
         staging.commit_last().map_err(BackupError::Failed)
     }
 
-    /// Stores the files that differ from those of the parent. The snapshot's description is its warning.
+    /// Stores the files that differ from those of the parent.
     fn pass(
         &self,
         restic: &Restic<OpenStatus>,
-        &Selection { folder, paths, exclude, is_in_use }: &Selection<'_>,
+        selection: &Selection<'_>,
         parent: ParentOptions,
-    ) -> Result<SnapshotFile, BackupError> {
+    ) -> Result<(SnapshotFile, Option<Inconsistency>), BackupError> {
         let unsound = |error| BackupError::Storage(BackupError::from(error).to_string());
         let indexed = self.reopen(restic, FirstReadError::default())?.to_indexed_ids().map_err(unsound)?;
         indexed.get_all_snapshots().map_err(unsound)?;
-        let unreadable = FirstReadError::default();
-        let writes = is_in_use.then(|| Arc::new(ConcurrentWrites::new(folder, SystemTime::now())));
-        let source = BackupSource::new(folder, paths, exclude, unreadable.clone(), writes.clone())?;
+        let source = BackupSource::new(selection)?;
         let options = BackupOptions::default().as_path(PathBuf::from("/")).no_scan(true).parent_opts(parent);
         let snapshot = SnapshotOptions::default().host("atoll".to_owned()).to_snapshot()?;
-        let snapshot = indexed.archive(&options, &source, snapshot, &[folder.to_owned()])?;
-        if let Some(what) = unreadable.first() {
-            return Err(BackupError::Unreadable(what));
-        }
-        Ok(SnapshotFile { description: writes.and_then(|writes| writes.warning()), ..snapshot })
+        let snapshot = indexed.archive(&options, &source, snapshot, &[selection.folder.to_owned()])?;
+        Ok((snapshot, source.finish().map_err(BackupError::Unreadable)?))
     }
 }
 

@@ -4,7 +4,6 @@
 //! from it as from a crash. The locks only make that likely, so a program that ignores them can't cause a torn copy.
 
 use super::root::Root;
-use super::writes::change_time;
 use crate::disk::spare_bytes;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
@@ -14,7 +13,7 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 const MAGIC: &[u8] = b"SQLite format 3\0";
 /// The offset of the header's byte that is 2 in WAL mode.
@@ -41,7 +40,7 @@ const CLOCK_TICK: Duration = Duration::from_millis(12);
 const CHUNK_BYTES: usize = 256 << 10;
 
 pub(super) struct FileCopy {
-    /// What the original's name has after that of the main file.
+    /// The journal's suffix, such as `-wal`; empty for the main file.
     pub suffix: &'static str,
     pub file: File,
     /// The original's.
@@ -60,13 +59,21 @@ pub(super) fn side_files(path: &Path) -> impl Iterator<Item = PathBuf> {
 
 /// Whether a file of this size is a SQLite database that may be written during the backup.
 pub(super) fn is_in_use(root: &Root, path: &Path, bytes: u64) -> bool {
-    let is_recent = |path: PathBuf| {
-        let metadata = root.open(&path).and_then(|file| file.metadata());
-        metadata.is_ok_and(|metadata| change_time(&metadata).elapsed().unwrap_or_default() < IDLE_AFTER)
-    };
     bytes.is_multiple_of(PAGE_BYTES_MIN)
         && root.open(path).and_then(|file| header(&file)).is_ok_and(|header| header.starts_with(MAGIC))
-        && side_files(path).chain([path.to_owned()]).any(is_recent)
+        && last_change(root, path).is_some_and(|time| time.elapsed().unwrap_or_default() < IDLE_AFTER)
+}
+
+/// The time of the last change of a database or of its journals.
+pub(super) fn last_change(root: &Root, path: &Path) -> Option<SystemTime> {
+    let files = JOURNALS.into_iter().chain([""]).map(|suffix| root.open(&with_suffix(path, suffix)));
+    files.flatten().filter_map(|file| file.metadata().ok()).map(|metadata| change_time(&metadata)).max()
+}
+
+/// A file's `ctime`, which programs can't set.
+pub(super) fn change_time(metadata: &Metadata) -> SystemTime {
+    let (seconds, nanoseconds) = (metadata.ctime().try_into(), metadata.ctime_nsec().try_into());
+    SystemTime::UNIX_EPOCH + Duration::new(seconds.unwrap_or(0), nanoseconds.unwrap_or(0))
 }
 
 /// Copies the main file, and the journals that it has.

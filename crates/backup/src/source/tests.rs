@@ -1,12 +1,12 @@
 //! Backups of files that a program writes meanwhile.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use super::{BackupSource, ConcurrentWrites, FirstReadError};
+use super::{BackupSource, Selection};
 use crate::{Folder, ReadBack, Repository, Retention};
 use atoll_testkit::require;
-use rustic_core::ReadSource;
+use rustic_core::{ReadSource, ReadSourceOpen};
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -85,49 +85,117 @@ fn sqlite_is_consistent_under_writes() {
     assert!(writer.wait().unwrap().success());
 }
 
-#[test]
-fn only_writes_to_earlier_binary_files_are_reported() {
-    let data = tempfile::tempdir().unwrap();
-    let write =
-        |name: &str| fs::write(data.path().join(name), if name == "log" { "text" } else { "\0" }).unwrap();
-    ["idle", "log", "pages"].into_iter().for_each(write);
-    let start = SystemTime::now();
-    atoll_testkit::wait_until("files get later times", Duration::from_secs(10), || {
-        write("log");
-        fs::metadata(data.path().join("log")).unwrap().modified().unwrap() > start
-    });
-    ["upload", "pages"].into_iter().for_each(write);
-    let writes = ConcurrentWrites::new(data.path(), start);
-    for path in ["idle", "log", "upload", "pages"].map(|name| data.path().join(name)) {
-        writes.check(&path, &fs::File::open(&path).unwrap());
+/// A folder with these files, and a source that has begun after their times.
+fn source_of(files: &[(&str, &str)]) -> (tempfile::TempDir, BackupSource) {
+    let (data, clock) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    for (name, content) in files {
+        let path = data.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, content).unwrap();
     }
-    assert_eq!(writes.warning().unwrap(), "`pages` was written during the backup");
+    let (paths, exclude) = (&[data.path().to_owned()], &["excluded".to_owned()]);
+    let source =
+        BackupSource::new(&Selection { folder: data.path(), paths, exclude, is_in_use: true }).unwrap();
+    let start = SystemTime::now();
+    atoll_testkit::wait_until("new files get later times", Duration::from_secs(10), || {
+        let file = tempfile::tempfile_in(&clock).unwrap();
+        file.metadata().unwrap().modified().unwrap() > start
+    });
+    (data, source)
+}
+
+fn warning(source: &BackupSource) -> String {
+    source.finish().unwrap().map(|cause| cause.to_string()).unwrap_or_default()
+}
+
+#[test]
+fn a_write_marks_the_backup_unless_it_appends_text() {
+    // The file's content; what is written once it has been read; whether that is appended; the warning.
+    for (content, written, appends, expected) in [
+        ("line", "", true, ""),
+        ("line", "line", true, ""),
+        ("line", "line", false, ""),
+        ("{a: 1}", "{a: 2}", false, "`file` was rewritten during the backup"),
+        ("{a: 1}", "", false, "`file` was rewritten during the backup"),
+        ("\0", "\0", true, "`file` was written during the backup"),
+    ] {
+        // Its samples have different bytes.
+        let padding = "x".repeat(20_000);
+        for content in [content.to_owned(), format!("{content}{padding}{content}")] {
+            let (data, source) = source_of(&[("file", &content)]);
+            let mut reader = source.entries().next().unwrap().unwrap().open.unwrap().open().unwrap();
+            reader.read_to_end(&mut Vec::new()).unwrap();
+            // A long file changes only at its end.
+            let start = content.rfind('x').filter(|_| !appends).map_or("", |end| &content[..=end]);
+            let mut options = fs::OpenOptions::new();
+            let file = options.write(true).append(appends).truncate(!appends).open(data.path().join("file"));
+            file.unwrap().write_all(format!("{start}{written}").as_bytes()).unwrap();
+            drop(reader);
+            assert_eq!(warning(&source), expected, "{written:?}, {} bytes", content.len());
+        }
+    }
+}
+
+#[test]
+fn new_files_do_not_mark_the_backup() {
+    let (data, source) = source_of(&[("idle", "\0")]);
+    fs::write(data.path().join("upload"), "\0").unwrap();
+    for entry in source.entries() {
+        entry.unwrap().open.unwrap().open().unwrap().read_to_end(&mut Vec::new()).unwrap();
+    }
+    fs::write(data.path().join("late-upload"), "\0").unwrap();
+    assert_eq!(warning(&source), "");
 }
 
 #[test]
 fn what_is_removed_after_its_folder_was_listed_only_marks_the_backup() {
-    let data = tempfile::tempdir().unwrap();
+    let (data, source) =
+        source_of(&["a", "b", "excluded", "file", "folder/file", "last"].map(|name| (name, "")));
     let path = |name: &str| data.path().join(name);
-    for name in ["a", "b", "excluded", "file", "last"] {
-        fs::write(path(name), "").unwrap();
-    }
-    fs::create_dir(path("folder")).unwrap();
-    let writes = Arc::new(ConcurrentWrites::new(data.path(), SystemTime::now()));
-    let unreadable = FirstReadError::default();
-    let source = BackupSource::new(
-        data.path(),
-        &[data.path().to_owned()],
-        &["excluded".to_owned()],
-        unreadable.clone(),
-        Some(Arc::clone(&writes)),
-    )
-    .unwrap();
     let mut paths = source.entries().flatten().map(|entry| entry.path);
     assert!(paths.any(|one| one == path("a")));
     fs::remove_file(path("excluded")).unwrap();
     fs::remove_file(path("file")).unwrap();
-    fs::remove_dir(path("folder")).unwrap();
+    fs::remove_dir_all(path("folder")).unwrap();
     assert_eq!(Vec::from_iter(paths), [path("b"), path("last")]);
-    assert_eq!(unreadable.first(), None);
-    assert_eq!(writes.warning().unwrap(), "`file` was removed or renamed during the backup");
+    assert_eq!(warning(&source), "`file` was removed or renamed during the backup");
+}
+
+#[test]
+fn a_file_that_moves_past_the_listing_marks_the_backup() {
+    for (from, to, expected) in [
+        ("new/mail", "cur/mail", "`cur/mail` was moved during the backup"),
+        ("new/box", "cur/box", "`cur/box/mail` was moved during the backup"),
+        ("cur/read", "cur/seen", ""),
+        ("new/mail", "excluded", ""),
+    ] {
+        let files = ["cur/read", "m1", "m2", "new/box/mail", "new/mail"];
+        let (data, source) = source_of(&files.map(|name| (name, "")));
+        let mut entries = source.entries().flatten();
+        assert!(entries.any(|entry| entry.path.ends_with("m1")));
+        fs::rename(data.path().join(from), data.path().join(to)).unwrap();
+        entries.for_each(drop);
+        assert_eq!(warning(&source), expected, "{from} to {to}");
+    }
+}
+
+#[test]
+fn a_database_without_a_snapshot_marks_the_backup_if_its_journal_changes() {
+    for (is_written, expected) in [
+        (false, ""),
+        (true, "`db` was written during the backup (no snapshot of this SQLite database: no room)"),
+    ] {
+        let (data, source) = source_of(&[("db", "\0")]);
+        source.entries().for_each(drop);
+        source
+            .0
+            .writes
+            .as_ref()
+            .unwrap()
+            .note_failed_copy(&data.path().join("db"), &std::io::Error::other("no room"));
+        if is_written {
+            fs::write(data.path().join("db-wal"), "\0").unwrap();
+        }
+        assert_eq!(warning(&source), expected);
+    }
 }

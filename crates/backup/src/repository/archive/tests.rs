@@ -74,3 +74,24 @@ fn a_backup_that_fails_its_check_is_never_listed() {
     lossy.back_up(data.path(), &[], Retention::last(2), ReadBack::Sample).unwrap_err();
     assert_eq!(lossy.storage.list(RepositoryFileKind::Snapshots).unwrap(), []);
 }
+
+#[test]
+fn a_further_pass_gets_a_file_that_the_first_has_missed() {
+    let [data, store, restored] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    fs::create_dir(data.path().join("excluded")).unwrap();
+    fs::write(data.path().join("excluded/mail"), "text").unwrap();
+    fs::write(data.path().join("rows"), "1").unwrap();
+    let (from, to) = (data.path().join("excluded/mail"), data.path().join("mail"));
+    // The index is written after the listing, and before the pass is judged.
+    let repository = repository(HookedFolder(Folder::new(store.path()), move |kind| {
+        if kind == RepositoryFileKind::Index && from.exists() {
+            fs::rename(&from, &to).unwrap();
+        }
+        Ok(())
+    }));
+    let kept =
+        repository.back_up(data.path(), &["excluded".to_owned()], Retention::last(9), ReadBack::All).unwrap();
+    assert!(matches!(&kept[..], [only] if only.warning.is_empty() && only.files == 2), "{kept:?}");
+    repository.restore(&kept[0].id, restored.path()).unwrap();
+    assert_eq!(fs::read_to_string(restored.path().join("mail")).unwrap(), "text");
+}
