@@ -94,7 +94,10 @@ pub(super) fn snapshot(root: &Root, path: &Path) -> io::Result<Vec<FileCopy>> {
         copier.update(&copy, &main, metadata.len())?;
         let journals = copier.journals(path)?;
         let version = |metadata: &Metadata| (metadata.ino(), metadata.len(), change_time(metadata));
-        let is_unchanged = version(&root.open(path)?.metadata()?) == version(&metadata);
+        // A write sets the time before its data is there, and some file systems count only seconds. So the content is
+        // compared too, unless commits are waiting.
+        let is_unchanged = version(&root.open(path)?.metadata()?) == version(&metadata)
+            && (copier.deadline.is_some() || !copier.update(&copy, &main, metadata.len())?);
         if let Some(mut copies) = journals.filter(|_| is_unchanged) {
             copies.push(FileCopy { suffix: "", file: copy, metadata });
             return Ok(copies);
@@ -128,13 +131,15 @@ impl Copier<'_> {
         Ok(Some(copies))
     }
 
-    /// Writes only the chunks that differ, so that an attempt with locks does little more than read.
-    fn update(&self, copy: &File, original: &File, bytes: u64) -> io::Result<()> {
+    /// Writes only the chunks that differ, so that an attempt with locks does little more than read. Returns
+    /// whether there were any.
+    fn update(&self, copy: &File, original: &File, bytes: u64) -> io::Result<bool> {
         if bytes.saturating_sub(copy.metadata()?.len()) > spare_bytes(&self.root.path)? {
             return Err(io::Error::other("the host's disk has no room for a copy"));
         }
         copy.set_len(bytes)?;
         let (mut new, mut old, mut offset) = (vec![0; CHUNK_BYTES], vec![0; CHUNK_BYTES], 0);
+        let mut differs = false;
         loop {
             if self.deadline.is_some_and(|deadline| Instant::now() > deadline) {
                 return Err(io::Error::other(
@@ -144,10 +149,11 @@ impl Copier<'_> {
             let length = copy.read_at(&mut old, offset)?;
             let length = original.read_at(&mut new[..length], offset)?;
             if length == 0 {
-                return Ok(());
+                return Ok(differs);
             }
             if new[..length] != old[..length] {
                 copy.write_all_at(&new[..length], offset)?;
+                differs = true;
             }
             offset += length as u64;
         }
