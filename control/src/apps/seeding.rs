@@ -315,14 +315,7 @@ mod tests {
             for (ordinal, at_ms) in [(1, 10), (0, 20), (2, 30)] {
                 let set = VolumeSet::existing(object_id(at_ms), (&cluster, &region, &host), Vec::new(), 0);
                 change.put(&VolumeSet { ordinal: Some(ordinal), ..set.clone() })?;
-                let kept = vec![Backup {
-                    id: String::new(),
-                    at_ms,
-                    files: 1,
-                    bytes: 1,
-                    added_bytes: 1,
-                    warning: String::new(),
-                }];
+                let kept = vec![Backup::at(at_ms)];
                 change.put(&Backups { kept, ..Backups::of(set) })?;
             }
             Ok::<_, StoreError>(latest(change, &cluster, &region, &ServiceSpec::default()))

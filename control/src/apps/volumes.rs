@@ -152,16 +152,10 @@ mod tests {
         let set = |number| {
             VolumeSet::existing(ObjectId::from_parts(number, 0), (&cluster, &region, &host), Vec::new(), 0)
         };
-        let backup = |at_ms: u64| Backup {
-            id: at_ms.to_string(),
-            at_ms,
-            files: 1,
-            bytes: 1,
-            added_bytes: 1,
-            warning: String::new(),
-        };
-        let all = [(1, [10, 11]), (2, [20, 21])]
-            .map(|(number, times)| Backups { kept: times.map(backup).into(), ..Backups::of(set(number)) });
+        let all = [(1, [10, 11]), (2, [20, 21])].map(|(number, times)| Backups {
+            kept: times.map(Backup::at).into(),
+            ..Backups::of(set(number))
+        });
         for (number, source, expected) in
             [(2, Some("10"), Some(21)), (3, Some("10"), Some(10)), (3, Some("9"), None), (3, None, None)]
         {

@@ -138,14 +138,6 @@ mod tests {
         let (cluster, region, host) =
             ("acme/shop/db".parse().unwrap(), "cdg".parse().unwrap(), "cdg1-a".parse().unwrap());
         let set = VolumeSet::existing(ObjectId::from_parts(1, 1), (&cluster, &region, &host), Vec::new(), 0);
-        let backup = |at_ms: &u64| Backup {
-            id: at_ms.to_string(),
-            at_ms: *at_ms,
-            files: 1,
-            bytes: 1,
-            added_bytes: 1,
-            warning: String::new(),
-        };
         let mut entry = Backups::of(set);
         // The storage's backups; then how many are listed, whether one is requested, and whether doctor warns.
         let scans: [(Option<&[u64]>, _); 8] = [
@@ -159,7 +151,7 @@ mod tests {
             (Some(&[2]), (1, false, false)),
         ];
         for (now_ms, (times, expected)) in (10..).zip(scans) {
-            let listing = times.map(|times| times.iter().map(backup).collect());
+            let listing = times.map(|times| times.iter().copied().map(Backup::at).collect());
             entry = with_listing(entry, listing.ok_or_else(|| std::io::Error::other("away").into()), now_ms);
             let actual = (entry.kept.len(), entry.asked_ms == now_ms, !entry.storage_failure.is_empty());
             assert_eq!(actual, expected, "at {now_ms}");

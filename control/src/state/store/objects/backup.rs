@@ -111,6 +111,12 @@ pub(crate) struct Backup {
 }
 
 impl Backup {
+    /// A backup whose id is its time.
+    #[cfg(test)]
+    pub(crate) fn at(at_ms: u64) -> Self {
+        Self { id: at_ms.to_string(), at_ms, files: 1, bytes: 1, added_bytes: 1, warning: String::new() }
+    }
+
     /// Cuts a warning to the length that the store keeps. A host wrote it.
     pub(crate) fn bounded_warning(text: &str) -> String {
         text[..text.floor_char_boundary(400)].to_owned()

@@ -29,10 +29,10 @@ impl Lease {
 
 /// Whether a recovery has replaced this platform, by the last reading of the lease. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct LeaseStatus(Arc<Mutex<Standing>>);
+pub(crate) struct LeaseStatus(Arc<Mutex<LeaseState>>);
 
 #[derive(Debug, Clone, Default)]
-enum Standing {
+enum LeaseState {
     UnknownSince(Instant),
     #[default]
     Current,
@@ -42,30 +42,30 @@ enum Standing {
 
 impl LeaseStatus {
     pub(super) fn new(has_bucket: bool) -> Self {
-        let standing = if has_bucket { Standing::UnknownSince(Instant::now()) } else { Standing::Current };
-        Self(Arc::new(Mutex::new(standing)))
+        let state = if has_bucket { LeaseState::UnknownSince(Instant::now()) } else { LeaseState::Current };
+        Self(Arc::new(Mutex::new(state)))
     }
 
     /// Says that this platform was replaced, and what to do.
     pub(crate) fn replacement(&self) -> Option<String> {
-        if let Standing::Replaced(message) = self.standing() { Some(message) } else { None }
+        if let LeaseState::Replaced(message) = self.state() { Some(message) } else { None }
     }
 
     /// Whether cron jobs may start. The successor of a replaced platform runs the same ones.
     pub(crate) fn allows_schedules(&self) -> bool {
-        match self.standing() {
-            Standing::UnknownSince(start) => start.elapsed() > FIRST_READ_TIMEOUT,
-            Standing::Current => true,
-            Standing::Replaced(_) => false,
+        match self.state() {
+            LeaseState::UnknownSince(start) => start.elapsed() > FIRST_READ_TIMEOUT,
+            LeaseState::Current => true,
+            LeaseState::Replaced(_) => false,
         }
     }
 
-    fn standing(&self) -> Standing {
+    fn state(&self) -> LeaseState {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn set(&self, standing: Standing) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = standing;
+    fn set(&self, state: LeaseState) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = state;
     }
 }
 
@@ -110,7 +110,7 @@ impl Repositories {
 
     fn check_generation(&self, lease: Option<&Lease>, generation: u64) -> Result<(), String> {
         if lease.is_none_or(|lease| lease.key_id != self.key_id() || lease.generation <= generation) {
-            self.lease_status.set(Standing::Current);
+            self.lease_status.set(LeaseState::Current);
             return Ok(());
         }
         let message = format!(
@@ -118,7 +118,7 @@ impl Repositories {
              NAME --api URL`. If those are off for good, the operator deletes the object {}/config",
             self.bucket()?.prefix(FOLDER)
         );
-        self.lease_status.set(Standing::Replaced(message.clone()));
+        self.lease_status.set(LeaseState::Replaced(message.clone()));
         Err(message)
     }
 

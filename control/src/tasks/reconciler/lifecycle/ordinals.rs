@@ -317,14 +317,7 @@ async fn a_recovery_never_maps_surplus_volumes_onto_live_ones() {
     world.nodes.insert(name, seen);
     let attempt = trial.control.command(move |change, context, _| {
         let lost = LostVolumes::of(&left, 1);
-        let kept = vec![Backup {
-            id: String::new(),
-            at_ms: 1,
-            files: 1,
-            bytes: 1,
-            added_bytes: 1,
-            warning: String::new(),
-        }];
+        let kept = vec![Backup::at(1)];
         let backups = Backups { kept, ..Backups::of(left.clone()) };
         change.put(&backups)?;
         let progress =

@@ -55,14 +55,7 @@ fn origins(store: &Change<'_>, cluster: &str) -> Origins {
 
 fn lose_everything(change: &mut Change<'_>, context: &Context, state: Recovery) {
     for set in change.list::<VolumeSet>("").into_iter().filter(VolumeSet::is_usable) {
-        let kept = vec![Backup {
-            id: set.id.to_string(),
-            at_ms: 1,
-            files: 1,
-            bytes: 1,
-            added_bytes: 1,
-            warning: String::new(),
-        }];
+        let kept = vec![Backup { id: set.id.to_string(), ..Backup::at(1) }];
         change.put(&LostVolumes::of(&set, 1)).unwrap();
         change.put(&Backups { kept, ..Backups::of(set) }).unwrap();
     }
