@@ -1,6 +1,7 @@
 //! `atoll backups`
 
 mod download;
+mod inconsistency;
 
 use super::volumes::progress::{healthy, recoverable, wait};
 use super::{api, api_to_change, ids, lists};
@@ -95,7 +96,7 @@ async fn list(app: Option<String>, global: &Global) -> Outcome {
         row["id"] = backup.id.chars().take(SHORT).collect::<String>().into();
         if !backup.warning.is_empty() {
             row["verified"] = json!(if backup.verified { "checksums only" } else { "no" });
-            note_inconsistency(&backup);
+            inconsistency::note(&backup);
         }
         row["bytes"] = format_size(backup.bytes).into();
     }
@@ -139,30 +140,12 @@ async fn create(of: &str, global: &Global) -> Outcome {
         .await?;
         recoverable(&api, app, set).await?;
     }
-    note_inconsistent(&api, app, |backup| sets.contains(&backup.volumes_id)).await;
+    inconsistency::note_newest(&api, app, &sets).await;
     match global.output {
         Format::Json => out::json(&asked),
         Format::Table => out::note("done; `atoll backups` lists them"),
     }
     Ok(())
-}
-
-/// Of the backups that pass `filter`, warns of each set's newest one if its files were written meanwhile.
-async fn note_inconsistent(api: &Api, app: &str, filter: impl Fn(&BackupView) -> bool) {
-    let all: Vec<BackupView> =
-        api.list_as(&format!("/v1/backups?app={}", encode(app))).await.unwrap_or_default();
-    let mut seen = BTreeSet::new();
-    let newest = all.iter().filter(|backup| filter(backup) && seen.insert(&backup.volumes_id));
-    for backup in newest.filter(|backup| !backup.warning.is_empty()) {
-        note_inconsistency(backup);
-        out::note(
-            "  a database needs a dump from `backup.before`; `backup.exclude` leaves out the files in use",
-        );
-    }
-}
-
-fn note_inconsistency(BackupView { id, warning, .. }: &BackupView) {
-    out::note(&out::harmless(&format!("warning: backup {id:.SHORT$} may be inconsistent: {warning}")));
 }
 
 /// Control keeps the request of a service that is not deployed, since only its manifest says how to back it up.
@@ -220,7 +203,7 @@ async fn verify(of: &str, global: &Global) -> Outcome {
         }
         response["restore_tests"][set] = json!(test);
     }
-    note_inconsistent(&api, app, |backup| sets.contains(&backup.volumes_id)).await;
+    inconsistency::note_newest(&api, app, &sets).await;
     match global.output {
         Format::Json => out::json(&response),
         Format::Table => out::note("done: every file of every backup matches its checksum"),
@@ -238,7 +221,7 @@ async fn restore(id: &str, to: Option<String>, global: &Global) -> Outcome {
         out::harmless(&host),
         out::harmless(&set)
     ));
-    note_inconsistent(&api, &app, |backup| backup.id.starts_with(id)).await;
+    inconsistency::note_backup(&api, id).await;
     // COMPAT(3a0bc0ae)
     if to.as_ref().is_some_and(|to| *to != host && *to != region) {
         out::note("warning: control is of an earlier version, and ignores --to");

@@ -34,6 +34,10 @@ pub struct RecoveryView {
     pub volumes: Vec<LostVolumesView>,
     /// The services, as `org/app/service`, that have hosts and their data, but no healthy instance.
     pub unhealthy_services: Vec<String>,
+    /// One for each instance's volumes that came back from a backup that may be inconsistent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub warnings: Vec<String>,
 }
 
 /// Volumes whose data is not back yet. Their instance does not start until then.

@@ -127,6 +127,18 @@ pub(crate) fn set_region_map(
     change.put(&recovery)
 }
 
+/// Warns of the volumes that have got a marked backup since this recovery. Nobody has chosen that backup for them.
+pub(crate) fn inconsistencies(store: &Change<'_>, recovery: &Recovery) -> Vec<String> {
+    let mut sets = store.list::<VolumeSet>("");
+    sets.retain(|set| set.is_usable() && set.chosen_ms > Some(recovery.backup_ms));
+    let of_set = |set: &VolumeSet| {
+        let (id, all) = (set.source_backup.as_ref()?, store.list::<Backups>(&format!("{}/", set.cluster)));
+        let warning = all.iter().find_map(|backups| backups.inconsistency(id))?;
+        Some(format!("{} in {}: {warning}", set.cluster, set.region))
+    };
+    sets.iter().filter_map(of_set).collect()
+}
+
 /// How far lost volumes have come.
 #[derive(Debug)]
 pub(crate) enum VolumeProgress {

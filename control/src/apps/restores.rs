@@ -85,11 +85,12 @@ pub(crate) fn finish(
         }
     };
     let (backup, id, host) = (&restore.backup, &set.id, &set.host);
-    let (level, message) = match &result {
-        Ok(()) => {
-            (EventLevel::Info, format!("backup {backup:.8} is restored into the volumes {id} on {host}"))
-        }
-        Err(cause) => (EventLevel::Error, format!("backup {backup:.8} was not restored: {cause}")),
+    let source = change.get::<Backups>(&Backups::tail(&set.cluster, &restore.of));
+    let success = format!("backup {backup:.8} is restored into the volumes {id} on {host}");
+    let (level, message) = match (&result, source.and_then(|source| source.inconsistency(backup))) {
+        (Ok(()), None) => (EventLevel::Info, success),
+        (Ok(()), Some(warning)) => (EventLevel::Warning, format!("{success}, but {warning}")),
+        (Err(cause), _) => (EventLevel::Error, format!("backup {backup:.8} was not restored: {cause}")),
     };
     let event = Event::of_service(&set.cluster, now_ms, EventKind::Restore, level, &message);
     timeline::append(change, &Event { region: Some(set.region.clone()), ..event })?;

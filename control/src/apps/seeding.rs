@@ -67,6 +67,9 @@ pub(crate) fn plan(
                         region: set.region,
                         host: set.host,
                     });
+                    let inconsistency =
+                        backups.kept.last().and_then(|backup| backups.inconsistency(&backup.id));
+                    plan.warnings.extend(inconsistency.map(|warning| format!("`{service}`: {warning}")));
                     plan.backups.push(backups);
                 }
                 Err(message) => faults.push(Fault { field: format!("services.{service}.volumes"), message }),

@@ -24,7 +24,7 @@ pub struct Inventory {
     pub apps: Vec<String>,
     /// Each instance's volumes, with their newest backup.
     pub volumes: Vec<LostVolumesView>,
-    /// Data that would not come back by itself.
+    /// Data that would not come back by itself, or may be inconsistent.
     pub warnings: Vec<String>,
 }
 
@@ -120,7 +120,11 @@ impl Inventory {
                 .find(|lost| lost.set == set.id && lost.backup_ms > 0)
                 .map(|lost| lost.backup_ms);
             let backup_ms = known_ms.max(present_ms).max(earlier_ms).max(successor_ms);
-            let (state, detail) = match newest_backup(set, &present) {
+            let newest = newest_backup(set, &present);
+            let inconsistency = newest.and_then(|(backups, backup)| backups.inconsistency(&backup.id));
+            self.warnings
+                .extend(inconsistency.map(|warning| format!("{cluster} in {}: {warning}", set.region)));
+            let (state, detail) = match newest {
                 _ if present_ms < backup_ms => (LostVolumesState::Failed, NEWER_BACKUP),
                 Some((backups, _)) if backups.set != set.id => {
                     (LostVolumesState::Waiting, "the one from which they were restored")

@@ -2349,6 +2349,8 @@ export type RecoveryView = {
   /** The services, as `org/app/service`, that have hosts and their data, but no healthy instance. */
   unhealthy_services: string[];
   volumes: LostVolumesView[];
+  /** One for each instance's volumes that came back from a backup that may be inconsistent. */
+  warnings?: string[];
 };
 
 /** A redirect. */

@@ -42,6 +42,7 @@ pub(super) async fn run(id: &str, file: Option<PathBuf>, global: &Global) -> Out
 
 /// Returns the archive's size.
 async fn copy(api: &Api, id: &str, mut output: impl Write, name: &Path) -> Outcome<u64> {
+    super::inconsistency::note_backup(api, id).await;
     let (mut bytes, mut last_report) = (0, Instant::now());
     let advice =
         "run this command again; `atoll backups verify APP/SERVICE` says whether the backup is damaged";

@@ -168,6 +168,7 @@ pub(in crate::commands) async fn resume(
 /// Says what is still missing. Fails if more servers alone would not bring it back.
 pub(in crate::commands) fn report(view: &RecoveryView) -> Outcome {
     note_volumes(&view.volumes);
+    view.warnings.iter().for_each(|warning| out::note(&format!("warning: {}", out::harmless(warning))));
     for region in view.missing_regions.iter().map(|region| out::harmless(region)) {
         out::note(&format!(
             "{region} has no server yet: run `atoll nodes add USER@HOST --region {region}`, or `atoll platform recover --map-region {region}=REGION`"
@@ -202,6 +203,13 @@ pub(in crate::commands) fn report(view: &RecoveryView) -> Outcome {
             out::note(
                 "warning: all services run, but the volumes above are not back. No instance needs them now; in the app's \
                  organization, `atoll volumes remove ID --lost` gives them up",
+            );
+            return Ok(());
+        }
+        () if !view.warnings.is_empty() => {
+            out::note(
+                "all volumes are back, and all services run, but the owners of the services above must check their data; \
+                 `atoll backups restore ID` gives one another backup",
             );
             return Ok(());
         }

@@ -21,7 +21,7 @@ pub(super) enum Change {
     Removed,
     /// It has come into a folder that was listed already.
     Moved,
-    /// A text file has changed while it was read, and not only at its end.
+    /// It has changed while it was read, and not only at its end.
     Rewritten,
     /// A binary file has changed since the backup's start.
     Written,

@@ -146,6 +146,14 @@ impl Backups {
         }
     }
 
+    /// Warns that this backup may be inconsistent, and names the alternative; `None` if it has no mark.
+    pub(crate) fn inconsistency(&self, id: &str) -> Option<String> {
+        let Backup { warning, .. } = self.kept.iter().find(|one| one.id == id && !one.warning.is_empty())?;
+        let unmarked = self.kept.iter().rfind(|one| one.warning.is_empty());
+        let alternative = unmarked.map(|one| format!("; the newest one without a warning is {:.8}", one.id));
+        Some(format!("backup {id:.8} may be inconsistent: {warning}{}", alternative.unwrap_or_default()))
+    }
+
     /// Whether the storage should have backups, even if it shows none now.
     pub(crate) fn expects_backups(&self) -> bool {
         !self.kept.is_empty() || !self.storage_failure.is_empty()

@@ -23,6 +23,7 @@ struct Origins {
 }
 
 /// Checks that instances keep their data, with one server and with all, and that no volumes are left out in the end.
+/// All backups are marked, so each restore must leave a warning.
 pub(super) async fn check(control: &Control, regions: [&'static str; 3], cluster: &'static str) {
     let before = control.store.read(|store| origins(store, cluster));
     for first in regions {
@@ -35,15 +36,21 @@ pub(super) async fn check(control: &Control, regions: [&'static str; 3], cluster
                 restore_volumes(change, context, present);
                 origins(change, cluster)
             });
-            sender.send((states, change.list::<LostVolumes>(""), change.list::<VolumeSet>(""))).unwrap();
+            let warnings = recovery::inconsistencies(change, &Recovery::default());
+            sender
+                .send((states, warnings, change.list::<LostVolumes>(""), change.list::<VolumeSet>("")))
+                .unwrap();
             Err::<(), _>(DeployRejection::NoApp(super::shop()))
         });
         trial.await.unwrap_err();
-        let (states, lost, sets) = results.try_recv().unwrap();
+        let (states, warnings, lost, sets) = results.try_recv().unwrap();
         for state in states {
             assert_eq!(state, before, "mapped to {first}: {sets:#?}");
         }
         assert_eq!(lost, [], "mapped to {first}");
+        assert_eq!(warnings.len(), sets.iter().filter(|set| set.is_usable()).count(), "{warnings:?}");
+        let ending = "may be inconsistent: `db` was written; the newest one without a warning is 0";
+        assert!(warnings.iter().all(|warning| warning.ends_with(ending)), "{warnings:?}");
     }
 }
 
@@ -55,7 +62,9 @@ fn origins(store: &Change<'_>, cluster: &str) -> Origins {
 
 fn lose_everything(change: &mut Change<'_>, context: &Context, state: Recovery) {
     for set in change.list::<VolumeSet>("").into_iter().filter(VolumeSet::is_usable) {
-        let kept = vec![Backup { id: set.id.to_string(), ..Backup::at(1) }];
+        let marked =
+            Backup { id: set.id.to_string(), warning: "`db` was written".to_owned(), ..Backup::at(1) };
+        let kept = vec![Backup::at(0), marked];
         change.put(&LostVolumes::of(&set, 1)).unwrap();
         change.put(&Backups { kept, ..Backups::of(set) }).unwrap();
     }
