@@ -11,7 +11,10 @@ use crate::apps::volumes::{give_up, users, why_missing};
 use crate::apps::{records, volume_warnings};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
-use crate::state::store::objects::{Backups, ControlBackups, LostVolumes, Placement, VolumeSet};
+use crate::state::store::objects::{
+    Backups, ControlBackups, Event, EventKind, EventLevel, LostVolumes, Placement, VolumeSet,
+};
+use crate::state::timeline;
 use crate::state::world::ObservedInstance;
 use crate::tasks::backups::backup_spec;
 use atoll_api_types::states::VolumeState;
@@ -220,7 +223,7 @@ pub(in crate::api) async fn make_used(
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     let (org, now_ms, world) = (request.caller.org.clone(), api.context().now_ms, api.world());
-    let has_storage = api.backups.is_some();
+    let (has_storage, by) = (api.backups.is_some(), request.caller.name.clone());
     change(&api, request, move |change| {
         let set = find(change, &org, &id).and_then(at_rest)?;
         let order = VolumeOrder::read(change, &set.cluster);
@@ -259,6 +262,9 @@ pub(in crate::api) async fn make_used(
             let text = format!("{refusal}: run `atoll volumes move {} --to REGION` first", set.id);
             Problem::conflict("volumes-not-usable", "The service can't use the volumes", text)
         })?;
+        let message = format!("{by} has switched the service to the volumes {} on {}", set.id, set.host);
+        let event = Event::of_service(&set.cluster, now_ms, EventKind::Restore, EventLevel::Info, &message);
+        timeline::append(change, &Event { region: Some(set.region.clone()), ..event })?;
         // Replaced volumes get no backups, so theirs may lack the writes for which they are taken back.
         if set.replaced
             && backup_spec(change, &set.cluster).is_some_and(|spec| !spec.off)

@@ -55,6 +55,11 @@ fn backups_bring_data_back_after_mistakes_and_losses() {
     let earlier = earlier.iter().find(|volumes| volumes["state"] == "replaced").unwrap()["id"].clone();
     run(&["volumes", "use", earlier.as_str().unwrap()], 0);
     assert_eq!(visit(&platform, &edge), "4");
+    let events = run(&["events", "diary", "-o", "json"], 0).stdout;
+    assert!(
+        events.contains(&format!("switched the service to the volumes {}", earlier.as_str().unwrap())),
+        "{events}"
+    );
 
     // A command makes a dump first. If it fails, so does the backup.
     let with = |command: &str| {

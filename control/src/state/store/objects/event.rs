@@ -28,7 +28,7 @@ pub(crate) enum EventKind {
     Failover,
     Certificate,
     Job,
-    /// A backup of volumes was restored, or not.
+    /// A backup of volumes was restored, or not; or a service was switched to other volumes.
     Restore,
     /// A control node has begun to lead.
     Control,
