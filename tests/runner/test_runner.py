@@ -3,6 +3,7 @@
 import contextlib
 import io
 import os
+import subprocess
 import tempfile
 import unittest
 from pathlib import Path
@@ -26,6 +27,12 @@ class RunnerTest(unittest.TestCase):
         with contextlib.redirect_stdout(io.StringIO()):
             executor.run(report.begin(resume=True), report)
             return report.summarize(), [report.results[job].status for job in jobs]
+
+    def test_only_a_whole_cache_of_dependencies_is_copied(self):
+        for part, is_whole in ("deps", False), ("build", False), (".fingerprint", True):
+            (self.folder / "cache/debug" / part / "serde").mkdir(parents=True)
+            subprocess.run([ROOT / "tests/copy-dependencies", "cache", "target"], cwd=self.folder, check=True)
+            self.assertEqual((self.folder / "target/debug/deps/serde").exists(), is_whole)
 
     def test_a_job_that_did_not_run_does_not_pass(self):
         for job, status in [
