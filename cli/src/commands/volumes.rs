@@ -39,7 +39,7 @@ pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
             let before: Vec<VolumesView> = api.list_as("/v1/volumes").await?;
             let used = api.change(Method::POST, &path, None).await?;
             let volumes: VolumesView = atoll_api_types::decode(&used)?;
-            note_lost_volumes(&api, &volumes).await;
+            note_switch(&api, &volumes).await;
             let is_sibling =
                 |other: &VolumesView| other.app == volumes.app && other.service == volumes.service;
             let result = if !volumes.detail.is_empty() {
@@ -98,13 +98,19 @@ pub(super) fn missing_advice(app: &str) -> String {
     )
 }
 
-/// Warns if volumes replace others whose instance control can't stop.
-pub(super) async fn note_lost_volumes(api: &Api, new: &VolumesView) {
+/// Warns if volumes lack some of the service's, or replace others whose instance control can't stop.
+pub(super) async fn note_switch(api: &Api, new: &VolumesView) {
     // The volumes were replaced, whatever becomes of this.
     let all = api
         .list_as::<VolumesView>(&format!("/v1/volumes?app={}", encode(&new.app)))
         .await
         .unwrap_or_default();
+    for set in all.iter().filter(|set| set.id == new.id && !set.switch_warning.is_empty()) {
+        out::note(&out::harmless(&format!(
+            "warning: {}. The previous volumes keep it, and `atoll volumes use ID` returns to them",
+            set.switch_warning
+        )));
+    }
     let is_replaced = |old: &&VolumesView| old.state == VolumeState::Replaced && old.service == new.service;
     let lost = all.iter().filter(is_replaced).filter(|old| old.host_lost);
     for host in lost.map(|old| &old.host).collect::<std::collections::BTreeSet<_>>() {

@@ -30,6 +30,9 @@ pub struct VolumesView {
     pub awaits_control_backup: bool,
     /// Why they are missing, or why no instance will get them; otherwise empty.
     pub detail: String,
+    /// Names the volumes that began empty when the service was switched to these, by a restore or `use`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub switch_warning: String,
     pub created_ms: u64,
     /// When the last backup was made, ms since 1970.
     pub backup_ms: Option<u64>,

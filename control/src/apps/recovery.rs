@@ -6,7 +6,7 @@ use super::effective_regions::RegionMap;
 use super::restores::destination::{self, DestinationError};
 use super::volume_order::VolumeOrder;
 use super::volumes::newest_backup;
-use super::{Context, drains, jobs, nodes, records, volume_order};
+use super::{Context, drains, jobs, nodes, records, restores, volume_order};
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{
     Backups, Deploy, DrainMarker, Job, LostVolumes, Node, Placement, Recovery, RestoreMarker, Revision,
@@ -127,14 +127,12 @@ pub(crate) fn set_region_map(
     change.put(&recovery)
 }
 
-/// Warns of the volumes that have got a marked backup since this recovery. Nobody has chosen that backup for them.
-pub(crate) fn inconsistencies(store: &Change<'_>, recovery: &Recovery) -> Vec<String> {
+/// Warns of the volumes whose backup was marked or incomplete. In a recovery, nobody has chosen that backup for them.
+pub(crate) fn warnings(store: &Change<'_>, recovery: &Recovery) -> Vec<String> {
     let mut sets = store.list::<VolumeSet>("");
     sets.retain(|set| set.is_usable() && set.chosen_ms > Some(recovery.backup_ms));
     let of_set = |set: &VolumeSet| {
-        let (id, all) = (set.source_backup.as_ref()?, store.list::<Backups>(&format!("{}/", set.cluster)));
-        let warning = all.iter().find_map(|backups| backups.inconsistency(id))?;
-        Some(format!("{} in {}: {warning}", set.cluster, set.region))
+        Some(format!("{} in {}: {}", set.cluster, set.region, restores::warning(store, set)?))
     };
     sets.iter().filter_map(of_set).collect()
 }

@@ -60,13 +60,15 @@ pub(crate) fn next_step(set: &VolumeSet, restore: &RestoreInProgress, now_ms: u6
     Some(if is_late { RestoreStep::Expire } else { RestoreStep::Start })
 }
 
-/// Ends the restore into these volumes: the service gets them, or keeps its present ones for good.
+/// Ends the restore into these volumes: the service gets them, or keeps its present ones for good. The `names` of `set`
+/// are those that the backup had.
 pub(crate) fn finish(
     change: &mut Change<'_>,
     set: &VolumeSet,
     result: Result<(), String>,
     now_ms: u64,
 ) -> Result<(), StoreError> {
+    let names = set.names.clone();
     // Somebody may have given it up meanwhile.
     let current = change.get::<VolumeSet>(&VolumeSet::tail(&set.cluster, &set.id));
     let Some(set) = current.filter(|set| !set.removing) else { return Ok(()) };
@@ -74,7 +76,7 @@ pub(crate) fn finish(
     if restore.source.is_some() {
         return seeding::note_restore(change, set, result);
     }
-    let restored = VolumeSet { source_backup: Some(restore.backup.clone()), ..set.clone() };
+    let restored = VolumeSet { source_backup: Some(restore.backup.clone()), names, ..set.clone() };
     let result = match result {
         Ok(()) => {
             take_over(change, restored, Some(&restore.of), now_ms)?.map_err(|refusal| refusal.to_string())
@@ -85,9 +87,9 @@ pub(crate) fn finish(
         }
     };
     let (backup, id, host) = (&restore.backup, &set.id, &set.host);
-    let source = change.get::<Backups>(&Backups::tail(&set.cluster, &restore.of));
+    let stored = change.get::<VolumeSet>(&VolumeSet::tail(&set.cluster, id));
     let success = format!("backup {backup:.8} is restored into the volumes {id} on {host}");
-    let (level, message) = match (&result, source.and_then(|source| source.inconsistency(backup))) {
+    let (level, message) = match (&result, stored.and_then(|set| warning(change, &set))) {
         (Ok(()), None) => (EventLevel::Info, success),
         (Ok(()), Some(warning)) => (EventLevel::Warning, format!("{success}, but {warning}")),
         (Err(cause), _) => (EventLevel::Error, format!("backup {backup:.8} was not restored: {cause}")),
@@ -97,6 +99,13 @@ pub(crate) fn finish(
     let Err(failure) = result else { return Ok(()) };
     let restoring = Some(RestoreInProgress { failure, ..restore });
     change.put(&VolumeSet { restoring, used_ms: now_ms, ..set })
+}
+
+/// Why the data with which restored volumes began may be inconsistent or incomplete.
+pub(crate) fn warning(store: &Change<'_>, set: &VolumeSet) -> Option<String> {
+    let (id, all) = (set.source_backup.as_ref()?, store.list::<Backups>(&format!("{}/", set.cluster)));
+    let inconsistency = all.iter().find_map(|backups| backups.inconsistency(id));
+    inconsistency.into_iter().chain(set.switch_warning()).reduce(|first, second| format!("{first}; {second}"))
 }
 
 /// Asks for a verification of backups that could not be read. The next ones would share damage until the weekly one.

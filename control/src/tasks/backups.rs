@@ -26,7 +26,7 @@ use crate::state::store::objects::{
 };
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::world::World;
-use atoll_model::{BackupSpec, ClusterName, Feature, NodeName, ObjectId};
+use atoll_model::{BackupSpec, ClusterName, Feature, NodeName, ObjectId, VolumeName};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
 use atoll_wire::node::{BackUpVolumes, KeptBackup, RestoreVolumes};
@@ -54,6 +54,7 @@ const AGAIN_AFTER_MS: u64 = 15 * 60_000;
 const FAILURE_PAUSE_MS: u64 = 30_000;
 /// Maximum time for one backup.
 const WITHIN: Duration = Duration::from_secs(24 * 3_600);
+const LISTING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum backups at a time, and maximum restores. A host makes one at a time.
 const AT_ONCE: usize = 32;
 
@@ -347,7 +348,7 @@ impl BackupLoop {
         stored.await.map(|_| succeeded)
     }
 
-    async fn restore(&self, set: VolumeSet, restoring: RestoreInProgress) -> Result<bool, StoreError> {
+    async fn restore(&self, mut set: VolumeSet, restoring: RestoreInProgress) -> Result<bool, StoreError> {
         let source = restoring.source.as_ref().unwrap_or(&set.cluster);
         let target = self.store.read(|store| records::target_of(store, &store.get::<Service>(&set.cluster)?));
         // A preview's branch may have other volumes than its source.
@@ -361,7 +362,10 @@ impl BackupLoop {
         };
         let restored = self.read_back(&set.host, &repository(source, &restoring.of), question).await;
         match &restored {
-            Ok(()) => tracing::info!(volumes = %set.id, cluster = %set.cluster, "volumes are restored"),
+            Ok(()) => {
+                tracing::info!(volumes = %set.id, cluster = %set.cluster, "volumes are restored");
+                set.names = self.restored_names(&set).await.unwrap_or(set.names);
+            }
             Err(why) => {
                 tracing::warn!(volumes = %set.id, cluster = %set.cluster, host = %set.host, %why, "volumes are not restored")
             }
@@ -371,6 +375,13 @@ impl BackupLoop {
         let hint = problem
             .map_or("", |_| " (it may be on another control node: the operator's `atoll doctor` says more)");
         self.finish_restore(set, restored.map_err(|why| format!("{why}{hint}"))).await
+    }
+
+    /// The volumes that a restore has created. The store knows only the names of the newest backup.
+    async fn restored_names(&self, set: &VolumeSet) -> Option<Vec<VolumeName>> {
+        let listing = self.attached.list_volumes(&set.host, LISTING_TIMEOUT).await.ok()?;
+        let restored = listing.into_iter().find(|volumes| volumes.set == set.id.as_str())?;
+        Some(VolumeSet::parse_names(&restored.names))
     }
 
     /// Has a host restore or verify a backup, and once more if another control node's copy has repaired it.

@@ -2349,7 +2349,7 @@ export type RecoveryView = {
   /** The services, as `org/app/service`, that have hosts and their data, but no healthy instance. */
   unhealthy_services: string[];
   volumes: LostVolumesView[];
-  /** One for each instance's volumes that came back from a backup that may be inconsistent. */
+  /** One for each instance's volumes that came back from a backup that may be inconsistent, or that lacks a volume. */
   warnings?: string[];
 };
 
@@ -3445,6 +3445,8 @@ export type VolumesView = {
   service: string;
   /** `used`, `free`, `missing` if their host does not have the data or was removed, `removing`, `moving`, `restoring` while a backup is written into them, or `replaced` by restored ones. */
   state: string;
+  /** Names the volumes that began empty when the service was switched to these, by a restore or `use`. */
+  switch_warning?: string;
   /** Why that attempt failed; empty if it did not. */
   verification_failure: string;
   /** When the last attempt to verify their backups was begun. */

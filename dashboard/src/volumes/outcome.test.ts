@@ -16,4 +16,5 @@ test("a restore has succeeded once a healthy instance has the data", () => {
   expect(tone({ attach: "v" }, { state: "restoring", backup_failure: "no key" })).toBe("bad");
   expect(tone({ attach: "v" }, { state: "used", instance: "i" }, "exited")).toBe("accent");
   expect(tone({ attach: "v" }, { state: "used", instance: "i" })).toBe("good");
+  expect(tone({ attach: "v" }, { state: "used", instance: "i", switch_warning: "no `uploads`" })).toBe("warn");
 });

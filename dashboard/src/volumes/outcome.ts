@@ -29,6 +29,7 @@ function ofAttach(set: VolumesView | undefined, instances: InstanceView[]): Outc
     };
   if (!set || set.state === "restoring") return { tone: "accent", text: "Restoring…" };
   if (set.detail) return { tone: "bad", text: set.detail };
+  if (set.switch_warning) return { tone: "warn", text: `Warning: ${set.switch_warning}.` };
   const instance = instances.find(({ id }) => id === set.instance);
   if (instance?.state === "healthy")
     return { tone: "good", text: `${set.service} runs with the volumes \`${set.id}\`.` };

@@ -4,7 +4,7 @@ use super::inconsistency;
 use crate::api::{Api, encode};
 use crate::args::Global;
 use crate::commands::api_to_change;
-use crate::commands::volumes::note_lost_volumes;
+use crate::commands::volumes::note_switch;
 use crate::commands::volumes::progress::{healthy, recoverable, wait};
 use crate::failure::{Exit, Outcome};
 use crate::out::{self, Format};
@@ -70,7 +70,7 @@ pub(super) async fn run(id: &str, to: Option<String>, global: &Global) -> Outcom
         })?;
     }
     recoverable(&api, &app, &set).await?;
-    note_lost_volumes(&api, &decode(&response)?).await;
+    note_switch(&api, &decode(&response)?).await;
     if !detail.is_empty() {
         out::note(&format!(
             "warning: the data is restored into the volumes {}, but {}",

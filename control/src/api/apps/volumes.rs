@@ -79,6 +79,7 @@ pub(in crate::api) fn view(
         host_lost: false,
         awaits_control_backup: false,
         detail: missing.unwrap_or_default(),
+        switch_warning: set.switch_warning().unwrap_or_default(),
         instance,
         created_ms: set.created_ms,
         backup_ms: newest.map(|backup| backup.at_ms),
@@ -262,11 +263,16 @@ pub(in crate::api) async fn make_used(
             let text = format!("{refusal}: run `atoll volumes move {} --to REGION` first", set.id);
             Problem::conflict("volumes-not-usable", "The service can't use the volumes", text)
         })?;
-        let message = format!("{by} has switched the service to the volumes {} on {}", set.id, set.host);
-        let event = Event::of_service(&set.cluster, now_ms, EventKind::Restore, EventLevel::Info, &message);
+        let (was_replaced, set) = (set.replaced, find(change, &org, &id)?);
+        let switch = format!("{by} has switched the service to the volumes {} on {}", set.id, set.host);
+        let (level, message) = match set.switch_warning() {
+            Some(warning) => (EventLevel::Warning, format!("{switch}, but {warning}")),
+            None => (EventLevel::Info, switch),
+        };
+        let event = Event::of_service(&set.cluster, now_ms, EventKind::Restore, level, &message);
         timeline::append(change, &Event { region: Some(set.region.clone()), ..event })?;
         // Replaced volumes get no backups, so theirs may lack the writes for which they are taken back.
-        if set.replaced
+        if was_replaced
             && backup_spec(change, &set.cluster).is_some_and(|spec| !spec.off)
             && has_storage
         {
@@ -278,7 +284,7 @@ pub(in crate::api) async fn make_used(
             volume_warnings::why_unused(&VolumeOrder::read(change, &set.cluster), &set).unwrap_or_default();
         Ok((
             StatusCode::OK,
-            VolumesView { detail, ..view(VolumeSet { replaced: false, ..set }, None, None, None) },
+            VolumesView { detail, ..view(set, None, None, None) },
         ))
     })
     .await

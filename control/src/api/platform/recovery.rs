@@ -160,7 +160,7 @@ fn view(store: &Change<'_>, world: &World) -> RecoveryView {
             .collect(),
         missing_regions: missing_regions.into_iter().collect(),
         unhealthy_services,
-        warnings: recovery::inconsistencies(store, &state),
+        warnings: recovery::warnings(store, &state),
         volumes,
     }
 }

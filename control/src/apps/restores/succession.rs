@@ -91,7 +91,9 @@ impl Request<'_> {
         let place = predecessor.map(|set| &set.id).or_else(|| self.has_place(origin).then_some(&new.id));
         let mut sets = order.sets.clone();
         sets.retain(|set| set.id != new.id || place == Some(&new.id));
+        let wanted = order.spec.iter().flat_map(|spec| &spec.volumes).map(|volume| &volume.name);
         let successor = VolumeSet {
+            empty_names: wanted.filter(|name| !new.names.contains(name)).cloned().collect(),
             restoring: None,
             replaced: false,
             restored_of: (*origin != new.id).then(|| origin.clone()),

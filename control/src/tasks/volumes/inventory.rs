@@ -20,9 +20,8 @@ const ASK_EVERY: Duration = Duration::from_secs(600);
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
 /// Maximum hosts that are asked at a time.
 const AT_ONCE: usize = 32;
-/// Maximum sets that a host can bring into the store, and names of each.
+/// Maximum sets that a host can bring into the store.
 const SETS_MAX: usize = 4_096;
-const NAMES_MAX: usize = 64;
 
 /// When each connected host was asked last.
 #[derive(Debug, Default)]
@@ -70,7 +69,7 @@ async fn ask(store: Store, attached: AttachedNodes, host: Node) {
 
 fn set_of(listed: HostVolumes, host: &Node, now_ms: u64) -> Option<VolumeSet> {
     let cluster: ClusterName = listed.cluster.parse().ok()?;
-    let names = listed.names.iter().take(NAMES_MAX).filter_map(|name| name.parse().ok()).collect();
+    let names = VolumeSet::parse_names(&listed.names);
     let set =
         VolumeSet::existing(listed.set.parse().ok()?, (&cluster, &host.region, &host.name), names, now_ms);
     // Volumes that the store knows come first.

@@ -51,6 +51,29 @@ fn a_restore_that_fails_changes_nothing_and_can_be_repeated() {
 }
 
 #[test]
+fn a_volume_that_a_restore_leaves_empty_is_named() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let (manifest, _) = deploy_diary(&platform);
+    let run = |words: &[&str]| platform.atoll().run(words).expect_code(0);
+    assert_eq!(visit(&platform, &platform.edges()[0]), "1");
+    let earlier = back_up(&platform);
+    platform.deploy(
+        &platform.manifest("diary", &format!("{manifest}[[service.web.volume]]\nname = \"uploads\"\n")),
+    );
+    let later = back_up(&platform);
+
+    let warning = "before the service had `uploads`";
+    let output = run(&["backups", "restore", &earlier]);
+    assert!(
+        output.stderr.contains(warning) && run(&["events", "diary"]).stdout.contains(warning),
+        "{output:?}"
+    );
+    let output = run(&["backups", "restore", &later]);
+    assert!(!output.stderr.contains(warning), "{output:?}");
+}
+
+#[test]
 fn a_backup_of_a_lost_region_is_restored_in_another() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg", "yyz"]));

@@ -44,6 +44,9 @@ pub(crate) struct VolumeSet {
     /// When they last took the place of others, ms since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub chosen_ms: Option<u64>,
+    /// The service's volumes that they lacked then, and that began empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub empty_names: Vec<VolumeName>,
     /// The region of the manifest from which they were moved. While a manifest lists that one and not theirs, its
     /// instances run where they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -77,9 +80,28 @@ impl RestoreInProgress {
 }
 
 impl VolumeSet {
+    /// Maximum names that a host can bring into the store for one set.
+    const NAMES_MAX: usize = 64;
+
+    /// Reads the names that a host has listed.
+    pub(crate) fn parse_names(listed: &[String]) -> Vec<VolumeName> {
+        listed.iter().take(Self::NAMES_MAX).filter_map(|name| name.parse().ok()).collect()
+    }
+
     /// When they became their service's, ms since 1970.
     pub(crate) fn assigned_ms(&self) -> u64 {
         self.chosen_ms.unwrap_or(self.created_ms)
+    }
+
+    /// Warns that the service has got no data for some of its volumes when it switched to these.
+    pub(crate) fn switch_warning(&self) -> Option<String> {
+        let names = Vec::from_iter(self.empty_names.iter().map(|name| format!("`{name}`"))).join(", ");
+        (!names.is_empty()).then(|| {
+            format!(
+                "the volumes {} are from before the service had {names}, so it starts without that data",
+                self.id
+            )
+        })
     }
 
     /// The volumes with which their data began, before any restore.
@@ -121,6 +143,7 @@ impl VolumeSet {
             restored_of: None,
             source_backup: None,
             chosen_ms: None,
+            empty_names: Vec::new(),
             manifest_region: None,
             latest_move: None,
             stale_copies: Vec::new(),

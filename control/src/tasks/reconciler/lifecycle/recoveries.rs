@@ -36,7 +36,7 @@ pub(super) async fn check(control: &Control, regions: [&'static str; 3], cluster
                 restore_volumes(change, context, present);
                 origins(change, cluster)
             });
-            let warnings = recovery::inconsistencies(change, &Recovery::default());
+            let warnings = recovery::warnings(change, &Recovery::default());
             sender
                 .send((states, warnings, change.list::<LostVolumes>(""), change.list::<VolumeSet>("")))
                 .unwrap();
