@@ -214,9 +214,8 @@ impl BackupLoop {
             }
             let is_misdated =
                 backups.as_ref().is_some_and(|backups| is_of_wrong_clock(backups.tried_ms, now_ms));
-            let is_awaited = backups.is_none() && self.store.read(|store| removal::awaits(store, &set));
             let is_due = |spec: &BackupSpec| {
-                is_awaited
+                (backups.is_none() && self.store.read(|store| removal::needs_own_backup(store, &set, spec)))
                     || due(spec, &set, backups.as_ref()).is_some_and(|due_ms| due_ms <= now_ms || is_misdated)
             };
             if let Some(spec) = self

@@ -5,6 +5,7 @@ use crate::apps::recovery::generation;
 use crate::apps::volumes::{is_lost, newest_backup};
 use crate::state::store::objects::{Backups, VolumeSet};
 use crate::state::store::{Change, StoreError};
+use atoll_model::BackupSpec;
 use atoll_process::clock::unix_ms;
 
 /// Begins a removal, and asks for a backup of the dependent volumes. Returns whether the removal waits for that.
@@ -40,10 +41,13 @@ fn dependents(store: &Change<'_>, backups: &Backups) -> Vec<VolumeSet> {
     .collect()
 }
 
-/// Whether a deferred removal waits for a backup of these volumes. A recovery may have made them since its request.
-pub(super) fn awaits(store: &Change<'_>, set: &VolumeSet) -> bool {
-    let all = store.list::<Backups>(&format!("{}/", set.cluster));
-    newest_backup(set, &all).is_some_and(|(source, _)| source.is_removal_deferred && source.set != set.id)
+/// Whether restored volumes can't rely on the backup with which they began: it is gone, as after a change of the
+/// storage, or a deferred removal waits for their own. A recovery may have made them since that request.
+pub(super) fn needs_own_backup(store: &Change<'_>, set: &VolumeSet, spec: &BackupSpec) -> bool {
+    match newest_backup(set, &store.list::<Backups>(&format!("{}/", set.cluster))) {
+        Some((source, _)) => source.is_removal_deferred && source.set != set.id,
+        None => set.source_backup.is_some() && !spec.off,
+    }
 }
 
 /// Whether a deferred removal has nothing more to wait for.

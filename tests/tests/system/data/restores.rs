@@ -51,7 +51,7 @@ fn a_restore_that_fails_changes_nothing_and_can_be_repeated() {
 }
 
 #[test]
-fn a_volume_that_a_restore_leaves_empty_is_named() {
+fn restored_volumes_name_what_they_lack_and_stay_backed_up() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));
     let (manifest, _) = deploy_diary(&platform);
@@ -71,6 +71,14 @@ fn a_volume_that_a_restore_leaves_empty_is_named() {
     );
     let output = run(&["backups", "restore", &later]);
     assert!(!output.stderr.contains(warning), "{output:?}");
+
+    // These volumes have only the backup with which they began, and an empty storage lacks it.
+    fs::rename(storage(&platform), platform.scratch("aside")).unwrap();
+    platform.restart("cdg1-control", Signal::TERM);
+    wait_until("they get their own", PATIENCE, || {
+        let all = platform.api("/v1/volumes");
+        all.as_array().unwrap().iter().any(|set| set["state"] == "used" && !set["backup_ms"].is_null())
+    });
 }
 
 #[test]
