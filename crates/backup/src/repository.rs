@@ -84,6 +84,11 @@ pub enum BackupError {
          volumes still have their data, remove the backups and make a new one"
     )]
     Unusable(&'static str),
+    #[error(
+        "these backups were made with another key: the operator puts the earlier `backups.key` back into control's data \
+         folder, and restarts control"
+    )]
+    WrongKey,
     #[error("{0}")]
     Failed(String),
 }
@@ -125,7 +130,7 @@ impl Repository {
             match read_error.first() {
                 Some(_) => error.into(),
                 None if lacks_key() => BackupError::Unusable("keys"),
-                None if error.is_incorrect_password() => error.into(),
+                None if error.is_incorrect_password() => BackupError::WrongKey,
                 None => BackupError::Unusable("config"),
             }
         })
@@ -236,6 +241,7 @@ mod tests {
         assert_eq!((back.join("rows").exists(), back.join("rows-copy").exists()), (false, true));
 
         let stranger = Repository { password: "b".to_owned(), ..repository };
+        assert!(matches!(stranger.verify(&partial[1].id), Err(BackupError::WrongKey)));
         assert!(stranger.back_up(&data, &[], Retention::last(2), ReadBack::Sample).is_err());
     }
 }

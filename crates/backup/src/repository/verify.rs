@@ -7,7 +7,9 @@ use crate::source::FirstReadError;
 use crate::storage::{FileName, Range, RepositoryFileKind};
 use atoll_bundle::Digest;
 use rustic_core::repofile::BlobType;
-use rustic_core::{DataId, FileType, Id, IndexedFullStatus, OpenStatus, Repository as Restic, TreeId};
+use rustic_core::{
+    DataId, FileType, Id, IndexedFullStatus, OpenStatus, Repository as Restic, RusticError, TreeId,
+};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -32,12 +34,12 @@ impl Repository {
     pub fn verify(&self, id: &str) -> Result<(), BackupError> {
         self.check_exists(id)?;
         let restic = self.open(FirstReadError::default())?;
-        let all = restic.get_all_snapshots().map_err(BackupError::from);
+        let all = restic.get_all_snapshots().map_err(|error| self.snapshot_fault(error));
         let trees = all.map(|all| all.iter().map(|snapshot| snapshot.tree).collect());
         let Err(fault) = trees.and_then(|trees| self.check(&restic, trees, ReadBack::All)) else {
             return Ok(());
         };
-        let newest = restic.get_snapshot_from_str(id, |_| true).map_err(BackupError::from);
+        let newest = restic.get_snapshot_from_str(id, |_| true).map_err(|error| self.snapshot_fault(error));
         Err(BackupError::Failed(
             match newest.and_then(|newest| self.check(&restic, vec![newest.tree], ReadBack::All)) {
                 Ok(()) => {
@@ -49,6 +51,15 @@ impl Repository {
                 Err(fault) => format!("{fault}; make a new backup, which stores damaged parts again"),
             },
         ))
+    }
+
+    /// Names a damaged snapshot file, of which the library reports only a failed decryption.
+    fn snapshot_fault(&self, error: Box<RusticError>) -> BackupError {
+        let damaged = self.scan(RepositoryFileKind::Snapshots).ok().and_then(|mut scan| scan.damaged.pop());
+        damaged.map_or_else(
+            || error.into(),
+            |file| BackupError::Storage(format!("{}: it is damaged", file.path())),
+        )
     }
 
     /// The short ids of the backups that need a missing or damaged pack. Downloads the whole repository.

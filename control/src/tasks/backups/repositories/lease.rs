@@ -97,7 +97,8 @@ impl Repositories {
         match lease {
             Some(lease) if lease.key_id != self.key_id() => Err(
                 "a platform with another key has its backups under this prefix: choose another prefix, or bring that \
-                 platform back with `atoll setup --restore`".to_owned()),
+                 platform back with `atoll setup --restore`. If they are this platform's, put its earlier \
+                 `backups.key` back into control's data folder, and restart control".to_owned()),
             lease => Ok(lease.is_some()),
         }
     }

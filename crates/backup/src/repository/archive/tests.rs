@@ -95,3 +95,13 @@ fn a_further_pass_gets_a_file_that_the_first_has_missed() {
     repository.restore(&kept[0].id, restored.path()).unwrap();
     assert_eq!(fs::read_to_string(restored.path().join("mail")).unwrap(), "text");
 }
+
+#[test]
+fn a_damaged_snapshot_file_is_named() {
+    let [data, store] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let repository = repository(Folder::new(store.path()));
+    let id = repository.back_up(data.path(), &[], Retention::last(1), ReadBack::All).unwrap().remove(0).id;
+    fs::write(store.path().join("snapshots").join(&id), [7; 99]).unwrap();
+    let text = repository.verify(&id).unwrap_err().to_string();
+    assert!(text.contains(&format!("snapshots/{id}: it is damaged")), "{text}");
+}
