@@ -224,8 +224,15 @@ impl ReadSourceOpen for File {
 
     fn open(self) -> RusticResult<FileReader> {
         let Self { path, copy, context } = self;
-        let sample = (context.writes.is_some() && copy.is_none()).then(ContentSample::default);
-        let file = copy.map_or_else(|| context.root.open(&path), Ok).map_err(|cause| {
+        let open = || {
+            if let Some(copy) = copy {
+                return Ok((copy, None));
+            }
+            let file = context.root.open(&path)?;
+            let sample = context.writes.as_ref().map(|writes| writes.begin_read(&path, &file)).transpose()?;
+            Ok((file, sample))
+        };
+        let (file, sample) = open().map_err(|cause: io::Error| {
             context.note_error(&path, &cause);
             RusticError::with_source(ErrorKind::InputOutput, "A file can't be opened.", cause)
         })?;

@@ -137,6 +137,26 @@ fn a_write_marks_the_backup_unless_it_appends_text() {
 }
 
 #[test]
+fn a_file_that_is_truncated_at_its_turn_marks_the_backup() {
+    let (data, source) = source_of(&[("file", "{a: 1}")]);
+    let mut reader = source.entries().next().unwrap().unwrap().open.unwrap().open().unwrap();
+    fs::write(data.path().join("file"), "{a").unwrap();
+    reader.read_to_end(&mut Vec::new()).unwrap();
+    fs::write(data.path().join("file"), "{a: 2}").unwrap();
+    drop(reader);
+    assert_eq!(warning(&source), "`file` was rewritten during the backup");
+}
+
+#[test]
+fn a_text_file_is_read_only_once_it_is_quiet() {
+    let (data, source) = source_of(&[("file", "")]);
+    fs::write(data.path().join("file"), "{a").unwrap();
+    let written = super::sqlite::change_time(&fs::metadata(data.path().join("file")).unwrap());
+    let _reader = source.entries().next().unwrap().unwrap().open.unwrap().open().unwrap();
+    assert!(written.elapsed().unwrap() >= super::writes::QUIET_TIME);
+}
+
+#[test]
 fn new_files_do_not_mark_the_backup() {
     let (data, source) = source_of(&[("idle", "\0")]);
     fs::write(data.path().join("upload"), "\0").unwrap();

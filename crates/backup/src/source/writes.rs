@@ -9,10 +9,18 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::SystemTime;
+use std::thread::sleep;
+use std::time::{Duration, Instant, SystemTime};
 
 /// As for git, a file is binary if so many of its first bytes have a zero.
 const SAMPLE_BYTES: usize = 8_000;
+
+/// A text file is read once it has not changed for so long.
+pub(super) const QUIET_TIME: Duration = Duration::from_millis(100);
+const QUIET_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// How long one file may delay a pass, and all of them together. A busy log never becomes quiet.
+const FILE_DELAY_MAX: Duration = Duration::from_secs(1);
+const PASS_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// The ways in which a file can spoil a backup. The warning names the last one that has happened.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,6 +73,8 @@ pub(super) struct ContentSample {
     head: Vec<u8>,
     tail: Vec<u8>,
     length: u64,
+    /// The file's size before the first read.
+    expected_length: u64,
 }
 
 impl ContentSample {
@@ -101,6 +111,8 @@ struct Observations {
     listed_inodes: Vec<u64>,
     /// The databases that are read in place, each with the cause.
     failed_copies: Vec<(PathBuf, String)>,
+    /// The time spent waiting for files to become quiet.
+    delay: Duration,
 }
 
 impl ConcurrentWrites {
@@ -126,6 +138,30 @@ impl ConcurrentWrites {
         self.observations().failed_copies.push((path.to_owned(), cause.to_string()));
     }
 
+    /// Waits for the end of a write before a file is read. A text file that a program has truncated, and is filling
+    /// again, could not be told from a log afterwards.
+    pub(super) fn begin_read(&self, path: &Path, file: &File) -> io::Result<ContentSample> {
+        let is_busy = |metadata: &Metadata| change_time(metadata).elapsed().is_ok_and(|age| age < QUIET_TIME);
+        let is_text = || {
+            let mut head = [0; SAMPLE_BYTES];
+            file.read_at(&mut head, 0).is_ok_and(|length| !head[..length].contains(&0))
+        };
+        let (start, mut metadata, mut has_shrunk) = (Instant::now(), file.metadata()?, false);
+        if is_busy(&metadata) && is_text() {
+            let delay_max = FILE_DELAY_MAX.min(PASS_DELAY_MAX.saturating_sub(self.observations().delay));
+            while is_busy(&metadata) && start.elapsed() < delay_max {
+                sleep(QUIET_POLL_INTERVAL);
+                let before = std::mem::replace(&mut metadata, file.metadata()?);
+                has_shrunk |= metadata.len() < before.len();
+            }
+            self.observations().delay += start.elapsed();
+        }
+        if has_shrunk && is_busy(&metadata) {
+            self.note(Change::Rewritten, path);
+        }
+        Ok(ContentSample { expected_length: metadata.len(), ..ContentSample::default() })
+    }
+
     /// Examines a file that has been read. Appended text and new files don't count: logs and uploads would mark every
     /// backup.
     pub(super) fn check(&self, path: &Path, file: &File, sample: &ContentSample) {
@@ -136,7 +172,7 @@ impl ConcurrentWrites {
         }
         if sample.head.contains(&0) && !metadata.created().is_ok_and(|time| time > self.start) {
             self.note(Change::Written, path);
-        } else if !sample.is_in(file) {
+        } else if sample.length < sample.expected_length || !sample.is_in(file) {
             self.note(Change::Rewritten, path);
         }
     }
