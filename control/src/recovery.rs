@@ -9,6 +9,7 @@ pub use inventory::Inventory;
 
 use crate::apps::nodes::free_name;
 use crate::config::BackupsConfig;
+use crate::domains::certificates::PUBLIC_CA_FILE;
 use crate::state::store::objects::{Backup, ControlBackups, Node, Recovery, StoredSettings};
 use crate::state::store::seal::Sealer;
 use crate::state::store::snapshot::Snapshot;
@@ -34,6 +35,14 @@ pub const CA_LOG: &str = "mesh-ca/issued.log";
 const STORE: &str = "control.redb";
 /// A living platform has renewed its lease within this time.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(Lease::RENEW_INTERVAL.as_secs() + 15);
+
+/// The keys, tokens and secrets that control has left in a data folder.
+#[must_use]
+pub fn leftovers(data_dir: &Path) -> Vec<&'static str> {
+    let names =
+        KEPT.into_iter().filter(|name| *name != PUBLIC_CA_FILE).chain([EXPORT, crate::settings::FOLDER]);
+    names.filter(|name| data_dir.join(name).exists()).collect()
+}
 
 /// Why a platform can't be rebuilt.
 #[derive(Debug, thiserror::Error)]

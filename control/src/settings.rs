@@ -22,7 +22,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 /// The files of stored settings, in the data folder.
-const FOLDER: &str = "settings";
+pub(crate) const FOLDER: &str = "settings";
 const SEAL_PURPOSE: &str = "platform settings";
 /// Well within etcd's limit for a request.
 const BYTES_MAX: usize = 512 * 1024;

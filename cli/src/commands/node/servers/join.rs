@@ -8,7 +8,7 @@ use super::{engine, etcd, verify};
 use crate::args::{Global, JoinArgs, MachineArgs};
 use crate::failure::{self, Failure, Outcome};
 use crate::out::{self, Format};
-use atoll_control::{Reflection, SETTINGS_FILE, SharedSettings};
+use atoll_control::{Reflection, SETTINGS_FILE, SharedSettings, recovery};
 use atoll_model::{NameError, Role};
 use atoll_node::config::{NodeConfig, PublicAddress};
 use atoll_node::enroll::{self, AddressedToken, EnrollError, Grant, JoinToken, Standing};
@@ -80,7 +80,7 @@ pub(in crate::commands) async fn run(args: JoinArgs, global: &Global) -> Outcome
     summary.check_dns(&config, &grant.zone).await;
     summary.check_build();
     summary.check_ufw();
-    summary.warnings.extend(engine_warning);
+    summary.warnings.extend(engine_warning.into_iter().chain(leftovers_warning(&config)));
     (summary.dry_run, summary.steps, summary.runs_etcd) = (journal.is_dry_run, journal.steps, runs_etcd);
     if !summary.dry_run {
         check(&config, &token).await.inspect_err(|_| summary.print_to_stderr())?;
@@ -104,6 +104,18 @@ pub(in crate::commands) async fn run(args: JoinArgs, global: &Global) -> Outcome
     }
     summary.print(global.output);
     Ok(())
+}
+
+/// Warns if a former control node joins without that role. Its files may be the only copy, so they are not removed.
+fn leftovers_warning(config: &NodeConfig) -> Option<String> {
+    let names = recovery::leftovers(&config.data_dir).join(", ");
+    (!config.roles.has(Role::Control) && !names.is_empty()).then(|| {
+        format!(
+            "this server was a control node, and {} still has the platform's keys and secrets: once the platform is \
+             whole, delete {names} and before-join-* there",
+            config.data_dir.display()
+        )
+    })
 }
 
 fn token(argument: &str) -> Outcome<AddressedToken> {
