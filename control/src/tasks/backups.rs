@@ -6,6 +6,7 @@ mod catalog;
 pub(crate) mod control;
 pub(crate) mod removal;
 mod repositories;
+mod restore;
 mod verification;
 
 pub(crate) use catalog::BackupCatalog;
@@ -13,12 +14,12 @@ pub(crate) use repositories::{
     InBucket, Lease, LeaseStatus, ListingError, Repositories, RepositoryLocation, repository, serve_replica,
 };
 
+use crate::apps::Context;
 use crate::apps::recovery::{generation, is_rehearsal};
 use crate::apps::restores::{self, RestoreStep};
 use crate::apps::volumes::{give_up, is_lost, users};
-use crate::apps::{Context, records};
 use crate::metrics::BackupMetrics;
-use crate::state::attach::{AskError, AttachedNodes};
+use crate::state::attach::AttachedNodes;
 use crate::state::steady_clock::is_of_wrong_clock;
 use crate::state::store::keys::{AppKey, RevisionKey};
 use crate::state::store::objects::{
@@ -26,10 +27,10 @@ use crate::state::store::objects::{
 };
 use crate::state::store::{Change, Store, StoreError};
 use crate::state::world::World;
-use atoll_model::{BackupSpec, ClusterName, Feature, NodeName, ObjectId, VolumeName};
+use atoll_model::{BackupSpec, ClusterName, Feature, NodeName, ObjectId};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
-use atoll_wire::node::{BackUpVolumes, KeptBackup, RestoreVolumes};
+use atoll_wire::node::{BackUpVolumes, KeptBackup};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,7 +55,6 @@ const AGAIN_AFTER_MS: u64 = 15 * 60_000;
 const FAILURE_PAUSE_MS: u64 = 30_000;
 /// Maximum time for one backup.
 const WITHIN: Duration = Duration::from_secs(24 * 3_600);
-const LISTING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum backups at a time, and maximum restores. A host makes one at a time.
 const AT_ONCE: usize = 32;
 
@@ -345,67 +345,6 @@ impl BackupLoop {
             })
         });
         stored.await.map(|_| succeeded)
-    }
-
-    async fn restore(&self, mut set: VolumeSet, restoring: RestoreInProgress) -> Result<bool, StoreError> {
-        let source = restoring.source.as_ref().unwrap_or(&set.cluster);
-        let target = self.store.read(|store| records::target_of(store, &store.get::<Service>(&set.cluster)?));
-        // A preview's branch may have other volumes than its source.
-        let volumes =
-            target.iter().filter(|_| restoring.source.is_none()).flat_map(|target| &target.spec.volumes);
-        let question = RestoreVolumes {
-            volume_sizes: volumes.map(|one| (one.name.to_string(), one.size_bytes.unwrap_or(0))).collect(),
-            set: set.id.to_string(),
-            backup: restoring.backup.clone(),
-            ..RestoreVolumes::default()
-        };
-        let restored = self.read_back(&set.host, &repository(source, &restoring.of), question).await;
-        match &restored {
-            Ok(()) => {
-                tracing::info!(volumes = %set.id, cluster = %set.cluster, "volumes are restored");
-                set.names = self.restored_names(&set).await.unwrap_or(set.names);
-            }
-            Err(why) => {
-                tracing::warn!(volumes = %set.id, cluster = %set.cluster, host = %set.host, %why, "volumes are not restored")
-            }
-        }
-        let problem =
-            self.repositories.replication.as_ref().and_then(|replication| replication.problem(&self.store));
-        let hint = problem
-            .map_or("", |_| " (it may be on another control node: the operator's `atoll doctor` says more)");
-        self.finish_restore(set, restored.map_err(|why| format!("{why}{hint}"))).await
-    }
-
-    /// The volumes that a restore has created. The store knows only the names of the newest backup.
-    async fn restored_names(&self, set: &VolumeSet) -> Option<Vec<VolumeName>> {
-        let listing = self.attached.list_volumes(&set.host, LISTING_TIMEOUT).await.ok()?;
-        let restored = listing.into_iter().find(|volumes| volumes.set == set.id.as_str())?;
-        Some(VolumeSet::parse_names(&restored.names))
-    }
-
-    /// Has a host restore or verify a backup, and once more if another control node's copy has repaired it.
-    async fn read_back(
-        &self,
-        host: &NodeName,
-        repository: &str,
-        question: RestoreVolumes,
-    ) -> Result<(), AskError> {
-        let permit = self.repositories.permit(host, repository);
-        let question =
-            RestoreVolumes { ticket: permit.ticket, password: permit.password.clone(), ..question };
-        let result = self.attached.restore_volumes(host, question.clone(), WITHIN).await;
-        if result.is_err() && self.repositories.repair(&self.store, repository).await {
-            return self.attached.restore_volumes(host, question, WITHIN).await;
-        }
-        result
-    }
-
-    async fn finish_restore(&self, set: VolumeSet, result: Result<(), String>) -> Result<bool, StoreError> {
-        let succeeded = result.is_ok();
-        self.store
-            .change(move |change| restores::finish(change, &set, result, unix_ms()))
-            .await
-            .map(|_| succeeded)
     }
 }
 

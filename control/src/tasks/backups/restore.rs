@@ -1,0 +1,84 @@
+//! Has a host write a backup into new volumes. `apps::restores` stores the outcome.
+
+use super::{BackupLoop, WITHIN, repository};
+use crate::apps::{records, restores};
+use crate::state::attach::AskError;
+use crate::state::store::StoreError;
+use crate::state::store::objects::{RestoreInProgress, Service, VolumeSet};
+use atoll_model::{NodeName, VolumeName};
+use atoll_process::clock::unix_ms;
+use atoll_wire::node::RestoreVolumes;
+use std::time::Duration;
+
+const LISTING_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl BackupLoop {
+    pub(super) async fn restore(
+        &self,
+        mut set: VolumeSet,
+        restoring: RestoreInProgress,
+    ) -> Result<bool, StoreError> {
+        let source = restoring.source.as_ref().unwrap_or(&set.cluster);
+        let target = self.store.read(|store| records::target_of(store, &store.get::<Service>(&set.cluster)?));
+        // A preview's branch may have other volumes than its source.
+        let volumes =
+            target.iter().filter(|_| restoring.source.is_none()).flat_map(|target| &target.spec.volumes);
+        let question = RestoreVolumes {
+            volume_sizes: volumes.map(|one| (one.name.to_string(), one.size_bytes.unwrap_or(0))).collect(),
+            set: set.id.to_string(),
+            backup: restoring.backup.clone(),
+            ..RestoreVolumes::default()
+        };
+        let restored = self.read_back(&set.host, &repository(source, &restoring.of), question).await;
+        match &restored {
+            Ok(()) => {
+                tracing::info!(volumes = %set.id, cluster = %set.cluster, "volumes are restored");
+                set.names = self.restored_names(&set).await.unwrap_or(set.names);
+            }
+            Err(why) => {
+                tracing::warn!(volumes = %set.id, cluster = %set.cluster, host = %set.host, %why, "volumes are not restored")
+            }
+        }
+        let problem =
+            self.repositories.replication.as_ref().and_then(|replication| replication.problem(&self.store));
+        let hint = problem
+            .map_or("", |_| " (it may be on another control node: the operator's `atoll doctor` says more)");
+        self.finish_restore(set, restored.map_err(|why| format!("{why}{hint}"))).await
+    }
+
+    /// The volumes that a restore has created. The store knows only the names of the newest backup.
+    async fn restored_names(&self, set: &VolumeSet) -> Option<Vec<VolumeName>> {
+        let listing = self.attached.list_volumes(&set.host, LISTING_TIMEOUT).await.ok()?;
+        let restored = listing.into_iter().find(|volumes| volumes.set == set.id.as_str())?;
+        Some(VolumeSet::parse_names(&restored.names))
+    }
+
+    /// Has a host restore or verify a backup, and once more if another control node's copy has repaired it.
+    pub(super) async fn read_back(
+        &self,
+        host: &NodeName,
+        repository: &str,
+        question: RestoreVolumes,
+    ) -> Result<(), AskError> {
+        let permit = self.repositories.permit(host, repository);
+        let question =
+            RestoreVolumes { ticket: permit.ticket, password: permit.password.clone(), ..question };
+        let result = self.attached.restore_volumes(host, question.clone(), WITHIN).await;
+        if result.is_err() && self.repositories.repair(&self.store, repository).await {
+            return self.attached.restore_volumes(host, question, WITHIN).await;
+        }
+        result
+    }
+
+    pub(super) async fn finish_restore(
+        &self,
+        set: VolumeSet,
+        result: Result<(), String>,
+    ) -> Result<bool, StoreError> {
+        let succeeded = result.is_ok();
+        self.store
+            .change(move |change| restores::finish(change, &set, result, unix_ms()))
+            .await
+            .map(|_| succeeded)
+    }
+}
