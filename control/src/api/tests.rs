@@ -6,6 +6,7 @@ mod deploys;
 mod hosts;
 mod pages;
 mod people;
+mod restores;
 mod roles;
 mod rollbacks;
 mod settings;

@@ -94,11 +94,22 @@ pub(crate) fn finish(
         (Ok(()), Some(warning)) => (EventLevel::Warning, format!("{success}, but {warning}")),
         (Err(cause), _) => (EventLevel::Error, format!("backup {backup:.8} was not restored: {cause}")),
     };
-    let event = Event::of_service(&set.cluster, now_ms, EventKind::Restore, level, &message);
-    timeline::append(change, &Event { region: Some(set.region.clone()), ..event })?;
+    record(change, &set, level, &message, now_ms)?;
     let Err(failure) = result else { return Ok(()) };
     let restoring = Some(RestoreInProgress { failure, ..restore });
     change.put(&VolumeSet { restoring, used_ms: now_ms, ..set })
+}
+
+/// Adds the outcome of a restore into these volumes, or of a switch to them, to the app's events.
+pub(crate) fn record(
+    change: &mut Change<'_>,
+    set: &VolumeSet,
+    level: EventLevel,
+    message: &str,
+    now_ms: u64,
+) -> Result<(), StoreError> {
+    let event = Event::of_service(&set.cluster, now_ms, EventKind::Restore, level, message);
+    timeline::append(change, &Event { region: Some(set.region.clone()), ..event })
 }
 
 /// Why the data with which restored volumes began may be inconsistent or incomplete.

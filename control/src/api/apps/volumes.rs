@@ -5,16 +5,13 @@ use crate::api::changes::{ChangeRequest, change};
 use crate::api::pages::check_all_orgs;
 use crate::api::{Api, Problem};
 use crate::apps::recovery::is_rehearsal;
-use crate::apps::restores::take_over;
+use crate::apps::restores::{self, take_over};
 use crate::apps::volume_order::VolumeOrder;
 use crate::apps::volumes::{give_up, users, why_missing};
 use crate::apps::{records, volume_warnings};
 use crate::state::caller::Caller;
 use crate::state::store::Change;
-use crate::state::store::objects::{
-    Backups, ControlBackups, Event, EventKind, EventLevel, LostVolumes, Placement, VolumeSet,
-};
-use crate::state::timeline;
+use crate::state::store::objects::{Backups, ControlBackups, EventLevel, LostVolumes, Placement, VolumeSet};
 use crate::state::world::ObservedInstance;
 use crate::tasks::backups::backup_spec;
 use atoll_api_types::states::VolumeState;
@@ -176,7 +173,7 @@ pub(in crate::api) async fn remove(
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     let (org, world, attached) = (request.caller.org.clone(), api.world(), api.attached.clone());
-    let now_ms = api.context().now_ms;
+    let (now_ms, by) = (api.context().now_ms, request.caller.name.clone());
     change(&api, request, move |change| {
         let set = find(change, &org, &id).and_then(at_rest)?;
         let users = users(change.list(&format!("{}/", set.cluster)), &set.id);
@@ -200,6 +197,10 @@ pub(in crate::api) async fn remove(
         let order = VolumeOrder::read(change, &set.cluster);
         if order.active().any(|active| active.id == set.id) {
             order.retire_surplus(change, &[&set.region, set.home_region()], now_ms)?;
+        }
+        if let Some(restore) = set.restoring.as_ref().filter(|_| set.is_being_restored()) {
+            let message = format!("backup {:.8} was not restored: {by} has cancelled that", restore.backup);
+            restores::record(change, &set, EventLevel::Warning, &message, now_ms)?;
         }
         // They wait for data that will not come back. The next one begins without it.
         users.iter().for_each(|user| records::displace(change, user));
@@ -269,8 +270,7 @@ pub(in crate::api) async fn make_used(
             Some(warning) => (EventLevel::Warning, format!("{switch}, but {warning}")),
             None => (EventLevel::Info, switch),
         };
-        let event = Event::of_service(&set.cluster, now_ms, EventKind::Restore, level, &message);
-        timeline::append(change, &Event { region: Some(set.region.clone()), ..event })?;
+        restores::record(change, &set, level, &message, now_ms)?;
         // Replaced volumes get no backups, so theirs may lack the writes for which they are taken back.
         if was_replaced
             && backup_spec(change, &set.cluster).is_some_and(|spec| !spec.off)
