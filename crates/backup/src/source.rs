@@ -1,5 +1,6 @@
 //! Reads a folder for a backup, and keeps what could not be read. The library leaves such files out and goes on.
 
+mod file_read;
 mod root;
 mod sqlite;
 mod walk;
@@ -7,6 +8,7 @@ mod writes;
 
 pub(crate) use writes::Inconsistency;
 
+use file_read::FileRead;
 use ignore::{DirEntry, Walk};
 use root::Root;
 use rustic_core::jiff::Timestamp;
@@ -22,7 +24,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
-use writes::{Change, ConcurrentWrites, ContentSample};
+use writes::{Change, ConcurrentWrites};
 
 /// The first file that could not be read, with the cause.
 #[derive(Debug, Clone, Default)]
@@ -229,14 +231,14 @@ impl ReadSourceOpen for File {
                 return Ok((copy, None));
             }
             let file = context.root.open(&path)?;
-            let sample = context.writes.as_ref().map(|writes| writes.begin_read(&path, &file)).transpose()?;
-            Ok((file, sample))
+            let read = context.writes.is_some().then(|| FileRead::begin(&file)).transpose()?;
+            Ok((file, read))
         };
-        let (file, sample) = open().map_err(|cause: io::Error| {
+        let (file, read) = open().map_err(|cause: io::Error| {
             context.note_error(&path, &cause);
             RusticError::with_source(ErrorKind::InputOutput, "A file can't be opened.", cause)
         })?;
-        Ok(FileReader { file, path, sample, context })
+        Ok(FileReader { file, path, read, context })
     }
 }
 
@@ -244,7 +246,7 @@ pub(crate) struct FileReader {
     file: fs::File,
     path: PathBuf,
     /// `None` if nobody writes to this file.
-    sample: Option<ContentSample>,
+    read: Option<FileRead>,
     context: Arc<ReadContext>,
 }
 
@@ -255,15 +257,15 @@ impl Read for FileReader {
                 self.context.unreadable.note(format!("{}: {cause}", self.path.display()));
             }
         })?;
-        self.sample.iter_mut().for_each(|sample| sample.add(&into[..length]));
+        self.read.iter_mut().for_each(|read| read.add(&into[..length]));
         Ok(length)
     }
 }
 
 impl Drop for FileReader {
     fn drop(&mut self) {
-        if let Some((writes, sample)) = self.context.writes.as_ref().zip(self.sample.as_ref()) {
-            writes.check(&self.path, &self.file, sample);
+        if let Some((writes, read)) = self.context.writes.as_ref().zip(self.read.take()) {
+            writes.check(&self.path, &self.file, read);
         }
     }
 }

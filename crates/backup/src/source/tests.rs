@@ -6,7 +6,7 @@ use crate::{Folder, ReadBack, Repository, Retention};
 use atoll_testkit::require;
 use rustic_core::{ReadSource, ReadSourceOpen};
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -104,65 +104,67 @@ fn source_of(files: &[(&str, &str)]) -> (tempfile::TempDir, BackupSource) {
     (data, source)
 }
 
+fn read_all(source: &BackupSource) {
+    for entry in source.entries() {
+        entry.unwrap().open.unwrap().open().unwrap().read_to_end(&mut Vec::new()).unwrap();
+    }
+}
+
 fn warning(source: &BackupSource) -> String {
     source.finish().unwrap().map(|cause| cause.to_string()).unwrap_or_default()
 }
 
 #[test]
-fn a_write_marks_the_backup_unless_it_appends_text() {
-    // The file's content; what is written once it has been read; whether that is appended; the warning.
-    for (content, written, appends, expected) in [
-        ("line", "", true, ""),
-        ("line", "line", true, ""),
-        ("line", "line", false, ""),
-        ("{a: 1}", "{a: 2}", false, "`file` was rewritten during the backup"),
-        ("{a: 1}", "", false, "`file` was rewritten during the backup"),
-        ("\0", "\0", true, "`file` was written during the backup"),
+fn a_write_after_the_read_marks_the_backup_unless_it_adds_lines() {
+    // The file's name; its content when it is read, and afterwards; whether that marks the backup.
+    for (name, before, after, is_marked) in [
+        ("db.json", "{a: 1}", None, false),
+        ("events", "one\n", Some("one\ntwo\n"), false),
+        ("app.log", "on", Some("one\ntw"), false),
+        ("events", "one\n", Some("two\nthree\n"), true),
+        ("db.json", "", Some("{a: 1}"), true),
+        ("db.json", "{a", Some("{a: 1}"), true),
+        ("session", "{a: 1}", Some("{a: 1}"), false),
+        ("db.json", "{a", Some(""), true),
+        ("pages", "\0\n", Some("\0\n\0\n"), true),
     ] {
-        // Its samples have different bytes.
-        let padding = "x".repeat(20_000);
-        for content in [content.to_owned(), format!("{content}{padding}{content}")] {
-            let (data, source) = source_of(&[("file", &content)]);
-            let mut reader = source.entries().next().unwrap().unwrap().open.unwrap().open().unwrap();
-            reader.read_to_end(&mut Vec::new()).unwrap();
-            // A long file changes only at its end.
-            let start = content.rfind('x').filter(|_| !appends).map_or("", |end| &content[..=end]);
-            let mut options = fs::OpenOptions::new();
-            let file = options.write(true).append(appends).truncate(!appends).open(data.path().join("file"));
-            file.unwrap().write_all(format!("{start}{written}").as_bytes()).unwrap();
-            drop(reader);
-            assert_eq!(warning(&source), expected, "{written:?}, {} bytes", content.len());
-        }
+        // In a long file, the first and the last bytes are different samples.
+        let padding = if before.is_empty() { String::new() } else { before.repeat(10_000) };
+        let (data, source) = source_of(&[(name, &format!("{padding}{before}"))]);
+        read_all(&source);
+        after
+            .iter()
+            .for_each(|after| fs::write(data.path().join(name), format!("{padding}{after}")).unwrap());
+        let expected =
+            if is_marked { format!("`{name}` was rewritten during the backup") } else { String::new() };
+        assert_eq!(warning(&source), expected, "{before:?} to {after:?}");
     }
 }
 
 #[test]
-fn a_file_that_is_truncated_at_its_turn_marks_the_backup() {
-    let (data, source) = source_of(&[("file", "{a: 1}")]);
-    let mut reader = source.entries().next().unwrap().unwrap().open.unwrap().open().unwrap();
-    fs::write(data.path().join("file"), "{a").unwrap();
-    reader.read_to_end(&mut Vec::new()).unwrap();
-    fs::write(data.path().join("file"), "{a: 2}").unwrap();
-    drop(reader);
-    assert_eq!(warning(&source), "`file` was rewritten during the backup");
+fn a_write_before_the_read_marks_the_backup_only_if_the_file_is_binary() {
+    for (content, expected) in [("{a: 2}", ""), ("\0", "`file` was written during the backup")] {
+        let (data, source) = source_of(&[("file", "")]);
+        fs::write(data.path().join("file"), content).unwrap();
+        read_all(&source);
+        assert_eq!(warning(&source), expected);
+    }
 }
 
 #[test]
-fn a_text_file_is_read_only_once_it_is_quiet() {
-    let (data, source) = source_of(&[("file", "")]);
-    fs::write(data.path().join("file"), "{a").unwrap();
-    let written = super::sqlite::change_time(&fs::metadata(data.path().join("file")).unwrap());
-    let _reader = source.entries().next().unwrap().unwrap().open.unwrap().open().unwrap();
-    assert!(written.elapsed().unwrap() >= super::writes::QUIET_TIME);
+fn a_file_that_is_replaced_by_a_rename_does_not_mark_the_backup() {
+    let (data, source) = source_of(&[("db.json", "{a: 1}")]);
+    read_all(&source);
+    fs::write(data.path().join("new"), "{a: 22}").unwrap();
+    fs::rename(data.path().join("new"), data.path().join("db.json")).unwrap();
+    assert_eq!(warning(&source), "");
 }
 
 #[test]
 fn new_files_do_not_mark_the_backup() {
     let (data, source) = source_of(&[("idle", "\0")]);
     fs::write(data.path().join("upload"), "\0").unwrap();
-    for entry in source.entries() {
-        entry.unwrap().open.unwrap().open().unwrap().read_to_end(&mut Vec::new()).unwrap();
-    }
+    read_all(&source);
     fs::write(data.path().join("late-upload"), "\0").unwrap();
     assert_eq!(warning(&source), "");
 }

@@ -1,26 +1,19 @@
 //! Notices the changes during a backup that can make it inconsistent.
 
+use super::file_read::{FileRead, PAUSE_MAX};
 use super::root::Root;
 use super::sqlite::{self, change_time};
 use ignore::DirEntry;
 use std::fmt;
 use std::fs::{File, Metadata};
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::sleep;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Instant, SystemTime};
 
-/// As for git, a file is binary if so many of its first bytes have a zero.
-const SAMPLE_BYTES: usize = 8_000;
-
-/// A text file is read once it has not changed for so long.
-pub(super) const QUIET_TIME: Duration = Duration::from_millis(100);
-const QUIET_POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// How long one file may delay a pass, and all of them together. A busy log never becomes quiet.
-const FILE_DELAY_MAX: Duration = Duration::from_secs(1);
-const PASS_DELAY_MAX: Duration = Duration::from_secs(10);
+/// Maximum recently changed files that a pass follows up. A further pass has fewer, unless they keep changing.
+const RECENT_READS_MAX: usize = 1_024;
 
 /// The ways in which a file can spoil a backup. The warning names the last one that has happened.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,7 +22,7 @@ pub(super) enum Change {
     Removed,
     /// It has come into a folder that was listed already.
     Moved,
-    /// It has changed while it was read, and not only at its end.
+    /// It may have been half written when it was read.
     Rewritten,
     /// A binary file has changed since the backup's start.
     Written,
@@ -67,36 +60,6 @@ impl fmt::Display for Inconsistency {
     }
 }
 
-/// The first and the last bytes that were read of a file.
-#[derive(Debug, Default)]
-pub(super) struct ContentSample {
-    head: Vec<u8>,
-    tail: Vec<u8>,
-    length: u64,
-    /// The file's size before the first read.
-    expected_length: u64,
-}
-
-impl ContentSample {
-    pub(super) fn add(&mut self, bytes: &[u8]) {
-        self.head.extend_from_slice(&bytes[..bytes.len().min(SAMPLE_BYTES - self.head.len())]);
-        let last = &bytes[bytes.len().saturating_sub(SAMPLE_BYTES)..];
-        self.tail.drain(..(self.tail.len() + last.len()).saturating_sub(SAMPLE_BYTES));
-        self.tail.extend_from_slice(last);
-        self.length += bytes.len() as u64;
-    }
-
-    /// Whether the file still has these bytes, as it does after an append.
-    fn is_in(&self, file: &File) -> bool {
-        [(&self.head, 0), (&self.tail, self.length - self.tail.len() as u64)].into_iter().all(
-            |(bytes, offset)| {
-                let mut present = vec![0; bytes.len()];
-                file.read_exact_at(&mut present, offset).is_ok() && present == *bytes
-            },
-        )
-    }
-}
-
 /// Observes one pass over a folder.
 #[derive(Debug)]
 pub(super) struct ConcurrentWrites {
@@ -111,8 +74,8 @@ struct Observations {
     listed_inodes: Vec<u64>,
     /// The databases that are read in place, each with the cause.
     failed_copies: Vec<(PathBuf, String)>,
-    /// The time spent waiting for files to become quiet.
-    delay: Duration,
+    /// The files that had changed shortly before they were read.
+    recent_reads: Vec<(PathBuf, FileRead)>,
 }
 
 impl ConcurrentWrites {
@@ -138,42 +101,19 @@ impl ConcurrentWrites {
         self.observations().failed_copies.push((path.to_owned(), cause.to_string()));
     }
 
-    /// Waits for the end of a write before a file is read. A text file that a program has truncated, and is filling
-    /// again, could not be told from a log afterwards.
-    pub(super) fn begin_read(&self, path: &Path, file: &File) -> io::Result<ContentSample> {
-        let is_busy = |metadata: &Metadata| change_time(metadata).elapsed().is_ok_and(|age| age < QUIET_TIME);
-        let is_text = || {
-            let mut head = [0; SAMPLE_BYTES];
-            file.read_at(&mut head, 0).is_ok_and(|length| !head[..length].contains(&0))
-        };
-        let (start, mut metadata, mut has_shrunk) = (Instant::now(), file.metadata()?, false);
-        if is_busy(&metadata) && is_text() {
-            let delay_max = FILE_DELAY_MAX.min(PASS_DELAY_MAX.saturating_sub(self.observations().delay));
-            while is_busy(&metadata) && start.elapsed() < delay_max {
-                sleep(QUIET_POLL_INTERVAL);
-                let before = std::mem::replace(&mut metadata, file.metadata()?);
-                has_shrunk |= metadata.len() < before.len();
-            }
-            self.observations().delay += start.elapsed();
-        }
-        if has_shrunk && is_busy(&metadata) {
-            self.note(Change::Rewritten, path);
-        }
-        Ok(ContentSample { expected_length: metadata.len(), ..ContentSample::default() })
-    }
-
-    /// Examines a file that has been read. Appended text and new files don't count: logs and uploads would mark every
-    /// backup.
-    pub(super) fn check(&self, path: &Path, file: &File, sample: &ContentSample) {
+    /// Examines a file that has been read. New files don't count: uploads would mark every backup.
+    pub(super) fn check(&self, path: &Path, file: &File, read: FileRead) {
         let Ok(metadata) = file.metadata() else { return };
-        let was_written = metadata.modified().is_ok_and(|time| time.min(change_time(&metadata)) > self.start);
-        if !was_written {
+        if read.is_settled(&metadata) || metadata.created().is_ok_and(|time| time > self.start) {
             return;
         }
-        if sample.head.contains(&0) && !metadata.created().is_ok_and(|time| time > self.start) {
+        let was_written = metadata.modified().is_ok_and(|time| time.min(change_time(&metadata)) > self.start);
+        if was_written && read.is_binary() {
             self.note(Change::Written, path);
-        } else if sample.length < sample.expected_length || !sample.is_in(file) {
+        } else if self.observations().recent_reads.len() >= RECENT_READS_MAX {
             self.note(Change::Rewritten, path);
+        } else {
+            self.observations().recent_reads.push((path.to_owned(), read));
         }
     }
 
@@ -194,7 +134,23 @@ impl ConcurrentWrites {
         {
             self.note(Change::Moved, entry.path());
         }
+        // A further pass relies on this one for the files that have not changed since.
+        if self.observations().worst.as_ref().is_none_or(Inconsistency::is_transient)
+            && let Some(path) = self.find_torn(root)
+        {
+            self.note(Change::Rewritten, &path);
+        }
         self.observations().worst.clone()
+    }
+
+    fn find_torn(&self, root: &Root) -> Option<PathBuf> {
+        let reads = std::mem::take(&mut self.observations().recent_reads);
+        sleep(reads.iter().map(|(_, read)| read.remaining_pause()).max()?);
+        let deadline = Instant::now() + PAUSE_MAX;
+        let is_torn = |(path, read): &(PathBuf, FileRead)| {
+            root.open(path).and_then(|file| read.is_torn(path, &file, deadline)).unwrap_or(false)
+        };
+        reads.into_iter().find(is_torn).map(|(path, _)| path)
     }
 
     /// Finds a file that is older than the pass, and was not listed under any name.
