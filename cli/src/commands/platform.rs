@@ -63,7 +63,7 @@ pub(super) async fn run(args: PlatformArgs, global: &Global) -> Outcome {
     }
     if change.changed && patch.set.get("backups").is_some_and(Value::is_object) {
         out::note(
-            "note: a new storage now gets a backup of each volume that had one; `atoll backups` shows them",
+            "note: a new storage now gets a backup of each volume that had one, unless it is `replaced`; `atoll backups` shows them",
         );
         if patch.set["backups"]["s3"]["bucket"].is_string() {
             out::note(
