@@ -2,7 +2,7 @@
 
 use crate::apps::recovery::NEWER_BACKUP;
 use crate::apps::volumes::newest_backup;
-use crate::state::store::objects::{App, Backup, Backups, LostVolumes, Node, Service, VolumeSet};
+use crate::state::store::objects::{App, Backup, Backups, LostVolumes, Node, Revision, Service, VolumeSet};
 use crate::state::store::snapshot::Snapshot;
 use crate::tasks::backups::{ListingError, Repositories, repository};
 use atoll_api_types::recovery::LostVolumesView;
@@ -48,9 +48,14 @@ impl Inventory {
             ..Self::default()
         };
         // A platform that was lost during its own recovery has regions without a node.
-        let mapped =
-            snapshot.list::<Service>("").into_iter().flat_map(|service| service.region_map.into_keys());
-        inventory.regions.extend(mapped.map(|region| region.to_string()));
+        for service in snapshot.list::<Service>("") {
+            let revisions = snapshot.list::<Revision>(&format!("{}/", service.cluster)).into_iter();
+            let current = revisions.filter(|revision| service.current.as_ref() == Some(&revision.id));
+            let regions = current.flat_map(|revision| revision.spec.regions.into_keys());
+            inventory
+                .regions
+                .extend(regions.chain(service.region_map.keys().cloned()).map(|region| region.to_string()));
+        }
         for cluster in BTreeSet::from_iter(snapshot.list::<VolumeSet>("").into_iter().map(|set| set.cluster))
         {
             inventory.add_service(repositories, &cluster, snapshot).await?;
