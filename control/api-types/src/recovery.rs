@@ -34,7 +34,7 @@ pub struct RecoveryView {
     pub volumes: Vec<LostVolumesView>,
     /// The services, as `org/app/service`, that have hosts and their data, but no healthy instance.
     pub unhealthy_services: Vec<String>,
-    /// One for each instance's volumes that came back from a backup that may be inconsistent, or that lacks a volume.
+    /// The volumes that came back from an inconsistent or incomplete backup, and the backups of unknown services.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     pub warnings: Vec<String>,

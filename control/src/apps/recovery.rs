@@ -127,14 +127,29 @@ pub(crate) fn set_region_map(
     change.put(&recovery)
 }
 
-/// Warns of the volumes whose backup was marked or incomplete. In a recovery, nobody has chosen that backup for them.
+/// Warns of the data that has not come back whole: of marked or incomplete backups, which nobody has chosen in a recovery,
+/// and of services that control's backup did not know.
 pub(crate) fn warnings(store: &Change<'_>, recovery: &Recovery) -> Vec<String> {
     let mut sets = store.list::<VolumeSet>("");
     sets.retain(|set| set.is_usable() && set.chosen_ms > Some(recovery.backup_ms));
     let of_set = |set: &VolumeSet| {
         Some(format!("{} in {}: {}", set.cluster, set.region, restores::warning(store, set)?))
     };
-    sets.iter().filter_map(of_set).collect()
+    let mut unknown = store.list::<Backups>("");
+    unknown.retain(|backups| {
+        backups.is_region_unknown && store.list::<VolumeSet>(&format!("{}/", backups.cluster)).is_empty()
+    });
+    sets.iter().filter_map(of_set).chain(unknown.iter().filter_map(unknown_service_warning)).collect()
+}
+
+/// Says how a service that is younger than control's backup gets its data.
+pub(crate) fn unknown_service_warning(backups: &Backups) -> Option<String> {
+    Some(format!(
+        "{} got its volumes after control's backup, so its data does not come back by itself: its owner runs `atoll \
+         backups restore {:.8} --to REGION`, and then deploys it",
+        backups.cluster,
+        backups.kept.last()?.id
+    ))
 }
 
 /// How far lost volumes have come.

@@ -6,7 +6,7 @@ use super::volume_order::{self, VolumeOrder};
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{
-    Deploy, Placement, PlacementState, PlatformDefaults, Revision, Service, VolumeSet,
+    Backups, Deploy, Placement, PlacementState, PlatformDefaults, Revision, Service, VolumeSet,
 };
 use atoll_model::app::CompiledApp;
 use atoll_model::{ClusterName, OrgName, ServiceName, ServiceSpec};
@@ -27,13 +27,25 @@ pub(crate) fn of_deploy(
 ) -> Vec<String> {
     let services = app.services.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
     let additions = services.flat_map(|(name, next)| {
-        let order = VolumeOrder::read(
-            change,
-            &ClusterName { org: org.clone(), app: app.app.clone(), service: name.clone() },
-        );
-        of_scale_up(&order, &order.counts(next))
+        let cluster = ClusterName { org: org.clone(), app: app.app.clone(), service: name.clone() };
+        let order = VolumeOrder::read(change, &cluster);
+        of_scale_up(&order, &order.counts(next)).into_iter().chain(of_empty_start(change, &cluster, next))
     });
     abandonments(change, org, app, only).into_iter().map(|one| one.description).chain(additions).collect()
+}
+
+/// Warns of a service whose only data is in backups.
+fn of_empty_start(store: &Change<'_>, cluster: &ClusterName, next: &ServiceSpec) -> Option<String> {
+    let prefix = format!("{cluster}/");
+    if next.volumes.is_empty() || store.list::<VolumeSet>(&prefix).iter().any(|set| !set.removing) {
+        return None;
+    }
+    let all = store.list::<Backups>(&prefix).into_iter().filter(|backups| !backups.removing);
+    let newest = all.flat_map(|backups| backups.kept).max_by_key(|backup| backup.at_ms)?;
+    Some(format!(
+        "`{}` starts with empty volumes, though it has backups: `atoll backups restore {:.8}` gives it the newest",
+        cluster.service, newest.id
+    ))
 }
 
 /// Warns that further instances don't have the data of the present ones.

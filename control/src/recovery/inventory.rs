@@ -1,13 +1,15 @@
 //! Compares a backup of control with the bucket, which may have newer backups of its volumes, or lack some.
 
-use crate::apps::recovery::NEWER_BACKUP;
+use crate::apps::recovery::{NEWER_BACKUP, unknown_service_warning};
 use crate::apps::volumes::newest_backup;
-use crate::state::store::objects::{App, Backup, Backups, LostVolumes, Node, Revision, Service, VolumeSet};
+use crate::state::store::objects::{
+    App, Backup, Backups, LostVolumes, Node, Org, Revision, Service, VolumeSet,
+};
 use crate::state::store::snapshot::Snapshot;
 use crate::tasks::backups::{ListingError, Repositories, repository};
 use atoll_api_types::recovery::LostVolumesView;
 use atoll_api_types::states::LostVolumesState;
-use atoll_model::ClusterName;
+use atoll_model::{ClusterName, OrgName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -60,7 +62,45 @@ impl Inventory {
         {
             inventory.add_service(repositories, &cluster, snapshot).await?;
         }
+        let orgs = snapshot.list::<Org>("").into_iter().map(|stored| stored.org);
+        for org in BTreeSet::from_iter(orgs.chain([OrgName::default_org()])) {
+            for cluster in repositories.services(&org).await? {
+                inventory.add_unknown_service(repositories, &cluster, snapshot).await?;
+            }
+        }
         Ok(inventory)
+    }
+
+    /// Lists the backups of a service that has got its first volumes after control's backup.
+    async fn add_unknown_service(
+        &mut self,
+        repositories: &Repositories,
+        cluster: &ClusterName,
+        snapshot: &mut Snapshot,
+    ) -> Result<(), ListingError> {
+        let prefix = format!("{cluster}/");
+        let has_volumes = !snapshot.list::<VolumeSet>(&prefix).is_empty();
+        // The bucket does not say where the volumes were, so any node's place will do.
+        let Some(node) = snapshot.list::<Node>("").pop().filter(|_| !has_volumes) else { return Ok(()) };
+        let known = snapshot.list::<Backups>(&prefix);
+        for id in repositories.of_service(cluster).await? {
+            if known.iter().any(|backups| backups.set == id) {
+                continue;
+            }
+            let kept = match repositories.backups(&repository(cluster, &id), &[]).await {
+                // Another platform may have used the prefix.
+                Err(ListingError::Locked(_)) => continue,
+                listing => listing?,
+            };
+            // Older ones may be those of an earlier organization of this name.
+            if kept.last().is_some_and(|newest| newest.at_ms > self.backup_ms) {
+                let set = VolumeSet::existing(id, (cluster, &node.region, &node.name), Vec::new(), 0);
+                let backups = Backups { kept, is_region_unknown: true, ..Backups::of(set) };
+                self.warnings.extend(unknown_service_warning(&backups));
+                snapshot.put(&backups);
+            }
+        }
+        Ok(())
     }
 
     /// The time of the newest backup of volumes that the service has got after control's backup. Only its owner knows
@@ -151,5 +191,59 @@ impl Inventory {
             snapshot.put(&LostVolumes::of(set, backup_ms.unwrap_or(0)));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::tasks::backups::RepositoryLocation;
+    use crate::testing::{Platform, shop};
+    use atoll_backup::{Folder, ReadBack, Repository, Retention};
+    use atoll_model::{ObjectId, Roles};
+    use http::Method;
+    use serde_json::json;
+    use std::sync::Arc;
+
+    #[tokio::test]
+    async fn the_backups_of_a_younger_service_are_listed_and_named() {
+        let [data, storage] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let repositories = Repositories::with_key(RepositoryLocation::Folder(storage.path().into()), "key");
+        let name = repository(&"default/shop/web".parse().unwrap(), &ObjectId::from_parts(1, 1));
+        let (storage, password) =
+            (Arc::new(Folder::new(&storage.path().join(&name))), repositories.password(&name));
+        let made = Repository { storage, password }.back_up(
+            data.path(),
+            &[],
+            Retention::last(1),
+            ReadBack::Structure,
+        );
+        let at_ms = made.unwrap()[0].at_ms;
+
+        let platform = Platform::start().await;
+        let mut snapshot = platform.store.snapshot();
+        snapshot.put(&Node {
+            org: OrgName::default_org(),
+            name: "cdg1-a".parse().unwrap(),
+            site: "cdg1".parse().unwrap(),
+            region: "cdg".parse().unwrap(),
+            roles: Roles::NONE,
+            epoch: 1,
+            joined_ms: 1,
+            removed: false,
+        });
+        for (control_ms, expected) in [(at_ms + 1, 0), (at_ms - 1, 1)] {
+            let inventory =
+                Inventory::take(&repositories, &Backup::at(control_ms), &mut snapshot).await.unwrap();
+            assert_eq!((inventory.warnings.len(), snapshot.list::<Backups>("").len()), (expected, expected));
+        }
+
+        let backups = snapshot.list::<Backups>("").remove(0);
+        platform.store.change(move |change| change.put(&backups)).await.unwrap();
+        let mut app = shop(&[("fra", 1)]);
+        app["services"]["web"]["volumes"] = json!([{ "name": "data" }]);
+        let (_, plan) = platform.call(Method::PUT, "/v1/apps/shop?dry_run=true", None, app).await;
+        assert!(plan["warnings"].to_string().contains("starts with empty volumes, though"), "{plan}");
     }
 }

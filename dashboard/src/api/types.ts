@@ -2349,7 +2349,7 @@ export type RecoveryView = {
   /** The services, as `org/app/service`, that have hosts and their data, but no healthy instance. */
   unhealthy_services: string[];
   volumes: LostVolumesView[];
-  /** One for each instance's volumes that came back from a backup that may be inconsistent, or that lacks a volume. */
+  /** The volumes that came back from an inconsistent or incomplete backup, and the backups of unknown services. */
   warnings?: string[];
 };
 

@@ -207,10 +207,7 @@ pub(in crate::commands) fn report(view: &RecoveryView) -> Outcome {
             return Ok(());
         }
         () if !view.warnings.is_empty() => {
-            out::note(
-                "all volumes are back, and all services run, but the owners of the services above must check their data; \
-                 `atoll backups restore ID` gives one another backup",
-            );
+            out::note("all services run, but the owners of those above must check their data");
             return Ok(());
         }
         () => {

@@ -183,7 +183,7 @@ impl Repositories {
     }
 
     /// A host that has one password can read no other repository. docs/guides/apps/volumes.md says how to compute it.
-    fn password(&self, repository: &str) -> String {
+    pub(crate) fn password(&self, repository: &str) -> String {
         HEXLOWER.encode(hmac::sign(&self.key, repository.as_bytes()).as_ref())
     }
 

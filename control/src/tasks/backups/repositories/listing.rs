@@ -3,7 +3,7 @@
 use super::{Repositories, RepositoryLocation};
 use crate::state::store::objects::Backup;
 use atoll_backup::{FileName, Folder, HttpError, RepositoryFileKind, RepositoryMetadata, StoredBackup};
-use atoll_model::{ClusterName, ObjectId};
+use atoll_model::{AppName, ClusterName, ObjectId, OrgName};
 use bytes::Bytes;
 use std::io::{self, Read};
 
@@ -24,16 +24,31 @@ pub(crate) enum ListingError {
 impl Repositories {
     /// The volumes of a service that have a repository.
     pub(crate) async fn of_service(&self, cluster: &ClusterName) -> Result<Vec<ObjectId>, ListingError> {
-        let names = match &self.place {
+        Ok(self.folders(&cluster.to_string()).await?.iter().filter_map(|name| name.parse().ok()).collect())
+    }
+
+    /// The services of an organization that have a repository.
+    pub(crate) async fn services(&self, org: &OrgName) -> Result<Vec<ClusterName>, ListingError> {
+        let mut clusters = Vec::new();
+        for app in self.folders(org.as_str()).await?.iter().filter_map(|name| name.parse::<AppName>().ok()) {
+            let services = self.folders(&format!("{org}/{app}")).await?;
+            clusters.extend(
+                services.iter().filter_map(|name| format!("{org}/{app}/{name}").parse::<ClusterName>().ok()),
+            );
+        }
+        Ok(clusters)
+    }
+
+    async fn folders(&self, parent: &str) -> Result<Vec<String>, ListingError> {
+        Ok(match &self.place {
             RepositoryLocation::Folder(root) => {
-                let parent = root.join(cluster.to_string());
+                let parent = root.join(parent);
                 blocking(move || Folder::repositories(&parent)).await?
             }
             RepositoryLocation::Bucket(place) => {
-                place.bucket.repositories(&place.http, &place.prefix(&cluster.to_string())).await?
+                place.bucket.repositories(&place.http, &place.prefix(parent)).await?
             }
-        };
-        Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
+        })
     }
 
     /// The backups in a repository, oldest first. It is opened only if it has others than `known`: that takes scrypt.
