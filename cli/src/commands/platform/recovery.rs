@@ -189,7 +189,7 @@ pub(in crate::commands) fn report(view: &RecoveryView) -> Outcome {
         ),
         () if has(LostVolumesState::NoBackup) => (
             "some volumes have no backup",
-            "in the app's organization, `atoll volumes remove ID --lost` replaces `no-backup` volumes with empty ones",
+            "in the app's organization, `atoll volumes` lists any that a surviving host has; `atoll volumes remove ID --lost` replaces `no-backup` volumes with empty ones",
         ),
         () if !view.missing_regions.is_empty() => return Ok(()),
         () if !needed.is_empty() => {

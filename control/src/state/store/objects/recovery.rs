@@ -79,8 +79,8 @@ impl LostVolumes {
             Some(VolumeConflict::NewerBackup) => "`atoll backups restore` of the newest backup".to_owned(),
             None if self.lacks_backup && self.backup_ms == 0 => {
                 return format!(
-                    "they have no backup: restore one of the service's earlier volumes if `atoll backups` lists any, or \
-                     start empty ones with `atoll volumes remove {} --lost`",
+                    "they have no backup: restore one of the service's earlier volumes if `atoll backups` lists any, take a \
+                     surviving host's `replaced` ones with `atoll volumes use ID`, or start empty ones with `atoll volumes remove {} --lost`",
                     self.set
                 );
             }
