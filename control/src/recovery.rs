@@ -155,6 +155,15 @@ impl RecoverySource {
             }
             listing => listing.map_err(|error| RecoveryError::Bucket(error.to_string()))?,
         };
+        let moved_to =
+            lease.as_ref().and_then(|lease| lease.moved_to.as_ref()).filter(|to| **to != self.location);
+        if let Some(location) = moved_to.filter(|_| wanted.is_none()) {
+            let cause = format!(
+                "the platform has changed from this bucket to {location}, so it may still run, and these backups are \
+                 outdated: restore from there"
+            );
+            return Err(unusable(&backups, "", cause));
+        }
         let newest_ms = lease.as_ref().map_or(0, |lease| lease.backup_ms);
         let is_wanted =
             |backup: &&Backup| wanted.map_or(backup.at_ms >= newest_ms, |id| backup.id.starts_with(id));

@@ -134,6 +134,9 @@ def bad_input(address):
         (f"setup root@{address} --zone other.example.com --acme off --backups {BUCKET}", "another key"),
     ):
         refused("laptop", f"cd /share; atoll {command}", message)
+    atoll("platform set backups.s3.prefix=other --yes")
+    refused("laptop", f"cd /share; atoll {restore_command(address)} --dry-run", "these backups are outdated")
+    atoll("platform set backups.s3.prefix=atoll --yes")
     on("spare", "test ! -e /var/lib/atoll -a ! -e /etc/atoll")
 
 

@@ -3,6 +3,7 @@
 use crate::api::apps::bundles::blocking;
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
+use crate::apps::recovery::generation;
 use crate::config::{BackupsConfig, Config};
 use crate::people::IdentityProvider;
 use crate::settings::checks::{CHECK_TIMEOUT, check_acme, check_ca, check_registry};
@@ -18,6 +19,9 @@ use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
+use std::time::Duration;
+
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The platform's settings, without their secrets
 #[utoipa::path(get, path = "/v1/platform/settings", responses((status = 200, body = SettingsView)))]
@@ -56,7 +60,15 @@ pub(in crate::api) async fn update(
         .caller
         .asked
         .note(&Vec::from_iter(set.chain(patch.reset.iter().map(|name| format!("reset {name}")))).join(", "));
-    change(&api, request.with_secret(), move |change| {
+    let [before, after] =
+        [&*api.config, &candidate.config].map(|config| config.backups.as_ref().map(BackupsConfig::location));
+    let leaves_bucket =
+        api.config.bucket_location().is_some() && sealed_sections.is_some() && before != after;
+    // Control restarts as soon as the change is stored, and can't reach the former bucket then.
+    if leaves_bucket {
+        announce_move(&api, Some(after.unwrap_or_else(|| "no storage".to_owned()))).await;
+    }
+    let result = change(&api, request.with_secret(), move |change| {
         let stored: StoredSettings = change.get(StoredSettings::TAIL).unwrap_or_default();
         if stored.version != base_version {
             return Err(conflict("somebody has changed the settings meanwhile: try again".to_owned()));
@@ -68,7 +80,21 @@ pub(in crate::api) async fn update(
         }
         Ok((StatusCode::OK, SettingsChange { version, changed }))
     })
-    .await
+    .await;
+    if leaves_bucket && result.is_err() {
+        announce_move(&api, None).await;
+    }
+    result
+}
+
+/// Keeps a recovery from taking the present bucket for the platform's. A bucket that is gone must not stop the change.
+async fn announce_move(api: &Api, location: Option<String>) {
+    let Some(repositories) = &api.backups else { return };
+    let announcement = repositories.announce_move(location, generation(&api.store));
+    let result = tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, announcement).await;
+    if let Err(cause) = result.unwrap_or_else(|_| Err("the bucket does not answer".to_owned())) {
+        tracing::warn!(cause, "the former bucket does not say that its backups are outdated");
+    }
 }
 
 fn conflict(detail: String) -> Problem {

@@ -137,7 +137,7 @@ impl ControlBackupLoop {
             let existed = self.repositories.check_lease(generation).await?;
             let (key_id, backup_ms) = (self.repositories.key_id(), self.status().backup_ms);
             self.repositories
-                .write_lease(&Lease { key_id, generation, renewed_ms: unix_ms(), backup_ms })
+                .write_lease(&Lease { key_id, generation, renewed_ms: unix_ms(), backup_ms, moved_to: None })
                 .await
                 .map(|()| existed)
         };

@@ -67,6 +67,8 @@ pub(crate) struct Repositories {
     /// Set for a folder.
     pub replication: Option<Replication>,
     pub lease_status: LeaseStatus,
+    /// The storage that control uses after its restart, if that is another one.
+    next_location: Arc<Mutex<Option<String>>>,
     key: Arc<hmac::Key>,
     permits: Arc<Mutex<BTreeMap<u64, (NodeName, String)>>>,
 }
@@ -105,6 +107,7 @@ impl Repositories {
             place,
             key: Arc::new(hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes())),
             permits: Arc::default(),
+            next_location: Arc::default(),
         }
     }
 

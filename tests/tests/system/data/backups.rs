@@ -148,6 +148,17 @@ fn in_an_object_store(platform: &Platform, visit: &dyn Fn() -> String) {
     let next = newest(platform);
     assert!(next["volumes_id"] == removed["volumes_id"] && next["id"] != removed["id"], "{next}");
     assert_eq!(downloaded_visits(platform, &next), 6);
+
+    // A recovery reads from the lease whether the platform has left this place.
+    let _output =
+        platform.operator().run(&["platform", "set", "backups.s3.prefix=second", "--yes"]).expect_code(0);
+    let lease = Command::new("curl")
+        .arg("-sf")
+        .arg(format!("http://127.0.0.1:{port}/atoll/atoll/.lease/config"))
+        .output()
+        .unwrap();
+    let lease: Value = serde_json::from_slice(&lease.stdout).unwrap();
+    assert!(lease["moved_to"].as_str().unwrap().ends_with("/second"), "{lease}");
 }
 
 fn use_bucket(config: &Path, port: &str, credentials: &Path) {

@@ -21,6 +21,9 @@ pub(crate) struct Lease {
     pub renewed_ms: u64,
     /// The time of control's newest backup, by which a recovery notices that this one is missing.
     pub backup_ms: u64,
+    /// The storage to which the platform has changed since. The backups here are then outdated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved_to: Option<String>,
 }
 
 impl Lease {
@@ -123,8 +126,26 @@ impl Repositories {
         Err(message)
     }
 
+    /// Notes in the lease, also at its further renewals, that control changes to another storage; `None` takes that back.
+    pub(crate) async fn announce_move(
+        &self,
+        location: Option<String>,
+        generation: u64,
+    ) -> Result<(), String> {
+        *self.next_location.lock().unwrap_or_else(PoisonError::into_inner) = location;
+        match self
+            .lease()
+            .await?
+            .filter(|lease| lease.key_id == self.key_id() && lease.generation <= generation)
+        {
+            Some(lease) => self.write_lease(&lease).await,
+            None => Ok(()),
+        }
+    }
+
     pub(crate) async fn write_lease(&self, lease: &Lease) -> Result<(), String> {
-        let json = serde_json::json!(lease).to_string();
+        let moved_to = self.next_location.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let json = serde_json::json!(Lease { moved_to, ..lease.clone() }).to_string();
         let result = self.bucket()?.put(FOLDER, &FileName::CONFIG, json.into()).await;
         result.map_err(|error| format!("the bucket can't be written: {error}"))
     }
