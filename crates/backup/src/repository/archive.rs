@@ -132,7 +132,9 @@ impl Repository {
         indexed.get_all_snapshots().map_err(unsound)?;
         let source = BackupSource::new(selection)?;
         let options = BackupOptions::default().as_path(PathBuf::from("/")).no_scan(true).parent_opts(parent);
-        let snapshot = SnapshotOptions::default().host("atoll".to_owned()).to_snapshot()?;
+        // By default it has this process's arguments, which could make its file too large for control's listing.
+        let snapshot = SnapshotOptions::default().host("atoll".to_owned()).command("atoll".to_owned());
+        let snapshot = snapshot.to_snapshot()?;
         let snapshot = indexed.archive(&options, &source, snapshot, &[selection.folder.to_owned()])?;
         Ok((snapshot, source.finish().map_err(BackupError::Unreadable)?))
     }
