@@ -148,7 +148,9 @@ impl ConcurrentWrites {
         sleep(reads.iter().map(|(_, read)| read.remaining_pause()).max()?);
         let deadline = Instant::now() + PAUSE_MAX;
         let is_torn = |(path, read): &(PathBuf, FileRead)| {
-            root.open(path).and_then(|file| read.is_torn(path, &file, deadline)).unwrap_or(false)
+            let verdict = root.open(path).and_then(|file| read.is_torn(path, &file, deadline));
+            // Only a file that is gone can't have been written since.
+            verdict.unwrap_or_else(|error| error.kind() != io::ErrorKind::NotFound)
         };
         reads.into_iter().find(is_torn).map(|(path, _)| path)
     }
