@@ -10,7 +10,7 @@ use atoll_process::clock::unix_ms;
 use atoll_wire::node::RestoreVolumes;
 use std::time::Duration;
 
-const LISTING_TIMEOUT: Duration = Duration::from_secs(10);
+const LISTING_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl BackupLoop {
     pub(super) async fn restore(
@@ -30,10 +30,13 @@ impl BackupLoop {
             ..RestoreVolumes::default()
         };
         let restored = self.read_back(&set.host, &repository(source, &restoring.of), question).await;
+        let restored = match restored {
+            Ok(()) => self.restored_names(&set).await.map(|names| set.names = names),
+            Err(error) => Err(error),
+        };
         match &restored {
             Ok(()) => {
                 tracing::info!(volumes = %set.id, cluster = %set.cluster, "volumes are restored");
-                set.names = self.restored_names(&set).await.unwrap_or(set.names);
             }
             Err(why) => {
                 tracing::warn!(volumes = %set.id, cluster = %set.cluster, host = %set.host, %why, "volumes are not restored")
@@ -47,10 +50,14 @@ impl BackupLoop {
     }
 
     /// The volumes that a restore has created. The store knows only the names of the newest backup.
-    async fn restored_names(&self, set: &VolumeSet) -> Option<Vec<VolumeName>> {
-        let listing = self.attached.list_volumes(&set.host, LISTING_TIMEOUT).await.ok()?;
-        let restored = listing.into_iter().find(|volumes| volumes.set == set.id.as_str())?;
-        Some(VolumeSet::parse_names(&restored.names))
+    async fn restored_names(&self, set: &VolumeSet) -> Result<Vec<VolumeName>, AskError> {
+        let listing = match self.attached.list_volumes(&set.host, LISTING_TIMEOUT).await {
+            // COMPAT(bc98f79): a host of version 0.1 does not know the question.
+            Err(AskError::TooOld { .. }) => Vec::new(),
+            listing => listing?,
+        };
+        let restored = listing.into_iter().find(|volumes| volumes.set == set.id.as_str());
+        Ok(restored.map_or_else(|| set.names.clone(), |volumes| VolumeSet::parse_names(&volumes.names)))
     }
 
     /// Has a host restore or verify a backup, and once more if another control node's copy has repaired it.
