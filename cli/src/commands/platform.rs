@@ -82,6 +82,7 @@ pub(super) async fn run(args: PlatformArgs, global: &Global) -> Outcome {
 /// Stores a change, and waits until it is in effect.
 pub(super) async fn apply(api: &Api, patch: &SettingsPatch) -> Outcome<(SettingsChange, SettingsView)> {
     let change: SettingsChange = decode(&api.change(Method::POST, PATH, Some(&json!(patch))).await?)?;
+    super::warnings::note_warnings(&change.warnings);
     out::note(if change.changed {
         "stored; waiting for control to apply it…"
     } else {

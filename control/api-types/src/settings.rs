@@ -52,6 +52,9 @@ pub struct SettingsChange {
     pub version: u64,
     /// False if they had these values already.
     pub changed: bool,
+    /// Problems that did not stop the change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// Visits the values of the keys that name files.

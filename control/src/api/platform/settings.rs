@@ -65,8 +65,9 @@ pub(in crate::api) async fn update(
     let leaves_bucket =
         api.config.bucket_location().is_some() && sealed_sections.is_some() && before != after;
     // Control restarts as soon as the change is stored, and can't reach the former bucket then.
+    let mut warnings = Vec::new();
     if leaves_bucket {
-        announce_move(&api, Some(after.unwrap_or_else(|| "no storage".to_owned()))).await;
+        warnings.extend(announce_move(&api, Some(after.unwrap_or_else(|| "no storage".to_owned()))).await);
     }
     let result = change(&api, request.with_secret(), move |change| {
         let stored: StoredSettings = change.get(StoredSettings::TAIL).unwrap_or_default();
@@ -78,7 +79,7 @@ pub(in crate::api) async fn update(
         if changed {
             change.put(&StoredSettings { version, sealed_sections })?;
         }
-        Ok((StatusCode::OK, SettingsChange { version, changed }))
+        Ok((StatusCode::OK, SettingsChange { version, changed, warnings }))
     })
     .await;
     if leaves_bucket && result.is_err() {
@@ -88,13 +89,16 @@ pub(in crate::api) async fn update(
 }
 
 /// Keeps a recovery from taking the present bucket for the platform's. A bucket that is gone must not stop the change.
-async fn announce_move(api: &Api, location: Option<String>) {
-    let Some(repositories) = &api.backups else { return };
-    let announcement = repositories.announce_move(location, generation(&api.store));
+/// Returns a warning if it fails.
+async fn announce_move(api: &Api, location: Option<String>) -> Option<String> {
+    let announcement = api.backups.as_ref()?.announce_move(location, generation(&api.store));
     let result = tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, announcement).await;
-    if let Err(cause) = result.unwrap_or_else(|_| Err("the bucket does not answer".to_owned())) {
-        tracing::warn!(cause, "the former bucket does not say that its backups are outdated");
-    }
+    let cause = result.unwrap_or_else(|_| Err("the bucket does not answer".to_owned())).err()?;
+    tracing::warn!(cause, "the former bucket does not say that its backups are outdated");
+    Some(format!(
+        "the former bucket could not be marked as outdated ({cause}), so `atoll setup --restore` would accept it: \
+         name the new storage in your runbook"
+    ))
 }
 
 fn conflict(detail: String) -> Problem {
