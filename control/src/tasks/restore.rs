@@ -5,7 +5,9 @@
 //! replaced one by one, as in a deploy.
 
 use crate::apps::{Context, object_id, records, volume_order};
-use crate::state::store::objects::{Node, Placement, PlacementState, RestoreMarker, Service, VolumeSet};
+use crate::state::store::objects::{
+    ControlBackups, Node, Placement, PlacementState, RestoreMarker, Service, VolumeSet,
+};
 use crate::state::store::{Change, Store, StoreError};
 use atoll_gossip::{Entry, Gossip, Scope};
 use atoll_model::{Kind, NodeName, OrgName, RegionName, Role};
@@ -150,6 +152,8 @@ pub(crate) fn adopt(
         }
     }
     change.remove::<RestoreMarker>(RestoreMarker::TAIL);
+    // The operator has chosen this store, so it must not count as that of a disk that was rolled back.
+    change.remove::<ControlBackups>(ControlBackups::TAIL);
     Ok(())
 }
 

@@ -44,6 +44,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 /// The pause after volumes have changed: a recovery must know which ones a service has.
 const URGENT_PAUSE: Duration = Duration::from_secs(5);
 
+const ROLLED_BACK: &str = "the bucket has a newer state of the platform, as after a rollback of this server's disk. \
+    `atoll setup --restore` on a fresh server returns to that, and `atoll platform backup` goes on without it";
+
 /// The backup's format version, and the configuration for a new server.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BackupManifest {
@@ -77,6 +80,8 @@ pub(crate) struct ControlBackupLoop {
     pub trust_domain: String,
     pub place: (SiteName, RegionName),
     pub metrics: BackupMetrics,
+    /// Whether the store is known to be at least as new as the bucket's backup of it.
+    pub is_current: AtomicBool,
 }
 
 impl ControlBackupLoop {
@@ -134,12 +139,19 @@ impl ControlBackupLoop {
     async fn renew_lease(&self) -> Result<bool, String> {
         let generation = crate::apps::recovery::generation(&self.store);
         let renewal = async {
-            let existed = self.repositories.check_lease(generation).await?;
-            let (key_id, backup_ms) = (self.repositories.key_id(), self.status().backup_ms);
+            let (lease, status) = (self.repositories.check_lease(generation).await?, self.status());
+            let newer_ms = lease
+                .as_ref()
+                .filter(|lease| {
+                    !self.is_current.load(Ordering::Relaxed) && is_rolled_back(&status, lease, generation)
+                })
+                .map(|lease| lease.backup_ms);
+            self.is_current.fetch_or(newer_ms.is_none(), Ordering::Relaxed);
+            let (key_id, backup_ms) = (self.repositories.key_id(), newer_ms.unwrap_or(status.backup_ms));
             self.repositories
                 .write_lease(&Lease { key_id, generation, renewed_ms: unix_ms(), backup_ms, moved_to: None })
-                .await
-                .map(|()| existed)
+                .await?;
+            newer_ms.map_or_else(|| Ok(lease.is_some()), |_| Err(ROLLED_BACK.to_owned()))
         };
         timeout(Lease::RENEW_INTERVAL, renewal)
             .await
@@ -212,10 +224,39 @@ impl ControlBackupLoop {
     }
 }
 
+/// Whether this platform has made a backup that its store does not know, and nobody has asked to replace that.
+const fn is_rolled_back(status: &ControlBackups, lease: &Lease, generation: u64) -> bool {
+    lease.generation == generation
+        && 0 < status.backup_ms
+        && status.backup_ms < lease.backup_ms
+        && status.asked_ms <= status.tried_ms
+}
+
 fn export(store: &Store, manifest: &BackupManifest, folder: &Path) -> std::io::Result<()> {
     let mut text = Vec::new();
     store.snapshot().write(&mut text)?;
     files::private_dir(folder)?;
     files::write_atomic(&folder.join(STORE_FILE), &text, 0o600)?;
     files::write_atomic(&folder.join(MANIFEST_FILE), &serde_json::to_vec(manifest)?, 0o600)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_store_does_not_replace_its_backup_unasked() {
+        let lease = Lease { generation: 1, backup_ms: 20, ..Lease::default() };
+        for (case, backup_ms, asked_ms, generation, expected) in [
+            ("a restart", 20, 0, 1, false),
+            ("a crash before the lease's renewal", 30, 0, 1, false),
+            ("a rollback", 10, 0, 1, true),
+            ("the operator's choice", 10, 40, 1, false),
+            ("a recovery from an earlier backup", 10, 0, 2, false),
+            ("a restore from a file, or a former bucket", 0, 0, 1, false),
+        ] {
+            let status = ControlBackups { backup_ms, asked_ms, ..ControlBackups::default() };
+            assert_eq!(is_rolled_back(&status, &lease, generation), expected, "{case}");
+        }
+    }
 }

@@ -93,8 +93,8 @@ impl Repositories {
         read.await.map_err(|error: HttpError| format!("the bucket can't be read: {error}"))
     }
 
-    /// Fails if the lease belongs to another platform, or to a successor of this one. Returns whether there is one.
-    pub(crate) async fn check_lease(&self, generation: u64) -> Result<bool, String> {
+    /// Fails if the lease belongs to another platform, or to a successor of this one.
+    pub(crate) async fn check_lease(&self, generation: u64) -> Result<Option<Lease>, String> {
         let lease = self.lease().await?;
         self.check_generation(lease.as_ref(), generation)?;
         match lease {
@@ -102,7 +102,7 @@ impl Repositories {
                 "a platform with another key has its backups under this prefix: choose another prefix, or bring that \
                  platform back with `atoll setup --restore`. If they are this platform's, put its earlier \
                  `backups.key` back into control's data folder, and restart control".to_owned()),
-            lease => Ok(lease.is_some()),
+            lease => Ok(lease),
         }
     }
 
