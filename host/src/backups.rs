@@ -34,14 +34,15 @@ impl Backups {
         Self { node_plane, volume_bytes_max, backing_up: one(), restoring: one() }
     }
 
-    /// Backs up the volumes in `folder`. `instance` uses them. `check` says whether they are fit for a backup; it runs
-    /// after the command `before`, which may write their only file. It ends soon after this future is dropped.
+    /// Backs up the volumes in `folder`. `instance` uses them. `check` says whether they are fit for a backup, and
+    /// returns its generation; it runs after the command `before`, which may write their only file.
+    /// The backup ends soon after this future is dropped.
     pub(crate) async fn back_up(
         self,
         folder: PathBuf,
         instance: Option<ExecContext>,
         question: BackUpVolumes,
-        check: impl Future<Output = Result<(), String>>,
+        check: impl Future<Output = Result<Option<u64>, String>>,
     ) -> Result<Vec<KeptBackup>, String> {
         let _place = self.backing_up.acquire().await;
         if instance.is_none() && !question.before.is_empty() && !question.exclude.is_empty() {
@@ -57,10 +58,10 @@ impl Backups {
                 .await
                 .map_err(|error| format!("the command `before`: {error}"))?;
         }
-        check.await?;
+        let generation = check.await?;
         let read_back = if question.read_back_all { ReadBack::All } else { ReadBack::Sample };
         let kept = self.work(question.ticket, question.password, move |repository| {
-            repository.back_up(&folder, &question.exclude, retention, read_back)
+            repository.back_up_generation(&folder, generation, &question.exclude, retention, read_back)
         });
         let kept = kept.await?.into_iter().map(|kept| KeptBackup {
             id: kept.id,
@@ -70,6 +71,7 @@ impl Backups {
             added_bytes: kept.added_bytes,
             follows_repair: kept.follows_repair,
             warning: kept.warning,
+            generation: kept.generation,
         });
         Ok(kept.collect())
     }

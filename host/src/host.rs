@@ -29,6 +29,7 @@ use crate::region::{self, Region};
 use crate::sandbox::Sandboxes;
 use crate::sidecars::Sidecars;
 use crate::streams::Streams;
+use crate::volumes::generation::RollbackGuard;
 use crate::volumes::{self, Volumes};
 use crate::workload::Workloads;
 use atoll_bundle::Digest;
@@ -175,6 +176,7 @@ impl Host {
                 .map_err(|source| BindError::Folder { path: handles.data_dir.join("bundles"), source })?;
         let clock = handles.identity.clock().clone();
         let ask_secrets = node_plane::ask_secrets(handles.node_plane.clone());
+        let fetch_latest_backup = node_plane::fetch_latest_backup(handles.node_plane.clone());
         let streams = Streams::new(handles.node_plane.clone(), handles.launcher.clone(), metrics.clone());
         let backups = Backups::new(handles.node_plane.clone(), config.volume_bytes_max);
         let builds = Builds::new(&config, &handles.data_dir, handles.node_plane.clone(), &handles.metrics);
@@ -210,6 +212,7 @@ impl Host {
                 bundles: Arc::new(bundles),
                 builds: Arc::new(builds),
                 volumes: Arc::clone(&volumes),
+                rollback_guard: RollbackGuard::new(Arc::clone(&volumes), fetch_latest_backup),
                 ask_secrets,
             },
             mesh: Mesh {

@@ -180,6 +180,7 @@ impl Instance {
         self.hold_ports()?;
         self.watch_build();
         self.watch_volume_sizes();
+        self.watch_volume_generation();
         if self.program.process.is_some() && !self.saved.separated.is_empty() {
             let found = self.context.runtime.sandboxes.of_running(&self.occupant());
             self.program.isolation = found.map_or_else(Isolation::Lost, Isolation::Sandbox);

@@ -369,6 +369,12 @@ impl Supervisor {
                     }
                 }
             }
+            Event::Restart(cause) => {
+                if matches!(self.program, Program::Running(_)) {
+                    self.liveness.cause = Some(cause);
+                    self.stop_program(now, actions);
+                }
+            }
             Event::SidecarStarted { pid } => self.sidecar.started(now, pid),
             Event::SidecarStartFailed(why) | Event::SidecarExited(why) => self.sidecar.ended(now, why),
             Event::SidecarStatus { address, drained, listens, demand } => {

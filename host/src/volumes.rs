@@ -4,6 +4,7 @@
 //! identity has lost its data, and is neither given to a program nor backed up.
 
 mod custody;
+pub(crate) mod generation;
 mod identity;
 pub(crate) mod size;
 
@@ -33,6 +34,12 @@ pub(crate) enum VolumeError {
     /// The data is not on this host.
     #[error("the data of volumes {set} is not on this host ({cause})")]
     Missing { set: ObjectId, cause: String },
+    /// The disk was rolled back, or is that of a clone.
+    #[error(
+        "the volumes {set} are older than their backup {backup:.8}, as after a rollback of the server's disk: `atoll \
+         backups restore {backup:.8}` brings the newer data back, and `atoll volumes use {set}` goes on without it"
+    )]
+    Outdated { set: ObjectId, backup: String },
     /// A backup of them would push out backups with data.
     #[error(
         "they are empty, and their backups are not: restore one, or remove them with `atoll backups remove {0}` if \
@@ -126,7 +133,7 @@ impl Volumes {
             for set in self.sets()? {
                 let folder = self.folder_of(&set);
                 if !folder.join(identity::FILE).exists() && !self.is_moving(&set) {
-                    Identity::of_folder(&set, &folder)?.write(&folder)?;
+                    Identity { generation: None, ..Identity::of_folder(&set, &folder)? }.write(&folder)?;
                 }
             }
             write_atomic(&self.upgraded, b"", 0o600)
@@ -158,9 +165,8 @@ impl Volumes {
             }
             create(&path, claim.access)?;
         }
-        let had_files = found.as_ref().is_some_and(|found| found.had_files);
-        let identity =
-            Identity { set: claim.set.clone(), cluster: Some(claim.cluster.clone()), names, had_files };
+        let base = found.clone().unwrap_or_else(|| Identity::new(&claim.set));
+        let identity = Identity { cluster: Some(claim.cluster.clone()), names, ..base };
         match found.as_ref() == Some(&identity) {
             true => {
                 // Volumes on a read-only disk can still be read.
@@ -185,7 +191,7 @@ impl Volumes {
         match (found.had_files, found.has_files(&folder)) {
             (true, false) if has_backups => Err(VolumeError::Emptied(set.clone())),
             (before, now) if before == now => Ok(()),
-            (_, had_files) => Identity { had_files, ..found }.write(&folder).map_err(disk(&folder)),
+            (_, had_files) => Identity { had_files, ..found }.update(&folder).map_err(disk(&folder)),
         }
     }
 

@@ -469,7 +469,7 @@ pub(crate) enum VolumesCommand {
         /// Show only this app [default: on a terminal, the app in ./atoll.toml; otherwise all]
         app: Option<String>,
     },
-    /// Give an instance its earlier volumes back, which restored ones have replaced
+    /// Run an instance with volumes that are replaced, free, or older than their backup
     Use {
         /// Their id, as `atoll volumes` shows it
         id: String,

@@ -45,8 +45,15 @@ pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
             let result = if !volumes.detail.is_empty() {
                 &format!("warning: the volumes are kept, but {}", out::harmless(&volumes.detail))
             } else if before.iter().any(|other| is_sibling(other) && other.instance.is_some()) {
-                out::note("an instance is being replaced by one that has them");
-                progress::healthy(&api, &volumes.app, &volumes.id).await?;
+                let was_outdated =
+                    before.iter().any(|set| set.id == volumes.id && set.state == VolumeState::Outdated);
+                out::note(match was_outdated {
+                    true => {
+                        "the instance starts with the older data; the newer backup stays until it expires"
+                    }
+                    false => "an instance is being replaced by one that has them",
+                });
+                progress::healthy(&api, &volumes.app, &volumes.id, was_outdated).await?;
                 "done: an instance runs with them"
             } else {
                 "done: the service's next instance gets them"
@@ -152,6 +159,9 @@ async fn list(app: Option<String>, all_orgs: bool, global: &Global) -> Outcome {
     }
     for row in all.iter().filter(|row| row.state == VolumeState::Free && !row.detail.is_empty()) {
         out::note(&out::harmless(&format!("{} is not in use: {}", row.id, row.detail)));
+    }
+    for row in all.iter().filter(|row| row.state == VolumeState::Outdated) {
+        out::note(&format!("error: {}", out::harmless(&row.detail)));
     }
     for row in all.iter().filter(|row| row.state == VolumeState::Missing) {
         out::note(&format!("error: {}; {}", out::cell(&row.detail), missing_advice(&out::cell(&row.app))));

@@ -101,6 +101,7 @@ states! {
         Used = "used",
         Free = "free",
         Missing = "missing",
+        Outdated = "outdated",
         Removing = "removing",
         Moving = "moving",
         Restoring = "restoring",

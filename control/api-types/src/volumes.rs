@@ -17,7 +17,9 @@ pub struct VolumesView {
     pub volumes: Vec<String>,
     /// The instance that uses them; `null` if there is none.
     pub instance: Option<String>,
-    /// `used`, `free`, `missing` if their host does not have the data or was removed, `removing`, `moving`, `restoring` while a backup is written into them, or `replaced` by restored ones.
+    /// `used`, `free`, `missing` if their host does not have the data or was removed, `outdated` if they are older than
+    /// one of their backups, `removing`, `moving`, `restoring` while a backup is written into them, or
+    /// `replaced` by restored ones.
     #[schema(value_type = String)]
     pub state: VolumeState,
     /// Whether control has lost contact with their host, which may still run an instance with them.

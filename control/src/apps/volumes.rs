@@ -130,6 +130,14 @@ pub(crate) fn why_missing(
     Some(format!("host {}: {}", set.host, seen.facts.detail))
 }
 
+/// Whether one of these instances waits because its volumes are older than their backup.
+pub(crate) fn is_outdated(world: &World, users: &[Placement]) -> bool {
+    users
+        .iter()
+        .filter_map(|user| world.instances.get(&user.instance))
+        .any(|seen| seen.has_outdated_volumes())
+}
+
 /// The newest backup of some volumes, among `all` of their service. Restored ones that have none yet use the one with
 /// which they began: other backups have data that their owner has decided against.
 pub(crate) fn newest_backup<'a>(set: &VolumeSet, all: &'a [Backups]) -> Option<(&'a Backups, &'a Backup)> {

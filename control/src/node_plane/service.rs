@@ -21,10 +21,10 @@ use crate::domains::zones;
 use crate::history::{History, replication};
 use crate::metrics::NodePlaneMetrics;
 use crate::state::attach::AttachedNodes;
-use crate::state::store::objects::{Domain, KeyKind, Org};
+use crate::state::store::objects::{Domain, KeyKind, Org, VolumeSet};
 use crate::state::store::{Store, StoreError};
 use crate::state::traffic::Traffic;
-use crate::tasks::backups::{Repositories, serve_replica};
+use crate::tasks::backups::{Repositories, latest_backup, serve_replica};
 use crate::tasks::ticket_keys;
 use crate::usage::{Accounts, BatchError};
 use atoll_identity::{Clock, TrustDomain};
@@ -35,10 +35,11 @@ use atoll_wire::node::node_plane_server::NodePlane;
 use atoll_wire::node::{
     BuildPiece, BundleConfirmation, BundleNews, BundlePiece, ChallengeReply, ChallengeRequest,
     ConfirmBundleReply, ControlMessage, FetchBundleRequest, FetchCertificatesReply, FetchCertificatesRequest,
-    FetchEdgeKeyReply, FetchEdgeKeyRequest, FetchSecretsReply, FetchSecretsRequest, FetchTicketKeysReply,
-    FetchTicketKeysRequest, FetchZoneKeyReply, FetchZoneKeyRequest, IdentityReply, IssueWorkloadRequest,
-    JoinRequest, NodeMessage, OfferBuildReply, RecoverRequest, RenewRequest, ReplicaCommand, ReplicaReport,
-    RepositoryRequest, StreamPiece, UploadBuildReply, WatchBundlesRequest, stream_piece,
+    FetchEdgeKeyReply, FetchEdgeKeyRequest, FetchLatestBackupRequest, FetchSecretsReply, FetchSecretsRequest,
+    FetchTicketKeysReply, FetchTicketKeysRequest, FetchZoneKeyReply, FetchZoneKeyRequest, IdentityReply,
+    IssueWorkloadRequest, JoinRequest, LatestBackup, NodeMessage, OfferBuildReply, RecoverRequest,
+    RenewRequest, ReplicaCommand, ReplicaReport, RepositoryRequest, StreamPiece, UploadBuildReply,
+    WatchBundlesRequest, stream_piece,
 };
 use atoll_wire::node::{CheckRemovalReply, CheckRemovalRequest, InspectTokenReply, InspectTokenRequest};
 use atoll_wire::stats::{
@@ -351,6 +352,18 @@ impl NodePlane for NodePlaneService {
         };
         let values = secrets::of_instance(&self.store, self.certificates.sealer(), &placement)?;
         Ok(Response::new(FetchSecretsReply { values }))
+    }
+
+    async fn fetch_latest_backup(
+        &self,
+        request: Request<FetchLatestBackupRequest>,
+    ) -> Result<Response<LatestBackup>, Status> {
+        let (_, node) = self.node(&request)?;
+        let FetchLatestBackupRequest { cluster, set } = request.into_inner();
+        let set =
+            self.store.get::<VolumeSet>(&format!("{cluster}/{set}")).filter(|set| set.host == node.name);
+        let set = set.ok_or_else(|| Status::not_found("those volumes are not on this host"))?;
+        Ok(Response::new(latest_backup(&self.store, self.repositories.as_ref(), &set)))
     }
 
     async fn report_stats(

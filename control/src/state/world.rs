@@ -163,7 +163,12 @@ impl ObservedInstance {
     /// Whether its host does not have the data of its volumes, so that it does not start.
     #[must_use]
     pub(crate) fn lacks_volumes(&self) -> bool {
-        self.facts.volumes() == record::instance::Volumes::Missing
+        self.facts.volumes() == record::instance::Volumes::Missing || self.has_outdated_volumes()
+    }
+
+    /// Whether its host's copy of the volumes is older than one of their backups.
+    pub(crate) fn has_outdated_volumes(&self) -> bool {
+        self.facts.volumes() == record::instance::Volumes::Outdated
     }
 }
 

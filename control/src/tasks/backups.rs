@@ -9,7 +9,7 @@ mod repositories;
 mod restore;
 mod verification;
 
-pub(crate) use catalog::BackupCatalog;
+pub(crate) use catalog::{BackupCatalog, latest_backup};
 pub(crate) use repositories::{
     InBucket, Lease, LeaseStatus, ListingError, Repositories, RepositoryLocation, repository, serve_replica,
 };
@@ -276,6 +276,11 @@ impl BackupLoop {
 
     async fn back_up(&self, set: VolumeSet, spec: BackupSpec) -> Result<bool, StoreError> {
         let (tried_ms, name) = (unix_ms(), repository(&set.cluster, &set.id));
+        if !self.repositories.scanned().contains(&set.cluster) {
+            let catalog =
+                BackupCatalog { store: self.store.clone(), repositories: self.repositories.clone() };
+            catalog.scan_service(&set.cluster).await;
+        }
         let permit = self.repositories.permit(&set.host, &name);
         let user = users(self.store.list(&format!("{}/", set.cluster)), &set.id).into_iter().next();
         let earlier = self.store.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
@@ -287,6 +292,7 @@ impl BackupLoop {
             instance: user.map(|placement| placement.instance.to_string()).unwrap_or_default(),
             before: spec.before,
             exclude: spec.exclude,
+            latest: Some(latest_backup(&self.store, Some(&self.repositories), &set)),
             has_backups: earlier.as_ref().is_some_and(Backups::expects_backups),
             read_back_all: earlier.filter(Backups::expects_backups).is_some_and(|backups| {
                 // Whoever asks for a backup is about to rely on it.
@@ -350,8 +356,8 @@ impl BackupLoop {
 
 impl From<KeptBackup> for Backup {
     fn from(kept: KeptBackup) -> Self {
-        let KeptBackup { id, at_ms, files, bytes, added_bytes, warning, .. } = kept;
-        Self { id, at_ms, files, bytes, added_bytes, warning: Self::bounded_warning(&warning) }
+        let KeptBackup { id, at_ms, files, bytes, added_bytes, warning, generation, .. } = kept;
+        Self { id, at_ms, files, bytes, added_bytes, generation, warning: Self::bounded_warning(&warning) }
     }
 }
 

@@ -31,6 +31,8 @@ use std::sync::Arc;
 const PACK_SIZE: &str = "16MiB";
 /// The tag of a backup that has found its repository damaged.
 const REPAIR_TAG: &str = "repair";
+/// The prefix of the tag with a backup's generation.
+const GENERATION_TAG: &str = "generation=";
 
 /// The files of one folder over time. All calls block for as long as the work takes.
 #[derive(Debug, Clone)]
@@ -56,6 +58,8 @@ pub struct StoredBackup {
     pub follows_repair: bool,
     /// Why its files may be inconsistent; empty if nothing was noticed.
     pub warning: String,
+    /// See [`Repository::back_up_generation`]; 0 if it has none.
+    pub generation: u64,
 }
 
 /// Why a backup was not made or restored.
@@ -182,6 +186,11 @@ fn kept(snapshot: &SnapshotFile) -> StoredBackup {
         added_bytes: summary.data_added_packed,
         follows_repair: snapshot.tags.contains(REPAIR_TAG),
         warning: snapshot.description.clone().unwrap_or_default(),
+        generation: snapshot
+            .tags
+            .iter()
+            .find_map(|tag| tag.strip_prefix(GENERATION_TAG)?.parse().ok())
+            .unwrap_or(0),
     }
 }
 
@@ -209,8 +218,9 @@ mod tests {
         let first = repository.back_up(&data, &[], Retention::last(2), ReadBack::Sample).unwrap();
         assert_eq!((first.len(), first[0].files), (1, 4));
         fs::write(data.join("rows/one"), "12").unwrap();
-        let second = repository.back_up(&data, &[], Retention::last(2), ReadBack::Sample).unwrap();
-        assert_eq!(second.len(), 2);
+        let second =
+            repository.back_up_generation(&data, Some(7), &[], Retention::last(2), ReadBack::Sample).unwrap();
+        assert_eq!(Vec::from_iter(second.iter().map(|backup| backup.generation)), [0, 7]);
         assert!(second[1].added_bytes < 10_000, "what did not change is not sent again: {second:?}");
 
         let back = folder.path().join("back");

@@ -53,6 +53,8 @@ pub(crate) struct Selection<'a> {
     pub exclude: &'a [String],
     /// Whether a program may write to them meanwhile.
     pub is_in_use: bool,
+    /// The version of the files, if their owner counts versions.
+    pub generation: Option<u64>,
 }
 
 struct ReadContext {
@@ -83,7 +85,7 @@ impl ReadContext {
 
 impl BackupSource {
     pub(crate) fn new(
-        &Selection { folder, paths, exclude, is_in_use }: &Selection<'_>,
+        &Selection { folder, paths, exclude, is_in_use, .. }: &Selection<'_>,
     ) -> RusticResult<Self> {
         let root = Root::new(folder).map_err(|cause| {
             RusticError::with_source(ErrorKind::InputOutput, "The folder can't be opened.", cause)

@@ -174,6 +174,13 @@ pub fn volumes(cluster: &ClusterName, missing: Option<&str>) -> Finding {
     )
 }
 
+/// Volumes that are older than one of their backups. `detail` has the commands.
+#[must_use]
+pub fn outdated_volumes(cluster: &ClusterName, detail: &str) -> Finding {
+    let summary = format!("an instance waits for its data: {detail}");
+    Check::Volumes.error(&cluster.to_string(), &summary, "the app's owner chooses one of the two")
+}
+
 /// Volumes in use whose host is gone or cut off. Their data is probably still there, so the advice gives nothing up.
 #[must_use]
 pub fn unreachable_volumes(cluster: &ClusterName, host: &str) -> Finding {

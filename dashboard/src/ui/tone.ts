@@ -13,7 +13,7 @@ const STATES: [Tone, string[]][] = [
   ["accent", ["running", "serving", "starting", "placed", "deploying", "restoring", "moving", "invited"]],
   ["warn", ["degraded", "draining", "paused", "pending", "expiring", "warning", "unknown", "unusual", "aborted"]],
   ["warn", ["stale", "empty", "drained", "detached", "deleting", "removing"]],
-  ["bad", ["missing", "conflict", "blocked"]],
+  ["bad", ["missing", "outdated", "conflict", "blocked"]],
   ["bad", ["unhealthy", "exited", "gone", "down", "failed", "rolled-back", "expired", "error", "refused"]],
 ];
 

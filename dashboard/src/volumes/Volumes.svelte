@@ -31,11 +31,13 @@
       <td><When ms={set.backup_ms} /><small class="bad">{set.backup_failure}</small></td>
       {#if changeOrg}
         <td class="actions">
-          {#if ["replaced", "free"].includes(state)}
+          {#if ["replaced", "free", "outdated"].includes(state)}
             <Confirm
               label="Use"
               question="Run {app}/{service} with these volumes?"
-              effect="An instance stops, and a new one starts with this data. Requests fail in between. Its present volumes are kept."
+              effect={state === "outdated"
+                ? "The instance starts without the writes that only the newer backup has."
+                : "An instance stops, and a new one starts with this data. Requests fail in between. Its present volumes are kept."}
               change={(key) => post(`/v1/volumes/${id}/use`, undefined, key).then(() => onstart({ attach: id }))}
             />
           {/if}

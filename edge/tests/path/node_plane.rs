@@ -92,6 +92,12 @@ impl NodePlane for Plane {
     ) -> Result<Response<FetchZoneKeyReply>, Status> {
         no()
     }
+    async fn fetch_latest_backup(
+        &self,
+        _: Request<FetchLatestBackupRequest>,
+    ) -> Result<Response<LatestBackup>, Status> {
+        no()
+    }
     async fn fetch_secrets(
         &self,
         _: Request<FetchSecretsRequest>,

@@ -18,8 +18,15 @@ impl HostView {
         let set = volumes::id(&question.set)?;
         let (folder, volumes) = (self.volumes.folder_of(&set), Arc::clone(&self.volumes));
         let _not_moved = self.volume_streams.exclude_moves(&set).await;
-        let has_backups = question.has_backups;
-        let check = blocking(move || volumes.check_for_backup(&set, has_backups));
+        let (has_backups, latest) = (question.has_backups, question.latest.clone().unwrap_or_default());
+        blocking({
+            let (volumes, set, latest) = (Arc::clone(&volumes), set.clone(), latest.clone());
+            move || volumes.check_generation(&set, &latest)
+        })
+        .await?;
+        let check = blocking(move || {
+            volumes.check_for_backup(&set, has_backups).map(|()| volumes.next_generation(&set, &latest))
+        });
         if !question.before.is_empty() && !question.instance.is_empty() {
             self.await_start(&question.instance).await;
         }
@@ -32,7 +39,10 @@ impl HostView {
         let is_starting = || {
             let board = self.board.lock().unwrap_or_else(PoisonError::into_inner);
             let view = board.iter().find(|(id, _)| id.as_str() == instance).map(|(_, shown)| &shown.view);
-            view.is_none_or(|view| view.holding || matches!(view.state, State::Starting | State::Exited))
+            view.is_none_or(|view| {
+                let awaits_volumes = view.state == State::Unhealthy && view.pid == 0;
+                view.holding || awaits_volumes || matches!(view.state, State::Starting | State::Exited)
+            })
         };
         let deadline = Instant::now() + START_TIMEOUT;
         while is_starting() && Instant::now() < deadline {

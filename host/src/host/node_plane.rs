@@ -1,11 +1,12 @@
-//! Requests workload certificates and secrets from control, over the node plane.
+//! Requests workload certificates, secrets and the state of backups from control, over the node plane.
 
 use crate::secrets;
+use crate::volumes::generation::LatestBackupFetcher;
 use crate::workload::CertificateIssuer;
 use atoll_bundle_replica::{ANSWER_WAIT, no_answer, not_sent};
 use atoll_identity::Identity;
 use atoll_wire::node::node_plane_client::NodePlaneClient;
-use atoll_wire::node::{FetchSecretsRequest, IssueWorkloadRequest};
+use atoll_wire::node::{FetchLatestBackupRequest, FetchSecretsRequest, IssueWorkloadRequest, LatestBackup};
 use futures_util::FutureExt;
 use std::sync::Arc;
 use tonic::transport::Channel;
@@ -52,6 +53,25 @@ pub(super) fn ask_secrets(channel: Channel) -> secrets::SecretFetcher {
                 Ok(Ok(reply)) => Ok(reply.into_inner().values),
                 Ok(Err(status)) => Err(not_sent("secrets", &status)),
                 Err(_) => Err(no_answer()),
+            }
+        }
+        .boxed()
+    })
+}
+
+/// Requests the latest backup of some volumes from control.
+pub(super) fn fetch_latest_backup(channel: Channel) -> LatestBackupFetcher {
+    Arc::new(move |cluster, set| {
+        let mut client = NodePlaneClient::new(channel.clone());
+        let request = FetchLatestBackupRequest { cluster: cluster.to_string(), set: set.to_string() };
+        async move {
+            match client.fetch_latest_backup(request).await {
+                Ok(reply) => Some(reply.into_inner()),
+                // COMPAT(3a0bc0ae): an earlier control will not know more later.
+                Err(status) if status.code() == tonic::Code::Unimplemented => {
+                    Some(LatestBackup { is_scanned: true, ..LatestBackup::default() })
+                }
+                Err(_) => None,
             }
         }
         .boxed()

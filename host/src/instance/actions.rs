@@ -29,7 +29,7 @@ impl Instance {
             Action::Check { check, run } => self.check(check, run),
             Action::Terminate(who) => {
                 if who == ProcessKind::Program {
-                    self.note_hang().await;
+                    self.note_restart().await;
                     self.note_family().await;
                 }
                 self.signal(who, self.stop_signal(who));

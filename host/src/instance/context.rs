@@ -13,6 +13,7 @@ use crate::secrets::SecretFetcher;
 use crate::sidecars::Sidecars;
 use crate::state::instances_dir;
 use crate::volumes::Volumes;
+use crate::volumes::generation::RollbackGuard;
 use crate::workload::Workloads;
 use atoll_bundle_replica::Bundles;
 use atoll_model::{InstanceId, RegionName, SiteName};
@@ -64,6 +65,7 @@ pub(crate) struct Storage {
     pub(crate) builds: Arc<Builds>,
     /// The folders that outlive instances.
     pub(crate) volumes: Arc<Volumes>,
+    pub(crate) rollback_guard: RollbackGuard,
     /// Requests the secrets of instances.
     pub(crate) ask_secrets: SecretFetcher,
 }

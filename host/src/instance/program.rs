@@ -39,6 +39,7 @@ pub(super) struct ProgramState {
     /// Whether the running program has got SIGKILL.
     pub(super) is_killed: bool,
     pub(super) size_watch: Option<SizeWatch>,
+    pub(super) generation_watch: Option<tokio_util::sync::DropGuard>,
 }
 
 impl ProgramState {
@@ -57,6 +58,7 @@ impl ProgramState {
             stop_until: None,
             is_killed: false,
             size_watch: None,
+            generation_watch: None,
         }
     }
 }
@@ -84,6 +86,7 @@ impl Instance {
                 self.find_container();
                 self.watch_build();
                 self.watch_volume_sizes();
+                self.watch_volume_generation();
                 Event::Started { pid, port, at_ms: clock::unix_ms() }
             }
             Err(message) => self.start_failed(StartError { code: StartFailure::Program, message }),
@@ -324,6 +327,7 @@ impl Instance {
         };
         let (mut tail, port_taken, strays, exceeded_memory, oom_kill) =
             tokio::task::spawn_blocking(look).await.unwrap_or_default();
+        self.program.generation_watch = None;
         if let Some(full) = self.program.size_watch.take().and_then(|mut watch| watch.try_recv().ok()) {
             tail.push_str(&format!("\natoll: {full}\n"));
         }

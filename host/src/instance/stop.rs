@@ -46,10 +46,10 @@ impl Instance {
         Some(least_ms.saturating_add(jitter_ms).saturating_mul(factor).saturating_mul(turn))
     }
 
-    /// Says in the program's output why it is stopped, if that is because it hangs.
-    pub(super) async fn note_hang(&mut self) {
+    /// Says in the program's output why it is stopped, if the host restarts it.
+    pub(super) async fn note_restart(&mut self) {
         let Some(cause) = self.supervisor.restart_cause().map(str::to_owned) else { return };
-        warn!(instance = %self.saved.instance, cluster = %self.saved.cluster, cause, "program hangs");
+        warn!(instance = %self.saved.instance, cluster = %self.saved.cluster, cause, "restarting a program");
         self.append_output(format!("atoll: {cause}\n")).await;
     }
 

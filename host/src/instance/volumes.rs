@@ -2,13 +2,16 @@
 
 use super::Instance;
 use crate::container;
-use crate::supervisor::View;
+use crate::supervisor::{Event, View};
+use crate::volumes::generation::RollbackGuard;
 use crate::volumes::{Claim, VolumeAccess, VolumeError, VolumeLock, Volumes};
 use atoll_bundle_replica::ProgressReporter;
+use atoll_wire::node::LatestBackup;
 use atoll_wire::record::instance::Volumes as VolumeState;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 /// How often to look for missing data: its disk may be mounted late, or an operator may copy it back.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -16,6 +19,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// The steps by which one start of the program gets its volumes.
 pub(super) struct MountProgress {
     volumes: Arc<Volumes>,
+    guard: RollbackGuard,
     claim: Claim,
     /// Whether the instance has the volumes from an earlier start.
     is_held: bool,
@@ -25,20 +29,30 @@ pub(super) struct MountProgress {
 impl MountProgress {
     /// Waits until the volumes' data is on this host, or on its way. Returns whether it can be used.
     pub(super) async fn find(&self, say: &ProgressReporter) -> Result<bool, String> {
+        self.provide(say, self.guard.latest_backup(&self.claim, false).await).await
+    }
+
+    async fn provide(&self, say: &ProgressReporter, mut latest: LatestBackup) -> Result<bool, String> {
         let is_usable = loop {
             let (volumes, claim) = (Arc::clone(&self.volumes), self.claim.clone());
-            let provided = tokio::task::spawn_blocking(move || volumes.provide(&claim)).await;
+            let provide =
+                move || volumes.provide(&claim).and_then(|()| volumes.check_generation(&claim.set, &latest));
+            let provided = tokio::task::spawn_blocking(provide).await;
             match provided.map_err(|cause| cause.to_string())? {
                 Ok(()) => break true,
                 Err(VolumeError::Moving) => break false,
                 Err(error @ VolumeError::Missing { .. }) => {
                     self.enter(VolumeState::Missing, say, error.to_string())
                 }
+                Err(error @ VolumeError::Outdated { .. }) => {
+                    self.enter(VolumeState::Outdated, say, error.to_string())
+                }
                 Err(error) => return Err(error.to_string()),
             }
             tokio::time::sleep(LOOK_EVERY).await;
+            latest = self.guard.latest_backup(&self.claim, true).await;
         };
-        if *self.state.borrow() == VolumeState::Missing {
+        if matches!(*self.state.borrow(), VolumeState::Missing | VolumeState::Outdated) {
             self.enter(first_state(self.is_held), say, String::new());
         }
         Ok(is_usable)
@@ -64,8 +78,8 @@ impl MountProgress {
                     self.volumes.hold(&self.claim.set).await
                 }
             };
-            // Only what is found under the lock stays as it is.
-            if self.find(say).await? {
+            // Only what is found under the lock stays as it is. Requests wait now, so control is not asked again.
+            if self.provide(say, LatestBackup::default()).await? {
                 self.enter(VolumeState::Mounted, say, String::new());
                 return Ok(Some(lock));
             }
@@ -102,14 +116,32 @@ impl Instance {
         let is_held = self.inputs.volumes.is_some();
         let (state, progress) = watch::channel(first_state(is_held));
         Some((
-            MountProgress { volumes: Arc::clone(&self.context.storage.volumes), claim, is_held, state },
+            MountProgress {
+                volumes: Arc::clone(&self.context.storage.volumes),
+                guard: self.context.storage.rollback_guard.clone(),
+                claim,
+                is_held,
+                state,
+            },
             progress,
         ))
     }
 
     /// Whether the program can't start because the data of its volumes is not on this host.
     pub(super) fn lacks_volumes(&self) -> bool {
-        self.volume_progress() == Some(VolumeState::Missing)
+        matches!(self.volume_progress(), Some(VolumeState::Missing | VolumeState::Outdated))
+    }
+
+    /// Stops a program whose volumes turn out to be outdated. It may have started while control was away.
+    pub(super) fn watch_volume_generation(&mut self) {
+        let Some(set) = self.saved.volumes.clone().filter(|_| self.program.process.is_some()) else { return };
+        let (guard, cluster) = (self.context.storage.rollback_guard.clone(), self.saved.cluster.clone());
+        let stop = CancellationToken::new();
+        self.program.generation_watch = Some(stop.clone().drop_guard());
+        self.tasks.spawn(async move {
+            let error = stop.run_until_cancelled(guard.outdated(&cluster, &set)).await;
+            error.map_or(Event::Tick, |error| Event::Restart(format!("stopped, because {error}")))
+        });
     }
 
     /// What control is told about the volumes.

@@ -30,6 +30,8 @@ pub(crate) enum Event {
         /// Whether another program listens on the instance's port.
         port_taken: bool,
     },
+    /// The program must stop and be prepared again, for this reason.
+    Restart(String),
     /// The answer to [`Action::Check`].
     Checked {
         /// The index in [`Policy::checks`](super::Policy::checks).

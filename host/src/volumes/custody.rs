@@ -146,7 +146,7 @@ impl Volumes {
         Ok(())
     }
 
-    fn alone(&self) -> MutexGuard<'_, ()> {
+    pub(super) fn alone(&self) -> MutexGuard<'_, ()> {
         self.identities.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -24,16 +24,34 @@ pub(crate) struct Identity {
     /// Whether the volumes had files at their last backup.
     #[serde(default)]
     pub had_files: bool,
+    /// Grows before each backup: see [`super::generation`]. Earlier versions, and people, write identities without it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation: Option<u64>,
+    /// The id of a backup that has newer data. It keeps the volumes out of use while control is away.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub newer_backup: Option<String>,
 }
 
 impl Identity {
+    /// The identity of volumes that have no backup yet.
+    pub(super) fn new(set: &ObjectId) -> Self {
+        Self {
+            set: set.clone(),
+            cluster: None,
+            names: BTreeSet::new(),
+            had_files: false,
+            generation: Some(0),
+            newer_backup: None,
+        }
+    }
+
     /// Describes the volumes that are in `folder` now.
     pub(super) fn of_folder(set: &ObjectId, folder: &Path) -> io::Result<Self> {
         let mut names = BTreeSet::new();
         for entry in std::fs::read_dir(folder)? {
             names.extend(entry?.file_name().to_str().and_then(|name| name.parse::<VolumeName>().ok()));
         }
-        let identity = Self { set: set.clone(), cluster: None, names, had_files: false };
+        let identity = Self { names, ..Self::new(set) };
         Ok(Self { had_files: identity.has_files(folder), ..identity })
     }
 
@@ -48,6 +66,13 @@ impl Identity {
 
     pub(super) fn write(&self, folder: &Path) -> io::Result<()> {
         write_atomic(&folder.join(FILE), &serde_json::to_vec(self)?, 0o600)
+    }
+
+    /// Writes it without counting that as a use of the volumes.
+    pub(super) fn update(&self, folder: &Path) -> io::Result<()> {
+        let last_use = std::fs::metadata(folder.join(FILE))?.modified()?;
+        self.write(folder)?;
+        std::fs::File::open(folder.join(FILE))?.set_modified(last_use)
     }
 
     /// Whether any of the volumes has something in it.

@@ -91,3 +91,32 @@ fn emptied_volumes_do_not_push_out_backups() {
     volumes.check_for_backup(&claim.set, false).unwrap();
     volumes.check_for_backup(&claim.set, true).unwrap();
 }
+
+#[test]
+fn an_earlier_copy_of_the_disk_stays_outdated_until_its_owner_decides() {
+    use atoll_wire::node::LatestBackup;
+    let data_dir = tempfile::tempdir().unwrap();
+    let (volumes, claim) = (Volumes::new(data_dir.path()), claim(1, true));
+    let (set, file) = (&claim.set, volumes.folder_of(&claim.set).join(identity::FILE));
+    let latest =
+        |generation| LatestBackup { generation, id: "ab".to_owned(), is_waived: false, is_scanned: true };
+    let is_outdated = |latest| volumes.check_generation(set, &latest).is_err();
+    volumes.provide(&claim).unwrap();
+    let (snapshot, listing) = (fs::read(&file).unwrap(), volumes.list().unwrap());
+    assert_eq!(volumes.next_generation(set, &LatestBackup::default()), None);
+    assert_eq!(volumes.next_generation(set, &latest(0)), Some(1));
+    assert_eq!(volumes.list().unwrap(), listing, "a backup is no use");
+    assert!(!is_outdated(latest(1)) && !is_outdated(latest(0)), "the backup may have failed");
+
+    fs::write(&file, snapshot).unwrap();
+    assert!(!is_outdated(LatestBackup::default()), "apps start without control");
+    assert!(is_outdated(latest(1)));
+    volumes.provide(&claim).unwrap();
+    assert!(is_outdated(LatestBackup::default()), "control is away again");
+    assert!(!is_outdated(LatestBackup { is_waived: true, ..latest(1) }) && !is_outdated(latest(1)));
+
+    fs::write(&file, format!(r#"{{"set": "{set}"}}"#)).unwrap();
+    volumes.provide(&claim).unwrap();
+    assert!(!is_outdated(latest(5)), "an earlier version has written it");
+    assert_eq!(volumes.next_generation(set, &latest(5)), Some(6));
+}

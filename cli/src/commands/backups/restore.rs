@@ -61,7 +61,7 @@ pub(super) async fn run(id: &str, to: Option<String>, global: &Global) -> Outcom
     let runs = runs && detail.is_empty();
     if runs {
         note_unused_source(&api, id, &all).await;
-        healthy(&api, &app, &set).await.map_err(|failure| {
+        healthy(&api, &app, &set, false).await.map_err(|failure| {
             failure.fix(format!(
                 "`atoll logs {}` says why. The previous volumes are `replaced` in `atoll volumes`, and \
                  `atoll volumes use ID` returns to them",

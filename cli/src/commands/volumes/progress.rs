@@ -13,13 +13,17 @@ const CONTROL_BACKUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often it says that it still waits.
 pub(in crate::commands) const SAY_EVERY: Duration = Duration::from_secs(15);
 
-/// Waits until the instance that has the volumes is healthy, or crashes repeatedly.
-pub(in crate::commands) async fn healthy(api: &Api, app: &str, set: &str) -> Outcome {
+/// Waits until the instance that has the volumes is healthy, or crashes repeatedly. With `is_waived`, their host is about
+/// to learn that they may be outdated.
+pub(in crate::commands) async fn healthy(api: &Api, app: &str, set: &str, is_waived: bool) -> Outcome {
     let path = format!("/v1/instances?app={}", encode(app));
     wait(api, app, set, async |volumes| {
         let instances: Vec<InstanceView> = api.list_as(&path).await.unwrap_or_default();
         if volumes.state == VolumeState::Replaced {
             return Some(Err("other volumes have taken the place of the restored ones".to_owned()));
+        }
+        if volumes.state == VolumeState::Outdated && !is_waived {
+            return Some(Err(volumes.detail.clone()));
         }
         let instance = instances.iter().find(|instance| Some(&instance.id) == volumes.instance.as_ref())?;
         match &instance.crashing {

@@ -7,11 +7,11 @@ use crate::api::{Api, Problem};
 use crate::apps::recovery::is_rehearsal;
 use crate::apps::restores::{self, take_over};
 use crate::apps::volume_order::VolumeOrder;
-use crate::apps::volumes::{give_up, users, why_missing};
+use crate::apps::volumes::{give_up, is_outdated, users, why_missing};
 use crate::apps::{records, volume_warnings};
 use crate::state::caller::Caller;
-use crate::state::store::Change;
 use crate::state::store::objects::{Backups, ControlBackups, EventLevel, LostVolumes, Placement, VolumeSet};
+use crate::state::store::{Change, StoreError};
 use crate::state::world::ObservedInstance;
 use crate::tasks::backups::backup_spec;
 use atoll_api_types::states::VolumeState;
@@ -149,12 +149,16 @@ pub(in crate::api) async fn list(
                     .or_insert_with(|| api.store.read(|store| VolumeOrder::read(store, &set.cluster)));
                 let detail =
                     missing.clone().or_else(|| volume_warnings::why_unused(order, &set)).unwrap_or_default();
-                VolumesView {
+                let mut view = VolumesView {
                     host_lost,
                     awaits_control_backup,
                     detail,
                     ..view(set, instance, backups, missing)
+                };
+                if view.state == VolumeState::Missing && is_outdated(&world, &users) {
+                    view.state = VolumeState::Outdated;
                 }
+                view
             })
             .collect(),
     ))
@@ -185,7 +189,8 @@ pub(in crate::api) async fn remove(
             let text = "the service would start empty: choose its volumes with `atoll volumes use ID` first";
             return Err(Problem::conflict("volumes-in-conflict", "The service waits for a choice", text));
         }
-        let is_missing = recovery.is_some() || users.first().is_some_and(lacks);
+        let is_missing =
+            recovery.is_some() || (users.first().is_some_and(lacks) && !is_outdated(&world, &users));
         if lost && !is_missing && (attached.is_attached(&set.host) || world.is_alive(&set.host)) {
             let text =
                 format!("host {} is there, with the data: remove the volumes without `lost`", set.host);
@@ -255,9 +260,14 @@ pub(in crate::api) async fn make_used(
             let text = format!("host {} has the data, and runs no containers now", set.host);
             return Err(Problem::conflict("no-host", "No host", text));
         }
-        let is_used = !users(change.list(&format!("{}/", set.cluster)), &set.id).is_empty();
+        let users = users(change.list(&format!("{}/", set.cluster)), &set.id);
+        if set.is_usable() && is_outdated(&world, &users) {
+            waive_backup(change, &set, &by, now_ms)?;
+            return Ok((StatusCode::OK, view(set, None, None, None)));
+        }
+        let is_used = !users.is_empty();
         if set.removing || set.restoring.is_some() || (is_used && !set.replaced) {
-            let text = "only volumes in the state `replaced` or `free` can be taken back".to_owned();
+            let text = "only volumes in the state `replaced`, `free` or `outdated` can be taken back".to_owned();
             return Err(Problem::conflict("volumes-not-replaced", "The volumes are not replaced", text));
         }
         take_over(change, set.clone(), None, now_ms)?.map_err(|refusal| {
@@ -272,13 +282,8 @@ pub(in crate::api) async fn make_used(
         };
         restores::record(change, &set, level, &message, now_ms)?;
         // Replaced volumes get no backups, so theirs may lack the writes for which they are taken back.
-        if was_replaced
-            && backup_spec(change, &set.cluster).is_some_and(|spec| !spec.off)
-            && has_storage
-        {
-            let stored = change.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
-            let backups = stored.unwrap_or_else(|| Backups::of(set.clone()));
-            change.put(&Backups { asked_ms: now_ms, ..backups })?;
+        if was_replaced && has_storage {
+            renew_backup(change, &set, now_ms)?;
         }
         let detail =
             volume_warnings::why_unused(&VolumeOrder::read(change, &set.cluster), &set).unwrap_or_default();
@@ -288,6 +293,25 @@ pub(in crate::api) async fn make_used(
         ))
     })
     .await
+}
+
+/// Lets a service go on with volumes that are older than their latest backup.
+fn waive_backup(change: &mut Change<'_>, set: &VolumeSet, by: &str, now_ms: u64) -> Result<(), StoreError> {
+    let backups = change.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
+    let Some(latest) = backups.as_ref().and_then(Backups::latest) else { return Ok(()) };
+    change.put(&VolumeSet { waived_backup: Some(latest.id.clone()), ..set.clone() })?;
+    let message = format!("{by} has chosen the volumes {} over their newer backup {:.8}", set.id, latest.id);
+    restores::record(change, set, EventLevel::Warning, &message, now_ms)?;
+    // A recovery takes the newest backup, which must have the chosen data.
+    renew_backup(change, set, now_ms)
+}
+
+fn renew_backup(change: &mut Change<'_>, set: &VolumeSet, now_ms: u64) -> Result<(), StoreError> {
+    if backup_spec(change, &set.cluster).is_none_or(|spec| spec.off) {
+        return Ok(());
+    }
+    let stored = change.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
+    change.put(&Backups { asked_ms: now_ms, ..stored.unwrap_or_else(|| Backups::of(set.clone())) })
 }
 
 pub(super) fn find(change: &Change<'_>, org: &OrgName, id: &str) -> Result<VolumeSet, Problem> {

@@ -169,10 +169,14 @@ impl Apps {
     fn volumes(&mut self, sources: &Sources, in_use: &BTreeSet<String>) {
         let world = sources.world.borrow().clone();
         let mut services = BTreeMap::<ClusterName, (Option<String>, Option<NodeName>)>::new();
+        let mut outdated = BTreeSet::new();
         for set in in_use.iter().filter_map(|tail| sources.store.get::<VolumeSet>(tail)) {
             let users =
                 crate::apps::volumes::users(sources.store.list(&format!("{}/", set.cluster)), &set.id);
             let missing = crate::apps::volumes::why_missing(&sources.store, &world, &set, &users);
+            if crate::apps::volumes::is_outdated(&world, &users) {
+                outdated.insert(set.cluster.clone());
+            }
             let (first_missing, lost_host) = services.entry(set.cluster).or_default();
             *first_missing = first_missing.take().or(missing);
             if !world.hears_from(&set.host) {
@@ -181,6 +185,7 @@ impl Apps {
         }
         self.findings.extend(services.iter().map(|(cluster, state)| match state {
             (None, Some(lost_host)) => judge::unreachable_volumes(cluster, lost_host.as_str()),
+            (Some(detail), _) if outdated.contains(cluster) => judge::outdated_volumes(cluster, detail),
             (missing, _) => judge::volumes(cluster, missing.as_deref()),
         }));
     }

@@ -7,6 +7,7 @@ use crate::state::store::{Store, StoreError};
 use atoll_model::{ClusterName, ObjectId};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
+use atoll_wire::node::LatestBackup;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -16,6 +17,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The time between two scans of a service, and the same while its backups are missing or unreadable.
 const SCAN_INTERVAL: Duration = Duration::from_secs(600);
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum ScanResult {
+    InOrder,
+    BackupsMissing,
+    Failed,
+}
 
 /// The loop that scans the storage, one service at a time.
 #[derive(Debug)]
@@ -44,6 +52,7 @@ impl BackupCatalog {
         let tails = [self.store.tails::<VolumeSet>(""), self.store.tails::<Backups>("")].concat();
         let mut due: BTreeSet<ClusterName> =
             tails.iter().filter_map(|tail| tail.rsplit_once('/')?.0.parse().ok()).collect();
+        self.repositories.scanned().retain(|cluster| due.contains(cluster));
         due.retain(|cluster| !next_scans.contains_key(cluster));
         for cluster in due {
             let is_lost = !self.store.tails::<LostVolumes>(&format!("{cluster}/")).is_empty();
@@ -54,42 +63,51 @@ impl BackupCatalog {
     }
 
     /// Returns whether all was in order.
-    async fn scan_service(&self, cluster: &ClusterName) -> bool {
+    pub(super) async fn scan_service(&self, cluster: &ClusterName) -> bool {
         let in_storage = self.repositories.of_service(cluster).await;
         let in_store =
             self.store.list::<Backups>(&format!("{cluster}/")).into_iter().map(|backups| backups.set);
-        let mut is_in_order = in_storage.is_ok();
+        let mut worst = if in_storage.is_ok() { ScanResult::InOrder } else { ScanResult::Failed };
         for set in BTreeSet::from_iter(in_store.chain(in_storage.unwrap_or_default())) {
-            is_in_order &= self.scan(cluster, set).await.unwrap_or_else(|error| {
+            worst = worst.max(self.scan(cluster, set).await.unwrap_or_else(|error| {
                 tracing::error!(%cluster, %error, "the backups that the storage has could not be stored");
-                false
-            });
+                ScanResult::Failed
+            }));
         }
-        is_in_order
+        if worst != ScanResult::Failed {
+            self.repositories.scanned().insert(cluster.clone());
+        }
+        worst == ScanResult::InOrder
     }
 
-    async fn scan(&self, cluster: &ClusterName, set: ObjectId) -> Result<bool, StoreError> {
+    async fn scan(&self, cluster: &ClusterName, set: ObjectId) -> Result<ScanResult, StoreError> {
         let tail = Backups::tail(cluster, &set);
         let before = self.store.get::<Backups>(&tail);
         let entry = before.clone().or_else(|| self.new_entry(cluster, &set));
-        let Some(entry) = entry.filter(|entry| !entry.removing) else { return Ok(true) };
+        let Some(entry) = entry.filter(|entry| !entry.removing) else { return Ok(ScanResult::InOrder) };
         let listing = self.repositories.backups(&repository(cluster, &set), &entry.kept).await;
         if let Err(error) = &listing {
             tracing::warn!(%cluster, volumes = %set, %error, "backups can't be listed");
         }
         // Another platform may share the storage, and each attempt at its key takes scrypt.
         let is_locked = matches!(listing, Err(ListingError::Locked(_)));
+        let is_read = listing.is_ok();
         let after = with_listing(entry, listing, unix_ms());
-        let is_in_order = after.storage_failure.is_empty() || is_locked;
+        let result = match () {
+            () if is_locked => ScanResult::InOrder,
+            () if !is_read => ScanResult::Failed,
+            () if after.storage_failure.is_empty() => ScanResult::InOrder,
+            () => ScanResult::BackupsMissing,
+        };
         if before.as_ref().map_or_else(|| !self.is_adoptable(&after), |before| *before == after) {
-            return Ok(is_in_order);
+            return Ok(result);
         }
         let update = self.store.change(move |change| {
             // A backup or a removal that has ended meanwhile knows better.
             if change.get::<Backups>(&tail) != before {
-                return Ok::<_, StoreError>(false);
+                return Ok::<_, StoreError>(ScanResult::Failed);
             }
-            change.put(&after).map(|()| is_in_order)
+            change.put(&after).map(|()| result)
         });
         Ok(update.await?.0)
     }
@@ -109,6 +127,20 @@ impl BackupCatalog {
         let is_region_unknown = nearest.id != *id && has_other_regions;
         Some(Backups { set: id.clone(), is_region_unknown, ..Backups::of(nearest.clone()) })
     }
+}
+
+/// The backup with which a host compares its copy of some volumes.
+pub(crate) fn latest_backup(
+    store: &Store,
+    repositories: Option<&Repositories>,
+    set: &VolumeSet,
+) -> LatestBackup {
+    // A scan stores its result first, so this must be read before the store.
+    let is_scanned = repositories.is_none_or(|repositories| repositories.scanned().contains(&set.cluster));
+    let backups = store.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
+    let latest = backups.as_ref().and_then(Backups::latest);
+    let (generation, id) = latest.map(|backup| (backup.generation, backup.id.clone())).unwrap_or_default();
+    LatestBackup { is_waived: set.waived_backup.as_ref() == Some(&id), generation, id, is_scanned }
 }
 
 /// Applies the result of a scan. Volumes whose newest backup is gone get a new one.

@@ -16,7 +16,7 @@ use atoll_backup::{Bucket, BucketAddress, FileName, StorageClient};
 use atoll_model::{ClusterName, NodeName, ObjectId};
 use aws_lc_rs::hmac;
 use data_encoding::HEXLOWER;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -70,6 +70,7 @@ pub(crate) struct Repositories {
     /// The storage that control uses after its restart, if that is another one.
     next_location: Arc<Mutex<Option<String>>>,
     key: Arc<hmac::Key>,
+    scanned: Arc<Mutex<BTreeSet<ClusterName>>>,
     permits: Arc<Mutex<BTreeMap<u64, (NodeName, String)>>>,
 }
 
@@ -107,6 +108,7 @@ impl Repositories {
             place,
             key: Arc::new(hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes())),
             permits: Arc::default(),
+            scanned: Arc::default(),
             next_location: Arc::default(),
         }
     }
@@ -165,6 +167,11 @@ impl Repositories {
                 folder.display()
             )
         })
+    }
+
+    /// The services whose backups were read from the storage since control's start.
+    pub(super) fn scanned(&self) -> MutexGuard<'_, BTreeSet<ClusterName>> {
+        self.scanned.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn permits(&self) -> MutexGuard<'_, BTreeMap<u64, (NodeName, String)>> {

@@ -248,7 +248,7 @@ fn is_prepared(seen: &ObservedInstance) -> bool {
         // COMPAT(bc98f79): a host of version 0.1 fetches files only once it has the volumes, so there is
         // nothing to wait for.
         Volumes::Unreported => matches!(seen.state, InstanceState::Starting | InstanceState::Healthy),
-        Volumes::Preparing | Volumes::Missing => seen.state == InstanceState::Healthy,
+        Volumes::Preparing | Volumes::Missing | Volumes::Outdated => seen.state == InstanceState::Healthy,
     }
 }
 

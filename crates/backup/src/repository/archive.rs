@@ -1,7 +1,7 @@
 //! Makes a backup, and removes those that have expired.
 
 use super::staging::SnapshotStaging;
-use super::{BackupError, REPAIR_TAG, ReadBack, Repository, Retention, StoredBackup, kept};
+use super::{BackupError, GENERATION_TAG, REPAIR_TAG, ReadBack, Repository, Retention, StoredBackup, kept};
 use crate::source::{BackupSource, FirstReadError, Inconsistency, Selection};
 use rustic_core::repofile::SnapshotFile;
 use rustic_core::{
@@ -29,7 +29,23 @@ impl Repository {
         retention: Retention,
         read_back: ReadBack,
     ) -> Result<Vec<StoredBackup>, BackupError> {
-        let selection = Selection { folder, paths: &[folder.to_owned()], exclude, is_in_use: true };
+        self.back_up_generation(folder, None, exclude, retention, read_back)
+    }
+
+    /// The same for a folder whose owner counts its backups. The backup keeps that number, which no clock affects.
+    ///
+    /// # Errors
+    /// As for [`Self::back_up`].
+    pub fn back_up_generation(
+        &self,
+        folder: &Path,
+        generation: Option<u64>,
+        exclude: &[String],
+        retention: Retention,
+        read_back: ReadBack,
+    ) -> Result<Vec<StoredBackup>, BackupError> {
+        let selection =
+            Selection { folder, paths: &[folder.to_owned()], exclude, is_in_use: true, generation };
         self.archive(&selection, retention, read_back)
     }
 
@@ -59,7 +75,7 @@ impl Repository {
             return Err(BackupError::Unreadable(format!("{} has nothing to back up", folder.display())));
         }
         self.archive(
-            &Selection { folder, paths: &paths, exclude: &[], is_in_use: false },
+            &Selection { folder, paths: &paths, exclude: &[], is_in_use: false, generation: None },
             retention,
             read_back,
         )
@@ -113,6 +129,9 @@ impl Repository {
         }
         snapshot.description = inconsistency.map(|cause| cause.to_string());
         self.check(restic, vec![snapshot.tree], read_back)?;
+        if let Some(generation) = selection.generation {
+            snapshot.tags.add(format!("{GENERATION_TAG}{generation}"));
+        }
         if follows_repair {
             snapshot.tags.add(REPAIR_TAG.to_owned());
         }

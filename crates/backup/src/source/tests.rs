@@ -94,8 +94,14 @@ fn source_of(files: &[(&str, &str)]) -> (tempfile::TempDir, BackupSource) {
         fs::write(path, content).unwrap();
     }
     let (paths, exclude) = (&[data.path().to_owned()], &["excluded".to_owned()]);
-    let source =
-        BackupSource::new(&Selection { folder: data.path(), paths, exclude, is_in_use: true }).unwrap();
+    let source = BackupSource::new(&Selection {
+        folder: data.path(),
+        paths,
+        exclude,
+        is_in_use: true,
+        generation: None,
+    })
+    .unwrap();
     let start = SystemTime::now();
     atoll_testkit::wait_until("new files get later times", Duration::from_secs(10), || {
         let file = tempfile::tempfile_in(&clock).unwrap();

@@ -317,6 +317,30 @@ pub struct FetchSecretsReply {
         ::prost::alloc::vec::Vec<u8>,
     >,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FetchLatestBackupRequest {
+    /// org/app/service
+    #[prost(string, tag = "1")]
+    pub cluster: ::prost::alloc::string::String,
+    /// Spec.volume_set
+    #[prost(string, tag = "2")]
+    pub set: ::prost::alloc::string::String,
+}
+/// The backup of some volumes that has the highest generation. Volumes with a lower one are outdated.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LatestBackup {
+    /// 0 if no backup has a generation.
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
+    /// Whether the owner has chosen to go on with older data.
+    #[prost(bool, tag = "3")]
+    pub is_waived: bool,
+    /// Whether control has read the storage since its start. Its own disk may have been rolled back too.
+    #[prost(bool, tag = "4")]
+    pub is_scanned: bool,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ControlMessage {
     #[prost(uint64, tag = "1")]
@@ -867,6 +891,9 @@ pub struct BackUpVolumes {
     /// The repository may be damaged: read the whole new backup back, and not only a sample.
     #[prost(bool, tag = "8")]
     pub read_back_all: bool,
+    /// Absent from an earlier control.
+    #[prost(message, optional, tag = "9")]
+    pub latest: ::core::option::Option<LatestBackup>,
     /// Files and folders that are left out, each as VOLUME/PATH.
     #[prost(string, repeated, tag = "90")]
     pub exclude: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -1314,6 +1341,9 @@ pub struct KeptBackup {
     /// Why its files may be inconsistent; empty if nothing was noticed.
     #[prost(string, tag = "7")]
     pub warning: ::prost::alloc::string::String,
+    /// The volumes' generation; 0 if the host could not store one.
+    #[prost(uint64, tag = "8")]
+    pub generation: u64,
 }
 /// The members differ between versions of the edge.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1946,6 +1976,28 @@ pub mod node_plane_client {
                 .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "FetchSecrets"));
             self.inner.unary(req, path, codec).await
         }
+        /// Names the newest backup of some volumes, so that their host notices a disk that was rolled back.
+        pub async fn fetch_latest_backup(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FetchLatestBackupRequest>,
+        ) -> std::result::Result<tonic::Response<super::LatestBackup>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/atoll.node.v1.NodePlane/FetchLatestBackup",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("atoll.node.v1.NodePlane", "FetchLatestBackup"));
+            self.inner.unary(req, path, codec).await
+        }
         /// A stream on which control asks and the node answers.
         pub async fn attach(
             &mut self,
@@ -2348,6 +2400,11 @@ pub mod node_plane_server {
             tonic::Response<super::FetchSecretsReply>,
             tonic::Status,
         >;
+        /// Names the newest backup of some volumes, so that their host notices a disk that was rolled back.
+        async fn fetch_latest_backup(
+            &self,
+            request: tonic::Request<super::FetchLatestBackupRequest>,
+        ) -> std::result::Result<tonic::Response<super::LatestBackup>, tonic::Status>;
         /// Server streaming response type for the Attach method.
         type AttachStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ControlMessage, tonic::Status>,
@@ -3285,6 +3342,51 @@ pub mod node_plane_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FetchSecretsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/atoll.node.v1.NodePlane/FetchLatestBackup" => {
+                    #[allow(non_camel_case_types)]
+                    struct FetchLatestBackupSvc<T: NodePlane>(pub Arc<T>);
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::UnaryService<super::FetchLatestBackupRequest>
+                    for FetchLatestBackupSvc<T> {
+                        type Response = super::LatestBackup;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FetchLatestBackupRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodePlane>::fetch_latest_backup(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FetchLatestBackupSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

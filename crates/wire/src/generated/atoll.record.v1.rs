@@ -1658,6 +1658,8 @@ pub mod instance {
         Mounted = 3,
         /// The host does not have the volumes' data, so the program is not started.
         Missing = 4,
+        /// The volumes are older than one of their backups, so the program is not started.
+        Outdated = 5,
     }
     impl Volumes {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1671,6 +1673,7 @@ pub mod instance {
                 Self::Prepared => "PREPARED",
                 Self::Mounted => "MOUNTED",
                 Self::Missing => "MISSING",
+                Self::Outdated => "OUTDATED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1681,6 +1684,7 @@ pub mod instance {
                 "PREPARED" => Some(Self::Prepared),
                 "MOUNTED" => Some(Self::Mounted),
                 "MISSING" => Some(Self::Missing),
+                "OUTDATED" => Some(Self::Outdated),
                 _ => None,
             }
         }

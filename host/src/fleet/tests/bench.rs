@@ -178,6 +178,14 @@ impl Bench {
                 )),
                 data_dir,
                 bundles: Arc::new(bundles),
+                rollback_guard: crate::volumes::generation::RollbackGuard::new(
+                    Arc::clone(&volumes),
+                    Arc::new(|_, _| {
+                        let latest =
+                            atoll_wire::node::LatestBackup { is_scanned: true, ..Default::default() };
+                        Box::pin(std::future::ready(Some(latest)))
+                    }),
+                ),
                 volumes,
                 ask_secrets: secrets(&self.control, &["db"]),
             },

@@ -162,6 +162,53 @@ fn a_host_that_has_lost_the_data_does_not_start_empty() {
 }
 
 #[test]
+fn a_disk_that_was_rolled_back_waits_for_its_owner() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    deploy_diary(&platform);
+    let edge = platform.edges().remove(0);
+    let run = |argv: &[&str], code: i32| platform.atoll().run(argv).expect_code(code);
+    let serves = || Some(platform.curl(&edge, "diary", "/").run()).filter(|answer| answer.status == 200);
+    let copy = |from: &Path, to: &Path| {
+        assert!(std::process::Command::new("cp").arg("-aT").args([from, to]).status().unwrap().success());
+    };
+    let volumes = platform.data().join("nodes").join(platform.node("cdg1", "host").name).join("volumes");
+    let snapshot = platform.data().join("snapshot");
+    let outdated =
+        || wait_for("the rollback is noticed", PATIENCE, || volumes_in(&platform, "outdated").pop());
+    assert_eq!(visit(&platform, &edge), "1");
+    copy(&volumes, &snapshot);
+    assert_eq!([(); 2].map(|()| visit(&platform, &edge)), ["2", "3"]);
+    run(&["backups", "create", "diary/web"], 0);
+    let backup = platform.api("/v1/backups")[0]["id"].as_str().unwrap().to_owned();
+
+    with_stopped_host(&platform, |_| copy(&snapshot, &volumes));
+    let id = outdated()["id"].as_str().unwrap().to_owned();
+    assert!(serves().is_none());
+    let advice = format!("atoll backups restore {backup:.8}");
+    for (argv, code) in
+        [(&["status", "diary"][..], 0), (&["volumes"], 0), (&["backups", "create", "diary/web"], 1)]
+    {
+        assert!(run(argv, code).stderr.contains(&advice), "{argv:?}");
+    }
+    run(&["volumes", "remove", &id, "--lost"], 1);
+    run(&["volumes", "use", &id], 0);
+    assert_eq!(wait_for("the older data is served", PATIENCE, serves).text(), "2");
+    wait_until("the chosen data is backed up", PATIENCE, || platform.api("/v1/backups")[1].is_object());
+
+    // The choice does not cover the next rollback, which is noticed late.
+    let control = platform.hold_down("cdg1-control", Signal::TERM);
+    with_stopped_host(&platform, |_| copy(&snapshot, &volumes));
+    assert_eq!(wait_for("the app starts without control", PATIENCE, serves).text(), "2");
+    drop(control);
+    wait_until("control answers", PATIENCE, || {
+        platform.atoll().run(&["volumes"]).stderr.contains("are older")
+    });
+    run(&["backups", "restore", &backup], 0);
+    assert_eq!(wait_for("the newer data is served", PATIENCE, serves).text(), "4");
+}
+
+#[test]
 fn a_restore_of_control_rolls_instances_and_finds_younger_volumes() {
     require!("basics");
     let platform = Platform::start(Options::regions(&["cdg"]));

@@ -108,13 +108,24 @@ pub(crate) struct Backup {
     /// Why its files may be inconsistent; empty if nothing was noticed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub warning: String,
+    /// The volumes' generation, which their host raises before each backup; 0 if it has none.
+    #[serde(default)]
+    pub generation: u64,
 }
 
 impl Backup {
     /// A backup whose id is its time.
     #[cfg(test)]
     pub(crate) fn at(at_ms: u64) -> Self {
-        Self { id: at_ms.to_string(), at_ms, files: 1, bytes: 1, added_bytes: 1, warning: String::new() }
+        Self {
+            id: at_ms.to_string(),
+            at_ms,
+            files: 1,
+            bytes: 1,
+            added_bytes: 1,
+            warning: String::new(),
+            generation: 0,
+        }
     }
 
     /// Cuts a warning to the length that the store keeps. A host wrote it.
@@ -152,6 +163,11 @@ impl Backups {
         let unmarked = self.kept.iter().rfind(|one| one.warning.is_empty());
         let alternative = unmarked.map(|one| format!("; the newest one without a warning is {:.8}", one.id));
         Some(format!("backup {id:.8} may be inconsistent: {warning}{}", alternative.unwrap_or_default()))
+    }
+
+    /// The backup with the highest generation. Unlike times, generations never go back.
+    pub(crate) fn latest(&self) -> Option<&Backup> {
+        self.kept.iter().max_by_key(|backup| backup.generation)
     }
 
     /// Whether the storage should have backups, even if it shows none now.

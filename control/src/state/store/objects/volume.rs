@@ -47,6 +47,9 @@ pub(crate) struct VolumeSet {
     /// The service's volumes that they lacked then, and that began empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub empty_names: Vec<VolumeName>,
+    /// The id of a backup with newer data, without which their owner has chosen to go on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waived_backup: Option<String>,
     /// The region of the manifest from which they were moved. While a manifest lists that one and not theirs, its
     /// instances run where they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -144,6 +147,7 @@ impl VolumeSet {
             source_backup: None,
             chosen_ms: None,
             empty_names: Vec::new(),
+            waived_backup: None,
             manifest_region: None,
             latest_move: None,
             stale_copies: Vec::new(),

@@ -74,13 +74,14 @@ impl Repositories {
         }
         let new = blocking(move || metadata.backups(password).map_err(io::Error::other)).await;
         for backup in new.map_err(|_| ListingError::Locked(repository.to_owned()))? {
-            let StoredBackup { id, at_ms, files, bytes, added_bytes, warning, .. } = backup;
+            let StoredBackup { id, at_ms, files, bytes, added_bytes, warning, generation, .. } = backup;
             backups.push(Backup {
                 id,
                 at_ms,
                 files,
                 bytes,
                 added_bytes,
+                generation,
                 warning: Backup::bounded_warning(&warning),
             });
         }
