@@ -175,6 +175,7 @@ async fn join(
     replaces: bool,
 ) -> anyhow::Result<(NodeContext, RecordIdentity)> {
     let metrics = Metrics::new();
+    atoll_process::fair_share::register_metrics(&metrics);
     let Membership { identity, record } = match ca {
         Some(ca) => identity::from_own_ca(&config, ca)?,
         None => identity::from_control(&config).await?,

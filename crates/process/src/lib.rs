@@ -7,6 +7,7 @@ pub mod admin;
 pub mod deferred_env;
 pub mod drain;
 pub mod exit_record;
+pub mod fair_share;
 pub mod files;
 pub mod hot_restart;
 pub mod listen;
