@@ -35,7 +35,9 @@ impl Connection {
         if *caller != cluster.to.name {
             return Err(unsent(Reason::NotAuthorized));
         }
-        let admission = shared.admissions.take_for(&caller.to_string()).ok_or(unsent(Reason::GatewayFull))?;
+        let admission = shared.admissions.take_for(&caller.to_string());
+        let admission =
+            shared.admissions.charge(admission, cluster.to.org_slot).ok_or(unsent(Reason::GatewayFull))?;
         headers::read_all_fields(&mut exchange.request);
         let fields = exchange.request.headers();
         let to = fields.get(headers::EGRESS).and_then(|to| to.to_str().ok()?.parse().ok());

@@ -132,7 +132,8 @@ impl Connection {
             Downstream::Client => shared.admissions.take(),
             Downstream::Service { caller, .. } => shared.admissions.take_for(&caller.to_string()),
         };
-        let admission = admission.ok_or(unsent(Reason::GatewayFull))?;
+        let admission =
+            shared.admissions.charge(admission, cluster.to.org_slot).ok_or(unsent(Reason::GatewayFull))?;
         let in_flight = InFlight::new(cluster);
         if let Some(node) = self.who.node() {
             self.note_use(node, &cluster.to.text);

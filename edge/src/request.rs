@@ -37,7 +37,7 @@ use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::exchange::Handler;
 use atoll_proxy::http::headers::{self, ClientFacts};
 use atoll_proxy::in_place::boxed;
-use atoll_proxy::net::admission::Admission;
+use atoll_proxy::net::admission::{Admission, OrgSlot};
 use atoll_proxy::{Body, Exchange};
 use atoll_routing::hosts::HostMatch;
 use bytes::Bytes;
@@ -172,13 +172,13 @@ impl ClientRequests {
     }
 
     /// Takes a place among the edge's concurrent requests.
-    fn admit(&self) -> Result<Admission, LocalReply> {
+    fn admit(&self, org: OrgSlot) -> Result<Admission, LocalReply> {
         let admissions = &self.worker.shared.capacity.admissions;
         let admission = match &self.client {
             Some(client) => admissions.take_from(&client.requests),
             None => admissions.take(),
         };
-        admission.ok_or(edge_reply(Reason::EdgeFull))
+        admissions.charge(admission, org).ok_or(edge_reply(Reason::EdgeFull))
     }
 
     /// Routes and admits the request, and responds if the cache has a fresh response.
@@ -200,7 +200,7 @@ impl ClientRequests {
         }
         let delay = fault.and_then(|fault| fault.delay_ms).map(Duration::from_millis);
         context.note_host(&host);
-        context.admit(self.admit()?);
+        context.admit(self.admit(routed.cluster.to.org_slot)?);
         if let Some(slot) = routed.cluster.site.as_ref().filter(|_| edits.is_none() && delay.is_none())
             && let Some(response) = self.site_fast_path(slot, &exchange.request, &routed, context)
         {

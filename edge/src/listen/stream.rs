@@ -35,7 +35,9 @@ pub(crate) fn admit(worker: &Worker, rule: &Rule, client: IpAddr) -> Option<(Arc
         return None;
     }
     let client = shared.connect(client).ok()?;
-    Some((cluster, Rc::new((client, shared.capacity.admissions.take()?))))
+    let admissions = &shared.capacity.admissions;
+    let admission = admissions.charge(admissions.take(), cluster.to.org_slot)?;
+    Some((cluster, Rc::new((client, admission))))
 }
 
 /// Opens a stream to the service, and returns what comes back. Logs why if it can't.

@@ -1,11 +1,10 @@
 //! Runs work that takes milliseconds beside the workers: bcrypt, and the firewall's rules.
 
 use atoll_model::Reason;
+use atoll_process::fair_share::FairSemaphore;
 use atoll_routing::limit::counter_of;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
-use tokio::sync::Semaphore;
 
 /// How long a request waits for its turn. It holds a place at the edge meanwhile, which bounds the queue.
 const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -16,36 +15,23 @@ const INLINE_TIME_MAX: Duration = Duration::from_micros(300);
 /// workers about 10 µs each.
 const INLINE_BACKOFF_JOBS: u32 = 32;
 
-/// Organizations queue in lanes of their own before they queue for a thread. So a flood at one delays the others by a
-/// few jobs, and not by its whole queue.
+/// Organizations take turns at the threads. So a flood at one delays the others by a few jobs, and not by its whole queue.
 #[derive(Debug)]
 pub(crate) struct Offload {
-    threads: Arc<Semaphore>,
-    lanes: Vec<Lane>,
-}
-
-#[derive(Debug)]
-struct Lane {
-    places: Arc<Semaphore>,
-    /// Jobs until the next one is tried on a worker.
-    backoff: AtomicU32,
+    threads: FairSemaphore,
+    /// For each lane of organizations, the jobs until the next one is tried on a worker.
+    backoffs: Vec<AtomicU32>,
 }
 
 impl Offload {
-    /// One organization can keep all threads busy but one.
     pub(crate) fn new(workers: usize) -> Self {
-        let places = |count| Arc::new(Semaphore::new(count));
-        let lane = |_| Lane { places: places(workers), backoff: AtomicU32::new(0) };
-        Self { threads: places(workers + 1), lanes: (0..LANES).map(lane).collect() }
-    }
-
-    fn lane(&self, org: &str) -> &Lane {
-        &self.lanes[counter_of(0, org.as_bytes()) as usize % LANES]
+        let backoffs = (0..LANES).map(|_| AtomicU32::new(0)).collect();
+        Self { threads: FairSemaphore::new("edge-checks", workers + 1), backoffs }
     }
 
     /// Tries work on this thread. It gets a time, after which it must give up. `None` means that it is for [`Self::run`].
     pub(crate) fn try_inline<T>(&self, org: &str, work: impl FnOnce(Duration) -> Option<T>) -> Option<T> {
-        let backoff = &self.lane(org).backoff;
+        let backoff = &self.backoffs[counter_of(0, org.as_bytes()) as usize % LANES];
         if backoff.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |jobs| jobs.checked_sub(1)).is_ok() {
             return None;
         }
@@ -61,9 +47,8 @@ impl Offload {
         org: &str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Reason> {
-        let lane = Arc::clone(&self.lane(org).places);
-        let turn = async { (lane.acquire_owned().await, Arc::clone(&self.threads).acquire_owned().await) };
-        let turn = tokio::time::timeout(WAIT_MAX, turn).await.map_err(|_| Reason::EdgeFull)?;
+        let turn =
+            tokio::time::timeout(WAIT_MAX, self.threads.acquire(org)).await.map_err(|_| Reason::EdgeFull)?;
         // The work keeps its turn when the client leaves.
         let job = tokio::task::spawn_blocking(move || {
             let _turn = turn;

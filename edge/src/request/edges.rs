@@ -81,7 +81,10 @@ impl EdgeConnection {
         let shared = &self.worker.shared;
         let cache = shared.cache.store.as_ref().ok_or(REFUSED)?;
         let their_last_purge = last_purge_of(exchange.request.headers()).unwrap_or(u64::MAX);
-        let admission = shared.capacity.admissions.take().ok_or_else(|| edge_reply(Reason::EdgeFull))?;
+        let admissions = &shared.capacity.admissions;
+        let admission = admissions
+            .charge(admissions.take(), routed.cluster.to.org_slot)
+            .ok_or_else(|| edge_reply(Reason::EdgeFull))?;
         let (key, resource) = routed.resource(&exchange, host);
         // The asking edge knows of a purge that this edge has not applied. It may name the response that is stored
         // here.

@@ -17,6 +17,7 @@ use atoll_model::Reason;
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::in_place::boxed;
 use atoll_proxy::net::admission::Admission;
+use atoll_proxy::net::admission::OrgSlot;
 use atoll_proxy::{Body, Exchange};
 use atoll_routing::hosts::{HostMatch, VirtualHost};
 use atoll_routing::routes::{Route, preflight};
@@ -118,7 +119,7 @@ impl ClientRequests {
             if let Some(response) = preflight {
                 return Ok(FastPath::Done(response));
             }
-            let admission = self.admit()?;
+            let admission = self.admit(OrgSlot::of(virtual_host.org()))?;
             let check = CheckContext::new(&self.worker, &snapshot, &host);
             let examined = check.examine(exchange, context).await;
             let has_filters =

@@ -10,6 +10,7 @@ use crate::http::body::replay::Replay;
 use crate::http::body_error::BodyFault;
 use crate::http::downstream::Downstream;
 use crate::http::headers;
+use crate::net::admission::OrgSlot;
 use atoll_model::RegionName;
 use atoll_model::balance::{BalanceSpec, WhenAllBad};
 use atoll_model::placed::ClusterPolicy;
@@ -65,6 +66,8 @@ pub struct Destination {
     pub rules: Arc<ClusterRules>,
     /// How much it may get at a time from here.
     pub breaker: CircuitBreaker,
+    /// Where its organization's requests are counted.
+    pub org_slot: OrgSlot,
     retries: RetryBudget,
 }
 
@@ -76,7 +79,15 @@ impl Destination {
         let value = HeaderValue::from_str(&text).expect("names are plain ASCII");
         let (breaker, retries) = (CircuitBreaker::new(rules.balance.breaker), RetryBudget::default());
         let (name, rules) = shared(name, rules);
-        Self { name, text: text.into(), value, rules, breaker, retries }
+        Self {
+            org_slot: OrgSlot::of(name.org.as_str()),
+            name,
+            text: text.into(),
+            value,
+            rules,
+            breaker,
+            retries,
+        }
     }
 
     /// Whether requests stay in a region although none of its instances is healthy.

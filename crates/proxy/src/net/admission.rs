@@ -1,12 +1,28 @@
 //! Limits concurrent requests or connections.
 
 use crate::net::overload::{Overload, OverloadAction};
+use atoll_process::fair_share;
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// A name holds few places while it has less than this fraction (1/64) of all.
 const FEW: usize = 64;
+
+const ORG_SLOTS: usize = 4_096;
+
+/// The counter of an organization's requests. It is chosen by a hash, so that a request needs no lock or look-up. Two
+/// organizations with the same slot have one share.
+#[derive(Debug, Clone, Copy)]
+pub struct OrgSlot(u16);
+
+impl OrgSlot {
+    /// The slot of the organization with this name.
+    #[must_use]
+    pub fn of(org: &str) -> Self {
+        Self(atoll_routing::hashing::key_of(org) as u16)
+    }
+}
 
 /// Limits how many requests or connections a role admits at a time, over all of its workers. Clones share the count.
 #[derive(Debug, Clone)]
@@ -21,6 +37,8 @@ struct AdmissionCounts {
     all: AtomicUsize,
     /// Places taken by each name that has any. Locked only for a look-up.
     named: Mutex<HashMap<Arc<str>, usize>>,
+    /// Allocated at the first use: sidecars have no need of it.
+    orgs: OnceLock<Box<[AtomicU32; ORG_SLOTS]>>,
 }
 
 /// One taken place. Dropping it frees the place.
@@ -30,6 +48,7 @@ pub struct Admission {
     name: Option<Arc<str>>,
     /// The holder's own count.
     own: Option<Arc<AtomicUsize>>,
+    org: Option<OrgSlot>,
 }
 
 impl Admissions {
@@ -84,6 +103,18 @@ impl Admissions {
         (!self.is_reserved(before, has)).then_some(admission)
     }
 
+    /// Counts a place that was just taken as an organization's; `None` if that has its fair share already.
+    #[must_use]
+    #[inline]
+    pub fn charge(&self, admission: Option<Admission>, org: OrgSlot) -> Option<Admission> {
+        let mut admission = admission?;
+        let held = self.taken.of_org(org).fetch_add(1, Ordering::Relaxed);
+        admission.org = Some(org);
+        // Requests that are being refused count for a moment, and must not cost another organization its first place.
+        let in_use = self.in_flight().min(self.max).saturating_sub(1);
+        fair_share::admits(self.max, in_use, held as usize).then_some(admission)
+    }
+
     /// Whether the next place is reserved for holders that have fewer.
     fn is_reserved(&self, taken: usize, has: usize) -> bool {
         taken >= self.max - self.max / 4 && has >= (self.max / FEW).max(1)
@@ -96,12 +127,18 @@ impl Admissions {
         }
         // Counts before it compares, so that two callers can't take the last place.
         let before = self.taken.all.fetch_add(1, Ordering::Relaxed);
-        let admission = Admission { taken: Arc::clone(&self.taken), name: None, own: None };
+        let admission = Admission { taken: Arc::clone(&self.taken), name: None, own: None, org: None };
         (before < self.max).then_some((admission, before))
     }
 }
 
 impl AdmissionCounts {
+    #[inline]
+    fn of_org(&self, org: OrgSlot) -> &AtomicU32 {
+        &self.orgs.get_or_init(|| Box::new([const { AtomicU32::new(0) }; ORG_SLOTS]))
+            [usize::from(org.0) % ORG_SLOTS]
+    }
+
     fn named(&self) -> MutexGuard<'_, HashMap<Arc<str>, usize>> {
         // No holder of the lock can panic half-way.
         self.named.lock().unwrap_or_else(PoisonError::into_inner)
@@ -113,6 +150,9 @@ impl Drop for Admission {
         self.taken.all.fetch_sub(1, Ordering::Relaxed);
         if let Some(own) = &self.own {
             own.fetch_sub(1, Ordering::Relaxed);
+        }
+        if let Some(org) = self.org {
+            self.taken.of_org(org).fetch_sub(1, Ordering::Relaxed);
         }
         let Some(name) = &self.name else { return };
         let mut named = self.taken.named();
@@ -135,6 +175,18 @@ mod tests {
         assert!(admissions.take().is_none() && admissions.in_flight() == 1);
         drop(first);
         assert!(admissions.take().is_some());
+    }
+
+    #[test]
+    fn the_many_clients_of_one_organization_leave_places_to_others() {
+        let admissions = Admissions::new(1_000);
+        let saturate = |org| {
+            let of_new_client = || admissions.charge(admissions.take_from(&Arc::default()), OrgSlot::of(org));
+            Vec::from_iter(std::iter::from_fn(of_new_client))
+        };
+        for _ in 0..2 {
+            assert_eq!(["red", "blue", "green"].map(saturate).each_ref().map(Vec::len), [900, 90, 9]);
+        }
     }
 
     #[test]
