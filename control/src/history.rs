@@ -18,6 +18,7 @@ use crate::state::store::objects::App;
 use atoll_api_types::history::HistoryView;
 use atoll_model::{NodeName, RegionName};
 use atoll_process::clock::unix_ms;
+use atoll_process::fair_share::FairSemaphore;
 use atoll_process::{Drain, Metrics};
 use atoll_wire::stats::{LinkStats, ResourceStats};
 use minute::OpenMinute;
@@ -27,7 +28,6 @@ use segment::{AppHash, MINUTE_MS, SegmentId};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
 /// Queries that read segments at a time. Others wait for so long.
@@ -41,7 +41,7 @@ pub(crate) struct History {
     open: Arc<Mutex<OpenMinute>>,
     /// Held while a minute is on its way from memory to disk, so that a query finds it in exactly one of them.
     sealing: Arc<Mutex<()>>,
-    queries: Arc<Semaphore>,
+    queries: FairSemaphore,
     series: Gauge,
     dropped: Counter,
 }
@@ -52,7 +52,7 @@ impl History {
             archive,
             open: Arc::new(Mutex::new(OpenMinute::new(unix_ms()))),
             sealing: Arc::default(),
-            queries: Arc::new(Semaphore::new(QUERIES_MAX)),
+            queries: FairSemaphore::new("history-queries", QUERIES_MAX),
             series: metrics.gauge(
                 "atoll_control_history_series",
                 "Pairs of service and region in the history's last minute",
@@ -82,7 +82,7 @@ impl History {
     }
 
     pub(crate) async fn query(&self, app: &App, query: HistoryQuery) -> Result<HistoryView, QueryError> {
-        let turn = tokio::time::timeout(QUERY_WAIT, Arc::clone(&self.queries).acquire_owned()).await;
+        let turn = tokio::time::timeout(QUERY_WAIT, self.queries.acquire(app.org.as_str())).await;
         let turn = turn.map_err(|_elapsed| QueryError::Busy)?;
         let (history, name, hash) = (self.clone(), format!("{}/{}", app.org, app.app), AppHash::of(&app.id));
         let read = move || {

@@ -286,7 +286,7 @@ impl From<DeployRejection> for Problem {
 }
 
 /// The answer when too many streams are open (429).
-pub(super) fn too_many() -> Problem {
-    let detail = "too many ask the nodes for such already; try again when one of them has ended";
+pub(super) fn too_many(error: impl std::error::Error) -> Problem {
+    let detail = error.to_string();
     Problem::new(StatusCode::TOO_MANY_REQUESTS, "too-many-streams", "Too many streams", detail)
 }

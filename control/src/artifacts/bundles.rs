@@ -18,6 +18,7 @@ use crate::state::store::objects::{App, Checkpoint, Deploy, Org, Revision};
 use atoll_bundle::{Digest, LIST_BYTES_MAX, List, Store, StoreError};
 use atoll_model::{Bundle, HostSpec, NodeName, OrgName};
 use atoll_process::Metrics;
+use atoll_process::fair_share::{FairPermit, FairSemaphore};
 use atoll_wire::node::BundleConfirmation;
 use prometheus_client::metrics::counter::Counter;
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -119,8 +120,8 @@ struct Inner {
     config: BundlesConfig,
     metrics: BundleMetrics,
     orgs: Mutex<HashMap<OrgName, Arc<OrgStore>>>,
-    uploads: Arc<Semaphore>,
-    checks: Arc<Semaphore>,
+    uploads: FairSemaphore,
+    checks: FairSemaphore,
     news: broadcast::Sender<BundleEvent>,
     confirmations: broadcast::Sender<(NodeName, BundleConfirmation)>,
     /// The latest first. A node fetches a large bundle in hundreds of requests.
@@ -189,8 +190,8 @@ impl Bundles {
                 config,
                 metrics: BundleMetrics::new(metrics),
                 orgs: Mutex::default(),
-                uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
-                checks: Arc::new(Semaphore::new(CHECKS_MAX)),
+                uploads: FairSemaphore::new("bundle-uploads", UPLOADS_MAX),
+                checks: FairSemaphore::new("bundle-checks", CHECKS_MAX),
                 news: broadcast::Sender::new(NEWS_MAX),
                 confirmations: broadcast::Sender::new(NEWS_MAX),
                 summaries: Mutex::default(),
@@ -341,12 +342,12 @@ impl Bundles {
         let (bundles, org) = (self.clone(), org.clone());
         let store = tokio::task::spawn_blocking(move || bundles.of(&org)).await;
         let store = store.map_err(|_panicked| BundleError::Busy)??;
-        in_turn(&store.places).await
+        in_turn(Arc::clone(&store.places).acquire_owned()).await?.map_err(|_closed| BundleError::Busy)
     }
 
     /// Waits for a place to check a list.
-    pub(crate) async fn check_place(&self) -> Result<OwnedSemaphorePermit, BundleError> {
-        in_turn(&self.0.checks).await
+    pub(crate) async fn check_place(&self, org: &OrgName) -> Result<FairPermit, BundleError> {
+        in_turn(self.0.checks.acquire(org.as_str())).await
     }
 
     /// Detaches an organization's uploads from its name at once, so that a later organization of the same name finds
@@ -448,7 +449,6 @@ fn referenced(store: &ControlStore, org: &OrgName) -> HashSet<Digest> {
         .collect()
 }
 
-async fn in_turn(places: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, BundleError> {
-    let turn = tokio::time::timeout(TURN_WAIT, places.clone().acquire_owned()).await;
-    turn.ok().and_then(Result::ok).ok_or(BundleError::Busy)
+async fn in_turn<T>(permit: impl Future<Output = T>) -> Result<T, BundleError> {
+    tokio::time::timeout(TURN_WAIT, permit).await.map_err(|_elapsed| BundleError::Busy)
 }

@@ -55,7 +55,7 @@ impl BuildCall {
         while let Some(piece) = next(&mut self.rest).await?.filter(|_| text.len() <= LIST_BYTES_MAX) {
             text.extend_from_slice(&piece.data);
         }
-        let _turn = self.bundles.check_place().await.map_err(refusal)?;
+        let _turn = self.bundles.check_place(&org).await.map_err(refusal)?;
         let check = move || {
             let list = List::parse(&String::from_utf8_lossy(&text));
             let list = list.map_err(|error| Status::invalid_argument(error.to_string()))?;

@@ -2,12 +2,15 @@
 
 mod health;
 mod liveness;
+mod pools;
 mod streams;
 mod volumes;
 
+pub(crate) use pools::{PoolExhausted, RequestPool};
 pub(crate) use streams::Link;
 
 use atoll_model::{NodeName, ObjectId, OrgName};
+use atoll_process::fair_share::{FairPermit, FairSemaphore};
 use atoll_wire::node::{
     AskCache, BackUpVolumes, CanServe, Cancel, CertificatesAnswer, CheckCertificates, ControlMessage,
     KeptBackup, More, NodeMessage, PurgeApplied, ReadLogs, ReadStats, RemoveVolumes, RestoreVolumes, Stats,
@@ -27,6 +30,8 @@ const ANSWERS_MAX: usize = 256;
 const DISPLACED_MAX: usize = 4;
 /// Maximum open asks at one node.
 const ASKS_MAX: usize = 256;
+/// The part of those that users' log streams may take. Deploys and backups need the rest.
+const LOG_READS_MAX: usize = 192;
 /// Flow control for logs: answers that a host may send ahead, each about 16 KiB. Every answer that is read lets the
 /// host send another, so a slow reader holds up its hosts instead of filling control's memory.
 const LOG_WINDOW: u32 = 4;
@@ -35,49 +40,9 @@ const UNKNOWN: &str = "this node does not know the question";
 /// Maximum size of an edge's answer about its cache.
 const CACHE_ANSWER_BYTES_MAX: usize = 512 * 1024;
 
-/// A kind of costly request. Their number is limited, in total and for each organization.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum RequestPool {
-    /// Each one may hold lines of many instances.
-    Logs,
-    /// Each one asks every node repeatedly.
-    Top,
-    /// Each one asks every edge, and waits some seconds for those that don't answer.
-    Purges,
-    /// As for purges; each one may also hold the statistics of many edges.
-    Cache,
-    /// Streams to instances. Each one may hold [`atoll_streams::WINDOW`] bytes that its client has not read yet.
-    Streams,
-    /// Examinations of all nodes, and tests of alerts.
-    Platform,
-    /// Examinations of apps, which look up domains. Tenants can't take the operator's places.
-    Apps,
-    /// Each one runs git, and packs the files of an app.
-    Pushes,
-}
-
-impl RequestPool {
-    const fn streams_max(self) -> usize {
-        match self {
-            Self::Logs | Self::Cache | Self::Top => 32,
-            Self::Platform | Self::Apps | Self::Pushes => 8,
-            Self::Purges => 64,
-            Self::Streams => 256,
-        }
-    }
-
-    const fn of_org_max(self) -> usize {
-        self.streams_max() / 4 * 3
-    }
-}
-
 /// The connections of all attached nodes. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AttachedNodes(Arc<Mutex<NodeConnections>>);
-
-/// A place for one read; returned when dropped.
-#[derive(Debug)]
-pub(crate) struct PoolPermit(AttachedNodes, RequestPool, OrgName);
 
 #[derive(Debug, Default)]
 struct NodeConnections {
@@ -86,7 +51,7 @@ struct NodeConnections {
     /// have displaced the original, which has no reason to reconnect when the copy stops.
     displaced: BTreeMap<NodeName, Vec<Arc<NodeConnection>>>,
     next: u64,
-    reading: BTreeMap<RequestPool, BTreeMap<OrgName, usize>>,
+    pools: pools::RequestPools,
     /// Streams that hosts were asked to open, by their tickets.
     expected: BTreeMap<u64, streams::ExpectedStream>,
 }
@@ -96,6 +61,7 @@ struct NodeConnection {
     number: u64,
     to_node: mpsc::Sender<Result<ControlMessage, Status>>,
     asks: Mutex<PendingQuestions>,
+    log_reads: FairSemaphore,
     liveness: Mutex<liveness::Liveness>,
 }
 
@@ -157,6 +123,7 @@ pub(crate) struct Answers {
     /// Whether an answer was read that the node has not been told about yet.
     read: bool,
     ended: bool,
+    _permit: Option<FairPermit>,
 }
 
 impl AttachedNodes {
@@ -170,6 +137,7 @@ impl AttachedNodes {
             number: lines.next,
             to_node,
             asks: Mutex::default(),
+            log_reads: FairSemaphore::new("log-reads", LOG_READS_MAX),
             liveness: Mutex::default(),
         });
         if let Some(before) = lines.lines.insert(node.clone(), line.clone()) {
@@ -226,7 +194,7 @@ impl AttachedNodes {
             id
         };
         let windowed = matches!(question, Ask::ReadLogs(_));
-        let answers = Answers { id, line, receiver, windowed, read: false, ended: false };
+        let answers = Answers { id, line, receiver, windowed, read: false, ended: false, _permit: None };
         let message = ControlMessage { id, ask: Some(question) };
         match answers.line.to_node.try_send(Ok(message)) {
             Ok(()) => Ok(answers),
@@ -349,17 +317,24 @@ impl AttachedNodes {
         self.ask(host, Ask::ReadLogs(ReadLogs { window: LOG_WINDOW, ..logs }))
     }
 
-    /// Reserves a place for one more read of the organization; `None` if its limit or the total is reached.
-    #[must_use]
-    pub(crate) fn place(&self, reading: RequestPool, org: &OrgName) -> Option<PoolPermit> {
-        let mut lines = lock(&self.0);
-        let places = lines.reading.entry(reading).or_default();
-        let (all, own) = (places.values().sum::<usize>(), places.get(org).copied().unwrap_or(0));
-        if all >= reading.streams_max() || own >= reading.of_org_max() {
-            return None;
-        }
-        places.insert(org.clone(), own + 1);
-        Some(PoolPermit(self.clone(), reading, org.clone()))
+    /// The same for a user's stream, within the organization's share of that host.
+    pub(crate) fn stream_logs(
+        &self,
+        host: &NodeName,
+        org: &OrgName,
+        logs: ReadLogs,
+    ) -> Result<Answers, AskError> {
+        let line =
+            lock(&self.0).lines.get(host).cloned().ok_or_else(|| AskError::NotAttached(host.clone()))?;
+        let permit = line.log_reads.try_acquire(org.as_str()).ok_or_else(|| AskError::Busy(host.clone()))?;
+        let mut answers = self.read_logs(host, logs)?;
+        answers._permit = Some(permit);
+        Ok(answers)
+    }
+
+    /// Takes a permit for a costly request, unless the organization has its share of the pool.
+    pub(crate) fn admit(&self, pool: RequestPool, org: &OrgName) -> Result<FairPermit, PoolExhausted> {
+        lock(&self.0).pools.admit(pool, org)
     }
 
     /// Asks a node for its statistics.
@@ -456,18 +431,6 @@ impl Drop for Answers {
     }
 }
 
-impl Drop for PoolPermit {
-    fn drop(&mut self) {
-        let Self(attached, reading, org) = self;
-        let mut lines = lock(&attached.0);
-        let Some(places) = lines.reading.get_mut(reading) else { return };
-        match places.get_mut(org) {
-            Some(own) if *own > 1 => *own -= 1,
-            _ => drop(places.remove(org)),
-        }
-    }
-}
-
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -523,18 +486,17 @@ mod tests {
         assert!(!attached.is_attached(&node));
     }
 
-    #[test]
-    fn an_organization_that_reads_much_leaves_places_to_others() {
-        let attached = AttachedNodes::default();
-        let (much, other): (OrgName, OrgName) = ("much".parse().unwrap(), "other".parse().unwrap());
-        let take = |org| attached.place(RequestPool::Top, org);
-        let mut taken: Vec<PoolPermit> = std::iter::from_fn(|| take(&much)).collect();
-        assert_eq!(taken.len(), RequestPool::Top.of_org_max());
-        let others: Vec<PoolPermit> = std::iter::from_fn(|| take(&other)).collect();
-        assert_eq!(taken.len() + others.len(), RequestPool::Top.streams_max());
-        taken.pop();
-        assert!(take(&other).is_some());
-        assert!(take(&much).is_some(), "a place is given back");
+    #[tokio::test]
+    async fn log_streams_leave_a_host_to_other_organizations_and_to_control() {
+        let (attached, host) = (AttachedNodes::default(), "cdg1-host".parse::<NodeName>().unwrap());
+        let (_end, mut to_host) = attached.attach(host.clone());
+        let mut stream = |org: &str| {
+            let answers = attached.stream_logs(&host, &org.parse().unwrap(), ReadLogs::default()).ok()?;
+            to_host.try_recv().ok().map(|_| answers)
+        };
+        let streams = ["a", "b", "c", "d", "e"].map(|org| Vec::from_iter(std::iter::from_fn(|| stream(org))));
+        assert_eq!(streams.each_ref().map(Vec::len), [172, 18, 1, 1, 0]);
+        assert!(attached.read_logs(&host, ReadLogs::default()).is_ok());
     }
 
     #[tokio::test]

@@ -75,7 +75,7 @@ pub(in crate::api) async fn offer(
         let detail = format!("a bundle is described in at most {} MiB: {error}", BODY_BYTES_MAX >> 20);
         Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", "The request is too large", detail)
     })?;
-    let _turn = api.bundles.check_place().await?;
+    let _turn = api.bundles.check_place(&caller.org).await?;
     let (bundles, org) = (for_uploads(&api, &caller.org), caller.org.clone());
     let view = blocking(move || {
         let request: BundleRequest = crate::api::changes::decode(&body)?;
@@ -145,7 +145,7 @@ pub(in crate::api) async fn show(
     Extension(caller): Extension<Caller>,
     Path(digest): Path<String>,
 ) -> Result<Response, Problem> {
-    let _turn = api.bundles.check_place().await?;
+    let _turn = api.bundles.check_place(&caller.org).await?;
     let bundles = api.bundles.clone();
     blocking(move || {
         let list = digest.parse().ok().and_then(|digest| bundles.list(&caller.org, &digest));

@@ -31,7 +31,7 @@ pub(super) async fn check(
     if options.service.is_some() || app.hosts.iter().all(|host| host.protection.filters.is_empty()) {
         return Ok(());
     }
-    let _place = api.attached.place(RequestPool::Cache, org).ok_or_else(too_many)?;
+    let _place = api.attached.admit(RequestPool::Cache, org).map_err(too_many)?;
     for (field, filter, trial) in trials(api, org.clone(), options.clone(), app.clone()).await? {
         let (bundles, org, path) = (api.bundles.clone(), org.clone(), filter.wasm.clone());
         let fault = match blocking(move || Ok(module_of(&bundles, &org, &filter))).await? {

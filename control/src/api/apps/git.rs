@@ -84,7 +84,7 @@ async fn answer(api: &Api, app: &str, what: &str, request: Request) -> Result<Re
         tracing::warn!(%org, %app, by, token, "a push was refused: the token may not deploy this app");
         return Err((StatusCode::FORBIDDEN, format!("the token `{by}` may not deploy {app}")));
     }
-    let Some(place) = api.attached.place(RequestPool::Pushes, &token.org) else {
+    let Ok(place) = api.attached.admit(RequestPool::Pushes, &token.org) else {
         return refuse(StatusCode::SERVICE_UNAVAILABLE, "too many pushes at this moment: try again");
     };
     let (head, body) = request.into_parts();

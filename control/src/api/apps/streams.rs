@@ -6,11 +6,12 @@ mod relay;
 
 use crate::api::app_filter::app_name;
 use crate::api::{Api, Problem, auth};
-use crate::state::attach::{AskError, Link, PoolPermit, RequestPool};
+use crate::state::attach::{AskError, Link, RequestPool};
 use crate::state::caller::Caller;
 use crate::state::store::objects::{Placement, Service};
 use atoll_model::{ClusterName, NameError, ServiceName};
 use atoll_process::clock::unix_ms;
+use atoll_process::fair_share::FairPermit;
 use atoll_streams::websocket::{self, Message, PROTOCOL, Role, WebSocketStream};
 use atoll_streams::{Request as Wish, StreamInfo, Target};
 use atoll_wire::node::{InstancePort, RunCommand, Terminal, open_stream::To};
@@ -72,7 +73,7 @@ pub(in crate::api) async fn open(
     let upgrade = request.extensions_mut().remove::<OnUpgrade>();
     let (upgrade, accept) = upgrade.zip(handshake(request.headers())).ok_or_else(no_websocket)?;
     let place =
-        api.attached.place(RequestPool::Streams, &caller.org).ok_or_else(crate::api::problem::too_many)?;
+        api.attached.admit(RequestPool::Streams, &caller.org).map_err(crate::api::problem::too_many)?;
     tokio::spawn(async move {
         match upgrade.await {
             Ok(upgraded) => {
@@ -111,7 +112,7 @@ fn no_websocket() -> Problem {
 }
 
 /// Serves a client from its first message to the end.
-async fn serve(api: &Api, caller: &Caller, cluster: &ClusterName, mut socket: Socket, _place: PoolPermit) {
+async fn serve(api: &Api, caller: &Caller, cluster: &ClusterName, mut socket: Socket, _place: FairPermit) {
     let opened = match tokio::time::timeout(WISH_WAIT, socket.next()).await {
         Ok(Some(Ok(Message::Text(input)))) => connect(api, caller, cluster, input.as_str()).await,
         Ok(Some(Ok(_))) => Err(Problem::bad_request("the first message must be text: what the client wants")),

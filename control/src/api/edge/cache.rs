@@ -200,7 +200,7 @@ pub(in crate::api) enum EdgeAnswerError {
 
 /// Asks all live edges concurrently.
 pub(in crate::api) async fn ask(api: &Api, org: &OrgName, what: What) -> Result<Vec<EdgeAnswer>, Problem> {
-    let _place = api.attached.place(RequestPool::Cache, org).ok_or_else(too_many)?;
+    let _place = api.attached.admit(RequestPool::Cache, org).map_err(too_many)?;
     let world = api.world();
     let alive = world.alive_with(Role::Edge).map(|(name, seen)| (name.clone(), seen.facts.site.clone()));
     let alive: Vec<(NodeName, String)> = alive.collect();

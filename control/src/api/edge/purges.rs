@@ -80,7 +80,7 @@ pub(in crate::api) async fn show(
     if !known {
         return Err(Problem::not_found(format!("there is no purge {seq} of an app `{app}`")));
     }
-    let _place = api.attached.place(RequestPool::Purges, &caller.org).ok_or_else(too_many)?;
+    let _place = api.attached.admit(RequestPool::Purges, &caller.org).map_err(too_many)?;
     let alive: Vec<NodeName> = api.world().alive_with(Role::Edge).map(|(name, _)| name.clone()).collect();
     let asked = stream::iter(alive).map(|edge| ask(&api, edge, &key, seq)).buffer_unordered(ASKED_MAX);
     let mut edges: Vec<EdgePurge> = asked.collect().await;

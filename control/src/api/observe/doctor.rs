@@ -4,9 +4,10 @@ use crate::api::app_filter::app_name;
 use crate::api::{Api, Problem};
 use crate::apps::Caller;
 use crate::health::doctor::{self, VERSION, dns};
-use crate::state::attach::{PoolPermit, RequestPool};
+use crate::state::attach::RequestPool;
 use atoll_api_types::health::DoctorReport;
 use atoll_doctor::Report;
+use atoll_process::fair_share::FairPermit;
 use axum::extract::{Query, State};
 use axum::{Extension, Json};
 use http::StatusCode;
@@ -51,8 +52,8 @@ pub(in crate::api) async fn apps(
     Ok(Json(DoctorReport { version: VERSION.to_owned(), findings: report.summary(&whole) }))
 }
 
-pub(in crate::api) fn place(api: &Api, reading: RequestPool, caller: &Caller) -> Result<PoolPermit, Problem> {
-    api.attached.place(reading, &caller.org).ok_or_else(|| {
+pub(in crate::api) fn place(api: &Api, reading: RequestPool, caller: &Caller) -> Result<FairPermit, Problem> {
+    api.attached.admit(reading, &caller.org).map_err(|_| {
         let detail = "too many checks are running; try again in a few seconds";
         Problem::new(StatusCode::TOO_MANY_REQUESTS, "too-many-checks", "Too many checks", detail)
     })

@@ -73,7 +73,7 @@ pub(in crate::api) async fn show(
         .await
     {
         Ok(view) => Ok(Json(view)),
-        Err(QueryError::Busy) => Err(too_many()),
+        Err(error @ QueryError::Busy) => Err(too_many(error)),
         Err(error @ QueryError::TooLarge) => Err(Problem::invalid("step_ms", error.to_string())),
         Err(error @ QueryError::Disk(_)) => Err(Problem::internal(error.to_string())),
     }

@@ -141,7 +141,7 @@ pub(in crate::api) async fn read(
         return Ok(Sse::new(events).keep_alive(KeepAlive::default()));
     }
     let asked = asked(&api, &caller, options)?;
-    let place = api.attached.place(RequestPool::Logs, &caller.org).ok_or_else(too_many)?;
+    let place = api.attached.admit(RequestPool::Logs, &caller.org).map_err(too_many)?;
     let reader = Reader::start(api, caller, asked, place);
     let events = stream::unfold(reader, |mut reader| async move {
         let said = reader.next().await?;

@@ -8,12 +8,13 @@ use super::traffic::prefix_of;
 use crate::api::apps::lists::instances_of;
 use crate::api::problem::too_many;
 use crate::api::{Api, Problem, auth};
-use crate::state::attach::{PoolPermit, RequestPool};
+use crate::state::attach::RequestPool;
 use crate::state::caller::Caller;
 use atoll_api_types::states::InstanceState;
 use atoll_api_types::tokens::TokenRole;
 use atoll_api_types::traffic::{InstanceTop, Load, MissingSample, NodeTop, ServiceTop, TopSample};
 use atoll_model::{NodeName, RegionName, Role};
+use atoll_process::fair_share::FairPermit;
 use atoll_stats::latency::round;
 use axum::Extension;
 use axum::extract::{Query, State};
@@ -70,7 +71,7 @@ pub(in crate::api) async fn read(
     }
     let mut ticks = interval(Duration::from_millis(interval_ms));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let place = api.attached.place(RequestPool::Top, &caller.org).ok_or_else(too_many)?;
+    let place = api.attached.admit(RequestPool::Top, &caller.org).map_err(too_many)?;
     let watcher = Watcher {
         api,
         caller,
@@ -100,7 +101,7 @@ struct Watcher {
     began: Instant,
     ticks: Interval,
     asked_before: bool,
-    _place: PoolPermit,
+    _place: FairPermit,
 }
 
 impl Watcher {

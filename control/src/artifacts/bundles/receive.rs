@@ -68,7 +68,7 @@ impl Bundles {
         body: impl Stream<Item = Result<Bytes, E>> + Unpin,
         write: impl FnOnce(&Self, &OrgName, mpsc::Receiver<Piece>) -> Result<T, BundleError> + Send + 'static,
     ) -> Result<T, BundleError> {
-        let turns = (self.place(org).await?, in_turn(&self.0.uploads).await?);
+        let turns = (self.place(org).await?, in_turn(self.0.uploads.acquire(org.as_str())).await?);
         let (pieces, arriving) = mpsc::channel(PIECES);
         let (bundles, org) = (self.clone(), org.clone());
         let writing = tokio::task::spawn_blocking(move || {

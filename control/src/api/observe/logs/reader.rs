@@ -3,10 +3,11 @@
 use super::LogQuery;
 use super::merge::Merge;
 use crate::api::{Api, auth};
-use crate::state::attach::{Answers, AskError, PoolPermit};
+use crate::state::attach::{Answers, AskError};
 use crate::state::caller::Caller;
 use crate::state::store::objects::{Kill, Placement};
 use atoll_model::{ClusterName, InstanceId};
+use atoll_process::fair_share::FairPermit;
 use atoll_wire::node::{LogLine, LogLines, NodeMessage, ReadLogs, node_message::Answer};
 use axum::response::sse::Event;
 use futures_util::StreamExt;
@@ -85,11 +86,11 @@ pub(super) struct Reader {
     kills: VecDeque<(ClusterName, Kill)>,
     look: Interval,
     ended: bool,
-    _place: PoolPermit,
+    _place: FairPermit,
 }
 
 impl Reader {
-    pub(super) fn start(api: Api, caller: Caller, asked: LogQuery, place: PoolPermit) -> Self {
+    pub(super) fn start(api: Api, caller: Caller, asked: LogQuery, place: FairPermit) -> Self {
         let mut look = interval(LOOK_EVERY);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         look.reset();
@@ -223,7 +224,7 @@ impl Reader {
             after: position,
             window: 0,
         };
-        let answers = self.api.attached.read_logs(&placement.host, ask);
+        let answers = self.api.attached.stream_logs(&placement.host, &placement.cluster.org, ask);
         self.met
             .insert(instance.clone(), InstanceReader { placement, state: State::Read, position, failures });
         self.merge.join(instance.clone(), past);
