@@ -8,12 +8,12 @@ use crate::streams::{ExecContext, Isolation};
 use crate::volumes::size::SizeLimit;
 use atoll_backup::{BackupError, ReadBack, RemoteRepository, Repository, Retention, in_background};
 use atoll_model::ServiceSpec;
+use atoll_process::fair_share::FairSemaphore;
 use atoll_process::files::private_dir;
 use atoll_wire::node::{BackUpVolumes, KeptBackup, RestoreVolumes};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
 use tonic::transport::Channel;
 
 /// Maximum time for the command before a backup.
@@ -24,14 +24,18 @@ const BEFORE_WITHIN: Duration = Duration::from_secs(3_600);
 pub(crate) struct Backups {
     node_plane: Channel,
     volume_bytes_max: Option<u64>,
-    backing_up: Arc<Semaphore>,
-    restoring: Arc<Semaphore>,
+    backing_up: FairSemaphore,
+    restoring: FairSemaphore,
 }
 
 impl Backups {
     pub(crate) fn new(node_plane: Channel, volume_bytes_max: Option<u64>) -> Self {
-        let one = || Arc::new(Semaphore::new(1));
-        Self { node_plane, volume_bytes_max, backing_up: one(), restoring: one() }
+        Self {
+            node_plane,
+            volume_bytes_max,
+            backing_up: FairSemaphore::new("backups", 1),
+            restoring: FairSemaphore::new("restores", 1),
+        }
     }
 
     /// Backs up the volumes in `folder`. `instance` uses them. `check` says whether they are fit for a backup, and
@@ -44,7 +48,6 @@ impl Backups {
         question: BackUpVolumes,
         check: impl Future<Output = Result<Option<u64>, String>>,
     ) -> Result<Vec<KeptBackup>, String> {
-        let _place = self.backing_up.acquire().await;
         if instance.is_none() && !question.before.is_empty() && !question.exclude.is_empty() {
             // The backup would have an outdated copy in place of the excluded files.
             return Err("the service does not run, and its backup needs what `before` writes".to_owned());
@@ -58,6 +61,8 @@ impl Backups {
                 .await
                 .map_err(|error| format!("the command `before`: {error}"))?;
         }
+        // Only now: a dump that waits for a lock must not hold up the backups of others.
+        let _place = self.backing_up.acquire(&question.org).await;
         let generation = check.await?;
         let read_back = if question.read_back_all { ReadBack::All } else { ReadBack::Sample };
         let kept = self.work(question.ticket, question.password, move |repository| {
@@ -78,7 +83,7 @@ impl Backups {
 
     /// Writes the files of a backup into `folder`, which no instance uses.
     pub(crate) async fn restore(self, folder: PathBuf, question: RestoreVolumes) -> Result<(), String> {
-        let _place = self.restoring.acquire().await;
+        let _place = self.restoring.acquire(&question.org).await;
         let limits = Vec::from_iter(question.volume_sizes.iter().filter_map(|(name, size_bytes)| {
             Some(SizeLimit {
                 name: name.parse().ok()?,
@@ -102,7 +107,7 @@ impl Backups {
 
     /// Reads a repository back. It takes a backup's turn, so that no restore waits for it.
     pub(crate) async fn verify(self, question: RestoreVolumes) -> Result<(), String> {
-        let _place = self.backing_up.acquire().await;
+        let _place = self.backing_up.acquire(&question.org).await;
         self.work(question.ticket, question.password, move |repository| repository.verify(&question.backup))
             .await
     }

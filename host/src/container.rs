@@ -38,6 +38,7 @@ use crate::process::SavedProcess;
 use atoll_bundle_replica::ProgressReporter;
 use atoll_model::{ClusterName, ServiceSpec};
 use atoll_process::Stat;
+use atoll_process::fair_share::FairSemaphore;
 pub(crate) use error::ContainerError;
 use error::{ImageTimeoutError, NoEngineError};
 use http::Method;
@@ -53,7 +54,6 @@ use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::warn;
 use user_ranges::UserRanges;
@@ -68,7 +68,7 @@ const FIRST_WAIT: Duration = Duration::from_secs(90);
 pub(crate) struct Containers {
     config: Config,
     kept: ImageUsage,
-    pulls: Semaphore,
+    pulls: FairSemaphore,
     /// Notified when a start has failed in a way that may be the engine's fault.
     pub(crate) suspicion: tokio::sync::Notify,
     user_ranges: Arc<UserRanges>,
@@ -134,7 +134,7 @@ impl Containers {
         Self {
             config: config.clone(),
             kept: ImageUsage::new(data_dir),
-            pulls: Semaphore::new(PULLS_MAX),
+            pulls: FairSemaphore::new("image-pulls", PULLS_MAX),
             suspicion: tokio::sync::Notify::new(),
             user_ranges: Arc::new(UserRanges::new(data_dir)),
             isolated_network: tokio::sync::Mutex::default(),
@@ -156,6 +156,7 @@ impl Containers {
     /// here. `layout` has the image if no registry has it.
     pub(crate) async fn fetch_image(
         &self,
+        org: &str,
         spec: &ServiceSpec,
         layout: &Path,
         password: impl Future<Output = Result<String, String>>,
@@ -166,7 +167,7 @@ impl Containers {
 
         let place = async || {
             ImageTimeouts::IMAGE
-                .wait(say, "it waits until other images are there", self.pulls.acquire())
+                .wait(say, "it waits until other images are there", self.pulls.acquire(org))
                 .await
         };
         let is_new = if image.reference.is_empty() {

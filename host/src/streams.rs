@@ -13,6 +13,7 @@ use crate::program::Lookup;
 use crate::sandbox::Launcher;
 use atoll_model::Protocol;
 use atoll_process::NetworkNamespace;
+use atoll_process::fair_share::FairSemaphore;
 use atoll_streams::{LinkReceiver, LinkSender};
 use atoll_wire::node::node_plane_client::NodePlaneClient;
 use atoll_wire::node::{OpenStream, StreamPiece, open_stream::To, stream_piece::What};
@@ -21,9 +22,8 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::transport::Channel;
@@ -97,6 +97,7 @@ impl fmt::Debug for ExecContext {
 /// An instance whose program runs.
 #[derive(Debug)]
 pub(crate) struct ExecTarget {
+    pub org: atoll_model::OrgName,
     pub surroundings: ExecContext,
     pub protocol: Protocol,
     pub address: SocketAddr,
@@ -110,7 +111,7 @@ pub(crate) struct Streams {
     node_plane: Channel,
     /// Starts commands that get a terminal.
     launcher: PathBuf,
-    places: Arc<Semaphore>,
+    places: FairSemaphore,
     metrics: HostMetrics,
 }
 
@@ -122,7 +123,7 @@ enum StreamEnd {
 
 impl Streams {
     pub(crate) fn new(node_plane: Channel, launcher: PathBuf, metrics: HostMetrics) -> Self {
-        Self { node_plane, launcher, places: Arc::new(Semaphore::new(STREAMS_MAX)), metrics }
+        Self { node_plane, launcher, places: FairSemaphore::new("host-streams", STREAMS_MAX), metrics }
     }
 
     /// Calls control with a stream that leads to no instance.
@@ -133,9 +134,10 @@ impl Streams {
 
     /// Starts the command or connects to the port, and then calls control with the stream. The error is for the client.
     pub(crate) async fn open(self, question: OpenStream, instance: ExecTarget) -> Result<(), String> {
-        let place = Arc::clone(&self.places).try_acquire_owned();
-        let place =
-            place.map_err(|_full| format!("its host has {STREAMS_MAX} streams open, which is its limit"))?;
+        let place = self.places.try_acquire(instance.org.as_str());
+        let place = place.ok_or_else(|| {
+            format!("its host has too many open streams (limit {STREAMS_MAX}, shared by all organizations)")
+        })?;
         let (id, ticket) = (question.instance, question.ticket);
         let end = match question.to {
             Some(To::Command(command)) => StreamEnd::Command(Box::new(

@@ -3,6 +3,7 @@
 //! [`due`] decides about the volumes of one instance. [`BackupLoop`] asks the hosts, and keeps what they answer.
 
 mod catalog;
+mod concurrency;
 pub(crate) mod control;
 pub(crate) mod removal;
 mod repositories;
@@ -31,6 +32,7 @@ use atoll_model::{BackupSpec, ClusterName, Feature, NodeName, ObjectId};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
 use atoll_wire::node::{BackUpVolumes, KeptBackup};
+use concurrency::Footprint;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,8 +57,6 @@ const AGAIN_AFTER_MS: u64 = 15 * 60_000;
 const FAILURE_PAUSE_MS: u64 = 30_000;
 /// Maximum time for one backup.
 const WITHIN: Duration = Duration::from_secs(24 * 3_600);
-/// Maximum backups at a time, and maximum restores. A host makes one at a time.
-const AT_ONCE: usize = 32;
 
 /// When the next backup of an instance's volumes is due, ms since 1970; `None`: never.
 fn due(spec: &BackupSpec, set: &VolumeSet, backups: Option<&Backups>) -> Option<u64> {
@@ -107,12 +107,19 @@ enum Task {
 }
 
 impl Task {
-    /// The volumes that it is about, and the host that does it.
-    fn of(&self) -> (&ObjectId, Option<&NodeName>) {
-        match self {
-            Self::BackUp(set, _) | Self::Verify(set, _) | Self::Restore(set, _) => (&set.id, Some(&set.host)),
-            Self::ExpireRestore(set) | Self::DiscardRestore(set) => (&set.id, None),
-            Self::ResumeRemoval(backups) | Self::Remove(backups) => (&backups.set, None),
+    fn footprint(&self) -> Footprint {
+        let (set, cluster, host) = match self {
+            Self::BackUp(set, _) | Self::Verify(set, _) | Self::Restore(set, _) => {
+                (&set.id, &set.cluster, Some(&set.host))
+            }
+            Self::ExpireRestore(set) | Self::DiscardRestore(set) => (&set.id, &set.cluster, None),
+            Self::ResumeRemoval(backups) | Self::Remove(backups) => (&backups.set, &backups.cluster, None),
+        };
+        Footprint {
+            set: set.clone(),
+            cluster: cluster.clone(),
+            host: host.cloned(),
+            is_restore: matches!(self, Self::Restore(..)),
         }
     }
 }
@@ -133,43 +140,29 @@ impl BackupLoop {
     pub(crate) async fn run(self, drain: Drain) {
         let mut revisions = self.store.revisions();
         let mut tasks = JoinSet::new();
-        let mut running: BTreeMap<Id, (ObjectId, Option<NodeName>)> = BTreeMap::new();
-        let mut restores: BTreeMap<Id, (String, AbortHandle)> = BTreeMap::new();
+        let mut running: BTreeMap<Id, (Footprint, AbortHandle)> = BTreeMap::new();
         // The volumes whose task has failed, with the time of the next one.
         let mut pauses: BTreeMap<ObjectId, u64> = BTreeMap::new();
         loop {
             revisions.mark_unchanged();
             let now_ms = unix_ms();
             pauses.retain(|_, until_ms| *until_ms > now_ms);
-            let is_wanted = |tail: &str| self.store.get::<VolumeSet>(tail).is_some_and(|set| !set.removing);
-            restores.values().filter(|(tail, _)| !is_wanted(tail)).for_each(|(_, restore)| restore.abort());
-            for task in self.due(now_ms) {
-                let (set, host) = task.of();
-                // Whoever restores something does not wait for backups.
-                let by = host.filter(|_| matches!(task, Task::BackUp(..) | Task::Verify(..)));
-                let is_busy =
-                    running.values().any(|(of, busy)| of == set || (busy.is_some() && busy.as_ref() == by));
-                let is_away = host.is_some_and(|host| !self.attached.is_attached(host));
-                let is_restore = matches!(task, Task::Restore(..));
-                let peers = if is_restore { restores.len() } else { running.len() - restores.len() };
-                if is_busy || is_away || pauses.contains_key(set) || peers >= AT_ONCE {
-                    continue;
+            for (restore, handle) in running.values().filter(|(task, _)| task.is_restore) {
+                let set = self.store.get::<VolumeSet>(&VolumeSet::tail(&restore.cluster, &restore.set));
+                if set.is_none_or(|set| set.removing) {
+                    handle.abort();
                 }
-                let of = (set.clone(), by.cloned());
-                let carrier = self.clone();
-                let restored = match &task {
-                    Task::Restore(set, _) => Some(VolumeSet::tail(&set.cluster, &set.id)),
-                    Task::BackUp(..)
-                    | Task::Verify(..)
-                    | Task::ExpireRestore(_)
-                    | Task::DiscardRestore(_)
-                    | Task::ResumeRemoval(_)
-                    | Task::Remove(_) => None,
-                };
-                let handle = tasks.spawn(async move { carrier.carry_out(task).await });
-                let id = handle.id();
-                restores.extend(restored.map(|tail| (id, (tail, handle))));
-                running.insert(id, of);
+            }
+            for task in self.due(now_ms) {
+                let footprint = task.footprint();
+                let is_away = footprint.host.as_ref().is_some_and(|host| !self.attached.is_attached(host));
+                if !is_away
+                    && !pauses.contains_key(&footprint.set)
+                    && footprint.can_start(running.values().map(|(other, _)| other))
+                {
+                    let handle = tasks.spawn(self.clone().carry_out(task));
+                    running.insert(handle.id(), (footprint, handle));
+                }
             }
             let changed = async {
                 let _ended = revisions.changed().await.is_err();
@@ -181,9 +174,8 @@ impl BackupLoop {
                 () = changed => {}
                 Some(ended) = tasks.join_next_with_id() => {
                     let (id, succeeded) = ended.unwrap_or_else(|cause| (cause.id(), false));
-                    restores.remove(&id);
-                    if let Some((set, _)) = running.remove(&id).filter(|_| !succeeded) {
-                        pauses.insert(set, unix_ms() + FAILURE_PAUSE_MS);
+                    if let Some((task, _)) = running.remove(&id).filter(|_| !succeeded) {
+                        pauses.insert(task.set, unix_ms() + FAILURE_PAUSE_MS);
                     }
                 }
             }
@@ -292,6 +284,7 @@ impl BackupLoop {
             instance: user.map(|placement| placement.instance.to_string()).unwrap_or_default(),
             before: spec.before,
             exclude: spec.exclude,
+            org: set.cluster.org.to_string(),
             latest: Some(latest_backup(&self.store, Some(&self.repositories), &set)),
             has_backups: earlier.as_ref().is_some_and(Backups::expects_backups),
             read_back_all: earlier.filter(Backups::expects_backups).is_some_and(|backups| {

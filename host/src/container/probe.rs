@@ -34,7 +34,7 @@ impl Containers {
             ..ServiceSpec::default()
         };
         let progress = ProgressReporter::new(String::new());
-        let image = self.fetch_image(&spec, layout, async { Ok(String::new()) }, &progress).await;
+        let image = self.fetch_image("", &spec, layout, async { Ok(String::new()) }, &progress).await;
         let image = image.map_err(|error| error.to_string())?;
         let status = self.run_to_end(name, (&spec, &image), volume).await;
         self.remove(name).await;

@@ -34,6 +34,7 @@ impl HostView {
         let network =
             (is_container || shown.saved.is_isolated).then(|| shown.container.network()).transpose();
         Ok(ExecTarget {
+            org: shown.saved.cluster.org.clone(),
             network: network.map_err(|cause| format!("its network can't be entered: {cause}"))?,
             surroundings: shown.surroundings.clone(),
             protocol: shown.saved.spec.protocol,

@@ -226,7 +226,12 @@ impl Plan {
             String::from_utf8(value).map_err(|_| format!("the secret `{password}` is no text"))
         };
         let files = self.folder.join(FILES);
-        let image = self.context.runtime.containers.fetch_image(&self.spec, &files, password, say).await;
+        let image = self
+            .context
+            .runtime
+            .containers
+            .fetch_image(self.cluster.org.as_str(), &self.spec, &files, password, say)
+            .await;
         let image = image?;
         // The engine has the image now.
         let _removed =

@@ -68,8 +68,9 @@ impl BackupLoop {
         question: RestoreVolumes,
     ) -> Result<(), AskError> {
         let permit = self.repositories.permit(host, repository);
+        let org = repository.split('/').next().unwrap_or_default().to_owned();
         let question =
-            RestoreVolumes { ticket: permit.ticket, password: permit.password.clone(), ..question };
+            RestoreVolumes { org, ticket: permit.ticket, password: permit.password.clone(), ..question };
         let result = self.attached.restore_volumes(host, question.clone(), WITHIN).await;
         if result.is_err() && self.repositories.repair(&self.store, repository).await {
             return self.attached.restore_volumes(host, question, WITHIN).await;

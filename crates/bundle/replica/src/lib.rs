@@ -19,13 +19,14 @@ pub use upload::BundleUpload;
 use atoll_bundle::{Digest, LIST_BYTES_MAX, List, Store, StoreError, UnpackError, unpack};
 use atoll_model::{Bundle, ClusterName};
 use atoll_process::Metrics;
+use atoll_process::fair_share::FairSemaphore;
 use prometheus_client::metrics::counter::Counter;
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, SystemTime};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tracing::info;
 
 /// Maximum concurrent fetches of bundles.
@@ -79,7 +80,7 @@ pub struct Bundles {
     lists: Arc<Store>,
     fetch: Fetch,
     metrics: BundleMetrics,
-    places: Semaphore,
+    places: FairSemaphore,
     /// One lock per bundle, so that it is fetched only once, however many instances wait for it.
     turns: Mutex<HashMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
 }
@@ -107,7 +108,7 @@ impl Bundles {
             lists: Arc::new(Store::open(&root.join("lists"), keep_free)?.unsynced()),
             fetch,
             metrics: BundleMetrics::new(metrics, role),
-            places: Semaphore::new(FETCHES_MAX),
+            places: FairSemaphore::new("bundle-fetches", FETCHES_MAX),
             turns: Mutex::default(),
         })
     }
@@ -188,7 +189,7 @@ impl Bundles {
         let (list, missing) = match self.kept(digest).await {
             Some(kept) => kept,
             None => {
-                let _place = self.places.acquire().await;
+                let _place = self.places.acquire(cluster.org.as_str()).await;
                 let ask = fetch::BundleRequest { cluster, digest, bundle };
                 self.fetch_list(ask, say).await?;
                 self.kept(digest)
@@ -199,7 +200,7 @@ impl Bundles {
         if missing.is_empty() {
             return Ok(list);
         }
-        let _place = self.places.acquire().await;
+        let _place = self.places.acquire(cluster.org.as_str()).await;
         let bytes = missing.iter().map(|(_, bytes)| bytes).sum();
         if let Err(StoreError::Full) = self.contents.check_room(bytes) {
             return Err(FetchError::Refused(no_room(self.role, bytes)));

@@ -894,6 +894,9 @@ pub struct BackUpVolumes {
     /// Absent from an earlier control.
     #[prost(message, optional, tag = "9")]
     pub latest: ::core::option::Option<LatestBackup>,
+    /// Organizations take turns. Empty from an earlier control.
+    #[prost(string, tag = "10")]
+    pub org: ::prost::alloc::string::String,
     /// Files and folders that are left out, each as VOLUME/PATH.
     #[prost(string, repeated, tag = "90")]
     pub exclude: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -921,6 +924,9 @@ pub struct RestoreVolumes {
     /// Read and check the whole repository, and write nothing. `set` is empty then, which earlier hosts refuse.
     #[prost(bool, tag = "6")]
     pub verify_only: bool,
+    /// As in BackUpVolumes.
+    #[prost(string, tag = "7")]
+    pub org: ::prost::alloc::string::String,
 }
 /// The first message has the action. For WRITE, the content follows it once the reply says that it can.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
