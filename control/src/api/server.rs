@@ -4,7 +4,9 @@ use crate::state::steady_clock::SteadyClock;
 use atoll_identity::{TlsKey, crypto_provider};
 use atoll_mesh_ca::MeshCa;
 use atoll_process::Drain;
+use atoll_process::fair_share::FairSemaphore;
 use axum::Router;
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
@@ -19,12 +21,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio_rustls::TlsAcceptor;
 
 const CONNECTIONS_MAX: usize = 1024;
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// After so long without a new request, a connection ends as soon as its responses have.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Apps can set cookies for their whole zone, which browsers then send to a public name in it.
+const HEADER_BYTES_MAX: u32 = 64 * 1024;
 /// How long open requests may continue after the drain has started. Streams end then.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -123,6 +129,7 @@ impl ResolvesServerCert for ServerTls {
 pub(crate) async fn serve(listener: TcpListener, tls: Option<Arc<ServerTls>>, router: Router, drain: Drain) {
     let acceptor = tls.map(|tls| TlsAcceptor::from(tls.config()));
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let clients = FairSemaphore::new("api-connections", CONNECTIONS_MAX);
     loop {
         let Ok(permit) = places.clone().acquire_owned().await else { return };
         let accepted = tokio::select! {
@@ -137,9 +144,11 @@ pub(crate) async fn serve(listener: TcpListener, tls: Option<Arc<ServerTls>>, ro
                 continue;
             }
         };
+        let client = IpAddr::from(atoll_routing::limit::client_network(address.ip(), None));
+        let Some(share) = clients.try_acquire(&client.to_string()) else { continue };
         let (acceptor, router, drain) = (acceptor.clone(), router.clone(), drain.clone());
         tokio::spawn(async move {
-            let _permit = permit;
+            let _permits = (share, permit);
             let Some(acceptor) = acceptor else { return connection(stream, router, drain).await };
             match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
                 Ok(Ok(stream)) => connection(stream, router, drain).await,
@@ -158,25 +167,72 @@ pub(super) async fn connection(
     router: Router,
     drain: Drain,
 ) {
+    serve_within((HEAD_TIMEOUT, IDLE_TIMEOUT), stream, router, drain).await;
+}
+
+async fn serve_within(
+    (head_timeout, idle_timeout): (Duration, Duration),
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    router: Router,
+    drain: Drain,
+) {
     let mut builder = Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(head_timeout);
     builder
         .http2()
         .timer(TokioTimer::new())
         .max_concurrent_streams(64)
+        .max_header_list_size(HEADER_BYTES_MAX)
         .keep_alive_interval(Some(Duration::from_secs(20)))
         .keep_alive_timeout(Duration::from_secs(10));
-    let serving =
-        builder.serve_connection_with_upgrades(TokioIo::new(stream), TowerToHyperService::new(router));
+    let requests = Arc::new(Notify::new());
+    let (service, arrivals) = (TowerToHyperService::new(router), Arc::clone(&requests));
+    let service = service_fn(move |request| {
+        arrivals.notify_one();
+        service.call(request)
+    });
+    let serving = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     tokio::pin!(serving);
-    let ended = tokio::select! {
-        ended = serving.as_mut() => ended,
-        () = drain.draining() => {
-            serving.as_mut().graceful_shutdown();
-            tokio::time::timeout(DRAIN_TIMEOUT, serving).await.unwrap_or(Ok(()))
+    // hyper's own timeout begins only once it knows the protocol, and HTTP/2 has none.
+    let mut is_new = true;
+    let ended = loop {
+        tokio::select! {
+            biased;
+            ended = serving.as_mut() => break ended,
+            () = drain.draining() => {
+                serving.as_mut().graceful_shutdown();
+                break tokio::time::timeout(DRAIN_TIMEOUT, serving).await.unwrap_or(Ok(()));
+            }
+            () = requests.notified() => is_new = false,
+            () = tokio::time::sleep(head_timeout), if is_new => return,
+            () = tokio::time::sleep(idle_timeout) => serving.as_mut().graceful_shutdown(),
         }
     };
     if let Err(error) = ended {
         tracing::debug!(%error, "an API connection broke");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::time::{sleep, timeout};
+
+    #[tokio::test]
+    async fn silent_connections_end_and_slow_responses_do_not() {
+        const LIMIT: Duration = Duration::from_millis(50);
+        let (_trigger, drain) = atoll_process::drain::channel();
+        let router = Router::new().fallback(async || sleep(4 * LIMIT).await);
+        for request in ["", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "GET / HTTP/1.1\r\nhost: a\r\n\r\n"] {
+            let ((mut client, server), mut response) = (tokio::io::duplex(4_096), Vec::new());
+            client.write_all(request.as_bytes()).await.unwrap();
+            timeout(HEAD_TIMEOUT, serve_within((LIMIT, LIMIT), server, router.clone(), drain.clone()))
+                .await
+                .unwrap();
+            client.read_to_end(&mut response).await.unwrap();
+            assert_eq!(response.starts_with(b"HTTP/1.1 200"), request.starts_with("GET"));
+        }
     }
 }
