@@ -12,6 +12,8 @@ use atoll_model::{AppName, OrgName, SecretName, ServiceName, ServiceSpec};
 const SECRETS_MAX: usize = 1_000;
 /// Maximum secrets of an organization and all of its apps together.
 const ALL_SECRETS_MAX: usize = 5_000;
+/// Their maximum size. Control has all of them in memory.
+const ALL_BYTES_MAX: usize = 16 << 20;
 
 /// Says which limit forbids `more` further secrets for an app or for the organization, if any does.
 pub(super) fn limit_reached(
@@ -32,6 +34,29 @@ pub(super) fn limit_reached(
         return None;
     };
     Some(format!("{limit}: remove some that nothing uses"))
+}
+
+/// Says that these values would take the organization's secrets beyond their size. Replacing one by another of its
+/// size is always possible, so that a rotation never fails.
+pub(super) fn size_exceeded(
+    change: &Change<'_>,
+    sealer: &Sealer,
+    (org, app): (&OrgName, Option<&AppName>),
+    values: &std::collections::BTreeMap<SecretName, Vec<u8>>,
+) -> Option<String> {
+    let all = change.list::<Secret>(&format!("{org}/"));
+    let replaced =
+        all.iter().filter(|secret| secret.app.as_ref() == app && values.contains_key(&secret.name));
+    let removed: usize =
+        replaced.filter_map(|secret| open(sealer, secret).ok()).map(|value| value.len()).sum();
+    let growth = values.values().map(Vec::len).sum::<usize>().saturating_sub(removed);
+    let stored: usize = all.iter().map(|secret| secret.sealed.len()).sum();
+    (growth > 0 && stored + growth > ALL_BYTES_MAX).then(|| {
+        format!(
+            "an organization's encrypted secrets have at most {} MiB together: remove some that nothing uses",
+            ALL_BYTES_MAX >> 20
+        )
+    })
 }
 
 pub(super) fn purpose(org: &OrgName, app: Option<&AppName>, name: &SecretName) -> String {

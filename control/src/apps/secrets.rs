@@ -74,6 +74,9 @@ pub(crate) fn set(
     {
         return Err(SecretRefusal::TooMany(limit));
     }
+    if let Some(limit) = super::secret_values::size_exceeded(change, sealer, (org, app), values) {
+        return Err(SecretRefusal::TooMany(limit));
+    }
     let (users, mut secrets, mut affected) =
         (UsedBy::read(change, org), Vec::new(), SecretConsumers::default());
     // A removal that is under way takes the present values with it, so an equal one is stored anew.

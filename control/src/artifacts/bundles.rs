@@ -140,7 +140,7 @@ pub(crate) struct BundleSummary {
 struct OrgStore {
     contents: Store,
     lists: Store,
-    /// The size of all files, running uploads included. Two uploads of the same file count twice until the next sweep.
+    /// The size of all files and lists, running uploads included. Two uploads of the same file count twice until the next sweep.
     used: Mutex<u64>,
     places: Arc<Semaphore>,
 }
@@ -149,7 +149,7 @@ impl OrgStore {
     fn open(root: &Path, keep_free: u64) -> io::Result<Self> {
         let contents = Store::open(&root.join("contents"), keep_free)?;
         let lists = Store::open(&root.join("lists"), keep_free)?;
-        let used = contents.contents()?.iter().map(|(_, bytes)| bytes).sum();
+        let used = contents.contents()?.iter().chain(&lists.contents()?).map(|(_, bytes)| bytes).sum();
         let places = Arc::new(Semaphore::new(OF_ORG_MAX));
         Ok(Self { contents, lists, used: Mutex::new(used), places })
     }
@@ -250,8 +250,14 @@ impl Bundles {
             }
         }
         if missing.is_empty() {
+            let text = list.text();
             let is_new = store.lists.touch(&list.digest()).is_none();
-            store.lists.put(list.text().as_bytes())?;
+            // A list of many equal files is far larger than their one content.
+            let list_bytes = if is_new { text.len() as u64 } else { 0 };
+            if is_new {
+                store.grow(list_bytes, self.bytes_max())?;
+            }
+            store.lists.put(text.as_bytes()).inspect_err(|_| store.shrink(list_bytes))?;
             self.summarize(list);
             if is_new {
                 self.tell(BundleEvent::Added(org.clone(), list.digest()));
@@ -407,7 +413,7 @@ impl Bundles {
                 referred.extend(list.contents().into_iter().map(|(digest, _)| digest));
             }
             let contents = of_org.contents.sweep(|digest| referred.contains(digest), unused_since)?;
-            of_org.shrink(contents.bytes);
+            of_org.shrink(contents.bytes + lists.bytes);
             if lists.contents + contents.contents > 0 {
                 self.0.metrics.removed_bytes.inc_by(contents.bytes);
                 tracing::info!(%org, bundles = lists.contents, contents = contents.contents, bytes = contents.bytes,

@@ -146,7 +146,9 @@ async fn what_no_revision_uses_goes_after_a_while() {
     assert!(bundles.content(&own, &Digest::of(b"old")).is_err());
     assert!(bundles.content(&own, &Digest::of(b"both")).is_ok());
     assert!(bundles.list(&own, &new.digest()).is_some());
-    assert_eq!(bundles.of(&own).unwrap().used(), 7);
+    assert_eq!(bundles.of(&own).unwrap().used(), 7 + new.text().len() as u64);
+    let copies = list(&[&b"new"[..]; 100]);
+    assert!(matches!(bundles.within(Some(1_000)).offer(&own, &copies), Err(BundleError::OrgFull(_))));
     // An organization that is gone leaves nothing, used lately or not.
     let gone = org("gone");
     upload(&bundles, &gone, Digest::of(b"both"), &[b"both"]).await.unwrap();
