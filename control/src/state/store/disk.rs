@@ -4,11 +4,12 @@ use super::change::value;
 use super::engine::{Counters, Engine};
 use super::image::Image;
 use super::image::Writes;
-use super::{SCHEMA_VERSION, StoreError};
+use super::objects::{Revision, Secret};
+use super::{SCHEMA_VERSION, StoreError, StoredObject};
 use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable, StorageError, TableDefinition};
 use std::fmt::Debug;
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,6 +22,10 @@ const REVISION: &str = "revision";
 
 /// Minimum free disk space. Below it, a change is rejected before the file is touched.
 const FREE_BYTES_MIN: u64 = 2 * 1024 * 1024;
+/// The blocks that the file owns beyond its end, besides as many as it has: redb grows by doubling.
+const RESERVE_BYTES: u64 = 16 * 1024 * 1024;
+/// The reserve takes at most this part (1/20) of the disk.
+const RESERVE_DIVISOR: u64 = 20;
 /// The size of redb's page cache; small, because reads use the image.
 const CACHE_BYTES: usize = 8 * 1024 * 1024;
 
@@ -30,6 +35,10 @@ pub(crate) trait Backing: Debug + Send + Sync + 'static {
     fn open(&self) -> Result<Database, DatabaseError>;
     /// Free space in bytes; `None` if unknown.
     fn free_bytes(&self) -> Option<u64>;
+    /// Allocates blocks for the file's growth, as far as possible. Returns the bytes that it has in reserve.
+    fn reserve(&self) -> Option<u64> {
+        None
+    }
     /// The path, for messages.
     fn path(&self) -> &Path;
 }
@@ -65,6 +74,22 @@ impl Backing for FileBacking {
         rustix::fs::statvfs(folder).ok().map(|stat| stat.f_bavail.saturating_mul(stat.f_frsize))
     }
 
+    // Unlike a ballast file, this frees no space that the app which has filled the disk would take first.
+    fn reserve(&self) -> Option<u64> {
+        let file = std::fs::OpenOptions::new().write(true).open(&self.path).ok()?;
+        let (length, disk) = (file.metadata().ok()?.len(), rustix::fs::fstatvfs(&file).ok()?);
+        let reserve = || Some(file.metadata().ok()?.blocks().saturating_mul(512).saturating_sub(length));
+        let wanted =
+            (RESERVE_BYTES + length).min(disk.f_blocks.saturating_mul(disk.f_frsize) / RESERVE_DIVISOR);
+        if reserve()? < wanted
+            && let Err(cause) =
+                rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, length + wanted)
+        {
+            tracing::debug!(%cause, "the store's reserve is incomplete");
+        }
+        reserve()
+    }
+
     fn path(&self) -> &Path {
         &self.path
     }
@@ -86,14 +111,27 @@ impl Disk {
         let database = backing.open().map_err(|error| open_error(error, backing.path()))?;
         let counters = prepare(&database, now_ms, backing.path())?;
         let image = load(&database, counters.revision)?;
+        backing.reserve();
         Ok((Self { backing, database: Some(database) }, image, counters))
     }
 
-    fn room(&self) -> Result<(), StoreError> {
-        match self.backing.free_bytes() {
-            Some(free) if free < FREE_BYTES_MIN => Err(StoreError::Full),
-            _ => Ok(()),
+    /// On a full disk, the reserve is kept for the changes that end that: deletions, stops and revocations.
+    fn room(&self, writes: &Writes) -> Result<(), StoreError> {
+        let has_room = self.backing.free_bytes().is_none_or(|free| free >= FREE_BYTES_MIN)
+            || (self.backing.reserve() >= Some(FREE_BYTES_MIN) && !self.adds_large_object(writes)?);
+        if has_room { Ok(()) } else { Err(StoreError::Full) }
+    }
+
+    fn adds_large_object(&self, writes: &Writes) -> Result<bool, redb::Error> {
+        let Some(database) = &self.database else { return Ok(false) };
+        let objects = database.begin_read()?.open_table(OBJECTS)?;
+        for (key, _) in writes.iter().filter(|(_, value)| value.is_some()) {
+            let is_large = matches!(key.split_once('/'), Some((Revision::KIND | Secret::KIND, _)));
+            if is_large && objects.get(key.as_str())?.is_none() {
+                return Ok(true);
+            }
         }
+        Ok(false)
     }
 }
 
@@ -103,7 +141,7 @@ impl Engine for Disk {
     }
 
     fn reopen(&mut self) -> Result<(Image, u64), StoreError> {
-        self.room()?;
+        self.room(&Writes::default())?;
         let backing = &self.backing;
         let (database, image, counters) = guarded(|| {
             let database = backing.open().map_err(|error| open_error(error, backing.path()))?;
@@ -116,7 +154,7 @@ impl Engine for Disk {
     }
 
     fn commit(&mut self, writes: &Writes, revision: u64) -> Result<(), StoreError> {
-        self.room()?;
+        guarded(|| self.room(writes))?;
         let database = self.database.as_ref().ok_or_else(|| StoreError::Broken("not open".to_owned()))?;
         let written = guarded(|| write(database, writes, revision).map_err(Into::into));
         if written.is_err() {
@@ -124,6 +162,8 @@ impl Engine for Disk {
             let failed = self.database.take();
             let _panicked = catch_unwind(AssertUnwindSafe(|| drop(failed))).is_err();
         }
+        // A commit may truncate the file, which frees the reserve.
+        self.backing.reserve();
         written
     }
 }

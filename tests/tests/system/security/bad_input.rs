@@ -163,7 +163,7 @@ fn two_deploys_at_once(platform: &Platform) {
     });
 }
 
-/// Control's folder is on a file system of a few MiB that is then filled.
+/// Control's folder is on a small file system that is then filled.
 #[test]
 fn a_full_disk_at_control_loses_nothing() {
     require!("basics", "namespaces");
@@ -174,9 +174,10 @@ fn a_full_disk_at_control_loses_nothing() {
         use std::os::unix::fs::PermissionsExt;
         fs::set_permissions(folder, fs::Permissions::from_mode(0o700)).unwrap();
     }
-    let _mounted = Mounted::tmpfs(&control, "24m").expect("root can mount a tmpfs");
+    let _mounted = Mounted::tmpfs(&control, "200m").expect("root can mount a tmpfs");
     platform.start_again();
     platform.deploy(&platform.manifest("shop", &shop_manifest("shop", &[("cdg", 1)])));
+    platform.deploy(&platform.manifest("chatty", &shop_manifest("chatty", &[("cdg", 1)])));
 
     fill(&control.join("ballast"));
     let mut refused = None;
@@ -194,6 +195,7 @@ fn a_full_disk_at_control_loses_nothing() {
     assert!([1, 6].contains(&refused.code), "{refused:?}");
     let answer = platform.answer(&platform.edges()[0], "shop");
     assert_eq!(answer.status, 200, "what runs goes on");
+    let _deleted = platform.atoll().run(&["delete", "chatty"]).expect_code(0);
 
     fs::remove_file(control.join("ballast")).unwrap();
     let text = shop_manifest("shop", &[("cdg", 1)]) + "\n[service.web.env]\nAFTER = \"1\"\n";
