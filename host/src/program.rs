@@ -110,6 +110,8 @@ pub(crate) fn command(
 
 /// An environment variable of every process of an instance. Its value is the instance's id.
 pub(crate) const INSTANCE_VARIABLE: &str = "ATOLL_INSTANCE";
+/// Makes the kernel kill an app before the node or etcd, when the machine runs out of memory.
+pub(crate) const OOM_SCORE_ADJUST: i32 = 500;
 
 /// Wraps a command: `launcher` runs first, with these words, and then becomes the command.
 pub(crate) fn launched(command: &Command, launcher: &Path, words: &[&str]) -> Command {

@@ -34,6 +34,7 @@ pub(super) fn creation(name: &str, request: &Value, first_id: u32) -> Value {
         "work_dir": request["WorkingDir"],
         "healthconfig": request["Healthcheck"],
         "init": host["Init"],
+        "oom_score_adj": host["OomScoreAdj"],
         "mounts": mounts,
         "shm_size": host["ShmSize"],
         "cap_drop": host["CapDrop"],

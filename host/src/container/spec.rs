@@ -163,6 +163,7 @@ fn mount(mount: &Mount) -> Value {
 }
 
 fn limit(host: &mut Value, resources: Resources) {
+    host["OomScoreAdj"] = json!(crate::program::OOM_SCORE_ADJUST);
     if let Some(millis) = resources.cpu_millis {
         host["NanoCpus"] = json!(u64::from(millis) * 1_000_000);
     }

@@ -50,6 +50,9 @@ fn lock_in(sandbox: &Sandbox) -> Result<(), String> {
     for group in &sandbox.cgroups {
         fs::write(group.join("cgroup.procs"), "0").map_err(at("its limits"))?;
     }
+    // A container around the node may forbid it.
+    let _keeps_its_score =
+        fs::write("/proc/self/oom_score_adj", crate::program::OOM_SCORE_ADJUST.to_string()).is_err();
     let here = std::env::current_dir().map_err(at("its folder"))?;
     let groups: Vec<Gid> = sandbox.groups.iter().map(|group| Gid::from_raw(*group)).collect();
     set_thread_groups(&groups).map_err(io::Error::from).map_err(at("its groups"))?;
