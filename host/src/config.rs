@@ -37,6 +37,9 @@ pub struct Config {
     pub liveness_timeout_ms: u64,
     /// Maximum instances. Further placements are reported as failed. Default 1024.
     pub instances_max: usize,
+    /// The memory that instances can reserve, bytes. Default: the machine's, less a reserve for the platform.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allocatable_memory_bytes: Option<u64>,
     /// How much of an instance's latest output is kept, bytes. The file can be up to an eighth larger. Default 8 MiB.
     pub log_bytes_max: u64,
     /// Disk space for the output of all removed instances, bytes. Default 256 MiB; 0 keeps none.
@@ -210,6 +213,7 @@ impl Default for Config {
             orphan_grace_ms: 10_000,
             liveness_timeout_ms: 60_000,
             instances_max: 1_024,
+            allocatable_memory_bytes: None,
             log_bytes_max: 8 << 20,
             retired_log_bytes_max: None,
             bundles_unused_kept_ms: 3_600_000,

@@ -11,6 +11,7 @@ mod accounting;
 mod backups;
 mod builder;
 mod builds;
+pub mod capacity;
 mod check;
 mod config;
 mod container;

@@ -55,7 +55,7 @@ pub struct NodeConfig {
     /// The site's availability zone within the region, such as a building. Requests prefer instances in their own.
     #[serde(default)]
     pub availability_zone: String,
-    /// What `advertise` can select the node by, besides its site and region.
+    /// The labels by which `advertise` and `host_selector` select the node, besides its site and region.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
     /// The address at which clients and other nodes reach this machine. It stands for every `advertise` key that is not

@@ -57,6 +57,10 @@ pub(crate) async fn run(
     let Phases { leaving, mut drain_requested, drain, mut anycast } = phases;
     let started_with = live.load();
     let (base, mut status) = (facts(&started_with, admin, &gossip), roles.status());
+    let capacity = started_with
+        .roles
+        .has(Role::Host)
+        .then(|| atoll_host::capacity::watch(started_with.host.clone(), started_with.data_dir.clone()));
     let mut said: Vec<(Kind, Scope, NodeFacts)> = gossip
         .scopes()
         .iter()
@@ -86,6 +90,7 @@ pub(crate) async fn run(
             facts.apply_errors = failures.chain(errors).take(16).collect();
             facts.identity_conflicts =
                 gossip.identity_conflicts().iter().take(CONFLICTS_MAX).map(conflict_fact).collect();
+            facts.host_capacity = capacity.as_ref().and_then(|capacity| *capacity.borrow());
             facts.host_egress = roles.host().map(|host| host_egress(&host.network()));
             facts.host_features = roles.host().map(|host| host.image_support()).map(|images| HostFeatures {
                 container_engine: images.containers == ProbeResult::Passed,
@@ -208,6 +213,7 @@ fn facts(config: &NodeConfig, admin: SocketAddr, gossip: &Gossip) -> NodeFacts {
     };
     NodeFacts {
         labels: config.labels.clone(),
+        availability_zone: config.availability_zone.clone(),
         control: config.roles.has(Role::Control).then(|| ControlFacts {
             api_address: advertised(config.control.api_listen),
             node_plane_address: advertised(config.control.node_plane_listen),

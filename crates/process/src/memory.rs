@@ -39,6 +39,12 @@ impl MemoryUsage {
     }
 }
 
+/// Reads the memory of the whole machine. Blocks for some microseconds.
+#[must_use]
+pub fn of_machine() -> Option<MemoryUsage> {
+    Files::at("/").machine()
+}
+
 /// Reads the memory that limits this process. Blocks for some microseconds.
 #[must_use]
 pub fn read() -> Option<MemoryUsage> {

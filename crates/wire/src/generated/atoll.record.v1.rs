@@ -184,6 +184,12 @@ pub struct NodeFacts {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// Absent without the role host, and from earlier versions.
+    #[prost(message, optional, tag = "65")]
+    pub host_capacity: ::core::option::Option<HostCapacity>,
+    /// The zone within the region; empty: unknown.
+    #[prost(string, tag = "66")]
+    pub availability_zone: ::prost::alloc::string::String,
 }
 /// Where others reach a control node, whether or not it leads.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1826,6 +1832,23 @@ pub struct BuiltFiles {
     /// Folders of the bundle that come first in PATH.
     #[prost(string, repeated, tag = "1")]
     pub path: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The resources that a host has for apps.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HostCapacity {
+    #[prost(uint64, tag = "1")]
+    pub memory_bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub cpu_millis: u64,
+    #[prost(uint64, tag = "3")]
+    pub disk_bytes: u64,
+    #[prost(uint64, tag = "4")]
+    pub instances_max: u64,
+    /// The use of the whole machine. Only changes of some percent are published.
+    #[prost(uint32, tag = "5")]
+    pub memory_used_percent: u32,
+    #[prost(uint32, tag = "6")]
+    pub disk_used_percent: u32,
 }
 /// The other edges that are asked for a stored response before the region is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
