@@ -23,6 +23,7 @@ mod node_plane;
 mod people;
 mod policy;
 pub mod recovery;
+mod scheduler;
 mod settings;
 mod standby;
 mod state;

@@ -207,7 +207,7 @@ fn consequences(node: &DrainedNode) -> Vec<String> {
             1 => "1 instance stays".to_owned(),
             _ => format!("{count} instances stay"),
         };
-        lines.push(format!("{what}: region {region} has no other host"));
+        lines.push(format!("{what}: region {region} has no other host that can run the service"));
     }
     for stays in stay().filter(|stays| stays.volumes.is_some()) {
         let (cluster, volumes) = (out::cell(&stays.cluster), out::cell(&stays.volumes));

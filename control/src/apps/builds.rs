@@ -2,6 +2,7 @@
 
 use super::jobs;
 use super::secret_values::missing;
+use crate::scheduler::{Load, Requirements, Runtime, Scheduler, Workload};
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, Job, JobBuild, Org, Secret};
 use crate::state::store::{Change, Store, StoreError};
@@ -148,13 +149,12 @@ fn hosts_in<'a>(
     world.alive_with(Role::Host).filter(|(_, seen)| seen.takes_instances() && regions.contains(&seen.region))
 }
 
-fn can_run(host: &NodeSeen, build: &JobBuild) -> bool {
-    let features = host.facts.host_features.unwrap_or_default();
-    if build.order.recipe.makes_image {
-        features.image_builds || features.probes_builder
-    } else {
-        features.builds
-    }
+const fn requirements(build: &JobBuild) -> Requirements {
+    Requirements::new(if build.order.recipe.makes_image { Runtime::ImageBuild } else { Runtime::Build })
+}
+
+fn has_builder(world: &World, regions: &[RegionName], build: &JobBuild) -> bool {
+    hosts_in(world, regions).any(|(name, node)| requirements(build).check(world, name, node).is_ok())
 }
 
 /// Whether the build has to wait for the result of the host's probe.
@@ -171,7 +171,7 @@ pub(crate) fn obstacle(world: &World, regions: &[RegionName], build: &JobBuild) 
         }
         false => "no host runs builds: they are of an earlier version, or `host.builds.enabled` is off",
     };
-    (!hosts_in(world, regions).any(|(_, host)| can_run(host, build))).then_some(why)
+    (!has_builder(world, regions, build)).then_some(why)
 }
 
 /// Where a build can run now.
@@ -191,18 +191,21 @@ pub(crate) fn choose_host(
     world: &World,
     running: &[(ClusterName, NodeName)],
 ) -> HostChoice {
-    let capable: Vec<_> = hosts_in(world, &job.regions).filter(|(_, host)| can_run(host, build)).collect();
-    if capable.is_empty() {
+    if !has_builder(world, &job.regions, build) {
         return HostChoice::None;
     }
     let has_room = |name: &NodeName| running.iter().filter(|(_, host)| host == name).count() < OF_HOST_MAX;
-    let rank = |name: &NodeName| Digest::of(format!("{}/{name}", job.cluster).as_bytes());
-    let free = capable
-        .into_iter()
-        .filter(|(name, host)| has_room(name) && !awaits_probe(host, build))
-        .max_by_key(|(name, _)| rank(name));
-    match free.filter(|_| running.iter().all(|(cluster, _)| *cluster != job.cluster)) {
-        Some((name, host)) => HostChoice::Host(host.region.clone(), name.clone()),
+    // The highest digest wins.
+    let rank = |name: &NodeName| {
+        let digest = Digest::of(format!("{}/{name}", job.cluster).as_bytes()).to_string();
+        !u64::from_str_radix(&digest[..16], 16).unwrap_or(0)
+    };
+    let mut scheduler = Scheduler::new(world, &Load::default(), |name, node| {
+        job.regions.contains(&node.region) && has_room(name) && !awaits_probe(node, build)
+    });
+    let free = scheduler.place(Workload { affinity: Some(&rank), ..Workload::new(&requirements(build)) });
+    match free.ok().filter(|_| running.iter().all(|(cluster, _)| *cluster != job.cluster)) {
+        Some(assignment) => HostChoice::Host(assignment.node.region.clone(), assignment.host.clone()),
         None => HostChoice::Busy,
     }
 }

@@ -5,7 +5,7 @@ use super::fault::Fault;
 use crate::state::store::Change;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, PlatformDefaults, Service};
-use crate::state::world::{NodeSeen, World};
+use crate::state::world::World;
 use atoll_model::app::CompiledApp;
 use atoll_model::protection::FirewallMode;
 use atoll_model::release::Strategy;
@@ -75,11 +75,6 @@ pub(crate) fn of_service(
          `host.network = \"isolated\"` (`atoll dev --isolate`)"
     );
     Some(fault("egress", message))
-}
-
-/// Whether a host knows all settings of a service. One of an earlier version may have joined since the deploy.
-pub(crate) fn is_supported_on(host: &NodeSeen, spec: &ServiceSpec) -> bool {
-    requirements(spec).all(|need| !need.scope.roles().contains(&Role::Host) || host.facts.has(need.feature))
 }
 
 fn requirements(spec: &ServiceSpec) -> impl Iterator<Item = &'static Requirement> {

@@ -8,6 +8,7 @@ use super::jobs::{self, JobParameters, JobRefusal};
 use super::rejection::DeployRejection;
 use super::volume_order::VolumeOrder;
 use super::{Context, object_id, records, start_order};
+use crate::scheduler::{Load, Requirements, Reservation, Scheduler, Workload};
 use crate::state::caller::Caller;
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{
@@ -18,7 +19,7 @@ use crate::state::world::World;
 use atoll_api_types::deploys::FailureCode;
 use atoll_model::app::CompiledApp;
 use atoll_model::{
-    AppName, ClusterName, ObjectId, OrgName, Protocol, RegionName, Role, ServiceName, ServiceSpec,
+    AppName, ClusterName, NodeName, ObjectId, OrgName, Protocol, RegionName, ServiceName, ServiceSpec,
 };
 use std::collections::{BTreeSet, VecDeque};
 
@@ -48,6 +49,7 @@ pub(crate) fn plan(
         ));
         return Ok(plan);
     }
+    let mut load = Load::read(change, |_| true);
     let (mut restores, mut faults) = (Vec::new(), Vec::new());
     for (service, spec) in preview.services.iter().filter(|(_, spec)| !spec.volumes.is_empty()) {
         if spec.backup.off {
@@ -56,10 +58,12 @@ pub(crate) fn plan(
         }
         let source = ClusterName { org: org.clone(), app: from.clone(), service: service.clone() };
         for region in spec.regions.keys() {
-            let chosen = latest(change, &source, region, spec)
-                .and_then(|backups| Ok((volumes_for(&backups, &preview.app, spec, world, now_ms)?, backups)));
+            let chosen = latest(change, &source, region, spec).and_then(|backups| {
+                Ok((volumes_for(&backups, &preview.app, spec, (world, &load), now_ms)?, backups))
+            });
             match chosen {
                 Ok((set, backups)) => {
+                    load.add(&set.cluster, &set.host, Reservation::of(spec));
                     change.put(&set)?;
                     restores.push(SeededVolumes {
                         id: set.id,
@@ -142,15 +146,15 @@ pub(crate) fn volumes_for(
     backups: &Backups,
     preview: &AppName,
     spec: &ServiceSpec,
-    world: &World,
+    (world, load): (&World, &Load),
     now_ms: u64,
 ) -> Result<VolumeSet, String> {
     let region = &backups.region;
-    let hosts =
-        world.alive_with(Role::Host).filter(|(_, seen)| seen.takes_instances() && seen.region == *region);
-    let hosts = hosts.map(|(host, _)| host).filter(|host| !world.is_unfit(host, spec.image.is_some()));
-    let host = hosts.min_by_key(|host| (**host == backups.host, rand::random::<u32>()));
-    let host = host.ok_or_else(|| format!("region {region} has no live host that could take the data"))?;
+    let (requirements, rank) = (Requirements::of(spec), |host: &NodeName| u64::from(*host == backups.host));
+    let host = Scheduler::new(world, load, |_, node| node.region == *region)
+        .place(Workload { affinity: Some(&rank), ..Workload::new(&requirements) })
+        .map_err(|why| format!("region {region} has no live host that could take the data: {why}"))?
+        .host;
     let cluster = ClusterName { app: preview.clone(), ..backups.cluster.clone() };
     let restoring = backups.kept.last().map(|backup| RestoreInProgress {
         of: backups.set.clone(),

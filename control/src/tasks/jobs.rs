@@ -6,8 +6,8 @@ mod output;
 
 use crate::apps::builds::{self, HostChoice};
 use crate::apps::jobs::{self, JobParameters, JobRefusal};
-use crate::apps::node_support::is_supported_on;
 use crate::apps::{Caller, Context, DeployRejection, accept_delete, fencing};
+use crate::scheduler::{Load, Rejections, Requirements, Scheduler, Workload};
 use crate::state::attach::AttachedNodes;
 use crate::state::steady_clock::{SteadyClock, is_of_wrong_clock};
 use crate::state::store::keys::RevisionKey;
@@ -18,7 +18,7 @@ use crate::state::store::{Change, Store, StoreError, StoredObject};
 use crate::state::world::{InstanceState, World, failure_code};
 use crate::tasks::backups::LeaseStatus;
 use atoll_api_types::deploys::FailureCode;
-use atoll_model::{ClusterName, InstanceId, NodeName, RegionName, Role, Schedule, ServiceSpec};
+use atoll_model::{ClusterName, InstanceId, NodeName, RegionName, Schedule, ServiceSpec};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
 use output::OutputReads;
@@ -59,40 +59,20 @@ enum JobAction {
 }
 
 /// Decides about a job that has not ended. `since_ms` is the time from which its host was silent or its place was missing.
-/// `chance` chooses among the hosts that support `spec`, which is needed only until the job has a host.
+/// `choose` is called if it has no host.
 fn next(
     job: &Job,
     world: &World,
     since_ms: u64,
     now_ms: u64,
-    chance: u64,
-    spec: Option<&ServiceSpec>,
+    choose: impl FnOnce() -> Result<(RegionName, NodeName), String>,
 ) -> JobAction {
     let waited_ms = now_ms.saturating_sub(since_ms);
     let Some(place) = &job.place else {
-        let has_image = spec.is_some_and(|spec| spec.image.is_some());
-        let takes = |region: &RegionName| {
-            let hosts = world.alive_with(Role::Host).filter(|(_, seen)| seen.takes_instances());
-            let hosts = hosts.filter(|(_, seen)| spec.is_none_or(|spec| is_supported_on(seen, spec)));
-            let hosts = hosts.filter(|(_, seen)| seen.region == *region).map(|(name, _)| name);
-            let (detached, attached): (Vec<_>, Vec<_>) = hosts
-                .filter(|host| job.volumes().is_none_or(|volumes| volumes.host == **host))
-                .filter(|host| !world.is_unfit(host, has_image))
-                .partition(|host| world.detached.contains(*host));
-            if attached.is_empty() { detached } else { attached }
-        };
-        let found =
-            job.regions.iter().map(|region| (region, takes(region))).find(|(_, hosts)| !hosts.is_empty());
-        return match found {
-            Some((region, hosts)) => {
-                let host = hosts[usize::try_from(chance % hosts.len() as u64).unwrap_or(0)].clone();
-                JobAction::Place(JobPlace { region: region.clone(), host, at_ms: now_ms })
-            }
-            None if waited_ms > PLACED_WITHIN_MS => {
-                let regions: Vec<&str> = job.regions.iter().map(RegionName::as_str).collect();
-                JobAction::GiveUp(FailureCode::NoHost, format!("no host in {} takes it", regions.join(", ")))
-            }
-            None => JobAction::Wait,
+        return match choose() {
+            Ok((region, host)) => JobAction::Place(JobPlace { region, host, at_ms: now_ms }),
+            Err(why) if waited_ms > PLACED_WITHIN_MS => JobAction::GiveUp(FailureCode::NoHost, why),
+            Err(_) => JobAction::Wait,
         };
     };
     let host = &place.host;
@@ -136,6 +116,30 @@ fn next(
         );
     }
     JobAction::Wait
+}
+
+/// Chooses a host in the first of the job's regions that has one. Jobs reserve nothing, so `chance` spreads them over the
+/// hosts with room.
+fn choose_host(
+    job: &Job,
+    spec: Option<&ServiceSpec>,
+    (world, load): (&World, &Load),
+    chance: u64,
+) -> Result<(RegionName, NodeName), String> {
+    let requirements = Requirements::of_optional(spec);
+    let rank = |host: &NodeName| atoll_routing::hashing::key_of(&format!("{chance}/{host}"));
+    let mut rejections = Rejections(Vec::new());
+    for region in &job.regions {
+        let mut scheduler = Scheduler::new(world, load, |name, node| {
+            node.region == *region && job.volumes().is_none_or(|volumes| volumes.host == *name)
+        });
+        match scheduler.place(Workload { affinity: Some(&rank), ..Workload::new(&requirements) }) {
+            Ok(assignment) => return Ok((region.clone(), assignment.host.clone())),
+            Err(more) => rejections.0.extend(more.0),
+        }
+    }
+    let regions: Vec<&str> = job.regions.iter().map(RegionName::as_str).collect();
+    Err(format!("no host in {} takes it: {rejections}", regions.join(", ")))
 }
 
 /// Whether the program of a job that was told to stop has ended. `silent_ms`: how long its host has been reachable without
@@ -417,9 +421,20 @@ impl Jobs {
                     && is_schedule_replaced(&self.store, &service))
                 .then_some("an instance replaces its schedule"),
             });
-        let revision = || self.store.get::<Revision>(RevisionKey(&job.cluster, &job.revision));
-        let spec = job.place.is_none().then(revision).flatten().map(|revision| revision.spec);
-        match next(job, world, since_ms, now_ms, rand::random(), spec.as_ref()) {
+        let choose = || {
+            let spec = self
+                .store
+                .get::<Revision>(RevisionKey(&job.cluster, &job.revision))
+                .map(|revision| revision.spec);
+            let needs_memory = spec.as_ref().is_some_and(|spec| spec.resources.memory_bytes.is_some());
+            let load = if needs_memory {
+                self.store.read(|store| Load::read(store, |_| true))
+            } else {
+                Load::default()
+            };
+            choose_host(job, spec.as_ref(), (world, &load), rand::random())
+        };
+        match next(job, world, since_ms, now_ms, choose) {
             JobAction::Wait if is_host_removed => JobAction::GiveUp(
                 FailureCode::NodeUnavailable,
                 "its host was removed; it may have done some of its work".to_owned(),

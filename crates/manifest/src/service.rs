@@ -154,6 +154,7 @@ pub(super) fn read(
         secrets: env.secrets,
         templates: env.templates,
         labels: labels.unwrap_or_default(),
+        host_selector: read_host_selector(table, problems),
         protocol: if port { protocol? } else { Protocol::None },
         port: fixed_port,
         ports: ports::read(table, problems),
@@ -474,6 +475,12 @@ fn read_regions(
         );
     }
     regions
+}
+
+fn read_host_selector(table: &Section<'_, '_>, problems: &mut Problems<'_>) -> Option<atoll_model::Selector> {
+    let (text, at) = table.string("host_selector", problems)?;
+    let selector = text.parse::<atoll_model::Selector>();
+    selector.map_err(|error| problems.add(at, &table.path_of("host_selector"), error.to_string())).ok()
 }
 
 fn read_labels(section: &Section<'_, '_>, problems: &mut Problems<'_>) -> BTreeMap<String, String> {

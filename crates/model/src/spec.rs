@@ -206,6 +206,9 @@ pub struct ServiceSpec {
     /// The signal that stops a program without an image, in place of SIGTERM. A container's is in `container`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_signal: Option<String>,
+    /// The hosts on which its instances and jobs may run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_selector: Option<crate::Selector>,
     /// Health checks. Without any, the port must accept connections; without a port, the program must run.
     pub checks: Vec<Check>,
     /// The regions where it runs, with their instance counts.
@@ -428,6 +431,11 @@ impl ServiceSpec {
                 "protocol",
                 self.app_protocol.is_some() && (self.is_external() || self.protocol != Protocol::Tcp),
                 "commands are counted by the sidecar of an instance with a TCP port: write \"tcp\"",
+            ),
+            (
+                "host_selector",
+                self.host_selector.is_some() && (self.is_external() || self.site.is_some()),
+                "no host runs an external service or a static site",
             ),
             ("xds", self.xds && self.is_external(), "an external service has no sidecar"),
             (

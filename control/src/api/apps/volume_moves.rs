@@ -7,8 +7,10 @@ use crate::apps::drains;
 use crate::apps::volume_moves::destination::{CandidateHost, MoveRefusal, MoveSubject, choose};
 use crate::apps::volume_moves::{self, MoveEvent};
 use crate::apps::volume_order::VolumeOrder;
+use crate::scheduler::{Load, Reservation};
 use crate::state::store::Change;
 use crate::state::store::objects::{DrainMarker, DrainRequest, VolumeSet};
+use crate::state::world::World;
 use atoll_api_types::states::MoveState;
 use atoll_api_types::volumes::VolumeMoveView;
 use atoll_model::Role;
@@ -16,6 +18,7 @@ use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
+use std::sync::Arc;
 
 /// Names a host or a region.
 #[derive(Debug, Deserialize)]
@@ -122,24 +125,45 @@ pub(in crate::api) async fn create_for_drain(
 fn ask_for(
     change: &mut Change<'_>,
     set: VolumeSet,
-    hosts: &mut [CandidateHost],
+    Candidates { hosts, world, load }: &mut Candidates,
     to: Option<&str>,
     now_ms: u64,
 ) -> Result<Result<VolumeMoveView, MoveRefusal>, Problem> {
     let order = VolumeOrder::read(change, &set.cluster);
     let siblings = Vec::from_iter(order.active().cloned());
     let subject = MoveSubject { set: &set, siblings: &siblings, spec: order.spec.as_ref() };
-    let to = match choose(subject, hosts, to) {
+    let to = match choose(subject, hosts, (world, load), to) {
         Ok(to) => to,
         Err(refusal) => return Ok(Err(refusal)),
     };
-    hosts.iter_mut().filter(|host| host.name == to.host).for_each(|host| host.volume_count += 1);
+    load.add(&set.cluster, &to.host, reservation(&order));
     Ok(Ok(move_view(&volume_moves::request(change, set, to, now_ms)?).unwrap_or_default()))
 }
 
-fn candidates(api: &Api) -> Vec<CandidateHost> {
+fn reservation(order: &VolumeOrder) -> Reservation {
+    order.spec.as_ref().map_or(Reservation::INSTANCE, Reservation::of)
+}
+
+/// The live hosts, with the load that they have after the moves that were asked for.
+struct Candidates {
+    hosts: Vec<CandidateHost>,
+    world: Arc<World>,
+    load: Load,
+}
+
+fn candidates(api: &Api) -> Candidates {
     let (world, drained) = (api.world(), drains::drained_nodes(&api.store));
-    let locations: Vec<_> = api.store.list::<VolumeSet>("").iter().map(VolumeSet::next_location).collect();
+    let load = api.store.read(|store| {
+        let mut load = Load::read(store, |_| true);
+        for set in store.list::<VolumeSet>("").iter().filter(|set| set.active_move().is_some()) {
+            load.add(
+                &set.cluster,
+                &set.next_location().host,
+                reservation(&VolumeOrder::read(store, &set.cluster)),
+            );
+        }
+        load
+    });
     let hosts = world.alive_with(Role::Host).map(|(name, seen)| {
         let features = seen.facts.host_features.unwrap_or_default();
         CandidateHost {
@@ -149,8 +173,7 @@ fn candidates(api: &Api) -> Vec<CandidateHost> {
             takes_instances: seen.takes_instances() && !drained.contains_key(name),
             moves_volumes: features.volume_moves,
             has_engine: features.container_engine,
-            volume_count: locations.iter().filter(|at| at.host == *name).count(),
         }
     });
-    hosts.collect()
+    Candidates { hosts: hosts.collect(), world, load }
 }

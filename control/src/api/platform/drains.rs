@@ -4,6 +4,7 @@ use crate::api::apps::volumes::move_view;
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
 use crate::apps::drains;
+use crate::scheduler::Requirements;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{
     DrainMarker, DrainRequest, Job, Node, Placement, PlacementState, Revision, VolumeSet,
@@ -55,8 +56,7 @@ struct DrainSnapshot {
     placements: BTreeMap<NodeName, Vec<Placement>>,
     /// Clusters with healthy instances on hosts that are not drained.
     elsewhere: BTreeSet<String>,
-    /// The instances on drained hosts that have an image.
-    containers: BTreeSet<InstanceId>,
+    requirements: BTreeMap<InstanceId, Requirements>,
     volumes: Vec<VolumeSet>,
     /// Whether the platform serves the zone's DNS records, or updates them elsewhere.
     manages_dns: bool,
@@ -84,17 +84,12 @@ impl DrainSnapshot {
                 elsewhere.insert(placement.cluster.to_string());
             }
         }
-        let has_image = |placement: &&Placement| {
-            let revision = api.store.get::<Revision>(RevisionKey(&placement.cluster, &placement.revision));
-            revision.is_some_and(|revision| revision.spec.image.is_some())
+        let requirements = |placement: &Placement| {
+            let revision = api.store.get::<Revision>(RevisionKey(&placement.cluster, &placement.revision))?;
+            Some((placement.instance.clone(), Requirements::of(&revision.spec)))
         };
         Self {
-            containers: placements
-                .values()
-                .flatten()
-                .filter(has_image)
-                .map(|one| one.instance.clone())
-                .collect(),
+            requirements: placements.values().flatten().filter_map(requirements).collect(),
             manages_dns: api.config.dns_update.is_some() || world.serves_dns(),
             world,
             nodes: api.store.list::<Node>(""),
@@ -109,18 +104,18 @@ impl DrainSnapshot {
         let seen = self.world.nodes.get(&node.name);
         let here = self.placements.get(&node.name).map_or(&[][..], Vec::as_slice);
         let takes = |name: &NodeName| !self.drained.contains(name);
-        let has_other_host = |has_image| {
+        let can_move = |placement: &Placement| {
+            let requirements = self.requirements.get(&placement.instance);
             let mut hosts = self.world.nodes.iter().filter(|(_, seen)| seen.region == node.region);
-            hosts.any(|(name, seen)| {
-                seen.takes_instances() && takes(name) && !self.world.is_unfit(name, has_image)
-            })
+            placement.volumes.is_none()
+                && hosts.any(|(name, seen)| {
+                    seen.takes_instances()
+                        && takes(name)
+                        && requirements.is_none_or(|all| all.check(&self.world, name, seen).is_ok())
+                })
         };
-        let (moves_programs, moves_containers) = (has_other_host(false), has_other_host(true));
-        let (stay, move_): (Vec<&Placement>, Vec<&Placement>) = here.iter().partition(|placement| {
-            let is_container = self.containers.contains(&placement.instance);
-            let can_move = if is_container { moves_containers } else { moves_programs };
-            placement.state == PlacementState::Run && (!can_move || placement.volumes.is_some())
-        });
+        let (stay, move_): (Vec<&Placement>, Vec<&Placement>) =
+            here.iter().partition(|placement| placement.state == PlacementState::Run && !can_move(placement));
         let alive = seen.is_some_and(|seen| seen.alive);
         let heard = seen.is_some_and(|seen| seen.facts.draining);
         let staying = |placement: &Placement| RemainingInstance {

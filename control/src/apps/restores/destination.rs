@@ -2,10 +2,11 @@
 
 use crate::apps::volume_moves::destination::{MoveRefusal, MoveSubject, location};
 use crate::apps::volume_order::VolumeOrder;
+use crate::scheduler::{Assignment, Load, Rejections, Requirements, Scheduler, Workload};
 use crate::state::store::Change;
 use crate::state::store::objects::{Backups, VolumeLocation, VolumeSet};
 use crate::state::world::World;
-use atoll_model::{RegionName, Role};
+use atoll_model::{NodeName, RegionName, Role};
 use std::collections::BTreeSet;
 
 /// Why no host can take a backup.
@@ -25,6 +26,8 @@ pub(crate) enum DestinationError {
          download` gets their files"
     )]
     Surplus(RegionName),
+    #[error("no host there can run the service: {0}")]
+    Rejected(Rejections),
     #[error(transparent)]
     Region(#[from] MoveRefusal),
 }
@@ -57,9 +60,13 @@ pub(crate) fn choose(
     }));
     let subject = MoveSubject { set: &set, siblings: &siblings, spec };
     let wanted = to.unwrap_or_else(|| set.region.as_str());
-    let by_name = hosts.iter().find(|(name, _)| to == Some(name.as_str()));
-    let in_region = hosts.iter().filter(|(_, seen)| seen.region.as_str() == wanted);
-    let Some((host, seen)) = by_name.or_else(|| in_region.min_by_key(|(name, _)| **name != set.host)) else {
+    let is_host = hosts.iter().any(|(name, _)| to == Some(name.as_str()));
+    let load = Load::read(change, |placement| placement.volumes.as_ref() != Some(&set.id));
+    let mut scheduler = Scheduler::new(world, &load, |name, node| {
+        wanted == if is_host { name.as_str() } else { node.region.as_str() }
+            && hosts.binary_search_by_key(&name, |(name, _)| name).is_ok()
+    });
+    if scheduler.is_empty() {
         // In another region, it would replace live data, so that is no advice.
         if to.is_none() && order.is_surplus(&set.id) {
             return Err(DestinationError::Surplus(set.region));
@@ -69,11 +76,19 @@ pub(crate) fn choose(
         });
         let regions = possible.map(|(_, seen)| seen.region.to_string()).collect();
         return Err(DestinationError::NoHost { wanted: wanted.escape_debug().to_string(), regions });
+    }
+    let requirements = Requirements::of_optional(spec);
+    let rank = |host: &NodeName| match *host == set.host {
+        true => 0,
+        false => 1 + u64::from(siblings.iter().any(|sibling| sibling.host == *host)),
     };
+    let Assignment { host, node: seen, .. } = scheduler
+        .place(Workload { affinity: Some(&rank), ..Workload::new(&requirements) })
+        .map_err(DestinationError::Rejected)?;
     if backups.is_region_unknown {
         let there = siblings.iter().find(|set| set.region == seen.region);
         let manifest_region = there.and_then(|set| set.manifest_region.clone());
-        let location = VolumeLocation { host: (*host).clone(), region: seen.region.clone(), manifest_region };
+        let location = VolumeLocation { host: host.clone(), region: seen.region.clone(), manifest_region };
         return to.map(|_| location).ok_or(DestinationError::UnknownRegion);
     }
     Ok(location(subject, host, &seen.region)?)

@@ -1,7 +1,10 @@
 //! Decides whether volumes can move, and to which host.
 
+use crate::scheduler::{Load, Rejections, Requirements, Scheduler, Sibling, Workload};
 use crate::state::store::objects::{VolumeLocation, VolumeSet};
+use crate::state::world::World;
 use atoll_model::{NodeName, RegionName, ServiceSpec};
+use std::collections::BTreeSet;
 
 /// A host, as far as a move depends on it.
 #[derive(Debug, Clone)]
@@ -12,8 +15,6 @@ pub(crate) struct CandidateHost {
     pub takes_instances: bool,
     pub moves_volumes: bool,
     pub has_engine: bool,
-    /// The volumes of all services that it has, or is about to get.
-    pub volume_count: usize,
 }
 
 /// What is known about the volumes that are to move.
@@ -41,6 +42,8 @@ pub(crate) enum MoveRefusal {
     Drained(NodeName),
     #[error("host {0} has no container engine, which the service needs")]
     NoEngine(NodeName),
+    #[error("no host there can run the service: {0}")]
+    Rejected(Rejections),
     #[error("there is no host or region `{0}` with a live host")]
     Unknown(String),
     #[error("region {0} has no other host: add one, or name another region with `--to`")]
@@ -58,6 +61,7 @@ pub(crate) enum MoveRefusal {
 pub(crate) fn choose(
     subject: MoveSubject<'_>,
     hosts: &[CandidateHost],
+    (world, load): (&World, &Load),
     to: Option<&str>,
 ) -> Result<VolumeLocation, MoveRefusal> {
     let set = subject.set;
@@ -78,15 +82,24 @@ pub(crate) fn choose(
         Some(host) => vec![host],
         None => hosts.iter().filter(|host| host.region.as_str() == name && host.name != set.host).collect(),
     };
-    // Instances of a service keep apart.
-    let has_sibling =
-        |host: &CandidateHost| subject.siblings.iter().any(|other| other.next_location().host == host.name);
-    let ranked = named.into_iter().map(|host| (can_take(subject, host), host));
-    match ranked.min_by_key(|(fits, host)| (fits.is_err(), has_sibling(host), host.volume_count)) {
-        Some((fits, host)) => fits.and_then(|()| location(subject, &host.name, &host.region)),
-        None if name == set.region.as_str() => Err(MoveRefusal::Alone(set.region.clone())),
-        None => Err(MoveRefusal::Unknown(name.escape_debug().to_string())),
+    let able = BTreeSet::from_iter(
+        named.iter().filter(|host| can_take(subject, host).is_ok()).map(|host| &host.name),
+    );
+    if able.is_empty() {
+        named.iter().try_for_each(|host| can_take(subject, host))?;
+        return Err(match name == set.region.as_str() {
+            true => MoveRefusal::Alone(set.region.clone()),
+            false => MoveRefusal::Unknown(name.escape_debug().to_string()),
+        });
     }
+    let others = Vec::from_iter(
+        subject.siblings.iter().filter(|other| other.id != set.id).map(VolumeSet::next_location),
+    );
+    let siblings = &Vec::from_iter(others.iter().map(|other| Sibling { host: &other.host, replaced: None }));
+    let target = Scheduler::new(world, load, |name, _| able.contains(name))
+        .place(Workload { siblings, ..Workload::new(&Requirements::of_optional(subject.spec)) })
+        .map_err(MoveRefusal::Rejected)?;
+    location(subject, target.host, &target.node.region)
 }
 
 fn can_transfer(host: &CandidateHost) -> Result<(), MoveRefusal> {
@@ -154,7 +167,6 @@ mod tests {
             takes_instances: !name.ends_with("drained"),
             moves_volumes: !name.ends_with("old"),
             has_engine: false,
-            volume_count: usize::from(name.ends_with('2')),
         }
     }
 
@@ -175,6 +187,11 @@ mod tests {
     #[test]
     fn a_host_is_chosen_or_the_obstacle_named() {
         let hosts = ["fra-old", "fra1", "fra2", "fra3", "fra-drained", "fra-away", "was1", "sin1"].map(host);
+        let nodes = hosts.iter().map(|host| {
+            crate::testing::node(host.name.as_str(), host.region.as_str(), atoll_model::Role::Host)
+        });
+        let (world, mut load) = (World { nodes: nodes.collect(), ..World::default() }, Load::default());
+        load.add(&"acme/other/db".parse().unwrap(), &hosts[2].name, crate::scheduler::Reservation::INSTANCE);
         for (places, regions, to, expected) in [
             ("fra1", "fra", None, "fra3"),
             ("fra1 fra3", "fra", None, "fra2"),
@@ -205,6 +222,7 @@ mod tests {
             match choose(
                 MoveSubject { set: &siblings[0], siblings: &siblings, spec: spec.as_ref() },
                 &hosts,
+                (&world, &load),
                 to,
             ) {
                 Ok(location) => assert_eq!(location, set(0, expected).location(), "{places} to {to:?}"),

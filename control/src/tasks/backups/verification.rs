@@ -3,6 +3,7 @@
 use super::{BackupLoop, repository};
 use crate::apps::node_support::shares_network;
 use crate::apps::{Context, restore_test, seeding};
+use crate::scheduler::Load;
 use crate::state::attach::AskError;
 use crate::state::store::StoreError;
 use crate::state::store::keys::{AppKey, DeployKey};
@@ -68,7 +69,8 @@ impl BackupLoop {
         let (spec, bytes, world) =
             (&preview.services[&set.cluster.service], backup.bytes, self.world.borrow().clone());
         let backups = Backups { kept: vec![backup], ..Backups::of(set.clone()) };
-        let scratch = seeding::volumes_for(&backups, &preview.app, spec, &world, unix_ms())?;
+        let load = self.store.read(|store| Load::read(store, |_| true));
+        let scratch = seeding::volumes_for(&backups, &preview.app, spec, (&world, &load), unix_ms())?;
         self.check_host(&scratch.host, spec, bytes)
             .await
             .map_err(|cause| format!("host {} {cause}", scratch.host))?;

@@ -3,6 +3,7 @@
 use super::*;
 use crate::state::world::ObservedInstance;
 use crate::testing::node;
+use atoll_model::Role;
 use atoll_wire::record;
 
 const MINUTE_MS: u64 = 60_000;
@@ -30,7 +31,9 @@ fn job(due_ms: Option<u64>) -> Job {
 
 fn next(job: &Job, world: &World, since_ms: u64, now_ms: u64, chance: u64) -> JobAction {
     let spec = ServiceSpec { image: Some(Default::default()), ..ServiceSpec::default() };
-    super::next(job, world, since_ms, now_ms, chance, Some(&spec))
+    super::next(job, world, since_ms, now_ms, || {
+        choose_host(job, Some(&spec), (world, &Load::default()), chance)
+    })
 }
 
 fn placed(job: Job) -> Job {
@@ -62,14 +65,18 @@ fn a_job_goes_to_the_first_region_with_a_host() {
     else {
         panic!("it waits")
     };
-    assert_eq!(why, "no host in fra, was takes it");
+    assert_eq!(why, "no host in fra, was takes it: none is alive and undrained");
 }
 
 #[test]
 fn a_scheduled_job_avoids_hosts_that_would_ignore_a_setting() {
     let spec = ServiceSpec { app_protocol: Some(atoll_model::AppProtocol::Redis), ..ServiceSpec::default() };
     let (world, plain) = (world(), ServiceSpec::default());
-    let next = |spec| super::next(&job(Some(0)), &world, 0, 0, 0, Some(spec));
+    let next = |spec| {
+        super::next(&job(Some(0)), &world, 0, 0, || {
+            choose_host(&job(Some(0)), Some(spec), (&world, &Load::default()), 0)
+        })
+    };
     assert_eq!(next(&spec), JobAction::Wait);
     assert!(matches!(next(&plain), JobAction::Place(_)));
 }

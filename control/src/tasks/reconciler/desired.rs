@@ -1,10 +1,11 @@
 //! The store's desired state, as the planner needs it. Read in full once; later reads cover only what changed.
 
 use super::baselines::ErrorScope;
-use super::plan::{DesiredService, Load, PlacedInstance, Target};
+use super::plan::{DesiredService, PlacedInstance, Target};
 use super::scaling::Share;
 use crate::apps::history;
 use crate::apps::{drains, effective_regions, fencing, release};
+use crate::scheduler::{Load, Requirements, Reservation};
 use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::Release;
 use crate::state::store::objects::{
@@ -43,7 +44,7 @@ pub(super) struct DesiredState {
     pub(super) removed_nodes: BTreeSet<NodeName>,
     /// Nodes that an operator has drained.
     pub(super) drained_nodes: BTreeSet<NodeName>,
-    /// Instance counts by host.
+    /// Reservations by host.
     pub(super) load: Load,
     /// The service that each instance belongs to.
     pub(super) instances: HashMap<InstanceId, ClusterName>,
@@ -201,11 +202,16 @@ impl DesiredState {
                 let to_end =
                     |revision: &Revision| revision.spec.drain_ms + revision.spec.stop_timeout_ms.unwrap_or(0);
                 let drain_ms = find(&placement.revision).map_or(UNKNOWN_DRAIN_MS, to_end);
-                PlacedInstance { placement, drain_ms }
+                let reservation = match placement.state {
+                    PlacementState::Run => find(&placement.revision)
+                        .map_or(Reservation::INSTANCE, |one| Reservation::of(&one.spec)),
+                    PlacementState::Drain => Reservation::default(),
+                };
+                PlacedInstance { placement, drain_ms, reservation }
             })
             .collect();
-        for PlacedInstance { placement, .. } in &placed {
-            self.load.add(cluster, &placement.revision, &placement.host);
+        for PlacedInstance { placement, reservation, .. } in &placed {
+            self.load.add(cluster, &placement.host, *reservation);
             self.instances.insert(placement.instance.clone(), cluster.clone());
             self.draining += usize::from(placement.state == PlacementState::Drain);
         }
@@ -224,7 +230,7 @@ impl DesiredState {
             min_healthy_ms: revision.spec.min_healthy_ms,
             grace_ms: revision.spec.checks.iter().map(|check| check.grace_ms).max().unwrap_or(0),
             has_volumes: !revision.spec.volumes.is_empty(),
-            has_image: revision.spec.image.is_some(),
+            requirements: Requirements::of(&revision.spec),
             stops_first: fencing::stops_first(&revision.spec) || fails_alone,
             regions: effective_regions::relocate(regions, &service.region_map, &revision.spec, &volumes),
         };
@@ -333,8 +339,8 @@ impl DesiredState {
     }
 
     fn forget_placed(&mut self, placed: &[PlacedInstance]) {
-        for PlacedInstance { placement, .. } in placed {
-            self.load.remove(&placement.cluster, &placement.revision, &placement.host);
+        for PlacedInstance { placement, reservation, .. } in placed {
+            self.load.remove(&placement.cluster, &placement.host, *reservation);
             self.instances.remove(&placement.instance);
             self.gone.push(placement.instance.clone());
             self.draining -= usize::from(placement.state == PlacementState::Drain);

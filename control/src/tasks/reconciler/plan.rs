@@ -10,6 +10,7 @@ mod repair;
 
 use super::memory::ObservationHistory;
 use crate::config::Timing;
+use crate::scheduler::{Load, Requirements, Reservation, Runtime, Scheduler, Sibling, Workload};
 use crate::state::store::objects::{Job, LostVolumes, Placement, PlacementState, VolumeSet};
 use crate::state::world::{InstanceState, NodeSeen, World};
 use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, RevisionId, Role};
@@ -50,13 +51,17 @@ pub(crate) struct Target {
     pub stops_first: bool,
     /// Whether instances have volumes, so that they run where their data is.
     pub has_volumes: bool,
-    /// Whether instances are containers.
-    pub has_image: bool,
+    pub requirements: Requirements,
     /// Wanted instances in each region.
     pub regions: BTreeMap<RegionName, u32>,
 }
 
 impl Target {
+    /// Whether instances are containers.
+    pub(crate) fn has_image(&self) -> bool {
+        self.requirements.runtime == Runtime::Container
+    }
+
     /// Whether an instance runs the desired revision and was placed after the last restart.
     #[must_use]
     pub(crate) fn is_run_by(&self, placement: &Placement) -> bool {
@@ -71,6 +76,8 @@ pub(crate) struct PlacedInstance {
     pub placement: Placement,
     /// How long the instance may take to drain and to stop, in ms.
     pub drain_ms: u64,
+    /// Empty once it drains.
+    pub reservation: Reservation,
 }
 
 /// A change to the placements.
@@ -134,7 +141,7 @@ pub(crate) fn plan<'a>(
     load: &Load,
     situation: &Situation<'_>,
 ) -> Vec<Action> {
-    let mut load = PlannedLoad { now: load, more: Load::default() };
+    let mut load = PlannedLoad { now: load, situation: *situation, schedulers: BTreeMap::new() };
     wanted.into_iter().flat_map(|service| plan_service(service, situation, &mut load)).collect()
 }
 
@@ -348,8 +355,7 @@ impl<'a> InRegion<'a> {
         let in_use = self.new.is_empty() || self.is_proven(service, situation);
         let begins = self.draining == 0 && self.settled(situation) == self.new.len() && in_use;
         let room = (want + 1).saturating_sub(running).max(usize::from(begins));
-        for _ in 0..missing.min(room) {
-            let Some(host) = load.choose_host(service, target, region, situation) else { return };
+        for host in load.choose_hosts(service, region, missing.min(room)) {
             actions.push(Action::Place {
                 cluster: service.cluster.clone(),
                 revision: target.revision.clone(),
@@ -426,25 +432,39 @@ impl<'a> InRegion<'a> {
     }
 }
 
-impl Situation<'_> {
+impl<'a> Situation<'a> {
+    fn accepts(&self, region: &RegionName, name: &NodeName, node: &NodeSeen) -> bool {
+        node.region == *region
+            && node.takes_instances()
+            && !self.removed_nodes.contains(name)
+            && !self.drained_nodes.contains(name)
+    }
+
     /// Hosts of a region that accept instances.
     pub(super) fn hosts(&self, region: &RegionName) -> impl Iterator<Item = &NodeName> {
-        let out = |name: &NodeName| self.removed_nodes.contains(name) || self.drained_nodes.contains(name);
         self.world
             .nodes
             .iter()
-            .filter(move |(name, seen)| seen.region == *region && seen.takes_instances() && !out(name))
+            .filter(move |(name, node)| self.accepts(region, name, node))
             .map(|(name, _)| name)
     }
 
-    /// Hosts of a region that accept instances, and can run the service's image if it has one.
+    pub(super) fn scheduler(&self, region: &RegionName, load: &Load) -> Scheduler<'a> {
+        Scheduler::new(self.world, load, |name, node| self.accepts(region, name, node))
+    }
+
+    /// Hosts of a region that accept instances, and meet the service's requirements.
     pub(super) fn hosts_for(
         &self,
         service: &DesiredService,
         region: &RegionName,
     ) -> impl Iterator<Item = &NodeName> {
-        let has_image = service.target.as_ref().is_some_and(|target| target.has_image);
-        self.hosts(region).filter(move |host| !self.world.is_unfit(host, has_image))
+        self.hosts(region).filter(move |host| {
+            service
+                .target
+                .iter()
+                .all(|target| target.requirements.check(self.world, host, &self.world.nodes[*host]).is_ok())
+        })
     }
 
     /// Whether a region has a host for the service that can also fetch its secrets and files.
@@ -454,7 +474,7 @@ impl Situation<'_> {
 
     /// Whether a container could only go to hosts without an engine, which would report why.
     pub(super) fn lacks_engine(&self, service: &DesiredService, region: &RegionName) -> bool {
-        service.target.as_ref().is_some_and(|target| target.has_image)
+        service.target.as_ref().is_some_and(Target::has_image)
             && self.hosts_for(service, region).all(|host| self.world.lacks_engine(host))
     }
 
@@ -514,102 +534,40 @@ impl Situation<'_> {
     }
 }
 
-/// Instance counts by host, used to spread instances.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Load(BTreeMap<NodeName, OnHost>);
-
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct OnHost {
-    all: usize,
-    of_service: BTreeMap<ClusterName, usize>,
-    of_revision: BTreeMap<RevisionId, usize>,
+/// Counts every placement of these services.
+#[cfg(test)]
+pub(crate) fn load_of<'a>(wanted: impl IntoIterator<Item = &'a DesiredService>) -> Load {
+    let mut load = Load::default();
+    for placed in wanted.into_iter().flat_map(|service| &service.placed) {
+        load.add(&placed.placement.cluster, &placed.placement.host, placed.reservation);
+    }
+    load
 }
 
-impl Load {
-    /// Counts every placement of these services.
-    #[must_use]
-    #[cfg(test)]
-    pub(crate) fn of<'a>(wanted: impl IntoIterator<Item = &'a DesiredService>) -> Self {
-        let mut load = Self::default();
-        for service in wanted {
-            for placed in &service.placed {
-                load.add(&service.cluster, &placed.placement.revision, &placed.placement.host);
-            }
-        }
-        load
-    }
-
-    pub(crate) fn add(&mut self, cluster: &ClusterName, revision: &RevisionId, host: &NodeName) {
-        let host = self.0.entry(host.clone()).or_default();
-        host.all += 1;
-        *host.of_service.entry(cluster.clone()).or_default() += 1;
-        *host.of_revision.entry(revision.clone()).or_default() += 1;
-    }
-
-    pub(crate) fn remove(&mut self, cluster: &ClusterName, revision: &RevisionId, host: &NodeName) {
-        let Some(on) = self.0.get_mut(host) else { return };
-        on.all -= 1;
-        one_fewer(&mut on.of_service, cluster);
-        one_fewer(&mut on.of_revision, revision);
-        if on.all == 0 {
-            self.0.remove(host);
-        }
-    }
-
-    /// Hosts with at least one instance.
-    pub(crate) fn hosts(&self) -> impl Iterator<Item = &NodeName> + Clone {
-        self.0.keys()
-    }
-
-    /// The services that a host has instances of.
-    pub(crate) fn services_on(&self, host: &NodeName) -> impl Iterator<Item = &ClusterName> {
-        self.0.get(host).into_iter().flat_map(|on| on.of_service.keys())
-    }
-
-    /// Ranks a host by load, lowest first. The target revision's instances count first: those of the old one are about
-    /// to go.
-    fn rank(&self, cluster: &ClusterName, revision: &RevisionId, host: &NodeName) -> [usize; 3] {
-        let Some(on) = self.0.get(host) else { return [0; 3] };
-        let count = |found: Option<&usize>| found.copied().unwrap_or(0);
-        [count(on.of_revision.get(revision)), count(on.of_service.get(cluster)), on.all]
-    }
-}
-
-fn one_fewer<K: Ord>(counts: &mut BTreeMap<K, usize>, key: &K) {
-    if let Some(count) = counts.get_mut(key) {
-        *count -= 1;
-        if *count == 0 {
-            counts.remove(key);
-        }
-    }
-}
-
-/// The load after the planned placements: `now` plus `more`.
+/// The load after the planned placements. A region gets its scheduler when it first needs one.
 #[derive(Debug)]
 struct PlannedLoad<'a> {
     now: &'a Load,
-    more: Load,
+    situation: Situation<'a>,
+    schedulers: BTreeMap<RegionName, Scheduler<'a>>,
 }
 
 impl PlannedLoad<'_> {
-    /// Chooses the host for a new instance, and counts the instance there.
-    fn choose_host(
-        &mut self,
-        service: &DesiredService,
-        target: &Target,
-        region: &RegionName,
-        situation: &Situation<'_>,
-    ) -> Option<NodeName> {
-        let rank = |host: &&NodeName| {
-            (situation.world.detached.contains(*host), self.rank(&service.cluster, &target.revision, host))
-        };
-        let host = situation.hosts_for(service, region).min_by_key(rank)?;
-        self.more.add(&service.cluster, &target.revision, host);
-        Some(host.clone())
-    }
-
-    fn rank(&self, cluster: &ClusterName, revision: &RevisionId, host: &NodeName) -> [usize; 3] {
-        let (now, more) = (self.now.rank(cluster, revision, host), self.more.rank(cluster, revision, host));
-        std::array::from_fn(|i| now[i] + more[i])
+    /// Chooses the hosts for new instances, and counts the instances there.
+    fn choose_hosts(&mut self, service: &DesiredService, region: &RegionName, count: usize) -> Vec<NodeName> {
+        let Some(target) = service.target.as_ref().filter(|_| count > 0) else { return Vec::new() };
+        let siblings =
+            Vec::from_iter(service.placed.iter().map(|PlacedInstance { placement, reservation, .. }| {
+                // One with volumes gets a successor on its host.
+                let stays = placement.state == PlacementState::Run
+                    && (target.is_run_by(placement) || placement.volumes.is_some());
+                Sibling { host: &placement.host, replaced: (!stays).then_some(*reservation) }
+            }));
+        let scheduler = self
+            .schedulers
+            .entry(region.clone())
+            .or_insert_with(|| self.situation.scheduler(region, self.now));
+        let workload = Workload { siblings: &siblings, ..Workload::new(&target.requirements) };
+        scheduler.assign(workload).take(count).map(|assignment| assignment.host.clone()).collect()
     }
 }

@@ -240,7 +240,7 @@ impl Reconciler {
         let deploy = view.desired.deploys.values().find(|deploy| (&deploy.org, &deploy.app) == (org, app));
         let age =
             deploy.map_or(Duration::MAX, |one| Duration::from_millis(unix_ms().abs_diff(one.started_ms)));
-        let needs_engine = |host| target.has_image && !view.world.lacks_engine(host);
+        let needs_engine = |host| target.has_image() && !view.world.lacks_engine(host);
         let is_awaited = |host| {
             self.attached.awaits_ping(host, age)
                 || (needs_engine(host) && self.attached.awaits_engine(host, age))

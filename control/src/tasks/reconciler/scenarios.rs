@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use super::plan::{Load, plan};
+use super::plan::{load_of, plan};
 use super::simulation::{Behaviour, Simulation, regions, revision};
 use super::verdict::Verdict;
 
@@ -360,7 +360,7 @@ fn a_singleton_gets_time_to_stop_after_its_host_returns() {
     // The host hears of the drain only now, so the instance is still running.
     simulation.memory.observe_hosts(simulation.now_ms, &simulation.world, simulation.world.nodes.keys());
     let (wanted, none) = ([simulation.wanted()], std::collections::BTreeSet::new());
-    assert_eq!(plan(&wanted, &Load::of(&wanted), &simulation.situation(&none)), []);
+    assert_eq!(plan(&wanted, &load_of(&wanted), &simulation.situation(&none)), []);
     simulation.until(20_000, |s| s.healthy("fra", 2) == 1 && !s.placements.contains_key(&old));
 }
 

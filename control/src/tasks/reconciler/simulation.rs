@@ -3,9 +3,10 @@
 //! A platform in virtual time, for tests: hosts that start what they are told, in their own way.
 
 use super::memory::ObservationHistory;
-use super::plan::{Action, DesiredService, Load, PlacedInstance, Situation, Target, is_at_rest, plan};
+use super::plan::{Action, DesiredService, PlacedInstance, Situation, Target, is_at_rest, load_of, plan};
 use super::verdict::{Verdict, judge};
 use crate::config::Timing;
+use crate::scheduler::{Requirements, Reservation, Runtime};
 use crate::state::store::objects::{
     Deploy, DeployState, Placement, PlacementState, ServiceChange, VolumeSet,
 };
@@ -126,7 +127,7 @@ impl Simulation {
                 grace_ms: self.grace_ms,
                 stops_first: self.stops_first,
                 has_volumes: self.has_volumes,
-                has_image: true,
+                requirements: Requirements::new(Runtime::Container),
                 regions,
             }),
             volumes: self.volumes.clone(),
@@ -139,6 +140,7 @@ impl Simulation {
                 .map(|placement| PlacedInstance {
                     placement: placement.clone(),
                     drain_ms: self.drain_ms.max(10_000),
+                    reservation: Reservation::INSTANCE,
                 })
                 .collect(),
         }
@@ -157,7 +159,7 @@ impl Simulation {
         let wanted = [self.wanted()];
         let none = BTreeSet::new();
         let situation = self.situation(&none);
-        let actions = plan(&wanted, &Load::of(&wanted), &situation);
+        let actions = plan(&wanted, &load_of(&wanted), &situation);
         assert!(actions.is_empty() || !is_at_rest(&wanted[0], &situation), "{actions:?}");
         for action in actions {
             self.act(action);

@@ -3,6 +3,7 @@
 use super::lost_regions;
 use super::plan::{DesiredService, PlacedInstance, Situation, stops_first};
 use crate::apps::fencing;
+use crate::scheduler::Load;
 use crate::state::store::objects::{
     Cause, Deploy, Placement, PlacementState, SeededVolumes, Seeding, VolumeSet,
 };
@@ -310,7 +311,7 @@ fn failure(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>)
             let message = match placement
                 .volumes
                 .as_ref()
-                .filter(|_| situation.world.is_unfit(host, target.has_image))
+                .filter(|_| situation.world.is_unfit(host, target.has_image()))
             {
                 Some(set) => format!(
                     "{message}; its volumes are on host {host}, which runs no containers: move them with `atoll volumes move \
@@ -358,7 +359,7 @@ fn blocked_scale_down(deploy: &Deploy, service: &DesiredService, situation: &Sit
 
 /// Fails a container whose old instances are not stopped, because no new one could start.
 fn without_engine(service: &DesiredService, situation: &Situation<'_>) -> Option<Cause> {
-    let target = service.target.as_ref().filter(|target| target.has_image && stops_first(service))?;
+    let target = service.target.as_ref().filter(|target| target.has_image() && stops_first(service))?;
     let mut placements = service.placed.iter().map(|placed| &placed.placement);
     placements.find(|old| old.state == PlacementState::Run && !target.is_run_by(old))?;
     let (region, _) = target
@@ -543,7 +544,13 @@ fn homeless(deploy: &Deploy, service: &DesiredService, situation: &Situation<'_>
         [] => String::new(),
         names => format!(" ({}: drained; `atoll drain NAME --off` ends that)", names.join(", ")),
     };
-    let what = if situation.hosts(region).next().is_some() { "a container" } else { "an instance" };
+    let scheduler = situation.scheduler(region, &Load::default());
+    let what = if target.has_image() && !scheduler.is_empty() { "a container" } else { "an instance" };
+    let why = if scheduler.is_empty() {
+        why
+    } else {
+        format!("{why}: {}", scheduler.rejections(&target.requirements))
+    };
     Some(Cause {
         code: FailureCode::NoHost,
         message: format!("region {region} has no live host to run {what}{why}"),

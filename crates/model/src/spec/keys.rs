@@ -377,6 +377,12 @@ pub static OF_TABLE: &[ServiceKey] = service_keys! {
         text: "CPU, memory and process limits of an instance",
         restarts: fields!(resources, container.disk_bytes, container.shm_bytes),
     }
+    "host_selector" {
+        example: r#"host_selector = "disk = nvme""#,
+        default: "any host",
+        text: "The [hosts](../operate/scheduling.md#select-hosts) on which its instances and jobs may run, by their labels",
+        restarts: fields!(host_selector),
+    }
     "mount" {
         example: "[[service.NAME.mount]]",
         default: "none",

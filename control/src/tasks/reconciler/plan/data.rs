@@ -37,10 +37,8 @@ pub(super) fn place_with_data(
             hosts.push((set.host.clone(), Some(set.id.clone())));
         }
     }
-    for _ in here.len().max(running)..want {
-        let Some(host) = load.choose_host(service, target, region, situation) else { break };
-        hosts.push((host, None));
-    }
+    let without_data = want.saturating_sub(here.len().max(running));
+    hosts.extend(load.choose_hosts(service, region, without_data).into_iter().map(|host| (host, None)));
     let has_placed = !hosts.is_empty();
     actions.extend(hosts.into_iter().map(|(host, volumes)| Action::Place {
         cluster: service.cluster.clone(),

@@ -4,7 +4,7 @@ use super::*;
 use crate::state::store::objects::{Node, Placement, PlacementState, Revision, Service};
 use crate::state::store::{Change, StoreError};
 use crate::state::world::{NodeSeen, ObservedInstance};
-use crate::tasks::reconciler::plan::Load;
+use crate::tasks::reconciler::plan::load_of;
 use atoll_model::{
     InstanceId, Kind, ObjectId, OrgName, RegionName, RevisionId, Role, Roles, Scale, ServiceSpec,
 };
@@ -275,7 +275,7 @@ fn all_over(
         timing,
         now_ms: platform.now_ms,
     };
-    let actions = plan(desired.services.values(), &Load::of(desired.services.values()), &situation);
+    let actions = plan(desired.services.values(), &load_of(desired.services.values()), &situation);
     (desired, actions)
 }
 
