@@ -7,6 +7,7 @@ pub(crate) mod addresses;
 pub(crate) mod advertise;
 pub(crate) mod builds;
 pub(crate) mod cancel;
+pub(crate) mod capacity;
 pub(crate) mod ci;
 pub(crate) mod declared;
 pub(crate) mod domain_ownership;

@@ -246,6 +246,9 @@ pub(super) async fn deploy(
             .read(|store| rule_warnings::of_deploy(store, &caller.org, &compiled, options.service.as_ref())),
     );
     warnings.extend(node_support::warnings(&api.world(), &compiled));
+    warnings.extend(api.store.read(|store| {
+        crate::apps::capacity::check_deploy(store, &world, &caller.org, &compiled, options.service.as_ref())
+    })?);
     warnings.extend(ports::missing_at_present(&api.store, &caller.org, &compiled));
     if options.dry_run {
         let org = caller.org.clone();

@@ -90,6 +90,12 @@ fn service_view(api: &Api) -> impl FnMut(Service) -> ServiceView {
             Some(format!("{effect} waits for job {}; {}", job.id, fencing::unconfirmed_stop(&host)))
         };
         let mut warnings = Vec::from_iter(jobs.iter().filter_map(blocker));
+        let unplaced = regions.iter().filter(|(_, counts)| counts.healthy < counts.wanted as usize);
+        warnings.extend(
+            unplaced.filter_map(|(region, _)| {
+                crate::apps::capacity::obstacle(&world, &region.parse().ok()?, spec?)
+            }),
+        );
         api.store.read(|store| {
             warnings.extend(previous_secrets::warnings(store, &service.cluster));
             let order = VolumeOrder::read(store, &service.cluster);

@@ -137,7 +137,12 @@ pub(in crate::api) async fn scale(
     }
     let context = api.context();
     change(&api, request, move |change| {
-        let accepted = accept_scale(change, &context, &caller, &app, &service, &regions)?;
+        let cluster =
+            atoll_model::ClusterName { org: caller.org.clone(), app: app.clone(), service: service.clone() };
+        let world = context.world.borrow().clone();
+        let warnings = crate::apps::capacity::check_scale(change, &world, &cluster, &regions)?;
+        let mut accepted = accept_scale(change, &context, &caller, &app, &service, &regions)?;
+        accepted.warnings.extend(warnings);
         let asked = regions.iter().map(|(region, count)| match count {
             Some(count) => format!("{region}={count}"),
             None => format!("{region}=min"),

@@ -17,6 +17,8 @@ pub(crate) struct PlatformDefaults {
     /// Whether a service leaves its data only on an explicit request: a deploy needs a confirmation, and the backup of
     /// surplus volumes does not replace it.
     pub confirm_left_data: bool,
+    /// Whether a deploy that would overcommit a host is refused.
+    pub enforce_capacity: bool,
 }
 
 impl PlatformDefaults {
@@ -31,6 +33,7 @@ impl PlatformDefaults {
                 optional_consent: true,
                 isolate_previews: true,
                 confirm_left_data: true,
+                enforce_capacity: true,
             };
             store.change(move |change| change.put(&defaults)).await?;
         }

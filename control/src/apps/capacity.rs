@@ -1,0 +1,203 @@
+//! Tries a change out on the scheduler before it is accepted, so that nothing is stopped for instances that find no
+//! host. Only growth is refused: whatever runs can be deployed again.
+
+use super::effective_regions::{self, InstanceCounts};
+use super::fault::Fault;
+use super::rejection::DeployRejection;
+use super::volume_order;
+use crate::scheduler::{Assignment, Load, Requirements, Reservation, Scheduler, Sibling, Workload};
+use crate::state::store::Change;
+use crate::state::store::keys::RevisionKey;
+use crate::state::store::objects::{Placement, PlatformDefaults, Revision, Service};
+use crate::state::world::World;
+use atoll_model::app::CompiledApp;
+use atoll_model::{ClusterName, OrgName, RegionName, ServiceName, ServiceSpec};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum instances of a region that are tried. The request has not been validated yet.
+const TRIED_MAX: u32 = 1_024;
+
+/// The hosts that one service needs.
+#[derive(Debug, PartialEq, Eq)]
+struct Demand {
+    cluster: ClusterName,
+    requirements: Requirements,
+    counts: InstanceCounts,
+    /// Whether it has only jobs, which reserve nothing.
+    is_transient: bool,
+    has_volumes: bool,
+}
+
+impl Demand {
+    fn new(store: &Change<'_>, cluster: &ClusterName, service: Option<&Service>, spec: &ServiceSpec) -> Self {
+        let mut counts = match service {
+            _ if spec.is_external() || spec.site.is_some() => InstanceCounts::new(),
+            Some(service) => effective_regions::wanted(store, service, spec),
+            None => {
+                spec.regions.iter().map(|(region, scale)| (region.clone(), spec.bounds(*scale).0)).collect()
+            }
+        };
+        let is_transient = spec.schedule.is_some();
+        // A service that starts on demand needs a host then.
+        let least = u32::from(is_transient || spec.is_scaled() || spec.sleep_after_ms.is_some());
+        counts.values_mut().for_each(|count| *count = (*count).clamp(least, TRIED_MAX));
+        // Validation has a better message for a missing feature.
+        let requirements = Requirements { features: Vec::new(), ..Requirements::of(spec) };
+        Self {
+            cluster: cluster.clone(),
+            requirements,
+            counts,
+            is_transient,
+            has_volumes: !spec.volumes.is_empty(),
+        }
+    }
+
+    fn current(store: &Change<'_>, cluster: &ClusterName) -> Option<Self> {
+        let service = store.get::<Service>(cluster)?;
+        let revision = store.get::<Revision>(RevisionKey(cluster, service.current.as_ref()?))?;
+        Some(Self::new(store, cluster, Some(&service), &revision.spec))
+    }
+
+    fn exceeds(&self, before: &Self, region: &RegionName) -> bool {
+        self.counts.get(region) > before.counts.get(region)
+            || self.requirements.reservation.exceeds(before.requirements.reservation)
+            || (before.is_transient && !self.is_transient)
+    }
+}
+
+/// Instances for which no host qualifies, or none has room.
+struct Shortfall {
+    has_host: bool,
+    message: String,
+}
+
+/// Checks a deploy of an app, or of `only` one service. Returns warnings.
+pub(crate) fn check_deploy(
+    store: &Change<'_>,
+    world: &World,
+    org: &OrgName,
+    app: &CompiledApp,
+    only: Option<&ServiceName>,
+) -> Result<Vec<String>, DeployRejection> {
+    let services = app.services.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
+    let demands = services.map(|(name, spec)| {
+        let cluster = ClusterName { org: org.clone(), app: app.app.clone(), service: name.clone() };
+        Demand::new(store, &cluster, store.get(&cluster).as_ref(), spec)
+    });
+    let is_removed = |cluster: &ClusterName| {
+        only.is_none()
+            && (&cluster.org, &cluster.app) == (org, &app.app)
+            && !app.services.contains_key(&cluster.service)
+    };
+    check(store, world, demands, is_removed)
+}
+
+/// Checks new numbers of instances. Returns warnings.
+pub(crate) fn check_scale(
+    store: &Change<'_>,
+    world: &World,
+    cluster: &ClusterName,
+    regions: &BTreeMap<RegionName, Option<u32>>,
+) -> Result<Vec<String>, DeployRejection> {
+    let demand = store.get::<Service>(cluster).and_then(|mut service| {
+        let revision = store.get::<Revision>(RevisionKey(cluster, service.target.as_ref()?))?;
+        service.scale.extend(regions.iter().filter_map(|(region, count)| Some((region.clone(), (*count)?))));
+        Some(Demand::new(store, cluster, Some(&service), &revision.spec))
+    });
+    check(store, world, demand.into_iter(), |_| false)
+}
+
+/// Says why no live host of a region meets a service's requirements; `None` if one does, or if there is none.
+pub(crate) fn obstacle(world: &World, region: &RegionName, spec: &ServiceSpec) -> Option<String> {
+    let mut scheduler = Scheduler::new(world, &Load::default(), |_, node| node.region == *region);
+    let rejections = scheduler.place(Workload::new(&Requirements::of(spec))).err()?;
+    (!scheduler.is_empty()).then(|| format!("no host in {region} can run it: {rejections}"))
+}
+
+fn check(
+    store: &Change<'_>,
+    world: &World,
+    demands: impl Iterator<Item = Demand>,
+    is_removed: impl Fn(&ClusterName) -> bool,
+) -> Result<Vec<String>, DeployRejection> {
+    let mut changes = Vec::from_iter(demands.map(|demand| (Demand::current(store, &demand.cluster), demand)));
+    changes.retain(|(before, after)| before.as_ref() != Some(after));
+    let asks = |demand: &Demand| {
+        demand.requirements.reservation != Reservation::INSTANCE || demand.requirements.selector.is_some()
+    };
+    if !changes.iter().any(|(_, demand)| asks(demand)) {
+        return Ok(Vec::new());
+    }
+    let clusters = BTreeSet::from_iter(changes.iter().map(|(_, demand)| &demand.cluster));
+    let mut load =
+        Load::read(store, |Placement { cluster, .. }| !clusters.contains(cluster) && !is_removed(cluster));
+    let mut trials = Vec::from_iter(changes.iter().flat_map(|(before, after)| {
+        after.counts.keys().map(move |region| {
+            (before.as_ref().is_none_or(|before| after.exceeds(before, region)), before, after, region)
+        })
+    }));
+    // Those that don't grow keep their room.
+    trials.sort_by_key(|(grows, ..)| *grows);
+    let defaults: PlatformDefaults = store.get(PlatformDefaults::TAIL).unwrap_or_default();
+    let (mut faults, mut warnings) = (Vec::new(), Vec::new());
+    for (grows, before, demand, region) in trials {
+        let Some(Shortfall { has_host, message }) = try_region(store, (world, &mut load), demand, region)
+        else {
+            continue;
+        };
+        let selector = demand.requirements.selector.as_ref();
+        let selects_anew = selector.is_some()
+            && before.as_ref().is_none_or(|before| before.requirements.selector.as_ref() != selector);
+        let (is_refused, key) = match has_host {
+            true => ((grows || selects_anew) && defaults.enforce_capacity, "resources"),
+            false => (selects_anew || (grows && selector.is_some()), "host_selector"),
+        };
+        match is_refused {
+            true => {
+                faults.push(Fault { field: format!("services.{}.{key}", demand.cluster.service), message })
+            }
+            false => warnings.push(format!("`{}`: {message}", demand.cluster.service)),
+        }
+    }
+    if faults.is_empty() { Ok(warnings) } else { Err(DeployRejection::Invalid(faults)) }
+}
+
+/// Places a region's instances in `load`, and describes the first that does not fit. Hosts that are down are no
+/// obstacle here: a deploy goes on without a lost region.
+fn try_region(
+    store: &Change<'_>,
+    (world, load): (&World, &mut Load),
+    demand: &Demand,
+    region: &RegionName,
+) -> Option<Shortfall> {
+    let Demand { cluster, requirements, counts, is_transient, has_volumes } = demand;
+    let volumes = volume_order::sorted(store, cluster);
+    let mut volumes = volumes.iter().filter(|set| set.region == *region && *has_volumes);
+    let (count, mut siblings, mut shortfall) = (counts[region], Vec::new(), None);
+    for number in 1..=count {
+        let set = volumes.next();
+        let mut scheduler = Scheduler::new(world, load, |name, node| {
+            node.region == *region && set.is_none_or(|set| set.host == *name)
+        });
+        let rejections = scheduler.rejections(requirements);
+        let assignment =
+            scheduler.place(Workload { siblings: &siblings, ..Workload::new(requirements) }).ok();
+        if !scheduler.is_empty() && shortfall.is_none() && assignment.as_ref().is_none_or(|one| !one.fits) {
+            let message = match set {
+                Some(set) => format!(
+                    "an instance stays with its volumes, and {rejections}; `atoll volumes move {}` takes them elsewhere",
+                    set.id
+                ),
+                None => format!(
+                    "no host in {region} can take instance {number} of {count}: {rejections}. Ask for less, or have the operator add a host"
+                ),
+            };
+            shortfall = Some(Shortfall { has_host: assignment.is_some(), message });
+        }
+        if let Some(Assignment { host, .. }) = assignment.filter(|_| !is_transient) {
+            load.add(cluster, host, requirements.reservation);
+            siblings.push(Sibling { host, replaced: None });
+        }
+    }
+    shortfall
+}
