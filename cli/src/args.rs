@@ -203,6 +203,9 @@ pub(crate) enum Command {
     /// Move work away from a node or region so that it can be stopped
     #[command(after_help = examples::DRAIN)]
     Drain(DrainArgs),
+    /// Even out instances without volumes, as after a host has joined
+    #[command(after_help = examples::REBALANCE)]
+    Rebalance(RebalanceArgs),
     /// Review large removals waiting for confirmation
     #[command(after_help = examples::HELD)]
     Held(HeldArgs),

@@ -10,6 +10,7 @@ mod build;
 mod bundles;
 mod ca;
 mod cache;
+mod capacity;
 mod ci;
 mod completions;
 mod connect;
@@ -156,6 +157,7 @@ fn dispatch(command: Command, global: &Global) -> Outcome<ExitCode> {
         Command::Nodes(args) => block_on(nodes::run(args, global)).map(done),
         Command::Regions(_) => block_on(regions::run(global)).map(done),
         Command::Sites(_) => block_on(lists::run(&lists::SITES, None, global)).map(done),
+        Command::Rebalance(args) => block_on(capacity::rebalance(args, global)).map(done),
         Command::Drain(args) => block_on(drain::run(args, global)).map(done),
         Command::Cache(args) => block_on(cache::run(args, global)).map(done),
         Command::Addresses(args) => block_on(addresses::run(args, global)).map(done),

@@ -32,6 +32,7 @@ pub(crate) mod preview;
 pub(crate) mod previous_secrets;
 pub(crate) mod purges;
 pub(crate) mod quotas;
+pub(crate) mod rebalance;
 mod record_size;
 pub(crate) mod records;
 pub(crate) mod recovery;

@@ -246,6 +246,11 @@ Health:
   gone       every node is gone
   empty      the site has no nodes";
 
+pub(super) const REBALANCE: &str = "\
+Examples:
+  atoll rebalance --dry-run     show the first moves
+  atoll rebalance               move instances until the hosts of each region are even";
+
 pub(super) const DRAIN: &str = "\
 Examples:
   atoll drain ber1-host         move its instances to other hosts; return once it can be stopped

@@ -180,6 +180,8 @@ pub(crate) struct NodesArgs {
 pub(crate) enum NodesCommand {
     /// List nodes
     List,
+    /// Show each host's resources, and how much of them is reserved and used
+    Capacity,
     /// Add a server over ssh, or print the command that adds it
     Add(Box<super::AddNodeArgs>),
     /// Remove a node for good: every other node refuses it, and it must join again to come back
@@ -554,4 +556,11 @@ pub(crate) enum BackupsCommand {
         #[arg(long)]
         force: bool,
     },
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct RebalanceArgs {
+    /// Show the first moves, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
 }

@@ -12,7 +12,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Observe", "events history top explain graph endpoints usage alerts"),
     ("Access", "whoami logout context invite members orgs tokens audit"),
     ("Automation", "ci remote mcp schema completions"),
-    ("Servers", "setup join nodes regions sites drain upgrade uninstall"),
+    ("Servers", "setup join nodes regions sites drain rebalance upgrade uninstall"),
     ("Platform", "platform node control ca gossip held anycast"),
     ("About", "help version"),
 ];

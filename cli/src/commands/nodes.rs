@@ -14,6 +14,7 @@ use std::io::{BufRead, IsTerminal};
 pub(super) async fn run(args: NodesArgs, global: &Global) -> Outcome {
     match args.command {
         None | Some(NodesCommand::List) => lists::run(&lists::NODES, None, global).await,
+        Some(NodesCommand::Capacity) => super::capacity::show(global).await,
         Some(NodesCommand::Add(args)) => super::node::add_server(*args, global).await,
         Some(NodesCommand::Remove { name, yes }) => remove(&name, yes, global).await,
     }

@@ -67,6 +67,9 @@ pub struct NodeView {
     /// Set for a host that reports its abilities.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostAbilities>,
+    /// Absent without the role host, and for a host of an earlier version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<CapacityView>,
 }
 
 /// The abilities that a host has tried with its test image.
@@ -79,6 +82,48 @@ pub struct HostAbilities {
     pub containers: bool,
     /// Whether it builds Dockerfiles.
     pub image_builds: bool,
+}
+
+/// The resources of a host.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
+pub struct CapacityView {
+    /// The amounts that it has for apps.
+    pub allocatable: ResourceAmounts,
+    /// The sums of its instances' `resources`, and of the sizes of their volumes.
+    pub reserved: ResourceAmounts,
+    /// The use of the whole machine's memory, to within 3 points.
+    pub memory_used_percent: u32,
+    /// The same for its disk.
+    pub disk_used_percent: u32,
+}
+
+/// Amounts of the resources that the scheduler counts.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
+pub struct ResourceAmounts {
+    pub memory_bytes: u64,
+    pub cpu_millis: u64,
+    pub disk_bytes: u64,
+    pub instances: u64,
+}
+
+/// One round of moves that evens the hosts out.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct RebalancePlan {
+    /// Empty if the hosts are even, or while `pending` is not.
+    pub moves: Vec<InstanceMove>,
+    /// The services whose instances from an earlier round are not replaced yet, as `org/app/service`.
+    pub pending: Vec<String>,
+}
+
+/// An instance that is replaced by one on another host.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct InstanceMove {
+    pub instance: String,
+    /// `org/app/service`
+    pub cluster: String,
+    pub from: String,
+    /// The best host now. The scheduler chooses again when it places the new instance.
+    pub to: String,
 }
 
 /// A node's role control.

@@ -5,6 +5,7 @@ pub(super) mod drains;
 pub(super) mod gossip;
 pub(super) mod join_tokens;
 pub(super) mod nodes;
+pub(super) mod rebalance;
 pub(super) mod recovery;
 pub(super) mod settings;
 pub(super) mod sites;

@@ -16,7 +16,7 @@ use super::apps::{
 use super::edge::{addresses, cache, dns, domains, explain, protection, purges};
 use super::observe::{alerts, doctor, endpoints, events, history, logs, requests, top, traffic, usage};
 use super::operation::{Operation, RequiredRole};
-use super::platform::{ca, drains, gossip, join_tokens, nodes, recovery, settings, sites};
+use super::platform::{ca, drains, gossip, join_tokens, nodes, rebalance, recovery, settings, sites};
 use super::{Api, auth, policy};
 use axum::Router;
 use axum::handler::Handler;
@@ -94,7 +94,7 @@ table! {
         orgs::list, orgs::create, orgs::remove, quotas::set,
         nodes::list, nodes::remove, sites::list,
         drains::list, drains::node_on, drains::node_off, drains::region_on, drains::region_off,
-        volume_moves::create_for_drain,
+        volume_moves::create_for_drain, rebalance::show, rebalance::start,
         join_tokens::list, join_tokens::create, join_tokens::remove,
         ca::status, ca::check, ca::rotate_intermediate, ca::rotate_root, ca::revoke,
         status::held, status::confirm_held,

@@ -4,10 +4,13 @@ use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
 use crate::apps::nodes::expel;
 use crate::apps::{Caller, drains};
+use crate::scheduler::{Load, Reservation};
 use crate::state::store::objects::{DrainMarker, Node, VolumeSet};
 use atoll_api_types::nodes::{AnycastView, ControlView, DrainedBy, HostAbilities, NodeView};
+use atoll_api_types::nodes::{CapacityView, ResourceAmounts};
 use atoll_api_types::states::{AnycastState, NodeState};
 use atoll_model::{NodeName, OrgName, Role, Roles};
+use atoll_wire::record::HostCapacity;
 use atoll_wire::record::anycast_address::Announcement;
 use atoll_wire::record::{AnycastAddress, NodeFacts};
 use axum::extract::{Path, State};
@@ -17,6 +20,21 @@ use http::StatusCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::OwnedMutexGuard;
+
+const fn capacity_view(capacity: HostCapacity, reserved: Reservation) -> CapacityView {
+    let Reservation { memory_bytes, cpu_millis, disk_bytes, instances } = reserved;
+    CapacityView {
+        allocatable: ResourceAmounts {
+            memory_bytes: capacity.memory_bytes,
+            cpu_millis: capacity.cpu_millis,
+            disk_bytes: capacity.disk_bytes,
+            instances: capacity.instances_max,
+        },
+        reserved: ResourceAmounts { memory_bytes, cpu_millis, disk_bytes, instances },
+        memory_used_percent: capacity.memory_used_percent,
+        disk_used_percent: capacity.disk_used_percent,
+    }
+}
 
 fn anycast_view(said: &AnycastAddress, alive: bool) -> AnycastView {
     let (state, reason) = match said.announcement() {
@@ -49,6 +67,7 @@ pub(in crate::api) fn views(api: &Api) -> Vec<NodeView> {
     let conflicts = conflicts(world.nodes.values().filter(|seen| seen.alive).map(|seen| &seen.facts));
     let names: BTreeSet<&NodeName> = stored.iter().map(|node| &node.name).chain(world.nodes.keys()).collect();
     let seats = api.cluster.seats();
+    let load = api.store.read(|store| Load::read(store, |_| true));
     let view = |name: &NodeName| {
         let joined = stored.iter().find(|node| node.name == *name);
         let seen = world.nodes.get(name);
@@ -86,6 +105,7 @@ pub(in crate::api) fn views(api: &Api) -> Vec<NodeView> {
                 containers: features.container_engine,
                 image_builds: features.image_builds,
             }),
+            capacity: facts.host_capacity.map(|capacity| capacity_view(capacity, load.reserved(name))),
             labels: facts.labels.clone(),
             state: is.state(attached, roles),
             drained: drained.get(name).map(|input| DrainedBy {

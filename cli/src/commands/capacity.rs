@@ -1,0 +1,121 @@
+//! `atoll nodes capacity`, `atoll rebalance`
+
+use super::{api, api_to_change};
+use crate::api::Api;
+use crate::args::{Global, RebalanceArgs};
+use crate::failure::{Failure, Outcome};
+use crate::out::{self, Column, Format};
+use atoll_api_types::decode;
+use atoll_api_types::nodes::{CapacityView, InstanceMove, NodeView, RebalancePlan};
+use atoll_model::size::format_size;
+use http::Method;
+use serde_json::json;
+use std::time::{Duration, Instant};
+
+const PATH: &str = "/v1/rebalance";
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(300);
+/// Moves change the use of hosts, which could call for further ones without end.
+const ROUNDS_MAX: usize = 32;
+
+pub(super) async fn show(global: &Global) -> Outcome {
+    let nodes: Vec<NodeView> = api(global)?.list_as("/v1/nodes").await?;
+    let hosts = nodes.iter().filter(|node| !node.removed).filter_map(|node| Some((node, node.capacity?)));
+    if global.output == Format::Json {
+        out::json(&hosts.map(|(node, capacity)| json!({ "name": node.name, "region": node.region, "capacity": capacity })).collect());
+        return Ok(());
+    }
+    let rows = hosts.clone().map(|(node, capacity)| {
+        let CapacityView { allocatable, reserved, .. } = capacity;
+        let sizes = |part, total| format!("{} / {}", format_size(part), format_size(total));
+        let percent = |used| node.alive.then(|| format!("{used} %"));
+        json!({
+            "name": node.name,
+            "region": node.region,
+            "instances": reserved.instances,
+            "cpu": format!("{} / {}", reserved.cpu_millis as f64 / 1e3, allocatable.cpu_millis / 1_000),
+            "memory": sizes(reserved.memory_bytes, allocatable.memory_bytes),
+            "memory_used": percent(capacity.memory_used_percent),
+            "disk": sizes(reserved.disk_bytes, allocatable.disk_bytes),
+            "disk_used": percent(capacity.disk_used_percent),
+        })
+    });
+    let columns = [
+        Column("HOST", "name"),
+        Column("REGION", "region"),
+        Column("INSTANCES", "instances"),
+        Column("CPU RESERVED", "cpu"),
+        Column("MEMORY RESERVED", "memory"),
+        Column("USED", "memory_used"),
+        Column("DISK RESERVED", "disk"),
+        Column("USED", "disk_used"),
+    ];
+    out::table(&columns, &Vec::from_iter(rows), "no host reports its capacity; earlier versions don't");
+    for (node, _) in hosts.filter(|(_, host)| host.reserved.memory_bytes > host.allocatable.memory_bytes) {
+        out::note(&format!(
+            "warning: the instances on {} may use more memory than it has: add a host, and run `atoll rebalance`",
+            out::harmless(&node.name)
+        ));
+    }
+    Ok(())
+}
+
+pub(super) async fn rebalance(args: RebalanceArgs, global: &Global) -> Outcome {
+    let plan = match args.dry_run {
+        true => {
+            api(global)?.get_as::<RebalancePlan>(PATH).await.inspect(|plan| note_moves("would move", plan))?
+        }
+        false => move_all(&api_to_change(global)?).await?,
+    };
+    match (plan.pending.first(), plan.moves.len()) {
+        (Some(cluster), _) => {
+            out::note(&format!("an instance of {} is still moving", out::harmless(cluster)))
+        }
+        (None, 0) => out::note(
+            "nothing to move; services with volumes, singletons, and those that are changing or unhealthy stay",
+        ),
+        (None, _) if args.dry_run => {}
+        (None, count) => out::note(&format!("done: {count} moved; `atoll nodes capacity` shows the result")),
+    }
+    if global.output == Format::Json {
+        out::json(&json!(plan));
+    }
+    Ok(())
+}
+
+async fn move_all(api: &Api) -> Outcome<RebalancePlan> {
+    let mut all = RebalancePlan::default();
+    for _ in 0..ROUNDS_MAX {
+        if next_round(api).await?.moves.is_empty() {
+            return Ok(all);
+        }
+        let round: RebalancePlan = decode(&api.change(Method::POST, PATH, None).await?)?;
+        note_moves("moving", &round);
+        all.moves.extend(round.moves);
+    }
+    Err(Failure::failed(format!("the hosts are not even after {} moves", all.moves.len()))
+        .fix("run the command again"))
+}
+
+/// Waits until the instances of the previous round are replaced.
+async fn next_round(api: &Api) -> Outcome<RebalancePlan> {
+    let start = Instant::now();
+    loop {
+        let plan: RebalancePlan = api.get_as(PATH).await?;
+        let Some(cluster) = plan.pending.first() else { return Ok(plan) };
+        if start.elapsed() > ROUND_TIMEOUT {
+            let what = format!(
+                "the new instance of {} does not become healthy; the old one serves on",
+                out::harmless(cluster)
+            );
+            return Err(Failure::failed(what).fix("`atoll status` in that organization says why"));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn note_moves(verb: &str, plan: &RebalancePlan) {
+    for InstanceMove { cluster, from, to, .. } in &plan.moves {
+        out::note(&out::harmless(&format!("{verb} an instance of {cluster} from {from} to {to}")));
+    }
+}
