@@ -25,6 +25,8 @@ const COLUMNS: [Column; 8] = [
 ];
 /// How often a job's state is asked for while it has no output to follow.
 const ASK_EVERY: Duration = Duration::from_millis(200);
+/// Every job waits a moment for its host.
+const QUEUED_AFTER: Duration = Duration::from_secs(2);
 /// Added to a signal's number for the exit code, as shells do.
 const SIGNAL_BASE: i32 = 128;
 
@@ -77,6 +79,7 @@ pub(super) async fn follow(api: &Api, app: &str, id: &str, format: Format, as_no
     let mut is_shown = format == Format::Json;
     let mut has_printed = is_shown;
     let mut is_away = false;
+    let (start, mut queue_reason) = (std::time::Instant::now(), None);
     loop {
         match api.get(&path).await.and_then(|report| Ok((decode::<JobView>(&report)?, report))) {
             Err(failure) if failure.exit == Exit::Unreachable => {
@@ -105,7 +108,15 @@ pub(super) async fn follow(api: &Api, app: &str, id: &str, format: Format, as_no
                 }
                 return Ok(report);
             }
-            Ok(_) => is_away = false,
+            Ok((job, _)) => {
+                is_away = false;
+                if start.elapsed() > QUEUED_AFTER && job.queued != queue_reason {
+                    queue_reason = job.queued;
+                    queue_reason
+                        .iter()
+                        .for_each(|why| out::note(&format!("  queued: {}", out::harmless(why))));
+                }
+            }
         }
         tokio::time::sleep(ASK_EVERY).await;
     }

@@ -14,6 +14,7 @@ use atoll_model::{
     AppName, ClusterName, InstanceId, NodeName, OrgName, RegionName, RevisionId, Role, SecretName,
 };
 use serde_json::json;
+use std::collections::BTreeMap;
 
 /// Maximum unfinished builds of an organization.
 const OPEN_MAX: usize = 16;
@@ -172,6 +173,42 @@ pub(crate) fn obstacle(world: &World, regions: &[RegionName], build: &JobBuild) 
         false => "no host runs builds: they are of an earlier version, or `host.builds.enabled` is off",
     };
     (!has_builder(world, regions, build)).then_some(why)
+}
+
+/// Sorts open jobs, given oldest first, so that organizations take turns at the builders: first the one with the fewest
+/// builds under way, and of equals the one whose last start is longest ago.
+pub(crate) fn in_fair_order<'a>(jobs: impl Iterator<Item = &'a Job> + Clone) -> Vec<&'a Job> {
+    let mut turns = BTreeMap::<&OrgName, (usize, u64)>::new();
+    for (job, place) in
+        jobs.clone().filter(|job| job.build.is_some()).filter_map(|job| Some((job, job.place.as_ref()?)))
+    {
+        let (ahead, started_ms) = turns.entry(&job.cluster.org).or_default();
+        (*ahead, *started_ms) = (*ahead + usize::from(job.end.is_none()), place.at_ms.max(*started_ms));
+    }
+    let mut ranked = Vec::from_iter(jobs.map(|job| {
+        let turn = turns.entry(&job.cluster.org).or_default();
+        let is_queued = job.build.is_some() && job.place.is_none();
+        turn.0 += usize::from(is_queued);
+        (is_queued.then_some(*turn), job)
+    }));
+    ranked.sort_by_key(|(turn, _)| *turn);
+    ranked.into_iter().map(|(_, job)| job).collect()
+}
+
+/// Why a build has no host yet; `None` for any other job.
+pub(crate) fn queue_reason(store: &Store, world: &World, job: &Job) -> Option<String> {
+    let build = job.build.as_ref().filter(|_| job.place.is_none() && job.end.is_none())?;
+    let of_app = store.list::<Job>(&format!("{}/", job.cluster));
+    Some(match of_app.iter().find(|other| other.place.is_some() && other.end.is_none()) {
+        Some(other) => format!("the app's build {} comes first", other.id),
+        None if !has_builder(world, &job.regions, build) => {
+            "no host of its regions runs builds now".to_owned()
+        }
+        None if hosts_in(world, &job.regions).all(|(_, node)| awaits_probe(node, build)) => {
+            "the hosts are testing their builders".to_owned()
+        }
+        None => format!("each host runs {OF_HOST_MAX} builds at a time, and organizations take turns"),
+    })
 }
 
 /// Where a build can run now.

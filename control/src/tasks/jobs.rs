@@ -341,7 +341,7 @@ impl Jobs {
             let world = self.world.borrow_and_update().clone();
             silence.0.retain(|id, _| known.open.contains_key(id));
             let mut building = known.running_builds();
-            for job in known.open.values() {
+            for job in builds::in_fair_order(known.open.values()) {
                 if ending.of.contains(&job.id) {
                     continue;
                 }

@@ -53,6 +53,7 @@ fn view(job: &Job, revision: Option<&Revision>) -> JobView {
         why: end.map(|end| end.why.clone()).unwrap_or_default(),
         stopping: job.is_stopping,
         host_lost: false,
+        queued: None,
         result: job.result().cloned(),
     }
 }
@@ -63,7 +64,8 @@ fn revision(api: &Api, job: &Job) -> Option<Revision> {
 
 fn shown(api: &Api, job: &Job) -> JobView {
     let host_lost = jobs::lost_host(&api.store, &api.world(), job).is_some();
-    JobView { host_lost, ..view(job, revision(api, job).as_ref()) }
+    let queued = crate::apps::builds::queue_reason(&api.store, &api.world(), job);
+    JobView { host_lost, queued, ..view(job, revision(api, job).as_ref()) }
 }
 
 /// Finds a job of the organization by its id.

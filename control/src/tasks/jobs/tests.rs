@@ -201,3 +201,22 @@ fn builds_of_an_app_run_one_at_a_time_on_hosts_that_can_and_have_room() {
     build.order.recipe.makes_image = true;
     assert_eq!(decide("d", &build, &world), "give up");
 }
+
+#[test]
+fn organizations_take_turns_at_the_builders() {
+    let build = |org: &str| {
+        let (source, order) = (atoll_model::Bundle { digest: String::new(), size: 0 }, Default::default());
+        let build =
+            JobBuild { service: "web".parse().unwrap(), key: String::new(), source, order, result: None };
+        Job {
+            cluster: format!("{org}/shop/atoll-build").parse().unwrap(),
+            build: Some(build.into()),
+            ..job(None)
+        }
+    };
+    let mut ended = Job { end: Some(JobEnd::default()), ..placed(build("b")) };
+    ended.place.as_mut().unwrap().at_ms = 5;
+    let jobs = [vec![placed(build("a")), ended], ["a", "a", "b", "b", "c"].map(build).into()].concat();
+    let queue = builds::in_fair_order(jobs.iter()).into_iter().filter(|job| job.place.is_none());
+    assert_eq!(String::from_iter(queue.map(|job| job.cluster.org.as_str())), "cbaba");
+}
