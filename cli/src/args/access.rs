@@ -105,7 +105,7 @@ pub(crate) enum OrgsCommand {
         name: OrgName,
     },
     /// Show an organization's quotas and what it uses, or set some; `none` removes one
-    Quota(super::QuotaArgs),
+    Quota(Box<super::QuotaArgs>),
     /// Remove an organization without apps, including its tokens and audit log
     Remove {
         /// The organization's name

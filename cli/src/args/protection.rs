@@ -92,4 +92,16 @@ pub(crate) struct QuotaArgs {
     /// Requests to all apps at all edges, such as 1000/s or 5000000/d
     #[arg(long, value_name = "RATE")]
     pub requests: Option<String>,
+    /// The sum of `resources.memory` over all instances, such as 8GiB
+    #[arg(long, value_name = "SIZE")]
+    pub memory: Option<String>,
+    /// The sum of `resources.cpu` over all instances
+    #[arg(long, value_name = "CPUS")]
+    pub cpu: Option<String>,
+    /// The `resources.memory` of services that are deployed without one
+    #[arg(long, value_name = "SIZE")]
+    pub default_memory: Option<String>,
+    /// The `resources.cpu` of services that are deployed without one, such as 0.5
+    #[arg(long, value_name = "CPUS")]
+    pub default_cpu: Option<String>,
 }

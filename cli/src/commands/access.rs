@@ -62,7 +62,7 @@ pub(super) async fn orgs(command: OrgsCommand, global: &Global) -> Outcome {
                 ),
             );
         }
-        OrgsCommand::Quota(args) => quotas::run(args, global).await?,
+        OrgsCommand::Quota(args) => quotas::run(*args, global).await?,
         OrgsCommand::Remove { name } => {
             let path = format!("/v1/orgs/{}", encode(name.as_str()));
             let removed = api_to_change(global)?.change(Method::DELETE, &path, None).await?;

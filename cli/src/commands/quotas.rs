@@ -14,18 +14,45 @@ use http::Method;
 use serde_json::{Map, Value, json};
 
 /// Each quota's flag, and its name in the API.
-const QUOTAS: [(&str, &str); 6] = [
+const QUOTAS: [(&str, &str); 10] = [
     ("apps", "apps"),
     ("instances", "instances"),
     ("domains", "domains"),
     ("bundles", "bundle_bytes"),
     ("addresses", "addresses"),
     ("requests", "requests"),
+    ("memory", "memory_bytes"),
+    ("cpu", "cpu_millis"),
+    ("default-memory", "default_memory_bytes"),
+    ("default-cpu", "default_cpu_millis"),
 ];
 
 pub(super) async fn run(args: QuotaArgs, global: &Global) -> Outcome {
-    let QuotaArgs { org, apps, instances, domains, bundles, addresses, requests } = args;
-    let given = QUOTAS.into_iter().zip([apps, instances, domains, bundles, addresses, requests]);
+    let QuotaArgs {
+        org,
+        apps,
+        instances,
+        domains,
+        bundles,
+        addresses,
+        requests,
+        memory,
+        cpu,
+        default_memory,
+        default_cpu,
+    } = args;
+    let given = QUOTAS.into_iter().zip([
+        apps,
+        instances,
+        domains,
+        bundles,
+        addresses,
+        requests,
+        memory,
+        cpu,
+        default_memory,
+        default_cpu,
+    ]);
     let changes =
         given.filter_map(|((flag, key), text)| Some(read(flag, &text?).map(|value| (key.to_owned(), value))));
     let changes = changes.collect::<Outcome<Map<_, _>>>()?;
@@ -60,7 +87,13 @@ pub(super) async fn run(args: QuotaArgs, global: &Global) -> Outcome {
 fn read(flag: &str, text: &str) -> Outcome<Value> {
     let value = match flag {
         _ if text == "none" => Ok(Value::Null),
-        "bundles" => parse_size(text).map(Value::from),
+        "bundles" | "memory" | "default-memory" => parse_size(text).map(Value::from),
+        "cpu" | "default-cpu" => text
+            .parse::<f64>()
+            .ok()
+            .filter(|cpus| (0.0..1e6).contains(cpus))
+            .map(|cpus| json!((cpus * 1e3).round() as u64))
+            .ok_or_else(|| "expected a number of processors, such as 0.5, or `none`".to_owned()),
         "requests" => text.parse::<Rate>().map(|rate| json!(rate)),
         _ => {
             text.parse::<u64>().map(Value::from).map_err(|_| "expected a whole number, or `none`".to_owned())
@@ -71,7 +104,11 @@ fn read(flag: &str, text: &str) -> Outcome<Value> {
 
 fn shown(all: &Value, key: &str) -> Option<String> {
     let value = all.get(key).filter(|value| !value.is_null())?;
-    Some(value.as_u64().filter(|_| key.ends_with("_bytes")).map_or_else(|| out::cell(value), format_size))
+    Some(match value.as_u64() {
+        Some(bytes) if key.ends_with("_bytes") => format_size(bytes),
+        Some(millis) if key.ends_with("_millis") => (millis as f64 / 1e3).to_string(),
+        _ => out::cell(value),
+    })
 }
 
 /// The quotas that are set, for one cell of a table.

@@ -74,6 +74,18 @@ pub struct Quotas {
     /// HTTP requests to all apps at all edges, such as `1000/s` or `5000000/d`.
     #[schema(value_type = Option<String>)]
     pub requests: Option<Rate>,
+    /// The sum of `resources.memory` over the instances that count for `instances`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_bytes: Option<u64>,
+    /// The same for `resources.cpu`, in thousandths of a processor.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_millis: Option<u64>,
+    /// The `resources.memory` of services that are deployed without one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_memory_bytes: Option<u64>,
+    /// The same for `resources.cpu`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_cpu_millis: Option<u32>,
 }
 
 /// An organization's quotas.
@@ -95,4 +107,6 @@ pub struct QuotaUsage {
     pub domains: usize,
     pub bundle_bytes: u64,
     pub addresses: u64,
+    pub memory_bytes: u64,
+    pub cpu_millis: u64,
 }

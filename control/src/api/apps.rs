@@ -27,6 +27,7 @@ use super::pages::PageQuery;
 use super::preconditions::Preconditions;
 use super::{Api, Problem, policy};
 use crate::apps::declared::DeclaredApp;
+use crate::apps::quotas;
 use crate::apps::validate::{ineffective_settings, unused_hosts};
 use crate::apps::{Caller, DeployRejection, accept, accept_delete, plan_changes};
 use crate::apps::{
@@ -219,6 +220,7 @@ pub(super) async fn deploy(
         (options.preview_ttl_ms.or(kept_expiry_ms).is_some(), options.from_backup.as_ref());
     let data = DataOptions { is_preview, from_backup, allow_egress: options.allow_egress };
     crate::apps::gateway_selection::resolve(&api.world(), &mut compiled)?;
+    quotas::apply_defaults(&quotas::of(api.store.get(caller.org.as_str())), &mut compiled.services);
     preview_data::guard(&api, &caller, data, &mut compiled)?;
     let mut warnings = match options.preview_ttl_ms {
         Some(_) => api.store.read(|store| preview::secrets::resolve_app(store, &caller.org, &mut compiled)),

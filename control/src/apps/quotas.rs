@@ -14,14 +14,29 @@ const ADDRESSES_OF_OPERATOR: u64 = 2_000_000;
 
 /// A change would take an organization beyond a quota.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the organization's quota of {what} is {most}, and this would make {wanted}: use fewer, or ask the operator for `atoll orgs quota {org} --{what} {wanted}`"
-)]
-pub(crate) struct OverQuota {
-    org: String,
-    what: &'static str,
-    most: u64,
-    wanted: u64,
+pub(crate) enum OverQuota {
+    #[error(
+        "the organization's quota of {what} is {most}, and this would make {wanted}: use {less}, or ask the operator for \
+         `atoll orgs quota {org} --{what} {wanted}`",
+        most = amount(what, *most),
+        wanted = amount(what, *wanted),
+        less = if what.ends_with('s') { "fewer" } else { "less" }
+    )]
+    Exceeded { org: String, what: &'static str, most: u64, wanted: u64 },
+    #[error(
+        "the organization has a quota of {what}, so each service needs `resources.{what}`: add that, or ask the operator \
+         for `atoll orgs quota {org} --default-{what} …`"
+    )]
+    Unlimited { org: String, what: &'static str },
+}
+
+/// An amount, as the flag of its quota takes it.
+fn amount(what: &str, value: u64) -> String {
+    match what {
+        "memory" => format!("{}MiB", value.div_ceil(1 << 20)),
+        "cpu" => (value as f64 / 1e3).to_string(),
+        _ => value.to_string(),
+    }
 }
 
 /// The quotas of an organization, given what the store has for it.
@@ -56,7 +71,7 @@ fn check(
     let Some(most) = most else { return Ok(()) };
     let (before, wanted) = usage();
     if wanted > most.max(before) {
-        Err(OverQuota { org: org.to_owned(), what, most, wanted })
+        Err(OverQuota::Exceeded { org: org.to_owned(), what, most, wanted })
     } else {
         Ok(())
     }
@@ -74,14 +89,14 @@ pub(crate) fn check_deploy(
         let apps = change.list::<App>(&prefix);
         (apps.len() as u64, apps.iter().filter(|other| other.app != *app).count() as u64 + 1)
     })?;
-    check(org.as_str(), "instances", quotas.instances, || {
+    let usage = |measure: &dyn Fn(&ServiceSpec) -> u64| {
         let (replaced, kept): (Vec<_>, Vec<_>) =
             change.list::<Service>(&prefix).into_iter().partition(|service| {
                 service.cluster.app == *app
                     && (hosts.is_some() || specs.contains_key(&service.cluster.service))
             });
         let [replaced, kept] =
-            [replaced, kept].map(|services| instances(&services, |tail| change.get_raw(tail)));
+            [replaced, kept].map(|services| total(&services, |tail| change.get_raw(tail), measure));
         let stored = hosts_of(change, org, app).now;
         let targets =
             hosts.unwrap_or(&stored).iter().flat_map(|host| &host.routes).flat_map(|route| route.targets());
@@ -93,8 +108,31 @@ pub(crate) fn check_deploy(
         });
         let earlier: BTreeMap<_, _> =
             selected.flatten().map(|revision| (revision.id, revision.spec)).collect();
-        (kept + replaced, kept + specs.values().chain(earlier.values()).map(most_instances).sum::<u64>())
-    })
+        (
+            kept.saturating_add(replaced),
+            specs.values().chain(earlier.values()).map(measure).fold(kept, u64::saturating_add),
+        )
+    };
+    check(org.as_str(), "instances", quotas.instances, || usage(&most_instances))?;
+    for (what, most, measure) in
+        [("memory", quotas.memory_bytes, memory as fn(&ServiceSpec) -> u64), ("cpu", quotas.cpu_millis, cpu)]
+    {
+        check(org.as_str(), what, most, || usage(&measure))?;
+        // Programs without a limit could use any amount.
+        check(org.as_str(), what, most.map(|_| 0), || {
+            usage(&|spec| if measure(spec) == 0 { most_programs(spec) } else { 0 })
+        })
+        .map_err(|_| OverQuota::Unlimited { org: org.to_string(), what })?;
+    }
+    Ok(())
+}
+
+/// Gives the organization's default `resources` to the services that have none.
+pub(crate) fn apply_defaults(quotas: &Quotas, specs: &mut BTreeMap<ServiceName, ServiceSpec>) {
+    for ServiceSpec { resources, .. } in specs.values_mut().filter(|spec| most_programs(spec) > 0) {
+        resources.memory_bytes = resources.memory_bytes.or(quotas.default_memory_bytes);
+        resources.cpu_millis = resources.cpu_millis.or(quotas.default_cpu_millis);
+    }
 }
 
 /// Checks that there is room for a custom domain.
@@ -118,9 +156,13 @@ pub(crate) fn addresses_max(org: &str, quotas: &Quotas) -> u64 {
     quotas.addresses.unwrap_or(if is_first { ADDRESSES_OF_OPERATOR } else { ADDRESSES_DEFAULT })
 }
 
-/// How many instances services may come to, so that scaling never meets the quota. Of the revisions that a deploy or a
+/// The most that services may come to by some measure, so that scaling never meets the quota. Of the revisions that a deploy or a
 /// release may end with, the largest counts.
-pub(crate) fn instances(services: &[Service], find: impl Fn(&str) -> Option<Revision>) -> u64 {
+pub(crate) fn total(
+    services: &[Service],
+    find: impl Fn(&str) -> Option<Revision>,
+    measure: impl Fn(&ServiceSpec) -> u64,
+) -> u64 {
     let of_service = |service: &Service| {
         let released = service.release.as_ref().map(|release| &release.revision);
         let ids = service.target.iter().chain(&service.current).chain(released);
@@ -128,12 +170,25 @@ pub(crate) fn instances(services: &[Service], find: impl Fn(&str) -> Option<Revi
         let selected =
             service.kept.iter().filter(|id| service.pages.iter().all(|pages| pages.revision != **id));
         let selected = selected.filter_map(|id| find(&Revision::tail(&service.cluster, id)));
-        let most = |revision: Revision| most_instances(&revision.spec);
-        Some(revisions.map(most).max()? + selected.map(most).sum::<u64>())
+        let most = |revision: Revision| measure(&revision.spec);
+        Some(selected.map(most).fold(revisions.map(most).max()?, u64::saturating_add))
     };
-    services.iter().filter_map(of_service).sum()
+    services.iter().filter_map(of_service).fold(0, u64::saturating_add)
 }
 
-fn most_instances(spec: &ServiceSpec) -> u64 {
+pub(crate) fn memory(spec: &ServiceSpec) -> u64 {
+    most_programs(spec).saturating_mul(spec.resources.memory_bytes.unwrap_or(0))
+}
+
+pub(crate) fn cpu(spec: &ServiceSpec) -> u64 {
+    most_programs(spec).saturating_mul(spec.resources.cpu_millis.map_or(0, u64::from))
+}
+
+/// A service without instances still runs jobs.
+fn most_programs(spec: &ServiceSpec) -> u64 {
+    if spec.is_external() || spec.site.is_some() { 0 } else { most_instances(spec).max(1) }
+}
+
+pub(crate) fn most_instances(spec: &ServiceSpec) -> u64 {
     spec.regions.values().filter(|_| !spec.is_external()).map(|scale| u64::from(scale.max)).sum()
 }

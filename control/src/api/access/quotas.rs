@@ -8,7 +8,7 @@ use crate::apps::quotas::{self, OverQuota};
 use crate::state::caller::Caller;
 use crate::state::store::objects::{App, Domain};
 use atoll_api_types::orgs::{QuotaUsage, QuotaView, Quotas};
-use atoll_model::{NameError, OrgName};
+use atoll_model::{NameError, OrgName, Resources, ServiceSpec};
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use axum::{Extension, Json};
@@ -33,9 +33,14 @@ pub(in crate::api) async fn show(
     crate::api::apps::bundles::blocking(move || {
         let (store, prefix) = (&api.store, format!("{org}/"));
         let set = quotas::of(store.get(org.as_str()));
+        let services = store.list(&prefix);
+        let total =
+            |measure: fn(&ServiceSpec) -> u64| quotas::total(&services, |tail| store.get_raw(tail), measure);
         let used = QuotaUsage {
             apps: store.tails::<App>(&prefix).len(),
-            instances: quotas::instances(&store.list(&prefix), |tail| store.get_raw(tail)),
+            instances: total(quotas::most_instances),
+            memory_bytes: total(quotas::memory),
+            cpu_millis: total(quotas::cpu),
             domains: store.list::<Domain>(&prefix).iter().filter(|domain| domain.own).count(),
             bundle_bytes: api.bundles.used(&org)?,
             addresses: addresses::count(&store.list(&prefix)),
@@ -67,6 +72,14 @@ pub(in crate::api) async fn set(
             most >> 20
         );
         return Err(Problem::invalid("bundle_bytes", what));
+    }
+    let defaults = Resources {
+        memory_bytes: wanted.default_memory_bytes,
+        cpu_millis: wanted.default_cpu_millis,
+        processes: None,
+    };
+    if let Some((field, why)) = defaults.faults().pop() {
+        return Err(Problem::invalid(format!("default_{field}"), why));
     }
     request.caller.asked.note(&serde_json::to_string(&wanted).unwrap_or_default());
     change(&api, request, move |change| {
