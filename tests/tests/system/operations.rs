@@ -19,6 +19,7 @@ pub(crate) mod operating;
 mod removed_hosts;
 mod rolling_restart;
 mod scale;
+mod scheduling;
 pub(crate) mod second_machine;
 pub(crate) mod settings;
 mod staging;

@@ -1,0 +1,80 @@
+//! Instances go to hosts that have room and the right labels, within their organization's quotas.
+
+use crate::support::extra_host::ExtraHost;
+use atoll_testkit::{CliOutput, Load, Options, Platform, require, wait_until};
+use atoll_tests::shop_manifest;
+use std::time::Duration;
+
+/// Runs a command on the app `app`, whose service has these further keys.
+fn with_keys(platform: &Platform, command: &str, (app, count): (&str, u32), keys: &str) -> CliOutput {
+    let manifest =
+        shop_manifest(app, &[("cdg", count)]).replace("public = true", &format!("public = true\n{keys}"));
+    platform.atoll().run_in(&platform.manifest(app, &manifest), &[command])
+}
+
+#[track_caller]
+fn assert_refused(output: &CliOutput, text: &str) {
+    assert!(output.code != 0 && output.stderr.contains(text), "{output:?}");
+}
+
+#[test]
+fn growth_needs_room_and_quota() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let capacity =
+        || platform.operator().run(&["nodes", "capacity", "-o", "json"]).json()[0]["capacity"].clone();
+    let mebibytes = (capacity()["allocatable"]["memory_bytes"].as_u64().unwrap() >> 20) * 2 / 3;
+    let large = format!("resources = {{ memory = \"{mebibytes}MiB\" }}");
+    let run = |command, app, keys: &str| with_keys(&platform, command, (app, 1), keys);
+    let _first = run("deploy", "shop", &large).expect_code(0);
+    for command in ["plan", "deploy"] {
+        assert_refused(&run(command, "blog", &large), "instance 1 of 1: cdg1-host has");
+    }
+    assert_refused(&platform.atoll().run(&["scale", "shop/web", "cdg=2"]), "instance 2 of 2");
+    assert_refused(&run("plan", "blog", "resources = { cpu = 1000 }"), "CPUs, not 1000");
+
+    let quota =
+        |flag, value| drop(platform.operator().run(&["orgs", "quota", "globex", flag, value]).expect_code(0));
+    quota("--memory", "1MiB");
+    let _rolls_in_place =
+        run("deploy", "shop", &format!("{large}\nlabels = {{ version = \"2\" }}")).expect_code(0);
+    assert_eq!(capacity()["reserved"]["memory_bytes"], mebibytes << 20);
+    assert_refused(&run("deploy", "blog", ""), "each service needs `resources.memory`");
+    quota("--default-memory", "64MiB");
+    assert_refused(&run("deploy", "blog", ""), &format!("--memory {}MiB", 5 * (mebibytes + 64)));
+}
+
+#[test]
+fn a_new_host_gets_its_share_without_a_failed_request() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let pinned = || with_keys(&platform, "deploy", ("pinned", 1), "host_selector = \"host = cdg1-extra\"");
+    let on_extra = |app| platform.instances(app).iter().filter(|one| one["host"] == "cdg1-extra").count();
+    let _first = with_keys(&platform, "deploy", ("shop", 2), "").expect_code(0);
+    assert_refused(&pinned(), "cdg1-host does not match `host_selector`");
+
+    let mut extra = ExtraHost::join(&platform, "cdg1-extra");
+    let load = Load::start(platform.load_targets("shop", "/json"), 20);
+    let moves = || {
+        platform.operator().run(&["rebalance", "-o", "json"]).expect_code(0).json()["moves"]
+            .as_array()
+            .unwrap()
+            .len()
+    };
+    assert_eq!((moves(), on_extra("shop"), moves()), (1, 1, 0));
+    wait_until("the old instance has ended", Duration::from_secs(60), || {
+        platform.instances("shop").len() == 2
+    });
+    load.stop().expect_no_failure("a rebalance");
+
+    let _second = pinned().expect_code(0);
+    assert_eq!(on_extra("pinned"), 1);
+    extra.power_off(&[]);
+    wait_until("the status has the reason", Duration::from_secs(60), || {
+        platform.atoll().run(&["status", "pinned"]).stderr.contains("cdg1-host does not match")
+    });
+    extra.power_on(&platform);
+    wait_until("the host has its instance again", Duration::from_secs(60), || {
+        platform.instances("pinned")[0]["state"] == "healthy"
+    });
+}
