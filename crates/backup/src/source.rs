@@ -3,9 +3,13 @@
 mod file_read;
 mod root;
 mod sqlite;
+mod versions;
 mod walk;
 mod writes;
 
+#[cfg(test)]
+pub(crate) use tests::wait_until_settled;
+pub(crate) use versions::FileVersions;
 pub(crate) use writes::Inconsistency;
 
 use file_read::FileRead;
@@ -51,8 +55,8 @@ pub(crate) struct Selection<'a> {
     pub paths: &'a [PathBuf],
     /// Paths below the folder that are left out.
     pub exclude: &'a [String],
-    /// Whether a program may write to them meanwhile.
-    pub is_in_use: bool,
+    /// Set if a program may write to them.
+    pub versions: Option<FileVersions>,
     /// The version of the files, if their owner counts versions.
     pub generation: Option<u64>,
 }
@@ -64,6 +68,7 @@ struct ReadContext {
     unreadable: FirstReadError,
     /// `None` if no program writes to the files.
     writes: Option<ConcurrentWrites>,
+    versions: Option<FileVersions>,
 }
 
 type Listing = Flatten<std::option::IntoIter<Walk>>;
@@ -85,7 +90,7 @@ impl ReadContext {
 
 impl BackupSource {
     pub(crate) fn new(
-        &Selection { folder, paths, exclude, is_in_use, .. }: &Selection<'_>,
+        &Selection { folder, paths, exclude, versions, .. }: &Selection<'_>,
     ) -> RusticResult<Self> {
         let root = Root::new(folder).map_err(|cause| {
             RusticError::with_source(ErrorKind::InputOutput, "The folder can't be opened.", cause)
@@ -97,7 +102,8 @@ impl BackupSource {
             paths: paths.to_vec(),
             excluded: excluded.collect(),
             unreadable: FirstReadError::default(),
-            writes: is_in_use.then(|| ConcurrentWrites::new(folder, SystemTime::now())),
+            versions,
+            writes: versions.map(|_| ConcurrentWrites::new(folder, SystemTime::now())),
         })))
     }
 
@@ -153,7 +159,7 @@ impl Iterator for Entries {
                     .is_none_or(|file| file.as_ref().is_ok_and(|file| copy.as_path() <= file.path()))
             };
             if self.copies.keys().next().is_some_and(is_next) {
-                return self.copies.pop_first().map(|(_, copy)| Ok(copy));
+                return self.copies.pop_first().map(|(_, copy)| Ok(self.stamp(copy)));
             }
             let entry = match self.files.next()? {
                 Ok(listed) => self.examine(listed),
@@ -163,7 +169,7 @@ impl Iterator for Entries {
                 }
             };
             if let Some(entry) = entry.filter(|entry| !self.copy_database(entry)) {
-                return Some(Ok(entry));
+                return Some(Ok(self.stamp(entry)));
             }
         }
     }
@@ -183,6 +189,13 @@ impl Entries {
         let result = LocalSourceSaveOptions::default().map_entry(listed);
         let node = result.inspect_err(|error| self.context.note_error(&path, error)).ok()?.node;
         Some(ReadSourceEntry { open: Some(self.file(&path, None)), path, node })
+    }
+
+    fn stamp(&self, mut entry: ReadSourceEntry<File>) -> ReadSourceEntry<File> {
+        if let Some(versions) = self.context.versions.filter(|_| entry.node.is_file()) {
+            versions.stamp(&mut entry.node.meta);
+        }
+        entry
     }
 
     fn file(&self, path: &Path, copy: Option<fs::File>) -> File {

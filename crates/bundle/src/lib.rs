@@ -12,6 +12,8 @@
 
 mod batch_head;
 mod digest;
+#[cfg(target_os = "linux")]
+pub mod file_times;
 mod list;
 mod pack;
 mod path;

@@ -4,20 +4,14 @@ use crate::error::{TransferError, at};
 use crate::index::{self, Entries};
 use crate::message::Message;
 use crate::scanner::{ScanPolicy, Scanner, WrittenBlocks};
-use rustix::fs::{Stat, fstatfs};
+use atoll_bundle::file_times::{SETTLED_AFTER, notes_mapped_writes};
+use rustix::fs::Stat;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
-
-/// How old a file's last change must be, before its version is relied on. Times are coarse, and a write sets them before
-/// its data is there.
-const SETTLED_AFTER: Duration = Duration::from_secs(3);
-/// The file systems that note a write through a memory map at once, if the page was clean: ext4, XFS and Btrfs. On
-/// others, each pass reads everything.
-const NOTING_FILE_SYSTEMS: [u32; 3] = [0xef53, 0x5846_5342, 0x9123_683e];
 
 /// Sends the changes of some folders.
 #[derive(Debug)]
@@ -61,9 +55,7 @@ impl Sender {
         is_last: bool,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<PassTotals, TransferError> {
-        let notes_writes =
-            fstatfs(&self.root).is_ok_and(|disk| NOTING_FILE_SYSTEMS.contains(&(disk.f_type as u32)));
-        let settled_after = (notes_writes && !is_last).then_some(self.settled_after);
+        let settled_after = (notes_mapped_writes(&self.root) && !is_last).then_some(self.settled_after);
         let mut policy =
             SendPolicy { output, is_cancelled, settled_after, buffer: Vec::new(), sent_bytes: 0 };
         let mut scanner = Scanner::new(&mut policy, self.keeps_owners, !is_last);

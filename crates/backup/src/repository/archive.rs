@@ -2,7 +2,7 @@
 
 use super::staging::SnapshotStaging;
 use super::{BackupError, GENERATION_TAG, REPAIR_TAG, ReadBack, Repository, Retention, StoredBackup, kept};
-use crate::source::{BackupSource, FirstReadError, Inconsistency, Selection};
+use crate::source::{BackupSource, FileVersions, FirstReadError, Inconsistency, Selection};
 use rustic_core::repofile::SnapshotFile;
 use rustic_core::{
     BackupOptions, LimitOption, OpenStatus, ParentOptions, PruneOptions, Repository as Restic,
@@ -44,8 +44,13 @@ impl Repository {
         retention: Retention,
         read_back: ReadBack,
     ) -> Result<Vec<StoredBackup>, BackupError> {
-        let selection =
-            Selection { folder, paths: &[folder.to_owned()], exclude, is_in_use: true, generation };
+        let selection = Selection {
+            folder,
+            paths: &[folder.to_owned()],
+            exclude,
+            versions: Some(FileVersions::begin(folder)),
+            generation,
+        };
         self.archive(&selection, retention, read_back)
     }
 
@@ -75,7 +80,7 @@ impl Repository {
             return Err(BackupError::Unreadable(format!("{} has nothing to back up", folder.display())));
         }
         self.archive(
-            &Selection { folder, paths: &paths, exclude: &[], is_in_use: false, generation: None },
+            &Selection { folder, paths: &paths, exclude: &[], versions: None, generation: None },
             retention,
             read_back,
         )

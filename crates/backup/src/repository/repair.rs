@@ -147,10 +147,10 @@ mod tests {
 
     #[test]
     fn a_backup_after_damage_can_be_restored() {
-        for (kind, rank, is_removed) in
-            [(Data, 0, false), (Data, 0, true), (Data, 1, false), (Snapshots, 0, false)]
-        {
-            let fixture = Fixture::new();
+        let cases = [(Data, 0, false), (Data, 0, true), (Data, 1, false), (Snapshots, 0, false)];
+        for ((kind, rank, is_removed), fixture) in cases.map(|case| (case, Fixture::new())) {
+            // Only then do two backups share their lists of files, and so the damage.
+            crate::source::wait_until_settled(&fixture.path("data/table/rows"));
             assert!(!fixture.back_up().unwrap().follows_repair);
             let file = &fixture.files(kind)[rank];
             if is_removed {
@@ -159,7 +159,9 @@ mod tests {
                 flip(file, 40)
             }
             let backup = fixture.back_up().unwrap();
-            assert!(backup.follows_repair, "{file:?}");
+            let shares_lists =
+                atoll_bundle::file_times::notes_mapped_writes(fs::File::open(fixture.path("data")).unwrap());
+            assert_eq!(backup.follows_repair, shares_lists || (kind, rank) != (Data, 0), "{file:?}");
             assert_eq!(fixture.restored(&backup.id, "table/rows").len(), 80_000);
         }
     }

@@ -98,7 +98,7 @@ fn source_of(files: &[(&str, &str)]) -> (tempfile::TempDir, BackupSource) {
         folder: data.path(),
         paths,
         exclude,
-        is_in_use: true,
+        versions: Some(super::FileVersions::begin(data.path())),
         generation: None,
     })
     .unwrap();
@@ -108,6 +108,13 @@ fn source_of(files: &[(&str, &str)]) -> (tempfile::TempDir, BackupSource) {
         file.metadata().unwrap().modified().unwrap() > start
     });
     (data, source)
+}
+
+pub(crate) fn wait_until_settled(path: &Path) {
+    atoll_testkit::wait_until("the file has settled", Duration::from_secs(30), || {
+        let age = fs::metadata(path).unwrap().modified().unwrap().elapsed();
+        age.is_ok_and(|age| age > atoll_bundle::file_times::SETTLED_AFTER)
+    });
 }
 
 fn read_all(source: &BackupSource) {
@@ -226,4 +233,37 @@ fn a_database_without_a_snapshot_marks_the_backup_if_its_journal_changes() {
         }
         assert_eq!(warning(&source), expected);
     }
+}
+
+#[test]
+fn writes_through_a_memory_map_reach_the_next_backup() {
+    use std::io::Write;
+    use std::process::{Command, Stdio};
+    const WRITER: &str = "import mmap, os, sys\npage = mmap.mmap(os.open(sys.argv[1], os.O_RDWR), 0)\n\
+        while byte := os.read(0, 1): page[:1] = byte; os.write(1, byte)";
+    atoll_testkit::require!("basics");
+    let [data, store, restored] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let repository = Repository { storage: Arc::new(Folder::new(store.path())), password: "a".to_owned() };
+    let path = data.path().join("page");
+    fs::write(&path, "0").unwrap();
+    let mut writer = Command::new("python3")
+        .args(["-c", WRITER])
+        .arg(&path)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    // The second version is backed up when it has settled, and the others at once.
+    for version in ["1", "2", "3"] {
+        writer.stdin.as_mut().unwrap().write_all(version.as_bytes()).unwrap();
+        writer.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        if version == "2" {
+            wait_until_settled(&path);
+        }
+        let backup =
+            repository.back_up(data.path(), &[], Retention::last(1), ReadBack::Structure).unwrap().remove(0);
+        repository.restore(&backup.id, restored.path()).unwrap();
+        assert_eq!(fs::read_to_string(restored.path().join("page")).unwrap(), version);
+    }
+    assert!(writer.wait().unwrap().success());
 }
