@@ -267,3 +267,12 @@ fn writes_through_a_memory_map_reach_the_next_backup() {
     }
     assert!(writer.wait().unwrap().success());
 }
+
+#[test]
+fn a_folder_that_is_swapped_marks_the_backup() {
+    let (data, source) = source_of(&[("current/a", "1"), ("current/b", "1")]);
+    assert_eq!(source.entries().count(), 3);
+    fs::remove_dir_all(data.path().join("current")).unwrap();
+    fs::create_dir(data.path().join("current")).unwrap();
+    assert_eq!(warning(&source), "`current` was moved during the backup");
+}

@@ -4,8 +4,10 @@ use super::file_read::{FileRead, PAUSE_MAX};
 use super::root::Root;
 use super::sqlite::{self, change_time};
 use ignore::DirEntry;
+use std::collections::HashMap;
 use std::fmt;
 use std::fs::{File, Metadata};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -72,10 +74,22 @@ pub(super) struct ConcurrentWrites {
 struct Observations {
     worst: Option<Inconsistency>,
     listed_inodes: Vec<u64>,
+    /// The listed folders, by a hash of their paths.
+    folders: HashMap<u64, FolderIdentity>,
     /// The databases that are read in place, each with the cause.
     failed_copies: Vec<(PathBuf, String)>,
     /// The files that had changed shortly before they were read.
     recent_reads: Vec<(PathBuf, FileRead)>,
+}
+
+/// A folder's inode and time of birth: a new one often gets the inode of one that was just removed.
+type FolderIdentity = (Option<u64>, Option<SystemTime>);
+
+fn identify_folder(entry: &DirEntry) -> Option<(u64, FolderIdentity)> {
+    entry.file_type().filter(|kind| kind.is_dir())?;
+    let mut hasher = DefaultHasher::new();
+    entry.path().hash(&mut hasher);
+    Some((hasher.finish(), (entry.ino(), entry.metadata().ok()?.created().ok())))
 }
 
 impl ConcurrentWrites {
@@ -95,6 +109,8 @@ impl ConcurrentWrites {
 
     pub(super) fn note_listed(&self, entry: &DirEntry) {
         self.observations().listed_inodes.extend(entry.ino());
+        let folder = identify_folder(entry);
+        self.observations().folders.extend(folder);
     }
 
     pub(super) fn note_failed_copy(&self, path: &Path, cause: &io::Error) {
@@ -155,17 +171,23 @@ impl ConcurrentWrites {
         reads.into_iter().find(is_torn).map(|(path, _)| path)
     }
 
-    /// Finds a file that is older than the pass, and was not listed under any name.
-    fn find_missed(&self, root: &Root, listing: impl Iterator<Item = DirEntry>) -> Option<DirEntry> {
+    /// Finds a file that is older than the pass, and was not listed under any name, or a folder that was
+    /// swapped for another, so that the pass may have files of both.
+    fn find_missed(&self, root: &Root, mut listing: impl Iterator<Item = DirEntry>) -> Option<DirEntry> {
         let mut inodes = std::mem::take(&mut self.observations().listed_inodes);
         inodes.sort_unstable();
         let is_older = |metadata: Metadata| {
             metadata.created().or_else(|_| metadata.modified()).is_ok_and(|time| time < self.start)
         };
-        listing
-            .filter(|entry| entry.ino().is_some_and(|inode| inodes.binary_search(&inode).is_err()))
-            .filter(|entry| entry.file_type().is_some_and(|kind| kind.is_file()))
-            .find(|entry| root.open(entry.path()).and_then(|file| file.metadata()).is_ok_and(is_older))
+        let folders = std::mem::take(&mut self.observations().folders);
+        listing.find(|entry| match identify_folder(entry) {
+            Some((path, now)) => folders.get(&path).is_some_and(|before| *before != now),
+            None => {
+                entry.ino().is_some_and(|inode| inodes.binary_search(&inode).is_err())
+                    && entry.file_type().is_some_and(|kind| kind.is_file())
+                    && root.open(entry.path()).and_then(|file| file.metadata()).is_ok_and(is_older)
+            }
+        })
     }
 
     fn observations(&self) -> MutexGuard<'_, Observations> {
