@@ -36,7 +36,7 @@ pub(crate) enum VolumeError {
     Missing { set: ObjectId, cause: String },
     /// The disk was rolled back, or is that of a clone.
     #[error(
-        "the volumes {set} are older than their backup {backup:.8}, as after a rollback of the server's disk: `atoll \
+        "the volumes {set} are older than the backup {backup:.8}, as after a rollback of the server's disk: `atoll \
          backups restore {backup:.8}` brings the newer data back, and `atoll volumes use {set}` goes on without it"
     )]
     Outdated { set: ObjectId, backup: String },

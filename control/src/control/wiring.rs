@@ -216,7 +216,6 @@ impl Wiring {
         let metrics = BackupMetrics::new(&handles.metrics);
         if let Some(location) = api.config.bucket_location().filter(|_| !is_rehearsal(&api.store)) {
             let of_control = ControlBackupLoop {
-                is_current: false.into(),
                 store: store(),
                 world: world(),
                 repositories: repositories.clone(),

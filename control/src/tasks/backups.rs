@@ -5,12 +5,14 @@
 mod catalog;
 mod concurrency;
 pub(crate) mod control;
+mod latest;
 pub(crate) mod removal;
 mod repositories;
 mod restore;
 mod verification;
 
-pub(crate) use catalog::{BackupCatalog, latest_backup};
+pub(crate) use catalog::BackupCatalog;
+pub(crate) use latest::{latest_backup, latest_stored};
 pub(crate) use repositories::{
     InBucket, Lease, LeaseStatus, ListingError, Repositories, RepositoryLocation, repository, serve_replica,
 };

@@ -93,10 +93,12 @@ impl Volumes {
 }
 
 fn compare(identity: Identity, latest: &LatestBackup) -> Identity {
-    match identity.generation.is_some_and(|own| own < latest.generation) {
-        true if latest.is_waived => {
-            Identity { generation: Some(latest.generation), newer_backup: None, ..identity }
-        }
+    match latest.is_of_successor || identity.generation.is_some_and(|own| own < latest.generation) {
+        true if latest.is_waived => Identity {
+            generation: identity.generation.max(Some(latest.generation)),
+            newer_backup: None,
+            ..identity
+        },
         true => Identity { newer_backup: Some(latest.id.clone()), ..identity },
         false if latest.is_scanned => Identity { newer_backup: None, ..identity },
         false => identity,

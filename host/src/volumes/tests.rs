@@ -99,7 +99,7 @@ fn an_earlier_copy_of_the_disk_stays_outdated_until_its_owner_decides() {
     let (volumes, claim) = (Volumes::new(data_dir.path()), claim(1, true));
     let (set, file) = (&claim.set, volumes.folder_of(&claim.set).join(identity::FILE));
     let latest =
-        |generation| LatestBackup { generation, id: "ab".to_owned(), is_waived: false, is_scanned: true };
+        |generation| LatestBackup { generation, id: "ab".to_owned(), is_scanned: true, ..Default::default() };
     let is_outdated = |latest| volumes.check_generation(set, &latest).is_err();
     volumes.provide(&claim).unwrap();
     let (snapshot, listing) = (fs::read(&file).unwrap(), volumes.list().unwrap());
@@ -107,6 +107,7 @@ fn an_earlier_copy_of_the_disk_stays_outdated_until_its_owner_decides() {
     assert_eq!(volumes.next_generation(set, &latest(0)), Some(1));
     assert_eq!(volumes.list().unwrap(), listing, "a backup is no use");
     assert!(!is_outdated(latest(1)) && !is_outdated(latest(0)), "the backup may have failed");
+    assert!(is_outdated(LatestBackup { is_of_successor: true, ..latest(1) }));
 
     fs::write(&file, snapshot).unwrap();
     assert!(!is_outdated(LatestBackup::default()), "apps start without control");

@@ -13,7 +13,7 @@ use crate::state::caller::Caller;
 use crate::state::store::objects::{Backups, ControlBackups, EventLevel, LostVolumes, Placement, VolumeSet};
 use crate::state::store::{Change, StoreError};
 use crate::state::world::ObservedInstance;
-use crate::tasks::backups::backup_spec;
+use crate::tasks::backups::{backup_spec, latest_stored};
 use atoll_api_types::states::VolumeState;
 use atoll_api_types::volumes::{VolumeMoveView, VolumesView};
 use atoll_model::{ClusterName, OrgName, Role};
@@ -230,7 +230,7 @@ pub(in crate::api) async fn make_used(
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
     let (org, now_ms, world) = (request.caller.org.clone(), api.context().now_ms, api.world());
-    let (has_storage, by) = (api.backups.is_some(), request.caller.name.clone());
+    let (storage, by) = (api.backups.clone(), request.caller.name.clone());
     change(&api, request, move |change| {
         let set = find(change, &org, &id).and_then(at_rest)?;
         let order = VolumeOrder::read(change, &set.cluster);
@@ -261,8 +261,9 @@ pub(in crate::api) async fn make_used(
             return Err(Problem::conflict("no-host", "No host", text));
         }
         let users = users(change.list(&format!("{}/", set.cluster)), &set.id);
-        if set.is_usable() && is_outdated(&world, &users) {
-            waive_backup(change, &set, &by, now_ms)?;
+        if let Some(storage) = storage.as_ref().filter(|_| set.is_usable() && is_outdated(&world, &users)) {
+            let backup = latest_stored(change, storage, &set).id;
+            waive_backup(change, &set, &backup, &by, now_ms)?;
             return Ok((StatusCode::OK, view(set, None, None, None)));
         }
         let is_used = !users.is_empty();
@@ -282,7 +283,7 @@ pub(in crate::api) async fn make_used(
         };
         restores::record(change, &set, level, &message, now_ms)?;
         // Replaced volumes get no backups, so theirs may lack the writes for which they are taken back.
-        if was_replaced && has_storage {
+        if was_replaced && storage.is_some() {
             renew_backup(change, &set, now_ms)?;
         }
         let detail =
@@ -296,11 +297,15 @@ pub(in crate::api) async fn make_used(
 }
 
 /// Lets a service go on with volumes that are older than their latest backup.
-fn waive_backup(change: &mut Change<'_>, set: &VolumeSet, by: &str, now_ms: u64) -> Result<(), StoreError> {
-    let backups = change.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
-    let Some(latest) = backups.as_ref().and_then(Backups::latest) else { return Ok(()) };
-    change.put(&VolumeSet { waived_backup: Some(latest.id.clone()), ..set.clone() })?;
-    let message = format!("{by} has chosen the volumes {} over their newer backup {:.8}", set.id, latest.id);
+fn waive_backup(
+    change: &mut Change<'_>,
+    set: &VolumeSet,
+    backup: &str,
+    by: &str,
+    now_ms: u64,
+) -> Result<(), StoreError> {
+    change.put(&VolumeSet { waived_backup: Some(backup.to_owned()), ..set.clone() })?;
+    let message = format!("{by} has chosen the volumes {} over the newer backup {backup:.8}", set.id);
     restores::record(change, set, EventLevel::Warning, &message, now_ms)?;
     // A recovery takes the newest backup, which must have the chosen data.
     renew_backup(change, set, now_ms)

@@ -7,7 +7,6 @@ use crate::state::store::{Store, StoreError};
 use atoll_model::{ClusterName, ObjectId};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
-use atoll_wire::node::LatestBackup;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -127,20 +126,6 @@ impl BackupCatalog {
         let is_region_unknown = nearest.id != *id && has_other_regions;
         Some(Backups { set: id.clone(), is_region_unknown, ..Backups::of(nearest.clone()) })
     }
-}
-
-/// The backup with which a host compares its copy of some volumes.
-pub(crate) fn latest_backup(
-    store: &Store,
-    repositories: Option<&Repositories>,
-    set: &VolumeSet,
-) -> LatestBackup {
-    // A scan stores its result first, so this must be read before the store.
-    let is_scanned = repositories.is_none_or(|repositories| repositories.scanned().contains(&set.cluster));
-    let backups = store.get::<Backups>(&Backups::tail(&set.cluster, &set.id));
-    let latest = backups.as_ref().and_then(Backups::latest);
-    let (generation, id) = latest.map(|backup| (backup.generation, backup.id.clone())).unwrap_or_default();
-    LatestBackup { is_waived: set.waived_backup.as_ref() == Some(&id), generation, id, is_scanned }
 }
 
 /// Applies the result of a scan. Volumes whose newest backup is gone get a new one.

@@ -80,8 +80,6 @@ pub(crate) struct ControlBackupLoop {
     pub trust_domain: String,
     pub place: (SiteName, RegionName),
     pub metrics: BackupMetrics,
-    /// Whether the store is known to be at least as new as the bucket's backup of it.
-    pub is_current: AtomicBool,
 }
 
 impl ControlBackupLoop {
@@ -143,10 +141,11 @@ impl ControlBackupLoop {
             let newer_ms = lease
                 .as_ref()
                 .filter(|lease| {
-                    !self.is_current.load(Ordering::Relaxed) && is_rolled_back(&status, lease, generation)
+                    *self.repositories.is_store_outdated.borrow() != Some(false)
+                        && is_rolled_back(&status, lease, generation)
                 })
                 .map(|lease| lease.backup_ms);
-            self.is_current.fetch_or(newer_ms.is_none(), Ordering::Relaxed);
+            self.repositories.is_store_outdated.send_replace(Some(newer_ms.is_some()));
             let (key_id, backup_ms) = (self.repositories.key_id(), newer_ms.unwrap_or(status.backup_ms));
             self.repositories
                 .write_lease(&Lease { key_id, generation, renewed_ms: unix_ms(), backup_ms, moved_to: None })

@@ -71,6 +71,8 @@ pub(crate) struct Repositories {
     next_location: Arc<Mutex<Option<String>>>,
     key: Arc<hmac::Key>,
     scanned: Arc<Mutex<BTreeSet<ClusterName>>>,
+    /// Whether the store is older than its backup in the bucket; `None` until the lease is read.
+    pub is_store_outdated: tokio::sync::watch::Sender<Option<bool>>,
     permits: Arc<Mutex<BTreeMap<u64, (NodeName, String)>>>,
 }
 
@@ -105,6 +107,7 @@ impl Repositories {
         Self {
             replication: place.folder().map(Replication::new),
             lease_status: LeaseStatus::new(place.folder().is_none()),
+            is_store_outdated: tokio::sync::watch::Sender::new(place.folder().map(|_| false)),
             place,
             key: Arc::new(hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes())),
             permits: Arc::default(),

@@ -340,6 +340,9 @@ pub struct LatestBackup {
     /// Whether control has read the storage since its start. Its own disk may have been rolled back too.
     #[prost(bool, tag = "4")]
     pub is_scanned: bool,
+    /// `id` is of other volumes, which the service got in a time that control's store has lost.
+    #[prost(bool, tag = "5")]
+    pub is_of_successor: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ControlMessage {
