@@ -4,7 +4,7 @@ use super::repositories::{Lease, Repositories};
 use crate::config::Config;
 use crate::config::shared::SharedSettings;
 use crate::metrics::BackupMetrics;
-use crate::state::store::objects::{ControlBackups, VolumeSet};
+use crate::state::store::objects::{ControlBackups, Service, VolumeSet};
 use crate::state::store::snapshot::is_worth_backup;
 use crate::state::store::{Store, StoreError, StoredObject};
 use crate::state::world::World;
@@ -107,7 +107,10 @@ impl ControlBackupLoop {
             sleep(CHECK_INTERVAL).await;
             let (newest, keys) = self.store.changed_since(revision);
             revision = newest;
-            if keys.iter().flatten().any(|key| key.starts_with(VolumeSet::KIND)) {
+            let has_changed = |kind| keys.iter().flatten().any(|key| key.starts_with(kind));
+            if has_changed(VolumeSet::KIND)
+                || (has_changed(Service::KIND) && self.volumes_ms() > self.status().volumes_ms)
+            {
                 pause = pause.min(URGENT_PAUSE);
             }
             is_outdated.fetch_or(
@@ -127,6 +130,16 @@ impl ControlBackupLoop {
             is_outdated.fetch_or(!succeeded, Ordering::Relaxed);
             (ended, pause) = (Instant::now(), PAUSE_MIN);
         }
+    }
+
+    /// The latest assignment of volumes that a recovery would keep. It undoes a first deploy that has not ended.
+    fn volumes_ms(&self) -> u64 {
+        let is_kept = |set: &&VolumeSet| {
+            self.store
+                .get::<Service>(&set.cluster)
+                .is_none_or(|service| service.current.is_some() || service.target.is_none())
+        };
+        self.store.list::<VolumeSet>("").iter().filter(is_kept).map(VolumeSet::assigned_ms).max().unwrap_or(0)
     }
 
     fn status(&self) -> ControlBackups {
@@ -161,8 +174,7 @@ impl ControlBackupLoop {
     async fn attempt(&self, mut status: ControlBackups) -> Result<bool, StoreError> {
         let tried_ms = unix_ms().max(status.asked_ms);
         let verifies = status.verification.is_due(0, tried_ms);
-        let volumes_ms =
-            self.store.list::<VolumeSet>("").iter().map(VolumeSet::assigned_ms).max().unwrap_or(0);
+        let volumes_ms = self.volumes_ms();
         let result = self.back_up(if verifies { ReadBack::All } else { ReadBack::Structure }).await;
         let failure = result.as_ref().err().cloned().unwrap_or_default();
         match result {
