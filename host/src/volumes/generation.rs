@@ -92,15 +92,18 @@ impl Volumes {
     }
 }
 
+/// Only the owner ends the wait: the newer data still exists if the operator has changed the storage.
 fn compare(identity: Identity, latest: &LatestBackup) -> Identity {
-    match latest.is_of_successor || identity.generation.is_some_and(|own| own < latest.generation) {
-        true if latest.is_waived => Identity {
+    if latest.is_waived {
+        return Identity {
             generation: identity.generation.max(Some(latest.generation)),
             newer_backup: None,
             ..identity
-        },
+        };
+    }
+    let is_behind = identity.generation.is_some_and(|own| own < latest.generation);
+    match latest.is_of_successor || is_behind {
         true => Identity { newer_backup: Some(latest.id.clone()), ..identity },
-        false if latest.is_scanned => Identity { newer_backup: None, ..identity },
         false => identity,
     }
 }

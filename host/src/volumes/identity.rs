@@ -27,7 +27,7 @@ pub(crate) struct Identity {
     /// Grows before each backup: see [`super::generation`]. Earlier versions, and people, write identities without it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
-    /// The id of a backup that has newer data. It keeps the volumes out of use while control is away.
+    /// The id of a backup that has newer data. It keeps the volumes out of use until their owner decides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newer_backup: Option<String>,
 }

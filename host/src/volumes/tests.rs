@@ -114,6 +114,7 @@ fn an_earlier_copy_of_the_disk_stays_outdated_until_its_owner_decides() {
     assert!(is_outdated(latest(1)));
     volumes.provide(&claim).unwrap();
     assert!(is_outdated(LatestBackup::default()), "control is away again");
+    assert!(is_outdated(latest(0)), "another storage");
     assert!(!is_outdated(LatestBackup { is_waived: true, ..latest(1) }) && !is_outdated(latest(1)));
 
     fs::write(&file, format!(r#"{{"set": "{set}"}}"#)).unwrap();

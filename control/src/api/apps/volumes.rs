@@ -261,8 +261,8 @@ pub(in crate::api) async fn make_used(
             return Err(Problem::conflict("no-host", "No host", text));
         }
         let users = users(change.list(&format!("{}/", set.cluster)), &set.id);
-        if let Some(storage) = storage.as_ref().filter(|_| set.is_usable() && is_outdated(&world, &users)) {
-            let backup = latest_stored(change, storage, &set).id;
+        if set.is_usable() && is_outdated(&world, &users) {
+            let backup = latest_stored(change, storage.as_ref(), &set).id;
             waive_backup(change, &set, &backup, &by, now_ms)?;
             return Ok((StatusCode::OK, view(set, None, None, None)));
         }
@@ -305,7 +305,7 @@ fn waive_backup(
     now_ms: u64,
 ) -> Result<(), StoreError> {
     change.put(&VolumeSet { waived_backup: Some(backup.to_owned()), ..set.clone() })?;
-    let message = format!("{by} has chosen the volumes {} over the newer backup {backup:.8}", set.id);
+    let message = format!("{by} has chosen the volumes {} over a newer backup", set.id);
     restores::record(change, set, EventLevel::Warning, &message, now_ms)?;
     // A recovery takes the newest backup, which must have the chosen data.
     renew_backup(change, set, now_ms)

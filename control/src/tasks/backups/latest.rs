@@ -11,26 +11,24 @@ pub(crate) fn latest_backup(
     repositories: Option<&Repositories>,
     set: &VolumeSet,
 ) -> LatestBackup {
-    // A rehearsal sees the living platform's backups.
-    let Some(repositories) = repositories.filter(|_| !is_rehearsal(store)) else {
-        return LatestBackup { is_scanned: true, ..LatestBackup::default() };
-    };
-    // A scan stores its result first, so this must be read before the store.
-    let is_scanned =
-        repositories.is_store_outdated.borrow().is_some() && repositories.scanned().contains(&set.cluster);
+    // A scan stores its result first, so this must be read before the store. A rehearsal reads no lease.
+    let is_scanned = repositories.filter(|_| !is_rehearsal(store)).is_none_or(|repositories| {
+        repositories.is_store_outdated.borrow().is_some() && repositories.scanned().contains(&set.cluster)
+    });
     LatestBackup { is_scanned, ..store.read(|store| latest_stored(store, repositories, set)) }
 }
 
 /// The same by the store alone, whether or not the storage was read.
 pub(crate) fn latest_stored(
     store: &Change<'_>,
-    repositories: &Repositories,
+    repositories: Option<&Repositories>,
     set: &VolumeSet,
 ) -> LatestBackup {
     let prefix = format!("{}/", set.cluster);
     let all = store.list::<Backups>(&prefix);
     let own = all.iter().find(|backups| backups.set == set.id).and_then(Backups::latest);
-    let is_store_outdated = *repositories.is_store_outdated.borrow() == Some(true);
+    let is_store_outdated =
+        repositories.is_some_and(|storage| *storage.is_store_outdated.borrow() == Some(true));
     let successor = is_store_outdated.then(|| of_successor(set, &store.list(&prefix), &all)).flatten();
     let id = successor.or(own).map(|backup| backup.id.clone()).unwrap_or_default();
     LatestBackup {
