@@ -7,6 +7,7 @@ use crate::apps::drains;
 use crate::apps::volume_moves::destination::{CandidateHost, MoveRefusal, MoveSubject, choose};
 use crate::apps::volume_moves::{self, MoveEvent};
 use crate::apps::volume_order::VolumeOrder;
+use crate::apps::volumes::{is_outdated, users};
 use crate::scheduler::{Load, Reservation};
 use crate::state::store::Change;
 use crate::state::store::objects::{DrainMarker, DrainRequest, VolumeSet};
@@ -129,6 +130,9 @@ fn ask_for(
     to: Option<&str>,
     now_ms: u64,
 ) -> Result<Result<VolumeMoveView, MoveRefusal>, Problem> {
+    if is_outdated(world, &users(change.list(&format!("{}/", set.cluster)), &set.id)) {
+        return Ok(Err(MoveRefusal::Outdated));
+    }
     let order = VolumeOrder::read(change, &set.cluster);
     let siblings = Vec::from_iter(order.active().cloned());
     let subject = MoveSubject { set: &set, siblings: &siblings, spec: order.spec.as_ref() };

@@ -32,6 +32,8 @@ pub(crate) struct MoveSubject<'a> {
 pub(crate) enum MoveRefusal {
     #[error("they are being {0}: wait until that is over")]
     Busy(&'static str),
+    #[error("they are older than a backup: choose between the two first, as `atoll volumes` says")]
+    Outdated,
     #[error("host {0} is not connected to control")]
     Away(NodeName),
     #[error("host {0} runs an earlier version of Atoll, which can't move volumes: upgrade it first")]

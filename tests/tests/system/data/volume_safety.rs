@@ -192,6 +192,7 @@ fn a_disk_that_was_rolled_back_waits_for_its_owner() {
         assert!(run(argv, code).stderr.contains(&advice), "{argv:?}");
     }
     run(&["volumes", "remove", &id, "--lost"], 1);
+    assert!(run(&["volumes", "move", &id], 1).stderr.contains("older than a backup"));
     run(&["volumes", "use", &id], 0);
     assert_eq!(wait_for("the older data is served", PATIENCE, serves).text(), "2");
     wait_until("the chosen data is backed up", PATIENCE, || platform.api("/v1/backups")[1].is_object());
