@@ -137,7 +137,10 @@ pub(crate) fn warnings(store: &Change<'_>, recovery: &Recovery) -> Vec<String> {
     };
     let mut unknown = store.list::<Backups>("");
     unknown.retain(|backups| {
-        backups.is_region_unknown && store.list::<VolumeSet>(&format!("{}/", backups.cluster)).is_empty()
+        // A deploy gives the service empty volumes, which are not its data.
+        let has_data = |set: &VolumeSet| set.id == backups.set || set.chosen_ms.is_some();
+        backups.is_region_unknown
+            && !store.list::<VolumeSet>(&format!("{}/", backups.cluster)).iter().any(has_data)
     });
     sets.iter().filter_map(of_set).chain(unknown.iter().filter_map(unknown_service_warning)).collect()
 }
@@ -146,7 +149,7 @@ pub(crate) fn warnings(store: &Change<'_>, recovery: &Recovery) -> Vec<String> {
 pub(crate) fn unknown_service_warning(backups: &Backups) -> Option<String> {
     Some(format!(
         "{} got its volumes after control's backup, so its data does not come back by itself: its owner runs `atoll \
-         backups restore {:.8} --to REGION`, and then deploys it",
+         backups restore {:.8} --to REGION` with the region of its manifest, and deploys it",
         backups.cluster,
         backups.kept.last()?.id
     ))
@@ -197,6 +200,11 @@ pub(crate) fn progress(
     // Surplus volumes wait for their own region: in another one, an instance would get them.
     let is_surplus = VolumeOrder::read(store, &set.cluster).is_surplus(&set.id);
     let substitute = region_map.get(&set.region).filter(|_| !is_surplus && !has_host(world, &set.region));
+    // Volumes that were restored from a backup without a region know theirs.
+    let backups = &match backups.is_region_unknown {
+        true => Backups { set: backups.set.clone(), kept: backups.kept.clone(), ..Backups::of(set.clone()) },
+        false => backups.clone(),
+    };
     match destination::choose(store, world, backups, substitute.map(RegionName::as_str)) {
         // A restore that somebody has asked for comes first.
         Ok(_) if siblings.iter().any(VolumeSet::is_being_restored) => VolumeProgress::Restoring,

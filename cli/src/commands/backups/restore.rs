@@ -26,9 +26,11 @@ pub(super) async fn run(id: &str, to: Option<String>, global: &Global) -> Outcom
         out::harmless(&set)
     ));
     inconsistency::note_backup(&api, id).await;
-    // COMPAT(3a0bc0ae)
     if to.as_ref().is_some_and(|to| *to != host && *to != region) {
-        out::note("warning: control is of an earlier version, and ignores --to");
+        out::note(&format!(
+            "warning: the data goes to {}: a recovery has mapped the region, or an earlier control ignores --to",
+            out::harmless(&region)
+        ));
     }
     let may_relocate = to.is_some() && detail.is_empty();
     let is_sibling =

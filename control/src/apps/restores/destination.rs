@@ -4,7 +4,7 @@ use crate::apps::volume_moves::destination::{MoveRefusal, MoveSubject, location}
 use crate::apps::volume_order::VolumeOrder;
 use crate::scheduler::{Assignment, Load, Rejections, Requirements, Scheduler, Workload};
 use crate::state::store::Change;
-use crate::state::store::objects::{Backups, VolumeLocation, VolumeSet};
+use crate::state::store::objects::{Backups, Recovery, VolumeLocation, VolumeSet};
 use crate::state::world::World;
 use atoll_model::{NodeName, RegionName, Role};
 use std::collections::BTreeSet;
@@ -46,6 +46,15 @@ pub(crate) fn choose(
     backups: &Backups,
     to: Option<&str>,
 ) -> Result<VolumeLocation, DestinationError> {
+    if backups.is_region_unknown && to.is_none() {
+        return Err(DestinationError::UnknownRegion);
+    }
+    // After a recovery, another region may stand for the one that is named.
+    let region_map = change.get::<Recovery>(Recovery::TAIL).unwrap_or_default().region_map;
+    let mapping = region_map.iter().find(|(lost, _)| {
+        to == Some(lost.as_str()) && world.alive_with(Role::Host).all(|(_, seen)| seen.region != **lost)
+    });
+    let to = mapping.map(|(_, substitute)| substitute.as_str()).or(to);
     let order = VolumeOrder::read(change, &backups.cluster);
     let (siblings, spec) = (Vec::from_iter(order.active().cloned()), order.spec.as_ref());
     let set = present_volumes(change, backups, &order);
@@ -87,9 +96,9 @@ pub(crate) fn choose(
         .map_err(DestinationError::Rejected)?;
     if backups.is_region_unknown {
         let there = siblings.iter().find(|set| set.region == seen.region);
-        let manifest_region = there.and_then(|set| set.manifest_region.clone());
-        let location = VolumeLocation { host: host.clone(), region: seen.region.clone(), manifest_region };
-        return to.map(|_| location).ok_or(DestinationError::UnknownRegion);
+        let manifest_region =
+            mapping.map(|(lost, _)| lost.clone()).or_else(|| there?.manifest_region.clone());
+        return Ok(VolumeLocation { host: host.clone(), region: seen.region.clone(), manifest_region });
     }
     Ok(location(subject, host, &seen.region)?)
 }
@@ -114,4 +123,28 @@ fn present_volumes(store: &Change<'_>, backups: &Backups, order: &VolumeOrder) -
         .or_else(|| order.active().rfind(|set| set.region == former.region))
         .cloned()
         .unwrap_or(former)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use crate::testing::{Platform, node};
+
+    #[tokio::test]
+    async fn a_backup_without_a_region_follows_a_mapping() {
+        let (platform, (host, seen)) = (Platform::start().await, node("ams1-a", "ams", Role::Host));
+        let (cluster, lost) = ("acme/shop/db".parse().unwrap(), "syd".parse::<RegionName>().unwrap());
+        let recovery =
+            Recovery { region_map: [(lost.clone(), seen.region.clone())].into(), ..Recovery::default() };
+        platform.store.change(move |change| change.put(&recovery)).await.unwrap();
+        let set = VolumeSet::existing(crate::apps::object_id(1), (&cluster, &lost, &host), Vec::new(), 0);
+        let backups = Backups { is_region_unknown: true, ..Backups::of(set) };
+        let world = World { nodes: [(host, seen)].into(), ..World::default() };
+        let home = |to| {
+            platform.store.read(|store| choose(store, &world, &backups, to)).map(|at| at.manifest_region)
+        };
+        assert!(matches!(home(None), Err(DestinationError::UnknownRegion)));
+        assert_eq!([home(Some("syd")).unwrap(), home(Some("ams")).unwrap()], [Some(lost), None]);
+    }
 }

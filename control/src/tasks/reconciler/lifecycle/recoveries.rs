@@ -66,7 +66,9 @@ fn lose_everything(change: &mut Change<'_>, context: &Context, state: Recovery) 
             Backup { id: set.id.to_string(), warning: "`db` was written".to_owned(), ..Backup::at(1) };
         let kept = vec![Backup::at(0), marked];
         change.put(&LostVolumes::of(&set, 1)).unwrap();
-        change.put(&Backups { kept, ..Backups::of(set) }).unwrap();
+        change
+            .put(&Backups { kept, is_region_unknown: set.restored_of.is_some(), ..Backups::of(set) })
+            .unwrap();
     }
     recovery::begin(change, context, state, (&"new".parse().unwrap(), &"atoll.test".parse().unwrap()))
         .unwrap();
