@@ -45,6 +45,8 @@ pub(super) async fn plan(
     if !args.recovery.rehearsal && !args.machine.dry_run {
         out::note("making sure that the platform no longer runs, which takes up to 45 s…");
         plan.check_is_lost().await.map_err(failure)?;
+    } else if !args.recovery.rehearsal {
+        out::note("note: a dry run does not check that the platform is lost; the real one does");
     }
     Ok(Some(plan))
 }
