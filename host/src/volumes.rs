@@ -35,10 +35,7 @@ pub(crate) enum VolumeError {
     #[error("the data of volumes {set} is not on this host ({cause})")]
     Missing { set: ObjectId, cause: String },
     /// The disk was rolled back, or is that of a clone.
-    #[error(
-        "the volumes {set} are older than the backup {backup:.8}, as after a rollback of the server's disk: `atoll \
-         backups restore {backup:.8}` brings the newer data back, and `atoll volumes use {set}` goes on without it"
-    )]
+    #[error("the volumes {set} {}, and `atoll volumes use {set}` goes on without it", newer_data(backup))]
     Outdated { set: ObjectId, backup: String },
     /// A backup of them would push out backups with data.
     #[error(
@@ -328,6 +325,18 @@ pub(crate) fn create(path: &Path, access: VolumeAccess) -> Result<(), VolumeErro
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o777)).map_err(disk(path))?;
     }
     Ok(())
+}
+
+/// Says where the newer data is. Control knows no `backup` in a storage that it can't read.
+fn newer_data(backup: &str) -> String {
+    match backup {
+        "" => "may be older than their backups in a storage that the platform got after this server's snapshot: once the \
+               operator sets that again, a restore brings the newer data back".to_owned(),
+        _ => format!(
+            "are older than the backup {backup:.8}, as after a rollback of the server's disk: `atoll backups restore \
+             {backup:.8}` brings the newer data back"
+        ),
+    }
 }
 
 fn missing(set: &ObjectId, cause: String) -> VolumeError {

@@ -80,7 +80,6 @@ impl Inventory {
     ) -> Result<(), ListingError> {
         let prefix = format!("{cluster}/");
         let has_volumes = !snapshot.list::<VolumeSet>(&prefix).is_empty();
-        // The bucket does not say where the volumes were, so any node's place will do.
         let Some(node) = snapshot.list::<Node>("").pop().filter(|_| !has_volumes) else { return Ok(()) };
         let known = snapshot.list::<Backups>(&prefix);
         for id in repositories.of_service(cluster).await? {
@@ -94,8 +93,7 @@ impl Inventory {
             };
             // Older ones may be those of an earlier organization of this name.
             if kept.last().is_some_and(|newest| newest.at_ms > self.backup_ms) {
-                let set = VolumeSet::existing(id, (cluster, &node.region, &node.name), Vec::new(), 0);
-                let backups = Backups { kept, is_region_unknown: true, ..Backups::of(set) };
+                let backups = Backups { kept, ..Backups::without_region(cluster, id, &node) };
                 self.warnings.extend(unknown_service_warning(&backups));
                 snapshot.put(&backups);
             }

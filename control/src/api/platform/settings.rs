@@ -67,7 +67,9 @@ pub(in crate::api) async fn update(
     // Control restarts as soon as the change is stored, and can't reach the former bucket then.
     let mut warnings = Vec::new();
     if leaves_bucket {
-        warnings.extend(announce_move(&api, Some(after.unwrap_or_else(|| "no storage".to_owned()))).await);
+        warnings.extend(
+            announce_move(&api, Some((after.unwrap_or_else(|| "no storage".to_owned()), base_version))).await,
+        );
     }
     let result = change(&api, request.with_secret(), move |change| {
         let stored: StoredSettings = change.get(StoredSettings::TAIL).unwrap_or_default();
@@ -90,8 +92,8 @@ pub(in crate::api) async fn update(
 
 /// Keeps a recovery from taking the present bucket for the platform's. A bucket that is gone must not stop the change.
 /// Returns a warning if it fails.
-async fn announce_move(api: &Api, location: Option<String>) -> Option<String> {
-    let announcement = api.backups.as_ref()?.announce_move(location, generation(&api.store));
+async fn announce_move(api: &Api, next: Option<(String, u64)>) -> Option<String> {
+    let announcement = api.backups.as_ref()?.announce_move(next, generation(&api.store));
     let result = tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, announcement).await;
     let cause = result.unwrap_or_else(|_| Err("the bucket does not answer".to_owned())).err()?;
     tracing::warn!(cause, "the former bucket does not say that its backups are outdated");

@@ -1,10 +1,10 @@
 //! Keeps the store's list of backups equal to the storage's. The two differ after a restore of control, a change of
 //! the storage, a failover with a local folder, or a deletion by somebody else.
 
-use super::repositories::{ListingError, Replication, Repositories, repository};
-use crate::state::store::objects::{Backup, Backups, LostVolumes, Org, Verification, VolumeSet};
+use super::repositories::{ListingError, Replication, Repositories, StoreAge, repository};
+use crate::state::store::objects::{Backup, Backups, LostVolumes, Node, Org, Verification, VolumeSet};
 use crate::state::store::{Store, StoreError};
-use atoll_model::{ClusterName, ObjectId};
+use atoll_model::{ClusterName, ObjectId, OrgName};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,11 +34,38 @@ pub(crate) struct BackupCatalog {
 impl BackupCatalog {
     /// Runs until the drain starts.
     pub(crate) async fn run(self, drain: Drain) {
-        let mut next_scans = BTreeMap::new();
-        loop {
-            tokio::select! {
-                () = drain.draining() => return,
-                () = async { self.scan_due(&mut next_scans).await; tokio::time::sleep(CHECK_INTERVAL).await } => {}
+        let scans = async {
+            let mut next_scans = BTreeMap::new();
+            loop {
+                self.scan_due(&mut next_scans).await;
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            () = drain.draining() => {}
+            ((), ()) = futures_util::future::join(scans, self.scan_after_rollback()) => {}
+        }
+    }
+
+    /// Lists the backups of the services that a store has lost, so that their next deploy warns of an empty start.
+    async fn scan_after_rollback(&self) {
+        let _closed = self
+            .repositories
+            .store_age
+            .subscribe()
+            .wait_for(|age| *age == StoreAge::BeforeBackup)
+            .await
+            .is_err();
+        let orgs = self.store.tails::<Org>("").into_iter().filter_map(|name| name.parse().ok());
+        for org in BTreeSet::from_iter(orgs.chain([OrgName::default_org()])) {
+            let services = self.repositories.services(&org).await;
+            for cluster in services
+                .inspect_err(|error| tracing::warn!(%org, %error, "backups can't be listed"))
+                .unwrap_or_default()
+            {
+                if self.store.tails::<VolumeSet>(&format!("{cluster}/")).is_empty() {
+                    self.scan_service(&cluster).await;
+                }
             }
         }
     }
@@ -121,7 +148,9 @@ impl BackupCatalog {
     /// unknown ones count as being where the service's others are.
     fn new_entry(&self, cluster: &ClusterName, id: &ObjectId) -> Option<Backups> {
         let sets = self.store.list::<VolumeSet>(&format!("{cluster}/"));
-        let nearest = sets.iter().max_by_key(|set| (set.id == *id, set.is_usable()))?;
+        let Some(nearest) = sets.iter().max_by_key(|set| (set.id == *id, set.is_usable())) else {
+            return Some(Backups::without_region(cluster, id.clone(), self.store.list::<Node>("").last()?));
+        };
         let has_other_regions = sets.iter().any(|set| set.home_region() != nearest.home_region());
         let is_region_unknown = nearest.id != *id && has_other_regions;
         Some(Backups { set: id.clone(), is_region_unknown, ..Backups::of(nearest.clone()) })

@@ -1,10 +1,10 @@
 //! Backs control up to the bucket soon after each change: its store, its settings, its keys and the apps' files.
 
-use super::repositories::{Lease, Repositories};
+use super::repositories::{Lease, Repositories, StoreAge};
 use crate::config::Config;
 use crate::config::shared::SharedSettings;
 use crate::metrics::BackupMetrics;
-use crate::state::store::objects::{ControlBackups, Service, VolumeSet};
+use crate::state::store::objects::{ControlBackups, Service, StoredSettings, VolumeSet};
 use crate::state::store::snapshot::is_worth_backup;
 use crate::state::store::{Store, StoreError, StoredObject};
 use crate::state::world::World;
@@ -43,9 +43,6 @@ const PAUSE_MIN: Duration = Duration::from_secs(30);
 const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 /// The pause after volumes have changed: a recovery must know which ones a service has.
 const URGENT_PAUSE: Duration = Duration::from_secs(5);
-
-const ROLLED_BACK: &str = "the bucket has a newer state of the platform, as after a rollback of this server's disk. \
-    `atoll setup --restore` on a fresh server returns to that, and `atoll platform backup` goes on without it";
 
 /// The backup's format version, and the configuration for a new server.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -151,23 +148,50 @@ impl ControlBackupLoop {
         let generation = crate::apps::recovery::generation(&self.store);
         let renewal = async {
             let (lease, status) = (self.repositories.check_lease(generation).await?, self.status());
-            let newer_ms = lease
-                .as_ref()
-                .filter(|lease| {
-                    *self.repositories.is_store_outdated.borrow() != Some(false)
-                        && is_rolled_back(&status, lease, generation)
-                })
-                .map(|lease| lease.backup_ms);
-            self.repositories.is_store_outdated.send_replace(Some(newer_ms.is_some()));
-            let (key_id, backup_ms) = (self.repositories.key_id(), newer_ms.unwrap_or(status.backup_ms));
+            let age = self.update_store_age(&status, lease.as_ref(), generation);
+            let newer = lease.as_ref().filter(|_| age != StoreAge::Current);
+            let (key_id, backup_ms) =
+                (self.repositories.key_id(), newer.map_or(status.backup_ms, |lease| lease.backup_ms));
             self.repositories
-                .write_lease(&Lease { key_id, generation, renewed_ms: unix_ms(), backup_ms, moved_to: None })
+                .write_lease(&Lease {
+                    key_id,
+                    generation,
+                    renewed_ms: unix_ms(),
+                    backup_ms,
+                    ..Lease::default()
+                })
                 .await?;
-            newer_ms.map_or_else(|| Ok(lease.is_some()), |_| Err(ROLLED_BACK.to_owned()))
+            let Some(Lease { moved_to, .. }) = newer else { return Ok(lease.is_some()) };
+            Err(format!(
+                "{} has a newer state of the platform, as after a rollback of this server's disk. `atoll setup --restore` \
+                 on a fresh server returns to that, and `atoll platform backup` goes on without it",
+                moved_to.as_ref().unwrap_or(&self.location)
+            ))
         };
         timeout(Lease::RENEW_INTERVAL, renewal)
             .await
             .unwrap_or_else(|_| Err("the bucket does not answer".to_owned()))
+    }
+
+    /// A store that was current stays so: a clock that is set back would make it look older.
+    fn update_store_age(&self, status: &ControlBackups, lease: Option<&Lease>, generation: u64) -> StoreAge {
+        let before = *self.repositories.store_age.borrow();
+        let version = self.store.get::<StoredSettings>(StoredSettings::TAIL).unwrap_or_default().version;
+        let lease = lease.filter(|lease| before != StoreAge::Current && lease.generation == generation);
+        let age = lease.map_or(StoreAge::Current, |lease| store_age(status, version, lease));
+        // A change of storage that this process announces is no sign of a rollback.
+        let age = if (before, age) == (StoreAge::BeforeBackup, StoreAge::BeforeMove) { before } else { age };
+        // The lease's note keeps a recovery away from this bucket, until the operator goes on with it.
+        match (before, age) {
+            (StoreAge::Unknown, StoreAge::BeforeMove) => {
+                *self.repositories.storage_move() =
+                    lease.and_then(|lease| lease.moved_to.clone().zip(lease.moved_after))
+            }
+            (StoreAge::BeforeMove, StoreAge::Current) => *self.repositories.storage_move() = None,
+            _ => {}
+        }
+        self.repositories.store_age.send_replace(age);
+        age
     }
 
     /// Makes a backup, and verifies it if that is due. Returns whether it was made.
@@ -235,12 +259,14 @@ impl ControlBackupLoop {
     }
 }
 
-/// Whether this platform has made a backup that its store does not know, and nobody has asked to replace that.
-const fn is_rolled_back(status: &ControlBackups, lease: &Lease, generation: u64) -> bool {
-    lease.generation == generation
-        && 0 < status.backup_ms
-        && status.backup_ms < lease.backup_ms
-        && status.asked_ms <= status.tried_ms
+/// A store counts as current if it is new to the bucket, or if somebody asks for its backup.
+fn store_age(status: &ControlBackups, settings_version: u64, lease: &Lease) -> StoreAge {
+    match () {
+        () if status.backup_ms == 0 || status.asked_ms > status.tried_ms => StoreAge::Current,
+        () if lease.moved_after >= Some(settings_version) => StoreAge::BeforeMove,
+        () if lease.backup_ms > status.backup_ms => StoreAge::BeforeBackup,
+        () => StoreAge::Current,
+    }
 }
 
 fn export(store: &Store, manifest: &BackupManifest, folder: &Path) -> std::io::Result<()> {
@@ -257,17 +283,21 @@ mod tests {
 
     #[test]
     fn an_older_store_does_not_replace_its_backup_unasked() {
-        let lease = Lease { generation: 1, backup_ms: 20, ..Lease::default() };
-        for (case, backup_ms, asked_ms, generation, expected) in [
-            ("a restart", 20, 0, 1, false),
-            ("a crash before the lease's renewal", 30, 0, 1, false),
-            ("a rollback", 10, 0, 1, true),
-            ("the operator's choice", 10, 40, 1, false),
-            ("a recovery from an earlier backup", 10, 0, 2, false),
-            ("a restore from a file, or a former bucket", 0, 0, 1, false),
+        for (case, backup_ms, asked_ms, moved_after, expected) in [
+            ("a restart", 20, 0, None, StoreAge::Current),
+            ("a crash before the lease's renewal", 30, 0, None, StoreAge::Current),
+            ("a rollback", 10, 0, None, StoreAge::BeforeBackup),
+            ("the operator's choice", 10, 40, None, StoreAge::Current),
+            ("a restore from a file", 0, 0, None, StoreAge::Current),
+            ("a rollback to before a change of storage", 20, 0, Some(3), StoreAge::BeforeMove),
+            ("a return to this bucket", 20, 0, Some(1), StoreAge::Current),
         ] {
             let status = ControlBackups { backup_ms, asked_ms, ..ControlBackups::default() };
-            assert_eq!(is_rolled_back(&status, &lease, generation), expected, "{case}");
+            assert_eq!(
+                store_age(&status, 3, &Lease { backup_ms: 20, moved_after, ..Lease::default() }),
+                expected,
+                "{case}"
+            );
         }
     }
 }

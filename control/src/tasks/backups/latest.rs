@@ -1,8 +1,8 @@
 //! Finds the backup with which a host compares its copy of some volumes (decision 108).
 
-use super::repositories::Repositories;
+use super::repositories::{Repositories, StoreAge};
 use crate::apps::recovery::is_rehearsal;
-use crate::state::store::objects::{Backup, Backups, VolumeSet};
+use crate::state::store::objects::{Backup, Backups, ControlBackups, VolumeSet};
 use crate::state::store::{Change, Store};
 use atoll_wire::node::LatestBackup;
 
@@ -13,7 +13,7 @@ pub(crate) fn latest_backup(
 ) -> LatestBackup {
     // A scan stores its result first, so this must be read before the store. A rehearsal reads no lease.
     let is_scanned = repositories.filter(|_| !is_rehearsal(store)).is_none_or(|repositories| {
-        repositories.is_store_outdated.borrow().is_some() && repositories.scanned().contains(&set.cluster)
+        *repositories.store_age.borrow() != StoreAge::Unknown && repositories.scanned().contains(&set.cluster)
     });
     LatestBackup { is_scanned, ..store.read(|store| latest_stored(store, repositories, set)) }
 }
@@ -27,14 +27,25 @@ pub(crate) fn latest_stored(
     let prefix = format!("{}/", set.cluster);
     let all = store.list::<Backups>(&prefix);
     let own = all.iter().find(|backups| backups.set == set.id).and_then(Backups::latest);
-    let is_store_outdated =
-        repositories.is_some_and(|storage| *storage.is_store_outdated.borrow() == Some(true));
-    let successor = is_store_outdated.then(|| of_successor(set, &store.list(&prefix), &all)).flatten();
-    let id = successor.or(own).map(|backup| backup.id.clone()).unwrap_or_default();
+    let (newer, is_of_successor) = match repositories.map(|storage| *storage.store_age.borrow()) {
+        Some(StoreAge::BeforeBackup) if let Some(newer) = of_successor(set, &store.list(&prefix), &all) => {
+            (Some(newer), true)
+        }
+        // Volumes that were chosen or created since the rollback have no backups elsewhere.
+        Some(StoreAge::BeforeMove)
+            if own.is_some()
+                && set.assigned_ms()
+                    <= store.get::<ControlBackups>(ControlBackups::TAIL).unwrap_or_default().volumes_ms =>
+        {
+            (None, true)
+        }
+        _ => (own, false),
+    };
+    let id = newer.map(|backup| backup.id.clone()).unwrap_or_default();
     LatestBackup {
         generation: own.map_or(0, |backup| backup.generation),
         is_waived: set.waived_backup.as_ref() == Some(&id),
-        is_of_successor: successor.is_some(),
+        is_of_successor,
         is_scanned: false,
         id,
     }

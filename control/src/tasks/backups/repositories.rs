@@ -19,6 +19,7 @@ use data_encoding::HEXLOWER;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::watch;
 
 const KEY_BYTES: usize = 32;
 
@@ -60,6 +61,17 @@ impl InBucket {
     }
 }
 
+/// How control's store compares with the bucket's lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StoreAge {
+    Unknown,
+    Current,
+    /// The bucket has a newer backup of it.
+    BeforeBackup,
+    /// The platform has changed to another storage since, whose backups control can't read.
+    BeforeMove,
+}
+
 /// All repositories. Clones share the permits.
 #[derive(Debug, Clone)]
 pub(crate) struct Repositories {
@@ -68,11 +80,10 @@ pub(crate) struct Repositories {
     pub replication: Option<Replication>,
     pub lease_status: LeaseStatus,
     /// The storage that control uses after its restart, if that is another one.
-    next_location: Arc<Mutex<Option<String>>>,
+    next_location: Arc<Mutex<Option<lease::StorageMove>>>,
     key: Arc<hmac::Key>,
     scanned: Arc<Mutex<BTreeSet<ClusterName>>>,
-    /// Whether the store is older than its backup in the bucket; `None` until the lease is read.
-    pub is_store_outdated: tokio::sync::watch::Sender<Option<bool>>,
+    pub store_age: watch::Sender<StoreAge>,
     permits: Arc<Mutex<BTreeMap<u64, (NodeName, String)>>>,
 }
 
@@ -107,7 +118,7 @@ impl Repositories {
         Self {
             replication: place.folder().map(Replication::new),
             lease_status: LeaseStatus::new(place.folder().is_none()),
-            is_store_outdated: tokio::sync::watch::Sender::new(place.folder().map(|_| false)),
+            store_age: watch::Sender::new(place.folder().map_or(StoreAge::Unknown, |_| StoreAge::Current)),
             place,
             key: Arc::new(hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes())),
             permits: Arc::default(),

@@ -157,6 +157,12 @@ impl Backups {
         }
     }
 
+    /// The entry of volumes that only the storage knows. That does not say where they were, so any node's place will do.
+    pub(crate) fn without_region(cluster: &ClusterName, id: ObjectId, node: &super::Node) -> Self {
+        let set = VolumeSet::existing(id, (cluster, &node.region, &node.name), Vec::new(), 0);
+        Self { is_region_unknown: true, ..Self::of(set) }
+    }
+
     /// Warns that this backup may be inconsistent, and names the alternative; `None` if it has no mark.
     pub(crate) fn inconsistency(&self, id: &str) -> Option<String> {
         let Backup { warning, .. } = self.kept.iter().find(|one| one.id == id && !one.warning.is_empty())?;

@@ -24,7 +24,13 @@ pub(crate) struct Lease {
     /// The storage to which the platform has changed since. The backups here are then outdated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved_to: Option<String>,
+    /// The version of the platform's settings before that change. A store that still has it was rolled back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moved_after: Option<u64>,
 }
+
+/// A lease's `moved_to` and `moved_after`.
+pub(crate) type StorageMove = (String, u64);
 
 impl Lease {
     pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(30);
@@ -129,10 +135,10 @@ impl Repositories {
     /// Notes in the lease, also at its further renewals, that control changes to another storage; `None` takes that back.
     pub(crate) async fn announce_move(
         &self,
-        location: Option<String>,
+        next: Option<StorageMove>,
         generation: u64,
     ) -> Result<(), String> {
-        *self.next_location.lock().unwrap_or_else(PoisonError::into_inner) = location;
+        *self.storage_move() = next;
         match self
             .lease()
             .await?
@@ -143,9 +149,13 @@ impl Repositories {
         }
     }
 
+    pub(crate) fn storage_move(&self) -> std::sync::MutexGuard<'_, Option<StorageMove>> {
+        self.next_location.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) async fn write_lease(&self, lease: &Lease) -> Result<(), String> {
-        let moved_to = self.next_location.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let json = serde_json::json!(Lease { moved_to, ..lease.clone() }).to_string();
+        let (moved_to, moved_after) = self.storage_move().clone().unzip();
+        let json = serde_json::json!(Lease { moved_to, moved_after, ..lease.clone() }).to_string();
         let result = self.bucket()?.put(FOLDER, &FileName::CONFIG, json.into()).await;
         result.map_err(|error| format!("the bucket can't be written: {error}"))
     }
