@@ -614,6 +614,18 @@ export type Cancelled = {
   deploy: string;
 };
 
+/** The resources of a host. */
+export type CapacityView = {
+  /** The amounts that it has for apps. */
+  allocatable: ResourceAmounts;
+  /** The same for its disk. */
+  disk_used_percent: number;
+  /** The use of the whole machine's memory, to within 3 points. */
+  memory_used_percent: number;
+  /** The sums of its instances' `resources`, and of the sizes of their volumes. */
+  reserved: ResourceAmounts;
+};
+
 /** A catalog, and how to sign in there. */
 export type Catalog = CatalogQuery & {
   /** The secret with the CA (PEM) of the server's certificate. Default: one that the gateways trust. */
@@ -1596,6 +1608,16 @@ export type InspectedEgress = {
   to: EgressRule;
 };
 
+/** An instance that is replaced by one on another host. */
+export type InstanceMove = {
+  /** `org/app/service` */
+  cluster: string;
+  from: string;
+  instance: string;
+  /** The best host now. The scheduler chooses again when it places the new instance. */
+  to: string;
+};
+
 /** An instance. */
 export type InstanceTop = {
   app: string;
@@ -1693,6 +1715,8 @@ export type JobView = {
   /** Whether it runs or is stopping, and control has lost contact with its host. */
   host_lost?: boolean;
   id: string;
+  /** Why a build waits for a host. */
+  queued?: string | null;
   /** The region where it runs; null until a host has taken it. */
   region?: string | null;
   /** What it has made, if it is a build that is done. */
@@ -1996,6 +2020,8 @@ export type NodeView = {
   apply_errors: string[];
   /** Whether it is connected to control. */
   attached: boolean;
+  /** Absent without the role host, and for a host of an earlier version. */
+  capacity?: CapacityView | null;
   certificate_not_after_ms: number;
   /** How far the clocks of most nodes are ahead of its own, ms; negative: behind; 0: close enough. */
   clock_correction_ms: number;
@@ -2214,8 +2240,10 @@ export type QuotaUsage = {
   addresses: number;
   apps: number;
   bundle_bytes: number;
+  cpu_millis: number;
   domains: number;
   instances: number;
+  memory_bytes: number;
 };
 
 /** An organization's quotas. */
@@ -2236,10 +2264,18 @@ export type Quotas = {
   apps?: number | null;
   /** Uploaded files. `control.bundles.org_bytes_max` is the default and the maximum. */
   bundle_bytes?: number | null;
+  /** The same for `resources.cpu`, in thousandths of a processor. */
+  cpu_millis?: number | null;
+  /** The same for `resources.cpu`. */
+  default_cpu_millis?: number | null;
+  /** The `resources.memory` of services that are deployed without one. */
+  default_memory_bytes?: number | null;
   /** Custom domains, over all apps. */
   domains?: number | null;
   /** The sum of `max` over all services and regions. */
   instances?: number | null;
+  /** The sum of `resources.memory` over the instances that count for `instances`. */
+  memory_bytes?: number | null;
   /** HTTP requests to all apps at all edges, such as `1000/s` or `5000000/d`. */
   requests?: string | null;
 };
@@ -2264,6 +2300,14 @@ export type Ready = {
   /** Whether every region is warm. */
   ready: boolean;
   regions: Record<string, RegionReady>;
+};
+
+/** One round of moves that evens the hosts out. */
+export type RebalancePlan = {
+  /** Empty if the hosts are even, or while `pending` is not. */
+  moves: InstanceMove[];
+  /** The services whose instances from an earlier round are not replaced yet, as `org/app/service`. */
+  pending: string[];
 };
 
 /** A place to which alerts go. */
@@ -2481,6 +2525,14 @@ export type RequestLimits = {
   total_ms?: number | null;
   /** The same for WebSockets and other upgraded connections, ms. */
   websocket_ms?: number | null;
+};
+
+/** Amounts of the resources that the scheduler counts. */
+export type ResourceAmounts = {
+  cpu_millis: number;
+  disk_bytes: number;
+  instances: number;
+  memory_bytes: number;
 };
 
 /** What an instance may use of its host. Default: as much as is there. */
@@ -2809,6 +2861,8 @@ export type ServiceSpec = {
   env: Record<string, string>;
   /** The gateways that reach its endpoints, by `site` and their labels. A deploy narrows `regions` to theirs. */
   gateway_selector?: Selector | null;
+  /** The hosts on which its instances and jobs may run. */
+  host_selector?: Selector | null;
   /** The container image in which it runs. `run` then takes the place of the image's own command, if there is one. */
   image?: Image | null;
   /** The revision's labels. */
@@ -2965,6 +3019,8 @@ export type SettingsChange = {
   changed: boolean;
   /** The settings are in effect once `applied_version` has reached this. */
   version: number;
+  /** Problems that did not stop the change. */
+  warnings?: string[];
 };
 
 /** A change of the platform's settings. All of it is made, or nothing. */
@@ -3443,7 +3499,7 @@ export type VolumesView = {
   /** `null` unless they are a database's, and that attempt has found the files whole. */
   restore_test?: RestoreTest | null;
   service: string;
-  /** `used`, `free`, `missing` if their host does not have the data or was removed, `removing`, `moving`, `restoring` while a backup is written into them, or `replaced` by restored ones. */
+  /** `used`, `free`, `missing` if their host does not have the data or was removed, `outdated` if they are older than one of their backups, `removing`, `moving`, `restoring` while a backup is written into them, or `replaced` by restored ones. */
   state: string;
   /** Names the volumes that began empty when the service was switched to these, by a restore or `use`. */
   switch_warning?: string;
