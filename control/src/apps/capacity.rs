@@ -58,10 +58,20 @@ impl Demand {
         Some(Self::new(store, cluster, Some(&service), &revision.spec))
     }
 
-    fn exceeds(&self, before: &Self, region: &RegionName) -> bool {
-        self.counts.get(region) > before.counts.get(region)
-            || self.requirements.reservation.exceeds(before.requirements.reservation)
-            || (before.is_transient && !self.is_transient)
+    /// The part of each instance's reservation that needs room: all of it, or only the resources that grow.
+    fn growth(&self, before: Option<&Self>, region: &RegionName) -> Reservation {
+        let stays = |before: &&Self| {
+            self.counts.get(region) <= before.counts.get(region)
+                && before.is_transient == self.is_transient
+                && (self.has_volumes || !self.selects_anew(Some(before)))
+        };
+        let wanted = self.requirements.reservation;
+        before.filter(stays).map_or(wanted, |before| wanted.above(before.requirements.reservation))
+    }
+
+    fn selects_anew(&self, before: Option<&Self>) -> bool {
+        let selector = &self.requirements.selector;
+        selector.is_some() && before.is_none_or(|before| before.requirements.selector != *selector)
     }
 }
 
@@ -110,7 +120,8 @@ pub(crate) fn check_scale(
 /// Says why no live host of a region meets a service's requirements; `None` if one does, or if there is none.
 pub(crate) fn obstacle(world: &World, region: &RegionName, spec: &ServiceSpec) -> Option<String> {
     let mut scheduler = Scheduler::new(world, &Load::default(), |_, node| node.region == *region);
-    let rejections = scheduler.place(Workload::new(&Requirements::of(spec))).err()?;
+    let mut rejections = scheduler.place(Workload::new(&Requirements::of(spec))).err()?;
+    rejections.add_unavailable(world, region);
     (!scheduler.is_empty()).then(|| format!("no host in {region} can run it: {rejections}"))
 }
 
@@ -132,25 +143,25 @@ fn check(
     let mut load =
         Load::read(store, |Placement { cluster, .. }| !clusters.contains(cluster) && !is_removed(cluster));
     let mut trials = Vec::from_iter(changes.iter().flat_map(|(before, after)| {
-        after.counts.keys().map(move |region| {
-            (before.as_ref().is_none_or(|before| after.exceeds(before, region)), before, after, region)
-        })
+        after.counts.keys().map(move |region| (after.growth(before.as_ref(), region), before, after, region))
     }));
     // Those that don't grow keep their room.
-    trials.sort_by_key(|(grows, ..)| *grows);
+    trials.sort_by_key(|(growth, ..)| growth.memory_bytes > 0);
     let defaults: PlatformDefaults = store.get(PlatformDefaults::TAIL).unwrap_or_default();
     let (mut faults, mut warnings) = (Vec::new(), Vec::new());
-    for (grows, before, demand, region) in trials {
-        let Some(Shortfall { has_host, message }) = try_region(store, (world, &mut load), demand, region)
+    for (growth, before, demand, region) in trials {
+        let Some(Shortfall { has_host, message }) =
+            try_region(store, (world, &mut load), (demand, growth), region)
         else {
             continue;
         };
-        let selector = demand.requirements.selector.as_ref();
-        let selects_anew = selector.is_some()
-            && before.as_ref().is_none_or(|before| before.requirements.selector.as_ref() != selector);
+        let grows = growth != Reservation::default();
         let (is_refused, key) = match has_host {
-            true => ((grows || selects_anew) && defaults.enforce_capacity, "resources"),
-            false => (selects_anew || (grows && selector.is_some()), "host_selector"),
+            true => (grows && defaults.enforce_capacity, "resources"),
+            false => (
+                demand.selects_anew(before.as_ref()) || (grows && demand.requirements.selector.is_some()),
+                "host_selector",
+            ),
         };
         match is_refused {
             true => {
@@ -167,10 +178,12 @@ fn check(
 fn try_region(
     store: &Change<'_>,
     (world, load): (&World, &mut Load),
-    demand: &Demand,
+    (demand, growth): (&Demand, Reservation),
     region: &RegionName,
 ) -> Option<Shortfall> {
     let Demand { cluster, requirements, counts, is_transient, has_volumes } = demand;
+    let (reservation, requirements) =
+        (requirements.reservation, &Requirements { reservation: growth, ..requirements.clone() });
     let volumes = volume_order::sorted(store, cluster);
     let mut volumes = volumes.iter().filter(|set| set.region == *region && *has_volumes);
     let (count, mut siblings, mut shortfall) = (counts[region], Vec::new(), None);
@@ -179,23 +192,27 @@ fn try_region(
         let mut scheduler = Scheduler::new(world, load, |name, node| {
             node.region == *region && set.is_none_or(|set| set.host == *name)
         });
-        let rejections = scheduler.rejections(requirements);
+        let mut rejections = scheduler.rejections(requirements);
         let assignment =
             scheduler.place(Workload { siblings: &siblings, ..Workload::new(requirements) }).ok();
         if !scheduler.is_empty() && shortfall.is_none() && assignment.as_ref().is_none_or(|one| !one.fits) {
+            if set.is_none() {
+                rejections.add_unavailable(world, region);
+            }
             let message = match set {
                 Some(set) => format!(
-                    "an instance stays with its volumes, and {rejections}; `atoll volumes move {}` takes them elsewhere",
+                    "an instance stays with its volumes, and {rejections}; `atoll volumes move {} --to HOST` takes them elsewhere",
                     set.id
                 ),
                 None => format!(
-                    "no host in {region} can take instance {number} of {count}: {rejections}. Ask for less, or have the operator add a host"
+                    "no host in {region} can take instance {number} of {count}: {rejections}. Change the service, or \
+                     ask the operator for a host"
                 ),
             };
             shortfall = Some(Shortfall { has_host: assignment.is_some(), message });
         }
         if let Some(Assignment { host, .. }) = assignment.filter(|_| !is_transient) {
-            load.add(cluster, host, requirements.reservation);
+            load.add(cluster, host, reservation);
             siblings.push(Sibling { host, replaced: None });
         }
     }

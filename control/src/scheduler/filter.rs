@@ -4,7 +4,7 @@ use super::load::Reservation;
 use crate::state::world::{NodeSeen, World};
 use atoll_model::size::format_size;
 use atoll_model::spec::keys;
-use atoll_model::{Feature, NodeName, Role, Selector, ServiceSpec};
+use atoll_model::{Feature, NodeName, RegionName, Role, Selector, ServiceSpec};
 use atoll_wire::record::HostCapacity;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -33,6 +33,10 @@ pub(crate) enum Runtime {
 /// Why a host does not get some work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Rejection {
+    #[error("is down")]
+    Down,
+    #[error("is drained")]
+    Drained,
     #[error("does not match `host_selector`")]
     Selector,
     #[error("runs an earlier version of Atoll, without `{0}`")]
@@ -54,6 +58,18 @@ pub(crate) enum Rejection {
 /// The reason of each host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Rejections(pub Vec<(NodeName, Rejection)>);
+
+impl Rejections {
+    /// Adds the region's hosts that no scheduler considers.
+    pub(crate) fn add_unavailable(&mut self, world: &World, region: &RegionName) {
+        let hosts = world.nodes.iter().filter(|(_, node)| {
+            node.region == *region && node.roles.has(Role::Host) && !node.takes_instances()
+        });
+        self.0.extend(hosts.map(|(name, node)| {
+            (name.clone(), if node.serves(Role::Host) { Rejection::Drained } else { Rejection::Down })
+        }));
+    }
+}
 
 impl fmt::Display for Rejections {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

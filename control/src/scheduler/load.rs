@@ -33,10 +33,10 @@ impl Reservation {
         }
     }
 
-    /// Whether it has more of any resource.
-    pub(crate) fn exceeds(mut self, other: Self) -> bool {
-        self -= other;
-        self != Self::default()
+    /// Keeps the resources of which it has more than `other`.
+    pub(crate) fn above(mut self, other: Self) -> Self {
+        self.combine(other, |own, other| if own > other { own } else { 0 });
+        self
     }
 
     fn combine(&mut self, other: Self, operation: impl Fn(u64, u64) -> u64) {
