@@ -33,6 +33,8 @@ pub(super) async fn show(global: &Global) -> Outcome {
             "name": node.name,
             "region": node.region,
             "instances": reserved.instances,
+            "state": node.state,
+            "labels": Vec::from_iter(node.labels.iter().map(|(label, value)| format!("{label}={value}"))),
             "cpu": format!("{} / {}", reserved.cpu_millis as f64 / 1e3, allocatable.cpu_millis / 1_000),
             "memory": sizes(reserved.memory_bytes, allocatable.memory_bytes),
             "memory_used": percent(capacity.memory_used_percent),
@@ -43,12 +45,14 @@ pub(super) async fn show(global: &Global) -> Outcome {
     let columns = [
         Column("HOST", "name"),
         Column("REGION", "region"),
+        Column("STATE", "state"),
         Column("INSTANCES", "instances"),
         Column("CPU RESERVED", "cpu"),
         Column("MEMORY RESERVED", "memory"),
         Column("USED", "memory_used"),
         Column("DISK RESERVED", "disk"),
         Column("USED", "disk_used"),
+        Column("LABELS", "labels"),
     ];
     out::table(&columns, &Vec::from_iter(rows), "no host reports its capacity; earlier versions don't");
     for (node, _) in hosts.filter(|(_, host)| host.reserved.memory_bytes > host.allocatable.memory_bytes) {

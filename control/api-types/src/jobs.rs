@@ -40,7 +40,7 @@ pub struct JobView {
     /// Whether it runs or is stopping, and control has lost contact with its host.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub host_lost: bool,
-    /// Why a build waits for a host.
+    /// Why it waits for a host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queued: Option<String>,
     /// What it has made, if it is a build that is done.

@@ -5,10 +5,10 @@ use super::effective_regions::{self, InstanceCounts};
 use super::fault::Fault;
 use super::rejection::DeployRejection;
 use super::volume_order;
-use crate::scheduler::{Assignment, Load, Requirements, Reservation, Scheduler, Sibling, Workload};
+use crate::scheduler::{Assignment, Load, Requirements, Reservation, Runtime, Scheduler, Sibling, Workload};
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
-use crate::state::store::objects::{Placement, PlatformDefaults, Revision, Service};
+use crate::state::store::objects::{Placement, PlacementState, PlatformDefaults, Revision, Service};
 use crate::state::world::World;
 use atoll_model::app::CompiledApp;
 use atoll_model::{ClusterName, OrgName, RegionName, ServiceName, ServiceSpec};
@@ -123,6 +123,18 @@ pub(crate) fn obstacle(world: &World, region: &RegionName, spec: &ServiceSpec) -
     let mut rejections = scheduler.place(Workload::new(&Requirements::of(spec))).err()?;
     rejections.add_unavailable(world, region);
     (!scheduler.is_empty()).then(|| format!("no host in {region} can run it: {rejections}"))
+}
+
+/// Says that an instance is on a host which its service does not select.
+pub(crate) fn mismatch(world: &World, placement: &Placement, spec: &ServiceSpec) -> Option<String> {
+    let requirements =
+        Requirements { selector: Some(spec.host_selector.clone()?), ..Requirements::new(Runtime::Program) };
+    let (host, node) =
+        world.nodes.get_key_value(&placement.host).filter(|_| placement.state == PlacementState::Run)?;
+    let why = requirements.check(world, host, node).err()?;
+    let remedy =
+        placement.volumes.as_ref().map_or_else(|| "restart".to_owned(), |set| format!("volumes move {set}"));
+    Some(format!("an instance is on {host}, which {why}: change that, or run `atoll {remedy}`"))
 }
 
 fn check(

@@ -104,6 +104,13 @@ impl Requirements {
         spec.map_or_else(|| Self::new(Runtime::Program), Self::of)
     }
 
+    /// Those for a move or a restore. A host that the owner names need not match the selector, which can change only
+    /// once the volumes are there.
+    pub(crate) fn of_volumes(spec: Option<&ServiceSpec>, is_host_named: bool) -> Self {
+        let all = Self::of_optional(spec);
+        Self { selector: all.selector.filter(|_| !is_host_named), ..all }
+    }
+
     /// Checks all but the host's room.
     pub(crate) fn check(&self, world: &World, name: &NodeName, node: &NodeSeen) -> Result<(), Rejection> {
         if self.selector.as_ref().is_some_and(|selector| !selector.selects(&labels(name, node))) {

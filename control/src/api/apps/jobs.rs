@@ -5,6 +5,7 @@ use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
 use crate::apps::jobs::{self, JobParameters, JobRefusal};
 use crate::apps::{DeployRejection, node_support};
+use crate::apps::{builds, capacity};
 use crate::state::caller::Caller;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Job, JobOutput, KeptLine, PlatformDefaults, Revision};
@@ -64,8 +65,13 @@ fn revision(api: &Api, job: &Job) -> Option<Revision> {
 
 fn shown(api: &Api, job: &Job) -> JobView {
     let host_lost = jobs::lost_host(&api.store, &api.world(), job).is_some();
-    let queued = crate::apps::builds::queue_reason(&api.store, &api.world(), job);
-    JobView { host_lost, queued, ..view(job, revision(api, job).as_ref()) }
+    let (revision, world) = (revision(api, job), api.world());
+    let obstacle = || {
+        let spec = &revision.as_ref().filter(|_| job.place.is_none() && job.end.is_none())?.spec;
+        job.regions.iter().find_map(|region| capacity::obstacle(&world, region, spec))
+    };
+    let queued = builds::queue_reason(&api.store, &world, job).or_else(obstacle);
+    JobView { host_lost, queued, ..view(job, revision.as_ref()) }
 }
 
 /// Finds a job of the organization by its id.

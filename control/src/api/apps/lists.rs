@@ -3,6 +3,7 @@
 use crate::api::pages::PageQuery;
 use crate::api::{Api, Problem};
 use crate::apps::Caller;
+use crate::apps::capacity;
 use crate::apps::release::is_released;
 use crate::apps::volume_order::VolumeOrder;
 use crate::apps::{effective_regions, fencing, jobs, previous_secrets, volume_warnings};
@@ -56,9 +57,14 @@ fn service_view(api: &Api) -> impl FnMut(Service) -> ServiceView {
                 regions.entry(region.to_string()).or_default().wanted = wanted;
             }
         }
+        let mut warnings = Vec::new();
         let mut kills: Vec<Kill> = service.last_kill.iter().cloned().collect();
         for placement in api.store.list::<Placement>(&format!("{}/", service.cluster)) {
             kills.extend(Kill::of(&placement, &world));
+            warnings.extend(
+                spec.filter(|_| service.target == service.current)
+                    .and_then(|spec| capacity::mismatch(&world, &placement, spec)),
+            );
             let region = regions.entry(placement.region.to_string()).or_default();
             let seen = world.instances.get(&placement.instance);
             region.placed += 1;
@@ -89,12 +95,11 @@ fn service_view(api: &Api) -> impl FnMut(Service) -> ServiceView {
             };
             Some(format!("{effect} waits for job {}; {}", job.id, fencing::unconfirmed_stop(&host)))
         };
-        let mut warnings = Vec::from_iter(jobs.iter().filter_map(blocker));
-        let unplaced = regions.iter().filter(|(_, counts)| counts.healthy < counts.wanted as usize);
+        warnings.extend(jobs.iter().filter_map(blocker));
+        let unplaced =
+            regions.iter().filter(|(_, counts)| has_jobs || counts.healthy < counts.wanted as usize);
         warnings.extend(
-            unplaced.filter_map(|(region, _)| {
-                crate::apps::capacity::obstacle(&world, &region.parse().ok()?, spec?)
-            }),
+            unplaced.filter_map(|(region, _)| capacity::obstacle(&world, &region.parse().ok()?, spec?)),
         );
         api.store.read(|store| {
             warnings.extend(previous_secrets::warnings(store, &service.cluster));

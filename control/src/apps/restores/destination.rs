@@ -26,7 +26,9 @@ pub(crate) enum DestinationError {
          download` gets their files"
     )]
     Surplus(RegionName),
-    #[error("no host there can run the service: {0}")]
+    #[error(
+        "no host there can run the service: {0}. Its owner can name one with `atoll backups restore ID --to HOST`"
+    )]
     Rejected(Rejections),
     #[error(transparent)]
     Region(#[from] MoveRefusal),
@@ -86,7 +88,7 @@ pub(crate) fn choose(
         let regions = possible.map(|(_, seen)| seen.region.to_string()).collect();
         return Err(DestinationError::NoHost { wanted: wanted.escape_debug().to_string(), regions });
     }
-    let requirements = Requirements::of_optional(spec);
+    let requirements = Requirements::of_volumes(spec, is_host);
     let rank = |host: &NodeName| match *host == set.host {
         true => 0,
         false => 1 + u64::from(siblings.iter().any(|sibling| sibling.host == *host)),

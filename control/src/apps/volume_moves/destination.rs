@@ -98,8 +98,9 @@ pub(crate) fn choose(
         subject.siblings.iter().filter(|other| other.id != set.id).map(VolumeSet::next_location),
     );
     let siblings = &Vec::from_iter(others.iter().map(|other| Sibling { host: &other.host, replaced: None }));
+    let is_host_named = able.iter().any(|host| to == Some(host.as_str()));
     let target = Scheduler::new(world, load, |name, _| able.contains(name))
-        .place(Workload { siblings, ..Workload::new(&Requirements::of_optional(subject.spec)) })
+        .place(Workload { siblings, ..Workload::new(&Requirements::of_volumes(subject.spec, is_host_named)) })
         .map_err(MoveRefusal::Rejected)?;
     location(subject, target.host, &target.node.region)
 }
