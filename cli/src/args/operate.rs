@@ -560,6 +560,9 @@ pub(crate) enum BackupsCommand {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RebalanceArgs {
+    /// Let the instances stay whose successors are not healthy yet
+    #[arg(long, conflicts_with = "dry_run")]
+    pub cancel: bool,
     /// Show the first moves, and change nothing
     #[arg(long)]
     pub dry_run: bool,

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 const PATH: &str = "/v1/rebalance";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const NOTE_INTERVAL: Duration = Duration::from_secs(30);
 const ROUND_TIMEOUT: Duration = Duration::from_secs(300);
 /// Moves change the use of hosts, which could call for further ones without end.
 const ROUNDS_MAX: usize = 32;
@@ -69,9 +70,11 @@ pub(super) async fn rebalance(args: RebalanceArgs, global: &Global) -> Outcome {
         true => {
             api(global)?.get_as::<RebalancePlan>(PATH).await.inspect(|plan| note_moves("would move", plan))?
         }
+        false if args.cancel => decode(&api_to_change(global)?.change(Method::DELETE, PATH, None).await?)?,
         false => move_all(&api_to_change(global)?).await?,
     };
     match (plan.pending.first(), plan.moves.len()) {
+        _ if args.cancel => out::note(&format!("cancelled: {} pending", plan.pending.len())),
         (Some(cluster), _) => {
             out::note(&format!("an instance of {} is still moving", out::harmless(cluster)))
         }
@@ -103,16 +106,26 @@ async fn move_all(api: &Api) -> Outcome<RebalancePlan> {
 
 /// Waits until the instances of the previous round are replaced.
 async fn next_round(api: &Api) -> Outcome<RebalancePlan> {
-    let start = Instant::now();
+    let (start, mut next_note) = (Instant::now(), NOTE_INTERVAL);
     loop {
         let plan: RebalancePlan = api.get_as(PATH).await?;
         let Some(cluster) = plan.pending.first() else { return Ok(plan) };
         if start.elapsed() > ROUND_TIMEOUT {
+            api.change(Method::DELETE, PATH, None).await?;
             let what = format!(
-                "the new instance of {} does not become healthy; the old one serves on",
+                "the new instance of {} does not become healthy; the old one stays",
                 out::harmless(cluster)
             );
-            return Err(Failure::failed(what).fix("`atoll status` in that organization says why"));
+            return Err(Failure::failed(what).fix(
+                "`atoll logs` in that organization says why; a `host_selector` keeps it off that host",
+            ));
+        }
+        if start.elapsed() > next_note {
+            next_note += NOTE_INTERVAL;
+            out::note(&format!(
+                "waiting for the new instance of {}; `atoll rebalance --cancel` gives it up",
+                out::harmless(cluster)
+            ));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

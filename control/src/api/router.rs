@@ -94,7 +94,7 @@ table! {
         orgs::list, orgs::create, orgs::remove, quotas::set,
         nodes::list, nodes::remove, sites::list,
         drains::list, drains::node_on, drains::node_off, drains::region_on, drains::region_off,
-        volume_moves::create_for_drain, rebalance::show, rebalance::start,
+        volume_moves::create_for_drain, rebalance::show, rebalance::start, rebalance::cancel,
         join_tokens::list, join_tokens::create, join_tokens::remove,
         ca::status, ca::check, ca::rotate_intermediate, ca::rotate_root, ca::revoke,
         status::held, status::confirm_held,

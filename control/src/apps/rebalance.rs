@@ -31,11 +31,13 @@ pub(crate) fn plan(store: &Change<'_>, world: &World) -> Round {
         let Some(spec) = movable_spec(store, &service) else { continue };
         let mut placements = store.list::<Placement>(&format!("{}/", service.cluster));
         placements.retain(|one| one.state == PlacementState::Run);
-        if placements.iter().any(|one| one.restart != service.restart && serves(one)) {
+        if placements.iter().any(|one| one.restart == marker() && serves(one)) {
             round.pending.push(service.cluster);
             continue;
         }
-        if round.moves.len() == MOVES_MAX || !placements.iter().all(serves) {
+        if round.moves.len() == MOVES_MAX
+            || !placements.iter().all(|one| serves(one) && one.restart == service.restart)
+        {
             continue;
         }
         let requirements = Requirements::of(&spec);
@@ -54,12 +56,26 @@ pub(crate) fn plan(store: &Change<'_>, world: &World) -> Round {
     round
 }
 
-/// Gives the round's instances a `restart` that their services don't have, which makes them old.
-pub(crate) fn start(change: &mut Change<'_>, round: &Round, restart: &ObjectId) -> Result<(), StoreError> {
-    round
-        .moves
-        .iter()
-        .try_for_each(|(one, _)| change.put(&Placement { restart: Some(restart.clone()), ..one.clone() }))
+/// A `restart` that no service has, which makes an instance old.
+fn marker() -> Option<ObjectId> {
+    Some(ObjectId::from_parts(0, 0))
+}
+
+pub(crate) fn start(change: &mut Change<'_>, round: &Round) -> Result<(), StoreError> {
+    round.moves.iter().try_for_each(|(one, _)| change.put(&Placement { restart: marker(), ..one.clone() }))
+}
+
+/// Lets the instances of pending moves stay. Their successors are then more than wanted.
+pub(crate) fn cancel(change: &mut Change<'_>, round: &Round) -> Result<(), StoreError> {
+    for cluster in &round.pending {
+        let restart = change.get::<Service>(cluster).and_then(|service| service.restart);
+        for one in
+            change.list::<Placement>(&format!("{cluster}/")).into_iter().filter(|one| one.restart == marker())
+        {
+            change.put(&Placement { restart: restart.clone(), ..one })?;
+        }
+    }
+    Ok(())
 }
 
 /// The specification of a service with one revision at rest, whose instances can be replaced without a pause.

@@ -2,7 +2,6 @@
 
 use crate::api::changes::{ChangeRequest, change};
 use crate::api::{Api, Problem};
-use crate::apps::object_id;
 use crate::apps::rebalance::{self, Round};
 use atoll_api_types::nodes::{InstanceMove, RebalancePlan};
 use axum::Json;
@@ -23,11 +22,27 @@ pub(in crate::api) async fn start(
     State(api): State<Api>,
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
-    let (world, restart) = (api.world(), object_id(api.context().now_ms));
+    let world = api.world();
     change(&api, request, move |change| {
         let round = rebalance::plan(change, &world);
-        rebalance::start(change, &round, &restart)?;
+        rebalance::start(change, &round)?;
         Ok((StatusCode::ACCEPTED, view(&round)))
+    })
+    .await
+}
+
+/// Cancels the moves that are pending
+#[utoipa::path(delete, path = "/v1/rebalance", params(("Idempotency-Key" = Option<String>, Header,)),
+    responses((status = 200, body = RebalancePlan, description = "`pending` has the services whose instances stay")))]
+pub(in crate::api) async fn cancel(
+    State(api): State<Api>,
+    request: ChangeRequest,
+) -> Result<Response, Problem> {
+    let world = api.world();
+    change(&api, request, move |change| {
+        let round = Round { moves: Vec::new(), ..rebalance::plan(change, &world) };
+        rebalance::cancel(change, &round)?;
+        Ok((StatusCode::OK, view(&round)))
     })
     .await
 }

@@ -78,3 +78,23 @@ fn a_new_host_gets_its_share_without_a_failed_request() {
         platform.instances("pinned")[0]["state"] == "healthy"
     });
 }
+
+#[test]
+fn a_move_that_does_not_finish_can_be_cancelled() {
+    require!("basics");
+    let platform = Platform::start(Options::regions(&["cdg"]));
+    let flag = platform.scratch("flag").join("broken");
+    let script = format!("test -e {} || exec python3 -m http.server -b 127.0.0.1 $PORT", flag.display());
+    let manifest = atoll_tests::program_manifest("shop", "cdg", &["/bin/sh", "-c", &script])
+        .replace("min = 1", "min = 2");
+    platform.deploy(&platform.manifest("shop", &manifest));
+    let ids = || Vec::from_iter(platform.instances("shop").iter().map(|one| one["id"].clone()));
+    let (before, _extra) = (ids(), ExtraHost::join(&platform, "cdg1-extra"));
+    std::fs::write(flag, "").unwrap();
+    let mut command = platform.operator().command().arg("rebalance").spawn().unwrap();
+    wait_until("a successor is placed", Duration::from_secs(60), || ids().len() == 3);
+    command.kill().and_then(|()| command.wait()).unwrap();
+    let output = platform.operator().run(&["rebalance", "--cancel", "-o", "json"]).expect_code(0);
+    assert_eq!(output.json()["pending"][0], "globex/shop/web");
+    wait_until("the old instances are left", Duration::from_secs(60), || ids() == before);
+}
