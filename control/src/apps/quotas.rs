@@ -1,10 +1,10 @@
 //! Holds organizations to their quotas. A quota refuses growth, and never stops what runs.
 
 use crate::apps::routes::{hosts_of, selected_by};
-use crate::state::store::objects::{App, Domain, OrgQuotas, Quotas, Revision, Service};
+use crate::state::store::objects::{App, Domain, Job, OrgQuotas, Quotas, Revision, Service};
 use crate::state::store::{Change, StoreError};
 use atoll_model::tag::PLATFORM_OWNER;
-use atoll_model::{AppName, ClusterName, HostSpec, Kind, OrgName, ServiceName, ServiceSpec};
+use atoll_model::{AppName, ClusterName, HostSpec, Kind, OrgName, Resources, ServiceName, ServiceSpec};
 use atoll_wire::record::RequestQuota;
 use std::collections::BTreeMap;
 
@@ -24,8 +24,8 @@ pub(crate) enum OverQuota {
     )]
     Exceeded { org: String, what: &'static str, most: u64, wanted: u64 },
     #[error(
-        "the organization has a quota of {what}, so each service needs `resources.{what}`: add that, or ask the operator \
-         for `atoll orgs quota {org} --default-{what} …`"
+        "the organization has a quota of {what}, so each service needs `resources.{what}`: deploy it with that. The \
+         operator's `atoll orgs quota {org} --default-{what} …` adds it to deploys, but not to rollbacks"
     )]
     Unlimited { org: String, what: &'static str },
 }
@@ -125,6 +125,24 @@ pub(crate) fn check_deploy(
         .map_err(|_| OverQuota::Unlimited { org: org.to_string(), what })?;
     }
     Ok(())
+}
+
+/// Checks the one-off jobs that have not ended, with a new one. They may use each quota once more, so that a migration
+/// can run beside instances that fill it. A single job always may.
+pub(crate) fn check_jobs(change: &Change<'_>, org: &OrgName) -> Result<(), OverQuota> {
+    let quotas = of(change.get(org.as_str()));
+    let usage = |measure: fn(Resources) -> Option<u64>| {
+        let jobs = change
+            .list::<Job>(&format!("{org}/"))
+            .into_iter()
+            .filter(|job| job.end.is_none() && job.due_ms.is_none() && job.deploy.is_none());
+        let revisions =
+            jobs.filter_map(|job| change.get_raw::<Revision>(&Revision::tail(&job.cluster, &job.revision)));
+        let amounts = revisions.filter_map(|revision| measure(revision.spec.resources));
+        amounts.fold((0, 0), |(largest, sum), amount| (amount.max(largest), amount.saturating_add(sum)))
+    };
+    check(org.as_str(), "memory", quotas.memory_bytes, || usage(|limits| limits.memory_bytes))?;
+    check(org.as_str(), "cpu", quotas.cpu_millis, || usage(|limits| limits.cpu_millis.map(u64::from)))
 }
 
 /// Gives the organization's default `resources` to the services that have none.

@@ -5,7 +5,7 @@ use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
 use crate::apps::jobs::{self, JobParameters, JobRefusal};
 use crate::apps::{DeployRejection, node_support};
-use crate::apps::{builds, capacity};
+use crate::apps::{builds, capacity, quotas};
 use crate::state::caller::Caller;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Job, JobOutput, KeptLine, PlatformDefaults, Revision};
@@ -144,6 +144,7 @@ pub(in crate::api) async fn create(
     change(&api, request, move |change| {
         let input = JobParameters { run, region, ..JobParameters::default() };
         let job = jobs::start(change, context.now_ms, Some(&caller), &cluster, input)?;
+        quotas::check_jobs(change, &cluster.org)?;
         let defaults = change.get(PlatformDefaults::TAIL).unwrap_or_default();
         let fault = change.get::<Revision>(RevisionKey(&cluster, &job.revision)).and_then(|revision| {
             node_support::of_service(&known.world(), &defaults, &cluster.service, &revision.spec)

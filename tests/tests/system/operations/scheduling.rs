@@ -40,6 +40,9 @@ fn growth_needs_room_and_quota() {
         run("deploy", "shop", &format!("{large}\nlabels = {{ version = \"2\" }}")).expect_code(0);
     assert_eq!(capacity()["reserved"]["memory_bytes"], mebibytes << 20);
     assert_refused(&run("deploy", "blog", ""), "each service needs `resources.memory`");
+    let start_job = || platform.atoll().run(&["run", "shop/web", "--detach", "--", "sleep", "600"]);
+    let _first_job = start_job().expect_code(0);
+    assert_refused(&start_job(), "quota of memory");
     quota("--default-memory", "64MiB");
     assert_refused(&run("deploy", "blog", ""), &format!("--memory {}MiB", 5 * (mebibytes + 64)));
 }
