@@ -110,9 +110,16 @@ impl<'a> Scheduler<'a> {
         load: &Load,
         includes: impl Fn(&NodeName, &NodeSeen) -> bool,
     ) -> Self {
-        let nodes = Vec::from_iter(
-            world.nodes.iter().filter(|(name, node)| node.takes_instances() && includes(name, node)),
-        );
+        Self::of_nodes(world, load, |name, node| node.takes_instances() && includes(name, node))
+    }
+
+    /// Takes exactly the nodes that `includes` accepts.
+    pub(crate) fn of_nodes(
+        world: &'a World,
+        load: &Load,
+        includes: impl Fn(&NodeName, &NodeSeen) -> bool,
+    ) -> Self {
+        let nodes = Vec::from_iter(world.nodes.iter().filter(|(name, node)| includes(name, node)));
         // COMPAT(3a0bc0ae): a host that reports no capacity is scored as the smallest of the others.
         let smallest = nodes
             .iter()

@@ -9,9 +9,9 @@ use crate::scheduler::{Assignment, Load, Requirements, Reservation, Runtime, Sch
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Placement, PlacementState, PlatformDefaults, Revision, Service};
-use crate::state::world::World;
+use crate::state::world::{NodeSeen, World};
 use atoll_model::app::CompiledApp;
-use atoll_model::{ClusterName, OrgName, RegionName, ServiceName, ServiceSpec};
+use atoll_model::{ClusterName, NodeName, OrgName, RegionName, Role, ServiceName, ServiceSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum instances of a region that are tried. The request has not been validated yet.
@@ -201,9 +201,16 @@ fn try_region(
     let (count, mut siblings, mut shortfall) = (counts[region], Vec::new(), None);
     for number in 1..=count {
         let set = volumes.next();
-        let mut scheduler = Scheduler::new(world, load, |name, node| {
+        let is_candidate = |name: &NodeName, node: &NodeSeen| {
             node.region == *region && set.is_none_or(|set| set.host == *name)
-        });
+        };
+        let mut scheduler = Scheduler::new(world, load, is_candidate);
+        if scheduler.is_empty() {
+            // The instance would wait for the end of a drain.
+            scheduler = Scheduler::of_nodes(world, load, |name, node| {
+                node.serves(Role::Host) && is_candidate(name, node)
+            });
+        }
         let mut rejections = scheduler.rejections(requirements);
         let assignment =
             scheduler.place(Workload { siblings: &siblings, ..Workload::new(requirements) }).ok();
