@@ -9,6 +9,7 @@ use crate::people::IdentityProvider;
 use crate::settings::checks::{CHECK_TIMEOUT, check_acme, check_ca, check_registry};
 use crate::settings::sections::redacted;
 use crate::state::store::objects::{Backups, Domain, Node, StoredSettings};
+use crate::tasks::backups::MoveMoment;
 use crate::tasks::backups::Repositories;
 use crate::tasks::catalog_export::Publication;
 use crate::tasks::dns_updates;
@@ -67,8 +68,9 @@ pub(in crate::api) async fn update(
     // Control restarts as soon as the change is stored, and can't reach the former bucket then.
     let mut warnings = Vec::new();
     if leaves_bucket {
+        let moment = MoveMoment { settings_version: base_version, at_ms: api.context().now_ms };
         warnings.extend(
-            announce_move(&api, Some((after.unwrap_or_else(|| "no storage".to_owned()), base_version))).await,
+            announce_move(&api, Some((after.unwrap_or_else(|| "no storage".to_owned()), moment))).await,
         );
     }
     let result = change(&api, request.with_secret(), move |change| {
@@ -92,7 +94,7 @@ pub(in crate::api) async fn update(
 
 /// Keeps a recovery from taking the present bucket for the platform's. A bucket that is gone must not stop the change.
 /// Returns a warning if it fails.
-async fn announce_move(api: &Api, next: Option<(String, u64)>) -> Option<String> {
+async fn announce_move(api: &Api, next: Option<(String, MoveMoment)>) -> Option<String> {
     let announcement = api.backups.as_ref()?.announce_move(next, generation(&api.store));
     let result = tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, announcement).await;
     let cause = result.unwrap_or_else(|_| Err("the bucket does not answer".to_owned())).err()?;

@@ -259,12 +259,14 @@ impl ControlBackupLoop {
     }
 }
 
-/// A store counts as current if it is new to the bucket, or if somebody asks for its backup.
+/// A store counts as current if it knows no backup of itself, or if somebody asks for its backup.
 fn store_age(status: &ControlBackups, settings_version: u64, lease: &Lease) -> StoreAge {
     match () {
-        () if status.backup_ms == 0 || status.asked_ms > status.tried_ms => StoreAge::Current,
-        () if lease.moved_after >= Some(settings_version) => StoreAge::BeforeMove,
-        () if lease.backup_ms > status.backup_ms => StoreAge::BeforeBackup,
+        () if status.last_ms() == 0 || status.asked_ms > status.tried_ms => StoreAge::Current,
+        () if lease.moved_after.is_some_and(|moment| moment.settings_version >= settings_version) => {
+            StoreAge::BeforeMove
+        }
+        () if lease.backup_ms > status.last_ms() => StoreAge::BeforeBackup,
         () => StoreAge::Current,
     }
 }
@@ -282,6 +284,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_backup_elsewhere_does_not_make_an_older_store_current() {
+        let back_up = |stored, (location, backup_ms)| {
+            Some(ControlBackups { backup_ms, ..ControlBackups::in_location(stored, location) })
+        };
+        let status =
+            ControlBackups::in_location([("one", 10), ("two", 30)].into_iter().fold(None, back_up), "one");
+        let ages = [10, 20].map(|backup_ms| store_age(&status, 3, &Lease { backup_ms, ..Lease::default() }));
+        assert_eq!(ages, [StoreAge::Current, StoreAge::BeforeBackup]);
+    }
+
+    #[test]
     fn an_older_store_does_not_replace_its_backup_unasked() {
         for (case, backup_ms, asked_ms, moved_after, expected) in [
             ("a restart", 20, 0, None, StoreAge::Current),
@@ -292,7 +305,10 @@ mod tests {
             ("a rollback to before a change of storage", 20, 0, Some(3), StoreAge::BeforeMove),
             ("a return to this bucket", 20, 0, Some(1), StoreAge::Current),
         ] {
-            let status = ControlBackups { backup_ms, asked_ms, ..ControlBackups::default() };
+            let moved_after =
+                moved_after.map(|settings_version| super::super::MoveMoment { settings_version, at_ms: 25 });
+            let elsewhere = ControlBackups { backup_ms, ..ControlBackups::default() };
+            let status = ControlBackups::in_location(Some(elsewhere), "s3://next").asked_at(asked_ms);
             assert_eq!(
                 store_age(&status, 3, &Lease { backup_ms: 20, moved_after, ..Lease::default() }),
                 expected,

@@ -2,7 +2,7 @@
 
 use super::repositories::{Repositories, StoreAge};
 use crate::apps::recovery::is_rehearsal;
-use crate::state::store::objects::{Backup, Backups, ControlBackups, VolumeSet};
+use crate::state::store::objects::{Backup, Backups, VolumeSet};
 use crate::state::store::{Change, Store};
 use atoll_wire::node::LatestBackup;
 
@@ -27,18 +27,13 @@ pub(crate) fn latest_stored(
     let prefix = format!("{}/", set.cluster);
     let all = store.list::<Backups>(&prefix);
     let own = all.iter().find(|backups| backups.set == set.id).and_then(Backups::latest);
+    let moved_ms = || Some(repositories?.storage_move().as_ref()?.1.at_ms);
     let (newer, is_of_successor) = match repositories.map(|storage| *storage.store_age.borrow()) {
         Some(StoreAge::BeforeBackup) if let Some(newer) = of_successor(set, &store.list(&prefix), &all) => {
             (Some(newer), true)
         }
-        // Volumes that were chosen or created since the rollback have no backups elsewhere.
-        Some(StoreAge::BeforeMove)
-            if own.is_some()
-                && set.assigned_ms()
-                    <= store.get::<ControlBackups>(ControlBackups::TAIL).unwrap_or_default().volumes_ms =>
-        {
-            (None, true)
-        }
+        // Volumes that were chosen or created since the change have no backups elsewhere.
+        Some(StoreAge::BeforeMove) if Some(set.assigned_ms()) < moved_ms() => (None, true),
         _ => (own, false),
     };
     let id = newer.map(|backup| backup.id.clone()).unwrap_or_default();

@@ -6,7 +6,7 @@ mod listing;
 mod replication;
 mod sharing;
 
-pub(crate) use lease::{Lease, LeaseStatus};
+pub(crate) use lease::{Lease, LeaseStatus, MoveMoment};
 pub(crate) use listing::ListingError;
 pub(crate) use replication::{Replication, serve_replica};
 

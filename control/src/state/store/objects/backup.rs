@@ -198,6 +198,8 @@ pub(crate) struct ControlBackups {
     pub tried_ms: u64,
     /// The time of the newest backup.
     pub backup_ms: u64,
+    /// The same for the locations that the platform had before, the latest first.
+    pub former: Vec<(String, u64)>,
     /// The latest [`VolumeSet::assigned_ms`] in it.
     pub volumes_ms: u64,
     /// Why the last attempt has failed; empty if it has not.
@@ -211,9 +213,22 @@ impl ControlBackups {
 
     /// The stored state, unless that is about another bucket.
     pub(crate) fn in_location(stored: Option<Self>, location: &str) -> Self {
-        stored
-            .filter(|stored| stored.location == location)
-            .unwrap_or_else(|| Self { location: location.to_owned(), ..Self::default() })
+        const FORMER_MAX: usize = 16;
+        let stored = stored.unwrap_or_default();
+        if stored.location == location {
+            return stored;
+        }
+        let last = (stored.backup_ms > 0).then_some((stored.location, stored.backup_ms));
+        let former = last.into_iter().chain(stored.former).take(FORMER_MAX).collect();
+        Self { location: location.to_owned(), former, ..Self::default() }
+    }
+
+    /// The time of the store's newest backup in this location, or else in any; 0 if it knows none.
+    pub(crate) fn last_ms(&self) -> u64 {
+        let here = self.former.iter().find(|(location, _)| *location == self.location);
+        here.or_else(|| self.former.first())
+            .filter(|_| self.backup_ms == 0)
+            .map_or(self.backup_ms, |(_, at_ms)| *at_ms)
     }
 
     /// With a request for a backup and its verification.

@@ -24,13 +24,20 @@ pub(crate) struct Lease {
     /// The storage to which the platform has changed since. The backups here are then outdated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved_to: Option<String>,
-    /// The version of the platform's settings before that change. A store that still has it was rolled back.
+    /// The moment of that change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub moved_after: Option<u64>,
+    pub moved_after: Option<MoveMoment>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MoveMoment {
+    /// That of the platform's settings before the change. A store that still has it was rolled back.
+    pub settings_version: u64,
+    pub at_ms: u64,
 }
 
 /// A lease's `moved_to` and `moved_after`.
-pub(crate) type StorageMove = (String, u64);
+pub(crate) type StorageMove = (String, MoveMoment);
 
 impl Lease {
     pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(30);
