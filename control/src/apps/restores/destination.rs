@@ -48,6 +48,13 @@ pub(crate) fn choose(
     backups: &Backups,
     to: Option<&str>,
 ) -> Result<VolumeLocation, DestinationError> {
+    let order = VolumeOrder::read(change, &backups.cluster);
+    let only_region = order
+        .sets
+        .first()
+        .map(|set| &set.region)
+        .filter(|first| order.sets.iter().all(|set| set.region == **first));
+    let to = to.or_else(|| only_region.filter(|_| backups.is_region_unknown).map(RegionName::as_str));
     if backups.is_region_unknown && to.is_none() {
         return Err(DestinationError::UnknownRegion);
     }
@@ -57,7 +64,6 @@ pub(crate) fn choose(
         to == Some(lost.as_str()) && world.alive_with(Role::Host).all(|(_, seen)| seen.region != **lost)
     });
     let to = mapping.map(|(_, substitute)| substitute.as_str()).or(to);
-    let order = VolumeOrder::read(change, &backups.cluster);
     let (siblings, spec) = (Vec::from_iter(order.active().cloned()), order.spec.as_ref());
     let set = present_volumes(change, backups, &order);
     let hosts = Vec::from_iter(world.alive_with(Role::Host).filter(|(name, seen)| {
