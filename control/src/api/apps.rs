@@ -220,12 +220,14 @@ pub(super) async fn deploy(
         (options.preview_ttl_ms.or(kept_expiry_ms).is_some(), options.from_backup.as_ref());
     let data = DataOptions { is_preview, from_backup, allow_egress: options.allow_egress };
     crate::apps::gateway_selection::resolve(&api.world(), &mut compiled)?;
-    quotas::apply_defaults(&quotas::of(api.store.get(caller.org.as_str())), &mut compiled.services);
+    let default_warnings =
+        quotas::apply_defaults(&quotas::of(api.store.get(caller.org.as_str())), &mut compiled.services);
     preview_data::guard(&api, &caller, data, &mut compiled)?;
     let mut warnings = match options.preview_ttl_ms {
         Some(_) => api.store.read(|store| preview::secrets::resolve_app(store, &caller.org, &mut compiled)),
         None => Vec::new(),
     };
+    warnings.extend(default_warnings);
     if expiry_ms.is_some() && !is_preview {
         warnings.push(preview_data::check_plain_deploy(&api, &app, options.service.is_none())?);
     }

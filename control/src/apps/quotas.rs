@@ -145,12 +145,25 @@ pub(crate) fn check_jobs(change: &Change<'_>, org: &OrgName) -> Result<(), OverQ
     check(org.as_str(), "cpu", quotas.cpu_millis, || usage(|limits| limits.cpu_millis.map(u64::from)))
 }
 
-/// Gives the organization's default `resources` to the services that have none.
-pub(crate) fn apply_defaults(quotas: &Quotas, specs: &mut BTreeMap<ServiceName, ServiceSpec>) {
-    for ServiceSpec { resources, .. } in specs.values_mut().filter(|spec| most_programs(spec) > 0) {
-        resources.memory_bytes = resources.memory_bytes.or(quotas.default_memory_bytes);
-        resources.cpu_millis = resources.cpu_millis.or(quotas.default_cpu_millis);
+/// Gives the organization's default `resources` to the services that have none. Returns a warning for each.
+pub(crate) fn apply_defaults(quotas: &Quotas, specs: &mut BTreeMap<ServiceName, ServiceSpec>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (name, ServiceSpec { resources, .. }) in specs.iter_mut().filter(|(_, spec)| most_programs(spec) > 0)
+    {
+        let memory = quotas.default_memory_bytes.filter(|_| resources.memory_bytes.is_none());
+        let cpu = quotas.default_cpu_millis.filter(|_| resources.cpu_millis.is_none());
+        (resources.memory_bytes, resources.cpu_millis) =
+            (resources.memory_bytes.or(memory), resources.cpu_millis.or(cpu));
+        warnings.extend([("memory", memory), ("cpu", cpu.map(u64::from))].into_iter().filter_map(
+            |(what, value)| {
+                Some(format!(
+                    "`{name}` gets the organization's default `resources.{what}` of {}",
+                    amount(what, value?)
+                ))
+            },
+        ));
     }
+    warnings
 }
 
 /// Checks that there is room for a custom domain.
