@@ -79,7 +79,7 @@ pub(super) async fn rebalance(args: RebalanceArgs, global: &Global) -> Outcome {
             out::note(&format!("an instance of {} is still moving", out::harmless(cluster)))
         }
         (None, 0) => out::note(
-            "nothing to move; services with volumes, singletons, and those that are changing or unhealthy stay",
+            "nothing to move; services stay if they have volumes or the strategy `immediate`, or are changing or unhealthy",
         ),
         (None, _) if args.dry_run => {}
         (None, count) => out::note(&format!("done: {count} moved; `atoll nodes capacity` shows the result")),

@@ -66,7 +66,24 @@ impl Demand {
                 && (self.has_volumes || !self.selects_anew(Some(before)))
         };
         let wanted = self.requirements.reservation;
-        before.filter(stays).map_or(wanted, |before| wanted.above(before.requirements.reservation))
+        let mut growth =
+            before.filter(stays).map_or(wanted, |before| wanted.above(before.requirements.reservation));
+        let total = |demand: &Self| {
+            demand
+                .requirements
+                .reservation
+                .memory_bytes
+                .saturating_mul(demand.counts.get(region).map_or(0, |count| (*count).into()))
+        };
+        let is_split = |before: &Self| {
+            !before.is_transient
+                && self.counts.get(region) > before.counts.get(region)
+                && total(self) <= total(before)
+        };
+        if before.is_some_and(is_split) {
+            growth.memory_bytes = 0;
+        }
+        growth
     }
 
     fn selects_anew(&self, before: Option<&Self>) -> bool {
