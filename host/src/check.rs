@@ -90,11 +90,13 @@ pub(crate) enum CheckError {
 }
 
 impl CheckError {
-    /// A command that exited with a failure, with the last line of its errors.
+    /// A command that exited with a failure, with the last line that has `error:`, or else the last one.
+    /// Tools such as pg_basebackup report their clean-up after the cause.
     pub(crate) fn failed(name: &str, status: &str, errors: &[u8]) -> Self {
         let text = String::from_utf8_lossy(errors);
-        let last: String =
-            text.trim_end().lines().last().unwrap_or_default().chars().take(EXEC_LINE_MAX).collect();
+        let cause =
+            text.lines().rfind(|line| line.contains("error:")).or_else(|| text.trim_end().lines().last());
+        let last: String = cause.unwrap_or_default().chars().take(EXEC_LINE_MAX).collect();
         let sep = if last.is_empty() { "" } else { ": " };
         Self::Exec(format!("`{name}` says {status}{sep}{last}"))
     }
