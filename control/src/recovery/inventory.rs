@@ -11,7 +11,7 @@ use atoll_api_types::recovery::LostVolumesView;
 use atoll_api_types::states::LostVolumesState;
 use atoll_model::{ClusterName, OrgName};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The apps, regions and volumes in a backup of control.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -86,11 +86,15 @@ impl Inventory {
             if known.iter().any(|backups| backups.set == id) {
                 continue;
             }
-            let kept = match repositories.backups(&repository(cluster, &id), &[]).await {
+            let listing = match repositories.listing(&repository(cluster, &id), &[]).await {
                 // Another platform may have used the prefix.
                 Err(ListingError::Locked(_)) => continue,
                 listing => listing?,
             };
+            if listing.has_damaged {
+                self.warnings.push(format!("{cluster} has a damaged backup, which may be its newest"));
+            }
+            let kept = listing.kept;
             // Older ones may be those of an earlier organization of this name.
             if kept.last().is_some_and(|newest| newest.at_ms > self.backup_ms) {
                 let backups = Backups { kept, ..Backups::without_region(cluster, id, &node) };
@@ -121,10 +125,10 @@ impl Inventory {
                 .find(|backups| backups.set == id)
                 .map(|backups| &backups.kept[..])
                 .unwrap_or_default();
-            match repositories.backups(&repository(cluster, &id), kept).await {
+            match repositories.listing(&repository(cluster, &id), kept).await {
                 // Another platform may have used the prefix.
                 Err(ListingError::Locked(_)) => {}
-                listing => newest_ms = newest_ms.max(listing?.last().map(|backup| backup.at_ms)),
+                listing => newest_ms = newest_ms.max(listing?.newest_ms(self.backup_ms)),
             }
         }
         Ok(newest_ms.filter(|at_ms| *at_ms > self.backup_ms))
@@ -138,20 +142,27 @@ impl Inventory {
     ) -> Result<(), ListingError> {
         let prefix = format!("{cluster}/");
         let (sets, known) = (snapshot.list::<VolumeSet>(&prefix), snapshot.list::<Backups>(&prefix));
+        let mut damaged_ms = BTreeMap::new();
         for set in &sets {
             let entry = known
                 .iter()
                 .find(|backups| backups.set == set.id)
                 .cloned()
                 .unwrap_or_else(|| Backups::of(set.clone()));
-            let kept = match repositories.backups(&repository(cluster, &set.id), &entry.kept).await {
+            let listing = match repositories.listing(&repository(cluster, &set.id), &entry.kept).await {
                 Err(error @ ListingError::Locked(_)) => {
                     self.warnings.push(error.to_string());
                     continue;
                 }
                 listing => listing?,
             };
-            snapshot.put(&Backups { kept, ..entry });
+            damaged_ms.extend(
+                listing
+                    .newest_ms(self.backup_ms)
+                    .filter(|_| listing.has_damaged)
+                    .map(|at_ms| (&set.id, at_ms)),
+            );
+            snapshot.put(&Backups { kept: listing.kept, ..entry });
         }
         let successor_ms = self.newest_of_others(repositories, cluster, snapshot).await?;
         let (present, earlier) = (snapshot.list::<Backups>(&prefix), snapshot.list::<LostVolumes>(&prefix));
@@ -162,7 +173,11 @@ impl Inventory {
                 .iter()
                 .find(|lost| lost.set == set.id && lost.backup_ms > 0)
                 .map(|lost| lost.backup_ms);
-            let backup_ms = known_ms.max(present_ms).max(earlier_ms).max(successor_ms);
+            let backup_ms = known_ms
+                .max(present_ms)
+                .max(earlier_ms)
+                .max(successor_ms)
+                .max(damaged_ms.get(&set.id).copied());
             let newest = newest_backup(set, &present);
             let inconsistency = newest.and_then(|(backups, backup)| backups.inconsistency(&backup.id));
             self.warnings
@@ -206,11 +221,11 @@ mod tests {
 
     #[tokio::test]
     async fn the_backups_of_a_younger_service_are_listed_and_named() {
-        let [data, storage] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let repositories = Repositories::with_key(RepositoryLocation::Folder(storage.path().into()), "key");
+        let [data, root] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let repositories = Repositories::with_key(RepositoryLocation::Folder(root.path().into()), "key");
         let name = repository(&"default/shop/web".parse().unwrap(), &ObjectId::from_parts(1, 1));
         let (storage, password) =
-            (Arc::new(Folder::new(&storage.path().join(&name))), repositories.password(&name));
+            (Arc::new(Folder::new(&root.path().join(&name))), repositories.password(&name));
         let made = Repository { storage, password }.back_up(
             data.path(),
             &[],
@@ -238,6 +253,14 @@ mod tests {
         }
 
         let backups = snapshot.list::<Backups>("").remove(0);
+        let place = (&backups.cluster, &backups.region, &backups.host);
+        snapshot.put(&VolumeSet::existing(backups.set.clone(), place, Vec::new(), 0));
+        for expected in [LostVolumesState::Waiting, LostVolumesState::Failed] {
+            let inventory = Inventory::take(&repositories, &Backup::at(1), &mut snapshot).await.unwrap();
+            assert_eq!(inventory.volumes[0].state, expected, "a damaged backup may be the newest");
+            std::fs::write(root.path().join(&name).join("snapshots").join("a".repeat(64)), [0; 200]).unwrap();
+        }
+
         platform.store.change(move |change| change.put(&backups)).await.unwrap();
         let mut app = shop(&[("fra", 1)]);
         app["services"]["web"]["volumes"] = json!([{ "name": "data" }]);

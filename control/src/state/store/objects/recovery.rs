@@ -85,7 +85,7 @@ impl LostVolumes {
                 );
             }
             None if self.lacks_backup => {
-                return "the service's newest backup is missing in the bucket, or is of other volumes: choose one from \
+                return "the service's newest backup is missing or damaged in the bucket, or is of other volumes: choose one from \
                         `atoll backups` for `atoll backups restore`".to_owned();
             }
             None if !self.obstacle.is_empty() => return self.obstacle.clone(),

@@ -21,6 +21,27 @@ pub(crate) enum ListingError {
     Locked(String),
 }
 
+/// The backups in a repository.
+#[derive(Debug)]
+pub(crate) struct Listing {
+    pub kept: Vec<Backup>,
+    /// Whether there is a further one, whose snapshot file can't be read.
+    pub has_damaged: bool,
+}
+
+impl Listing {
+    /// The time of the newest backup. A damaged one counts as later than the others and than `known_ms`, since the
+    /// next backup would have removed it.
+    pub(crate) fn newest_ms(&self, known_ms: u64) -> Option<u64> {
+        let readable_ms = self.kept.last().map(|backup| backup.at_ms);
+        if self.has_damaged {
+            Some(known_ms.max(readable_ms.unwrap_or(0)).saturating_add(1))
+        } else {
+            readable_ms
+        }
+    }
+}
+
 impl Repositories {
     /// The volumes of a service that have a repository.
     pub(crate) async fn of_service(&self, cluster: &ClusterName) -> Result<Vec<ObjectId>, ListingError> {
@@ -57,12 +78,18 @@ impl Repositories {
         repository: &str,
         known: &[Backup],
     ) -> Result<Vec<Backup>, ListingError> {
+        Ok(self.listing(repository, known).await?.kept)
+    }
+
+    /// The same, and whether any were left out.
+    pub(crate) async fn listing(&self, repository: &str, known: &[Backup]) -> Result<Listing, ListingError> {
         let mut files = self.small_files(repository, RepositoryFileKind::Snapshots).await?;
+        let count = files.len();
         let mut backups = known.to_vec();
         backups.retain(|backup| files.iter().any(|file| file.id() == backup.id));
         files.retain(|file| backups.iter().all(|backup| backup.id != file.id()));
         if files.is_empty() {
-            return Ok(backups);
+            return Ok(Listing { kept: backups, has_damaged: false });
         }
         for kind in [RepositoryFileKind::Config, RepositoryFileKind::Keys] {
             files.extend(self.small_files(repository, kind).await?);
@@ -86,7 +113,7 @@ impl Repositories {
             });
         }
         backups.sort_by_key(|backup| backup.at_ms);
-        Ok(backups)
+        Ok(Listing { has_damaged: backups.len() < count, kept: backups })
     }
 
     async fn small_files(
