@@ -157,7 +157,8 @@ pub(in crate::commands) async fn resume(
         let timeout = if view.missing_regions.is_empty() { START_TIMEOUT } else { PROGRESS_INTERVAL };
         Ok(match view.unhealthy_services.len() {
             count @ 1.. if last_restore.elapsed() < timeout => {
-                Err(format!("starting services: {count} left"))
+                let first = out::harmless(&view.unhealthy_services[0]);
+Err(format!("starting services: {count} left, such as {first}; `atoll doctor` says if one waits for its owner"))
             }
             _ => Ok(view),
         })
