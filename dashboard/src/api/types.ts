@@ -1715,7 +1715,7 @@ export type JobView = {
   /** Whether it runs or is stopping, and control has lost contact with its host. */
   host_lost?: boolean;
   id: string;
-  /** Why a build waits for a host. */
+  /** Why it waits for a host. */
   queued?: string | null;
   /** The region where it runs; null until a host has taken it. */
   region?: string | null;
