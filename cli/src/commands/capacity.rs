@@ -23,7 +23,9 @@ pub(super) async fn show(global: &Global) -> Outcome {
     let nodes: Vec<NodeView> = api(global)?.list_as("/v1/nodes").await?;
     let hosts = nodes.iter().filter(|node| !node.removed).filter_map(|node| Some((node, node.capacity?)));
     if global.output == Format::Json {
-        out::json(&hosts.map(|(node, capacity)| json!({ "name": node.name, "region": node.region, "capacity": capacity })).collect());
+        let row =
+            |node: &NodeView| json!({ "name": node.name, "region": node.region, "capacity": node.capacity });
+        out::json(&hosts.map(|(node, _)| row(node)).collect());
         return Ok(());
     }
     let rows = hosts.clone().map(|(node, capacity)| {

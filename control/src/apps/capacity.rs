@@ -237,7 +237,8 @@ fn try_region(
             }
             let message = match set {
                 Some(set) => format!(
-                    "an instance stays with its volumes, and {rejections}; `atoll volumes move {} --to HOST` takes them elsewhere",
+                    "an instance stays with its volumes, and {rejections}; `atoll volumes move {} --to HOST` \
+                     takes them elsewhere",
                     set.id
                 ),
                 None => format!(

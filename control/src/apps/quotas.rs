@@ -187,8 +187,8 @@ pub(crate) fn addresses_max(org: &str, quotas: &Quotas) -> u64 {
     quotas.addresses.unwrap_or(if is_first { ADDRESSES_OF_OPERATOR } else { ADDRESSES_DEFAULT })
 }
 
-/// The most that services may come to by some measure, so that scaling never meets the quota. Of the revisions that a deploy or a
-/// release may end with, the largest counts.
+/// The most that services may come to by some measure, so that scaling never meets the quota. Of the revisions
+/// that a deploy or a release may end with, the largest counts.
 pub(crate) fn total(
     services: &[Service],
     find: impl Fn(&str) -> Option<Revision>,

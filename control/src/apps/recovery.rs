@@ -20,8 +20,8 @@ use atoll_model::{NodeName, ObjectId, RegionName, Role};
 use std::collections::BTreeSet;
 
 /// Why volumes don't get their newest backup by themselves.
-pub(crate) const NEWER_BACKUP: &str = "the service's newest backup is missing or damaged in the bucket, which control reads every 30 s, \
-    or is of volumes that it got after control's last backup";
+pub(crate) const NEWER_BACKUP: &str = "the service's newest backup is missing or damaged in the bucket, \
+    which control reads every 30 s, or is of volumes that it got after control's last backup";
 
 pub(crate) fn is_rehearsal(store: &Store) -> bool {
     store.get::<Recovery>(Recovery::TAIL).is_some_and(|recovery| recovery.is_rehearsal)

@@ -140,7 +140,8 @@ pub(crate) struct BundleSummary {
 struct OrgStore {
     contents: Store,
     lists: Store,
-    /// The size of all files and lists, running uploads included. Two uploads of the same file count twice until the next sweep.
+    /// The size of all files and lists, running uploads included. Two uploads of the same file count twice
+    /// until the next sweep.
     used: Mutex<u64>,
     places: Arc<Semaphore>,
 }

@@ -42,7 +42,10 @@ impl RequestPool {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("too many {} at once (limit {capacity}, shared by all organizations); try again when one has ended", name.replace('-', " "))]
+#[error(
+    "too many {} at once (limit {capacity}, shared by all organizations); try again when one has ended",
+    name.replace('-', " ")
+)]
 pub(crate) struct PoolExhausted {
     name: &'static str,
     capacity: usize,

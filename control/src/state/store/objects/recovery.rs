@@ -85,8 +85,8 @@ impl LostVolumes {
                 );
             }
             None if self.lacks_backup => {
-                return "the service's newest backup is missing or damaged in the bucket, or is of other volumes: choose one from \
-                        `atoll backups` for `atoll backups restore`".to_owned();
+                return "the service's newest backup is missing or damaged in the bucket, or is of other volumes: \
+                        choose one from `atoll backups` for `atoll backups restore`".to_owned();
             }
             None if !self.obstacle.is_empty() => return self.obstacle.clone(),
             None if self.failure.is_empty() => return "they are not restored yet".to_owned(),
