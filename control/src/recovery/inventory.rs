@@ -9,7 +9,7 @@ use crate::state::store::snapshot::Snapshot;
 use crate::tasks::backups::{ListingError, Repositories, repository};
 use atoll_api_types::recovery::LostVolumesView;
 use atoll_api_types::states::LostVolumesState;
-use atoll_model::{ClusterName, OrgName};
+use atoll_model::{ClusterName, ObjectId, OrgName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -128,7 +128,14 @@ impl Inventory {
             match repositories.listing(&repository(cluster, &id), kept).await {
                 // Another platform may have used the prefix.
                 Err(ListingError::Locked(_)) => {}
-                listing => newest_ms = newest_ms.max(listing?.newest_ms(self.backup_ms)),
+                listing => {
+                    // Nothing repairs the repository of volumes that were replaced, so its damage may be old.
+                    let is_new = id > ObjectId::from_parts(self.backup_ms, 0)
+                        || sets.iter().any(|set| set.id == id && set.is_being_restored());
+                    let mut listing = listing?;
+                    listing.has_damaged &= is_new;
+                    newest_ms = newest_ms.max(listing.newest_ms(self.backup_ms));
+                }
             }
         }
         Ok(newest_ms.filter(|at_ms| *at_ms > self.backup_ms))
@@ -214,7 +221,7 @@ mod tests {
     use crate::tasks::backups::RepositoryLocation;
     use crate::testing::{Platform, shop};
     use atoll_backup::{Folder, ReadBack, Repository, Retention};
-    use atoll_model::{ObjectId, Roles};
+    use atoll_model::Roles;
     use http::Method;
     use serde_json::json;
     use std::sync::Arc;
@@ -260,6 +267,19 @@ mod tests {
             assert_eq!(inventory.volumes[0].state, expected, "a damaged backup may be the newest");
             std::fs::write(root.path().join(&name).join("snapshots").join("a".repeat(64)), [0; 200]).unwrap();
         }
+
+        let set = |id| VolumeSet::existing(id, place, Vec::new(), 0);
+        snapshot.put(&VolumeSet { replaced: true, ..set(backups.set.clone()) });
+        snapshot.put(&VolumeSet {
+            source_backup: Some(backups.kept[0].id.clone()),
+            ..set(ObjectId::from_parts(2, 1))
+        });
+        let inventory = Inventory::take(&repositories, &Backup::at(at_ms + 1), &mut snapshot).await.unwrap();
+        assert_eq!(
+            inventory.volumes[0].state,
+            LostVolumesState::Waiting,
+            "its owner has chosen the older one"
+        );
 
         platform.store.change(move |change| change.put(&backups)).await.unwrap();
         let mut app = shop(&[("fra", 1)]);
