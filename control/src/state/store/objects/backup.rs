@@ -218,7 +218,8 @@ impl ControlBackups {
         if stored.location == location {
             return stored;
         }
-        let last = (stored.backup_ms > 0).then_some((stored.location, stored.backup_ms));
+        // Also a location without a backup of this store: it may have a newer one, which must stay protected.
+        let last = Some(stored.last_ms()).filter(|at_ms| *at_ms > 0).map(|at_ms| (stored.location, at_ms));
         let former = last.into_iter().chain(stored.former).take(FORMER_MAX).collect();
         Self { location: location.to_owned(), former, ..Self::default() }
     }
