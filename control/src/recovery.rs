@@ -69,6 +69,12 @@ pub enum RecoveryError {
         "the platform still runs: its control has just written to the bucket. Turn its servers off, or add --rehearsal"
     )]
     Alive,
+    /// A living platform could not renew its lease either.
+    #[error(
+        "the bucket can't be written, so it does not show whether the platform still runs ({0}): make room in it, or use \
+         credentials that can write"
+    )]
+    ReadOnly(atoll_backup::HttpError),
     /// The data folder is in use.
     #[error(
         "this server belongs to a platform already, which this recovery has not made: use a fresh server"
@@ -212,15 +218,13 @@ impl RecoveryPlan {
     /// Waits until the platform would have renewed its lease, which takes up to 45 s.
     ///
     /// # Errors
-    /// It has, or the bucket can't be read.
+    /// It has, or the bucket can't be read and written.
     pub async fn check_is_lost(&self) -> Result<(), RecoveryError> {
-        let age = Duration::from_millis(
-            unix_ms().abs_diff(self.lease.as_ref().map_or(0, |lease| lease.renewed_ms)),
-        );
-        // Its age says little: a fresh server's clock may be minutes off.
-        if age < LEASE_TIMEOUT * 20 {
-            tokio::time::sleep(LEASE_TIMEOUT).await;
-        }
+        // Silence proves nothing unless the bucket takes writes. Nor does an old lease: it may have just got room.
+        let bucket = self.source.repositories.bucket().map_err(RecoveryError::Bucket)?;
+        bucket.probe().await.map_err(RecoveryError::ReadOnly)?;
+        tokio::time::sleep(LEASE_TIMEOUT).await;
+        bucket.probe().await.map_err(RecoveryError::ReadOnly)?;
         self.check_is_still_lost().await
     }
 

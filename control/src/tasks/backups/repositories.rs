@@ -54,6 +54,13 @@ pub(crate) struct InBucket {
 }
 
 impl InBucket {
+    /// Writes, lists and deletes an object. It is larger than the lease: a full bucket may still take an empty one.
+    pub(crate) async fn probe(&self) -> Result<(), atoll_backup::HttpError> {
+        const FOLDER: &str = ".probe";
+        self.put(FOLDER, &FileName::CONFIG, vec![0; 1_024].into()).await?;
+        self.bucket.remove_all(&self.http, &self.prefix(FOLDER)).await
+    }
+
     /// What the keys of a repository begin with.
     #[must_use]
     pub(crate) fn prefix(&self, repository: &str) -> String {
@@ -147,17 +154,12 @@ impl Repositories {
 
     /// Checks as [`Self::check`] does, that the bucket lets control list and write, and that no other platform uses it.
     pub(crate) async fn probe(config: &BackupsConfig, data_dir: &Path) -> Result<(), String> {
-        const FOLDER: &str = ".probe";
         Self::check(config, data_dir)?;
         // A platform that has no key yet can't have backups there.
         let key = std::fs::read_to_string(config.key_path(data_dir)).unwrap_or_default();
         let repositories = Self::with_key(Self::place(config)?, key.trim());
         let Ok(place) = repositories.bucket() else { return Ok(()) };
-        let tried = async {
-            place.put(FOLDER, &FileName::CONFIG, bytes::Bytes::new()).await?;
-            place.bucket.remove_all(&place.http, &place.prefix(FOLDER)).await
-        };
-        tried.await.map_err(|error| {
+        place.probe().await.map_err(|error| {
             format!("control can't write, list and delete in {}: {error}", config.location())
         })?;
         repositories.check_lease(u64::MAX).await.map(drop)
