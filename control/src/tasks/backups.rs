@@ -14,8 +14,8 @@ mod verification;
 pub(crate) use catalog::BackupCatalog;
 pub(crate) use latest::{latest_backup, latest_stored};
 pub(crate) use repositories::{
-    InBucket, Lease, LeaseStatus, ListingError, MoveMoment, Repositories, RepositoryLocation, repository,
-    serve_replica,
+    InBucket, Lease, LeaseStatus, ListingError, MoveMoment, Repositories, RepositoryLocation, StoreAge,
+    repository, serve_replica,
 };
 
 use crate::apps::Context;

@@ -9,8 +9,8 @@ use crate::people::IdentityProvider;
 use crate::settings::checks::{CHECK_TIMEOUT, check_acme, check_ca, check_registry};
 use crate::settings::sections::redacted;
 use crate::state::store::objects::{Backups, Domain, Node, StoredSettings};
-use crate::tasks::backups::MoveMoment;
 use crate::tasks::backups::Repositories;
+use crate::tasks::backups::{MoveMoment, StoreAge};
 use crate::tasks::catalog_export::Publication;
 use crate::tasks::dns_updates;
 use atoll_api_types::settings::{SettingsChange, SettingsPatch, SettingsView};
@@ -95,7 +95,17 @@ pub(in crate::api) async fn update(
 /// Keeps a recovery from taking the present bucket for the platform's. A bucket that is gone must not stop the change.
 /// Returns a warning if it fails.
 async fn announce_move(api: &Api, next: Option<(String, MoveMoment)>) -> Option<String> {
-    let announcement = api.backups.as_ref()?.announce_move(next, generation(&api.store));
+    let repositories = api.backups.as_ref()?;
+    // The lease of a later store says where the newest state is.
+    let age = *repositories.store_age.borrow();
+    if matches!(age, StoreAge::BeforeBackup | StoreAge::BeforeMove) {
+        return Some(format!(
+            "this platform was rolled back: a recovery from {} leads to its newer state, and a storage that it \
+             has not had gets the older one",
+            api.config.bucket_location()?
+        ));
+    }
+    let announcement = repositories.announce_move(next, generation(&api.store));
     let result = tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, announcement).await;
     let cause = result.unwrap_or_else(|_| Err("the bucket does not answer".to_owned())).err()?;
     tracing::warn!(cause, "the former bucket does not say that its backups are outdated");

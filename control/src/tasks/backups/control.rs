@@ -179,8 +179,6 @@ impl ControlBackupLoop {
         let version = self.store.get::<StoredSettings>(StoredSettings::TAIL).unwrap_or_default().version;
         let lease = lease.filter(|lease| before != StoreAge::Current && lease.generation == generation);
         let age = lease.map_or(StoreAge::Current, |lease| store_age(status, version, lease));
-        // A change of storage that this process announces is no sign of a rollback.
-        let age = if (before, age) == (StoreAge::BeforeBackup, StoreAge::BeforeMove) { before } else { age };
         // The lease's note keeps a recovery away from this bucket, until the operator goes on with it.
         match (before, age) {
             (StoreAge::Unknown, StoreAge::BeforeMove) => {
@@ -288,10 +286,13 @@ mod tests {
         let back_up = |stored, (location, backup_ms)| {
             Some(ControlBackups { backup_ms, ..ControlBackups::in_location(stored, location) })
         };
-        let status =
-            ControlBackups::in_location([("one", 10), ("two", 30)].into_iter().fold(None, back_up), "one");
-        let ages = [10, 20].map(|backup_ms| store_age(&status, 3, &Lease { backup_ms, ..Lease::default() }));
-        assert_eq!(ages, [StoreAge::Current, StoreAge::BeforeBackup]);
+        for location in ["first", "held"] {
+            let stored = [("first", 10), ("held", 0), ("away", 30)].into_iter().fold(None, back_up);
+            let status = ControlBackups::in_location(stored, location);
+            let ages =
+                [10, 20].map(|backup_ms| store_age(&status, 3, &Lease { backup_ms, ..Lease::default() }));
+            assert_eq!(ages, [StoreAge::Current, StoreAge::BeforeBackup], "{location}");
+        }
     }
 
     #[test]
