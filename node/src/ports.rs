@@ -81,13 +81,17 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         // On 127.0.0.1, any connection of another test could take the port meanwhile.
         let any: SocketAddr = "127.77.0.1:0".parse().unwrap();
-        let got = TcpListener::bind(any).unwrap().local_addr().unwrap();
-        Ports::load(folder.path(), Sockets::default()).remember("gateway", got);
+        // It stays open, so that no listener on all addresses gets the port. A closed socket could also live on in a
+        // child that another test has just forked.
+        let holder = TcpListener::bind(any).unwrap();
+        let taken = holder.local_addr().unwrap();
+        let free = SocketAddr::from(([127, 77, 0, 2], taken.port()));
+        for (name, address) in [("edge", taken), ("gateway", free)] {
+            Ports::load(folder.path(), Sockets::default()).remember(name, address);
+        }
         let ports = Ports::load(folder.path(), Sockets::default());
-        let holder = TcpListener::bind(got);
-        assert!(holder.is_err() || ports.prefer("gateway", any, Transport::Tcp) == any);
-        drop(holder);
-        assert_eq!(ports.prefer("gateway", any, Transport::Tcp), got);
+        assert_eq!(ports.prefer("edge", any, Transport::Tcp), any);
+        assert_eq!(ports.prefer("gateway", SocketAddr::new(free.ip(), 0), Transport::Tcp), free);
         assert_eq!(ports.prefer("other", any, Transport::Tcp), any);
     }
 }
