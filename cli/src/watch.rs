@@ -185,7 +185,9 @@ pub(crate) async fn conclude(api: &Api, deploy: &DeployStatus, app: &str) -> Out
     let names = stopped.iter().map(out::cell).collect::<Vec<_>>().join(", ");
     out::note(&format!("the deploy had stopped {names} to make room; starting the previous revision again"));
     let advice = advice::for_cause(&deploy.cause.clone().unwrap_or_default(), app);
-    let are_back = |status: AppStatus| stopped.iter().all(|service| is_back(&status, service));
+    let are_back = |status: AppStatus| {
+        !status.services.is_empty() && stopped.iter().all(|service| is_back(&status, service))
+    };
     if wait_for_status(api, &path, |status| status.is_some_and(are_back)).await {
         return Err(failure
             .fix(format!("{advice}; {names} was stopped meanwhile, and its previous revision runs again")));
@@ -217,7 +219,7 @@ async fn wait_for_previous_code(api: &Api, status_path: &str, deploy: &DeploySta
 }
 
 /// Polls an app's status until it is as wanted, for at most [`RESTART_WAIT`]. Returns whether it is. A status
-/// that could not be read is `None`.
+/// that could not be read is `None`, and that of an app that is gone, as after a failed first deploy, is empty.
 async fn wait_for_status(
     api: &Api,
     path: &str,
@@ -225,7 +227,11 @@ async fn wait_for_status(
 ) -> bool {
     let deadline = Instant::now() + RESTART_WAIT;
     while Instant::now() < deadline {
-        if is_wanted(api.get_as(path).await.ok()) {
+        let status = api.get_if_known(path).await.ok().and_then(|status| match status {
+            Some(status) => decode(&status).ok(),
+            None => Some(AppStatus::default()),
+        });
+        if is_wanted(status) {
             return true;
         }
         tokio::time::sleep(PAUSE).await;
