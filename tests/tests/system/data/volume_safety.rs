@@ -205,7 +205,12 @@ fn a_disk_that_was_rolled_back_waits_for_its_owner() {
     wait_until("control answers", PATIENCE, || {
         platform.atoll().run(&["volumes"]).stderr.contains("are older")
     });
-    run(&["backups", "restore", &backup], 0);
+    // Gossip has the host's report before the host has connected to the new control.
+    let restore = wait_for("control can use the host", PATIENCE, || {
+        Some(platform.atoll().run(&["backups", "restore", &backup]))
+            .filter(|output| !output.stderr.contains("has no live host"))
+    });
+    assert_eq!(restore.code, 0, "{restore:?}");
     assert_eq!(wait_for("the newer data is served", PATIENCE, serves).text(), "4");
 }
 
