@@ -162,14 +162,16 @@ fn folder_of(platform: &Platform, service: &str) -> (PathBuf, String) {
     (PathBuf::from(out.lines().next().unwrap_or_else(|| panic!("no folder of {id}"))), id)
 }
 
-/// Waits for the called side's line about a refusal, with both ids.
-fn is_logged(platform: &Platform, service: &str, caller: &str, why: &str) {
+/// Waits for the called side's line about a refusal, with both ids. Sidecars log five failures a second, so `call` is
+/// repeated until its line is among them.
+fn is_logged(platform: &Platform, service: &str, caller: &str, why: &str, call: impl Fn() -> Ran) {
     let instances = platform.instances("shop");
     let ids = instances.iter().filter(|i| i["service"] == service);
     let ids: Vec<String> =
         ids.filter_map(|i| i["id"].as_str().or_else(|| i["instance"].as_str()).map(str::to_owned)).collect();
     let own = format!("spiffe://atoll.internal/org/globex/app/shop/service/{service}");
     wait_until(&format!("{service} logs that {caller} was refused: {why}"), SOON, || {
+        refused(&call(), "not-authorized");
         let find =
             Command::new("find").arg(platform.data().join("nodes")).args(["-name", "sidecar.log"]).output();
         let found = String::from_utf8(find.unwrap().stdout).unwrap();
@@ -204,17 +206,16 @@ fn rules_decide_by_caller_method_and_path(platform: &Platform) {
     let ambiguous = ask("-X POST $GUARDED_URL/echo/..%2fcontrol/unhealthy");
     assert_eq!(ambiguous.status(), 400, "{ambiguous:?}");
     let caller = "spiffe://atoll.internal/org/globex/app/shop/service/probe";
-    is_logged(platform, "guarded", caller, "no [[allow]] rule");
     wait_until("refusals are counted", SOON, || {
         counted(platform, "cdg1-host", "atoll_host_calls_refused_total") >= 6
     });
+    is_logged(platform, "guarded", caller, "no [[allow]] rule", || ask("$GUARDED_URL/json"));
 }
 
 fn another_app_is_refused_whatever_it_says(platform: &Platform) {
     let caller = "spiffe://atoll.internal/org/globex/app/other/service/web";
     let ask = |arguments: &str| in_other(platform, &format!("curl -sS -i {arguments}"));
-    refused(&ask("$SHOP_API_URL/v1/products"), "not-authorized");
-    is_logged(platform, "api", caller, "another app");
+    is_logged(platform, "api", caller, "another app", || ask("$SHOP_API_URL/v1/products"));
     for forged in [
         format!("-H 'atoll-caller: {WEB_ID}'"),
         "-H 'atoll-cluster: globex/other/web'".to_owned(),
@@ -222,8 +223,9 @@ fn another_app_is_refused_whatever_it_says(platform: &Platform) {
     ] {
         refused(&ask(&format!("{forged} $SHOP_API_URL/v1/products")), "not-authorized");
     }
-    refused(&ask("$SHOP_GUARDED_URL/v1/products"), "not-authorized");
-    is_logged(platform, "guarded", caller, "no [[allow]] rule names it");
+    is_logged(platform, "guarded", caller, "no [[allow]] rule names it", || {
+        ask("$SHOP_GUARDED_URL/v1/products")
+    });
 }
 
 fn identity_file(platform: &Platform, node: &str) -> PathBuf {
