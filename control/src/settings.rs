@@ -223,7 +223,11 @@ pub(crate) fn with_sections(
     sections.extend(new);
     let sealed =
         sealer.seal(SEAL_PURPOSE, json!(sections).to_string().as_bytes()).map_err(io::Error::other)?;
-    Ok(StoredSettings { version: stored.version + 1, sealed_sections: Some(sealed) })
+    Ok(StoredSettings {
+        version: stored.version + 1,
+        storage_changes: stored.storage_changes,
+        sealed_sections: Some(sealed),
+    })
 }
 
 /// Writes the contents of files into `folder`, and puts their paths in their place. Returns these paths.

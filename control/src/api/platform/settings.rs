@@ -1,16 +1,16 @@
 //! Reads and changes the settings that all control nodes share.
 
+mod storage_move;
+
 use crate::api::apps::bundles::blocking;
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
-use crate::apps::recovery::generation;
 use crate::config::{BackupsConfig, Config};
 use crate::people::IdentityProvider;
 use crate::settings::checks::{CHECK_TIMEOUT, check_acme, check_ca, check_registry};
 use crate::settings::sections::redacted;
 use crate::state::store::objects::{Backups, Domain, Node, StoredSettings};
 use crate::tasks::backups::Repositories;
-use crate::tasks::backups::{MoveMoment, StoreAge};
 use crate::tasks::catalog_export::Publication;
 use crate::tasks::dns_updates;
 use atoll_api_types::settings::{SettingsChange, SettingsPatch, SettingsView};
@@ -20,9 +20,6 @@ use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
-use std::time::Duration;
-
-const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The platform's settings, without their secrets
 #[utoipa::path(get, path = "/v1/platform/settings", responses((status = 200, body = SettingsView)))]
@@ -63,15 +60,13 @@ pub(in crate::api) async fn update(
         .note(&Vec::from_iter(set.chain(patch.reset.iter().map(|name| format!("reset {name}")))).join(", "));
     let [before, after] =
         [&*api.config, &candidate.config].map(|config| config.backups.as_ref().map(BackupsConfig::location));
-    let leaves_bucket =
-        api.config.bucket_location().is_some() && sealed_sections.is_some() && before != after;
+    let moves_storage = sealed_sections.is_some() && before != after;
+    let next = after.unwrap_or_else(|| "no storage".to_owned());
+    let needs_note = moves_storage && storage_move::check(&api, &next).await.map_err(conflict)?;
     // Control restarts as soon as the change is stored, and can't reach the former bucket then.
     let mut warnings = Vec::new();
-    if leaves_bucket {
-        let moment = MoveMoment { settings_version: base_version, at_ms: api.context().now_ms };
-        warnings.extend(
-            announce_move(&api, Some((after.unwrap_or_else(|| "no storage".to_owned()), moment))).await,
-        );
+    if needs_note {
+        warnings.extend(storage_move::announce(&api, Some(next)).await);
     }
     let result = change(&api, request.with_secret(), move |change| {
         let stored: StoredSettings = change.get(StoredSettings::TAIL).unwrap_or_default();
@@ -81,38 +76,16 @@ pub(in crate::api) async fn update(
         let changed = sealed_sections.is_some();
         let version = base_version + u64::from(changed);
         if changed {
-            change.put(&StoredSettings { version, sealed_sections })?;
+            let storage_changes = stored.storage_changes + u64::from(moves_storage);
+            change.put(&StoredSettings { version, storage_changes, sealed_sections })?;
         }
         Ok((StatusCode::OK, SettingsChange { version, changed, warnings }))
     })
     .await;
-    if leaves_bucket && result.is_err() {
-        announce_move(&api, None).await;
+    if needs_note && result.is_err() {
+        storage_move::announce(&api, None).await;
     }
     result
-}
-
-/// Keeps a recovery from taking the present bucket for the platform's. A bucket that is gone must not stop the change.
-/// Returns a warning if it fails.
-async fn announce_move(api: &Api, next: Option<(String, MoveMoment)>) -> Option<String> {
-    let repositories = api.backups.as_ref()?;
-    // The lease of a later store says where the newest state is.
-    let age = *repositories.store_age.borrow();
-    if matches!(age, StoreAge::BeforeBackup | StoreAge::BeforeMove) {
-        return Some(format!(
-            "this platform was rolled back: a recovery from {} leads to its newer state, and a storage that it \
-             has not had gets the older one",
-            api.config.bucket_location()?
-        ));
-    }
-    let announcement = repositories.announce_move(next, generation(&api.store));
-    let result = tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, announcement).await;
-    let cause = result.unwrap_or_else(|_| Err("the bucket does not answer".to_owned())).err()?;
-    tracing::warn!(cause, "the former bucket does not say that its backups are outdated");
-    Some(format!(
-        "the former bucket could not be marked as outdated ({cause}), so `atoll setup --restore` would accept it: \
-         name the new storage in your runbook"
-    ))
 }
 
 fn conflict(detail: String) -> Problem {

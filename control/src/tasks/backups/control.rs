@@ -176,9 +176,9 @@ impl ControlBackupLoop {
     /// A store that was current stays so: a clock that is set back would make it look older.
     fn update_store_age(&self, status: &ControlBackups, lease: Option<&Lease>, generation: u64) -> StoreAge {
         let before = *self.repositories.store_age.borrow();
-        let version = self.store.get::<StoredSettings>(StoredSettings::TAIL).unwrap_or_default().version;
+        let settings: StoredSettings = self.store.get(StoredSettings::TAIL).unwrap_or_default();
         let lease = lease.filter(|lease| before != StoreAge::Current && lease.generation == generation);
-        let age = lease.map_or(StoreAge::Current, |lease| store_age(status, version, lease));
+        let age = lease.map_or(StoreAge::Current, |lease| store_age(status, settings.storage_changes, lease));
         // The lease's note keeps a recovery away from this bucket, until the operator goes on with it.
         match (before, age) {
             (StoreAge::Unknown, StoreAge::BeforeMove) => {
@@ -258,10 +258,10 @@ impl ControlBackupLoop {
 }
 
 /// A store counts as current if it knows no backup of itself, or if somebody asks for its backup.
-fn store_age(status: &ControlBackups, settings_version: u64, lease: &Lease) -> StoreAge {
+fn store_age(status: &ControlBackups, storage_changes: u64, lease: &Lease) -> StoreAge {
     match () {
         () if status.last_ms() == 0 || status.asked_ms > status.tried_ms => StoreAge::Current,
-        () if lease.moved_after.is_some_and(|moment| moment.settings_version >= settings_version) => {
+        () if lease.moved_after.is_some_and(|moment| moment.storage_changes >= storage_changes) => {
             StoreAge::BeforeMove
         }
         () if lease.backup_ms > status.last_ms() => StoreAge::BeforeBackup,
@@ -307,7 +307,7 @@ mod tests {
             ("a return to this bucket", 20, 0, Some(1), StoreAge::Current),
         ] {
             let moved_after =
-                moved_after.map(|settings_version| super::super::MoveMoment { settings_version, at_ms: 25 });
+                moved_after.map(|storage_changes| super::super::MoveMoment { storage_changes, at_ms: 25 });
             let elsewhere = ControlBackups { backup_ms, ..ControlBackups::default() };
             let status = ControlBackups::in_location(Some(elsewhere), "s3://next").asked_at(asked_ms);
             assert_eq!(

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct StoredSettings {
     /// The number of changes so far.
     pub version: u64,
+    /// The number of those changes that have replaced the backups' storage.
+    pub storage_changes: u64,
     /// Sections of `[control]` as JSON, sealed because they have credentials.
     pub sealed_sections: Option<String>,
 }

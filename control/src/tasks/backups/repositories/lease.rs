@@ -31,8 +31,8 @@ pub(crate) struct Lease {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MoveMoment {
-    /// That of the platform's settings before the change. A store that still has it was rolled back.
-    pub settings_version: u64,
+    /// The number of earlier changes of storage. A store that knows no more than these was rolled back.
+    pub storage_changes: u64,
     pub at_ms: u64,
 }
 
