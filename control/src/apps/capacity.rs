@@ -221,17 +221,13 @@ fn try_region(
         let is_candidate = |name: &NodeName, node: &NodeSeen| {
             node.region == *region && set.is_none_or(|set| set.host == *name)
         };
-        let mut scheduler = Scheduler::new(world, load, is_candidate);
-        if scheduler.is_empty() {
-            // The instance would wait for the end of a drain.
-            scheduler = Scheduler::of_nodes(world, load, |name, node| {
-                node.serves(Role::Host) && is_candidate(name, node)
-            });
-        }
-        let mut rejections = scheduler.rejections(requirements);
+        let mut scheduler = candidates(world, load, is_candidate);
         let assignment =
-            scheduler.place(Workload { siblings: &siblings, ..Workload::new(requirements) }).ok();
-        if !scheduler.is_empty() && shortfall.is_none() && assignment.as_ref().is_none_or(|one| !one.fits) {
+            scheduler.assign(Workload { siblings: &siblings, ..Workload::new(requirements) }).next();
+        let fits = assignment.as_ref().is_some_and(|one| one.fits);
+        if !scheduler.is_empty() && shortfall.is_none() && !fits {
+            // The assignment has changed the reservations of `scheduler`.
+            let mut rejections = candidates(world, load, is_candidate).rejections(requirements);
             if set.is_none() {
                 rejections.add_unavailable(world, region);
             }
@@ -252,6 +248,57 @@ fn try_region(
             load.add(cluster, host, reservation);
             siblings.push(Sibling { host, replaced: None });
         }
+        // Further instances would fare the same. So the hosts' room bounds the work, whatever the request asks for.
+        if set.is_none() && (!fits || *is_transient) {
+            break;
+        }
     }
     shortfall
+}
+
+/// Drained hosts count if there are no others: an instance would wait for the end of a drain.
+fn candidates<'a>(
+    world: &'a World,
+    load: &Load,
+    includes: impl Fn(&NodeName, &NodeSeen) -> bool,
+) -> Scheduler<'a> {
+    let undrained = Scheduler::new(world, load, &includes);
+    match undrained.is_empty() {
+        true => {
+            Scheduler::of_nodes(world, load, |name, node| node.serves(Role::Host) && includes(name, node))
+        }
+        false => undrained,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    #[test]
+    fn only_memory_that_grows_needs_room() {
+        let region: RegionName = "ams".parse().unwrap();
+        let demand = |(count, memory_bytes, cpu_millis)| Demand {
+            cluster: "acme/shop/web".parse().unwrap(),
+            requirements: Requirements {
+                reservation: Reservation { memory_bytes, cpu_millis, ..Reservation::INSTANCE },
+                ..Requirements::new(Runtime::Program)
+            },
+            counts: [(region.clone(), count)].into(),
+            is_transient: false,
+            has_volumes: false,
+        };
+        let before = demand((2, 100, 1));
+        assert_eq!(before.growth(None, &region).memory_bytes, 100);
+        for (case, after, expected) in [
+            ("more CPU", (2, 100, 2), 0),
+            ("fewer instances", (1, 100, 1), 0),
+            ("more but smaller instances", (4, 50, 1), 0),
+            ("more instances", (3, 100, 1), 100),
+            ("one larger instance", (1, 150, 1), 150),
+        ] {
+            assert_eq!(demand(after).growth(Some(&before), &region).memory_bytes, expected, "{case}");
+        }
+    }
 }

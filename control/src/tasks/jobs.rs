@@ -23,7 +23,7 @@ use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
 use output::OutputReads;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -341,11 +341,13 @@ impl Jobs {
             let world = self.world.borrow_and_update().clone();
             silence.0.retain(|id, _| known.open.contains_key(id));
             let mut building = known.running_builds();
+            // All jobs of a pass share one reading of the placements.
+            let load = OnceLock::new();
             for job in builds::in_fair_order(known.open.values()) {
                 if ending.of.contains(&job.id) {
                     continue;
                 }
-                match self.decide(job, (&known, &world), &mut silence, &mut building, now_ms) {
+                match self.decide(job, (&known, &world, &load), &mut silence, &mut building, now_ms) {
                     JobAction::Wait => {}
                     JobAction::Place(place) => steps.push(Step::Place(job.clone(), place)),
                     JobAction::Ended(end) => ending.start(&self.attached, job, Some(end)),
@@ -377,7 +379,7 @@ impl Jobs {
     fn decide(
         &self,
         job: &Job,
-        (known, world): (&JobSnapshot, &World),
+        (known, world, load): (&JobSnapshot, &World, &OnceLock<Load>),
         silence: &mut SilentJobs,
         building: &mut Vec<(ClusterName, NodeName)>,
         now_ms: u64,
@@ -428,11 +430,11 @@ impl Jobs {
                 .map(|revision| revision.spec);
             let needs_memory = spec.as_ref().is_some_and(|spec| spec.resources.memory_bytes.is_some());
             let load = if needs_memory {
-                self.store.read(|store| Load::read(store, |_| true))
+                load.get_or_init(|| self.store.read(|store| Load::read(store, |_| true)))
             } else {
-                Load::default()
+                &Load::default()
             };
-            choose_host(job, spec.as_ref(), (world, &load), rand::random())
+            choose_host(job, spec.as_ref(), (world, load), rand::random())
         };
         match next(job, world, since_ms, now_ms, choose) {
             JobAction::Wait if is_host_removed => JobAction::GiveUp(
