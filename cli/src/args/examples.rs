@@ -1,5 +1,9 @@
 //! What `--help` shows at its end: examples that work as they stand.
 
+mod platform;
+
+pub(super) use platform::*;
+
 pub(super) const ALL: &str = "\
 Learn more:
   atoll help commands    describe all commands
@@ -19,38 +23,6 @@ Examples:
 
 When the platform works, `atoll dev` prints `ready` on stdout and writes addresses, pids and the API
 token to DIR/dev.json.";
-
-pub(super) const SETUP: &str = "\
-Examples:
-  atoll setup --zone apps.example.com                    on the server, as root
-  atoll setup root@192.0.2.1 --zone apps.example.com     from your machine, over ssh
-  atoll setup --zone apps.example.com --region fra --dry-run
-  atoll setup --zone apps.example.com --backups s3://acme --s3-credentials s3.ini
-  atoll setup root@192.0.2.7 --restore s3://acme --s3-credentials s3.ini --recovery-key key.txt
-
-The server needs systemd. Running the command again continues where it stopped, and changes nothing else.";
-
-pub(super) const JOIN: &str = "\
-Examples:
-  atoll join atl1.…                                      on the server, as root
-  atoll join atl1.… --label tier=gold --dry-run
-
-`atoll nodes add` prints the token, which decides the roles and the region.";
-
-pub(super) const UPGRADE: &str = "\
-Examples:
-  atoll upgrade target/package/atoll_0.3.0_amd64.deb
-  atoll upgrade ./atoll --sha256 9f86d081… --user admin
-  atoll upgrade atoll.deb --ssh sin1-a=admin@sin.example.com --dry-run
-
-Servers are reached by ssh. A node that does not become healthy gets its earlier version back, and the upgrade stops.";
-
-pub(super) const UNINSTALL: &str = "\
-Examples:
-  atoll uninstall --dry-run
-  atoll uninstall
-
-On a platform with several servers, run `atoll drain NODE` and `atoll nodes remove NODE` first.";
 
 pub(super) const CACHE: &str = "\
 Examples:
@@ -80,31 +52,6 @@ Examples:
 
 Each edge says what it would do with such a GET request now. Nothing is fetched or changed. The port is
 part of the cache key.";
-
-pub(super) const NODE: &str = "\
-Examples:
-  atoll node --config /etc/atoll/edge.toml
-  atoll node --config /etc/atoll/edge.toml --check    check that it could start, and exit
-
-docs/reference/node-configuration.md lists the configuration's keys. SIGTERM drains and stops the node. SIGHUP reloads
-the file.";
-
-pub(super) const ANYCAST: &str = "\
-Examples:
-  atoll anycast --config /etc/atoll/edge.toml
-
-It runs beside the edge's `atoll node`, with the capability CAP_NET_ADMIN. A routing daemon such as BIRD
-announces what it finds on the network interfaces `anycast` and `anycast-backup`: see docs/operate/anycast.md.
-`atoll sites` shows what each edge announces.";
-
-pub(super) const CONTROL: &str = "\
-Examples:
-  atoll control backup /backup/control.age --config /etc/atoll/control.toml
-  atoll control backup - --config /etc/atoll/control.toml --recipient age1… | ssh other 'cat > control.age'
-  atoll control restore /backup/control.age --config /etc/atoll/control.toml --dry-run
-  atoll control restore /backup/control.age --config /etc/atoll/control.toml
-
-The node may run during a backup, and must be stopped for a restore. The program `age` opens the file too.";
 
 pub(super) const DEPLOY: &str = "\
 Examples:
@@ -208,74 +155,6 @@ Examples:
   atoll instances shop
   atoll instances -o wide       show every column and full ids
   atoll instances -o json       include pids, ports and sidecars";
-
-pub(super) const NODES: &str = "\
-Examples:
-  atoll nodes
-  atoll nodes add root@203.0.113.7 --region was --control
-  atoll nodes add --region was          print the command to run on the server
-  atoll nodes add --region was --wait   the same, and test the server once it has joined
-  atoll nodes remove ber1-host          ask for confirmation; drain a working node first
-  atoll nodes remove ber1-host --yes    don't ask for confirmation, for scripts
-
-States:
-  alive      works
-  draining   is stopping, or has not received the drain yet
-  drained    takes no new work (`atoll drain`)
-  conflict   two machines run with this node's identity
-  degraded   could not start one of its roles; `atoll doctor` says why
-  stale      has not applied the latest state from control
-  detached   other nodes see it, but it is not connected to control
-  gone       no other node sees it
-  removed    cut off; must join again to come back";
-
-pub(super) const REGIONS: &str = "\
-Examples:
-  atoll regions
-  atoll regions -o json | jq -r '.[] | select(.ready) | .region'";
-
-pub(super) const SITES: &str = "\
-Examples:
-  atoll sites
-  atoll sites -o json | jq '.[] | select(.health != \"healthy\")'
-
-Health:
-  healthy    every node is alive
-  degraded   some nodes are not alive
-  drained    every node is drained
-  gone       every node is gone
-  empty      the site has no nodes";
-
-pub(super) const REBALANCE: &str = "\
-Examples:
-  atoll rebalance --dry-run     show the first moves
-  atoll rebalance               move instances until the hosts of each region are even";
-
-pub(super) const DRAIN: &str = "\
-Examples:
-  atoll drain ber1-host         move its instances to other hosts; return once it can be stopped
-  atoll drain ber1-host --move-volumes
-  atoll drain fra               drain every node of the region, including nodes that join later
-  atoll drain fra --off         end the drain
-  atoll drain                   show what is drained, and the progress
-
-A drained gateway gets no requests from edges while another gateway serves. A drained edge is removed from
-DNS if the platform manages the records; otherwise the command names the addresses to remove.
-A drained host gets no instances; those it has stay if the region has no other host, and those with
-volumes unless you add --move-volumes. A drain survives restarts of the node and of control.
-Exit code 5 means that the command timed out; the drain continues.";
-
-pub(super) const GOSSIP: &str = "\
-Examples:
-  atoll gossip                       show the first site, failed records, and nodes that misbehave
-  atoll gossip stage --first was1    try changes at was1 before the other sites get them
-  atoll gossip stage --off           give changes to all sites at once
-  atoll gossip confirm               apply everywhere what was stopped or held";
-
-pub(super) const HELD: &str = "\
-Examples:
-  atoll held                    show what nodes still have but control's store no longer has
-  atoll held confirm 34         remove these 34 records everywhere";
 
 pub(super) const SCALE: &str = "\
 Examples:
@@ -428,14 +307,6 @@ Examples:
 
 Names of apps, services and regions are completed too; the platform is asked for them.";
 
-pub(super) const TOKENS: &str = "\
-Examples:
-  atoll tokens create --role edge --site fra1 --ttl 1h > token
-  atoll tokens create --role host,gateway --site ber2 --region fra --node ber2-a
-  atoll tokens list
-  atoll tokens revoke 9efca2818722743c
-  atoll tokens api create ci --role deploy --ttl 90d";
-
 pub(super) const API_TOKENS: &str = "\
 Examples:
   atoll tokens api create ci --role deploy --ttl 90d > token
@@ -448,15 +319,6 @@ Roles, each including the one before:
   deploy     change what runs
   admin      create and revoke the organization's tokens, and read its audit log
   operator   run the platform: nodes, certificates, organizations";
-
-pub(super) const ORGS: &str = "\
-Examples:
-  atoll orgs create acme
-  atoll tokens api create alice --role admin --org acme
-  atoll orgs list
-  atoll orgs quota acme --apps 10 --instances 40 --requests 1000/s
-  atoll orgs quota              show what your organization may have, and what it uses
-  atoll orgs remove acme        delete its apps first";
 
 pub(super) const ADDRESSES: &str = "\
 Examples:
@@ -611,28 +473,6 @@ Examples:
 An operator's token checks all nodes and apps; other tokens check their own apps. Warnings exit
 with 0, errors with 1, an unreachable control with 6, and a refused token with 7.";
 
-pub(super) const PLATFORM: &str = "\
-Examples:
-  atoll platform get
-  atoll platform set alerts.webhook=https://chat.example.com/hooks/abc
-  atoll platform set backups.s3.bucket=atoll backups.s3.credentials_file=keys.ini
-  atoll platform set -f oidc.toml
-  atoll platform unset alerts.webhook
-  atoll platform backup
-  atoll platform recover --map-region was=fra
-
-Control checks a change, stores it, and applies it by a hot restart of the leader. A stored section
-replaces that section of each node's file.";
-
-pub(super) const ALERTS: &str = "\
-Examples:
-  atoll alerts
-  atoll alerts test
-
-`atoll platform set alerts.webhook=URL` names a receiver. Mail is set in each control node's file:
-  [control.alerts]
-  mail_command = [\"msmtp\", \"ops@example.com\"]";
-
 pub(super) const JOBS: &str = "\
 Examples:
   atoll jobs list shop
@@ -667,32 +507,6 @@ Examples:
   git push atoll new-cart              deploys the branch as a preview
 
 The platform's operator has to turn this on.";
-
-pub(super) const CA: &str = "\
-Examples:
-  atoll ca status
-  atoll ca check                       tries every certificate by a new handshake
-  atoll ca rotate-intermediate
-  atoll ca rotate-root start
-  atoll ca roots --pin                 after a rotation, for each context
-  atoll ca revoke --service shop/web";
-
-pub(super) const CA_ROTATE_ROOT: &str = "\
-Examples:
-  atoll ca rotate-root start
-  atoll ca rotate-root switch
-  atoll ca rotate-root abort                      at any time before `finish`
-  atoll ca rotate-root finish --without fra1-b    this node catches up when it is back
-
-`switch` and `finish` are refused until all nodes have followed the step before; `atoll ca status` shows who has not.";
-
-pub(super) const CA_REVOKE: &str = "\
-Examples:
-  atoll ca revoke --service shop/web           its hosts get new certificates first
-  atoll ca revoke --service acme/shop/web      of another organization
-  atoll ca revoke --node fra1-b                a stolen machine, and the services on it
-
-Connections that were opened with a revoked certificate are cut, with the requests on them.";
 
 pub(super) const SCHEMA: &str = "\
 Examples:
