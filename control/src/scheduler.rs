@@ -37,6 +37,7 @@ impl<'a> Workload<'a> {
     }
 }
 
+/// An existing instance of the same service, from which new ones are spread.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sibling<'a> {
     pub host: &'a NodeName,
@@ -57,7 +58,7 @@ pub(crate) struct Assignment<'a> {
 #[derive(Debug)]
 pub(crate) struct Scheduler<'a> {
     world: &'a World,
-    /// By name.
+    /// Sorted by name, for the binary search in `index_of`.
     hosts: Vec<Host<'a>>,
     zone_count: usize,
 }

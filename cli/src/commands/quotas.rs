@@ -28,36 +28,23 @@ const QUOTAS: [(&str, &str); 10] = [
 ];
 
 pub(super) async fn run(args: QuotaArgs, global: &Global) -> Outcome {
-    let QuotaArgs {
-        org,
-        apps,
-        instances,
-        domains,
-        bundles,
-        addresses,
-        requests,
-        memory,
-        cpu,
-        default_memory,
-        default_cpu,
-    } = args;
     let given = QUOTAS.into_iter().zip([
-        apps,
-        instances,
-        domains,
-        bundles,
-        addresses,
-        requests,
-        memory,
-        cpu,
-        default_memory,
-        default_cpu,
+        args.apps,
+        args.instances,
+        args.domains,
+        args.bundles,
+        args.addresses,
+        args.requests,
+        args.memory,
+        args.cpu,
+        args.default_memory,
+        args.default_cpu,
     ]);
     let changes =
         given.filter_map(|((flag, key), text)| Some(read(flag, &text?).map(|value| (key.to_owned(), value))));
     let changes = changes.collect::<Outcome<Map<_, _>>>()?;
     let api = if changes.is_empty() { api(global) } else { api_to_change(global) }?;
-    let path = with_org("/v1/quotas", org.as_ref().map(OrgName::as_str));
+    let path = with_org("/v1/quotas", args.org.as_ref().map(OrgName::as_str));
     let mut view = api.get(&path).await?;
     if !changes.is_empty() {
         let wanted: Value = view["set"].as_object().cloned().into_iter().flatten().chain(changes).collect();

@@ -18,7 +18,7 @@ pub(crate) struct Requirements {
     pub runtime: Runtime,
     pub reservation: Reservation,
     pub selector: Option<Selector>,
-    /// Those of its settings. A host of an earlier version may have joined since the deploy.
+    /// The host features that its settings need. A host of an earlier version may have joined since the deploy.
     pub features: Vec<Feature>,
 }
 
@@ -99,13 +99,13 @@ impl Requirements {
         }
     }
 
-    /// Those of a service that may not be deployed.
+    /// A service's requirements, or those of a plain program if it is not deployed.
     pub(crate) fn of_optional(spec: Option<&ServiceSpec>) -> Self {
         spec.map_or_else(|| Self::new(Runtime::Program), Self::of)
     }
 
-    /// Those for a move or a restore. A host that the owner names need not match the selector, which can change only
-    /// once the volumes are there.
+    /// The requirements for a move or a restore. A host that the owner names need not match the selector, which can
+    /// change only once the volumes are there.
     pub(crate) fn of_volumes(spec: Option<&ServiceSpec>, is_host_named: bool) -> Self {
         let all = Self::of_optional(spec);
         Self { selector: all.selector.filter(|_| !is_host_named), ..all }

@@ -17,7 +17,7 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
-    /// That of an instance without limits.
+    /// The reservation of an instance without limits.
     pub(crate) const INSTANCE: Self = Self { memory_bytes: 0, cpu_millis: 0, disk_bytes: 0, instances: 1 };
 
     pub(crate) fn of(spec: &ServiceSpec) -> Self {

@@ -44,9 +44,9 @@ pub(super) fn run(task: &BuilderTask) -> io::Result<bool> {
 /// Runs `unshare` as a service of its own, with this job's network and name server.
 fn transient_unit(task: &BuilderTask) -> Command {
     let limits = &task.resources;
-    let mut properties = ["OOMPolicy=continue", "OOMScoreAdjust=500", "CPUWeight=50", "KillSignal=SIGKILL"]
-        .map(String::from)
-        .to_vec();
+    let mut properties =
+        ["OOMPolicy=continue", "CPUWeight=50", "KillSignal=SIGKILL"].map(String::from).to_vec();
+    properties.push(format!("OOMScoreAdjust={}", crate::program::OOM_SCORE_ADJUST));
     properties.extend(
         limits
             .memory_bytes

@@ -23,13 +23,13 @@ pub(crate) enum ListingError {
 
 /// The backups in a repository.
 #[derive(Debug)]
-pub(crate) struct Listing {
+pub(crate) struct BackupList {
     pub kept: Vec<Backup>,
     /// Whether there is a further one, whose snapshot file can't be read.
     pub has_damaged: bool,
 }
 
-impl Listing {
+impl BackupList {
     /// The time of the newest backup. A damaged one counts as later than the others and than `known_ms`, since the
     /// next backup would have removed it.
     pub(crate) fn newest_ms(&self, known_ms: u64) -> Option<u64> {
@@ -82,14 +82,18 @@ impl Repositories {
     }
 
     /// The same, and whether any were left out.
-    pub(crate) async fn listing(&self, repository: &str, known: &[Backup]) -> Result<Listing, ListingError> {
+    pub(crate) async fn listing(
+        &self,
+        repository: &str,
+        known: &[Backup],
+    ) -> Result<BackupList, ListingError> {
         let mut files = self.small_files(repository, RepositoryFileKind::Snapshots).await?;
         let count = files.len();
         let mut backups = known.to_vec();
         backups.retain(|backup| files.iter().any(|file| file.id() == backup.id));
         files.retain(|file| backups.iter().all(|backup| backup.id != file.id()));
         if files.is_empty() {
-            return Ok(Listing { kept: backups, has_damaged: false });
+            return Ok(BackupList { kept: backups, has_damaged: false });
         }
         for kind in [RepositoryFileKind::Config, RepositoryFileKind::Keys] {
             files.extend(self.small_files(repository, kind).await?);
@@ -113,7 +117,7 @@ impl Repositories {
             });
         }
         backups.sort_by_key(|backup| backup.at_ms);
-        Ok(Listing { has_damaged: backups.len() < count, kept: backups })
+        Ok(BackupList { has_damaged: backups.len() < count, kept: backups })
     }
 
     async fn small_files(
