@@ -17,6 +17,7 @@ pub(crate) mod offload;
 pub(crate) mod rules;
 pub(crate) mod secrets;
 mod tables;
+mod tarpit;
 
 pub(crate) use addresses::Client;
 pub(crate) use explain::explain;
@@ -28,7 +29,6 @@ use crate::observe::metrics::ProtectionMetrics;
 use atoll_auth::Providers;
 use atoll_model::RegionName;
 use atoll_process::{Drain, Metrics, Tasks};
-use atoll_proxy::net::admission::Admissions;
 use atoll_proxy::net::workers::{self, until_forced};
 use atoll_routing::guard::SsrfGuard;
 use atoll_routing::limit::Counters;
@@ -37,9 +37,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tonic::transport::Channel;
 
-/// Maximum refusals that are held back at a time. Further ones are sent at once.
-const TARPIT_MAX: usize = 4_096;
-
 /// What the protections of all apps share at one edge.
 #[derive(Debug)]
 pub(crate) struct Protections {
@@ -47,7 +44,7 @@ pub(crate) struct Protections {
     pub(crate) counters: Counters,
     /// The zero of the counters' clock.
     started: Instant,
-    pub(crate) tarpit: Admissions,
+    pub(crate) tarpit: tarpit::Tarpit,
     geoip: geoip::GeoIp,
     providers: Providers,
     edge_key: secrets::KeptKey,
@@ -79,7 +76,7 @@ impl Protections {
             region,
             counters: Counters::default(),
             started: Instant::now(),
-            tarpit: Admissions::new(TARPIT_MAX.min(config.connections_max / 10)),
+            tarpit: tarpit::Tarpit::new(config.connections_max),
             geoip: geoip::GeoIp::open(&config.geoip)?,
             providers: Providers::new(atoll_auth::Client::guarded(guard, config.outside_ca.clone())),
             edge_key: secrets::KeptKey::load(data_dir),

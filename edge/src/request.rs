@@ -9,7 +9,7 @@ mod edits;
 mod events;
 mod forward;
 mod identify;
-mod mirror;
+pub(crate) mod mirror;
 mod normalize;
 mod origin;
 pub(crate) mod plain;

@@ -19,6 +19,7 @@ use crate::tls::TlsState;
 use arc_swap::ArcSwap;
 use atoll_gossip::Gossip;
 use atoll_process::Drain;
+use atoll_process::fair_share::FairSemaphore;
 use atoll_proxy::forward::regions::{Regions, TunnelFacts, TunnelStates};
 use atoll_proxy::http::server::ServerLimits;
 use atoll_proxy::sample::LogSampler;
@@ -32,7 +33,7 @@ use listeners::ListenerState;
 use observability::Observability;
 use peers::EdgeConnections;
 use site::Site;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -95,7 +96,7 @@ pub(crate) struct Worker {
     pub(crate) peers: EdgeConnections,
     pub(crate) limits: ServerLimits,
     /// Copies of requests that are under way.
-    pub(crate) copies: Cell<usize>,
+    pub(crate) copies: FairSemaphore,
     /// Bytes of request bodies that were read ahead.
     pub(crate) buffered: Rc<RefCell<BufferBudget>>,
     /// Bytes of request bodies that are kept for a replay. Apart, so that uploads take no room from the firewall.

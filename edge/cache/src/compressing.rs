@@ -11,9 +11,11 @@ use std::sync::Arc;
 
 /// Maximum concurrent compressions. The rest of the processors is left for requests.
 pub(crate) const CONCURRENT_MAX: usize = 1;
+/// Maximum compressions that run or wait. Each keeps its body in memory, even if that is evicted.
+pub(crate) const QUEUED_MAX: usize = 4;
 
 /// Compresses a stored body in the background if the client that just got it prefers a coding that is missing. If too
-/// many compressions are running, a later request tries again.
+/// many compressions are queued, a later request tries again.
 pub(crate) fn compress_in_background(
     cache: &Arc<Cache>,
     key: &Key,
@@ -21,18 +23,20 @@ pub(crate) fn compress_in_background(
     request: RequestView<'_>,
 ) {
     let Some(coding) = object.claim_coding(request.accepted) else { return };
-    let Ok(permit) = Arc::clone(&cache.compressing).try_acquire_owned() else {
+    let Some(place) = cache.compression_queue.try_acquire(object.head.resource.organization()) else {
         return object.release_coding(coding);
     };
     // Needed to find the variant's entry again.
     let fields = vary_fields(object, request.headers);
     let (cache, key, object) = (Arc::clone(cache), key.clone(), Arc::clone(object));
-    let task = tokio::task::spawn_blocking(move || {
-        encode(&cache, &key, &fields, &object, coding);
-        drop(permit);
+    tokio::spawn(async move {
+        let permits = (place, cache.compressing.acquire(object.head.resource.organization()).await);
+        // Nobody waits for the task.
+        drop(tokio::task::spawn_blocking(move || {
+            encode(&cache, &key, &fields, &object, coding);
+            drop(permits);
+        }));
     });
-    // Nobody waits for the task.
-    drop(task);
 }
 
 fn vary_fields(object: &Object, headers: &HeaderMap) -> HeaderMap {

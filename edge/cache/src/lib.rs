@@ -24,6 +24,7 @@ pub mod store;
 pub mod tags;
 
 use arc_swap::ArcSwap;
+use atoll_process::fair_share::FairSemaphore;
 use atoll_proxy::Body;
 use atoll_routing::fields::may_override_method;
 use atoll_wire::record;
@@ -37,7 +38,6 @@ use object::Object;
 use purge::{PurgeEffect, Purges};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use tokio::sync::Semaphore;
 
 /// Whether the cache may respond: only to a GET or HEAD that has no body and no field that overrides its method.
 pub fn is_for_cache(request: &Request<Body>) -> bool {
@@ -66,11 +66,13 @@ pub struct Cache {
     /// Resources that were changed through this edge, and that other edges may still have stored as they were.
     pub changed: ChangedResources,
     /// Permits for direct fetches after a shared fetch fails.
-    pub(crate) direct_fetches: Semaphore,
+    pub(crate) direct_fetches: FairSemaphore,
     /// Permits for requests that stop waiting for a shared fetch.
-    pub(crate) early_fetches: Semaphore,
+    pub(crate) early_fetches: FairSemaphore,
     /// Permits for compressing stored bodies.
-    pub(crate) compressing: Arc<Semaphore>,
+    pub(crate) compressing: FairSemaphore,
+    /// Permits for the compressions that run or wait.
+    pub(crate) compression_queue: FairSemaphore,
 }
 
 impl Cache {
@@ -82,9 +84,10 @@ impl Cache {
             behind,
             counts: Counts::default(),
             changed: ChangedResources::default(),
-            direct_fetches: Semaphore::new(DIRECT_FETCHES_MAX),
-            early_fetches: Semaphore::new(DIRECT_FETCHES_MAX),
-            compressing: Arc::new(Semaphore::new(compressing::CONCURRENT_MAX)),
+            direct_fetches: FairSemaphore::new("cache-retries", DIRECT_FETCHES_MAX),
+            early_fetches: FairSemaphore::new("cache-bypasses", DIRECT_FETCHES_MAX),
+            compressing: FairSemaphore::new("cache-compressions", compressing::CONCURRENT_MAX),
+            compression_queue: FairSemaphore::new("cache-compression-queue", compressing::QUEUED_MAX),
         })
     }
 

@@ -18,6 +18,7 @@ use super::rfc9111::vary;
 use super::status::{CacheStatus, ForwardReason, NOT_AWAITED, NOT_SHARED};
 use atoll_model::{Hop, Reason};
 use atoll_process::clock::unix_ms;
+use atoll_process::fair_share::FairPermit;
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::in_place::boxed;
 use atoll_proxy::net::workers::spawn_task;
@@ -29,7 +30,7 @@ use http::header::{
 use http::{Method, Response};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{SemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 /// Maximum number of attempts, including the first. A request tries again if the fetch that it had joined failed.
@@ -42,6 +43,12 @@ const UNPROVEN_WAIT: Duration = Duration::from_millis(250);
 /// The age of a fetch without a response, from which others no longer wait for it. One request that hangs must neither
 /// block its URL, nor hide from a release how many would.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Lets a request bypass a shared fetch. All organizations share the early permits; each fetch has its own late ones.
+enum BypassPermit<'f> {
+    Early { _permit: FairPermit },
+    Late { _permit: SemaphorePermit<'f> },
+}
 
 /// A response, and how the cache produced it.
 #[derive(Debug)]
@@ -75,7 +82,7 @@ pub fn respond<O: Origin>(
         let failed = failed.unwrap_or(FETCH_FAILED);
         // The shared fetch may have failed because of its leader's request. Let a few others try by themselves.
         if failed.reason == Reason::FetchFailed
-            && let Ok(_permit) = cache.direct_fetches.try_acquire()
+            && let Some(_permit) = cache.direct_fetches.try_acquire(request.resource.organization())
         {
             return direct(origin, request, ForwardReason::UriMiss, Some(Reason::FetchFailed.code())).await;
         }
@@ -305,6 +312,18 @@ impl<O: Origin> CacheExchange<'_, O> {
         !has_ttl && self.request.head.headers.contains_key(COOKIE)
     }
 
+    /// Waits for a fetch, and returns a permit if the request is to stop waiting.
+    async fn bypass_permit<'f>(&self, in_flight: &'f InFlightResponse) -> Option<BypassPermit<'f>> {
+        if self.may_be_personal()
+            && timeout_at(Instant::now() + UNPROVEN_WAIT, in_flight.progressed()).await.is_err()
+            && let Some(_permit) = self.cache.early_fetches.try_acquire(self.request.resource.organization())
+        {
+            return Some(BypassPermit::Early { _permit });
+        }
+        timeout_at(in_flight.started + LOCK_TIMEOUT, in_flight.progressed()).await.err()?;
+        Some(BypassPermit::Late { _permit: in_flight.bypasses.try_acquire().ok()? })
+    }
+
     /// Follows a fetch, and asks the origin itself if that takes too long. Only so many requests do that at a time: the
     /// response may be a popular one that is not stored yet.
     async fn follow(
@@ -313,17 +332,10 @@ impl<O: Origin> CacheExchange<'_, O> {
         why: ForwardReason,
         was_shared: bool,
     ) -> Attempt {
-        let early =
-            self.may_be_personal().then(|| (Instant::now() + UNPROVEN_WAIT, &self.cache.early_fetches));
-        let late = (in_flight.started + LOCK_TIMEOUT, &in_flight.bypasses);
         // The shared fetch can fall back on the stored response.
-        for (deadline, permits) in early.into_iter().chain([late]).filter(|_| !was_shared) {
-            if timeout_at(deadline, in_flight.progressed()).await.is_err()
-                && let Ok(_permit) = permits.try_acquire()
-            {
-                let fetched = direct(self.origin, self.request.for_fetch(), why, Some(NOT_AWAITED)).await;
-                return fetched.map_or_else(Attempt::Refused, Attempt::Served);
-            }
+        if !was_shared && let Some(_permit) = self.bypass_permit(in_flight).await {
+            let fetched = direct(self.origin, self.request.for_fetch(), why, Some(NOT_AWAITED)).await;
+            return fetched.map_or_else(Attempt::Refused, Attempt::Served);
         }
         match in_flight.progressed().await {
             Progress::Pending | Progress::Unshareable => Attempt::Direct(why, Some(NOT_SHARED)),

@@ -17,7 +17,6 @@ use atoll_proxy::http::server::{HttpVersion, MeshAcceptor, ServerLimits, serve_c
 use atoll_proxy::net::listen::serve_all;
 use atoll_proxy::net::workers::spawn_task;
 use atoll_proxy::sample::LogSampler;
-use std::cell::Cell;
 use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -47,7 +46,7 @@ pub(crate) async fn run(shared: Arc<EdgeState>, index: usize, sockets: Listeners
         regions: Regions::new(shared.tunnel_facts.clone()),
         peers: EdgeConnections::new(shared.site.name.clone(), shared.tunnel_facts.clone()),
         limits: ServerLimits { shedding: shared.capacity.connections.shedding(), ..ServerLimits::public() },
-        copies: Cell::default(),
+        copies: crate::request::mirror::pool(),
         buffered: Rc::default(),
         kept_for_replay: Rc::default(),
         filters: atoll_wasm::Runtime::default(),

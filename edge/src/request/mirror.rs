@@ -5,6 +5,7 @@ use super::route::{RouteMatch, RouteTarget};
 use crate::state::Worker;
 use atoll_model::Share;
 use atoll_model::route::Mirror;
+use atoll_process::fair_share::FairSemaphore;
 use atoll_proxy::http::answer::LocalReply;
 use atoll_proxy::http::headers;
 use atoll_proxy::net::workers::spawn_task;
@@ -28,6 +29,11 @@ const TIME_MAX: Duration = Duration::from_secs(60);
 
 /// A copy that is to be sent: where to, and its body.
 pub(super) type MirrorRequest = (Target, Bytes);
+
+/// The permits for a worker's copies.
+pub(crate) fn pool() -> FairSemaphore {
+    FairSemaphore::new("mirrored-requests", COPIES_MAX)
+}
 
 /// Decides whether a request is copied, and reads its body if so. The request keeps its own.
 pub(super) async fn copy_of(
@@ -61,10 +67,10 @@ fn is_taken(mirror: &Mirror) -> bool {
 pub(super) fn send(worker: &Rc<Worker>, (target, body): MirrorRequest, head: &request::Parts) {
     let shared = &worker.shared;
     let Some(cluster) = shared.views.load().clusters.get(&target.cluster).cloned() else { return };
-    if worker.copies.get() >= COPIES_MAX {
+    let Some(permit) = worker.copies.try_acquire(cluster.to.name.org.as_str()) else {
         shared.observe.routes.copies_left_out.inc();
         return;
-    }
+    };
     let mut head = head.clone();
     headers::set(&mut head.headers, headers::CLUSTER, &cluster.to.text);
     head.headers.remove(headers::REVISIONS);
@@ -73,7 +79,6 @@ pub(super) fn send(worker: &Rc<Worker>, (target, body): MirrorRequest, head: &re
     let body = if body.is_empty() { Body::empty() } else { Body::full(body) };
     let outgoing = UpstreamRequest::new(head, body, Arc::clone(&cluster.to), Downstream::default());
     shared.observe.routes.copies.inc();
-    worker.copies.set(worker.copies.get() + 1);
     let of = Rc::clone(worker);
     spawn_task("copied request", &shared.metrics, async move {
         let regions = target.subset.as_ref().map_or(&*cluster.regions, |subset| &subset.regions);
@@ -91,6 +96,16 @@ pub(super) fn send(worker: &Rc<Worker>, (target, body): MirrorRequest, head: &re
             }
         };
         let _late = tokio::time::timeout(TIME_MAX, copied).await;
-        of.copies.set(of.copies.get() - 1);
+        drop(permit);
     });
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn one_organization_saturates_the_pool_and_another_is_served() {
+        let pool = super::pool();
+        let permits = Vec::from_iter(std::iter::from_fn(|| pool.try_acquire("heavy")));
+        assert!(permits.len() == 230 && pool.try_acquire("light").is_some());
+    }
 }

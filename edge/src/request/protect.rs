@@ -143,7 +143,7 @@ impl ClientRequests {
         );
         context.note_fields(refusal.fields.drain(..));
         drop(snapshot);
-        refusal.linger(shared).await;
+        refusal.linger(shared, virtual_host.org()).await;
         answer(*refusal, context).map(FastPath::Done)
     }
 

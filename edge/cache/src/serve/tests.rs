@@ -2,6 +2,7 @@
 
 mod clients;
 mod compression;
+mod fair_shares;
 mod purges;
 
 use super::super::encoding::accepted::AcceptedCodings;

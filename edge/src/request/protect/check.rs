@@ -49,11 +49,10 @@ impl Refusal {
     }
 
     /// Holds the refusal back if its rule wants that, and there is room.
-    pub(crate) async fn linger(&self, shared: &EdgeState) {
+    pub(crate) async fn linger(&self, shared: &EdgeState, org: &str) {
         let Some(time) = self.tarpit else { return };
-        match shared.protections.tarpit.take() {
-            Some(_place) => drop(tokio::time::timeout(time, shared.drain.draining()).await),
-            None => drop(shared.protections.metrics.tarpit_full.inc()),
+        if !shared.protections.tarpit.hold(org, tokio::time::timeout(time, shared.drain.draining())).await {
+            shared.protections.metrics.tarpit_full.inc();
         }
     }
 }
