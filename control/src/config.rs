@@ -15,6 +15,7 @@ use atoll_model::{RegionName, SiteName};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 /// The configuration file's section for the control role.
@@ -87,6 +88,9 @@ pub struct Config {
     /// Disk space for the history of apps' metrics. Beyond that, the oldest minutes and hours go early.
     #[serde(skip_serializing_if = "is_default_history")]
     pub history_bytes_max: u64,
+    /// Maximum open log streams, which organizations share.
+    #[serde(skip_serializing_if = "is_default_log_streams")]
+    pub log_streams_max: NonZeroUsize,
     /// Who is told of problems, and when.
     #[serde(skip_serializing_if = "AlertsConfig::is_default")]
     pub alerts: AlertsConfig,
@@ -111,10 +115,15 @@ impl Config {
 /// The folder for backups that `atoll setup` configures.
 pub const SETUP_BACKUP_FOLDER: &str = "/var/backups/atoll";
 const HISTORY_BYTES_MAX: u64 = 4 << 30;
+const LOG_STREAMS_MAX: NonZeroUsize = NonZeroUsize::new(256).expect("it is not zero");
 
 /// Files that are written without the key can still be read by earlier versions.
 const fn is_default_history(bytes: &u64) -> bool {
     *bytes == HISTORY_BYTES_MAX
+}
+
+fn is_default_log_streams(count: &NonZeroUsize) -> bool {
+    *count == LOG_STREAMS_MAX
 }
 
 /// `[control.backups]`: a folder or a bucket, and the key of all backups.
@@ -375,6 +384,7 @@ impl Default for Config {
             git: false,
             endpoint_segments_max: 20_000,
             history_bytes_max: HISTORY_BYTES_MAX,
+            log_streams_max: LOG_STREAMS_MAX,
             alerts: AlertsConfig::default(),
             timing: Timing::default(),
             bundles: BundlesConfig::default(),

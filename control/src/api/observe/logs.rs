@@ -141,7 +141,8 @@ pub(in crate::api) async fn read(
         return Ok(Sse::new(events).keep_alive(KeepAlive::default()));
     }
     let asked = asked(&api, &caller, options)?;
-    let place = api.attached.admit(RequestPool::Logs, &caller.org).map_err(too_many)?;
+    let pool = RequestPool::Logs { capacity: api.config.log_streams_max.get() };
+    let place = api.attached.admit(pool, &caller.org).map_err(too_many)?;
     let reader = Reader::start(api, caller, asked, place);
     let events = stream::unfold(reader, |mut reader| async move {
         let said = reader.next().await?;

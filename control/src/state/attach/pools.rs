@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RequestPool {
     /// Each one may hold lines of many instances.
-    Logs,
+    Logs { capacity: usize },
     /// Each one asks every node repeatedly.
     Top,
     /// Each one asks every edge, and waits some seconds for those that don't answer.
@@ -29,7 +29,7 @@ impl RequestPool {
     /// Its label in metrics, and its size.
     const fn limit(self) -> (&'static str, usize) {
         match self {
-            Self::Logs => ("log-streams", 256),
+            Self::Logs { capacity } => ("log-streams", capacity),
             Self::Top => ("top-streams", 128),
             Self::Purges => ("purges", 64),
             Self::Cache => ("edge-queries", 32),
@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn one_organization_saturates_each_pool_and_another_is_served() {
         let (mut pools, mut permits) = (RequestPools::default(), Vec::new());
-        for pool in [Logs, Top, Purges, Cache, Streams, Platform, Apps, Pushes] {
+        for pool in [Logs { capacity: 20 }, Top, Purges, Cache, Streams, Platform, Apps, Pushes] {
             let mut admit = |org: &str| pools.admit(pool, &org.parse().unwrap());
             permits.extend(std::iter::from_fn(|| admit("heavy").ok()));
             assert!(admit("heavy").unwrap_err().to_string().contains(&format!("limit {}", pool.limit().1)));
