@@ -2,21 +2,20 @@
 //! are below the data folder, in `uploads/<organization>/contents` and `…/lists`.
 //!
 //! Organizations share nothing. A file that another organization uploaded is neither reported nor reused, even if it is
-//! identical. Files and lists that no revision uses are removed after a while.
+//! identical. Files and lists that no revision uses are removed after a while, or when room is needed.
 
 mod batch;
 mod receive;
 mod replication;
+mod sweep;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use replication::BundleEvent;
 
 use crate::config::BundlesConfig;
-use crate::state::store::Store as ControlStore;
-use crate::state::store::objects::{App, Checkpoint, Deploy, Org, Revision};
 use atoll_bundle::{Digest, LIST_BYTES_MAX, List, Store, StoreError};
-use atoll_model::{Bundle, HostSpec, NodeName, OrgName};
+use atoll_model::{Bundle, NodeName, OrgName};
 use atoll_process::Metrics;
 use atoll_process::fair_share::{FairPermit, FairSemaphore};
 use atoll_wire::node::BundleConfirmation;
@@ -25,7 +24,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast};
 
 /// Maximum concurrent uploads of all organizations: each takes a thread and 512 KiB.
@@ -74,7 +73,7 @@ pub(crate) enum BundleError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The organization has reached its limit, in bytes.
-    #[error("the organization's bundles would have more than {} MiB, its quota; what no app uses goes after a while", .0 >> 20)]
+    #[error("the organization's bundles would have more than {} MiB, its quota: delete an app, or ask the operator for more", .0 >> 20)]
     OrgFull(u64),
     /// A list and the stored file disagree about the size.
     #[error("the content {digest} has {has} bytes, and the list says {says}")]
@@ -120,6 +119,8 @@ struct Inner {
     config: BundlesConfig,
     metrics: BundleMetrics,
     orgs: Mutex<HashMap<OrgName, Arc<OrgStore>>>,
+    /// Held during a sweep, which fails if another one removes the files that it lists.
+    sweeping: Mutex<()>,
     uploads: FairSemaphore,
     checks: FairSemaphore,
     news: broadcast::Sender<BundleEvent>,
@@ -191,6 +192,7 @@ impl Bundles {
                 config,
                 metrics: BundleMetrics::new(metrics),
                 orgs: Mutex::default(),
+                sweeping: Mutex::default(),
                 uploads: FairSemaphore::new("bundle-uploads", UPLOADS_MAX),
                 checks: FairSemaphore::new("bundle-checks", CHECKS_MAX),
                 news: broadcast::Sender::new(NEWS_MAX),
@@ -381,49 +383,6 @@ impl Bundles {
         Ok(())
     }
 
-    /// Removes files that no revision refers to and that nobody has requested recently. `now` is the wall clock.
-    pub(crate) fn sweep(&self, store: &ControlStore, now: SystemTime) -> Result<(), BundleError> {
-        self.sweep_others(now, |org| {
-            let exists = *org == OrgName::default_org() || store.get::<Org>(org.as_str()).is_some();
-            exists.then(|| referenced(store, org))
-        })
-    }
-
-    /// Removes files that are in no bundle of `in_use`, and that nobody has requested recently. `None` means that the
-    /// organization is gone, and everything with it.
-    pub(crate) fn sweep_others(
-        &self,
-        now: SystemTime,
-        in_use: impl Fn(&OrgName) -> Option<HashSet<Digest>>,
-    ) -> Result<(), BundleError> {
-        self.clear()?;
-        let unused_since = now
-            .checked_sub(Duration::from_millis(self.0.config.unused_kept_ms))
-            .unwrap_or(SystemTime::UNIX_EPOCH);
-        for org in self.orgs()? {
-            let Some(in_use) = in_use(&org) else {
-                self.set_aside(&org)?;
-                self.clear()?;
-                continue;
-            };
-            let of_org = self.of(&org)?;
-            let lists = of_org.lists.sweep(|digest| in_use.contains(digest), unused_since)?;
-            let mut referred = HashSet::new();
-            for (digest, _) in of_org.lists.contents()? {
-                let Some(list) = of_org.list(&digest) else { continue };
-                referred.extend(list.contents().into_iter().map(|(digest, _)| digest));
-            }
-            let contents = of_org.contents.sweep(|digest| referred.contains(digest), unused_since)?;
-            of_org.shrink(contents.bytes + lists.bytes);
-            if lists.contents + contents.contents > 0 {
-                self.0.metrics.removed_bytes.inc_by(contents.bytes);
-                tracing::info!(%org, bundles = lists.contents, contents = contents.contents, bytes = contents.bytes,
-                    "bundles that nothing uses were removed");
-            }
-        }
-        Ok(())
-    }
-
     /// Organizations that have uploaded something.
     fn orgs(&self) -> io::Result<Vec<OrgName>> {
         Ok(self.names()?.iter().filter_map(|name| name.parse().ok()).collect())
@@ -438,22 +397,6 @@ impl Bundles {
         let names = entries.map(|entry| Ok(entry?.file_name().to_str().map(str::to_owned)));
         names.filter_map(io::Result::transpose).collect()
     }
-}
-
-/// The bundles of an organization's revisions and filters, with those that a rollback would need.
-fn referenced(store: &ControlStore, org: &OrgName) -> HashSet<Digest> {
-    let prefix = format!("{org}/");
-    let of_app = |app: App| app.undone_rules.into_iter().flat_map(|rules| rules.hosts).chain(app.hosts);
-    let hosts: Vec<HostSpec> = (store.list::<App>(&prefix).into_iter().flat_map(of_app))
-        .chain(store.list::<Checkpoint>(&prefix).into_iter().flat_map(|checkpoint| checkpoint.hosts))
-        .chain(store.list::<Deploy>(&prefix).into_iter().filter_map(|deploy| deploy.hosts_before).flatten())
-        .collect();
-    let revisions = store.list::<Revision>(&prefix);
-    let bundles = revisions.iter().filter_map(|revision| revision.spec.bundle.as_ref());
-    bundles
-        .chain(hosts.iter().flat_map(HostSpec::modules))
-        .filter_map(|bundle| bundle.digest.parse().ok())
-        .collect()
 }
 
 async fn in_turn<T>(permit: impl Future<Output = T>) -> Result<T, BundleError> {

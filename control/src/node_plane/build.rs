@@ -56,11 +56,17 @@ impl BuildCall {
             text.extend_from_slice(&piece.data);
         }
         let _turn = self.bundles.check_place(&org).await.map_err(refusal)?;
+        let references = store.clone();
         let check = move || {
             let list = List::parse(&String::from_utf8_lossy(&text));
             let list = list.map_err(|error| Status::invalid_argument(error.to_string()))?;
-            let missing: HashSet<Digest> =
-                self.bundles.offer(&org, &list).map_err(refusal)?.missing.into_iter().collect();
+            let missing: HashSet<Digest> = self
+                .bundles
+                .offer_evicting(&references, &org, &list)
+                .map_err(refusal)?
+                .missing
+                .into_iter()
+                .collect();
             let positions = (0..).zip(list.contents()).filter(|(_, (digest, _))| missing.contains(digest));
             let bundle = Bundle { digest: list.digest().to_string(), size: list.size() };
             Ok::<(Bundle, Vec<u32>), Status>((bundle, positions.map(|(position, _)| position).collect()))

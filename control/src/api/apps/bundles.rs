@@ -81,7 +81,7 @@ pub(in crate::api) async fn offer(
         let request: BundleRequest = crate::api::changes::decode(&body)?;
         let list =
             List::new(request.entries).map_err(|error| Problem::invalid("entries", error.to_string()))?;
-        let offer = bundles.offer(&org, &list)?;
+        let offer = bundles.offer_evicting(&api.store, &org, &list)?;
         let missing = offer.missing.iter().map(Digest::to_string).collect();
         Ok(BundleView { digest: offer.digest.to_string(), size: list.size(), missing, takes_batches: true })
     })

@@ -1,6 +1,7 @@
 //! The leader's side of the copies that other control nodes keep.
 
-use super::{BundleError, Bundles, referenced};
+use super::sweep::referenced;
+use super::{BundleError, Bundles};
 use crate::state::store::Store;
 use atoll_bundle::Digest;
 use atoll_model::{NodeName, OrgName};

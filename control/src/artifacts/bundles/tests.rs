@@ -1,8 +1,11 @@
 use super::*;
+use crate::state::store::Store as ControlStore;
+use crate::state::store::objects::Revision;
 use crate::testing::shop;
 use atoll_bundle::Entry;
 use atoll_process::Metrics;
 use bytes::Bytes;
+use std::time::SystemTime;
 
 fn bundles(config: BundlesConfig) -> (tempfile::TempDir, Bundles) {
     let folder = tempfile::tempdir().unwrap();
@@ -154,6 +157,27 @@ async fn what_no_revision_uses_goes_after_a_while() {
     upload(&bundles, &gone, Digest::of(b"both"), &[b"both"]).await.unwrap();
     bundles.sweep(&store, now).unwrap();
     assert!(bundles.content(&gone, &Digest::of(b"both")).is_err());
+}
+
+#[tokio::test]
+async fn a_full_disk_evicts_unused_files_of_others_but_no_upload_under_way() {
+    let (folder, roomy) = bundles(small());
+    let (store, _feed) = ControlStore::open(folder.path(), 1).unwrap();
+    let acme = org("acme");
+    for content in [b"old", b"new"] {
+        upload(&roomy, &acme, Digest::of(content), &[content]).await.unwrap();
+    }
+    let earlier = SystemTime::now() - Duration::from_secs(2 * 3_600);
+    roomy.content(&acme, &Digest::of(b"old")).unwrap().set_modified(earlier).unwrap();
+    let config = BundlesConfig { keep_free_bytes: u64::MAX / 2, ..small() };
+    let full = Bundles::new(folder.path(), config, &Metrics::new());
+    for (bundles, has_room) in [(roomy, true), (full, false)] {
+        assert_eq!(bundles.offer_evicting(&store, &org("other"), &list(&[b"x"])).is_ok(), has_room);
+        assert_eq!(
+            [b"old", b"new"].map(|content| bundles.content(&acme, &Digest::of(content)).is_ok()),
+            [has_room, true]
+        );
+    }
 }
 
 #[tokio::test]
