@@ -1,6 +1,7 @@
 //! The static sites that the edge serves. It has all their files on its disk, so it needs control only for a deploy.
 
 mod history;
+mod interner;
 mod loader;
 
 pub(crate) use loader::SiteLoader;
@@ -17,18 +18,18 @@ use tokio::sync::{Notify, watch};
 /// A revision whose files are on the disk, with what is left of earlier ones.
 #[derive(Debug)]
 pub(crate) struct ServedSite {
-    pub(crate) site: Site,
+    pub(crate) site: Arc<Site>,
     pub(crate) bundles: Arc<Bundles>,
     digest: Digest,
     is_spa: bool,
     /// Newest first, each with the time until which it is served.
-    earlier: Vec<(u64, Assets)>,
+    earlier: Vec<(u64, Arc<Assets>)>,
 }
 
 impl ServedSite {
     pub(crate) fn resolve(&self, request: SiteRequest<'_>, now_ms: u64) -> Resolution<'_> {
         let kept = self.earlier.iter().filter(|(until_ms, _)| now_ms < *until_ms);
-        self.site.resolve(request, kept.map(|(_, assets)| assets))
+        self.site.resolve(request, kept.map(|(_, assets)| &**assets))
     }
 }
 

@@ -1,9 +1,10 @@
 //! Fetches the files of sites, and switches to a revision once all of them are there. Runs on the control runtime.
 
 use super::history::History;
+use super::interner::Interner;
 use super::{ServedSite, SiteSlot, Sites};
 use crate::protection::modules::Modules;
-use atoll_bundle::{Digest, List};
+use atoll_bundle::{BYTES_MAX, Digest, List};
 use atoll_bundle_replica::{Bundles, Fetch, FetchBackoff, FetchError};
 use atoll_model::{Bundle, ClusterName};
 use atoll_process::Metrics;
@@ -17,8 +18,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::{JoinError, JoinSet};
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 /// Free disk space that sites must leave.
@@ -26,6 +28,8 @@ const KEEP_FREE_BYTES: u64 = 256 << 20;
 /// How long files that no site has are kept, so that a rollback needs no download, and how often they are looked for.
 const UNUSED_KEPT: Duration = Duration::from_secs(3_600);
 const SWEEP_EVERY: Duration = Duration::from_secs(600);
+/// The wait before a sweep that makes room: records come in bursts.
+const EVICTION_DELAY: Duration = Duration::from_secs(1);
 /// The least time between two repairs of a site.
 const REPAIR_PAUSE: Duration = Duration::from_secs(1);
 
@@ -48,6 +52,12 @@ pub(crate) struct SiteLoader {
     bundles: Arc<Bundles>,
     /// Has a file with the [`History`] of each site.
     histories: Arc<Path>,
+    /// Asks for an early sweep.
+    needs_room: Arc<Notify>,
+    /// By bundle, and whether it is a single-page app.
+    indexes: Arc<Interner<(Digest, bool), Site>>,
+    /// By the earlier bundle and the served one.
+    assets: Arc<Interner<(Digest, Digest), Assets>>,
     count: Gauge,
 }
 
@@ -58,6 +68,9 @@ impl SiteLoader {
         Ok(Self {
             bundles: Arc::new(Bundles::open(&folder, "edge", KEEP_FREE_BYTES, fetch, metrics)?),
             histories: histories.into(),
+            needs_room: Arc::default(),
+            indexes: Arc::default(),
+            assets: Arc::default(),
             count: metrics.gauge("atoll_edge_sites", "Static sites that the edge keeps on its disk"),
         })
     }
@@ -69,7 +82,7 @@ impl SiteLoader {
 
     pub(crate) async fn run(self, sites: Arc<Sites>, modules: Arc<Modules>) {
         let mut tasks = JoinSet::new();
-        let mut sweeps = tokio::time::interval_at(tokio::time::Instant::now() + SWEEP_EVERY, SWEEP_EVERY);
+        let mut next_sweep = Instant::now() + SWEEP_EVERY;
         loop {
             tokio::select! {
                 () = sites.added.notified() => {
@@ -79,10 +92,21 @@ impl SiteLoader {
                         tasks.spawn(self.clone().follow(cluster, Arc::clone(slot)));
                     }
                 }
-                Some(_ended) = tasks.join_next() => {}
-                _ = sweeps.tick() => self.sweep(&sites, modules.in_use()).await,
+                Some(_ended) = tasks.join_next() => self.make_room(BYTES_MAX),
+                () = self.needs_room.notified() => next_sweep = next_sweep.min(Instant::now() + EVICTION_DELAY),
+                () = tokio::time::sleep_until(next_sweep) => {
+                    self.sweep(&sites, modules.in_use()).await;
+                    next_sweep = Instant::now() + SWEEP_EVERY;
+                }
             }
             self.count.set(tasks.len() as i64);
+        }
+    }
+
+    /// Has unused files evicted if the disk has no room for `bytes`.
+    fn make_room(&self, bytes: u64) {
+        if self.bundles.contents().check_room(bytes).is_err() {
+            self.needs_room.notify_one();
         }
     }
 
@@ -151,7 +175,8 @@ impl SiteLoader {
     ) -> Result<List, LoadError> {
         let record::Bundle { digest, size } = bundle.cloned().ok_or(LoadError::Record)?;
         let parsed = digest.parse().map_err(|_| LoadError::Record)?;
-        Ok(self.bundles.ready(cluster, parsed, &Bundle { digest, size }, status).await?)
+        let result = self.bundles.ready(cluster, parsed, &Bundle { digest, size }, status).await;
+        Ok(result.inspect_err(|_| self.make_room(size))?)
     }
 
     async fn serve(
@@ -171,11 +196,13 @@ impl SiteLoader {
                     .map(|list| (old.replaced_ms.saturating_add(keep_ms), list)),
             );
         }
-        let (bundles, is_spa) = (Arc::clone(&self.bundles), history.is_spa);
+        let (Self { bundles, indexes, assets, .. }, is_spa) = (self.clone(), history.is_spa);
         let served = tokio::task::spawn_blocking(move || {
             let site = Site::new(&list, is_spa, |digest| bundles.read_or_remove(digest, RULES_BYTES_MAX))?;
-            let earlier =
-                lists.iter().map(|(until_ms, list)| (*until_ms, Assets::new(list, &site))).collect();
+            let site = indexes.intern((list.digest(), is_spa), site);
+            let assets_of =
+                |old: &List| assets.intern((old.digest(), list.digest()), Assets::new(old, &site));
+            let earlier = lists.iter().map(|(until_ms, old)| (*until_ms, assets_of(old))).collect();
             Ok::<_, SiteError>(ServedSite { site, bundles, digest: list.digest(), is_spa, earlier })
         });
         slot.served.store(Some(Arc::new(served.await??)));
@@ -187,8 +214,14 @@ impl SiteLoader {
         self.histories.join(cluster.replace('/', "."))
     }
 
-    /// Removes the files, and the histories, that no site has needed for a while.
-    async fn sweep(&self, sites: &Sites, modules: Vec<Digest>) {
+    /// Removes the files, and the histories, that no site has needed for a while. If the disk has no room for a bundle
+    /// of the maximum size, unused files go at once.
+    async fn sweep(&self, sites: &Sites, mut pinned: Vec<Digest>) {
+        let start = Instant::now();
+        // On a full disk, a history may lack the revision that is served.
+        pinned.extend(
+            sites.lock().by_cluster.values().filter_map(|slot| Some(slot.served.load_full()?.digest)),
+        );
         let wanted = |(cluster, slot): (&Arc<str>, &Arc<SiteSlot>)| {
             Some((self.history_file(cluster), slot.wanted.borrow().clone()?))
         };
@@ -196,7 +229,7 @@ impl SiteLoader {
             sites.lock().by_cluster.iter().filter_map(wanted).collect();
         let (bundles, histories) = (Arc::clone(&self.bundles), Arc::clone(&self.histories));
         let sweep = move || {
-            let (mut in_use, mut files) = (HashSet::<Digest>::from_iter(modules), HashSet::new());
+            let (mut in_use, mut files) = (HashSet::<Digest>::from_iter(pinned), HashSet::new());
             for (file, site) in wanted {
                 let history = read_history(&file);
                 let earlier = history.after(&history.current, false, site.keep_assets_ms, unix_ms()).earlier;
@@ -210,9 +243,14 @@ impl SiteLoader {
             {
                 if entry.metadata()?.modified()?.elapsed().is_ok_and(|age| age > UNUSED_KEPT) {
                     std::fs::remove_file(entry.path())?;
+                } else {
+                    // After a restart, its record may still be on the way.
+                    in_use.extend(read_history(&entry.path()).current.parse::<Digest>());
                 }
             }
-            bundles.sweep(&in_use, UNUSED_KEPT)
+            let has_room = bundles.contents().check_room(BYTES_MAX).is_ok();
+            // Files that were used since the start may be those of a new site.
+            bundles.sweep(&in_use, if has_room { UNUSED_KEPT } else { start.elapsed() + EVICTION_DELAY })
         };
         if let Ok(Err(cause)) = tokio::task::spawn_blocking(sweep).await {
             warn!(%cause, "the files that no site has could not be removed");
@@ -222,4 +260,56 @@ impl SiteLoader {
 
 fn read_history(file: &Path) -> History {
     std::fs::read(file).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+    use atoll_bundle::{Entry, Store};
+
+    /// Stores a bundle of one file that was last used a minute ago.
+    fn store_bundle(folder: &Path, content: &[u8]) -> record::Bundle {
+        let put = |name: &str, bytes: &[u8]| {
+            let store = Store::open(&folder.join("bundles").join(name), 0).unwrap();
+            let digest = store.put(bytes).unwrap();
+            store
+                .read(&digest)
+                .unwrap()
+                .set_modified(std::time::SystemTime::now() - Duration::from_secs(60))
+                .unwrap();
+            digest
+        };
+        let (sha256, size) = (put("contents", content), content.len() as u64);
+        let list =
+            List::new(vec![Entry::File { path: "index.html".into(), executable: false, size, sha256 }]);
+        record::Bundle { digest: put("lists", list.unwrap().text().as_bytes()).to_string(), size }
+    }
+
+    #[tokio::test]
+    async fn a_site_without_room_evicts_the_files_that_no_site_has() {
+        let folder = tempfile::tempdir().unwrap();
+        let [live, _unused, new] =
+            [b"one", b"two", b"new"].map(|content| store_bundle(folder.path(), content));
+        let fetch: Fetch = Arc::new(|_| Box::pin(std::future::pending()));
+        let full = Bundles::open(folder.path(), "edge", u64::MAX / 2, Arc::clone(&fetch), &Metrics::new());
+        let (bundles, sites) = (Arc::new(full.unwrap()), Arc::<Sites>::default());
+        bundles.contents().remove(&Digest::of(b"new")).unwrap();
+        for (cluster, bundle) in [("acme/docs/web", live), ("globex/blog/web", new)] {
+            sites.want(&cluster.into(), Some(record::Site { bundle: Some(bundle), ..Default::default() }));
+        }
+        let loader = SiteLoader::open(folder.path(), fetch, &Metrics::new()).unwrap();
+        let loader = SiteLoader { bundles: Arc::clone(&bundles), ..loader };
+        let has = |content| bundles.contents().read(&Digest::of(content)).is_ok();
+        let eviction = tokio::time::timeout(Duration::from_secs(30), async {
+            while has(b"two") {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        });
+        tokio::select! {
+            () = loader.run(sites, Arc::default()) => {}
+            result = eviction => result.unwrap(),
+        }
+        assert!(has(b"one"));
+    }
 }
