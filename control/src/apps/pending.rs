@@ -9,7 +9,10 @@ use atoll_model::{AppName, ObjectId, OrgName};
 
 /// Rejects a new app's name if another organization or the API uses it. The error does not reveal which one.
 pub(crate) fn free(change: &Change<'_>, org: &OrgName, app: &AppName) -> Result<(), DeployRejection> {
-    let has = |other: OrgName| other != *org && change.get::<App>(AppKey(&other, app)).is_some();
+    let names = [Some(app.clone()), previewed_app(app)];
+    let has = |other: OrgName| {
+        other != *org && names.iter().flatten().any(|name| change.get::<App>(AppKey(&other, name)).is_some())
+    };
     let is_of_api =
         change.get::<PublicName>(PublicName::TAIL).is_some_and(|public| public.app.as_ref() == Some(app));
     if is_of_api || Org::names(change.list("")).into_iter().any(has) {
@@ -17,6 +20,12 @@ pub(crate) fn free(change: &Change<'_>, org: &OrgName, app: &AppName) -> Result<
     } else {
         Ok(())
     }
+}
+
+/// The app for whose previews a name such as `shop-pr-12` is reserved. Anybody could guess the next one.
+fn previewed_app(name: &AppName) -> Option<AppName> {
+    let (app, number) = name.as_str().rsplit_once("-pr-")?;
+    number.parse::<u64>().ok().and_then(|_| app.parse().ok())
 }
 
 /// Finds the deploy if it has not ended.

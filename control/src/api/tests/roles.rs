@@ -450,3 +450,24 @@ fn roles_go_from_reading_to_running_the_platform() {
     let named: Vec<_> = ROLES.iter().map(|role| role.as_str()).collect();
     assert_eq!(named, ["read", "deploy", "admin", "operator"]);
 }
+
+#[tokio::test]
+async fn the_names_of_an_apps_pull_requests_belong_to_its_organization() {
+    let platform = Platform::start().await;
+    org(&platform, "acme").await;
+    let (owner, other) = (&token(&platform, "acme", TokenRole::Deploy).await, &platform.token);
+    for (token, name, expected) in [
+        (owner, "shop", 202),
+        (other, "shop-pr-1", 409),
+        (other, "shop-pr-team", 202),
+        (owner, "shop-pr-1", 202),
+    ] {
+        let mut app = shop(&[("fra", 1)]);
+        app["app"] = json!(name);
+        assert_eq!(
+            ask(&platform, token, Method::PUT, &format!("/v1/apps/{name}"), app).await.0,
+            expected,
+            "{name}"
+        );
+    }
+}
