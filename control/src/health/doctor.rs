@@ -12,7 +12,7 @@ use crate::domains::public_name;
 use crate::state::attach::AskError;
 use crate::state::attach::AttachedNodes;
 use crate::state::store::Store;
-use crate::state::store::objects::{CertificateOrder, PlatformDefaults};
+use crate::state::store::objects::{CertificateOrder, Org, PlatformDefaults};
 use crate::state::traffic::Traffic;
 use crate::state::world::World;
 use crate::tasks::ca::LeadingCa;
@@ -99,6 +99,9 @@ pub(crate) async fn examine(sources: &Sources) -> (Report, Vec<dns::Name>) {
         atoll_process::clock::unix_ms(),
     ));
     report.findings.extend(public_name_finding(sources));
+    let has_tenants = !sources.store.tails::<Org>("").is_empty();
+    let name = sources.config.public_name.as_deref().filter(|_| has_tenants);
+    report.findings.extend(name.and_then(|name| same_site_finding(name, &sources.config.zone)));
     report.findings.extend(
         tokio::task::spawn_blocking(move || settings.findings(own.as_str())).await.unwrap_or_default(),
     );
@@ -121,6 +124,17 @@ fn public_name_finding(sources: &Sources) -> Option<Finding> {
     Some(atoll_doctor::apps::failed_order(name, &order.error?, order.of_account))
 }
 
+/// Warns if the apps of tenants share the dashboard's cookie jar.
+fn same_site_finding(public_name: &str, zone: &str) -> Option<Finding> {
+    format!(".{public_name}").ends_with(&format!(".{zone}")).then(|| {
+        Check::ControlSettings.warning(
+            public_name,
+            "the dashboard is in the apps' zone, so any organization's app can sign its visitors out of it",
+            "choose a name under another domain with `atoll platform set public_name=NAME`",
+        )
+    })
+}
+
 async fn ask(sources: &Sources, node: &NodeName, is_alive: bool) -> NodeQueryResult {
     if !is_alive {
         return NodeQueryResult::Gone;
@@ -134,5 +148,17 @@ async fn ask(sources: &Sources, node: &NodeName, is_alive: bool) -> NodeQueryRes
         },
         Err(AskError::TooOld(_)) => NodeQueryResult::Outdated,
         Err(error) => NodeQueryResult::Silent(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_public_name_in_the_zone_is_a_warning() {
+        let names = ["atoll.apps.example", "apps.example", "atoll.myapps.example"];
+        assert_eq!(
+            names.map(|name| super::same_site_finding(name, "apps.example").is_some()),
+            [true, true, false]
+        );
     }
 }
