@@ -54,6 +54,7 @@ pub(crate) mod secrets;
 pub(crate) mod seeding;
 mod start;
 mod start_order;
+pub(crate) mod suspension;
 mod undo;
 pub(crate) mod validate;
 pub(crate) mod volume_moves;

@@ -24,7 +24,7 @@ use crate::tasks::reconciler::Reconciler;
 use crate::tasks::reconciler::progress::DeployStatuses;
 use atoll_identity::TrustDomain;
 use atoll_mesh_ca::{Lifetimes, MeshCa};
-use atoll_model::{Kind, NodeName, Role, Roles};
+use atoll_model::{Feature, Kind, NodeName, Role, Roles};
 use atoll_process::Metrics;
 use atoll_process::clock::unix_ms;
 use atoll_process::drain::{self, Drain, DrainTrigger};
@@ -241,7 +241,11 @@ pub(crate) fn node(name: &str, region: &str, role: Role) -> (NodeName, NodeSeen)
         roles: Roles::NONE.with(role),
         region: region.parse().unwrap(),
         alive: true,
-        facts: NodeFacts { applied_version: u64::MAX, ..NodeFacts::default() },
+        facts: NodeFacts {
+            applied_version: u64::MAX,
+            features: vec![Feature::VOLUME_SIZES.0.to_owned()],
+            ..NodeFacts::default()
+        },
         written_ms: 1,
         kind: if role == Role::Host { Kind::REGION_NODE } else { Kind::NODE },
     };

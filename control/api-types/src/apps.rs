@@ -232,6 +232,10 @@ pub struct AppStatus {
     pub edges: Vec<EdgeView>,
     /// The latest failure of the app's own collector, for a minute and a half.
     pub collector_error: Option<CollectorFailure>,
+    /// Whether an operator has suspended its organization.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    pub suspended: bool,
     /// Whether the app has volumes, and the platform has no bucket for their backups.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]

@@ -46,6 +46,10 @@ pub struct OrgView {
     pub tokens: usize,
     /// What an operator has set.
     pub quotas: Quotas,
+    /// `active`, `suspending` or `suspended`.
+    pub state: String,
+    /// While it is `suspending`: a sentence for each node that may still run or serve something of it.
+    pub pending: Vec<String>,
 }
 
 /// An organization that was removed.
@@ -86,6 +90,15 @@ pub struct Quotas {
     /// The same for `resources.cpu`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default_cpu_millis: Option<u32>,
+    /// The sum of the volumes' `size` over those instances, and over the volumes that no instance has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume_bytes: Option<u64>,
+    /// The `size` of new volumes that are deployed without one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_volume_bytes: Option<u64>,
+    /// The size of the oldest backup of all volumes, and what later ones have added. Beyond it, backups fail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_bytes: Option<u64>,
 }
 
 /// An organization's quotas.
@@ -109,4 +122,6 @@ pub struct QuotaUsage {
     pub addresses: u64,
     pub memory_bytes: u64,
     pub cpu_millis: u64,
+    pub volume_bytes: u64,
+    pub backup_bytes: u64,
 }

@@ -42,6 +42,10 @@ pub struct VolumesView {
     pub backup_tried_ms: Option<u64>,
     /// Why the last attempt to back them up, or to restore them, failed; empty if it did not.
     pub backup_failure: String,
+    /// Why a backup that is due waits; absent if none does.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[schema(required = false)]
+    pub backup_queued: String,
     /// Why their newest backup may be inconsistent.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub backup_warning: String,

@@ -20,7 +20,7 @@ pub(super) mod streams;
 pub(super) mod volume_moves;
 pub(super) mod volumes;
 
-use super::app_filter::app_name;
+use super::app_filter::{app_name, no_app};
 use super::changes::{ChangeRequest, change};
 use super::edge::protection;
 use super::pages::PageQuery;
@@ -228,6 +228,8 @@ pub(super) async fn deploy(
         None => Vec::new(),
     };
     warnings.extend(default_warnings);
+    warnings
+        .extend(api.store.read(|store| quotas::volumes::apply_default(store, &caller.org, &mut compiled)));
     if expiry_ms.is_some() && !is_preview {
         warnings.push(preview_data::check_plain_deploy(&api, &app, options.service.is_none())?);
     }
@@ -339,6 +341,7 @@ pub(super) async fn remove(
     let (context, preconditions) = (api.context(), Preconditions::of(&request.headers));
     change(&api, request, move |change| {
         preconditions.check(|| entity_tag(change, &caller.org, &app))?;
+        change.get::<App>(AppKey(&caller.org, &app)).ok_or_else(|| no_app(change, &caller, &app))?;
         let deploy = accept_delete(change, &context, &caller, &app)?;
         caller.asked.note(&format!("remove app {app}, by deploy {deploy}"));
         Ok((StatusCode::ACCEPTED, Removal { deploy: deploy.to_string() }))

@@ -1,6 +1,7 @@
 //! Identifies the caller by a bearer token and checks its permission. The store keeps only the tokens' SHA-256.
 
 mod scope;
+mod suspension;
 
 pub(super) use crate::state::tokens::{hash, new_token};
 pub(super) use scope::{check_invitation, has_app};
@@ -77,6 +78,7 @@ fn admit(api: &Api, operation: &Operation, request: &Request, id: &str) -> Resul
                 forbidden(api, operation, &caller);
                 return Err(Problem::not_of_app(&caller.name, &caller.apps));
             }
+            suspension::check(&api.store, &caller.org, operation)?;
             Some(caller)
         }
     };

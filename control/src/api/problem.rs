@@ -279,6 +279,9 @@ impl From<DeployRejection> for Problem {
             DeployRejection::MassRemoval { .. } => {
                 Self::new(StatusCode::CONFLICT, "confirm-removal", "Much would be removed", text)
             }
+            DeployRejection::Suspended(_) => {
+                Self::conflict("org-suspended", "The organization is suspended", text)
+            }
             DeployRejection::Quota(over) => over.into(),
             DeployRejection::Store(error) => error.into(),
         }

@@ -91,7 +91,7 @@ table! {
         members::list, members::invite, members::remove, members::unblock,
     }
     Operator {
-        orgs::list, orgs::create, orgs::remove, quotas::set,
+        orgs::list, orgs::create, orgs::remove, orgs::suspend, orgs::resume, quotas::set,
         nodes::list, nodes::remove, sites::list,
         drains::list, drains::node_on, drains::node_off, drains::region_on, drains::region_off,
         volume_moves::create_for_drain, rebalance::show, rebalance::start, rebalance::cancel,

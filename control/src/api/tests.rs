@@ -6,10 +6,13 @@ mod deploys;
 mod hosts;
 mod pages;
 mod people;
+mod quotas;
 mod restores;
 mod roles;
 mod rollbacks;
 mod settings;
+mod suspension;
+mod tenant;
 
 use crate::testing::{Platform, healthy, shop};
 use atoll_wire::record::{Exit, instance::State};

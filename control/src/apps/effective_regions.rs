@@ -12,7 +12,9 @@ pub(crate) type RegionMap = BTreeMap<RegionName, RegionName>;
 
 /// The instances that a service should have in each region.
 pub(crate) fn wanted(store: &Change<'_>, service: &Service, spec: &ServiceSpec) -> InstanceCounts {
-    let counts = spec.regions.keys().map(|region| (region.clone(), service.wanted(region, spec))).collect();
+    let is_suspended = super::suspension::is_suspended(store, &service.cluster.org);
+    let count = |region| if is_suspended { 0 } else { service.wanted(region, spec) };
+    let counts = spec.regions.keys().map(|region| (region.clone(), count(region))).collect();
     relocate(counts, &service.region_map, spec, &usable_volumes(store, service))
 }
 

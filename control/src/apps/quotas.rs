@@ -1,8 +1,12 @@
 //! Holds organizations to their quotas. A quota refuses growth, and never stops what runs.
 
+pub(crate) mod backups;
+pub(crate) mod volumes;
+
 use crate::apps::routes::{hosts_of, selected_by};
 use crate::state::store::objects::{App, Domain, Job, OrgQuotas, Quotas, Revision, Service};
 use crate::state::store::{Change, StoreError};
+use atoll_model::size::format_size;
 use atoll_model::tag::PLATFORM_OWNER;
 use atoll_model::{AppName, ClusterName, HostSpec, Kind, OrgName, Resources, ServiceName, ServiceSpec};
 use atoll_wire::record::RequestQuota;
@@ -28,15 +32,38 @@ pub(crate) enum OverQuota {
          operator's `atoll orgs quota {org} --default-{what} …` adds it to deploys, but not to rollbacks"
     )]
     Unlimited { org: String, what: &'static str },
+    #[error(
+        "the organization has a quota of volumes, so each volume needs a `size`: deploy it with that. The operator's \
+         `atoll orgs quota {org} --default-volume-size …` adds it to new volumes"
+    )]
+    UnsizedVolume { org: String },
+    #[error(
+        "the organization's quota of volumes is {most}, and this would make {wanted}: use a smaller `size`, remove \
+         unused volumes with `atoll volumes remove`, or ask the operator for `atoll orgs quota {org} --volumes {wanted}`",
+        most = mebibytes(*most),
+        wanted = mebibytes(*wanted)
+    )]
+    Volumes { org: String, most: u64, wanted: u64 },
+    #[error(
+        "the organization's quota of backups is {most}, and they have {used}: lower `backup.keep`, remove some with \
+         `atoll backups remove`, or ask the operator for `atoll orgs quota {org} --backups …`",
+        most = format_size(*most),
+        used = format_size(*used)
+    )]
+    Backups { org: String, most: u64, used: u64 },
 }
 
 /// An amount, as the flag of its quota takes it.
 fn amount(what: &str, value: u64) -> String {
     match what {
-        "memory" => format!("{}MiB", value.div_ceil(1 << 20)),
+        "memory" => mebibytes(value),
         "cpu" => (value as f64 / 1e3).to_string(),
         _ => value.to_string(),
     }
+}
+
+fn mebibytes(bytes: u64) -> String {
+    format!("{}MiB", bytes.div_ceil(1 << 20))
 }
 
 /// The quotas of an organization, given what the store has for it.
@@ -124,7 +151,9 @@ pub(crate) fn check_deploy(
         })
         .map_err(|_| OverQuota::Unlimited { org: org.to_string(), what })?;
     }
-    Ok(())
+    check(org.as_str(), "volumes", quotas.volume_bytes.map(|_| 0), || usage(&volumes::count_unsized))
+        .map_err(|_| OverQuota::UnsizedVolume { org: org.to_string() })?;
+    quotas.volume_bytes.map_or(Ok(()), |most| volumes::check_deploy(change, (org, app), specs, most))
 }
 
 /// Checks the one-off jobs that have not ended, with a new one. They may use each quota once more, so that a migration

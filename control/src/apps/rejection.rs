@@ -2,6 +2,7 @@
 
 use super::fault::Fault;
 use super::quotas::OverQuota;
+use super::suspension::OrgSuspended;
 use crate::state::store::StoreError;
 use atoll_model::{AppName, ObjectId, RegionName, Scale, ServiceName};
 
@@ -117,6 +118,8 @@ pub(crate) enum DeployRejection {
     },
     #[error(transparent)]
     Quota(#[from] OverQuota),
+    #[error(transparent)]
+    Suspended(#[from] OrgSuspended),
     #[error(transparent)]
     Store(#[from] StoreError),
 }

@@ -18,9 +18,10 @@ const CALLER: &str = "backup verification";
 /// The time after which the preview is removed, whatever has become of its test.
 const TTL_MS: u64 = 6 * 3_600_000;
 
-/// The preview for these volumes; `None` if they are not a deployed database's.
+/// The preview for these volumes; `None` if they are not a deployed database's, or it is suspended.
 pub(crate) fn preview_of(store: &Change<'_>, set: &VolumeSet) -> Option<CompiledApp> {
     let ClusterName { app, service, .. } = &set.cluster;
+    super::suspension::check(store, &set.cluster.org).ok()?;
     let current = store.get::<Service>(&set.cluster)?.current?;
     let spec = store.get::<Revision>(RevisionKey(&set.cluster, &current))?.spec;
     if !spec.labels.contains_key(DATABASE_LABEL) || spec.volumes.is_empty() || spec.schedule.is_some() {

@@ -250,7 +250,7 @@ impl SecretConsumers {
 }
 
 /// Replaces the instances of services whose secrets have changed. A deploy that is replacing instances does that too.
-/// Returns the deploy; `None` if the app is being removed.
+/// Returns the deploy; `None` if the app is being removed, or is suspended.
 fn renew(
     change: &mut Change<'_>,
     context: &Context,
@@ -278,6 +278,11 @@ fn renew(
         let Some(target) = change.get_raw::<Service>(&tail).map(|service| service.target) else { continue };
         work.restart_before.insert(name.clone(), restart(change, context, &tail)?);
         work.services.insert(name.clone(), ServiceChange { from: target.clone(), to: target });
+    }
+    if super::suspension::is_suspended(change, org) {
+        // A leaked secret can be replaced before anything runs again.
+        records::publish(change, context, org, app)?;
+        return Ok(None);
     }
     let Some(mut running) = running else {
         return Ok(Some(begin(change, context, caller, app, work)?.deploy));

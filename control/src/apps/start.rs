@@ -4,7 +4,7 @@ use super::fault::Fault;
 use super::jobs::{self, JobParameters, JobRefusal};
 use super::plan::PlannedChange;
 use super::rejection::DeployRejection;
-use super::{Context, object_id, previous_secrets, records, recovery};
+use super::{Context, object_id, previous_secrets, records, recovery, suspension};
 use crate::state::caller::Caller;
 use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::{
@@ -100,6 +100,7 @@ pub(super) fn begin(
     app: &AppName,
     mut work: DeployWork,
 ) -> Result<StartedDeploy, DeployRejection> {
+    suspension::check(change, &caller.org)?;
     let commands = std::mem::take(&mut work.commands);
     let to = |(name, service): (&ServiceName, &ServiceChange)| Some((name.clone(), service.to.clone()?));
     let revisions: BTreeMap<ServiceName, RevisionId> = work.services.iter().filter_map(to).collect();

@@ -7,7 +7,7 @@ pub(crate) mod destination;
 
 use super::volume_order::{self, VolumeOrder};
 use super::volumes::users;
-use super::{Context, object_id, records};
+use super::{Context, object_id, records, suspension};
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{
     Backups, MovePhase, MovedInstance, Placement, PlacementState, Revision, Service, StaleCopy,
@@ -202,7 +202,7 @@ impl MoveStep<'_, '_> {
         let (Some(instance), Some(target)) = (&self.now.instance, target) else { return Ok(()) };
         let stored = |id| self.change.get::<Revision>(RevisionKey(cluster, id));
         let revision = stored(&instance.revision).or_else(|| stored(&target));
-        let is_wanted = !runs && self.set.is_usable();
+        let is_wanted = !runs && self.set.is_usable() && !suspension::is_suspended(self.change, &cluster.org);
         let Some(revision) = revision.filter(|revision| is_wanted && !revision.spec.volumes.is_empty())
         else {
             return Ok(());

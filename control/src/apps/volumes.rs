@@ -23,7 +23,7 @@ pub(crate) fn assign(
     }
     let names = spec.volumes.iter().map(|volume| volume.name.clone()).collect();
     let ordinal = Some(volume_order::allocate_ordinal(change, place.0, place.1)?);
-    let set = match chosen.and_then(|id| change.get::<VolumeSet>(&VolumeSet::tail(place.0, id))) {
+    let mut set = match chosen.and_then(|id| change.get::<VolumeSet>(&VolumeSet::tail(place.0, id))) {
         Some(chosen) => VolumeSet { names, used_ms: now_ms, ..chosen },
         None => {
             let id = ObjectId::from_parts(now_ms, rand::random());
@@ -38,6 +38,7 @@ pub(crate) fn assign(
             }
         }
     };
+    set.sizes.extend(spec.volumes.iter().map(|volume| (volume.name.clone(), volume.size_bytes)));
     change.put(&set)?;
     Ok(Some(set.id))
 }

@@ -1,5 +1,6 @@
 //! The endpoints of external services, whether gateways reach them, and whether their service discovery works.
 
+use crate::apps::suspension::is_suspended;
 use crate::state::store::Store;
 use crate::state::world::World;
 use atoll_api_types::apps::{EndpointState, ExternalEndpoint};
@@ -25,14 +26,14 @@ pub(crate) struct ExternalRegion {
     pub(crate) endpoints: Vec<ExternalEndpoint>,
 }
 
-/// A service in each of its regions; none if Atoll runs it.
+/// A service in each of its regions; none if Atoll runs it, or if it is suspended.
 pub(crate) fn regions_of(
     store: &Store,
     world: &World,
     cluster: &ClusterName,
     spec: &ServiceSpec,
 ) -> Vec<ExternalRegion> {
-    if !spec.is_external() {
+    if !spec.is_external() || store.read(|store| is_suspended(store, &cluster.org)) {
         return Vec::new();
     }
     let desired = store.desired_body::<record::Cluster>(Kind::CLUSTER, "", &cluster.to_string());

@@ -9,6 +9,7 @@ mod latest;
 pub(crate) mod removal;
 mod repositories;
 mod restore;
+mod suspension;
 mod verification;
 
 pub(crate) use catalog::BackupCatalog;
@@ -18,10 +19,10 @@ pub(crate) use repositories::{
     repository, serve_replica,
 };
 
-use crate::apps::Context;
 use crate::apps::recovery::{generation, is_rehearsal};
 use crate::apps::restores::{self, RestoreStep};
 use crate::apps::volumes::{give_up, is_lost, users};
+use crate::apps::{Context, quotas};
 use crate::metrics::BackupMetrics;
 use crate::state::attach::AttachedNodes;
 use crate::state::steady_clock::is_of_wrong_clock;
@@ -35,12 +36,12 @@ use atoll_model::{BackupSpec, ClusterName, Feature, NodeName, ObjectId};
 use atoll_process::Drain;
 use atoll_process::clock::unix_ms;
 use atoll_wire::node::{BackUpVolumes, KeptBackup};
-use concurrency::Footprint;
+use concurrency::{Footprint, WaitReason};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::task::{AbortHandle, Id, JoinSet};
+use tokio::task::{AbortHandle, JoinSet};
 
 /// How often to look for what is due, if nothing changes.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -79,7 +80,8 @@ fn due(spec: &BackupSpec, set: &VolumeSet, backups: Option<&Backups>) -> Option<
 /// Whether volumes without a backup should have had one long ago. Their host may be down, or busy with others.
 pub(crate) fn is_first_overdue(store: &Store, set: &VolumeSet, now_ms: u64) -> bool {
     let spec = store.read(|store| backup_spec(store, &set.cluster)).filter(|_| !is_rehearsal(store));
-    spec.and_then(|spec| due(&spec, set, None))
+    spec.filter(|spec| !suspension::is_paused(store, set, spec, now_ms))
+        .and_then(|spec| due(&spec, set, None))
         .is_some_and(|due_ms| now_ms.saturating_sub(due_ms) > OVERDUE_MS)
 }
 
@@ -143,30 +145,39 @@ impl BackupLoop {
     pub(crate) async fn run(self, drain: Drain) {
         let mut revisions = self.store.revisions();
         let mut tasks = JoinSet::new();
-        let mut running: BTreeMap<Id, (Footprint, AbortHandle)> = BTreeMap::new();
+        let mut running: Vec<(Footprint, AbortHandle)> = Vec::new();
         // The volumes whose task has failed, with the time of the next one.
         let mut pauses: BTreeMap<ObjectId, u64> = BTreeMap::new();
         loop {
             revisions.mark_unchanged();
             let now_ms = unix_ms();
             pauses.retain(|_, until_ms| *until_ms > now_ms);
-            for (restore, handle) in running.values().filter(|(task, _)| task.is_restore) {
+            for (restore, handle) in running.iter().filter(|(task, _)| task.is_restore) {
                 let set = self.store.get::<VolumeSet>(&VolumeSet::tail(&restore.cluster, &restore.set));
                 if set.is_none_or(|set| set.removing) {
                     handle.abort();
                 }
             }
+            let mut queue = BTreeMap::new();
             for task in self.due(now_ms) {
-                let footprint = task.footprint();
-                let is_away = footprint.host.as_ref().is_some_and(|host| !self.attached.is_attached(host));
-                if !is_away
-                    && !pauses.contains_key(&footprint.set)
-                    && footprint.can_start(running.values().map(|(other, _)| other))
-                {
-                    let handle = tasks.spawn(self.clone().carry_out(task));
-                    running.insert(handle.id(), (footprint, handle));
+                let (footprint, others) = (task.footprint(), running.iter().map(|(other, _)| other));
+                let reason = if others.clone().any(|other| other.set == footprint.set) {
+                    footprint.wait_on_host(others)
+                } else if footprint.host.as_ref().is_some_and(|host| !self.attached.is_attached(host)) {
+                    Some(WaitReason::HostAway)
+                } else if pauses.contains_key(&footprint.set) {
+                    Some(WaitReason::Backoff)
+                } else if let Err(reason) = footprint.admit(others) {
+                    Some(reason)
+                } else {
+                    running.push((footprint, tasks.spawn(self.clone().carry_out(task))));
+                    continue;
+                };
+                if let (Task::BackUp(..), Some(reason)) = (task, reason) {
+                    queue.insert(footprint.set, reason);
                 }
             }
+            self.repositories.queue.send_replace(queue);
             let changed = async {
                 let _ended = revisions.changed().await.is_err();
                 tokio::time::sleep(GATHER).await;
@@ -177,7 +188,8 @@ impl BackupLoop {
                 () = changed => {}
                 Some(ended) = tasks.join_next_with_id() => {
                     let (id, succeeded) = ended.unwrap_or_else(|cause| (cause.id(), false));
-                    if let Some((task, _)) = running.remove(&id).filter(|_| !succeeded) {
+                    let entry = running.extract_if(.., |(_, handle)| handle.id() == id).next();
+                    if let Some((task, _)) = entry.filter(|_| !succeeded) {
                         pauses.insert(task.set, unix_ms() + FAILURE_PAUSE_MS);
                     }
                 }
@@ -217,6 +229,7 @@ impl BackupLoop {
                 .store
                 .read(|store| backup_spec(store, &set.cluster))
                 .filter(|spec| may_write && is_due(spec) && !self.awaits_instance(&set, spec, now_ms))
+                .filter(|spec| !suspension::is_paused(&self.store, &set, spec, now_ms))
             {
                 let keep = if sources.contains(&set.id) { Some(u32::MAX) } else { spec.keep };
                 return Some(Task::BackUp(set, BackupSpec { keep, ..spec }));
@@ -300,6 +313,9 @@ impl BackupLoop {
             if self.store.read(|store| is_lost(store, &set)) {
                 return Err("they wait for the platform's recovery".to_owned());
             }
+            self.store
+                .read(|store| quotas::backups::check(store, &set, question.keep))
+                .map_err(|over| over.to_string())?;
             self.repositories.check_not_replaced(generation(&self.store)).await?;
             self.attached
                 .back_up_volumes(&set.host, question, WITHIN)

@@ -6,7 +6,7 @@ mod output;
 
 use crate::apps::builds::{self, HostChoice};
 use crate::apps::jobs::{self, JobParameters, JobRefusal};
-use crate::apps::{Caller, Context, DeployRejection, accept_delete, fencing};
+use crate::apps::{Caller, Context, DeployRejection, accept_delete, fencing, suspension};
 use crate::scheduler::{Load, Rejections, Requirements, Scheduler, Workload};
 use crate::state::attach::AttachedNodes;
 use crate::state::steady_clock::{SteadyClock, is_of_wrong_clock};
@@ -358,6 +358,7 @@ impl Jobs {
             }
             let follows_schedules = !is_rehearsal && self.lease_status.allows_schedules();
             let due = known.due.iter().filter(|(_, due_ms)| follows_schedules && **due_ms <= now_ms);
+            let due = due.filter(|(cluster, _)| !self.is_suspended(cluster));
             steps.extend(due.map(|(cluster, due_ms)| Step::Start(cluster.clone(), *due_ms)));
             let over = known.expire.iter().filter(|(_, expires_ms)| **expires_ms <= earliest_ms);
             steps.extend(over.map(|(app, _)| Step::Expire(app.clone())));
@@ -373,6 +374,10 @@ impl Jobs {
             }
             ending.of.retain(|id| !ended.contains(id));
         }
+    }
+
+    fn is_suspended(&self, cluster: &ClusterName) -> bool {
+        self.store.read(|store| suspension::is_suspended(store, &cluster.org))
     }
 
     /// Decides about an open job, by what the store says of its host and its service.
@@ -398,6 +403,9 @@ impl Jobs {
                 false => now_ms.saturating_sub(end.at_ms) > LINGER_MS,
             };
             return if is_over || is_host_removed { JobAction::Release } else { JobAction::Wait };
+        }
+        if self.is_suspended(&job.cluster) {
+            return JobAction::GiveUp(FailureCode::Cancelled, suspension::CAUSE.to_owned());
         }
         if let Some(build) = job.build.as_deref().filter(|_| job.place.is_none()) {
             return next_for_build((job, build), world, building, (since_ms, now_ms));

@@ -249,6 +249,8 @@ export type AppStatus = {
   /** The reasons why instances can't start with their volumes, each after its service's name. */
   missing_volumes?: string[];
   services: ServiceView[];
+  /** Whether an operator has suspended its organization. */
+  suspended?: boolean;
   /** URLs of its public services. */
   urls: string[];
 };
@@ -2093,8 +2095,12 @@ export type OrgView = {
   /** Null for the first organization, which always exists. */
   id?: string | null;
   name: string;
+  /** While it is `suspending`: a sentence for each node that may still run or serve something of it. */
+  pending: string[];
   /** What an operator has set. */
   quotas: Quotas;
+  /** `active`, `suspending` or `suspended`. */
+  state: string;
   tokens: number;
 };
 
@@ -2239,11 +2245,13 @@ export type Queue = {
 export type QuotaUsage = {
   addresses: number;
   apps: number;
+  backup_bytes: number;
   bundle_bytes: number;
   cpu_millis: number;
   domains: number;
   instances: number;
   memory_bytes: number;
+  volume_bytes: number;
 };
 
 /** An organization's quotas. */
@@ -2262,6 +2270,8 @@ export type Quotas = {
   addresses?: number | null;
   /** Apps, previews included. */
   apps?: number | null;
+  /** The size of the oldest backup of all volumes, and what later ones have added. Beyond it, backups fail. */
+  backup_bytes?: number | null;
   /** Uploaded files. `control.bundles.org_bytes_max` is the default and the maximum. */
   bundle_bytes?: number | null;
   /** The same for `resources.cpu`, in thousandths of a processor. */
@@ -2270,6 +2280,8 @@ export type Quotas = {
   default_cpu_millis?: number | null;
   /** The `resources.memory` of services that are deployed without one. */
   default_memory_bytes?: number | null;
+  /** The `size` of new volumes that are deployed without one. */
+  default_volume_bytes?: number | null;
   /** Custom domains, over all apps. */
   domains?: number | null;
   /** The sum of `max` over all services and regions. */
@@ -2278,6 +2290,8 @@ export type Quotas = {
   memory_bytes?: number | null;
   /** HTTP requests to all apps at all edges, such as `1000/s` or `5000000/d`. */
   requests?: string | null;
+  /** The sum of the volumes' `size` over those instances, and over the volumes that no instance has. */
+  volume_bytes?: number | null;
 };
 
 export type Rate = string;
@@ -3479,6 +3493,8 @@ export type VolumesView = {
   backup_failure: string;
   /** When the last backup was made, ms since 1970. */
   backup_ms?: number | null;
+  /** Why a backup that is due waits; absent if none does. */
+  backup_queued?: string;
   /** When the last attempt to back them up was begun. */
   backup_tried_ms?: number | null;
   /** Why their newest backup may be inconsistent. */

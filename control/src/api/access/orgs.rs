@@ -3,16 +3,17 @@
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
 use crate::apps::object_id;
-use crate::apps::{addresses, quotas};
+use crate::apps::{Context, addresses, quotas, suspension};
 use crate::domains::zones;
 use crate::state::caller::Caller;
 use crate::state::store::keys::DeployKey;
 use crate::state::store::objects::{
     ApiToken, App, AuditEntry, AuditHead, Backups, CertificateOrder, CiTrust, Deploy, DnsZone, Domain,
-    DomainKey, Idempotency, Org, RetainedCertificate, Secret, VolumeSet,
+    DomainKey, Idempotency, Org, RetainedCertificate, Secret, Suspension, VolumeSet,
 };
-use crate::state::store::{Change, Store};
-use atoll_api_types::orgs::{OrgRemoved, OrgRequest, OrgView, Quotas, Whoami};
+use crate::state::store::{Change, Store, StoreError};
+use crate::state::world::World;
+use atoll_api_types::orgs::{OrgRemoved, OrgRequest, OrgView, Whoami};
 use atoll_api_types::tokens::TokenRole;
 use atoll_model::{NameError, OrgName};
 use atoll_process::clock::unix_ms;
@@ -46,18 +47,29 @@ pub(in crate::api) async fn whoami(
 /// All organizations
 #[utoipa::path(get, path = "/v1/orgs", responses((status = 200, body = Vec<OrgView>)))]
 pub(in crate::api) async fn list(State(api): State<Api>) -> Json<Vec<OrgView>> {
-    let view = |id: Option<String>, org: &OrgName, created_ms| OrgView {
-        id,
-        name: org.to_string(),
-        created_ms,
-        apps: api.store.tails::<App>(&format!("{org}/")).len(),
-        tokens: tokens_of(&api.store, org).len(),
-        quotas: quotas::of(api.store.get(org.as_str())),
+    let (world, names) = (api.world(), Org::names(api.store.list("")));
+    Json(names.iter().map(|org| api.store.read(|store| view(store, &world, org))).collect())
+}
+
+fn view(store: &Change<'_>, world: &World, org: &OrgName) -> OrgView {
+    let (stored, prefix) = (store.get::<Org>(org.as_str()), format!("{org}/"));
+    let active = store.get(org.as_str()).filter(Suspension::is_active);
+    let pending = active.map(|active| suspension::pending(store, world, &active));
+    let state = match pending.as_deref() {
+        None => "active",
+        Some([]) => "suspended",
+        Some(_) => "suspending",
     };
-    let first = view(None, &OrgName::default_org(), None);
-    let others = api.store.list::<Org>("").into_iter();
-    let others = others.map(|org| view(Some(org.id.to_string()), &org.org, Some(org.created_ms)));
-    Json([first].into_iter().chain(others).collect())
+    OrgView {
+        id: stored.as_ref().map(|stored| stored.id.to_string()),
+        name: org.to_string(),
+        created_ms: stored.map(|stored| stored.created_ms),
+        apps: store.tails::<App>(&prefix).len(),
+        tokens: store.list::<ApiToken>(&prefix).iter().filter(|token| token.session.is_none()).count(),
+        quotas: quotas::of(store.get(org.as_str())),
+        state: state.to_owned(),
+        pending: pending.unwrap_or_default(),
+    }
 }
 
 /// Creates an organization
@@ -69,7 +81,7 @@ pub(in crate::api) async fn create(
 ) -> Result<Response, Problem> {
     let caller = request.caller.clone();
     let OrgRequest { name } = decode(&request.body)?;
-    let (bundles, by) = (api.bundles.clone(), caller.name.clone());
+    let (bundles, world, by) = (api.bundles.clone(), api.world(), caller.name.clone());
     change(&api, request, move |change| {
         if exists(change, &name) {
             let detail = format!("there is an organization `{name}` already");
@@ -84,15 +96,55 @@ pub(in crate::api) async fn create(
         let org = Org { id: object_id(now_ms), org: name, created_ms: now_ms, by };
         change.put(&org)?;
         tracing::info!(org = %org.org, by = org.by, "organization made");
-        let view = OrgView {
-            id: Some(org.id.to_string()),
-            name: org.org.to_string(),
-            created_ms: Some(now_ms),
-            apps: 0,
-            tokens: 0,
-            quotas: Quotas::default(),
-        };
-        Ok((StatusCode::CREATED, view))
+        Ok((StatusCode::CREATED, view(change, &world, &org.org)))
+    })
+    .await
+}
+
+/// Stops everything of an organization, and keeps its data
+#[utoipa::path(put, path = "/v1/orgs/{org}/suspension", params(("org" = String, Path,)),
+    responses((status = 202, body = OrgView, description = "its state is `suspending` until all has stopped"),
+        (status = 404, body = Problem), (status = 409, body = Problem), (status = 422, body = Problem)))]
+pub(in crate::api) async fn suspend(
+    State(api): State<Api>,
+    Path(org): Path<String>,
+    request: ChangeRequest,
+) -> Result<Response, Problem> {
+    if org == OrgName::default_org().as_str() {
+        let detail =
+            "the first organization is the operators' own, and can't be suspended: scale or delete its apps";
+        return Err(Problem::conflict("not-suspendable", "It can't be suspended", detail));
+    }
+    change_state(&api, &org, request, suspension::suspend).await
+}
+
+/// Starts the apps of a suspended organization again
+#[utoipa::path(delete, path = "/v1/orgs/{org}/suspension", params(("org" = String, Path,)),
+    responses((status = 202, body = OrgView), (status = 404, body = Problem), (status = 422, body = Problem)))]
+pub(in crate::api) async fn resume(
+    State(api): State<Api>,
+    Path(org): Path<String>,
+    request: ChangeRequest,
+) -> Result<Response, Problem> {
+    change_state(&api, &org, request, suspension::resume).await
+}
+
+async fn change_state(
+    api: &Api,
+    org: &str,
+    request: ChangeRequest,
+    transition: fn(&mut Change<'_>, &Context, &OrgName) -> Result<(), StoreError>,
+) -> Result<Response, Problem> {
+    let org: OrgName = org.parse().map_err(|error: NameError| Problem::invalid("org", error.to_string()))?;
+    let (context, world, by) = (api.context(), api.world(), request.caller.name.clone());
+    change(api, request, move |change| {
+        if !exists(change, &org) {
+            return Err(no_such(&org));
+        }
+        transition(change, &context, &org)?;
+        let view = view(change, &world, &org);
+        tracing::info!(%org, state = view.state, by, "organization's state set");
+        Ok((StatusCode::ACCEPTED, view))
     })
     .await
 }
@@ -194,6 +246,7 @@ fn forget(change: &mut Change<'_>, org: &OrgName) -> usize {
     quotas::forget(change, org);
     crate::usage::forget(change, org);
     crate::state::timeline::forget_org(change, org);
+    change.remove::<Suspension>(org.as_str());
     change.remove::<DomainKey>(org.as_str());
     change.remove::<AuditHead>(org.as_str());
     change.remove::<Org>(org.as_str());

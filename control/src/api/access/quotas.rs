@@ -8,7 +8,7 @@ use crate::apps::quotas::{self, OverQuota};
 use crate::state::caller::Caller;
 use crate::state::store::objects::{App, Domain};
 use atoll_api_types::orgs::{QuotaUsage, QuotaView, Quotas};
-use atoll_model::{NameError, OrgName, Resources, ServiceSpec};
+use atoll_model::{NameError, OrgName, Resources, ServiceSpec, Volume};
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use axum::{Extension, Json};
@@ -41,6 +41,8 @@ pub(in crate::api) async fn show(
             instances: total(quotas::most_instances),
             memory_bytes: total(quotas::memory),
             cpu_millis: total(quotas::cpu),
+            volume_bytes: store.read(|store| quotas::volumes::used(store, &org)),
+            backup_bytes: store.read(|store| quotas::backups::used(store, &org)),
             domains: store.list::<Domain>(&prefix).iter().filter(|domain| domain.own).count(),
             bundle_bytes: api.bundles.used(&org)?,
             addresses: addresses::count(&store.list(&prefix)),
@@ -80,6 +82,9 @@ pub(in crate::api) async fn set(
     };
     if let Some((field, why)) = defaults.faults().pop() {
         return Err(Problem::invalid(format!("default_{field}"), why));
+    }
+    if let Some(why) = wanted.default_volume_bytes.and_then(Volume::size_fault) {
+        return Err(Problem::invalid("default_volume_bytes", why));
     }
     request.caller.asked.note(&serde_json::to_string(&wanted).unwrap_or_default());
     change(&api, request, move |change| {

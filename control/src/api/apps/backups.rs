@@ -223,6 +223,7 @@ pub(in crate::api) async fn restore(
         let location = destination::choose(change, &world, &backups, to.as_deref())
             .map_err(|error| Problem::conflict("no-host", "No host", error.to_string()))?;
         let set = restores::start(change, &context, backups, backup, location)?;
+        crate::apps::quotas::volumes::check_restore(change, &set.cluster)?;
         let detail =
             crate::apps::volume_warnings::of_attachment(&VolumeOrder::read(change, &set.cluster), &set)
                 .unwrap_or_default();

@@ -84,6 +84,9 @@ async fn answer(api: &Api, app: &str, what: &str, request: Request) -> Result<Re
         tracing::warn!(%org, %app, by, token, "a push was refused: the token may not deploy this app");
         return Err((StatusCode::FORBIDDEN, format!("the token `{by}` may not deploy {app}")));
     }
+    if let Err(refusal) = api.store.read(|store| crate::apps::suspension::check(store, &token.org)) {
+        return refuse(StatusCode::FORBIDDEN, &refusal.to_string());
+    }
     let Ok(place) = api.attached.admit(RequestPool::Pushes, &token.org) else {
         return refuse(StatusCode::SERVICE_UNAVAILABLE, "too many pushes at this moment: try again");
     };

@@ -2,11 +2,11 @@
 
 use super::deploys::status as deploy_status;
 use super::lists::{instances_of, services_of};
-use crate::api::app_filter::app_name;
+use crate::api::app_filter::{app_name, no_app};
 use crate::api::{Api, Problem};
+use crate::apps::Caller;
 use crate::apps::node_support::shares_network;
-use crate::apps::volumes;
-use crate::apps::{Caller, DeployRejection};
+use crate::apps::{suspension, volumes};
 use crate::state::store::keys::AppKey;
 use crate::state::store::objects::{App, PlatformDefaults, VolumeSet};
 use atoll_api_types::apps::{AppStatus, CollectorFailure, EdgeView};
@@ -30,11 +30,15 @@ pub(in crate::api) async fn app(
 ) -> Result<Json<AppStatus>, Problem> {
     let app = app_name(&app)?;
     let found = api.store.get::<App>(AppKey(&caller.org, &app));
-    let stored = found.ok_or_else(|| Problem::from(DeployRejection::NoApp(app.clone())))?;
+    let stored = found.ok_or_else(|| api.store.read(|store| no_app(store, &caller, &app)))?;
     let prefix = format!("{}/{app}/", caller.org);
     let instances = instances_of(&api, &prefix);
     let mut services = services_of(&api, &prefix);
     services.iter_mut().for_each(|service| service.warnings.extend(api.lease_status().replacement()));
+    let refusal = api.store.read(|store| suspension::check(store, &caller.org)).err();
+    services
+        .iter_mut()
+        .for_each(|service| service.warnings.extend(refusal.as_ref().map(ToString::to_string)));
     let world = api.world();
     let edges = world.alive_with(Role::Edge).map(|(name, seen)| EdgeView {
         node: name.to_string(),
@@ -54,6 +58,7 @@ pub(in crate::api) async fn app(
             error: failed.error,
             at_ms,
         }),
+        suspended: refusal.is_some(),
         lacks_bucket: api.config.lacks_bucket() && !sets.is_empty(),
         missing_volumes: missing_volumes.collect(),
         id: stored.id.to_string(),

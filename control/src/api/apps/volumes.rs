@@ -74,6 +74,7 @@ pub(in crate::api) fn view(
         },
         latest_move: move_view(&set),
         host_lost: false,
+        backup_queued: String::new(),
         awaits_control_backup: false,
         detail: missing.unwrap_or_default(),
         switch_warning: set.switch_warning().unwrap_or_default(),
@@ -149,7 +150,10 @@ pub(in crate::api) async fn list(
                     .or_insert_with(|| api.store.read(|store| VolumeOrder::read(store, &set.cluster)));
                 let detail =
                     missing.clone().or_else(|| volume_warnings::why_unused(order, &set)).unwrap_or_default();
+                let wait =
+                    api.backups.as_ref().and_then(|storage| storage.queue.borrow().get(&set.id).copied());
                 let mut view = VolumesView {
+                    backup_queued: wait.map(|reason| reason.to_string()).unwrap_or_default(),
                     host_lost,
                     awaits_control_backup,
                     detail,

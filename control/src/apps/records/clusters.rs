@@ -1,7 +1,7 @@
 //! The records of services: for edges and gateways, and for the hosts of each region.
 
 use super::{current_of, target_of};
-use crate::apps::{Context, routes};
+use crate::apps::{Context, routes, suspension};
 use crate::state::store::Change;
 use crate::state::store::keys::RevisionKey;
 use crate::state::store::objects::{Domain, Revision, Secret, Service, VolumeSet};
@@ -40,8 +40,14 @@ pub(super) fn cluster(
     revision: &Revision,
     is_public: bool,
 ) -> u64 {
-    let regions = regions_of(change, service, revision);
     let name = service.cluster.to_string();
+    if suspension::is_suspended(change, &service.cluster.org) {
+        // Its static site, its ports and its external endpoints go with the record.
+        let before = change.revision();
+        change.undesire(Kind::CLUSTER, "", &name);
+        return if change.revision() == before { 0 } else { change.revision() };
+    }
+    let regions = regions_of(change, service, revision);
     let shares = crate::apps::revision_shares::shares(change, service);
     let body = record::Cluster {
         name: name.clone(),

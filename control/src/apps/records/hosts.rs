@@ -1,6 +1,6 @@
 //! The records of virtual hosts, and of the certificates that their domains have.
 
-use crate::apps::{Context, guards, routes};
+use crate::apps::{Context, guards, routes, suspension};
 use crate::domains::certificates::client_ca::client_ca;
 use crate::state::store::objects::{CertificateWish, Domain, Service, StoredCertificate};
 use crate::state::store::{Change, Store, StoreError};
@@ -119,6 +119,11 @@ fn virtual_host(
     };
     if is_restricted {
         std::mem::swap(&mut body.routes, &mut body.restricted_routes);
+    }
+    if suspension::is_suspended(change, &cluster.org) {
+        // The names stay, for DNS and certificates. Routes and filters could respond without any instance.
+        let record::VirtualHost { org, app, domains, tls, without_http3, advertise, .. } = body;
+        body = record::VirtualHost { org, app, domains, tls, without_http3, advertise, ..Default::default() };
     }
     change.desire(Kind::VIRTUAL_HOST, "", key, &body)
 }

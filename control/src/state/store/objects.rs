@@ -18,6 +18,7 @@ mod release;
 mod secret;
 mod seeding;
 mod settings;
+mod suspension;
 mod token;
 mod usage;
 mod volume;
@@ -49,6 +50,7 @@ pub(crate) use release::{EndedRelease, OpenPages, Release};
 pub(crate) use secret::{InstanceGeneration, PreviousSecret, PreviousSecretUse, Secret};
 pub(crate) use seeding::{PreviewData, Scrub, SeededVolumes, Seeding, SeedingPhase};
 pub(crate) use settings::StoredSettings;
+pub(crate) use suspension::Suspension;
 pub(crate) use token::{AdminTokenHistory, ApiToken, CiTrust, JoinToken};
 pub(crate) use usage::{DailyUsage, UsageCursor};
 pub(crate) use volume::{RestoreInProgress, VolumeSet};
@@ -377,6 +379,7 @@ pub(crate) struct TicketKey {
 
 stored!(AddressList, "address-list", |o| o.tail());
 stored!(OrgQuotas, "quotas", |o| o.org.to_string());
+stored!(Suspension, "suspension", |o| o.org.to_string());
 stored!(AppPurges, "purges", |o| format!("{}/{}", o.org, o.app));
 stored!(App, "app", AppKey<'a>, |o| format!("{}/{}", o.org, o.app));
 stored!(Checkpoint, "checkpoint", |o| Self::tail(&o.org, &o.app, &o.id));

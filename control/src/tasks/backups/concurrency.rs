@@ -2,9 +2,29 @@
 
 use atoll_model::{ClusterName, NodeName, ObjectId};
 use atoll_process::fair_share;
+use std::collections::BTreeMap;
+use tokio::sync::watch;
 
 /// Maximum restores at a time, and maximum other tasks.
 const TASKS_MAX: usize = 32;
+
+/// The backups that are due and wait, by the id of their volumes.
+pub(crate) type BackupQueue = watch::Sender<BTreeMap<ObjectId, WaitReason>>;
+
+/// Why a task is queued.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum WaitReason {
+    #[error("its host is not connected to control")]
+    HostAway,
+    #[error("the last attempt has just failed")]
+    Backoff,
+    #[error("its host is working on another backup of the organization")]
+    OwnTask,
+    #[error("it takes turns on its host with a backup of another organization")]
+    SharedHost,
+    #[error("the organization has its share of the {TASKS_MAX} backups that run at a time")]
+    FairShare,
+}
 
 /// The things that a task occupies.
 #[derive(Debug)]
@@ -18,13 +38,24 @@ pub(super) struct Footprint {
 
 impl Footprint {
     /// A host gets one backup of each organization at a time, and takes them in turn. Restores don't wait for backups.
-    pub(super) fn can_start<'a>(&self, running: impl Iterator<Item = &'a Self> + Clone) -> bool {
+    pub(super) fn admit<'a>(
+        &self,
+        running: impl Iterator<Item = &'a Self> + Clone,
+    ) -> Result<(), WaitReason> {
         let peers = running.clone().filter(|other| other.is_restore == self.is_restore);
         let own = peers.clone().filter(|other| other.cluster.org == self.cluster.org);
         let is_host_busy =
             !self.is_restore && self.host.is_some() && own.clone().any(|other| other.host == self.host);
-        !is_host_busy && fair_share::admits(TASKS_MAX, peers.count(), own.count()) && { running }
-            .all(|other| other.set != self.set)
+        if is_host_busy || { running }.any(|other| other.set == self.set) {
+            return Err(WaitReason::OwnTask);
+        }
+        fair_share::admits(TASKS_MAX, peers.count(), own.count()).then_some(()).ok_or(WaitReason::FairShare)
+    }
+
+    /// Why a backup may wait on its host, which has got it already. `running` is in the order of their starts.
+    pub(super) fn wait_on_host<'a>(&self, running: impl Iterator<Item = &'a Self>) -> Option<WaitReason> {
+        let mut earlier = running.take_while(|other| other.set != self.set);
+        earlier.any(|other| !other.is_restore && other.host == self.host).then_some(WaitReason::SharedHost)
     }
 }
 
@@ -42,19 +73,21 @@ mod tests {
             is_restore,
         };
         let mut running = vec![task("red", 0, 0, false)];
-        assert!(
-            !task("red", 1, 0, false).can_start(running.iter())
-                && !task("red", 0, 0, true).can_start(running.iter())
-        );
+        for next in [task("red", 1, 0, false), task("red", 0, 0, true)] {
+            assert_eq!(next.admit(running.iter()), Err(WaitReason::OwnTask));
+        }
         for next in (1..100).map(|number| task("red", number, number, false)) {
-            if next.can_start(running.iter()) {
+            if next.admit(running.iter()).is_ok() {
                 running.push(next);
             }
         }
         assert_eq!(running.len(), 28);
-        assert!(
-            task("blue", 100, 0, false).can_start(running.iter())
-                && task("red", 100, 0, true).can_start(running.iter())
-        );
+        assert_eq!(task("red", 100, 100, false).admit(running.iter()), Err(WaitReason::FairShare));
+        let blue = task("blue", 100, 0, false);
+        assert_eq!(blue.admit(running.iter()), Ok(()));
+        assert_eq!(task("red", 100, 0, true).admit(running.iter()), Ok(()));
+        running.push(blue);
+        let reasons = [0, 28].map(|index| running[index].wait_on_host(running.iter()));
+        assert_eq!(reasons, [None, Some(WaitReason::SharedHost)]);
     }
 }

@@ -10,6 +10,7 @@ pub(crate) use lease::{Lease, LeaseStatus, MoveMoment};
 pub(crate) use listing::ListingError;
 pub(crate) use replication::{Replication, serve_replica};
 
+use super::concurrency::BackupQueue;
 use crate::config::{BackupsConfig, S3Config};
 use crate::state::store::Store;
 use atoll_backup::{Bucket, BucketAddress, FileName, StorageClient};
@@ -90,6 +91,7 @@ pub(crate) struct Repositories {
     next_location: Arc<Mutex<Option<lease::StorageMove>>>,
     key: Arc<hmac::Key>,
     scanned: Arc<Mutex<BTreeSet<ClusterName>>>,
+    pub queue: BackupQueue,
     pub store_age: watch::Sender<StoreAge>,
     permits: Arc<Mutex<BTreeMap<u64, (NodeName, String)>>>,
 }
@@ -128,6 +130,7 @@ impl Repositories {
             store_age: watch::Sender::new(place.folder().map_or(StoreAge::Unknown, |_| StoreAge::Current)),
             place,
             key: Arc::new(hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes())),
+            queue: BackupQueue::default(),
             permits: Arc::default(),
             scanned: Arc::default(),
             next_location: Arc::default(),

@@ -4,13 +4,13 @@ use super::baselines::ErrorScope;
 use super::plan::{DesiredService, PlacedInstance, Target};
 use super::scaling::Share;
 use crate::apps::history;
-use crate::apps::{drains, effective_regions, fencing, release};
+use crate::apps::{drains, effective_regions, fencing, release, suspension};
 use crate::scheduler::{Load, Requirements, Reservation};
 use crate::state::store::keys::{AppKey, DeployKey};
 use crate::state::store::objects::Release;
 use crate::state::store::objects::{
     App, Deploy, DrainRequest, Job, LostVolumes, Node, Placement, PlacementState, Revision, Service,
-    ServiceChange, VolumeSet,
+    ServiceChange, Suspension, VolumeSet,
 };
 use crate::state::store::{Store, StoredObject};
 use atoll_model::release::ReleaseSpec;
@@ -160,6 +160,9 @@ impl DesiredState {
                 Revision::KIND | Placement::KIND | VolumeSet::KIND | LostVolumes::KIND | Job::KIND => {
                     clusters.extend(tail.rsplit_once('/').and_then(|(name, _)| name.parse().ok()));
                 }
+                Suspension::KIND => {
+                    clusters.extend(self.services.keys().filter(|name| name.org.as_str() == tail).cloned());
+                }
                 App::KIND => self.read_app(store, tail),
                 Deploy::KIND => {
                     let Some((org, id)) = tail.split_once('/') else { continue };
@@ -188,7 +191,10 @@ impl DesiredState {
         self.scaled.remove(cluster);
         self.pages_end.remove(cluster);
         self.dirty.insert(cluster.clone());
-        let Some(service) = store.get::<Service>(cluster) else { return };
+        let Some(mut service) = store.get::<Service>(cluster) else { return };
+        if store.read(|store| suspension::is_suspended(store, &cluster.org)) {
+            (service.target, service.release, service.kept) = (None, None, Vec::new());
+        }
         if let Some(until_ms) = service.pages.iter().map(|pages| pages.until_ms).min() {
             self.pages_end.insert(cluster.clone(), until_ms);
         }

@@ -12,6 +12,7 @@ use super::releases::Releases;
 use super::verdict::{OUTPUT_LINES_MAX, Verdict, judge, progress, restore_failure, warnings};
 use super::view::View;
 use crate::apps::release_commands::{self, ReleaseCommand, ReleaseCommandError};
+use crate::apps::suspension::is_suspended;
 use crate::apps::{self, Context, DeployRejection, advertise, domains, jobs, purges, records, release};
 use crate::config::{Config, Timing};
 use crate::metrics::ControlMetrics;
@@ -525,6 +526,7 @@ pub(super) fn apply(
             }
             Step::StartCommand(org, deploy, service) => jobs::start_held(change, &org, &deploy, &service)?,
             Step::AdvanceSeeding(org, deploy) => apps::seeding::advance(change, context, &org, &deploy)?,
+            Step::Release(cluster, _) if is_suspended(change, &cluster.org) => {}
             Step::Release(cluster, next) => go_on(change, context, &cluster, next)?,
             Step::Scale(cluster, regions) => scale(change, &cluster, regions)?,
             Step::EndPages(cluster) => release::end_pages(change, context, &cluster)?,
@@ -583,6 +585,7 @@ fn go_on(
 
 fn act(change: &mut Change<'_>, context: &Context, action: Action) -> Result<(), StoreError> {
     match action {
+        Action::Place { cluster, .. } if is_suspended(change, &cluster.org) => Ok(()),
         Action::Place { cluster, revision, region, host, volumes } => {
             // A newer deploy may have been accepted since the decision.
             let service = change.get::<Service>(&cluster);

@@ -180,6 +180,8 @@ fn known_protection_calls(platform: &Platform) -> Value {
         "POST /v1/addresses/{list}": [{ "path": { "list": "office" }, "json": entries }],
         "DELETE /v1/addresses/{list}": [{ "path": { "list": "victim" } }],
         "POST /v1/platform/settings": [{ "json": { "reset": ["alerts"] } }],
+        "PUT /v1/orgs/{org}/suspension": [{ "path": { "org": "limited" } }],
+        "DELETE /v1/orgs/{org}/suspension": [{ "path": { "org": "default" } }],
         "PUT /v1/orgs/{org}/quotas": [{ "path": { "org": "limited" }, "json": { "apps": 1, "requests": "9/s" } }],
     })
 }

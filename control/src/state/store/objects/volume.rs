@@ -3,6 +3,7 @@
 use super::volume_move::{StaleCopy, VolumeLocation, VolumeMove};
 use atoll_model::{ClusterName, NodeName, ObjectId, RegionName, VolumeName};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The volumes of one instance of a service. The next instance there gets them, and they stay when there is none: only a
 /// person removes them.
@@ -15,6 +16,9 @@ pub(crate) struct VolumeSet {
     pub host: NodeName,
     /// The volumes' names when an instance was placed with them last.
     pub names: Vec<VolumeName>,
+    /// The last `size` of each volume that an instance has had here, in bytes. One that leaves the manifest keeps its data.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sizes: BTreeMap<VolumeName, Option<u64>>,
     /// When it was created, ms since 1970.
     pub created_ms: u64,
     /// When an instance was placed with them last, or gave them back, or their restore failed, ms since 1970.
@@ -136,6 +140,7 @@ impl VolumeSet {
             region: region.clone(),
             host: host.clone(),
             names,
+            sizes: BTreeMap::new(),
             created_ms: now_ms,
             used_ms: now_ms,
             ordinal: None,

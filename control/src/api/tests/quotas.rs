@@ -1,0 +1,88 @@
+//! The quotas of volumes and backups.
+
+use super::tenant::Tenant;
+use crate::apps::quotas::{backups, volumes};
+use crate::state::store::objects::{Backup, Backups, OrgQuotas, VolumeSet};
+use crate::testing::shop;
+use atoll_model::ObjectId;
+use http::Method;
+use serde_json::{Value, json};
+
+const MIB: u64 = 1 << 20;
+
+fn app(name: &str, volume: &str, mebibytes: Option<u64>) -> Value {
+    let mut app = shop(&[("fra", 1)]);
+    app["app"] = json!(name);
+    app["services"]["web"]["volumes"] =
+        json!([{ "name": volume, "size_bytes": mebibytes.map(|size| size * MIB) }]);
+    app
+}
+
+async fn set(tenant: &Tenant, quotas: Value) {
+    assert_eq!(tenant.platform.call(Method::PUT, "/v1/orgs/acme/quotas", None, quotas).await.0, 200);
+}
+
+async fn used(tenant: &Tenant) -> Value {
+    tenant.call(Method::GET, "/v1/quotas", Value::Null).await.1["used"].take()
+}
+
+#[tokio::test]
+async fn volumes_count_until_they_are_removed() {
+    let tenant = Tenant::start().await;
+    set(&tenant, json!({ "volume_bytes": 100 * MIB })).await;
+    let refusal = async |name: &str, volume, size| {
+        tenant.call(Method::PUT, &format!("/v1/apps/{name}"), app(name, volume, size)).await.1["detail"]
+            .to_string()
+    };
+    assert!(refusal("shop", "data", None).await.contains("each volume needs a `size`"));
+    tenant.apply(Method::PUT, "shop", app("shop", "data", Some(64))).await;
+    assert!(refusal("shop", "renamed", Some(64)).await.contains("--volumes 128MiB"));
+    tenant.apply(Method::DELETE, "shop", Value::Null).await;
+    assert!(refusal("blog", "data", Some(64)).await.contains("--volumes 128MiB"));
+    set(&tenant, json!({ "volume_bytes": MIB })).await;
+    tenant.apply(Method::PUT, "shop", app("shop", "data", Some(64))).await;
+    assert_eq!(used(&tenant).await["volume_bytes"], 64 * MIB);
+
+    let store = &tenant.platform.store;
+    let original = store.list::<VolumeSet>("").remove(0);
+    for (number, is_allowed) in [(1, true), (2, false)] {
+        let copy = VolumeSet { id: ObjectId::from_parts(number, 0), replaced: true, ..original.clone() };
+        store.change(move |change| change.put(&copy)).await.unwrap();
+        assert_eq!(store.read(|store| volumes::check_restore(store, &original.cluster)).is_ok(), is_allowed);
+    }
+}
+
+#[tokio::test]
+async fn the_default_size_is_only_for_new_volumes() {
+    let tenant = Tenant::start().await;
+    tenant.apply(Method::PUT, "shop", app("shop", "data", None)).await;
+    for default in [64, 32] {
+        set(&tenant, json!({ "default_volume_bytes": default * MIB })).await;
+        for name in ["shop", "blog"] {
+            tenant.apply(Method::PUT, name, app(name, "data", None)).await;
+            tenant.apply(Method::DELETE, name, Value::Null).await;
+        }
+        assert_eq!(used(&tenant).await["volume_bytes"], 64 * MIB);
+    }
+}
+
+#[tokio::test]
+async fn a_full_quota_allows_only_a_backup_that_leaves_fewer() {
+    let tenant = Tenant::start().await;
+    tenant.apply(Method::PUT, "shop", app("shop", "data", None)).await;
+    let store = &tenant.platform.store;
+    let volumes = store.list::<VolumeSet>("").remove(0);
+    let kept = [1, 2, 3].map(|at_ms| Backup { bytes: 100, added_bytes: 10, ..Backup::at(at_ms) });
+    let entry = Backups { kept: kept.into(), ..Backups::of(volumes.clone()) };
+    store.change(move |change| change.put(&entry)).await.unwrap();
+    for (quota, keep, is_allowed) in [(121, 7, true), (120, 3, false), (120, 2, true)] {
+        set(&tenant, json!({ "backup_bytes": quota })).await;
+        assert_eq!(store.read(|store| backups::check(store, &volumes, keep)).is_ok(), is_allowed);
+    }
+}
+
+#[test]
+fn stored_quotas_of_a_later_version_can_be_read() {
+    let stored: OrgQuotas = serde_json::from_str(r#"{ "org": "acme", "apps": 1, "later": 2 }"#).unwrap();
+    assert_eq!(stored.quotas.apps, Some(1));
+}

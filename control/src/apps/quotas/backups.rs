@@ -1,0 +1,27 @@
+//! The quota of backups. It refuses new ones, and never removes any.
+
+use super::OverQuota;
+use crate::state::store::Change;
+use crate::state::store::objects::{Backups, VolumeSet};
+use atoll_model::OrgName;
+
+/// The bytes that count against an organization's quota. A deferred removal waits for a backup, so it must make room.
+pub(crate) fn used(store: &Change<'_>, org: &OrgName) -> u64 {
+    let all = store.list::<Backups>(&format!("{org}/"));
+    let repositories = all.iter().filter(|backups| !backups.removing && !backups.is_removal_deferred);
+    let backups = repositories.flat_map(|backups| backups.kept.iter().enumerate());
+    backups
+        .map(|(index, backup)| if index == 0 { backup.bytes } else { backup.added_bytes })
+        .fold(0, u64::saturating_add)
+}
+
+/// Checks a backup after which `keep` are left. Only a backup applies a lower `keep`, so that one is always allowed.
+pub(crate) fn check(store: &Change<'_>, set: &VolumeSet, keep: u32) -> Result<(), OverQuota> {
+    let org = &set.cluster.org;
+    let Some(most) = super::of(store.get(org.as_str())).backup_bytes else { return Ok(()) };
+    let (used, own) = (used(store, org), store.get::<Backups>(&Backups::tail(&set.cluster, &set.id)));
+    if used < most || own.is_some_and(|own| own.kept.len() > keep as usize) {
+        return Ok(());
+    }
+    Err(OverQuota::Backups { org: org.to_string(), most, used })
+}
