@@ -106,6 +106,19 @@ pub(crate) enum OrgsCommand {
     },
     /// Show an organization's quotas and what it uses, or set some; `none` removes one
     Quota(Box<super::QuotaArgs>),
+    /// Stop all apps, jobs and builds of an organization, and keep its data
+    Suspend {
+        /// The organization's name
+        name: OrgName,
+        /// Don't wait until everything has stopped
+        #[arg(long)]
+        no_wait: bool,
+    },
+    /// Start the apps of a suspended organization again
+    Resume {
+        /// The organization's name
+        name: OrgName,
+    },
     /// Remove an organization without apps, including its tokens and audit log
     Remove {
         /// The organization's name

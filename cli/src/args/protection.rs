@@ -98,10 +98,19 @@ pub(crate) struct QuotaArgs {
     /// The sum of `resources.cpu` over all instances
     #[arg(long, value_name = "CPUS")]
     pub cpu: Option<String>,
+    /// The sum of `size` over all volumes, including those that no instance has
+    #[arg(long, value_name = "SIZE")]
+    pub volumes: Option<String>,
+    /// The backups of all volumes; beyond it, new ones fail
+    #[arg(long, value_name = "SIZE")]
+    pub backups: Option<String>,
     /// The `resources.memory` of services that are deployed without one
     #[arg(long, value_name = "SIZE")]
     pub default_memory: Option<String>,
     /// The `resources.cpu` of services that are deployed without one, such as 0.5
     #[arg(long, value_name = "CPUS")]
     pub default_cpu: Option<String>,
+    /// The `size` of new volumes that are deployed without one
+    #[arg(long, value_name = "SIZE")]
+    pub default_volume_size: Option<String>,
 }

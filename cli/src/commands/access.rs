@@ -1,7 +1,7 @@
 //! `atoll orgs …`, `atoll tokens api …`, `atoll whoami`, `atoll audit`
 
 use super::support::with_org;
-use super::{api, api_to_change, ids, lists, moments, quotas};
+use super::{api, api_to_change, ids, lists, moments, quotas, suspension};
 use crate::api::encode;
 use crate::args::{ApiTokenArgs, ApiTokensCommand, AuditArgs, Global, OrgsCommand};
 use crate::failure::{Failure, Outcome};
@@ -47,6 +47,7 @@ pub(super) async fn orgs(command: OrgsCommand, global: &Global) -> Outcome {
                 Column("APPS", "apps"),
                 Column("TOKENS", "tokens"),
                 Column("AGE", "created_ms"),
+                Column("STATE", "state"),
                 Column("QUOTAS", "quotas"),
             ];
             show(rows, &columns, "no organizations", global);
@@ -63,6 +64,8 @@ pub(super) async fn orgs(command: OrgsCommand, global: &Global) -> Outcome {
             );
         }
         OrgsCommand::Quota(args) => quotas::run(*args, global).await?,
+        OrgsCommand::Suspend { name, no_wait } => suspension::suspend(&name, no_wait, global).await?,
+        OrgsCommand::Resume { name } => suspension::resume(&name, global).await?,
         OrgsCommand::Remove { name } => {
             let path = format!("/v1/orgs/{}", encode(name.as_str()));
             let removed = api_to_change(global)?.change(Method::DELETE, &path, None).await?;

@@ -17,6 +17,7 @@ use atoll_api_types::volumes::{BackupResponse, BackupView, BackupsRemoved, Resto
 use atoll_model::size::format_size;
 use http::Method;
 use serde_json::{Value, json};
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -117,10 +118,15 @@ async fn create(of: &str, global: &Global) -> Outcome {
         1 => "backing up the volumes of 1 instance".to_owned(),
         count => format!("backing up the volumes of {count} instances"),
     });
-    let start = Instant::now();
+    let (start, last_note) = (Instant::now(), Cell::new(None));
     for set in &sets {
         wait(&api, app, set, async |volumes| {
             let result = outcome(asked_ms, volumes.backup_tried_ms, &volumes.backup_failure);
+            if let Some(note) = super::volumes::queue_note(volumes).filter(|_| result.is_none())
+                && last_note.replace(Some(note.clone())).as_ref() != Some(&note)
+            {
+                out::note(&note);
+            }
             if result.is_none() && volumes.instance.is_none() && is_removed(&api, app, service).await {
                 return Some(Err(format!("{app}/{service} is not deployed: the backup follows its next deploy")));
             }

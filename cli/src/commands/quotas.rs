@@ -14,7 +14,7 @@ use http::Method;
 use serde_json::{Map, Value, json};
 
 /// Each quota's flag, and its name in the API.
-const QUOTAS: [(&str, &str); 10] = [
+const QUOTAS: [(&str, &str); 13] = [
     ("apps", "apps"),
     ("instances", "instances"),
     ("domains", "domains"),
@@ -23,8 +23,11 @@ const QUOTAS: [(&str, &str); 10] = [
     ("requests", "requests"),
     ("memory", "memory_bytes"),
     ("cpu", "cpu_millis"),
+    ("volumes", "volume_bytes"),
+    ("backups", "backup_bytes"),
     ("default-memory", "default_memory_bytes"),
     ("default-cpu", "default_cpu_millis"),
+    ("default-volume-size", "default_volume_bytes"),
 ];
 
 pub(super) async fn run(args: QuotaArgs, global: &Global) -> Outcome {
@@ -37,8 +40,11 @@ pub(super) async fn run(args: QuotaArgs, global: &Global) -> Outcome {
         args.requests,
         args.memory,
         args.cpu,
+        args.volumes,
+        args.backups,
         args.default_memory,
         args.default_cpu,
+        args.default_volume_size,
     ]);
     let changes =
         given.filter_map(|((flag, key), text)| Some(read(flag, &text?).map(|value| (key.to_owned(), value))));
@@ -56,25 +62,47 @@ pub(super) async fn run(args: QuotaArgs, global: &Global) -> Outcome {
         .await?;
         view = api.get(&path).await?;
     }
-    let row = |(flag, key)| {
-        let quota = shown(&view["quotas"], key).unwrap_or_else(|| "none".to_owned());
-        json!({ "what": flag, "used": shown(&view["used"], key), "quota": quota })
-    };
     match global.output {
         Format::Json => out::json(&view),
-        Format::Table => out::table(
-            &[Column("WHAT", "what"), Column("USED", "used"), Column("QUOTA", "quota")],
-            &QUOTAS.map(row),
-            "",
-        ),
+        Format::Table => table(&view, &QUOTAS),
     }
     Ok(())
+}
+
+/// Shows the use of the quotas that an operator has set, below another table.
+pub(super) fn show_use(view: &Value) {
+    let is_limited = |(_, key): &(&str, &str)| !view["set"][key].is_null() && !view["used"][key].is_null();
+    let quotas = Vec::from_iter(QUOTAS.into_iter().filter(is_limited));
+    if !quotas.is_empty() {
+        out::data("");
+        table(view, &quotas);
+    }
+}
+
+fn table(view: &Value, quotas: &[(&str, &str)]) {
+    let rows = quotas.iter().map(|(flag, key)| {
+        let quota = shown(&view["quotas"], key).unwrap_or_else(|| "none".to_owned());
+        json!({ "what": flag, "used": shown(&view["used"], key), "quota": quota })
+    });
+    out::table(
+        &[Column("WHAT", "what"), Column("USED", "used"), Column("QUOTA", "quota")],
+        &Vec::from_iter(rows),
+        "",
+    );
+    if view["quotas"]["backup_bytes"]
+        .as_u64()
+        .is_some_and(|most| view["used"]["backup_bytes"].as_u64() >= Some(most))
+    {
+        out::note("warning: the quota of backups is used up, so new backups fail");
+    }
 }
 
 fn read(flag: &str, text: &str) -> Outcome<Value> {
     let value = match flag {
         _ if text == "none" => Ok(Value::Null),
-        "bundles" | "memory" | "default-memory" => parse_size(text).map(Value::from),
+        "bundles" | "memory" | "volumes" | "backups" | "default-memory" | "default-volume-size" => {
+            parse_size(text).map(Value::from)
+        }
         "cpu" | "default-cpu" => text
             .parse::<f64>()
             .ok()

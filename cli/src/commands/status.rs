@@ -36,6 +36,9 @@ fn show(app: &str, mut response: Value) -> Outcome {
     let status: AppStatus = decode(&response)?;
     let warnings = super::warnings::recent(&status);
     out::data(&format!("app     {}", out::harmless(app)));
+    if status.suspended {
+        out::data("state   suspended");
+    }
     out::data(&format!("deploy  {}", out::cell(&status.deploy.as_ref().map(|deploy| &deploy.state))));
     if let Some(cause) = status.deploy.as_ref().and_then(|deploy| deploy.cause.as_ref()) {
         out::data(&format!("failed  {}", out::harmless(&cause.message)));

@@ -1,6 +1,7 @@
 //! `atoll usage`
 
-use super::api;
+use super::support::with_org;
+use super::{api, quotas};
 use crate::api::query;
 use crate::args::{Global, UsageArgs, UsageGroup};
 use crate::failure::{Failure, Outcome};
@@ -32,6 +33,8 @@ pub(super) async fn run(args: UsageArgs, global: &Global) -> Outcome {
     };
     let period = format!("{from} to {}", to.as_deref().unwrap_or("today"));
     let all_orgs = args.all_orgs.then(|| "true".to_owned());
+    let quotas_path =
+        (!args.all_orgs && args.app.is_none()).then(|| with_org("/v1/quotas", args.org.as_deref()));
     let query = query(&[
         ("from", Some(from)),
         ("to", to),
@@ -39,7 +42,8 @@ pub(super) async fn run(args: UsageArgs, global: &Global) -> Outcome {
         ("org", args.org),
         ("all_orgs", all_orgs),
     ]);
-    let days = api(global)?.list(&format!("/v1/usage{query}")).await?;
+    let api = api(global)?;
+    let days = api.list(&format!("/v1/usage{query}")).await?;
     let keys = keys(&args.by);
     let rows = add_up(&days, &keys);
     let columns: Vec<Column> = keys.iter().chain(&AMOUNTS).map(|column| Column(column.0, column.1)).collect();
@@ -52,6 +56,9 @@ pub(super) async fn run(args: UsageArgs, global: &Global) -> Outcome {
         out::note(&format!("{}, in UTC", out::harmless(&period)));
         let rows: Vec<Value> = rows.into_iter().map(for_people).collect();
         out::table(&columns, &rows, "nothing was used; nodes report about once a minute");
+        if let Some(path) = quotas_path {
+            quotas::show_use(&api.get(&path).await?);
+        }
     }
     Ok(())
 }

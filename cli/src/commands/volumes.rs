@@ -98,6 +98,12 @@ pub(super) async fn run(args: VolumesArgs, global: &Global) -> Outcome {
     }
 }
 
+/// Says why the backup of some volumes waits, if it does.
+pub(super) fn queue_note(VolumesView { id, backup_queued, .. }: &VolumesView) -> Option<String> {
+    (!backup_queued.is_empty())
+        .then(|| format!("the backup of {} is queued: {}", out::cell(id), out::harmless(backup_queued)))
+}
+
 /// What the owner of missing volumes can do.
 pub(super) fn missing_advice(app: &str) -> String {
     format!(
@@ -144,6 +150,7 @@ async fn list(app: Option<String>, all_orgs: bool, global: &Global) -> Outcome {
     lists::for_people(&mut rows);
     for (row, volumes) in rows.iter_mut().zip(&all) {
         row["backup"] = match (volumes.backup_failure.as_str(), volumes.backup_ms) {
+            ("", None) if !volumes.backup_queued.is_empty() => "queued".to_owned(),
             ("", Some(at_ms)) => format!("{} ago", out::age(unix_ms(), at_ms)),
             ("", None) => "none".to_owned(),
             (why, _) => format!("failed: {why}"),
@@ -152,6 +159,7 @@ async fn list(app: Option<String>, all_orgs: bool, global: &Global) -> Outcome {
     }
     let columns: Vec<Column> = all_orgs.then_some(Column("ORG", "org")).into_iter().chain(COLUMNS).collect();
     out::table(&columns, &rows, "no volumes; `[[service.NAME.volume]]` in atoll.toml makes one");
+    all.iter().filter_map(queue_note).for_each(|note| out::note(&note));
     for now in
         all.iter().filter_map(|row| row.latest_move.as_ref()).filter(|now| now.state != MoveState::Done)
     {

@@ -140,6 +140,7 @@ Examples:
   atoll orgs list
   atoll orgs quota acme --apps 10 --instances 40 --requests 1000/s
   atoll orgs quota              show what your organization may have, and what it uses
+  atoll orgs suspend acme       stop its apps until `atoll orgs resume acme`
   atoll orgs remove acme        delete its apps first";
 
 pub(in crate::args) const PLATFORM: &str = "\
