@@ -24,4 +24,5 @@ pub(crate) mod second_machine;
 pub(crate) mod settings;
 mod staging;
 mod static_stability;
+mod tenants;
 mod upgrade;
