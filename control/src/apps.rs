@@ -26,6 +26,8 @@ pub(crate) mod history;
 pub(crate) mod jobs;
 pub(crate) mod node_support;
 pub(crate) mod nodes;
+pub(crate) mod org_lifecycle;
+mod over_quota;
 pub(crate) mod pending;
 pub(crate) mod plan;
 pub(crate) mod preview;

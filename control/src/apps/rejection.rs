@@ -1,7 +1,7 @@
 //! Why a deploy is not accepted.
 
 use super::fault::Fault;
-use super::quotas::OverQuota;
+use super::over_quota::OverQuota;
 use super::suspension::OrgSuspended;
 use crate::state::store::StoreError;
 use atoll_model::{AppName, ObjectId, RegionName, Scale, ServiceName};

@@ -3,7 +3,7 @@
 use crate::api::changes::{ChangeRequest, change, decode};
 use crate::api::{Api, Problem};
 use crate::apps::object_id;
-use crate::apps::{Context, addresses, quotas, suspension};
+use crate::apps::{Context, addresses, org_lifecycle, quotas};
 use crate::domains::zones;
 use crate::state::caller::Caller;
 use crate::state::store::keys::DeployKey;
@@ -54,7 +54,7 @@ pub(in crate::api) async fn list(State(api): State<Api>) -> Json<Vec<OrgView>> {
 fn view(store: &Change<'_>, world: &World, org: &OrgName) -> OrgView {
     let (stored, prefix) = (store.get::<Org>(org.as_str()), format!("{org}/"));
     let active = store.get(org.as_str()).filter(Suspension::is_active);
-    let pending = active.map(|active| suspension::pending(store, world, &active));
+    let pending = active.map(|active| org_lifecycle::pending(store, world, &active));
     let state = match pending.as_deref() {
         None => "active",
         Some([]) => "suspended",
@@ -115,7 +115,7 @@ pub(in crate::api) async fn suspend(
             "the first organization is the operators' own, and can't be suspended: scale or delete its apps";
         return Err(Problem::conflict("not-suspendable", "It can't be suspended", detail));
     }
-    change_state(&api, &org, request, suspension::suspend).await
+    change_state(&api, &org, request, org_lifecycle::suspend).await
 }
 
 /// Starts the apps of a suspended organization again
@@ -126,7 +126,7 @@ pub(in crate::api) async fn resume(
     Path(org): Path<String>,
     request: ChangeRequest,
 ) -> Result<Response, Problem> {
-    change_state(&api, &org, request, suspension::resume).await
+    change_state(&api, &org, request, org_lifecycle::resume).await
 }
 
 async fn change_state(

@@ -1,7 +1,7 @@
 //! Suspended organizations.
 
 use super::tenant::{Tenant, until};
-use crate::apps::suspension::pending;
+use crate::apps::org_lifecycle::{self, pending};
 use crate::apps::volume_moves::{self, MoveEvent};
 use crate::state::store::objects::{Placement, Service, VolumeLocation, VolumeSet};
 use crate::state::world::World;
@@ -82,7 +82,7 @@ async fn a_move_that_is_undone_starts_nothing_and_lost_hosts_are_waited_for() {
         for event in [MoveEvent::Began, MoveEvent::CaughtUp, MoveEvent::SuccessorPrepared] {
             set = volume_moves::advance(change, &context, set, event)?;
         }
-        crate::apps::suspension::suspend(change, &context, &set.cluster.org)?;
+        org_lifecycle::suspend(change, &context, &set.cluster.org)?;
         let (name, mut edge) = node("fra1-edge", "fra", Role::Edge);
         edge.facts.applied_version = 1;
         let world = World { nodes: [(name, edge)].into(), ..World::default() };

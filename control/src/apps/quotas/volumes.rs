@@ -1,6 +1,7 @@
 //! The quota of volumes, and their default size. Volumes count until they are removed, since they outlive their service.
 
-use super::{OverQuota, mebibytes, most_instances};
+use super::{OverQuota, most_instances};
+use crate::apps::over_quota::mebibytes;
 use crate::apps::{records, volume_order};
 use crate::state::store::Change;
 use crate::state::store::objects::{Backups, Revision, Service, VolumeSet};
